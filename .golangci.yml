@@ -52,7 +52,7 @@ linters:
         source: 'defer [a-zA-Z.]+\.Close\(\)'
       # Such names are deprecated for other programs only.
       - linters: [staticcheck]
-        text: 'SA1019: .* is deprecated: Only muster itself can use'
+        text: 'SA1019: .* is deprecated: Only muster itself (can use|needs)'
       # io.Reader promises io.EOF itself, never wrapped.
       - linters: [errorlint]
         source: '[!=]= io\.EOF'

@@ -62,10 +62,13 @@ nfpms:
       - {src: contrib/package/copyright, dst: /usr/share/doc/muster/copyright, packager: deb, file_info: *file}
       - {src: bin/release/licenses.txt, dst: /usr/share/doc/muster/licenses.txt}
       - {src: bin/release/changelog.gz, dst: /usr/share/doc/muster/changelog.gz}
-      - {src: docs/*.md, dst: /usr/share/doc/muster, file_info: *file}
+      - {src: docs/, dst: /usr/share/doc/muster, file_info: *file}
       - {src: bin/release/monitoring/*, dst: /usr/share/muster/monitoring}
       - {dst: /etc/muster, type: dir, packager: rpm}
       - {dst: /usr/share/doc/muster, type: dir, packager: rpm}
+      - {dst: /usr/share/doc/muster/internals, type: dir, packager: rpm}
+      - {dst: /usr/share/doc/muster/library, type: dir, packager: rpm}
+      - {dst: /usr/share/doc/muster/reference, type: dir, packager: rpm}
       - {dst: /usr/share/muster, type: dir, packager: rpm}
       - {dst: /usr/share/muster/monitoring, type: dir, packager: rpm}
     scripts:

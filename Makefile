@@ -46,7 +46,7 @@ test: ## run all tests
 
 # Packages in which the race detector finds nothing: their code has no goroutines,
 # or they only start other programs. TestExplore has goroutines of its own.
-NO_RACES := internal/core/|internal/testkit/sim$$|test/
+NO_RACES := internal/core/|server/internal/testkit/sim$$|test/
 # The quick run skips the tests that repeat one story with many faults or reasons,
 RACE_SKIP := $(call depth,Advice|Screens|Crash|PowerLoss|Every|BitFlips|Model|Metamorphic,)
 # and runs only the scenarios and the tests of processes that do many things at once.
@@ -162,11 +162,11 @@ slow: ## the tests and cases that are too slow for `go test ./...`
 
 .PHONY: virtual-drill
 virtual-drill: ## 200 runs of whole servers through overlapping faults, in virtual time (DRILL='-for 48h' runs more)
-	cd cmd/muster/drill && TEST_DEEP=1 $(GO) test -vet=off -count 1 -timeout 0 $(DRILL)
+	cd server/cli/drill && TEST_DEEP=1 $(GO) test -vet=off -count 1 -timeout 0 $(DRILL)
 
 .PHONY: advice
 advice: ## follow each piece of advice of `muster why` (the quick tests follow a few)
-	TEST_DEEP=1 $(GO) test -vet=off -timeout 60m ./cmd/muster -run TestAdviceEndsTheWait
+	TEST_DEEP=1 $(GO) test -vet=off -timeout 60m ./server/cli/advice -run TestAdviceEndsTheWait
 
 .PHONY: module
 module: ## use muster from a module of its own, as programs that import it do
@@ -256,6 +256,14 @@ publish: ## publish dist/ for the tag of this version (needs crane, helm, gh and
 # These tests run other programs, whose inputs Go's test cache does not see.
 DEPLOY_TEST := $(GO) test -tags deploy -vet=off -count 1 -timeout 30m
 
+# One package at a time, because two may write the same page.
+.PHONY: docs
+docs: ## generate the references, and the other tables of the documentation that come from the code
+	TEST_WRITE_DOCS=1 $(GO) test -p 1 -count 1 -run 'IsGenerated$$' \
+		$$(grep -rlF --include='*_test.go' 'generated.Block(' ./internal ./server ./test/repo | xargs -n 1 dirname | sort -u)
+	$(GO) test -count 1 ./internal/diagnose -run TestDocs -rewrite
+	$(GO) test -count 1 ./server/internal/route -run IsGenerated -update
+
 .PHONY: manifests
 manifests: ## generate the plain manifests, and the chart's version and monitoring files
 	$(DEPLOY_TEST) ./test/deploy/chart -run Generated -update
@@ -278,9 +286,11 @@ console-test: ## check the console's types, and test it in Chromium
 
 # SeaweedFS waits about 20 seconds after each start, so the two packages run at the same time.
 .PHONY: backup-test
-backup-test: ## test backups with a real S3 server (needs weed, the program of SeaweedFS)
+backup-test: ## test backups with real S3 servers (needs rclone, and weed, the program of SeaweedFS)
+	rclone=$${MUSTER_TEST_RCLONE:-$$(command -v rclone)} || { echo 'rclone is missing: .ci/install installs it' >&2; exit 1; }; \
+	TEST_SLOW=1 MUSTER_TEST_WEED= MUSTER_TEST_RCLONE=$$rclone $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./server/internal/target ./test/process -run 'TestContract|Backup'
 	weed=$${MUSTER_TEST_WEED:-$$(command -v weed)} || { echo 'weed is missing: .ci/install installs it' >&2; exit 1; }; \
-	TEST_SLOW=1 MUSTER_TEST_WEED=$$weed $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./internal/etcd/target ./test/process -run 'TestContract|Backup'
+	TEST_SLOW=1 MUSTER_TEST_WEED=$$weed $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./server/internal/target ./test/process -run 'TestContract|Backup'
 
 .PHONY: check-deploy
 check-deploy: console-test monitoring-test chart-test release-test backup-test ## the five targets above
@@ -292,6 +302,49 @@ bench-etcd: ## compare the server with etcd (BENCH='-only reads,watch …'; -h t
 .PHONY: bench-lib
 bench-lib: ## compare the library with hashicorp/raft and dragonboat
 	cd bench && $(GO) run ./lib $(BENCH)
+
+# The command for each file of bench/results.
+measure-large = ./etcd -only large -duration 1m -timeout 4h $(BENCH)
+measure-controlplane = ./etcd -only controlplane -rounds 1 $(BENCH)
+measure-rates = ./etcd -only rates -duration 30s $(BENCH)
+measure-delays = ./etcd -only delays -rates 200 -duration 15s $(BENCH)
+measure-idle = ./etcd -only idle -warmup 5s -duration 10s $(BENCH)
+measure-fill = ./etcd -only fill $(BENCH)
+measure-expiry = ./etcd -only expiry $(BENCH)
+measure-requests = ./etcd -only puts,reads,txn,watch,lease -to all -clients 1,100 -warmup 300ms -duration 1s $(BENCH)
+measure-costs = ./etcd -only costs -sizes 200000 $(BENCH)
+measure-limits = ./etcd -only memory,lists,failover -warmup 500ms $(BENCH)
+measure-library = ./lib -duration 1500ms
+# The first two are the likeliest to fail: they need a large disk, and the programs of .ci/install.
+RESULTS = large controlplane rates delays idle fill expiry requests costs limits library
+# New results wait here until all are complete, so that all runs see an unchanged tree.
+MEASURED = bin/bench-results/$(shell git rev-parse --short=8 HEAD)
+
+# `make bench-result-rates` measures one file, unless this commit has it already.
+bench-result-%:
+	$(if $(measure-$*),,$(error $* is none of $(RESULTS)))
+	@file=$(MEASURED)/$*.json; test ! -e $$file || exit 0; \
+	git diff --quiet HEAD || { echo 'commit your changes first: results name their commit' >&2; exit 1; }; \
+	mkdir -p $(MEASURED); $(GO) -C bench run $(measure-$*) -json >$$file.part; \
+	mv $$file.part $$file; echo "measured $$file in $$SECONDS s"
+
+.PHONY: bench-results
+bench-results: ## measure the published figures again (two to three hours on an idle machine; repeat it to resume)
+	$(MAKE) -j1 $(RESULTS:%=bench-result-%)
+	cp $(MEASURED)/*.json bench/results
+	$(MAKE) figures
+
+.PHONY: bench-others
+bench-others: ## print the figures of bench/README.md that are not generated
+	$(GO) -C bench run ./groups -groups 100,200
+	$(GO) -C bench run ./scale -fast
+	$(GO) test ./test/process -run '^$$' -bench Against -benchtime 12x
+	$(GO) test ./test/process -run '^$$' -bench BackupBySize -benchtime 1x
+	$(GO) test ./server/internal/audit -run '^$$' -bench Put
+
+.PHONY: figures
+figures: ## generate the README's picture and the tables of bench/README.md from bench/results
+	cd bench && $(GO) run ./figures
 
 .PHONY: bench-scale
 bench-scale: ## one member with much data: restart, memory, streams, deletes (BENCH='-keys 20000000 …')

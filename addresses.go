@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // withPlainAddresses returns a copy of c with all addresses in the form host:port. It leaves
@@ -81,49 +82,49 @@ func (d plainDiscovery) Find(ctx context.Context, self string, report func([]str
 // addressFaults calls fault for each invalid address in c. Call it before the addresses are
 // normalised by withPlainAddresses.
 func (c Config) addressFaults(fault func(string, ...any)) {
-	checkText(fault, "Config.Seeds", strings.Join(c.Seeds, ","), maxList)
-	checkText(fault, "Config.PeerListen", c.PeerListen, maxName)
-	checkText(fault, "Config.PeerAdvertise", c.PeerAdvertise, maxName)
-	checkText(fault, "Config.ClientAdvertise", c.ClientAdvertise, maxList)
+	checkText(fault, "{--seeds}", strings.Join(c.Seeds, ","), maxList)
+	checkText(fault, "{--peer-listen}", c.PeerListen, maxName)
+	checkText(fault, "{--peer-advertise}", c.PeerAdvertise, maxName)
+	checkText(fault, "{node --advertise}", c.ClientAdvertise, maxList)
 	seen := map[string]bool{}
 	for _, s := range address.List(strings.Join(c.Seeds, ",")) {
-		c.checkPeer(fault, "Config.Seeds:", s, true)
+		c.checkPeer(fault, "{--seeds}:", s, true)
 		if seen[c.plain(s)] {
-			fault("Config.Seeds: %q is listed twice", s)
+			fault("{--seeds}: %q is listed twice", s)
 		}
 		seen[c.plain(s)] = true
 	}
 	listen := address.List(c.PeerListen)
 	clear(seen)
 	for _, s := range listen {
-		a := c.checkPeer(fault, "Config.PeerListen", s, false)
-		c.checkHost(fault, "Config.PeerListen", a)
+		a := c.checkPeer(fault, "{--peer-listen}", s, false)
+		c.checkHost(fault, "{--peer-listen}", a)
 		if seen[c.plain(s)] && !isPortZero(a.Port) {
-			fault("Config.PeerListen: %q is listed twice", s)
+			fault("{--peer-listen}: %q is listed twice", s)
 		}
 		seen[c.plain(s)] = true
 	}
 	if len(listen) > 0 && c.PeerAdvertise == "" {
 		if a, err := address.Parse(listen[0]); err == nil && address.Unspecified(a.Host) {
-			fault("Config.PeerListen %q means all addresses of this machine; set Config.PeerAdvertise to one that others can reach",
+			fault("{--peer-listen} %q means all addresses of this machine; set {--peer-advertise} to one that others can reach",
 				c.PeerListen)
 		}
 	}
 	if c.PeerAdvertise != "" {
-		c.checkHost(fault, "Config.PeerAdvertise", c.checkPeer(fault, "Config.PeerAdvertise", c.PeerAdvertise, true))
+		c.checkHost(fault, "{--peer-advertise}", c.checkPeer(fault, "{--peer-advertise}", c.PeerAdvertise, true))
 	}
 	for _, a := range addrs(c.ClientAdvertise) {
 		if !isSocket(a) {
-			checkAddr(fault, "Config.ClientAdvertise", a, true)
+			checkAddr(fault, "{node --advertise}", a, true)
 		} else if _, path, _ := strings.Cut(a, "://"); path == "" {
-			fault("Config.ClientAdvertise %q: the path of the socket is missing", a)
+			fault("{node --advertise} %q: the path of the socket is missing", a)
 		}
 	}
 }
 
 // checkHost calls fault if the host of a has a character that no host name has, as "*" and
 // "$(HOST)" do. A program with its own Network may use any name.
-func (c Config) checkHost(fault func(string, ...any), what string, a address.Address) {
+func (c Config) checkHost(fault func(string, ...any), what wording.Name, a address.Address) {
 	invalid := func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune(".-_", r)
 	}
@@ -137,13 +138,13 @@ func isPortZero(port string) bool { return strings.Trim(port, "0") == "" }
 
 // checkPeer is like checkAddr for a peer address. It also calls fault if the scheme of s,
 // http or https, contradicts c.PeerTLS.
-func (c Config) checkPeer(fault func(string, ...any), what, s string, reachable bool) address.Address {
+func (c Config) checkPeer(fault func(string, ...any), what wording.Name, s string, reachable bool) address.Address {
 	a, secure := checkAddr(fault, what, s, reachable), c.PeerTLS.on()
 	switch {
 	case a.Scheme == "https" && !secure:
-		fault("%s %q: without Config.PeerTLS members speak no TLS; set it, or leave https:// out", what, s)
+		fault("%s %q: without {--peer-tls-cert or --peer-auto-tls} members speak no TLS; set it, or leave https:// out", what, s)
 	case a.Scheme == "http" && secure:
-		fault("%s %q: with Config.PeerTLS members speak TLS; leave http:// out", what, s)
+		fault("%s %q: with {--peer-tls-cert or --peer-auto-tls} members speak TLS; leave http:// out", what, s)
 	}
 	return a
 }
@@ -151,7 +152,7 @@ func (c Config) checkPeer(fault func(string, ...any), what, s string, reachable 
 // checkAddr parses the address s and calls fault if s is invalid. The parameter what names
 // the setting in the message. If reachable is true, an unspecified or multicast host and
 // port 0 are invalid too.
-func checkAddr(fault func(string, ...any), what, s string, reachable bool) address.Address {
+func checkAddr(fault func(string, ...any), what wording.Name, s string, reachable bool) address.Address {
 	a, err := address.Parse(s)
 	switch {
 	case err != nil:

@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// Authority manages the tokens and the certificates of a cluster that has a [Config.Token].
-// docs/security.md has the threat model.
+// Authority manages the cluster tokens and the certificates of a cluster that has a [Config.Token]. docs/security.md
+// has the threat model.
 //
 // The methods that take a context work on any member, need a quorum, and may be repeated. Their
 // errors are those of [Node.ReadIndex], ErrUnknownOutcome, and ErrRefused as a *[RefusedError].
@@ -29,26 +29,27 @@ func (n *Node) Authority() *Authority {
 	return &Authority{node: n, keyring: n.run.keyring}
 }
 
-// Trust returns the authorities and the tokens that this node knows.
+// Trust returns the authorities and the cluster tokens that this node knows.
 func (a *Authority) Trust() pki.Trust { return a.keyring.Trust() }
 
 // Sync is like [Authority.Trust], but waits until the cluster has an authority, and returns all
 // changes that were committed before the call.
 func (a *Authority) Sync(ctx context.Context) (pki.Trust, error) {
-	if err := a.node.node().SyncKeyring(ctx); err != nil {
+	if err := a.node.node().Keyring.Sync(ctx); err != nil {
 		return pki.Trust{}, err
 	}
 	return a.Trust(), nil
 }
 
-// AddToken makes a token from [NewToken] valid for this cluster. At most 64 tokens are valid at a
-// time. It returns ErrConfig if the token can't be parsed.
+// AddToken makes a cluster token from [NewToken] valid for this cluster. At most 64 tokens are valid at a time. It
+// returns ErrConfig if the token can't be parsed.
 func (a *Authority) AddToken(ctx context.Context, token string) error {
 	t, err := parseToken(token)
 	if err != nil {
 		return err
 	}
-	return a.node.node().EditKeyring(ctx, "the token "+t.ID()+" was added", func(r *trust.Record) (bool, error) {
+	return a.node.node().Keyring.Edit(ctx, "the token "+t.ID()+" was added", func(r *trust.Record) (bool, error) {
+		// The caller is checked inside the edit, so that no revocation can come between the check and the new token.
 		origin, err := a.origin(r)
 		if err != nil {
 			return false, err
@@ -57,11 +58,11 @@ func (a *Authority) AddToken(ctx context.Context, token string) error {
 	})
 }
 
-// RevokeToken makes the token with the given ID invalid for good. Members that have joined with
-// it stay members.
+// RevokeToken makes the cluster token with the given ID invalid for good. Members that have joined with it stay
+// members.
 func (a *Authority) RevokeToken(ctx context.Context, id string) error {
 	id = strings.ToLower(strings.TrimSpace(id))
-	return a.node.node().EditKeyring(ctx, "the token "+id+" was revoked", func(r *trust.Record) (bool, error) {
+	return a.node.node().Keyring.Edit(ctx, "the token "+id+" was revoked", func(r *trust.Record) (bool, error) {
 		return r.RevokeToken(id)
 	})
 }
@@ -73,7 +74,7 @@ func (a *Authority) RevokeToken(ctx context.Context, id string) error {
 // A rotation doesn't end a stolen certificate: the new authority may have signed it, or may
 // renew it. Use [Authority.Revoke].
 func (a *Authority) Rotate(ctx context.Context) error {
-	return a.node.node().EditKeyring(ctx, "a new authority was created", (*trust.Record).Rotate)
+	return a.node.node().Keyring.Edit(ctx, "a new authority was created", (*trust.Record).Rotate)
 }
 
 // Retire is the second step of replacing the authority: it drops the previous one. Call it when
@@ -82,7 +83,9 @@ func (a *Authority) Rotate(ctx context.Context) error {
 //
 // A member that was down during both steps has to reconnect with the cluster's first token. So if
 // that token was revoked or can expire, Retire is refused while a member is down.
-func (a *Authority) Retire(ctx context.Context) error { return a.node.node().RetireAuthority(ctx) }
+func (a *Authority) Retire(ctx context.Context) error {
+	return a.node.node().Keyring.RetireAuthority(ctx)
+}
 
 // ServerCredentials returns the credentials for one connection to a port on which the program
 // serves clients. serverName is the name that the client has sent ([tls.ClientHelloInfo]). The
@@ -95,8 +98,8 @@ func (a *Authority) ServerCredentials(serverName string, hosts []string) (pki.Cr
 	return a.keyring.ServerCredentials(serverName, hosts)
 }
 
-// CheckServerName returns an error if a client uses [TokenTLS] with a token that is unknown, revoked or expired.
-// Such a client ends the handshake itself, so a server calls CheckServerName to record the attempt.
+// CheckServerName returns an error if a client uses [TokenTLS] with a cluster token that is unknown, revoked or
+// expired. Such a client ends the handshake itself, so a server calls CheckServerName to record the attempt.
 func (a *Authority) CheckServerName(serverName string) error {
 	return a.keyring.CheckServerName(serverName)
 }

@@ -13,19 +13,19 @@ import (
 // by [Node.Backup].
 var ErrBadBackup = snapshot.ErrBadBackup
 
-// BackupInfo describes a backup that [Node.Backup] has written.
+// BackupInfo describes a snapshot file that [Node.Backup] has written.
 type BackupInfo struct {
-	Index      uint64 `json:"index"`       // of the last log entry that the backup contains
+	Index      uint64 `json:"index"`       // of the last log entry that the file contains
 	Size       int64  `json:"size"`        // in bytes
-	AppVersion int    `json:"app_version"` // that a program needs to use the backup; see [Node.RequireVersion]
+	AppVersion int    `json:"app_version"` // that a program needs to use the file; see [Node.RequireVersion]
 }
 
-// Backup writes a backup of the state machine to w, for [RestoreFrom]. The backup contains every
-// command that was committed before the call. It can be taken on any member that reaches a
-// quorum, and several backups can be taken at the same time.
+// Backup writes a snapshot file of the state machine to w, for [RestoreFrom]. That is a single copy, unlike the
+// backups that the server keeps by itself. The file contains every command that was committed before the call.
+// Any member that reaches a quorum can write it, and several calls may run at the same time.
 //
 // The member takes a snapshot, unless its last one is new enough, verifies it, and copies its
-// files to w. A slow w delays nothing else, but keeps that snapshot on disk. The backup has
+// files to w. A slow w delays nothing else, but keeps that snapshot on disk. The file has
 // checksums; it is neither compressed nor encrypted. Backup doesn't flush, sync or close w.
 //
 // Backup returns when ctx ends or the node stops, even if w blocks. It then sets the write
@@ -47,7 +47,7 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
 	return BackupInfo{Index: meta.Index, Size: size, AppVersion: meta.Membership.Features.AppVersion()}, nil
 }
 
-// RestoreFrom is like [Restore] for a backup that [Node.Backup] has written. It reads r once, to
+// RestoreFrom is like [Restore] for a snapshot file that [Node.Backup] has written. It reads r once, to
 // its end. It needs no state machine: Start gives the restored state to the machine.
 //
 // The new cluster requires the same features and application version as the old one did, so a

@@ -16,8 +16,8 @@ import (
 
 // This file has the methods of Authority for the certificates of clients.
 
-// Caller describes who asks for a certificate or adds a token. The first field that is set counts. The zero
-// value stands for the program itself.
+// Caller describes who asks for a certificate or adds a cluster token. If several fields are set, only the first of
+// them is used. The zero value stands for the program itself.
 type Caller struct {
 	Certificate *x509.Certificate // the verified client certificate
 	TokenID     string            // the result of [Authority.ProvenToken]
@@ -31,7 +31,8 @@ type Caller struct {
 // token. They are refused if the credentials of c are revoked.
 func (a *Authority) For(c Caller) *Authority { return &Authority{a.node, a.keyring, c} }
 
-// origin returns the origin of what a's caller obtains.
+// origin describes the [Caller] that was passed to [Authority.For]. The cluster stores the result with each
+// certificate or cluster token that this caller obtains.
 func (a *Authority) origin(r *trust.Record) (pki.Origin, error) {
 	switch c, own := a.caller, a.keyring.Own().ID(); {
 	case c.Certificate != nil:
@@ -63,6 +64,7 @@ func (a *Authority) Issue(ctx context.Context, user string, key crypto.PublicKey
 		return nil, refused("a certificate must be valid for a positive time, not for %s", ttl)
 	}
 	return a.sign(ctx, func(r *trust.Record) ([]byte, error) {
+		// The caller is checked inside the edit, so that no revocation can come between the check and the signature.
 		origin, err := a.origin(r)
 		if err != nil {
 			return nil, err
@@ -78,10 +80,11 @@ func (a *Authority) Renew(ctx context.Context, old *x509.Certificate) ([]byte, e
 	return a.sign(ctx, func(r *trust.Record) ([]byte, error) { return r.Renew(old, a.keyring.Clock.Now()) })
 }
 
-// sign returns the result of sign once the cluster has listed it.
+// sign calls the function sign, and returns its certificate once the cluster has added the certificate to the trust
+// record, its replicated list of authorities, cluster tokens and certificates.
 func (a *Authority) sign(ctx context.Context, sign func(*trust.Record) ([]byte, error)) ([]byte, error) {
 	var chain []byte
-	err := a.node.node().ListCertificate(ctx, func(r *trust.Record) (changed bool, err error) {
+	err := a.node.node().Keyring.ListCertificate(ctx, func(r *trust.Record) (changed bool, err error) {
 		chain, err = sign(r)
 		return err == nil, err
 	})
@@ -95,8 +98,8 @@ func (a *Authority) sign(ctx context.Context, sign func(*trust.Record) ([]byte, 
 // list is up to date.
 func (a *Authority) Certificates() pki.Certificates { return a.keyring.Certificates() }
 
-// Revoke ends a client certificate for good, together with the certificates from which it was renewed and
-// all renewals of these. Servers enforce that with [Authority.CheckRevoked].
+// Revoke revokes a client certificate for good, together with the certificates from which it was renewed and all
+// renewals of these. Servers enforce that with [Authority.CheckRevoked].
 //
 // The first revocation makes the cluster require a feature, so it is refused while a member of release 0.3.0
 // is running. A member that is down can't return with that release.
@@ -118,7 +121,7 @@ func (a *Authority) revoke(
 	ctx context.Context, serial *big.Int, revoke func(*trust.Record) (pki.CertificateInfo, bool, error),
 ) (info pki.CertificateInfo, err error) {
 	why := fmt.Sprintf("the client certificate %X was revoked", serial)
-	err = a.node.node().RevokeCertificates(ctx, why, func(r *trust.Record) (changed bool, err error) {
+	err = a.node.node().Keyring.RevokeCertificates(ctx, why, func(r *trust.Record) (changed bool, err error) {
 		info, changed, err = revoke(r)
 		return changed, err
 	})
@@ -131,7 +134,8 @@ func (a *Authority) revoke(
 // RevokeAll is like [Authority.Revoke] for all client certificates, listed or not, of both authorities. It
 // empties the list. Tokens stay valid.
 func (a *Authority) RevokeAll(ctx context.Context) error {
-	return a.node.node().RevokeCertificates(ctx, "all client certificates were revoked", func(r *trust.Record) (bool, error) {
+	const why = "all client certificates were revoked"
+	return a.node.node().Keyring.RevokeCertificates(ctx, why, func(r *trust.Record) (bool, error) {
 		return r.RevokeAll(), nil
 	})
 }
@@ -149,34 +153,36 @@ func (a *Authority) Revoked(cert *x509.Certificate) bool {
 //
 // The result includes every change that this node has applied. So do later results of [Authority.Trusts].
 func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (revoked bool, err error) {
-	a.node.node().UpdateKeyring()
+	a.node.node().Keyring.Update()
 	if revoked, certain := a.keyring.Revoked(cert); certain {
 		return revoked, nil
 	}
-	if _, err := a.node.ReadAhead(ctx); err != nil { // unlike SyncKeyring, it doesn't wait for a busy state machine
+	// The certificate is either revoked, or newer than this node's list. If that can't be decided, it counts as
+	// revoked.
+	if _, err := a.node.ReadAhead(ctx); err != nil { // unlike Keyring.Sync, it doesn't wait for a busy state machine
 		return true, err
 	}
-	a.node.node().UpdateKeyring()
+	a.node.node().Keyring.Update()
 	if revoked, certain := a.keyring.Revoked(cert); certain {
 		return revoked, nil
 	}
-	if err := a.node.node().SyncKeyring(ctx); err != nil { // its error says why the newer keyring can't be used
+	if err := a.node.node().Keyring.Sync(ctx); err != nil { // its error says why the newer keyring can't be used
 		return true, err
 	}
 	return a.Revoked(cert), nil
 }
 
-// RevokeAnonymous revokes the certificates and tokens that callers without credentials have obtained, and all
-// that were obtained with these. It spares those of another member that is still in the cluster, and
-// those for whose [Caller.Address] open returns true. If open is nil, it spares none. A server calls it
+// RevokeAnonymous revokes the certificates and cluster tokens that callers without credentials have obtained, and all
+// that were obtained with these. It keeps those that were obtained through another member that is still in the
+// cluster, and those for whose [Caller.Address] open returns true. If open is nil, it spares none. A server calls it
 // periodically on each member. It returns at once if there is nothing to do.
 func (a *Authority) RevokeAnonymous(ctx context.Context, open func(address string) bool) error {
-	return a.node.node().RevokeAnonymous(ctx, open)
+	return a.node.node().Keyring.RevokeAnonymous(ctx, open)
 }
 
-// ProveToken returns a proof that the sender of request has a token, for a connection on which [TokenTLS] can't
-// be used. The proof doesn't reveal the token. Whoever sees it can repeat the same request.
-// Errors: ErrConfig if the token can't be parsed.
+// ProveToken returns a proof that the sender of request has a cluster token, for a connection on which [TokenTLS] can't
+// be used. The proof doesn't reveal the token. Whoever sees it can repeat the same request. Errors: ErrConfig if the
+// token can't be parsed.
 func ProveToken(token string, request []byte) (proof string, err error) {
 	t, err := parseToken(token)
 	if err != nil {
@@ -185,9 +191,9 @@ func ProveToken(token string, request []byte) (proof string, err error) {
 	return t.Prove(request), nil
 }
 
-// ProvenToken returns the ID of the token with which [ProveToken] has made a proof for request. It returns ""
+// ProvenToken returns the ID of the cluster token with which [ProveToken] has made a proof for request. It returns ""
 // if the proof is wrong or the token is not valid.
 func (a *Authority) ProvenToken(request []byte, proof string) (id string) {
-	a.node.node().UpdateKeyring()
+	a.node.node().Keyring.Update()
 	return a.keyring.Proven(request, proof)
 }

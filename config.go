@@ -99,7 +99,7 @@ type Config struct {
 	ElectionTimeout time.Duration
 
 	// Policy is the policy of the cluster while this node leads. Settings that were changed
-	// with [Node.SetPolicy] take precedence.
+	// with [Node.SetPolicy] take precedence, and the node logs a warning for each that differs.
 	Policy cluster.Policy
 
 	// Features lists the features that this version of the program supports; see
@@ -181,13 +181,11 @@ type Config struct {
 	// Default: never.
 	Confidential func() bool
 
-	// Answer handles a request (a question) that a member sends with [Node.Ask]. Answer may be
-	// called before Start returns, and concurrently, with up to 64 calls per sender. ctx ends
-	// when the sender stops waiting or this node closes; Close waits for all calls. Answer may
-	// retain the question slice. If Answer's error wraps ErrRefused, the sender gets
-	// ErrRefused with that text, but no [RefusedError]. Any other error arrives as an
-	// [*AnswerError] with the same text. Answers have the same maximum size as questions.
-	// Default: all questions are refused.
+	// Answer handles a request that a member sends with [Node.Ask]. Answer may be called before Start returns, and
+	// concurrently, with up to 64 calls per sender. ctx ends when the sender stops waiting or this node closes; Close
+	// waits for all calls. Answer may retain the question slice. If Answer's error wraps ErrRefused, the sender gets
+	// ErrRefused with that text, but no [RefusedError]. Any other error arrives as an [*AnswerError] with the same
+	// text. Answers have the same maximum size as questions. Default: all questions are refused.
 	//
 	// Members may run different releases. So a question should begin with a type tag, and
 	// Answer should refuse unknown types, as [RequestMux] does.

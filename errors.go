@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
+	"github.com/musterhq/muster/internal/node/statehash"
 	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/diskio"
@@ -26,36 +27,36 @@ import (
 var (
 	// ErrUnknownOutcome means that no response came in time, so that the request may have
 	// happened, may still happen, or may not. Repeat it only if a second time does no harm.
-	ErrUnknownOutcome = node.ErrUnknownOutcome
+	ErrUnknownOutcome = outcome.ErrUnknownOutcome
 
 	// ErrNotLeader means that there was no leader for the request. It did not happen.
-	ErrNotLeader = node.ErrNotLeader
+	ErrNotLeader = outcome.ErrNotLeader
 
 	// ErrOverloaded means that too many requests are waiting, or that the state machine would not
 	// get to the command before the deadline. The request did not happen.
-	ErrOverloaded = node.ErrOverloaded
+	ErrOverloaded = outcome.ErrOverloaded
 
 	// ErrDiskFull means that the disk of this member is full, or that a quota is used up. The
 	// request did not happen. The member accepts writes again when there is space.
-	ErrDiskFull = node.ErrDiskFull
+	ErrDiskFull = outcome.ErrDiskFull
 
 	// ErrInCallback means that the state machine has called a method that would wait for the
 	// state machine, such as Propose. The request did not happen, unless the error is also an
 	// ErrUnknownOutcome: a node notices the first such Propose only when it has blocked the state
 	// machine for a heartbeat interval or two.
-	ErrInCallback = node.ErrInCallback
+	ErrInCallback = outcome.ErrInCallback
 
 	// ErrNotMember means that this node is in no cluster yet. Node.Why says what it waits for.
-	ErrNotMember = node.ErrNotMember
+	ErrNotMember = outcome.ErrNotMember
 
 	// ErrRefused means that a membership change was refused. It did not happen.
-	ErrRefused = node.ErrRefused
+	ErrRefused = outcome.ErrRefused
 
 	// ErrRemoved means that this node was removed from its cluster for good.
 	ErrRemoved = member.ErrRemoved
 
 	// ErrStopped means that the node was closed or has failed; see Node.Err.
-	ErrStopped = node.ErrStopped
+	ErrStopped = outcome.ErrStopped
 
 	// ErrConfig means that the configuration is invalid. Nothing was started or written.
 	ErrConfig = errors.New("configuration")
@@ -92,15 +93,15 @@ var (
 	// fails. The files are closed, and the lock of the data directory is released, when the disk
 	// works again or the process ends. As after a crash, everything acknowledged is kept. Such an
 	// error is also an ErrDisk.
-	ErrStalled = node.ErrStalled
+	ErrStalled = outcome.ErrStalled
 
-	// ErrUnreachable means that there is no connection to the member that a question is for. The
-	// question was not sent.
-	ErrUnreachable = node.ErrUnreachable
+	// ErrUnreachable means that there is no connection to the member that a request is for. The
+	// request was not sent.
+	ErrUnreachable = outcome.ErrUnreachable
 
-	// ErrTooLarge means that a command exceeds Config.MaxCommandBytes, or a question the limit of
+	// ErrTooLarge means that a command exceeds Config.MaxCommandBytes, or a request the limit of
 	// [Node.Ask]. It did not happen.
-	ErrTooLarge = node.ErrTooLarge
+	ErrTooLarge = outcome.ErrTooLarge
 )
 
 // AnswerError is the error that another member's [Config.Answer] returned.
@@ -139,7 +140,7 @@ func classify(err error) error {
 	case err == nil, is(ErrRemoved, ErrData, ErrDisk):
 		return err
 	case errors.As(err, &corrupt), is(member.ErrCorrupt, snapshot.ErrDamaged, snapshot.ErrInvalid,
-		statemachine.ErrDamaged, damage.ErrRecurring, node.ErrReplayDiffers,
+		statemachine.ErrDamaged, damage.ErrRecurring, statehash.ErrReplayDiffers,
 		datadir.ErrInUse, datadir.ErrForeign, datadir.ErrOtherNode, datadir.ErrDamaged, datadir.ErrAssembling, datadir.ErrOccupied,
 		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, member.ErrPin, member.ErrUnsupported):
 		return fmt.Errorf("%w: %w", ErrData, err)
@@ -157,7 +158,7 @@ func whyStopped(err error, name string) event.Reason {
 	withFix := func(why func(string, diagnose.Advice) event.Reason, refusal wire.RefusalCode) event.Reason {
 		fix := diagnose.Fix(refusal, name)
 		// The error ends with the same advice, for the log.
-		return why(strings.TrimSuffix(err.Error(), "; "+member.ErrorText(string(fix))), fix)
+		return why(strings.TrimSuffix(err.Error(), "; "+string(fix)), fix)
 	}
 	switch {
 	case errors.Is(err, ErrRemoved):
@@ -172,7 +173,7 @@ func whyStopped(err error, name string) event.Reason {
 		return diagnose.DiskFailed(err.Error())
 	case errors.Is(err, ErrNeedsRepair):
 		return diagnose.DataDamagedRepairable(err.Error())
-	case errors.Is(err, node.ErrReplayDiffers):
+	case errors.Is(err, statehash.ErrReplayDiffers):
 		return diagnose.ReplayDiffersStopped(err.Error())
 	case errors.Is(err, ErrData):
 		return diagnose.DataDamaged(err.Error())

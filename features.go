@@ -22,7 +22,9 @@ import (
 // After an error the feature must not be used, and Require may be called again. ErrRefused
 // names the members that are down or lack the feature. After other errors, some members may
 // have recorded the feature already.
-func (n *Node) Require(ctx context.Context, f cluster.Feature) error { return n.node().Require(ctx, f) }
+func (n *Node) Require(ctx context.Context, f cluster.Feature) error {
+	return n.node().Features.Require(ctx, f)
+}
 
 // SupportedVersion returns the highest application version that all members support, which is
 // the lowest [Config.AppVersion] among them. It asks every member, including the learners.
@@ -31,7 +33,7 @@ func (n *Node) Require(ctx context.Context, f cluster.Feature) error { return n.
 // ErrRefused names the members that don't respond. The other errors are those of
 // [Node.ReadIndex].
 func (n *Node) SupportedVersion(ctx context.Context) (int, error) {
-	return n.node().SupportedVersion(ctx)
+	return n.node().Features.SupportedVersion(ctx)
 }
 
 // RequireVersion makes the cluster require the application version v or a higher one, for good.
@@ -61,7 +63,7 @@ func (n *Node) RequireVersion(ctx context.Context, v int) error {
 // member knows. Commands of that version are safe to propose. RequiredVersion never blocks. It
 // may return a lower version while this member lags or has just started; after
 // [Node.ReadIndex] it is up to date. So Apply must not depend on it.
-func (n *Node) RequiredVersion() int { return n.node().RequiredVersion() }
+func (n *Node) RequiredVersion() int { return n.node().Features.RequiredVersion() }
 
 // features returns the features of the library and of the program, with its application version.
 func (c Config) features() cluster.Features {

@@ -6,14 +6,15 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 )
 
-// warnOfMoveToToken logs a warning if a member of a cluster without a token starts with one. The token may
-// have come from a variable that was meant for the commands, and the move can't be undone once it has ended.
+// warnOfMoveToToken logs a warning if a member of a cluster without a cluster token starts with one. The token may
+// have come from a variable in the environment that was meant only for the command-line client. Once the whole
+// cluster has switched to the token, it can't switch back.
 func (s *starting) warnOfMoveToToken() {
 	if s.cfg.Token == "" || s.state.TokenOnly() {
 		return
 	}
 	source := cmp.Or(s.cfg.TokenSource, "its configuration")
-	text := "this member has run without a token, and now has one from " + source + ": "
+	text := "this member has run without a cluster token, and now has one from " + source + ": "
 	if len(member.LastMembership(&s.state, s.disk.Disk).Members) == 1 {
 		text += "as the only member, it moves its cluster to the token now, for good. It will not start without a token again, " +
 			"and refuses nodes without one. If you didn't intend that, save a snapshot, and restore it without the token"

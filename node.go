@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -69,12 +70,18 @@ func (n *Node) Commit(ctx context.Context, command []byte) (index uint64, err er
 	return n.node().Commit(ctx, command)
 }
 
-// Ask sends a question to the [Config.Answer] function of a member, which may be this one,
-// and returns the answer. The question and the answer are each limited to 4 MiB. The
-// question uses the connections between members, with the same protection by TLS and join
-// token. It costs one round trip and no sync, and is never sent twice. Questions may
-// overtake each other, and the other member may not have applied what this one has; call
-// ReadIndex there if that matters.
+// CommitAll commits several commands, and returns the highest of their log indexes. It is much cheaper than concurrent
+// calls of [Node.Commit], but like them it promises no order and is not atomic. After [ErrUnknownOutcome], any of the
+// commands may be applied. After another error, none is.
+func (n *Node) CommitAll(ctx context.Context, commands [][]byte) (index uint64, err error) {
+	return n.node().CommitAll(ctx, commands)
+}
+
+// Ask sends a request to the [Config.Answer] function of a member, which may be this one, and returns the response. The
+// request and the response are each limited to 4 MiB. The request uses the connections between members, with the same
+// protection by TLS and join token. It costs one round trip and no sync, and is never sent twice. Questions may
+// overtake each other, and the other member may not have applied what this one has; call ReadIndex there if that
+// matters.
 //
 // Errors: with ErrNotMember, ErrRefused, ErrUnreachable, ErrOverloaded, ErrTooLarge and
 // ErrStopped the question was not answered. ErrRefused means that there is no such member, or
@@ -177,7 +184,7 @@ func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []stri
 // why is a comment that is recorded with the change. SetPolicy may be called on any member.
 // ErrRefused says what is wrong with the settings.
 func (n *Node) SetPolicy(ctx context.Context, settings map[string]string, why string) error {
-	return n.node().SetPolicy(ctx, settings, why)
+	return n.node().SetPolicy(ctx, setting.Portable(settings), why)
 }
 
 // Plan returns the membership changes that the cluster would make next, with reasons. It
@@ -242,11 +249,13 @@ func (n *Node) Stop(ctx context.Context) error {
 // In a callback, such as Config.OnEvent or a method of the state machine, Close returns nil
 // without waiting. [Node.Done] is then closed after the callback has returned.
 func (n *Node) Close() error {
+	// Closing waits for all callbacks, so a callback that waited here would wait for itself.
 	if current := n.node(); current.InCallback() || n.run.first.InCallback() {
 		current.BeginClose()
 		go n.Close() //nolint:errcheck // Node.Err returns the error
 		return nil
 	}
+	// Close the first runtime before looking for a second one, which a running repair could still start.
 	err := n.run.first.Close()
 	if second := n.run.second.Load(); second != nil {
 		err = second.Close()

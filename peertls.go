@@ -65,9 +65,9 @@ type PeerTLS struct {
 	// with TLS, it also accepts and uses plain text until it has reached all members with TLS. From
 	// then on it refuses plain text, also after a restart. See [Node.MovingToTLS].
 	Rolling bool
-	// PlainPeers says that other members may still speak plain text. With Rolling, it lets a node that
-	// has no record take part in a move, for example a new node. It has no effect on a member that has
-	// refused plain text before.
+	// PlainPeers says that other members may still speak plain text. With Rolling, it lets a node whose data
+	// directory doesn't say whether it uses TLS take part in the cluster's move from plain text to TLS, for example a
+	// new node. It has no effect on a member that has refused plain text before.
 	PlainPeers bool
 }
 
@@ -92,40 +92,40 @@ func (p PeerTLS) port() certs.Port {
 }
 
 func (p PeerTLS) faults(fault func(string, ...any)) {
-	const peerFiles = "Config.PeerTLS.CertFile, Config.PeerTLS.KeyFile and Config.PeerTLS.CAFile"
+	const peerFiles = "{--peer-tls-cert}, {--peer-tls-key} and {--peer-tls-ca}"
 	if len(p.AllowedCNs) > 0 && len(p.AllowedHostnames) > 0 {
-		fault("both Config.PeerTLS.AllowedCNs and Config.PeerTLS.AllowedHostnames: choose one")
+		fault("both {--peer-cert-allowed-cn} and {--peer-cert-allowed-hostname}: choose one")
 	}
 	if len(p.AllowedHostnames) > 0 && strings.TrimSpace(strings.Join(p.AllowedHostnames, "")) == "" {
-		fault("Config.PeerTLS.AllowedHostnames has only empty names, so no member would be accepted")
+		fault("{--peer-cert-allowed-hostname} has only empty names, so no member would be accepted")
 	}
 	if p.Verify != nil && !p.mutual() {
 		fault("Config.PeerTLS.Verify requires an authority of the cluster: set Config.PeerTLS.Source, or " + peerFiles)
 	}
 	if p.Source != nil {
 		if p.Auto || p.port().Files != (certs.Files{}) {
-			fault("Config.PeerTLS.Source replaces Config.PeerTLS.Auto and all files: set only one of these")
+			fault("Config.PeerTLS.Source replaces {--peer-auto-tls} and all files: set only one of these")
 		}
 		return
 	}
 	if p.files() && (p.CertFile == "" || p.KeyFile == "" || p.CAFile == "" && !p.SystemRoots) {
-		fault(peerFiles + ": set all three, or none; Config.PeerTLS.SystemRoots replaces the third")
+		fault(peerFiles + ": set all three, or none; {--peer-tls-system-roots} replaces the third")
 	}
 	if p.SystemRoots && (p.CAFile != "" || p.CertFile == "") {
-		fault("Config.PeerTLS.SystemRoots requires Config.PeerTLS.CertFile and Config.PeerTLS.KeyFile, " +
-			"and replaces Config.PeerTLS.CAFile")
+		fault("{--peer-tls-system-roots} requires {--peer-tls-cert} and {--peer-tls-key}, " +
+			"and replaces {--peer-tls-ca}")
 	}
 	if (p.ClientCertFile == "") != (p.ClientKeyFile == "") {
-		fault("Config.PeerTLS.ClientCertFile and Config.PeerTLS.ClientKeyFile: set both, or none")
+		fault("{--peer-tls-client-cert} and {--peer-tls-client-key}: set both, or none")
 	}
 	if p.ClientCertFile != "" && !p.files() {
-		fault("Config.PeerTLS.ClientCertFile requires " + peerFiles)
+		fault("{--peer-tls-client-cert} requires " + peerFiles)
 	}
 	if p.Auto && p.files() {
-		fault("both Config.PeerTLS.Auto and files (" + peerFiles + "): choose one")
+		fault("both {--peer-auto-tls} and files (" + peerFiles + "): choose one")
 	}
 	if !p.files() && (p.CRLFile != "" || len(p.AllowedCNs) > 0 || len(p.AllowedHostnames) > 0) {
-		fault("Config.PeerTLS.CRLFile, Config.PeerTLS.AllowedCNs and Config.PeerTLS.AllowedHostnames require " + peerFiles)
+		fault("{--peer-crl-file}, {--peer-cert-allowed-cn} and {--peer-cert-allowed-hostname} require " + peerFiles)
 	}
 }
 
@@ -150,7 +150,8 @@ func (p PeerTLS) load(wall clock.Clock) (*certs.Port, error) {
 	return &port, nil
 }
 
-// secure adds the configured TLS to the network of the node. It warns if a token is about to replace these settings.
+// secure adds the configured TLS to the network of the node. It warns if a cluster token is about to replace these
+// settings.
 func (s *starting) secure(nc *node.Config) {
 	s.warnOfMoveToToken()
 	p, mode := s.cfg.PeerTLS, s.state.PeerMode
@@ -159,6 +160,8 @@ func (s *starting) secure(nc *node.Config) {
 		return
 	}
 	var move *transport.Move
+	// The TLS mode stored in the data directory overrides the configuration. Otherwise a setting left over from the
+	// move to TLS would allow plain text again.
 	if p.Rolling && (mode == member.PlainPeers || mode == "" && p.PlainPeers) {
 		move, nc.MovesToTLS = new(transport.Move), true
 	}
@@ -168,4 +171,4 @@ func (s *starting) secure(nc *node.Config) {
 
 // MovingToTLS reports whether the node has TLS for its peers, but still accepts plain text because other
 // members may need it; see [PeerTLS.Rolling]. It never blocks.
-func (n *Node) MovingToTLS() bool { return n.node().MovingToTLS() }
+func (n *Node) MovingToTLS() bool { return n.node().TLSMove.Active() }

@@ -63,7 +63,8 @@ type Inspection struct {
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
 func (r *Inspection) Role() cluster.Role { return (*recovery.Report)(r).Role() }
 
-// NeedsOutdated reports whether [ForceNewOptions.Outdated] overrides the reason in Unfit.
+// NeedsOutdated reports whether [ForceNew] refuses this directory for a reason, given in the field Unfit, that
+// setting [ForceNewOptions.Outdated] overrides.
 func (r *Inspection) NeedsOutdated() bool { return (*recovery.Report)(r).NeedsOutdated() }
 
 // LacksWrites reports whether the cluster has stopped because this member lacks acknowledged writes that another
@@ -153,6 +154,8 @@ func recoveryTime(c clock.Clock) time.Time {
 // LastStart returns the time at which the node in dir was last started, or was restored if it has not
 // run yet. It returns the zero time if dir has no node or can't be read. Unlike [Inspect], it opens no
 // file, so it also works if the node runs or is damaged.
+//
+// Deprecated: Only muster itself needs it, to choose between its own files and etcd's in a data directory.
 func LastStart(dir string) time.Time {
 	t, _, _ := datadir.LastStart(fsys.OS, dir)
 	return t

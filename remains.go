@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
@@ -32,6 +34,8 @@ type Remains struct {
 	Alone bool
 	// BetterCopy is the name of a member that is known to hold acknowledged writes that this node lacks, or "".
 	BetterCopy string
+	// Features lists the features that the node is known to require.
+	Features cluster.Features
 	// Damage lists the damage outside MachineDir.
 	Damage []error
 
@@ -71,6 +75,7 @@ func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
 		LastIndex:  read.Last,
 		OpenEnd:    read.OpenEnd || read.Log.Doubt().Damaged,
 		Alone:      read.Alone,
+		Features:   slices.Concat(read.State.Features, read.Membership.Features.Without(read.State.Features)),
 		Damage:     read.Damage(),
 		dir:        d,
 		read:       read,

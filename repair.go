@@ -15,21 +15,22 @@ import (
 // Repairs returns how often damage was found in this node's data directory, and how often it was
 // repaired. Both numbers are kept across restarts. Repairs never blocks.
 func (n *Node) Repairs() (found, repaired uint64) {
-	r := n.run.journal.Record()
+	r := n.run.repairs.Record()
 	return r.Found, r.Repaired
 }
 
-// running holds the runtime of a [Node]. If the data directory can be repaired only with the help
-// of other members, an idle runtime runs first, and the member's runtime replaces it.
+// running holds the runtime of a [Node]: the internal node to which its methods delegate. If the data directory can
+// be repaired only with the help of other members, running first holds an idle placeholder, and the real runtime
+// after the repair.
 type running struct {
 	first   *node.Node
 	second  atomic.Pointer[node.Node] // set before first ends, or never
 	done    <-chan struct{}
-	journal *damage.Journal
+	repairs *damage.Tracker
 	keyring *trust.Keyring // nil without a token
 }
 
-// node returns the current runtime.
+// node returns the internal node to which the methods of [Node] currently delegate.
 func (n *Node) node() *node.Node {
 	if second := n.run.second.Load(); second != nil {
 		return second
@@ -49,12 +50,14 @@ func (s *starting) startRepair(nc node.Config) *Node {
 		}
 	}
 	done := make(chan struct{})
-	n := &Node{run: &running{done: done, journal: nc.Journal, keyring: nc.Keyring}, addr: nc.Self.PeerAddr}
+	n := &Node{run: &running{done: done, repairs: nc.Repairs, keyring: nc.Keyring}, addr: nc.Self.PeerAddr}
 	n.run.first = node.StartIdle(nc, func(ctx context.Context, report func(event.Reason)) error {
 		second, err := s.repairAndStart(ctx, nc, report)
 		if err != nil {
 			s.undo()
 		}
+		// Store the new runtime before the idle one ends. Otherwise Done would report a stop, and Close could miss
+		// it.
 		n.run.second.Store(second)
 		return err
 	})
@@ -86,6 +89,7 @@ func (s *starting) repairAndStart(ctx context.Context, nc node.Config, report fu
 	if nc.Listeners, err = s.listen(listen); err != nil {
 		return nil, err
 	}
+	// The repair may have given the node a new identity. It must not vote under the old one.
 	s.setDisk(&nc)
 	return node.Start(nc)
 }

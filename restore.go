@@ -3,7 +3,6 @@ package muster
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net"
 	"os"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/recovery"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // Restoration is the result of Restore and RestoreFrom.
@@ -29,7 +29,7 @@ type RestoreOptions struct {
 	Name    string // name of the member, as in Config. Default: the host name
 	Cluster string // name of the new cluster, as in Config. Default "muster", or with RestoreFrom the old name
 
-	// Source identifies the content of the backup, for example by its checksum. Nodes found a
+	// Source identifies the content of the snapshot, for example by its checksum. Nodes found a
 	// cluster together only if it is equal, so equal values must mean equal states. Default: a
 	// checksum of the files that the callback writes. Set it if their bytes vary between calls.
 	Source string
@@ -39,34 +39,34 @@ type RestoreOptions struct {
 	Seeds string
 }
 
-// Restore creates the data directory of a founder of a new cluster from a backup. Call it for
-// one node, or with the same backup for several. Then start all nodes with their usual Config,
+// Restore creates the data directory of a founder of a new cluster from a snapshot. Call it for
+// one node, or with the same snapshot for several. Then start all nodes with their usual Config,
 // the others with empty directories. When all seeds, or Config.Expect nodes, have responded, the
 // restored nodes found one cluster, and the empty nodes join it. A node without seeds or
 // discovery founds the cluster alone, at once.
 //
-// A restored node doesn't serve while a peer holds another backup or is in the old cluster;
+// A restored node doesn't serve while a peer holds another snapshot or is in the old cluster;
 // [Node.Why] explains that. The new cluster has a new ID, so that members of the old one are
 // refused. Its terms are above those of the old one; see [Node.Lead].
 //
-// For a backup that [Node.Backup] has written, use [RestoreFrom].
+// For a snapshot that [Node.Backup] has written, use [RestoreFrom].
 //
-// The callback image is called with an empty directory. The callback writes the same files
+// The callback write is called with an empty directory. The callback writes the same files
 // there as [statemachine.Machine.Checkpoint], and returns the index of that state, which is
 // at least 2.
 //
 // dir must have no files of a node. It is complete and durable when Restore returns. After
-// an error or a crash, Restore can be called again. No node starts on a part of the data. If image
+// an error or a crash, Restore can be called again. No node starts on a part of the data. If write
 // fails, Restore leaves a missing or empty dir as it was, so a node that is started there has no data.
-// Errors: ErrData, ErrDisk, ErrConfig, and those of image.
-func Restore(dir string, opt RestoreOptions, image func(dir string) (index uint64, err error)) (Restoration, error) {
-	return RestoreContext(context.Background(), dir, opt, image)
+// Errors: ErrData, ErrDisk, ErrConfig, and those of write.
+func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint64, err error)) (Restoration, error) {
+	return RestoreContext(context.Background(), dir, opt, write)
 }
 
 // RestoreContext is like [Restore], but returns the error of ctx and changes nothing if ctx has already
-// ended. It doesn't interrupt image, which should watch ctx itself.
+// ended. It doesn't interrupt write, which should watch ctx itself.
 func RestoreContext(
-	ctx context.Context, dir string, opt RestoreOptions, image func(dir string) (index uint64, err error),
+	ctx context.Context, dir string, opt RestoreOptions, write func(dir string) (index uint64, err error),
 ) (Restoration, error) {
 	opt.Cluster = cmp.Or(opt.Cluster, "muster")
 	checked, err := opt.check(dir)
@@ -74,7 +74,7 @@ func RestoreContext(
 		return Restoration{}, err
 	}
 	checked.FS = fsys.FromContext(ctx)
-	r, err := recovery.Restore(dir, checked, image)
+	r, err := recovery.Restore(dir, checked, write)
 	return Restoration(r), classify(err)
 }
 
@@ -84,30 +84,33 @@ func RestoreContext(
 //
 // The result is durable when Retire returns. After an error or a crash, call it again to finish
 // what it began; no node starts on a part of the files. Errors: ErrData if the node runs, ErrDisk.
+//
+// Deprecated: Only muster itself needs it, for commands that restore into a directory that holds an older node. Move
+// the data directory instead.
 func Retire(dir, name string) (moved bool, err error) {
 	moved, err = datadir.Retire(fsys.OS, dir, name)
 	return moved, classify(err)
 }
 
 // check returns the options for a restore to dir with the default name filled in, or an ErrConfig.
-func (opt RestoreOptions) check(dir string) (recovery.RestoreOptions, error) {
-	out := recovery.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster, Source: opt.Source, Seeds: addrs(opt.Seeds)}
+func (opt RestoreOptions) check(dir string) (recovery.Founder, error) {
+	out := recovery.Founder{Name: opt.Name, Cluster: opt.Cluster, Source: opt.Source, Seeds: addrs(opt.Seeds)}
 	var faults []error
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
+	fault := func(format string, args ...any) { faults = append(faults, wording.Errorf(format, args...)) }
 	if dir == "" {
 		fault("no directory to restore to")
 	}
 	if out.Name == "" {
 		var err error
 		if out.Name, err = os.Hostname(); err != nil {
-			fault("this machine has no host name; set RestoreOptions.Name: %w", err)
+			fault("this machine has no host name; set {restore --name}: %w", err)
 		}
 	}
-	checkText(fault, "RestoreOptions.Name", out.Name, maxName)
-	checkText(fault, "RestoreOptions.Cluster", out.Cluster, maxName)
+	checkText(fault, "{restore --name}", out.Name, maxName)
+	checkText(fault, "{restore --cluster}", out.Cluster, maxName)
 	for _, seed := range out.Seeds {
 		if _, _, err := net.SplitHostPort(seed); err != nil {
-			fault("RestoreOptions.Seeds: %w", err)
+			fault("{restore --seeds}: %w", err)
 		}
 	}
 	return out, configError(faults)

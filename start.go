@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/network/certs"
@@ -28,6 +29,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/timeline"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -51,6 +53,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
+	// Refuse before the directory is created, so that a mistyped path leaves no new identity behind.
 	if _, err := fs.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) && cfg.noStartMode() {
 		return nil, configError([]error{errNoWay})
 	}
@@ -62,6 +65,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 		return nil, err
 	}
 	s := &starting{cfg: cfg, machine: machine, fs: fs, room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
+	s.guard = compare.FromContext(ctx)
 	s.peerPort, s.clock = peerPort, clock.FromContext(ctx)
 	s.descriptors = descriptors.FromContext(ctx)
 	slow := time.AfterFunc(slowStart, func() {
@@ -99,6 +103,7 @@ type starting struct {
 	descriptors *descriptors.Pool
 	peerPort    *certs.Port        // nil without Config.PeerTLS
 	timeline    *timeline.Timeline // nil unless the server traces requests
+	guard       *compare.Guard     // nil unless the server starts the node
 }
 
 // undo closes everything that Start has opened, after Start has failed.
@@ -116,7 +121,8 @@ func (s *starting) warnOfDoubt() {
 	}
 	text := "the log ended in an incomplete record, which was dropped; that is normal after a crash during a write"
 	if log.Doubt().Damaged {
-		text = "the end of the log is damaged, and may have held acknowledged writes; if no leader is elected, run `muster why`"
+		text = wording.Expand("the end of the log is damaged, and may have held acknowledged writes; " +
+			"if no leader is elected, run `muster why`")
 	}
 	s.cfg.Logger.Warn(text, "last_index", log.LastIndex())
 }
@@ -143,9 +149,12 @@ func (s *starting) start() (*Node, error) {
 		}
 	}
 	nc := s.nodeConfig()
-	if nc.Started = s.clock.Now(); s.state.Restored != nil {
+	nc.Started = s.clock.Now()
+	if s.state.Restored != nil {
 		nc.Started = recoveryTime(s.clock)
 	}
+	// secure wraps the network in TLS, so it must come before listen. Otherwise the listeners would accept plain
+	// text.
 	s.secure(&nc)
 	if nc.Keyring, err = s.openKeyring(); err != nil {
 		return nil, err
@@ -162,8 +171,10 @@ func (s *starting) start() (*Node, error) {
 		nc.ListenFor = listenFor
 	}
 	nc.Self.ClientAddr, nc.Self.ClientMore, _ = strings.Cut(cfg.ClientAdvertise, ",")
+	// useStored looks this member up by the ID that setDisk sets.
 	s.setDisk(&nc)
 	s.useStored(&nc)
+	// This member may have lost its vote, entries or state, so it takes no part in Raft before its repair.
 	if s.disk.NeedsPeers() {
 		return s.startRepair(nc), nil
 	}
@@ -171,11 +182,12 @@ func (s *starting) start() (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Node{run: &running{first: n, done: n.Done(), journal: nc.Journal, keyring: nc.Keyring}, addr: nc.Self.PeerAddr}, nil
+	return &Node{run: &running{first: n, done: n.Done(), repairs: nc.Repairs, keyring: nc.Keyring}, addr: nc.Self.PeerAddr}, nil
 }
 
 // accept returns an error if a node with this state must not start with the configuration.
 func (s *starting) accept(state *member.State) error {
+	// This runs before the log and the state machine are opened, so a program that lacks a feature changes neither.
 	if err := state.CheckFeatures(s.cfg.features()); err != nil {
 		return err
 	}
@@ -206,7 +218,8 @@ func (s *starting) listen(addresses []string) (listeners []net.Listener, err err
 	return listeners, nil
 }
 
-// nodeConfig returns the configuration of the runtime, without its addresses and what setDisk sets.
+// nodeConfig returns the configuration of the internal node. The caller must add the addresses, and call setDisk to
+// add the stores and the identity.
 func (s *starting) nodeConfig() node.Config {
 	cfg, dir := s.cfg, s.disk.Dir
 	nonce := make([]byte, 16)
@@ -222,11 +235,11 @@ func (s *starting) nodeConfig() node.Config {
 		SnapshotLogBytes: cfg.SnapshotLogBytes, MaxPendingBytes: cfg.MaxPendingBytes,
 	},
 		SnapshotRate: cfg.SnapshotSendBytesPerSecond, MaxCommandBytes: cfg.MaxCommandBytes,
-		HashInterval: cmp.Or(cfg.HashInterval, 10*time.Second),
-		Network:      cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
+		HashInterval: cmp.Or(cfg.HashInterval, 10*time.Second), Guard: s.guard,
+		Network: cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
 		DiskSpace: diskSpace(cfg, dir), Room: s.room, Descriptors: s.descriptors,
 		Answer: cfg.Answer, PeerHTTP: cfg.PeerHTTP, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.timeline,
-		Dir: dir, Journal: s.disk.Journal, ScrubInterval: cfg.ScrubInterval, Clock: s.clock,
+		Dir: dir, Repairs: s.disk.Repairs, ScrubInterval: cfg.ScrubInterval, Clock: s.clock,
 		RefusedError: func(code, reason string) error { return &RefusedError{code, reason} },
 		AnswerError:  func(from cluster.NodeID, text string) error { return &AnswerError{from, text} },
 	}

@@ -8,19 +8,18 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/node/member"
 )
 
 // TestAdviceOfAStoppedNode: the error names a field of Config, and the reason gives the same
-// advice only once, with the flag.
+// advice only once.
 func TestAdviceOfAStoppedNode(t *testing.T) {
 	stored := "a copy is running; " + string(diagnose.Fix(wire.RefusedRolledBack, "n1"))
-	err := fmt.Errorf("%w: %s", ErrRolledBack, member.ErrorText(stored))
+	err := fmt.Errorf("%w: %s", ErrRolledBack, stored)
 	if text := err.Error(); strings.Contains(text, "--") || !strings.Contains(text, "Config.JoinOnly") {
 		t.Errorf("the error is: %s", text)
 	}
 	r := whyStopped(err, "n1")
-	if r.Code != event.CodeRolledBack || !strings.HasSuffix(r.Text, "a copy is running") || !strings.Contains(r.WayOut, "--join-only") {
+	if r.Code != event.CodeRolledBack || !strings.HasSuffix(r.Text, "a copy is running") || !strings.Contains(r.WayOut, "Config.JoinOnly") {
 		t.Errorf("the reason is: %+v", r)
 	}
 }

@@ -5,20 +5,20 @@ import (
 
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/setting"
 )
 
-// useStored replaces the cluster name and the peer address in nc by those from the data directory,
-// as Config.KeepClusterName and Config.Readvertise ask.
+// useStored replaces the cluster name and the peer address in the runtime's configuration nc by those from the data
+// directory, as Config.KeepClusterName and Config.Readvertise ask.
 func (s *starting) useStored(nc *node.Config) {
 	if s.cfg.KeepClusterName {
 		var pin member.Pin
 		if s.disk.Pin != nil {
 			_, _ = s.disk.Pin.LoadPin(&pin) // the member reports a pin that can't be read
 		}
-		nc.ConfiguredCluster, nc.Cluster = nc.Cluster, cmp.Or(s.state.ClusterName(), pin.Cluster, nc.Cluster)
-		if nc.Cluster != nc.ConfiguredCluster {
-			s.cfg.Logger.Info("this node keeps the name of its cluster", "cluster", nc.Cluster, "configured", nc.ConfiguredCluster)
-		}
+		stored := cmp.Or(s.state.ClusterName(), pin.Cluster)
+		nc.ConfiguredCluster = nc.Cluster
+		nc.Cluster = new(setting.Overrides).Resolve(s.cfg.Logger, "cluster", nc.Cluster, stored)
 	}
 	if s.cfg.Readvertise == nil || s.state.Restored != nil {
 		return

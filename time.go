@@ -20,4 +20,4 @@ import (
 // until the node has run for ten minutes without a jump of the clock. A clock after the year 2261 is never used.
 //
 // [Node.Why] reports a clock that is not used.
-func (n *Node) CommandTime(ctx context.Context) time.Time { return n.node().CommandTime(ctx) }
+func (n *Node) CommandTime(ctx context.Context) time.Time { return n.node().Clocks.CommandTime(ctx) }

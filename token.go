@@ -9,11 +9,12 @@ import (
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
 )
 
-// NewToken returns a random token for [Config.Token] that expires after ttl, or never if ttl
-// is 0. Nodes can found a new cluster with it. For an existing cluster, call [Authority.AddToken].
+// NewToken returns a random cluster token for [Config.Token] that expires after ttl, or never if ttl is 0. Nodes can
+// found a new cluster with it. For an existing cluster, call [Authority.AddToken].
 //
 // Whoever has a valid token can join the cluster, and so read and change all its data.
 func NewToken(ttl time.Duration) string {
@@ -23,9 +24,9 @@ func NewToken(ttl time.Duration) string {
 	return trust.NewToken(time.Now().Add(ttl).Add(time.Second - 1)) // a token stores whole seconds
 }
 
-// ParseToken returns the ID and the expiry of a token. It ignores white space and a byte order
-// mark. An error is an ErrConfig that says whether the token is empty, cut short, too long,
-// mistyped or no token at all. It never contains the token.
+// ParseToken returns the ID and the expiry of a cluster token. It ignores white space and a byte order mark. An error
+// is an ErrConfig that says whether the token is empty, cut short, too long, mistyped or no token at all. It never
+// contains the token.
 func ParseToken(token string) (pki.TokenInfo, error) {
 	t, err := parseToken(token)
 	if err != nil {
@@ -62,19 +63,20 @@ const minCertificateTTL = 10 * time.Second
 
 func (c Config) checkToken(fault func(string, ...any)) {
 	if _, err := trust.ParseToken(c.Token); err != nil && c.Token != "" {
-		fault("Config.Token: %w", err)
+		fault("{--token-file}: %w", err)
 	}
 	if c.CertificateTTL < minCertificateTTL {
-		fault("Config.CertificateTTL is %s, but must be at least %s", c.CertificateTTL, minCertificateTTL)
+		fault("{--cert-ttl} is %s, but must be at least %s", c.CertificateTTL, minCertificateTTL)
 	}
 	for _, joinToken := range c.tokens() {
 		if _, err := trust.ParseToken(string(joinToken)); err == nil {
-			fault("Config.JoinToken has a token that is meant for Config.Token; as a join token it would encrypt nothing")
+			fault("{--join-token-file} has a token that is meant for {--token-file}; as a join token it would encrypt nothing")
 		}
 	}
 }
 
-// openKeyring returns the keyring of the node, or nil if it has no token.
+// openKeyring returns the node's keyring, which stores the cluster's certificate authorities and tokens. It returns
+// nil if the node has no cluster token.
 func (s *starting) openKeyring() (*trust.Keyring, error) {
 	if s.cfg.Token == "" {
 		return nil, nil
@@ -91,6 +93,7 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 		// The member has crashed before it cleared the file. Start returns ErrRemoved even if this fails.
 		_ = s.disk.Dir.ClearKeyring()
 	}
+	// A keyring that is left from another cluster would make this node trust that cluster's authority.
 	if found && s.state.Stage == wire.InCluster && stored.Cluster == s.state.ClusterID {
 		err = keyring.Load(stored)
 	}
@@ -100,12 +103,13 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read the keyring: %w", err)
 	}
+	// This doesn't depend on the keyring's file, so that losing the file can't let in peers without a token.
 	if s.state.TokenOnly() {
 		keyring.SetExclusive()
 	}
 	// An expired token stops only a node that has to join. A member has the authority in its keyring or its log.
 	if err := token.CheckExpiry(s.clock.Now()); err != nil && keyring.Version() == 0 && !s.state.Features.Has(wire.FeatureToken) {
-		return nil, configError([]error{fmt.Errorf("Config.Token: %w", err)})
+		return nil, configError([]error{wording.Errorf("{--token-file}: %w", err)})
 	}
 	return keyring, nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // Validate returns an [ErrConfig] that lists all faults of the configuration, or nil. It
@@ -34,12 +35,12 @@ func (c Config) Validate() error {
 // noStartMode reports whether the configuration doesn't say how to found or join a cluster.
 func (c Config) noStartMode() bool { return !c.Single && len(c.Seeds) == 0 && len(c.Discovery) == 0 }
 
-var errNoWay = errors.New(`the configuration doesn't say how to found or join a cluster; choose one of
-  Config.Seeds, such as a:2380,b:2380,c:2380: found a cluster together with these nodes, or join the one they are in
-  Config.Expect 3 and Config.Seeds: found a cluster of any three nodes that meet through the seeds, or join theirs
-  Config.Expect 3 and Config.Discovery: the same, with nodes that DNS, a file or multicast finds
-  Config.Single: found a cluster of one, at once; others can join it
-  Config.JoinOnly and Config.Seeds: join the cluster that these nodes are in, never found one`)
+var errNoWay error = wording.Error(`the configuration doesn't say how to found or join a cluster; choose one of
+  {--seeds}, such as a:2380,b:2380,c:2380: found a cluster together with these nodes, or join the one they are in
+  {--expect} 3 and {--seeds}: found a cluster of any three nodes that meet through the seeds, or join theirs
+  {--expect} 3 and {--discover}: the same, with nodes that DNS, a file or multicast finds
+  {--single}: found a cluster of one, at once; others can join it
+  {--join-only} and {--seeds}: join the cluster that these nodes are in, never found one`)
 
 func configError(faults []error) error {
 	if len(faults) == 0 {
@@ -48,13 +49,13 @@ func configError(faults []error) error {
 	return fmt.Errorf("%w: %w", ErrConfig, errors.Join(faults...))
 }
 
-// faults returns all mistakes in c. The texts name each field as Config.Field, which the muster
-// command replaces by its flag.
+// faults returns all mistakes in c. Each check reports a mistake by calling fault with a message template; see
+// package wording.
 func (c Config) faults(fs fsys.FS) []error {
 	written := c
 	c = c.withDefaults()
 	var faults []error
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
+	fault := func(format string, args ...any) { faults = append(faults, wording.Errorf(format, args...)) }
 	c.checkPaths(fs, fault)
 	c.checkNames(fault)
 	c.checkStartMode(fault)
@@ -73,14 +74,14 @@ func (c Config) faults(fs fsys.FS) []error {
 	c.checkToken(fault)
 	for i, token := range c.tokens() {
 		if len(token) < minToken {
-			fault("Config.JoinToken: line %d has %d bytes; a token must have at least %d random bytes", i+1, len(token), minToken)
+			fault("{--join-token-file}: line %d has %d bytes; a join token must have at least %d random bytes", i+1, len(token), minToken)
 		}
 	}
 	if c.JoinToken != "" && len(c.tokens()) == 0 {
-		fault("Config.JoinToken is blank")
+		fault("{--join-token-file} is blank")
 	}
 	if slices.ContainsFunc(written.Discovery, func(p discovery.Provider) bool { return p == nil || isNilPointer(p) }) {
-		fault("Config.Discovery contains a nil provider")
+		fault("{--discover} contains a nil provider")
 	}
 	if isNilPointer(c.Network) {
 		fault("Config.Network is a nil %T; leave it unset for TCP", c.Network)
@@ -113,20 +114,20 @@ const (
 func (c Config) checkPaths(fs fsys.FS, fault func(string, ...any)) {
 	switch info, err := fs.Stat(c.DataDir); {
 	case c.DataDir == "":
-		fault("no data directory: set Config.DataDir")
+		fault("no data directory: set {--data-dir}")
 	case err == nil && !info.IsDir():
-		fault("Config.DataDir %q is a file; choose a directory", c.DataDir)
+		fault("{--data-dir} %q is a file; choose a directory", c.DataDir)
 	case pathFault(err) != "":
-		fault("Config.DataDir %.200q: %s", c.DataDir, pathFault(err))
+		fault("{--data-dir} %.200q: %s", c.DataDir, pathFault(err))
 	}
 	switch info, err := fs.Stat(c.PinFile); {
 	case c.PinFile == "":
 	case within(c.DataDir, c.PinFile):
-		fault("Config.PinFile %q is inside the data directory: it would be lost with it", c.PinFile)
+		fault("{--pin-file} %q is inside the data directory: it would be lost with it", c.PinFile)
 	case err == nil && info.IsDir():
-		fault("Config.PinFile %q is a directory; name a file in it", c.PinFile)
+		fault("{--pin-file} %q is a directory; name a file in it", c.PinFile)
 	case pathFault(err) != "":
-		fault("Config.PinFile %.200q: %s", c.PinFile, pathFault(err))
+		fault("{--pin-file} %.200q: %s", c.PinFile, pathFault(err))
 	}
 }
 
@@ -146,16 +147,16 @@ func pathFault(err error) string {
 
 func (c Config) checkNames(fault func(string, ...any)) {
 	if c.Name == "" {
-		fault("no name: set Config.Name")
+		fault("no name: set {--name}")
 	}
-	checkText(fault, "Config.Name", c.Name, maxName)
-	checkText(fault, "Config.Cluster", c.Cluster, maxName)
-	checkText(fault, "Config.Zone", c.Zone, maxName)
+	checkText(fault, "{--name}", c.Name, maxName)
+	checkText(fault, "{--cluster}", c.Cluster, maxName)
+	checkText(fault, "{--zone}", c.Zone, maxName)
 }
 
 // checkText calls fault unless s can be stored and sent to other members. The parameter what names
 // the setting in the message.
-func checkText(fault func(string, ...any), what, s string, limit int) {
+func checkText(fault func(string, ...any), what wording.Name, s string, limit int) {
 	switch {
 	case len(s) > limit:
 		fault("%s has %d bytes: at most %d", what, len(s), limit)
@@ -181,30 +182,31 @@ func (c Config) checkFeatures(fault func(string, ...any)) {
 func (c Config) checkDurations(fault func(string, ...any)) {
 	switch {
 	case c.HeartbeatInterval < time.Millisecond:
-		fault("Config.HeartbeatInterval %v: at least 1ms", c.HeartbeatInterval)
+		fault("{--heartbeat-interval} %v: at least 1ms", c.HeartbeatInterval)
 	case c.HeartbeatInterval > maxHeartbeat:
-		fault("Config.HeartbeatInterval %v: at most %v", c.HeartbeatInterval, maxHeartbeat)
+		fault("{--heartbeat-interval} %v: at most %v", c.HeartbeatInterval, maxHeartbeat)
 	case c.ElectionTimeout < 5*c.HeartbeatInterval:
-		fault("Config.ElectionTimeout %v: at least five heartbeats (%v)", c.ElectionTimeout, 5*c.HeartbeatInterval)
+		fault("{--election-timeout} %v: at least five heartbeats (%v)", c.ElectionTimeout, 5*c.HeartbeatInterval)
 	case c.ElectionTimeout > maxElectionTimeout:
-		fault("Config.ElectionTimeout %v: at most %v", c.ElectionTimeout, maxElectionTimeout)
+		fault("{--election-timeout} %v: at most %v", c.ElectionTimeout, maxElectionTimeout)
 	}
 	// Such an interval is usually a number without a unit. It would keep a processor busy.
 	if c.HashInterval > 0 && c.HashInterval < time.Millisecond {
 		fault("Config.HashInterval %v: at least 1ms, or negative for no comparison", c.HashInterval)
 	}
 	if c.ScrubInterval > 0 && c.ScrubInterval < time.Millisecond {
-		fault("Config.ScrubInterval %v: at least 1ms, or negative for no scrub", c.ScrubInterval)
+		fault("{--scrub-interval} %v: at least 1ms, or negative for no scrub", c.ScrubInterval)
 	}
 }
 
-// checkSizes must be called before the defaults are filled in, because they depend on each other.
+// checkSizes calls fault for each invalid size limit in c. It must be called before the defaults are filled in, because
+// they depend on each other.
 func (c Config) checkSizes(fault func(string, ...any)) {
 	if c.SnapshotLogBytes < 0 {
-		fault("Config.SnapshotLogBytes %d: want a positive size, or 0 for the default", c.SnapshotLogBytes)
+		fault("{--snapshot-log-bytes} %d: want a positive size, or 0 for the default", c.SnapshotLogBytes)
 	}
 	if rate := c.SnapshotSendBytesPerSecond; rate != 0 && rate < minSendRate {
-		fault("Config.SnapshotSendBytesPerSecond %d: at least %d, or 0 for no limit", rate, minSendRate)
+		fault("{--snapshot-send-rate} %d: at least %d, or 0 for no limit", rate, minSendRate)
 	}
 	if c.MaxCommandBytes < 0 || c.MaxCommandBytes > 33<<20 {
 		fault("Config.MaxCommandBytes %d: want 1 byte to 33 MiB", c.MaxCommandBytes)
@@ -220,16 +222,16 @@ func (c Config) checkSizes(fault func(string, ...any)) {
 
 func (c Config) checkStartMode(fault func(string, ...any)) {
 	if c.Single && len(c.Seeds) > 0 {
-		fault("both Config.Single and Config.Seeds: the first founds a cluster of one node, the second one of several; choose one")
+		fault("both {--single} and {--seeds}: the first founds a cluster of one node, the second one of several; choose one")
 	}
 	if c.Single && c.JoinOnly {
-		fault("both Config.Single and Config.JoinOnly: a node either founds or joins; choose one")
+		fault("both {--single} and {--join-only}: a node either founds or joins; choose one")
 	}
 	if c.JoinOnly && len(c.Seeds) == 0 && len(c.Discovery) == 0 {
-		fault("Config.JoinOnly without Config.Seeds: set the addresses of members, or set Config.Discovery to find them")
+		fault("{--join-only} without {--seeds}: set the addresses of members, or set {--discover} to find them")
 	}
 	if len(c.Discovery) > 0 && c.Expect == 0 && !c.JoinOnly && !c.Single {
-		fault("Config.Discovery without Config.Expect or Config.JoinOnly: set the number of founders, or let this node only join")
+		fault("{--discover} without {--expect} or {--join-only}: set the number of founders, or let this node only join")
 	}
 }
 
@@ -238,18 +240,18 @@ func (c Config) checkExpect(fault func(string, ...any)) {
 	case c.Expect == 0:
 		return
 	case c.Expect == 1:
-		fault("Config.Expect 1: to found a cluster of one node, use Config.Single")
+		fault("{--expect} 1: to found a cluster of one node, use {--single}")
 	case c.Expect < 0 || c.Expect > maxExpect:
-		fault("Config.Expect %d: want the number of founders, 2 to %d; more nodes than that can join", c.Expect, maxExpect)
+		fault("{--expect} %d: want the number of founders, 2 to %d; more nodes than that can join", c.Expect, maxExpect)
 	}
 	if c.Single {
-		fault("both Config.Expect and Config.Single: a node founds either with others or alone; choose one")
+		fault("both {--expect} and {--single}: a node founds either with others or alone; choose one")
 	}
 	if c.JoinOnly {
-		fault("both Config.Expect and Config.JoinOnly: a node either founds or joins; choose one")
+		fault("both {--expect} and {--join-only}: a node either founds or joins; choose one")
 	}
 	if len(c.Seeds) == 0 && len(c.Discovery) == 0 {
-		fault("Config.Expect without Config.Seeds: set the address of at least one other node, or set Config.Discovery to find some")
+		fault("{--expect} without {--seeds}: set the address of at least one other node, or set {--discover} to find some")
 	}
 }
 

@@ -15,7 +15,8 @@ import (
 // attachedRequest is the type of the requests between members that use [Attach]. It must never change.
 const attachedRequest = 0xff
 
-// attachedPrefix is how these requests begin. The program may use the same type for other requests.
+// attachedPrefix is the start of each request that members send each other for the routes of [Attach]. The type byte
+// alone can't identify them, because the embedding program may use the same type for its own requests.
 var attachedPrefix = append([]byte{attachedRequest}, "/v1/"...)
 
 // Routes makes the HTTP handlers for one node. [Attach] returns it. Its methods are safe for concurrent use.

@@ -50,9 +50,10 @@ type revocationRequest struct {
 	Unlisted    bool   `json:"unlisted,omitempty"`
 }
 
-// ProofHeader is the header in which a client without TLS sends the result of [muster.ProveToken] for the
-// body of its request. The proof gives no permission. It keeps a new certificate or token from being revoked
-// as that of an anonymous caller. The program checks it with [muster.Authority.ProvenToken]; see [Caller].
+// ProofHeader is the header in which a client without TLS sends the result of [muster.ProveToken] for the body of its
+// request. The proof gives no permission. It only shows that the caller knows a cluster token, and so is not
+// anonymous: certificates and tokens that anonymous callers obtain are revoked when anonymous access ends. The
+// program checks it with [muster.Authority.ProvenToken]; see [Caller].
 const ProofHeader = "Muster-Token-Proof"
 
 // senderOf describes the sender of a request for [muster.Authority.For].
@@ -66,7 +67,8 @@ func senderOf(ctx context.Context) muster.Caller {
 	return out
 }
 
-// anonymousWarning returns the warning for a new certificate or token, or "".
+// anonymousWarning returns a warning if a new certificate or cluster token stems from a request without credentials,
+// and otherwise "". Such a certificate or token is revoked when anonymous access ends.
 func anonymousWarning(o pki.Origin) string {
 	if !o.Anonymous() {
 		return ""
@@ -163,7 +165,7 @@ func certificates(ctx context.Context, _ *http.Request, a *muster.Authority) (an
 	return a.Certificates(), err
 }
 
-// Revoke ends a client certificate with all its renewals. See [muster.Authority.Revoke].
+// Revoke revokes a client certificate with all its renewals. See [muster.Authority.Revoke].
 func (c *Client) Revoke(ctx context.Context, cert *x509.Certificate) (Revocation, error) {
 	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
 	return c.revoke(ctx, cert.SerialNumber, revocationRequest{Certificate: string(text)})
@@ -218,7 +220,7 @@ func (h *Handler) revokeCertificate(ctx context.Context, r *http.Request, a *mus
 	return out, nil
 }
 
-// RevokeAll ends all client certificates. See [muster.Authority.RevokeAll].
+// RevokeAll revokes all client certificates. See [muster.Authority.RevokeAll].
 func (c *Client) RevokeAll(ctx context.Context) (Done, error) {
 	return c.Post(ctx, "/v1/trust/certificates/revoke-all", nil)
 }
@@ -227,7 +229,8 @@ func (h *Handler) revokeAll(ctx context.Context, _ *http.Request, a *muster.Auth
 	if err := a.RevokeAll(ctx); err != nil {
 		return nil, err
 	}
-	return Done{Done: "all client certificates were revoked; tokens and passwords stay valid" + h.silentMembers(ctx)}, nil
+	const done = "all client certificates were revoked; cluster tokens and passwords stay valid"
+	return Done{Done: done + h.silentMembers(ctx)}, nil
 }
 
 // silentMembers returns a sentence, to be appended to another, that names the members that may not know of a

@@ -52,8 +52,8 @@ type Config struct {
 	RequestType byte
 	// PeerTimeout is how long the handler waits for another member. Default: 1 s.
 	PeerTimeout time.Duration
-	// Fallback returns a client for a member that refuses these requests, because it runs an earlier
-	// release. Default: that member's figures are missing.
+	// Fallback returns an HTTP client for a member whose release is too old to report its status over the peer
+	// connections. Default: that member's figures are missing from responses.
 	Fallback func(cluster.Member) (*Client, error)
 }
 
@@ -111,7 +111,7 @@ func (h *Handler) Handle(pattern string, f Func) {
 	})
 }
 
-// handle adds a route that limits its own time.
+// handle is like [Handler.Handle], but doesn't apply Config.Timeout: f must set its own timeout.
 func (h *Handler) handle(pattern string, f Func) {
 	h.patterns = append(h.patterns, pattern)
 	h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {

@@ -27,7 +27,8 @@ func (h *Handler) Answer(ctx context.Context, _ cluster.NodeID, request []byte) 
 	if err != nil {
 		return nil, err
 	}
-	// The routes are listed, because changes must pass the program's authentication.
+	// Serve only these read-only routes. Requests between members bypass the embedding program's authentication, so
+	// they must not change anything.
 	var response peerResponse[any]
 	switch u.Path {
 	case "/v1/status":
@@ -87,8 +88,8 @@ func (h *Handler) noAnswer(addr string, err error) error {
 	return fmt.Errorf("%w at %s: %s", errNoAnswer, addr, strings.TrimPrefix(err.Error(), muster.ErrUnreachable.Error()+": "+addr+": "))
 }
 
-// askAll requests a path from all other members at once, and calls own for this one. The results are
-// in the order of st.Members. id returns the member that a response is from.
+// askAll sends a GET request for a path to all other members at once, and calls own for this one. The results are in
+// the order of st.Members. id returns the member that a response is from.
 func askAll[T any](
 	ctx context.Context, h *Handler, st *cluster.Status, path string, own func() T, id func(T) cluster.NodeID,
 ) ([]T, []error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/setting"
 )
 
 // PolicyAnswer is the response to GET /v1/policy.
@@ -43,6 +44,7 @@ func (h *Handler) policy(context.Context, *http.Request) (any, error) {
 
 // SetPolicy changes settings of the policy. See [muster.Node.SetPolicy].
 func (c *Client) SetPolicy(ctx context.Context, edit PolicyEdit) (Done, error) {
+	edit.Settings = setting.Portable(edit.Settings) // the member may run an earlier release
 	return c.Post(ctx, "/v1/policy", edit)
 }
 
@@ -63,13 +65,13 @@ func (h *Handler) setPolicy(ctx context.Context, r *http.Request) (any, error) {
 
 // Plan returns the membership changes that the cluster would make next. See [muster.Node.Plan].
 func (c *Client) Plan(ctx context.Context, suppose string) (event.Forecast, error) {
-	return Get[event.Forecast](ctx, c, "/v1/plan"+query("if", suppose))
+	return Get[event.Forecast](ctx, c, "/v1/plan"+query("if", setting.PortableAssumptions(suppose)))
 }
 
 // plan returns the next membership change. Only the leader knows it, so other
 // members pass the request on.
 func (h *Handler) plan(ctx context.Context, r *http.Request) (any, error) {
-	suppose := r.URL.Query().Get("if")
+	suppose := setting.PortableAssumptions(r.URL.Query().Get("if")) // the leader may run an earlier release
 	forecast, err := h.node.Plan(ctx, suppose)
 	if !errors.Is(err, muster.ErrNotLeader) {
 		return forecast, err

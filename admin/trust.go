@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// Trust is the response to GET /v1/trust: the authorities and the tokens of a cluster that uses a token.
+// Trust is the response to GET /v1/trust: the authorities and the cluster tokens of a cluster that uses a token.
 type Trust struct {
 	Authorities []Authority     `json:"authorities"` // newest first; two between a rotation and a retirement
 	Tokens      []pki.TokenInfo `json:"tokens"`      // oldest first
@@ -39,10 +39,11 @@ type newToken struct {
 	Token string `json:"token"`
 }
 
-var errNoToken = fmt.Errorf("%w: this member was started without a token, so the cluster issues no certificates; "+
-	"to change that, restart the members one at a time with the token that `muster token new` prints", muster.ErrRefused)
+var errNoToken = fmt.Errorf("%w: this member was started without a cluster token, "+
+	"so the cluster issues no certificates; to change that, restart the members one at a time "+
+	"with the token that `muster token new` prints", muster.ErrRefused)
 
-// withAuthority returns a handler that refuses requests on a node without a token, and otherwise calls f.
+// withAuthority returns a handler that refuses requests on a node without a cluster token, and otherwise calls f.
 func (h *Handler) withAuthority(f func(context.Context, *http.Request, *muster.Authority) (any, error)) Func {
 	return func(ctx context.Context, r *http.Request) (any, error) {
 		if h.cfg.Authority == nil {
@@ -52,7 +53,7 @@ func (h *Handler) withAuthority(f func(context.Context, *http.Request, *muster.A
 	}
 }
 
-// Trust returns the authorities and the tokens. It needs a quorum. See [muster.Authority.Sync].
+// Trust returns the authorities and the cluster tokens. It needs a quorum. See [muster.Authority.Sync].
 func (c *Client) Trust(ctx context.Context) (Trust, error) { return Get[Trust](ctx, c, "/v1/trust") }
 
 func trust(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
@@ -83,7 +84,7 @@ func describeTrust(t pki.Trust) Trust {
 	return out
 }
 
-// AddToken makes the cluster accept another token. See [muster.Authority.AddToken].
+// AddToken makes the cluster accept another cluster token. See [muster.Authority.AddToken].
 func (c *Client) AddToken(ctx context.Context, token string) (Done, error) {
 	return c.Post(ctx, "/v1/trust/tokens", newToken{token})
 }
@@ -109,7 +110,7 @@ func addToken(ctx context.Context, r *http.Request, a *muster.Authority) (any, e
 	return Done{Done: done}, nil
 }
 
-// RevokeToken makes the cluster refuse the token with this ID. See [muster.Authority.RevokeToken].
+// RevokeToken makes the cluster refuse the cluster token with this ID. See [muster.Authority.RevokeToken].
 func (c *Client) RevokeToken(ctx context.Context, id string) (Done, error) {
 	return c.Post(ctx, "/v1/trust/tokens/"+url.PathEscape(id)+"/revoke", nil)
 }
@@ -129,7 +130,8 @@ func rotate(ctx context.Context, _ *http.Request, a *muster.Authority) (any, err
 	if err != nil {
 		return nil, err
 	}
-	// The caller may want to get rid of the newest authority, which the next retirement would keep.
+	// Refuse a second rotation while one is unfinished. The caller may be rotating to get rid of the newest
+	// authority, but the next `muster cert retire` would leave that authority trusted.
 	if len(t.Authorities) > 1 {
 		return nil, fmt.Errorf("%w: nothing was changed, because an earlier rotation is unfinished: the certificates of %q would "+
 			"outlast `muster cert retire`. Retire the old authority first. To end a stolen certificate, run `muster cert revoke`",

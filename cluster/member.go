@@ -174,8 +174,8 @@ type Membership struct {
 
 	Features Features `json:"features,omitempty"` // the features that the cluster requires, oldest first
 
-	// Keyring holds the authorities and the tokens of a cluster with a token, encrypted.
-	// KeyringVersion counts its changes.
+	// Keyring holds the authorities and the cluster tokens of a cluster with a token, encrypted. KeyringVersion counts
+	// its changes.
 	Keyring        string `json:"keyring,omitempty"`
 	KeyringVersion uint64 `json:"keyring_version,omitempty"`
 }

@@ -9,11 +9,12 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/units"
 )
 
-// Policy is the roster policy: how many voters the cluster should have, where,
-// and when a silent member is replaced. It is stored in the log, so that every
-// leader follows it. A zero field means the default.
+// Policy is the membership policy: how many voters the cluster should have, where, and when a silent member is
+// replaced. It is stored in the log, so that every leader follows it. A zero field means the default.
 type Policy struct {
 	// TargetVoters is the desired number of voters, an odd number. The default
 	// is 5, or 3 with fewer than five members, or 1 with fewer than three.
@@ -92,15 +93,15 @@ func (d Duration) String() string {
 // MarshalText implements encoding.TextMarshaler.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler.
+// UnmarshalText implements encoding.TextUnmarshaler. It also accepts days and weeks, as in 7d and 4w.
 func (d *Duration) UnmarshalText(b []byte) error {
 	if string(b) == "never" {
 		*d = Never
 		return nil
 	}
-	v, err := time.ParseDuration(string(b))
+	v, err := units.ParseDuration(string(b))
 	if err != nil || v < 0 {
-		return fmt.Errorf("%q is not a duration: want a value such as 90s, 10m or 24h, or never", b)
+		return fmt.Errorf("%q is not a duration: want a value such as 90s, 10m, 24h or 7d, or never", b)
 	}
 	*d = Duration(v)
 	return nil

@@ -65,8 +65,8 @@ type MemberStatus struct {
 	// Inactive is how long the member has not responded or made no progress, in milliseconds.
 	// It is set on the leader only, and is 0 if the member is Active.
 	Inactive int64 `json:"inactive_ms,omitempty"`
-	// DueToVote is set for a learner that takes the place of a removed or wiped voter as soon as
-	// it has caught up. Until then, stopping another voter may cost the quorum.
+	// DueToVote is set for a learner that will be promoted as soon as it has caught up, to replace a voter that was
+	// removed or lost its disk. Until then, stopping another voter may cost the quorum.
 	DueToVote bool `json:"due_to_vote,omitempty"`
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // TwoClusters reports that this member met a member of a different cluster, and that both
@@ -37,7 +38,7 @@ func (LogsDiffer) Kind() string { return "conflict_logs_differ" }
 
 // Text implements [Event].
 func (e LogsDiffer) Text() string {
-	return fmt.Sprintf("the cluster stops, because members have lost acknowledged writes: keep the data directory of %s, "+
+	return wording.Sprintf("the cluster stops, because members have lost acknowledged writes: keep the data directory of %s, "+
 		"and run `muster why`", e.Keep)
 }
 

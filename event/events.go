@@ -167,8 +167,7 @@ func (e AnnouncementWithdrawn) Text() string {
 	return fmt.Sprintf("the announcement of a member at %s (%s) was withdrawn", strings.Join(e.Addrs(), " or "), e.ID)
 }
 
-// PolicyChanged reports that settings of the cluster's roster policy were
-// changed.
+// PolicyChanged reports that settings of the cluster's membership policy were changed.
 type PolicyChanged struct {
 	Settings map[string]string `json:"settings"` // new values by key of cluster.Policy; empty for the default
 	Why      string            `json:"why,omitempty"`

@@ -111,7 +111,8 @@ func (h *history) entry(ctx context.Context, index uint64) (log *raft.Log, err e
 	return log, err
 }
 
-// findConfiguration sets h.configuration, and returns an index from which it applies.
+// findConfiguration sets h.configuration to the newest Raft configuration up to h.end. It returns the index of the
+// log entry or snapshot in which it found that configuration.
 func (h *history) findConfiguration(ctx context.Context) (uint64, error) {
 	for index := h.end.index; index > 0; index-- {
 		for _, s := range h.snapshots {
@@ -205,8 +206,10 @@ func (h *history) findBase(ctx context.Context) error {
 	return nil
 }
 
-// avoidEmptyBase uses the whole log if a member still has it, because an empty snapshot may be that of a stub. The FSM
-// still restores zero bytes first, which clears its state if it is no stub.
+// avoidEmptyBase is called if the snapshot chosen for the import is empty, which may mean that the FSM doesn't really
+// implement snapshots. If a member still has the whole log, that log is imported instead of the snapshot. Otherwise a
+// warning is added to h.damage. An FSM that gets the whole log still restores zero bytes first, which clears its
+// state if it does implement snapshots.
 func (h *history) avoidEmptyBase(ctx context.Context) {
 	if h.findLog(ctx, entryID{}) == nil {
 		h.base = nil

@@ -23,13 +23,13 @@ type ExportOptions struct {
 	// Configuration lists the servers of the new cluster. It must be equal for all members.
 	Configuration raft.Configuration
 
-	// TempDir is where the backup is unpacked. Default: os.TempDir().
+	// TempDir is where the snapshot file is unpacked. Default: os.TempDir().
 	TempDir string
 }
 
-// Export prepares one member of a new hashicorp/raft cluster from a backup that Node.Backup has written for a [Machine].
-// Call it in place of raft.BootstrapCluster on every member, with the same backup. Indexes and terms go on from those
-// of the last command in the backup.
+// Export prepares one member of a new hashicorp/raft cluster from a snapshot file that Node.Backup has written for a
+// [Machine]. Call it in place of raft.BootstrapCluster on every member, with the same file. Indexes and terms go on
+// from those of the last command in the backup.
 //
 // After an error or a crash, call Export again. Errors: raft.ErrCantBootstrap if the stores have entries or snapshots,
 // muster.ErrConfig, muster.ErrBadBackup, and those of the stores.

@@ -216,7 +216,7 @@ func (m *Machine) Restore(dir string, through uint64) error {
 	return nil
 }
 
-// noteCheckpoint records that the checkpoint in dir was written or restored.
+// noteCheckpoint records that the snapshot in dir was written or restored.
 func (m *Machine) noteCheckpoint(dir string, through uint64, h header) {
 	// A stub has no checkpoint of its own after the first command, because it would have been refused.
 	m.persists = m.persists || h.SnapshotSize > 0 || h.SnapshotSize == onlySnapshot && h.At.Index > 0
@@ -232,7 +232,8 @@ func (m *Machine) isKnown(index uint64) bool {
 	return m.opt.NoSnapshotRestoreOnStart && bytes.Equal(b, strconv.AppendUint(nil, index, 10))
 }
 
-// setKnown needs no sync and ignores errors: without the file, the next start restores the snapshot.
+// setKnown writes the index of the last snapshot that the FSM has written or restored to knownFile. It doesn't sync,
+// and ignores errors: without the file, the next start merely restores the snapshot again.
 func (m *Machine) setKnown(index uint64) {
 	if m.opt.NoSnapshotRestoreOnStart {
 		_ = os.WriteFile(filepath.Join(m.dir, knownFile), strconv.AppendUint(nil, index, 10), 0o600)

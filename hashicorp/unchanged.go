@@ -16,8 +16,9 @@ import (
 // lastDir is the subdirectory of the machine's directory that has hard links to the last checkpoint.
 const lastDir = "last-snapshot"
 
-// linkLast links to the checkpoint in dir, which the node may move or delete. The links are used only until the
-// node stops, so they need no sync. After an error there is no checkpoint to copy.
+// linkLast makes hard links to the checkpoint in dir, so that it can still be copied after the node has moved or
+// deleted dir. The links are used only until the node stops, so they need no sync. After an error there is no
+// checkpoint to copy.
 func (m *Machine) linkLast(dir string, h header) {
 	m.last = nil
 	links := filepath.Join(m.dir, lastDir)

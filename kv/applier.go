@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/journaldb"
 	"github.com/musterhq/muster/kv/internal/mvcc"
@@ -34,7 +34,8 @@ type applier struct {
 	unversioned unversioned
 	journal     journaldb.Writer
 	recent      recent.Cache
-	prefetched  prefetched
+	putKeys     prefetched // of the puts of the current Apply call
+	txnKeys     prefetched // of the current transaction
 	cached      *cachedState
 	hub         *watch.Hub
 	counters    *opCounters
@@ -43,6 +44,7 @@ type applier struct {
 	stateBuf    [engine.StateLen]byte // used by writeBatch
 
 	onCommit      func(time.Duration) // Options.OnCommit
+	recentBytes   int                 // see recent.New
 	summaryLimits mvcc.SummaryLimits  // zero: the defaults
 
 	database       *engine.Database // the database that Apply writes to
@@ -61,7 +63,7 @@ type applier struct {
 func (a *applier) attach(d *engine.Database) error {
 	a.database = d
 	a.disk = mvcc.Reader{DB: d.DB, OnDisk: true}
-	a.recent = recent.New(d.State.Load().Applied)
+	a.recent = recent.New(d.State.Load().Applied, a.recentBytes)
 	migration, err := engine.ReadMigration(d.DB)
 	if err = errors.Join(err, a.loadAlarms(d), a.loadLeases(d), a.loadAuth(d)); err != nil {
 		return err
@@ -76,7 +78,9 @@ func (a *applier) attach(d *engine.Database) error {
 	// A migration stores versions above the current revision.
 	newest := max(st.Current, migration.Last.Revision)
 	d.Summary = mvcc.NewSummary(newest, cmp.Or(a.summaryLimits, mvcc.DefaultSummaryLimits()))
+	d.Hot.Reset(newest)
 	a.View = query.WithPending(d, &a.pending)
+	a.Newest = func(key []byte) (mvcc.Change, bool, error) { return a.latest(key, false) }
 	return nil
 }
 
@@ -93,7 +97,7 @@ func (a *applier) apply(through uint64, entries []statemachine.Entry) (results [
 	if err := a.start(); err != nil {
 		return nil, err
 	}
-	if err := a.prefetch(entries); err != nil {
+	if err := a.prefetchPuts(entries); err != nil {
 		return nil, err
 	}
 	results = make([]statemachine.Result, len(entries))
@@ -132,7 +136,8 @@ func (a *applier) start() error {
 // commands' bytes, which the caller of Apply may then reuse.
 func (a *applier) finish() error {
 	a.pending.Reset()
-	a.prefetched.reset()
+	a.putKeys.reset()
+	a.txnKeys.reset()
 	a.unversioned.reset()
 	a.cached.leases.changedKeys = nil
 	return errors.Join(a.Close(), a.disk.Close())
@@ -222,9 +227,10 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 // header returns the header of a response to a request that changes no keys.
 func (a *applier) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: a.baseRevision} }
 
-// latest returns the newest version of key, and whether the key exists. If whole is
-// false, the caller may use only the Meta field of the result. The sources are searched from
-// the newest to the oldest, and only a key that a.recent lacks is certain to be flushed.
+// latest returns the newest version of key, and whether the key exists. If whole is false, the caller may use only
+// the fields Revision and Meta of the result. It searches the changes of the current Apply call, then the cache of
+// recently written keys, and only then Pebble's flushed tables. The order matters: the newest version of a cached key
+// may not be flushed yet.
 func (a *applier) latest(key []byte, whole bool) (mvcc.Change, bool, error) {
 	if whole || a.recent.Overflowed { // a partial batch did not fit into recent
 		return a.Lookup(key, math.MaxInt64, mvcc.Detail(whole))
@@ -233,11 +239,14 @@ func (a *applier) latest(key []byte, whole bool) (mvcc.Change, bool, error) {
 		return *c, !c.Deleted(), nil
 	}
 	if m, ok := a.recent.Get(key); ok {
-		return mvcc.Change{Meta: m}, m.Version > 0, nil
+		return m.Change(), m.Version > 0, nil
 	}
-	if m, ok := a.prefetched.get(key); ok {
-		return mvcc.Change{Meta: m}, m.Version > 0, nil
+	for _, p := range [...]*prefetched{&a.putKeys, &a.txnKeys} {
+		if m, ok := p.get(key); ok {
+			return m.Change(), m.Version > 0, nil
+		}
 	}
+	a.database.NoteSearches(1)
 	return a.disk.Find(key, mvcc.Revision{Main: math.MaxInt64, Sub: mvcc.Newest}, mvcc.KeysOnly)
 }
 

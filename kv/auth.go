@@ -31,10 +31,9 @@ type Auth = auth.State
 // Revision of [Auth] at which the user was authenticated, a uint64. The zero Caller is anonymous.
 type Caller = auth.Caller
 
-// Tokens stores the tokens that identify users. Its methods are called in the order
-// of the log, by the goroutine that calls Apply. Tokens are not part of the
-// replicated state: a member does not know the tokens that were issued before it
-// started or restored a snapshot. The implementation decides when a token expires.
+// Tokens stores the login tokens that identify users. Its methods are called in the order of the log, by the goroutine
+// that calls Apply. Tokens are not part of the replicated state: a member does not know the tokens that were issued
+// before it started or restored a snapshot. The implementation decides when a token expires.
 type Tokens interface {
 	// Grant stores that a request with this token is sent by this user.
 	Grant(token, user string)
@@ -133,7 +132,7 @@ func (a *applier) runAuth(req proto.Message, index uint64) (proto.Message, error
 	return resp, nil
 }
 
-// loggedOutBy returns the user whose tokens a request invalidates, if there is one.
+// loggedOutBy returns the user whose login tokens a request invalidates, if there is one.
 func loggedOutBy(req proto.Message) (user string, ok bool) {
 	switch r := req.(type) {
 	case *pb.AuthUserDeleteRequest:
@@ -145,7 +144,7 @@ func loggedOutBy(req proto.Message) (user string, ok bool) {
 }
 
 // setAuth makes next the current users and roles, and writes the changed records.
-func (a *applier) setAuth(next *Auth, changed []auth.Record) {
+func (a *applier) setAuth(next *Auth, changed []auth.Write) {
 	for _, r := range changed {
 		a.unversioned.set(string(r.Key), r.Value)
 	}

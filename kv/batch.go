@@ -32,8 +32,8 @@ import (
 // commands are validated before they write anything; see checkDeletedBefore for a case where
 // this needs an additional check.
 
-// batchLimits bound the memory of an Apply call. Above these limits, its changes are
-// written to Pebble in several partial batches. Tests lower the limits.
+// batchLimits bound the memory of one call of [Store.Apply]. Above these limits, its changes are written to Pebble in
+// several partial batches. Tests lower the limits.
 type batchLimits struct {
 	firstBatch    int   // approximate memory use of the changes at which the first partial batch is written
 	laterBatches  int   // the same for the following batches
@@ -44,9 +44,9 @@ type batchLimits struct {
 	afterBatch func(bytes int) error // called after each partial batch; may be nil
 }
 
-// defaultBatchLimits returns the limits used in production. Changes that exceed
-// firstBatch are also too large to be queued for watches. laterBatches is lower, because
-// a batch is held in memory several times while it is written.
+// defaultBatchLimits returns the size limits that production uses for the Pebble batches of one Apply call. Changes
+// that exceed the limit of the first batch are also too large to be queued for watches. Later batches have a lower
+// limit, because a batch is held in memory several times while it is written.
 func defaultBatchLimits() batchLimits {
 	return batchLimits{firstBatch: 8 << 20, laterBatches: 1 << 20, detachedKeys: 64 << 10, previousBytes: 1 << 30, uncheckedKeys: 32}
 }
@@ -60,8 +60,8 @@ func (a *applier) batchRoom() int {
 	return a.limits.firstBatch - a.pending.ExtraBytes
 }
 
-// writeIfFull writes the pending changes to Pebble if they have reached the size limit of
-// a batch. Slices that alias pending changes are invalid afterwards.
+// writeIfFull writes the pending key changes to Pebble if they have reached the size limit of a batch. Slices that
+// alias pending changes are invalid afterwards.
 func (a *applier) writeIfFull() error {
 	if a.batchRoom() > 0 {
 		return nil
@@ -142,6 +142,9 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 		}
 	}
 	written := int64(b.Len()) // Pebble empties a large batch when it applies it
+	// Pebble flushes a large batch at once. Bytes that were added after that flush would never be subtracted.
+	d.Unflushed.Add(written)
+	d.NoteWrite(written)
 	started := time.Now()
 	if err := a.DB.Apply(b, pebble.NoSync); err != nil {
 		return 0, err
@@ -154,7 +157,7 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	} else {
 		d.Summary.Apply(changes)
 	}
-	d.Unflushed.Add(written)
+	d.Hot.Apply(changes)
 	a.cached.written.Add(written)
 	a.recent.Add(changes)
 	return b.Len(), nil

@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/etcd/backup"
+	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/query"
@@ -316,9 +316,9 @@ func TestBackupBetweenPartialBatches(t *testing.T) {
 	d.do(&pb.DeleteRangeRequest{Key: []byte("k/"), RangeEnd: []byte("k0")})
 	disk := vfs.NewMem()
 	must(t, disk.MkdirAll("image", 0o755))
-	_, err := backup.Extract(bytes.NewReader(file), disk, "image")
+	_, err := snapshotv1.Extract(bytes.NewReader(file), disk, "image")
 	must(t, err)
-	info, err := InspectImage(t.Context(), disk, "image")
+	info, err := InspectSnapshot(t.Context(), disk, "image")
 	must(t, err)
 	if info.Keys != 302 || info.Versions != 302 || info.Hash != hash {
 		t.Errorf("backup: %+v", info)

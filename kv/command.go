@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/musterhq/muster/internal/etcd/journal"
-	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -127,10 +127,9 @@ func EncodeLeaseCheckpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) ([]by
 	return appendCommand(nil, r, opLeaseCheckpoint, term, seq)
 }
 
-// EncodeAuth encodes a command that changes users or roles, enables or disables
-// authentication, or issues a token (InternalAuthenticateRequest). Passwords must
-// be hashed: HashedPassword is the base64 encoding of the hash, and Password is
-// empty.
+// EncodeAuth encodes a command that changes users or roles, enables or disables authentication, or issues a login token
+// (InternalAuthenticateRequest). Passwords must be hashed: HashedPassword is the base64 encoding of the hash, and
+// Password is empty.
 func EncodeAuth(r proto.Message) ([]byte, error) {
 	kind := slices.Index(authRequestTypes[:], typeOf(r))
 	if kind < 0 {
@@ -232,6 +231,12 @@ func decodeCommand(e statemachine.Entry) (c command, err error) {
 	c.stamp, c.caller, c.op, b = stamp, caller, b[0], b[1:]
 	if c.op == opPut {
 		if c.put, ok = decodePut(b); !ok {
+			return c, ErrBadCommand
+		}
+		return c, nil
+	}
+	if c.op == opTxn {
+		if c.request, ok = decodeTxn(b); !ok {
 			return c, ErrBadCommand
 		}
 		return c, nil

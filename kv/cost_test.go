@@ -182,3 +182,42 @@ func TestDeletedKeysAreNotReadAgain(t *testing.T) {
 		t.Errorf("a lock read %d bytes", cost)
 	}
 }
+
+func TestUpdatesOfRecentKeysReadNoTables(t *testing.T) {
+	const n = 100
+	m := newMeteredStore(t, n, 1<<10)
+	m.applier.recent.KeepBytes = recentBytes
+	rev, _ := m.Revision()
+	for range 3 {
+		must(t, m.Prepare())
+		m.put("other", "")
+	}
+	cost := m.cost(func() {
+		for i := range n {
+			if !m.do(updateTxn(numberedKey(i), nil, rev)).Response.(*pb.TxnResponse).Succeeded {
+				t.Errorf("the compare of key %d failed", i)
+			}
+		}
+	})
+	if cost > fewBlocks/4 { // the applier reads its durable state once after a flush
+		t.Errorf("read %d bytes", cost)
+	}
+}
+
+func TestKeysWithManyVersionsAreListedFromMemory(t *testing.T) {
+	m := newMeteredStore(t, 10, 100)
+	for i := range 50 {
+		m.put(string(numberedKey(i%10)), "old")
+	}
+	r := numberedKeys(&pb.RangeRequest{})
+	list := func() {
+		for range 100 {
+			m.get(r)
+		}
+	}
+	first := m.cost(list)
+	m.put(string(numberedKey(3)), "new")
+	if later := m.cost(list); later > first/2 || string(m.get(r).Kvs[3].Value) != "new" {
+		t.Errorf("read %d bytes after %d, and got %v", later, first, m.get(r))
+	}
+}

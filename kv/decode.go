@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -75,4 +76,53 @@ func decodePlainPut(b []byte) (p put, ok bool) {
 		}
 	}
 	return p, true
+}
+
+// decodeTxn decodes a TxnRequest with the same result as proto.Unmarshal; FuzzDecodeTxn checks this. The keys and
+// values of the puts in its success branch may alias b.
+func decodeTxn(b []byte) (*pb.TxnRequest, bool) {
+	t := &pb.TxnRequest{}
+	for len(b) > 0 {
+		_, _, n := protowire.ConsumeField(b)
+		if n < 0 {
+			return nil, false
+		}
+		if op := decodeSuccessPut(b[:n]); op != nil {
+			t.Success = append(t.Success, op)
+		} else if err := (proto.UnmarshalOptions{Merge: true}).Unmarshal(b[:n], t); err != nil {
+			return nil, false
+		}
+		b = b[n:]
+	}
+	return t, true
+}
+
+// decodeSuccessPut decodes one field of a TxnRequest. It returns nil unless the field is an operation of the success
+// branch, and consists of a put that decodePlainPut accepts.
+func decodeSuccessPut(b []byte) *pb.RequestOp {
+	const successTag, putTag = 2<<3 | 2, 2<<3 | 2
+	for _, tag := range [...]byte{successTag, putTag} {
+		if len(b) == 0 || b[0] != tag {
+			return nil
+		}
+		content, n := protowire.ConsumeBytes(b[1:])
+		if n != len(b)-1 {
+			return nil
+		}
+		b = content
+	}
+	p, ok := decodePlainPut(b)
+	if !ok {
+		return nil
+	}
+	parts := &struct { // one allocation
+		op   pb.RequestOp
+		kind pb.RequestOp_RequestPut
+		put  pb.PutRequest
+	}{put: pb.PutRequest{
+		Key: p.key, Value: p.value, Lease: p.lease,
+		PrevKv: p.prevKV, IgnoreValue: p.ignoreValue, IgnoreLease: p.ignoreLease,
+	}}
+	parts.op.Request, parts.kind.RequestPut = &parts.kind, &parts.put
+	return &parts.op
 }

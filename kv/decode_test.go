@@ -45,6 +45,24 @@ func FuzzDecodePut(f *testing.F) {
 	})
 }
 
+// FuzzDecodeTxn checks that decodeTxn accepts the same input as protobuf's decoder, with the same result.
+func FuzzDecodeTxn(f *testing.F) {
+	random := requests{newRand(1), 10}
+	for range 60 {
+		f.Add(encode(f, random.write())[1:])
+	}
+	f.Add([]byte("\x12\x00\x12\x02\x12\x00"))          // an empty operation and an empty put
+	f.Add([]byte("\x12\x07\x12\x03\x0a\x01a\x0a\x00")) // a put that a range replaces
+	f.Add([]byte("\x12\x01\x12"))                      // a put without a length
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var want pb.TxnRequest
+		err := proto.Unmarshal(b, &want)
+		if got, ok := decodeTxn(b); ok != (err == nil) || ok && !proto.Equal(got, &want) {
+			t.Fatalf("%x: %v, %v; protobuf returns %v, %v", b, got, ok, &want, err)
+		}
+	})
+}
+
 // TestEncodedPutUsesPlainDecoder checks that decodePlainPut accepts the output of
 // EncodePut.
 func TestEncodedPutUsesPlainDecoder(t *testing.T) {

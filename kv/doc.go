@@ -77,7 +77,7 @@
 //   - mvcc: the encoding of versions and of the event log, which lists the changed keys by
 //     revision for watches and the purge; cached counts of keys
 //   - query: reads as of one revision, range requests, sorting
-//   - recent: a cache of the keys written since the last flush
+//   - recent: a cache of the metadata of recently written keys
 //   - journaldb: the records of the journal, and reading the changes of its entries
 //   - load, bulk: building a database from a backup; writing tables, and sorting on disk
 //   - watch, auth: watches; users and roles

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"strings"
 	"testing"
 )
 
@@ -25,6 +26,9 @@ func TestCommentsOfAliasesListAllMembers(t *testing.T) {
 		for _, decl := range f.Decls {
 			d, ok := decl.(*ast.GenDecl)
 			if !ok || d.Tok != token.TYPE || !d.Specs[0].(*ast.TypeSpec).Assign.IsValid() {
+				continue
+			}
+			if strings.Contains(d.Doc.Text(), "is the former name of") {
 				continue
 			}
 			alias := d.Specs[0].(*ast.TypeSpec).Name.Name

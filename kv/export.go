@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
-	"github.com/musterhq/muster/internal/etcd/storefs"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/engine"
@@ -27,7 +27,7 @@ type Export struct {
 	from exportSource
 }
 
-// exportSource is a temporary file, or a stream.
+// exportSource is where an [Export] reads from: a temporary file, or a stream.
 type exportSource interface {
 	io.Reader
 	release() error
@@ -36,7 +36,7 @@ type exportSource interface {
 // Read implements [io.Reader].
 func (e *Export) Read(b []byte) (int, error) { return e.from.Read(b) }
 
-// Close releases the copy.
+// Close releases the temporary file or the stream of the export.
 func (e *Export) Close() error { return e.from.release() }
 
 // exportedFile is an export in a temporary directory.
@@ -147,14 +147,14 @@ func (s *Store) export(ctx context.Context, fs fsys.FS, path string, progress fu
 	return w.Finish(ctx, exported, report)
 }
 
-// exportChange converts c without copying its key and value. The result uses kv.
+// exportChange converts the key change c to etcd's format without copying its key and value. The result uses kv.
 func exportChange(kv *mvccpb.KeyValue, c *mvcc.Change) etcdsnap.Change {
 	kv.Key, kv.Value, kv.ModRevision = c.Key, c.Value, c.Main
 	kv.CreateRevision, kv.Version, kv.Lease = c.Create, c.Version, c.Lease
 	return etcdsnap.Change{KeyValue: kv, Sub: c.Sub}
 }
 
-// exportState reads everything except the keys.
+// exportState reads everything that an export contains except the keys, such as leases and users.
 func exportState(r pebble.Reader, st *engine.State) (etcdsnap.State, error) {
 	out := etcdsnap.State{Revision: st.Current, Compacted: st.Compacted}
 	alarms, alarmErr := readAlarms(r)

@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -68,7 +68,8 @@ func (s *exportedStream) release() error {
 	return nil
 }
 
-// exportWindowBytes is the memory in which exportStream sorts the keys of versions.
+// exportWindowBytes limits the memory that exportStream uses to sort key versions by revision, in bytes. Only their
+// keys are held in memory, not their values.
 const exportWindowBytes = 64 << 20
 
 // orderedVersions lists the versions of all keys in the order of revisions. The store has them in the order of keys, so
@@ -81,7 +82,7 @@ type orderedVersions struct {
 	only []listedVersion // all versions, if they fit into one window
 }
 
-// listedVersion is a version without its value.
+// listedVersion is a key version without its value.
 type listedVersion struct {
 	key []byte
 	mvcc.Revision
@@ -117,7 +118,7 @@ func (o *orderedVersions) each(ctx context.Context, withValues bool, visit func(
 	}
 }
 
-// window returns the first versions after a revision, in order.
+// window returns the next key versions after a revision, in order, as many as fit into memory.
 func (o *orderedVersions) window(ctx context.Context, after mvcc.Revision) (list []listedVersion, isLast bool, err error) {
 	order := func(a, b listedVersion) int { return cmp.Or(cmp.Compare(a.Main, b.Main), cmp.Compare(a.Sub, b.Sub)) }
 	var end mvcc.Revision // the first revision that was left out

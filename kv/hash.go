@@ -15,8 +15,7 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// KeysHash is a checksum of all versions that can be read at a revision or at
-// earlier ones.
+// KeysHash is a checksum of all key versions that can be read at a revision or at earlier ones.
 type KeysHash struct {
 	Sum       uint32 // CRC-32C; comparable between members of muster, but not with etcd
 	Revision  int64  // the revision that was hashed
@@ -95,6 +94,8 @@ func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err err
 // the users and the roles, and the index of the last applied entry. Members return the same
 // checksum for the same index, whichever releases have applied the entries. HashState reads
 // no keys. The index is 0 while a large write is being applied.
+//
+// Deprecated: Only muster itself needs it, to compare servers of different releases. Use [Store.Hash].
 func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err error) {
 	err = s.readSnapshot(func(sn *pebble.Snapshot, st *engine.State) error {
 		if st.Unfinished {
@@ -144,7 +145,7 @@ func (s *Store) withSnapshot(f func(*engine.Database, *pebble.Snapshot, *engine.
 	return f(h.Database, sn, st)
 }
 
-// history selects versions at the compacted revision.
+// history says which key versions at the compacted revision a scan includes.
 type history bool
 
 const (
@@ -152,9 +153,9 @@ const (
 	withEvents history = true  // also the deletes and overwritten puts that a watch receives
 )
 
-// eachVersion visits the versions up to revision rev that remain once the compacted history is
-// purged, until visit fails. It skips the others, so the result is the same on all members,
-// however far their purges have got. db must not change meanwhile.
+// eachVersion visits the key versions up to revision rev that remain once the compacted history is purged, until visit
+// fails. It skips the others, so the result is the same on all members, however far their purges have got. db must not
+// change meanwhile.
 func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h history, visit func(mvcc.Change) error) error {
 	return scanVersions(ctx, db, rev, compacted, func(c mvcc.Change, isReadable bool) error {
 		if isReadable || h == withEvents {
@@ -164,7 +165,8 @@ func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h 
 	})
 }
 
-// scanVersions is like eachVersion with withEvents. It also tells visit whether a range can return the version.
+// scanVersions is like eachVersion, and includes the key versions that only watches can still read. It also tells visit
+// whether a range request can return each version.
 func scanVersions(ctx context.Context, db pebble.Reader, rev, compacted int64, visit func(c mvcc.Change, isReadable bool) error) error {
 	var r mvcc.Reader // used to decode versions
 	var seen []byte   // the last key that has a version at the compacted revision

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
-	"github.com/musterhq/muster/internal/etcd/storefs"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/engine"
@@ -15,28 +15,52 @@ import (
 )
 
 // Import converts a file in etcd's format to a snapshot of a store in the empty directory
-// dir, for [PrepareFounding] and [InspectImage]. It does not verify the file's checksum.
+// dir, for [PrepareFounding] and [InspectSnapshot]. It does not verify the file's checksum.
 // From time to time it calls progress, which may be nil, with a percentage.
 //
 // If dir has less free space than the size of the file, Import writes nothing and returns
 // an error that wraps ENOSPC.
 func Import(ctx context.Context, file, dir string, progress func(percent int)) error {
+	return importWith(ctx, file, dir, false, progress)
+}
+
+// ImportCompacted is like [Import], but compacts the store at its last revision. It needs no room for history, so it
+// notices a lack of space only while it writes.
+func ImportCompacted(ctx context.Context, file, dir string, progress func(percent int)) error {
+	if err := importWith(ctx, file, dir, true, progress); err != nil {
+		return err
+	}
+	e := newTemporary(storefs.For(fsys.FromContext(ctx))).engine
+	e.NoMerging = true
+	return e.WithSnapshot(dir, func(d *engine.Database) error {
+		return e.Prune(ctx, d, d.State.Load().Compacted, engine.TableBytes)
+	})
+}
+
+// importWith is [Import]. If compact is set, it removes history from time to time.
+func importWith(ctx context.Context, file, dir string, compact bool, progress func(percent int)) error {
 	f, err := etcdsnap.Open(ctx, file)
 	if err != nil {
 		return err
 	}
 	fs := fsys.FromContext(ctx)
-	if err := fsys.CheckSpace(fs, dir, f.Size); err != nil {
+	need := f.Size
+	if compact {
+		need = min(need, minFree)
+	}
+	if err := fsys.CheckSpace(fs, dir, need); err != nil {
 		return err
 	}
 	if err := fs.MkdirAll(filepath.Join(dir, engine.SnapshotDB), 0o755); err != nil {
 		return err
 	}
 	s := newTemporary(storefs.For(fs))
-	return s.engine.WithSnapshot(dir, func(d *engine.Database) error { return s.importFile(ctx, d, f, progress) })
+	return s.engine.WithSnapshot(dir, func(d *engine.Database) error { return s.importFile(ctx, d, f, compact, progress) })
 }
 
-func (s *Store) importFile(ctx context.Context, d *engine.Database, f *etcdsnap.File, progress func(percent int)) error {
+func (s *Store) importFile(
+	ctx context.Context, d *engine.Database, f *etcdsnap.File, compact bool, progress func(percent int),
+) error {
 	a := &s.applier
 	if err := a.attach(d); err != nil {
 		return err
@@ -47,6 +71,7 @@ func (s *Store) importFile(ctx context.Context, d *engine.Database, f *etcdsnap.
 		st.Applied++
 		return cmp.Or(a.start(), write(), a.commit(new(st)), a.finish(), ctx.Err())
 	}
+	var pruned int64 // size of the store after history was last removed
 	var last etcdsnap.Position
 	for size, count := int64(0), int64(0); ; size += importBatchBytes {
 		if progress != nil {
@@ -63,10 +88,16 @@ func (s *Store) importFile(ctx context.Context, d *engine.Database, f *etcdsnap.
 		err = batch(func() error { return a.importChanges(changes) })
 		if err == nil && size%s.opt.MemTableBytes < importBatchBytes {
 			err = s.engine.Flush(d) // on a full disk this fails, where further writes would wait forever
+			if err == nil && compact {
+				pruned, err = s.pruneIfDoubled(ctx, d, last.Revision, pruned)
+			}
 		}
 		if err != nil {
 			return err
 		}
+	}
+	if compact {
+		st.Compacted = st.Current
 	}
 	err := batch(func() error {
 		a.importLeases(f.Leases)
@@ -82,6 +113,19 @@ func (s *Store) importFile(ctx context.Context, d *engine.Database, f *etcdsnap.
 }
 
 const importBatchBytes = 1 << 20
+
+// pruneIfDoubled limits the disk use of an import. If the store has grown to twice the size last, in bytes, it
+// removes the history before the given revision. It returns the value of last for the next call. If the disk is
+// nearly full, it returns ENOSPC.
+func (s *Store) pruneIfDoubled(ctx context.Context, d *engine.Database, revision, last int64) (int64, error) {
+	used := s.Used()
+	err := fsys.CheckSpace(fsys.FromContext(ctx), s.engine.Dir, min(used, 2*engine.TableBytes))
+	if err != nil || used < max(2*last, engine.TableBytes) {
+		return last, err
+	}
+	err = s.engine.Prune(ctx, d, revision, engine.TableBytes)
+	return s.Used(), err
+}
 
 // importChanges writes changes of another store at their own revisions. They must be in
 // order, and newer than all versions in this store.

@@ -188,7 +188,7 @@ func (s *Store) checkCachedState(t testing.TB, newest map[string]mvcc.Meta) {
 		quick, there, err := s.applier.latest([]byte(key), false)
 		must(t, err)
 		full, is, err := s.applier.latest([]byte(key), true)
-		if err != nil || there != is || quick.Meta != full.Meta {
+		if err != nil || there != is || quick.Meta != full.Meta || is && quick.Revision != full.Revision {
 			t.Fatalf("key %q: cached metadata %v %+v, stored %v %+v (%v)", key, there, quick.Meta, is, full.Meta, err)
 		}
 	}

@@ -1,25 +1,52 @@
 package kv
 
 import (
+	"context"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"math"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
-	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv/internal/auth"
+	"github.com/musterhq/muster/kv/internal/engine"
 )
 
-// Journal returns the interface through which muster's server backs up the store. Its type is internal,
-// so other programs use [Store.Export] instead.
+// Journal returns the interface through which muster's server backs up the store.
+//
+// Deprecated: Only muster itself can use it: it returns an internal type. Use [Store.Export].
 func (s *Store) Journal() journal.Store { return storeJournal{s} }
 
-// storeJournal keeps the methods of [journal.Store] out of the API of [Store].
+// JournalSpace returns the interface through which muster's server measures the history that the store keeps for
+// backups.
+//
+// Deprecated: Only muster itself can use it: it returns an internal type. Use [Store.Size].
+func (s *Store) JournalSpace() journal.Space { return storeJournal{s} }
+
+// storeJournal keeps the methods of [journal.Store] and [journal.Space] out of the API of [Store].
 type storeJournal struct{ s *Store }
 
 // State implements [journal.Store].
 func (j storeJournal) State() *journal.State { return &j.s.engine.State().Journal }
+
+// WasEverOn implements [journal.Space].
+func (j storeJournal) WasEverOn() bool { return j.State().Version > 0 }
+
+// MeasureContent implements [journal.Space].
+func (j storeJournal) MeasureContent(ctx context.Context) (bytes int64, err error) {
+	err = j.s.engine.Use(func(d *engine.Database) (err error) {
+		bytes, err = j.s.engine.MeasureContent(ctx, d)
+		return err
+	})
+	return bytes, err
+}
+
+// Held implements [journal.Space].
+func (j storeJournal) Held() int64 {
+	_, _, held := j.s.sizes()
+	return held
+}
 
 // Encode implements [journal.Store].
 func (storeJournal) Encode(c journal.Command) ([]byte, error) {
@@ -30,10 +57,10 @@ func (storeJournal) Encode(c journal.Command) ([]byte, error) {
 	return append([]byte{opJournal}, encoded...), nil
 }
 
-// stampLen is the number of bytes that a stamp adds to a command.
+// stampLen is the number of bytes that a timestamp adds to a command.
 const stampLen = 1 + 8
 
-// Stamp implements [journal.Store]. The stamp comes before the caller that [EncodeAs] adds.
+// Stamp implements [journal.Store]. The timestamp comes before the caller that [EncodeAs] adds.
 func (j storeJournal) Stamp(command []byte, now int64) []byte {
 	if !j.State().On {
 		return command
@@ -43,7 +70,7 @@ func (j storeJournal) Stamp(command []byte, now int64) []byte {
 	return append(binary.BigEndian.AppendUint64(out, uint64(now)), command...)
 }
 
-// splitStamp reverses Stamp. If the command has no stamp, it returns 0 and the whole command.
+// splitStamp reverses Stamp. If the command has no timestamp, it returns 0 and the whole command.
 func splitStamp(command []byte) (stamp int64, inner []byte) {
 	if len(command) < stampLen || command[0] != opStamp {
 		return 0, command
@@ -51,19 +78,18 @@ func splitStamp(command []byte) (stamp int64, inner []byte) {
 	return int64(binary.BigEndian.Uint64(command[1:])), command[stampLen:]
 }
 
-// journalEntry collects the journal entry of the current command.
+// journalEntry collects what the current command has changed, for its entry in the journal that backups read.
 type journalEntry struct {
 	journal.Entry
 	compaction bool // the command is a compaction; Entry.Compacted can't show one at revision 0
 }
 
-// beginEntry starts the journal entry of a command.
+// beginEntry starts to collect what a command changes, for its entry in the journal that backups read.
 func (a *applier) beginEntry(stamp int64) {
 	a.entry = journalEntry{Entry: journal.Entry{Stamp: stamp, Leases: a.entry.Leases[:0], Revoked: a.entry.Revoked[:0]}}
 }
 
-// endEntry adds the entry of an accepted command to the journal, if the command has changed
-// something.
+// endEntry adds the entry of an accepted command to the backup journal, if the command has changed something.
 func (a *applier) endEntry() error {
 	e := &a.entry
 	if a.changeCount == 0 && !e.compaction && len(e.Leases) == 0 && len(e.Revoked) == 0 && e.Auth == nil {
@@ -88,7 +114,7 @@ func (a *applier) journalRevoked(id int64) {
 }
 
 // journalAuth notes that the current command has changed users, roles or authentication. next is the new state.
-func (a *applier) journalAuth(next *Auth, changed []auth.Record) {
+func (a *applier) journalAuth(next *Auth, changed []auth.Write) {
 	if !a.journal.On || len(changed) == 0 {
 		return
 	}

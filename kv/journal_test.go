@@ -13,9 +13,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
-	"github.com/musterhq/muster/internal/etcd/journal"
-	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/statemachine"

@@ -8,8 +8,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
-	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/journaldb"
@@ -28,7 +28,7 @@ func (j storeJournal) View(ctx context.Context, read func(context.Context, journ
 // database.
 func (j storeJournal) ViewForScan(ctx context.Context, read func(context.Context, journal.View) error) error {
 	s, opened := j.s, false
-	dir := s.engine.Path(fmt.Sprint(engine.TempPrefix, s.backups.Add(1)))
+	dir := s.engine.Path(fmt.Sprint(engine.TempPrefix, s.tempDirs.Add(1)))
 	err := s.engine.Use(func(d *engine.Database) error {
 		return s.engine.WithCheckpoint(d, dir, func(db pebble.Reader) error {
 			opened = true
@@ -45,7 +45,7 @@ func (j storeJournal) ViewForScan(ctx context.Context, read func(context.Context
 	return err
 }
 
-// use reads the state of the journal, and calls read with v.
+// use reads the state of the backup journal, and calls read with v.
 func (v *journalView) use(ctx context.Context, read func(context.Context, journal.View) error) error {
 	stored, err := journaldb.Read(v.snapshot)
 	if err != nil {
@@ -75,7 +75,7 @@ func (v *journalView) State() (etcdsnap.State, error) {
 	return st, err
 }
 
-// progressBytes is the size of the versions between two reports of progress.
+// progressBytes is the size of the key versions between two reports of progress.
 const progressBytes = 4 << 20
 
 // Versions implements [journal.View].
@@ -103,7 +103,7 @@ func (v *journalView) Versions(ctx context.Context, visit func(etcdsnap.Change) 
 	return h.Sum32(), nil
 }
 
-// percentBefore estimates the share of the versions that come before key. It is below 100.
+// percentBefore estimates the share of the key versions that come before key. It is below 100.
 func (v *journalView) percentBefore(key []byte) int {
 	lower, upper := mvcc.VersionBounds()
 	before, beforeErr := v.database.DB.EstimateDiskUsage(lower, mvcc.AppendPrefix(nil, key))

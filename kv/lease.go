@@ -52,10 +52,11 @@ type leases struct {
 	changedKeys map[int64][]string // by lease: attachment records that the current Apply call has written, possibly with duplicates
 }
 
-// leaseOrder is the term of a leader, and the number of one of its checkpoints.
+// leaseOrder orders lease checkpoints, the commands by which a leader records the remaining time of leases. It holds
+// the leader's term, and the sequence number of the checkpoint within that term.
 type leaseOrder struct{ term, seq uint64 }
 
-// follows reports whether the checkpoint o may be applied after the checkpoint last.
+// follows reports whether the lease checkpoint o may be applied after the checkpoint last.
 func (o leaseOrder) follows(last leaseOrder) bool {
 	return o.term > last.term || o.term == last.term && o.seq > last.seq
 }
@@ -112,6 +113,20 @@ func (s *Store) LeaseKeys(id int64) (keys [][]byte, err error) {
 		})
 	})
 	return keys, err
+}
+
+// CountLeaseKeys returns the number of keys that are attached to a lease. It stops counting at limit, which must be
+// positive.
+func (s *Store) CountLeaseKeys(id int64, limit int) (n int, err error) {
+	err = s.read(func(v *query.View) error {
+		lower, upper := mvcc.AttachmentBounds(id)
+		return mvcc.VisitEntries(v.DB, lower, upper, func(it *pebble.Iterator) (bool, error) {
+			n++
+			it.Next()
+			return n < limit, nil
+		})
+	})
+	return n, err
 }
 
 // leaseTermKey is the key of a record with two numbers of 8 bytes each: the term of

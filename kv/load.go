@@ -6,21 +6,40 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/musterhq/muster/internal/etcd/journal"
-	"github.com/musterhq/muster/internal/etcd/storefs"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/bulk"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/load"
 )
 
-// Load writes a snapshot of a store to the empty directory dir, for [PrepareFounding], [EditImage] and
-// [InspectImage]. fill provides the content. Only muster itself can call Load; other programs use [Import].
+// minFree is the free space, in bytes, below which a store is not written from a backup.
+const minFree = 32 << 20
+
+// Load writes a snapshot of a store to the empty directory dir, for [PrepareFounding], [EditSnapshot] and
+// [InspectSnapshot]. fill provides the content.
 //
-// Its memory use does not depend on the number of keys. Before the disk is completely full, Load
-// returns an error that wraps ENOSPC. After an error, dir is empty again.
+// Its memory use does not depend on the number of keys, nor its disk use on the compacted history. Before the disk
+// is completely full, Load returns an error that wraps ENOSPC. After an error, dir is empty again.
+//
+// Deprecated: Only muster itself can use it: fill takes an internal type. Use [Import].
 func Load(ctx context.Context, dir string, fill func(journal.Loader) error) error {
-	return loadWith(ctx, dir, bulk.Scratch{FileBytes: 8 << 20, MinFree: 32 << 20}, fill)
+	return loadWith(ctx, dir, bulk.Scratch{FileBytes: engine.TableBytes, MinFree: minFree}, fill)
+}
+
+// LoadCompacted is like [Load], but compacts the store at its last revision. It needs no room for history.
+//
+// Deprecated: Only muster itself can use it: fill takes an internal type. Use [ImportCompacted].
+func LoadCompacted(ctx context.Context, dir string, fill func(journal.Loader) error) error {
+	return Load(ctx, dir, withoutHistory(fill))
+}
+
+func withoutHistory(fill func(journal.Loader) error) func(journal.Loader) error {
+	return func(l journal.Loader) error {
+		l.(*load.Loader).NoHistory = true
+		return fill(l)
+	}
 }
 
 // loadWith is [Load] with the limits in scratch.
@@ -48,7 +67,7 @@ func loadWith(ctx context.Context, dir string, scratch bulk.Scratch, fill func(j
 	e := newTemporary(storefs.For(fs)).engine
 	e.NoMerging = true
 	return e.WithSnapshot(dir, func(d *engine.Database) error {
-		l := load.New(ctx, d, scratch, e.TableOptions(d))
+		l := load.New(ctx, e, d, scratch)
 		defer l.Close()
 		if err := fill(l); err != nil {
 			return err

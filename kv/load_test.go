@@ -14,8 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
-	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv/internal/bulk"
 	"github.com/musterhq/muster/kv/internal/engine"
 )
@@ -60,7 +60,7 @@ func TestLoadRefusesInvalidBackups(t *testing.T) {
 		"empty version":               func(b *savedBackup) { b.versions[0] = etcdsnap.Change{} },
 		"version in the future":       func(b *savedBackup) { b.versions[0].ModRevision = 5 },
 		"created after modified":      func(b *savedBackup) { b.versions[0].CreateRevision = 9 },
-		"two keys at one position":    func(b *savedBackup) { b.versions[2].ModRevision = 4 },
+		"two keys at one position":    func(b *savedBackup) { b.versions[2].ModRevision, b.entries = 4, nil },
 		"compacted tombstone":         func(b *savedBackup) { b.versions[1].Version, b.versions[1].Value = 0, nil },
 		"missing entry":               func(b *savedBackup) { b.entries = slices.Delete(b.entries, 2, 3) },
 		"entry of another cluster":    func(b *savedBackup) { b.entries[1].Sum++ },
@@ -125,11 +125,11 @@ func TestLoadedSnapshotCanBeInspectedAndExported(t *testing.T) {
 	}
 	want, err := d.HashKV(t.Context(), 0)
 	must(t, err)
-	if info, err := InspectImage(t.Context(), vfs.Default, dir); err != nil || info.Hash != want || info.Keys != 2 {
-		t.Errorf("InspectImage: %+v, %v; want 2 keys and the hash %+v", info, err, want)
+	if info, err := InspectSnapshot(t.Context(), vfs.Default, dir); err != nil || info.Hash != want || info.Keys != 2 {
+		t.Errorf("InspectSnapshot: %+v, %v; want 2 keys and the hash %+v", info, err, want)
 	}
 	var file string
-	must(t, EditImage(vfs.Default, dir, func(s *Store, _ uint64) error {
+	must(t, EditSnapshot(vfs.Default, dir, func(s *Store, _ uint64) error {
 		(&driver{TB: t, Store: s}).expect(all(), "b=5@3.5.2 c=6@5.5.1", false, 2)
 		file = exportFile(t, s)
 		return nil

@@ -14,9 +14,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
-	"github.com/musterhq/muster/internal/etcd/keyrange"
-	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/kv/internal/query"
@@ -108,8 +108,8 @@ func (a *applier) checkMigration(c *command) error {
 // since the command was built.
 var errStaleStep = errors.New("the store or the migration has changed meanwhile; try again")
 
-// fits reports whether a migration command is valid for the store's current revision and
-// migration record.
+// fits reports whether a migration command is valid for the store's current revision and the stored state of its
+// migration from etcd.
 func (a *applier) fits(step *migrationstate.Step) bool {
 	r := a.cached.migration
 	switch {

@@ -28,6 +28,10 @@ type Options struct {
 	// that calls Apply, and must not block. It may be nil.
 	OnCommit func(time.Duration)
 
+	// OnChange is called at the end of Open, Apply and Restore, when readers can see the
+	// new state. It may read the store, but must not block. It may be nil.
+	OnChange func()
+
 	// Fatal is called, at most once, when the storage engine can't write its
 	// manifest and must not continue. It should report the error and end the
 	// process. If Fatal is nil or returns, the store panics.

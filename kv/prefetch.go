@@ -5,49 +5,73 @@ import (
 	"math"
 	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/recent"
 	"github.com/musterhq/muster/statemachine"
 )
 
-// prefetched holds metadata, read from disk in advance, of the keys that the current
-// Apply call puts. The keys share memory with the commands.
+// prefetched holds metadata, read from disk in advance, of keys that commands are about to
+// compare or put. The keys share memory with the commands.
 type prefetched struct {
 	keys  [][]byte // sorted
-	metas []mvcc.Meta
+	metas []recent.Entry
 }
 
-// prefetch looks up the keys of all puts in sorted order, so that Pebble opens each table
-// once. In the order of the commands, it would open a table on each level for each key.
-func (a *applier) prefetch(entries []statemachine.Entry) error {
+// prefetchPuts looks up the keys of the puts among entries.
+func (a *applier) prefetchPuts(entries []statemachine.Entry) error {
 	if len(entries) < 2 {
 		return nil
 	}
-	p := &a.prefetched
+	p := &a.putKeys
 	for _, e := range entries {
 		_, command := splitStamp(e.Command)
 		if _, b, _ := splitCaller(command); len(b) > 0 && b[0] == opPut {
-			put, ok := decodePlainPut(b[1:])
-			if _, cached := a.recent.Get(put.key); ok && !cached {
+			if put, ok := decodePlainPut(b[1:]); ok {
 				p.keys = append(p.keys, put.key)
 			}
 		}
 	}
+	return a.prefetch(p)
+}
+
+// prefetchTxn looks up the keys that a transaction puts if it succeeds. Usually it also compares them.
+func (a *applier) prefetchTxn(t *pb.TxnRequest) error {
+	p := &a.txnKeys
+	p.reset()
+	for _, op := range t.GetSuccess() {
+		if put := op.GetRequestPut(); put != nil {
+			p.keys = append(p.keys, put.GetKey())
+		}
+	}
+	return a.prefetch(p)
+}
+
+// prefetch looks up the keys of p that are not cached. It sorts them, so that Pebble opens each table
+// once. In the order of the commands, it would open a table on each level for each key.
+func (a *applier) prefetch(p *prefetched) error {
+	p.keys = slices.DeleteFunc(p.keys, func(key []byte) bool {
+		_, cached := a.recent.Get(key)
+		return cached
+	})
+	a.database.NoteSearches(len(p.keys))
 	slices.SortFunc(p.keys, bytes.Compare)
 	for _, key := range p.keys {
 		c, _, err := a.disk.Find(key, mvcc.Revision{Main: math.MaxInt64, Sub: mvcc.Newest}, mvcc.KeysOnly)
 		if err != nil {
 			return err
 		}
-		p.metas = append(p.metas, c.Meta)
+		p.metas = append(p.metas, recent.EntryOf(&c))
 	}
 	return nil
 }
 
-func (p *prefetched) get(key []byte) (mvcc.Meta, bool) {
+func (p *prefetched) get(key []byte) (recent.Entry, bool) {
 	if i, ok := slices.BinarySearchFunc(p.keys, key, bytes.Compare); ok {
 		return p.metas[i], true
 	}
-	return mvcc.Meta{}, false
+	return recent.Entry{}, false
 }
 
 func (p *prefetched) reset() {

@@ -21,30 +21,31 @@ import (
 
 var _ statemachine.Previewer = (*Store)(nil)
 
-// previewed is a command that is in the log and not applied.
+// previewed is a command that is in the Raft log, but not applied yet.
 type previewed struct {
 	index  uint64
 	serial uint64 // rises in the order of the log, also within an entry that has several commands
 	*command
 }
 
-// maxPreviewed limits the commands in a previewList. If more are waiting, outlooks are uncertain until the commands
-// that didn't fit are applied.
+// maxPreviewed limits how many unapplied commands of the Raft log a previewList tracks. If more are waiting,
+// predictions about leases and users are uncertain until the commands that didn't fit are applied.
 const maxPreviewed = 100_000
 
-// preview holds the previewed commands.
+// preview holds the commands about leases and users that are in the Raft log, but not applied yet.
 type preview struct {
 	leases, users previewList // the commands that can change leases, and those that can change users
 	logins        previewList // a separate list, because there may be many logins, and a token needs only one of them
 	serial        uint64      // the serial of the last command; only Preview uses this field
 
-	// The last results of AuthOutlook: for the whole log, and for a part of it. Each renewal needs them.
+	// The last results of AuthOutlook: for the whole log, and for a part of it. They are cached because each lease
+	// renewal needs them.
 	wholeAuth, partialAuth atomic.Pointer[cachedAuthOutlook]
 }
 
 func (p *preview) lists() [3]*previewList { return [...]*previewList{&p.leases, &p.users, &p.logins} }
 
-// previewList is a list of previewed commands, in the order of the log.
+// previewList lists commands that are in the Raft log but not applied yet, in log order.
 type previewList struct {
 	mu      sync.Mutex
 	list    []previewed // the elements never change, so readers need no copy
@@ -127,8 +128,9 @@ func (p *previewList) add(c previewed) {
 	}
 }
 
-// commands returns the list, which is complete outside the gap. A caller that reads the applied state afterwards
-// misses no command, because commands are dropped only after their changes are visible.
+// commands returns the unapplied commands, and the range of log indexes in which some may be missing. A caller that
+// reads the applied state afterwards misses no command, because commands are dropped only after their changes are
+// visible.
 func (p *previewList) commands() ([]previewed, gap) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -175,7 +177,8 @@ func upTo(commands []previewed, index uint64) int {
 	return sort.Search(len(commands), func(i int) bool { return commands[i].index > index })
 }
 
-// mayMigrate reports whether a step of a migration could change leases or users; see applier.fits.
+// mayMigrate reports whether a store in the state st could accept a command that migrates leases or users from etcd.
+// That requires a store that a migration has made read-only, or to which no key was written; see applier.fits.
 func mayMigrate(st *engine.State) bool { return st.Migration.ReadOnly() || st.Current <= 1 }
 
 // LeaseOutlook is the predicted state of a lease after this member has applied its log.
@@ -185,8 +188,8 @@ type LeaseOutlook struct {
 	Certain bool // false if only applying the log can show the outcome
 }
 
-// LeaseOutlook predicts the state of a lease after the previewed commands. The log must have been committed up to
-// the given index before the call.
+// LeaseOutlook predicts the state of a lease after the commands that are in the log but not applied yet. The log must
+// have been committed up to the given index before the call.
 func (s *Store) LeaseOutlook(id int64, committed uint64) LeaseOutlook {
 	commands, missing := s.preview.leases.commands()
 	if missing.overlaps(s.engine.State().Applied, math.MaxUint64) {
@@ -244,7 +247,9 @@ func (s *Store) LeaseOutlook(id int64, committed uint64) LeaseOutlook {
 	return LeaseOutlook{Lease: lease, Exists: exists, Certain: true}
 }
 
-// PendingExpiries returns the number of previewed commands that revoke an expired lease.
+// PendingExpiries returns the number of unapplied commands in the log that revoke an expired lease.
+//
+// Deprecated: Only earlier releases of the server needed it.
 func (s *Store) PendingExpiries() (n int) {
 	commands, _ := s.preview.leases.commands()
 	for _, c := range commands {
@@ -265,14 +270,15 @@ type AuthOutlook struct {
 	before *Auth       // the users at Applied
 	logins []previewed // the logins after Applied, including those that will be refused
 
-	// These fields identify commands by previewed.serial, so that Login can tell whether a login comes before them.
+	// These fields hold the serial numbers (previewed.serial) of unapplied commands that can invalidate a login
+	// token. Login uses them to tell whether a token was granted before such a command.
 	revisions    []uint64          // the commands that raise the revision of the users
 	loggedOut    map[string]uint64 // for each user, the last command that invalidates the user's earlier tokens
 	allLoggedOut uint64            // the last command that invalidates all earlier tokens, or 0
 }
 
-// Login returns the user of a token that a previewed command grants, if the token is still valid. The token is that
-// of [Tokens.Grant].
+// Login returns the user of a login token that an unapplied command in the log grants, if the token is still valid. The
+// token is that of [Tokens.Grant].
 func (o AuthOutlook) Login(token string) (user string, ok bool) {
 	index, err := strconv.ParseUint(token[strings.LastIndexByte(token, '.')+1:], 10, 64)
 	if err != nil || index == 0 {
@@ -294,24 +300,27 @@ func (o AuthOutlook) Login(token string) (user string, ok bool) {
 	return "", false
 }
 
-// LogsOut reports whether a previewed command invalidates the tokens that the user had at the index Applied.
+// LogsOut reports whether an unapplied command in the log invalidates the login tokens that the user had at the index
+// Applied.
 func (o AuthOutlook) LogsOut(user string) bool { return o.allLoggedOut != 0 || o.loggedOut[user] != 0 }
 
-// Affects reports whether the user may have lost a token, a password or a permission since the index Applied. The
-// name "" stands for a caller without a user. If Certain is false, only the commands that could be predicted count.
+// Affects reports whether unapplied commands in the log, after the index in the field Applied, may take a login
+// token, a password or a permission from the user. The name "" stands for a caller without a user. If the field
+// Certain is false, Affects considers only the commands whose effect could be predicted.
 func (o AuthOutlook) Affects(user string) bool {
 	return o.Auth.Enabled() && (o.LogsOut(user) || !auth.SameUser(o.before, o.Auth, user))
 }
 
-// cachedAuthOutlook is the outlook from an applied state up to a command, without the logins.
+// cachedAuthOutlook caches the users and roles that are predicted from an applied state and the log up to a command. It
+// leaves out logins.
 type cachedAuthOutlook struct {
 	AuthOutlook
 	state *engine.State
 	last  uint64 // the serial number of the command
 }
 
-// AuthOutlook predicts the users, roles and login tokens after the previewed commands up to the index through. If
-// the store has applied that index, the result is its current state.
+// AuthOutlook predicts the users, roles and login tokens after the unapplied commands in the log up to the index
+// through. If the store has applied that index, the result is its current state.
 func (s *Store) AuthOutlook(through uint64) AuthOutlook {
 	// Read the logins first. Every change that precedes one of them is then in the list of changes.
 	logins, missingLogins := s.preview.logins.commands()

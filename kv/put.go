@@ -54,5 +54,9 @@ func (a *applier) put(p put) (resp *pb.PutResponse, err error) {
 	}
 	a.moveAttachment(p.key, prev.Lease, lease)
 	a.counters.puts.Add(1)
-	return resp, a.write(p.key, value, m)
+	if err := a.write(p.key, value, m); err != nil {
+		return nil, err
+	}
+	a.pending.Changes[len(a.pending.Changes)-1].Replaced = prev.Revision
+	return resp, nil
 }

@@ -3,12 +3,11 @@ package kv
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv/internal/engine"
 )
 
@@ -23,6 +22,8 @@ type Files struct {
 }
 
 // Files measures the store's files. All values are 0 while the store is not open.
+//
+// Deprecated: Only muster itself needs it, to compute the server's disk reserve. Use [Store.Size].
 func (s *Store) Files() (out Files) {
 	s.measure(func(d *engine.Database, m *pebble.Metrics) {
 		out = Files{
@@ -45,18 +46,29 @@ const reclaimStep = 128 << 20
 // it should be used only when space is short. Otherwise the engine decides better
 // what to rewrite and when.
 func (s *Store) Reclaim(ctx context.Context) error {
+	for {
+		if err := s.reclaimLive(ctx); !errors.Is(err, context.Canceled) || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+// reclaimLive is Reclaim for the database that is in use. It returns context.Canceled if a snapshot replaces that
+// database: its files are deleted only when it is released, and its rewrite may never fit beside the new database.
+func (s *Store) reclaimLive(ctx context.Context) error {
 	if err := s.Purged(ctx); err != nil {
 		return err
 	}
-	// A merge that has failed on a full disk would make this one wait for its next attempt.
+	// If one of Pebble's compactions has failed on a full disk, this one would have to wait until that one is
+	// retried.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	go func() {
-		for s.engine.RetryNow(); wait.Sleep(ctx, 250*time.Millisecond) == nil; {
-			s.engine.RetryNow()
-		}
-	}()
 	return s.engine.Use(func(d *engine.Database) error {
+		defer d.Hurry()()
+		go func() {
+			s.engine.RetryOften(ctx, d)
+			cancel()
+		}()
 		bounds, err := reclaimBounds(d.DB)
 		for i := 1; i < len(bounds) && err == nil; i++ {
 			err = d.DB.Compact(ctx, bounds[i-1], bounds[i], true)
@@ -68,7 +80,7 @@ func (s *Store) Reclaim(ctx context.Context) error {
 	})
 }
 
-// reclaimBounds returns ascending keys that divide the database into steps.
+// reclaimBounds returns ascending keys that divide the database into the ranges that Reclaim rewrites one at a time.
 func reclaimBounds(db *pebble.DB) ([][]byte, error) {
 	levels, err := db.SSTables()
 	if err != nil {

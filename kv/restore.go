@@ -13,23 +13,22 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// FoundingOptions say how [PrepareFounding] changes a backup before a new cluster
-// starts from it. With the zero value, keys and revisions stay the same.
+// FoundingOptions say how [PrepareFounding] changes a snapshot before a new cluster starts from it. With the zero
+// value, keys and revisions stay the same.
 type FoundingOptions struct {
-	// BumpRevision is added to the current revision. It should be at least the number of
-	// writes since the backup. Clients of the old cluster then never see a revision number
-	// reused for different data.
+	// BumpRevision is added to the current revision. It should be at least the number of writes since the snapshot.
+	// Clients of the old cluster then never see a revision number reused for different data.
 	BumpRevision int64
 	// MarkCompacted marks all history as compacted. Watches of clients of the old
 	// cluster then end with the error "compacted", and the clients read everything
-	// again.
+	// again. The history is removed from the files.
 	MarkCompacted bool
 	// KeepAlarms keeps the raised alarms, as etcd does. By default they are cleared.
 	KeepAlarms bool
 }
 
-// ImageInfo describes the content of a snapshot.
-type ImageInfo struct {
+// SnapshotInfo describes the content of a snapshot.
+type SnapshotInfo struct {
 	Applied   uint64 // index of the last applied log entry
 	Revision  int64
 	Compacted int64 // -1: there was no compaction
@@ -46,6 +45,7 @@ type ImageInfo struct {
 // changes are durable on return.
 func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, err error) {
 	s := newTemporary(fs)
+	s.engine.NoMerging = opt.MarkCompacted // see engine.Engine.Prune
 	err = s.engine.WithSnapshot(dir, func(d *engine.Database) (err error) {
 		if index, err = s.prepareFounding(d, opt); err != nil {
 			return fmt.Errorf("kv: prepare snapshot %s: %w", dir, err)
@@ -55,10 +55,10 @@ func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, 
 	return index, err
 }
 
-// EditImage calls edit with a store that is open on dir, which [Import] has written. edit may read
+// EditSnapshot calls edit with a store that is open on dir, which [Import] has written. edit may read
 // and apply commands at indexes above applied, but must not close the store. On return the changes
 // are durable, and the applied index is the lowest possible, however many commands there were.
-func EditImage(fs vfs.FS, dir string, edit func(s *Store, applied uint64) error) error {
+func EditSnapshot(fs vfs.FS, dir string, edit func(s *Store, applied uint64) error) error {
 	s := newTemporary(fs)
 	return s.engine.WithSnapshot(dir, func(d *engine.Database) error {
 		if err := s.applier.attach(d); err != nil {
@@ -70,6 +70,18 @@ func EditImage(fs vfs.FS, dir string, edit func(s *Store, applied uint64) error)
 		st := *d.State.Load()
 		st.Applied = firstIndex
 		return s.engine.Rewrite(d, st)
+	})
+}
+
+// ReadSnapshot calls read with a store that is open on dir, which [Import], [Load] or [Store.Checkpoint] has written.
+// read must neither apply commands nor close the store.
+func ReadSnapshot(fs vfs.FS, dir string, read func(*Store) error) error {
+	s := newTemporary(fs)
+	return s.engine.WithSnapshot(dir, func(d *engine.Database) error {
+		if err := s.applier.attach(d); err != nil {
+			return err
+		}
+		return read(s)
 	})
 }
 
@@ -89,6 +101,7 @@ func (s *Store) prepareFounding(d *engine.Database, opt FoundingOptions) (uint64
 		return 0, fmt.Errorf("can't bump revision %d by %d: too few revisions would be left for future writes; the maximum is %d",
 			st.Current, opt.BumpRevision, max(0, maxBumpedRevision-st.Current))
 	}
+	prune := opt.MarkCompacted && st.Compacted < st.Current
 	st.Current += opt.BumpRevision
 	if opt.MarkCompacted {
 		st.Compacted = st.Current
@@ -100,7 +113,10 @@ func (s *Store) prepareFounding(d *engine.Database, opt FoundingOptions) (uint64
 	if !opt.KeepAlarms {
 		deleted = append(deleted, alarmsKey())
 	}
-	return st.Applied, s.engine.Rewrite(d, st, deleted...)
+	if err := s.engine.Rewrite(d, st, deleted...); err != nil || !prune {
+		return st.Applied, err
+	}
+	return st.Applied, s.engine.Prune(context.Background(), d, st.Compacted, engine.TableBytes)
 }
 
 // maxBumpedRevision leaves half of all revisions for future writes.
@@ -110,9 +126,9 @@ const maxBumpedRevision = math.MaxInt64 / 2
 // empty initial state of a cluster.
 const firstIndex = 2
 
-// InspectImage describes the content of dir, which [Import] or [Store.Checkpoint] has written.
+// InspectSnapshot describes the content of dir, which [Import] or [Store.Checkpoint] has written.
 // It reads all keys, and changes none.
-func InspectImage(ctx context.Context, fs vfs.FS, dir string) (info ImageInfo, err error) {
+func InspectSnapshot(ctx context.Context, fs vfs.FS, dir string) (info SnapshotInfo, err error) {
 	s := newTemporary(fs)
 	err = s.engine.WithSnapshot(dir, func(d *engine.Database) (err error) {
 		st := d.State.Load()

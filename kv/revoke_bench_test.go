@@ -83,3 +83,22 @@ func storeWithLeases(b *testing.B, leases, keys int) (s *Store, index uint64) {
 	runtime.GC()
 	return s, index
 }
+
+// BenchmarkRevokeSmall revokes leases with one key each, in batches as the server does when they expire.
+func BenchmarkRevokeSmall(b *testing.B) {
+	s, index := storeWithLeases(b, b.N, 1)
+	b.Cleanup(func() { must(b, s.Close()) })
+	b.ReportAllocs()
+	b.ResetTimer()
+	var batch []statemachine.Entry
+	for id := 1; id <= b.N; id++ {
+		cmd, err := EncodeLeaseRevoke(&pb.LeaseRevokeRequest{ID: int64(7 * id)})
+		must(b, err)
+		if batch = append(batch, statemachine.Entry{Index: index + 1, Command: cmd}); len(batch) == 160 || id == b.N {
+			index++
+			_, err = s.Apply(index, batch)
+			must(b, err)
+			batch = nil
+		}
+	}
+}

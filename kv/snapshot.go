@@ -4,7 +4,7 @@ import "github.com/musterhq/muster/kv/internal/engine"
 
 // Prepare implements [statemachine.Preparer]. It flushes the database, so that a
 // Checkpoint right afterwards has little left to flush.
-func (s *Store) Prepare() error { return s.engine.Use(s.engine.Flush) }
+func (s *Store) Prepare() error { return s.engine.Use(s.engine.FlushPaced) }
 
 // Checkpoint implements [statemachine.Machine]. The tables in the snapshot are hard
 // links.
@@ -37,6 +37,7 @@ func (s *Store) Restore(dir string, through uint64) error {
 	}
 	s.hub.Reset(s.engine.State().Current)
 	s.preview.dropThrough(through)
+	s.changed()
 	return nil
 }
 

@@ -5,8 +5,10 @@ import (
 	"crypto/rand"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
@@ -70,4 +72,52 @@ func TestReclaim(t *testing.T) {
 	if used := d.Used(); used > 64<<10 {
 		t.Errorf("%d bytes are used after everything was deleted", used)
 	}
+}
+
+// nearlyFullDisk reports too little free space for any compaction.
+type nearlyFullDisk struct{ vfs.FS }
+
+func (nearlyFullDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{TotalBytes: 1 << 30, AvailBytes: 1 << 20}, nil
+}
+
+// The output of a compaction may fit only without the compacted history. If the purge waited for that compaction,
+// neither would ever finish.
+func TestPurgeDoesNotWaitForACompactionThatLacksSpace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := openDriver(t, smallOptions(nearlyFullDisk{vfs.NewMem()}), func(s *Store) { s.engine.Purge.Batch = 1 })
+		for range 30 {
+			d.put("a", "1")
+			must(t, d.Prepare())
+		}
+		rev, _ := d.Revision()
+		d.do(&pb.CompactionRequest{Revision: rev})
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		must(t, d.Purged(ctx))
+	})
+}
+
+// A member that is short of space may receive a snapshot. Its old database must then be deleted, not rewritten.
+func TestReclaimReleasesAReplacedDatabase(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := openDriver(t, smallOptions(nearlyFullDisk{vfs.NewMem()}))
+		must(t, d.opt.FS.MkdirAll("snapshot", 0o755))
+		d.put("a", "1")
+		must(t, d.Checkpoint("snapshot"))
+		index := d.index
+		for range 20 {
+			d.put("a", "2")
+			must(t, d.Prepare())
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		reclaimed := make(chan error)
+		go func() { reclaimed <- d.Reclaim(ctx) }()
+		time.Sleep(time.Second)
+		must(t, d.Restore("snapshot", index))
+		if err := <-reclaimed; ctx.Err() != nil {
+			t.Errorf("Reclaim went on with the replaced database: %v", err)
+		}
+	})
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/kv/internal/engine"
 )
 
-// Stats are measurements of a store. All are 0 while the store is not open.
+// Stats are the revisions and sizes of a store. All are 0 while the store is not open.
 type Stats struct {
 	Applied       uint64 // index of the last applied Raft entry
 	Revision      int64  // current revision
@@ -21,8 +21,8 @@ type Stats struct {
 	ReadAmp       int    // number of tables that a read may have to search
 }
 
-// Stats returns the current measurements. It is cheap enough for metrics, but
-// should not be called for every request.
+// Stats returns the store's current revisions and sizes. It is cheap enough for metrics, but should not be called for
+// every request.
 func (s *Store) Stats() (out Stats) {
 	s.measure(func(d *engine.Database, m *pebble.Metrics) {
 		st := d.State.Load()
@@ -69,6 +69,8 @@ func (c *opCounters) addTxn(b branch) {
 // not include files that wait for deletion. After a compaction it falls as the
 // engine rewrites its tables; [Store.Reclaim] makes that happen at once. Used
 // returns 0 while the store is not open.
+//
+// The server measures how much compacted history its backups hold. That is not included either.
 func (s *Store) Used() int64 {
 	_, used := s.Size()
 	return used
@@ -88,7 +90,7 @@ func (s *Store) Purged(ctx context.Context) error { return s.engine.Purged(ctx) 
 // merged.
 func (s *Store) ImageBytes() (size int64, settled bool) {
 	s.measure(func(d *engine.Database, m *pebble.Metrics) {
-		size, settled = liveBytes(m)+d.Unflushed.Load(), d.IsPurged() && m.Compact.NumInProgress == 0
+		size, settled = liveBytes(m)+d.Unflushed.Load(), d.IsPurged() && m.Compact.NumInProgress == 0 && !d.Merging()
 	})
 	return size, settled
 }
@@ -97,18 +99,31 @@ func (s *Store) ImageBytes() (size int64, settled bool) {
 // its content, in bytes. Both include data that is not flushed yet. See
 // [Store.Used].
 func (s *Store) Size() (total, used int64) {
-	s.measure(func(d *engine.Database, m *pebble.Metrics) {
-		pending := d.Unflushed.Load()
-		total, used = int64(m.DiskSpaceUsage())+pending, liveBytes(m)+pending
-	})
+	total, used, _ = s.sizes()
 	return total, used
 }
 
-// measure calls f with the current database and its metrics, unless the store is not open.
+// sizes returns the two results of [Store.Size], and held, the bytes of compacted history that are kept only for
+// backups. Neither used nor total includes held: etcd's tools and alerts compare total with the quota.
+func (s *Store) sizes() (total, used, held int64) {
+	s.measure(func(d *engine.Database, m *pebble.Metrics) {
+		pending := d.Unflushed.Load()
+		total, used, held = int64(m.DiskSpaceUsage())+pending, liveBytes(m)+pending, 0
+		if content := d.ContentBound(m); content < used {
+			if st := d.State.Load(); st.Journal.Holds(st.Compacted) {
+				held = used - content
+			}
+			total, used = content, content
+		}
+	})
+	return total, used, held
+}
+
+// measure calls f with the current database and its metrics, unless the store is not open. It may call f again.
 func (s *Store) measure(f func(*engine.Database, *pebble.Metrics)) {
 	if h, err := s.engine.Acquire(); err == nil {
 		defer h.Release()
-		f(h.Database, h.DB.Metrics())
+		h.Database.Measure(f)
 	}
 }
 

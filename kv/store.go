@@ -31,10 +31,14 @@ type Store struct {
 	hub      *watch.Hub
 	counters opCounters
 
-	backups   atomic.Int64  // number of backups so far
+	tempDirs  atomic.Int64  // number of temporary directories so far
 	hashing   chan struct{} // has a value while a hash is computed
 	exporting chan struct{} // has a value while Export runs
 }
+
+// recentBytes is the size up to which the cache of recently written keys evicts nothing: about 25,000 keys of
+// Kubernetes. A memtable holds only a few thousand of their values, so most keys are flushed before their next update.
+const recentBytes = 3 << 20
 
 // New returns a store that is not open yet.
 func New(opt Options) *Store {
@@ -46,6 +50,9 @@ func New(opt Options) *Store {
 	s.hub = watch.NewHub(s.engine)
 	s.applier.cached, s.applier.hub, s.applier.counters = &s.cached, s.hub, &s.counters
 	s.applier.limits, s.applier.onCommit = defaultBatchLimits(), s.opt.OnCommit
+	if opt.CacheBytes >= 16*recentBytes { // a smaller cache means that memory is scarce
+		s.applier.recentBytes = recentBytes
+	}
 	s.cached.tokens = s.opt.Tokens
 	return s
 }
@@ -70,6 +77,7 @@ func (s *Store) Open(dir string) (applied uint64, err error) {
 	}
 	st := s.engine.State()
 	s.hub.Reset(st.Current)
+	s.changed()
 	return st.Applied, nil
 }
 
@@ -92,7 +100,15 @@ func (s *Store) Apply(through uint64, entries []statemachine.Entry) ([]statemach
 		return nil, s.engine.Failure()
 	}
 	s.preview.dropThrough(through)
+	s.changed()
 	return results, nil
+}
+
+// changed calls Options.OnChange.
+func (s *Store) changed() {
+	if s.opt.OnChange != nil {
+		s.opt.OnChange()
+	}
 }
 
 // resetRecent flushes the database and empties the cache of recently written keys, if the
@@ -106,7 +122,7 @@ func (s *Store) resetRecent() error {
 		return err
 	}
 	most := a.recent.Limit
-	a.recent = recent.New(a.database.State.Load().Applied)
+	a.recent = recent.New(a.database.State.Load().Applied, a.recentBytes)
 	a.recent.Limit = most
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/kv/internal/query"
 )
@@ -53,6 +53,13 @@ func chooseBranch(v *query.View, t *pb.TxnRequest) (branch, error) {
 func compare(v *query.View, c *pb.Compare) (holds bool, err error) {
 	found := false
 	span, detail := keyrange.Of(c.GetKey(), c.GetRangeEnd()), mvcc.Detail(c.GetTarget() == pb.Compare_VALUE)
+	if span.Single && detail == mvcc.KeysOnly && v.Newest != nil {
+		newest, exists, err := v.Newest(span.From)
+		if !exists {
+			newest = mvcc.Change{} // the revision of a tombstone does not count
+		}
+		return satisfies(&newest, c), err
+	}
 	err = v.Each(context.Background(), span, v.Rev, detail, func(it *mvcc.Change) (bool, error) {
 		found, holds = true, satisfies(it, c)
 		return holds, nil
@@ -141,6 +148,9 @@ func (b branch) respond(execute func(*pb.RequestOp, *pb.ResponseOp) error) (*pb.
 // branch, then executes the operations of that branch in order. All changes have
 // the same main revision.
 func (a *applier) runTxn(t *pb.TxnRequest) (*pb.TxnResponse, error) {
+	if err := a.prefetchTxn(t); err != nil {
+		return nil, err
+	}
 	b, err := chooseBranch(&a.View, t)
 	if err != nil {
 		return nil, err

@@ -10,9 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
-	"github.com/musterhq/muster/internal/etcd/migrationstate"
-	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/kv/internal/query"
 )
 
@@ -24,6 +23,7 @@ type unversioned struct {
 	values        map[string][]byte // by Pebble key; nil: deleted
 	deletedRanges keyrange.Spans    // ranges of records deleted from the database; values are newer, or deleted too
 	undo          []func()          // undo functions of the current command, oldest first
+	stored        *pebble.Iterator  // see scanStored; may be nil
 }
 
 // cachedState holds the store's in-memory state besides the keys, such as alarms, leases,
@@ -85,7 +85,12 @@ func (u *unversioned) accept() {
 	u.undo = u.undo[:0]
 }
 
+// reset ends an Apply call.
 func (u *unversioned) reset() {
+	if u.stored != nil {
+		_ = u.stored.Close() // scanStored has returned any error
+		u.stored = nil
+	}
 	if len(u.values) > query.MaxKeptChanges {
 		*u = unversioned{}
 		return
@@ -106,7 +111,7 @@ func (a *applier) scanUnversioned(changed []string, lower, upper []byte, visit f
 		}
 		return nil
 	}
-	err := engine.Scan(a.DB, lower, upper, func(key, value []byte) error {
+	err := a.unversioned.scanStored(a.DB, lower, upper, func(key, value []byte) error {
 		for len(changed) > 0 && changed[0] < string(key) {
 			if err := visitChanged(changed[0]); err != nil {
 				return err
@@ -130,6 +135,27 @@ func (a *applier) scanUnversioned(changed []string, lower, upper []byte, visit f
 		}
 	}
 	return err
+}
+
+// scanStored visits the records of [lower, upper) that earlier Apply calls have written. All scans of an Apply call
+// share one iterator, because opening it costs as much as a short scan. So visit must not begin another scan.
+func (u *unversioned) scanStored(db *pebble.DB, lower, upper []byte, visit func(key, value []byte) error) (err error) {
+	if u.stored != nil {
+		u.stored.SetBounds(lower, upper)
+	} else if u.stored, err = db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper}); err != nil {
+		return err
+	}
+	it := u.stored
+	for it.First(); it.Valid(); it.Next() {
+		value, err := it.ValueAndErr()
+		if err != nil {
+			return fmt.Errorf("read record %q: %w", it.Key(), err)
+		}
+		if err := visit(it.Key(), value); err != nil {
+			return err
+		}
+	}
+	return it.Error()
 }
 
 // encode adds the changed records to the batch, in the order of their keys.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -75,6 +76,9 @@ func TestEveryReaderReportsDamage(t *testing.T) {
 			return apply(t, s, encode(t, &pb.TxnRequest{Compare: []*pb.Compare{values}}))
 		},
 		"compaction": func(t *testing.T, s *Store) error {
+			for _, key := range []string{"\x00", "\xff"} { // the next table overlaps all versions
+				must(t, s.engine.Live().DB.Delete(mvcc.AppendPrefix(nil, []byte(key)), pebble.NoSync))
+			}
 			must(t, s.engine.Live().DB.Set(engine.StateKey, s.engine.Live().State.Load().Append(nil), pebble.NoSync))
 			return s.engine.Live().DB.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
 		},

@@ -44,6 +44,26 @@ func TestWatchesShareBatches(t *testing.T) {
 	}
 }
 
+// Two watches can have the same first and last event of a revision, and differ in between.
+func TestWatchesShareBatchesOnlyWithSameFilters(t *testing.T) {
+	d := newDriver(t)
+	d.put("b", "1")
+	g := d.NewWatches()
+	defer g.Close()
+	for id := range int64(2) {
+		_, err := g.Add(id, WatchSpec{Key: []byte{0}, End: []byte{0}, NoDelete: id == 1})
+		must(t, err)
+	}
+	d.do(&pb.TxnRequest{Success: []*pb.RequestOp{putOp("a", "2"), deleteOp("b", ""), putOp("c", "2")}})
+	for _, want := range []int{3, 2} {
+		b, _, err := g.Poll()
+		must(t, err)
+		if len(b.IDs) != 1 || len(b.Events) != want {
+			t.Fatalf("watches %v received %d events, want one watch with %d", b.IDs, len(b.Events), want)
+		}
+	}
+}
+
 // TestWatchesOfSameSpan checks that watches in shared batches receive every event
 // once and in order, also if some of them start later, lag, are removed early, or
 // select slightly different events.

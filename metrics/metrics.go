@@ -6,7 +6,7 @@
 //	prometheus.MustRegister(recorder.Collector(node))
 //
 // The server uses this package too, so its alerts and its dashboard also work for other programs. Metrics
-// whose names begin with etcd_ mean the same as in etcd. docs/monitoring.md lists all metrics.
+// whose names begin with etcd_ mean the same as in etcd. docs/reference/metrics.md lists all metrics.
 package metrics
 
 import (
@@ -76,12 +76,12 @@ func newRecorder() *Recorder {
 	r := &Recorder{
 		logSync: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "etcd_disk_wal_fsync_duration_seconds",
-			Help:    "The latency distributions of fsync called by WAL.",
+			Help:    "How long syncs of the log take. One sync covers all entries that wait for it.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 2, 14),
 		}),
 		roundTrip: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "etcd_network_peer_round_trip_time_seconds",
-			Help:    "Round-Trip-Time histogram between peers",
+			Help:    "Round trips, measured on a new connection to one member every five seconds.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
 		}, []string{"To"}),
 	}

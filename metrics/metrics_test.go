@@ -142,14 +142,14 @@ func TestMetricsFollowTheLifeOfACluster(t *testing.T) {
 
 func wantDocumented(t *testing.T, sums map[string]float64) {
 	t.Helper()
-	page, err := os.ReadFile("../docs/monitoring.md")
+	page, err := os.ReadFile("../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name := range sums {
 		if strings.HasPrefix(name, "muster_") || strings.HasPrefix(name, "etcd_") {
 			if !strings.Contains(string(page), "`"+name+"`") {
-				t.Errorf("docs/monitoring.md does not list %s", name)
+				t.Errorf("docs/reference/metrics.md does not list %s", name)
 			}
 		}
 	}

@@ -46,15 +46,15 @@ var (
 	term = gauge("muster_term",
 		"The raft term.")
 	committed = gauge("etcd_server_proposals_committed_total",
-		"The total number of consensus proposals committed.")
+		"The total number of consensus proposals committed. It is the index of the newest committed entry.")
 	applied = gauge("etcd_server_proposals_applied_total",
-		"The total number of consensus proposals applied.")
+		"The total number of consensus proposals applied. It is the index of the newest applied entry.")
 	pending = gauge("etcd_server_proposals_pending",
 		"The current number of pending proposals to commit.")
 	appVersion = gauge("muster_required_app_version",
 		"The application version that the cluster requires; 0 if it requires none.")
 	why = gauge("muster_why",
-		"Number of reasons with this code that `muster why` currently reports.", "code")
+		"Number of reasons with this code that `muster why` currently reports. Absent while there are none.", "code")
 	conflict = gauge("muster_cluster_conflict",
 		"Whether this node has met another cluster or restored snapshot with its cluster name: 1, or 0.")
 )
@@ -108,13 +108,13 @@ var (
 // The traffic between members.
 var (
 	knownPeers = gauge("etcd_network_known_peers",
-		"The current number of known peers.", "Local", "Remote")
+		"1 for each member, including this one.", "Local", "Remote")
 	activePeers = gauge("etcd_network_active_peers",
-		"The current number of active peer connections.", "Local", "Remote")
+		"Whether messages can be sent to the member: 1, or 0.", "Local", "Remote")
 	sentBytes = counter("etcd_network_peer_sent_bytes_total",
 		"The total number of bytes sent to peers.", "To")
 	receivedBytes = counter("etcd_network_peer_received_bytes_total",
 		"The total number of bytes received from peers.", "From")
 	dropped = counter("etcd_network_peer_sent_failures_total",
-		"The total number of send failures from peers.", "To")
+		"Batches of messages that were lost before they were sent.", "To")
 )

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -66,8 +67,9 @@ func (c *Cluster) sameIndex() bool {
 	return true
 }
 
-// guardMachine returns the machine to pass to the node of m. If Agree can compare the state of m,
-// guardMachine also sets m.guard and m.group.
+// guardMachine returns the machine to pass to the node of m. If Agree can compare the state of m, guardMachine wraps
+// the machine in a lock (m.guard), so that the test can read the state. It also sets m.group, which is equal for
+// members whose states are comparable.
 func (c *Cluster) guardMachine(m *Member, cfg muster.Config) (machine statemachine.Machine) {
 	version := fmt.Sprint(cfg.AppVersion, slices.Sorted(slices.Values(cfg.Features)))
 	_, hashes := m.Machine.(statemachine.Hasher)
@@ -201,20 +203,17 @@ func differentStates(members []*Member, states []string) error {
 	if allEqual(states) {
 		return nil
 	}
-	count := map[string]int{}
-	for _, state := range states {
-		count[state]++
-	}
+	majority, decided := compare.Majority(states, len(members))
 	var odd []string
 	var list strings.Builder
 	for i, m := range members {
-		if count[states[i]] <= len(members)/2 {
+		if !decided || states[i] != majority {
 			odd = append(odd, m.Name)
 		}
 		fmt.Fprintf(&list, "\n%s: %s", m.Name, states[i])
 	}
 	index, names := members[0].guard.through, strings.Join(odd, " and ")
-	if len(odd) == len(members) {
+	if !decided {
 		return fmt.Errorf("at index %d the states of %s differ, and no state has a majority:%s", index, names, &list)
 	}
 	return fmt.Errorf("at index %d the state of %s differs from that of the majority:%s", index, names, &list)

@@ -21,8 +21,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// reportVariable is set in the environment of the process that the rule Clock starts. It names the
-// file for the clockReport.
+// reportVariable is an environment variable that the subtest Clock sets for its child process. It names the file to
+// which the child writes its result, a clockReport.
 const reportVariable = "MUSTERTEST_CLOCK_REPORT"
 
 // clockJump is added to the start time of a synctest bubble. It is chosen so that every field of the
@@ -145,7 +145,8 @@ func (w *harness) atDifferentTimes() clockReport {
 	return report
 }
 
-// onDisk reports whether a trace has checkpoints of a machine on disk.
+// onDisk reports whether the checkpoints recorded in a test run come from a state machine that keeps its state on
+// disk.
 func onDisk(t trace) bool {
 	return slices.ContainsFunc(t.saved(), func(s saved) bool { return !s.inMemory })
 }

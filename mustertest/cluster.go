@@ -229,29 +229,29 @@ func (c *Cluster) Wipe(name string) {
 	}
 }
 
-// Backup copies the data directory of a member, which may be running, and
+// CopyDir copies the data directory of a member, which may be running, and
 // returns the path of the copy.
-func (c *Cluster) Backup(name string) (image string) {
+func (c *Cluster) CopyDir(name string) (dir string) {
 	c.t.Helper()
-	image, err := os.MkdirTemp(c.dir, "image-of-"+name+"-")
+	dir, err := os.MkdirTemp(c.dir, "copy-of-"+name+"-")
 	if err == nil {
-		err = copyConsistent(c.Dir(name), image)
+		err = copyConsistent(c.Dir(name), dir)
 	}
 	if err != nil {
-		c.t.Fatalf("back up %s: %v", name, err)
+		c.t.Fatalf("copy the directory of %s: %v", name, err)
 	}
-	return image
+	return dir
 }
 
-// Restore crashes the named member if it is running, and replaces its data directory by a
-// copy of the directory image, which [Cluster.Backup] returned. To clone a member at
-// another address, pass that member's backup, and make Options.Config set Name to the
+// ReplaceDir crashes the named member if it is running, and replaces its data directory by a
+// copy of dir, which [Cluster.CopyDir] returned. To clone a member at
+// another address, pass that member's copy, and make Options.Config set Name to the
 // original's name.
-func (c *Cluster) Restore(name, image string) {
+func (c *Cluster) ReplaceDir(name, dir string) {
 	c.t.Helper()
 	c.Wipe(name)
-	if err := copyConsistent(image, c.Dir(name)); err != nil {
-		c.t.Fatalf("restore %s: %v", name, err)
+	if err := copyConsistent(dir, c.Dir(name)); err != nil {
+		c.t.Fatalf("replace the directory of %s: %v", name, err)
 	}
 }
 
@@ -270,6 +270,22 @@ func (c *Cluster) end(names []string, how func(*Member) error) {
 		}
 		m.stopService()
 	}
+}
+
+// Backup is the former name of [Cluster.CopyDir].
+//
+// Deprecated: Use [Cluster.CopyDir].
+func (c *Cluster) Backup(name string) (dir string) {
+	c.t.Helper()
+	return c.CopyDir(name)
+}
+
+// Restore is the former name of [Cluster.ReplaceDir].
+//
+// Deprecated: Use [Cluster.ReplaceDir].
+func (c *Cluster) Restore(name, dir string) {
+	c.t.Helper()
+	c.ReplaceDir(name, dir)
 }
 
 // orRunning returns names, or the running members if names is empty.

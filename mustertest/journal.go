@@ -16,7 +16,7 @@ import (
 // Journal is a state machine that stores every command with its index on disk.
 // The result of a command is the number of commands so far: 1 for the first. If
 // it gets an index twice or out of order, it returns an error, which stops the
-// node.
+// node. It is unrelated to the journal that the server keeps for backups.
 //
 // The zero value is ready to use. Before must be set before the node starts.
 type Journal struct {

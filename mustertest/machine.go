@@ -60,7 +60,7 @@ func TestMachine(t *testing.T, x MachineTest) {
 	}
 }
 
-// harness runs the test of one rule.
+// harness runs the test of one contract rule.
 type harness struct {
 	MachineTest
 	t        *testing.T
@@ -87,11 +87,11 @@ func (w *harness) scratch(f func()) {
 	w.dir = outer
 }
 
-// violation is the panic value that ends the test of a rule. Its error is nil if the rule
-// doesn't apply to the machine.
+// violation is the panic value that ends the test of a contract rule. Its error is nil if the rule doesn't apply to the
+// machine.
 type violation struct{ error }
 
-// fail ends the test of a rule with an error.
+// fail ends the test of a contract rule with an error.
 func fail(format string, args ...any) { panic(violation{fmt.Errorf(format, args...)}) }
 
 // check calls fail if err is not nil.
@@ -101,7 +101,7 @@ func check(err error, what string) {
 	}
 }
 
-// run tests one rule and closes the machines that the test opened.
+// run tests one contract rule and closes the machines that the test opened.
 func (w *harness) run(t *testing.T, r rule) (err error) {
 	w.t, w.dir, w.varies = t, t.TempDir(), map[variation]bool{}
 	defer func() {
@@ -185,8 +185,8 @@ const (
 	lastIndex  = firstIndex + (commands-1)/2
 )
 
-// entries returns the test log's entries with indexes in (after, through]. The last
-// argument sets each entry's Wanted field.
+// entries returns the generated test log's entries with indexes in (after, through]. The last argument sets each
+// entry's Wanted field.
 func (w *harness) entries(after, through uint64, wanted bool) []statemachine.Entry {
 	var out []statemachine.Entry
 	for i := range commands {

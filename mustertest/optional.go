@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// require ends the test of a rule without an error, unless s implements the interface T.
+// require ends the test of a contract rule without an error, unless s implements the interface T.
 func require[T any](s *subject) T {
 	x, ok := s.Machine.(T)
 	if !ok {
@@ -149,7 +149,8 @@ func (s *subject) captureNow() captured {
 	return s.capture(begin)()
 }
 
-// verify checks that a capture holds the state at the middle of the log.
+// verify checks that the snapshot taken with Capture holds the state that the machine had halfway through the test's
+// commands.
 func (w *harness) verify(c captured, what string) {
 	want, got := w.fresh(half), w.fresh(firstIndex+2)
 	if _, ok := want.Machine.(statemachine.Hasher); ok && c.hashed && c.hash != want.hash() {
@@ -164,8 +165,8 @@ func (w *harness) verify(c captured, what string) {
 	got.sameFuture(want, what)
 }
 
-// captureRestores checks a capture that is written at once. The machine has been captured before:
-// a node may close a capture without writing it, or cancel the write.
+// captureRestores checks that a captured state can be restored if it is written at once. The machine has been captured
+// before: a node may close a capture without writing it, or cancel the write.
 func (w *harness) captureRestores() {
 	s := w.fresh(firstIndex + 2)
 	cancelled, cancel := context.WithCancel(context.Background())

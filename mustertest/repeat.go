@@ -20,8 +20,8 @@ type point struct {
 	dir   string // a checkpoint, if describe can't see the state
 }
 
-// traceIndexes are the indexes at which a trace holds the state. There are several, because a
-// later command may overwrite a difference.
+// traceIndexes are the log indexes at which a test run records the machine's state for comparison. There are several,
+// because a later command may overwrite a difference.
 var traceIndexes = []uint64{firstIndex + 2, half, lastIndex}
 
 // record applies the test log to n new machines in turn, as the members of a cluster do.
@@ -43,7 +43,7 @@ func (w *harness) record(n int, advance func(s *subject, through uint64)) []trac
 	return traces
 }
 
-// withCommands applies the test log up to an index, in one call.
+// withCommands applies the generated test commands up to an index, in one call.
 func withCommands(s *subject, through uint64) { s.apply(through, lastIndex, true) }
 
 // withoutCommands advances a machine to an index, as if the log held no commands.
@@ -58,7 +58,7 @@ func (s *subject) point() point {
 	return p
 }
 
-// saved summarises the checkpoints of a trace.
+// saved summarises the checkpoints that a machine wrote while it applied the test log.
 func (t trace) saved() (all []saved) {
 	for _, p := range t.points {
 		if p.dir != "" {
@@ -74,13 +74,13 @@ func mustReadSaved(dir string) saved {
 	return s
 }
 
-// sameBytes reports whether the checkpoints of two traces consist of the same bytes, in any order.
+// sameBytes reports whether the checkpoints recorded in two test runs consist of the same bytes, in any order.
 func sameBytes(a, b trace) bool {
 	return slices.EqualFunc(a.saved(), b.saved(), func(x, y saved) bool { return x.counts == y.counts })
 }
 
-// difference describes the first difference between two traces, or returns "". It doesn't
-// compare the checkpoints of a machine on disk.
+// difference describes the first difference between the results and states recorded in two test runs, or returns "".
+// It doesn't compare the checkpoints of a machine on disk.
 func (w *harness) difference(a, b trace) string {
 	for i, x := range a.results {
 		if x != b.results[i] {
@@ -129,9 +129,9 @@ func (w *harness) repeatable() {
 	}
 }
 
-// textsDiffer reports whether the checkpoints of a machine on disk show that two traces have
-// different states. Only text files can show that: the layout of a database varies by itself.
-// empty is a trace without commands that was recorded before a.
+// textsDiffer reports whether the checkpoints of a machine on disk show that the test runs a and b reached different
+// states. Only text files can show that: the layout of a database varies by itself. empty is a run without commands
+// that was recorded before a. It reveals files that vary even if the state doesn't.
 func (w *harness) textsDiffer(a, b, empty trace) bool {
 	if slices.ContainsFunc(a.saved(), func(s saved) bool { return s.inMemory || !s.text }) || sameBytes(a, b) {
 		return false
@@ -165,8 +165,9 @@ func (w *harness) reload(dir string, index uint64) reloaded {
 	return r
 }
 
-// equalities are the ways to compare reloaded machines. Each reports a difference for some correct
-// machines, so checkpointsDiffer first finds out which of them are reliable for the machine under test.
+// equalities lists the ways to compare two state machines that have each restored a checkpoint and written it again.
+// Each way wrongly reports a difference for some correct machines, so checkpointsDiffer first finds out which are
+// reliable for the machine under test.
 var equalities = []func(a, b reloaded) bool{
 	func(a, b reloaded) bool { return !a.inMemory || a.exact == b.exact },
 	func(a, b reloaded) bool { return a.counts == b.counts },
@@ -177,14 +178,16 @@ var equalities = []func(a, b reloaded) bool{
 	},
 }
 
-// variation names an element of equalities that has reported a difference between equal states at an index.
+// variation identifies a way to compare machines (see equalities) that has wrongly reported a difference between equal
+// states at an index.
 type variation struct {
 	index    uint64
 	equality int
 }
 
-// checkpointsDiffer reports whether two checkpoints at an index hold different states. It trusts only
-// those equalities that find no difference when one checkpoint is restored and written again many times.
+// checkpointsDiffer reports whether two checkpoints at an index hold different states. It has several ways to compare
+// them (see equalities), and uses only those that find no difference when one checkpoint is restored and written
+// again many times.
 func (w *harness) checkpointsDiffer(a, b string, index uint64) (differ bool) {
 	if mustReadSaved(a).exact == mustReadSaved(b).exact {
 		return false

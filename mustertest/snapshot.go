@@ -97,7 +97,7 @@ func extractSnapshot(path, dir string) (index uint64, err error) {
 		return 0, err
 	}
 	defer f.Close()
-	b, err := snapshot.ReadBackup(f)
+	b, err := snapshot.ReadSaved(f)
 	if err != nil {
 		return 0, err
 	}

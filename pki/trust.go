@@ -6,23 +6,22 @@ import (
 	"time"
 )
 
-// Trust describes whom a cluster with a token trusts. It holds no secret.
+// Trust describes whom a cluster with a cluster token trusts. It holds no secret.
 type Trust struct {
-	// Version rises with each change of the authorities, tokens and certificates. It is 0 before the first.
+	// Version rises with each change of the authorities, cluster tokens and certificates. It is 0 before the first.
 	Version uint64
-	// Exclusive reports whether only nodes with a token or a certificate of the cluster can
-	// connect. It is false while a running cluster moves to the token.
+	// Exclusive reports whether only nodes with a cluster token or a certificate of the cluster can connect. It is
+	// false while a running cluster moves to the token.
 	Exclusive bool
 	// Authorities holds the certificates with which clients verify the cluster, newest first.
 	// There are two during a rotation, and none before the cluster has created the first.
 	// The caller must not modify them.
 	Authorities []*x509.Certificate
-	// Tokens lists the tokens that were added to the cluster, oldest first. Old expired tokens are
-	// left out.
+	// Tokens lists the cluster tokens that were added to the cluster, oldest first. Old expired tokens are left out.
 	Tokens []TokenInfo
 }
 
-// TokenInfo describes a token without revealing it.
+// TokenInfo describes a cluster token without revealing it.
 type TokenInfo struct {
 	ID      string    `json:"id"`
 	Added   time.Time `json:"added,omitzero"`   // when it was added to the cluster
@@ -34,8 +33,9 @@ type TokenInfo struct {
 // Certificates lists the client certificates of a cluster that have not expired.
 type Certificates struct {
 	Certificates []CertificateInfo `json:"certificates"` // oldest first
-	// Incomplete reports that release 0.3.0, which keeps no list, has created an authority or
-	// changed the tokens. An older certificate is then listed only once it has been used.
+	// Incomplete reports that the list may lack certificates, because release 0.3.0, which doesn't record the
+	// certificates it issues, has created an authority or changed the cluster tokens. A certificate from that release
+	// is listed only once it has been used.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 
@@ -60,22 +60,23 @@ func (c CertificateInfo) Includes(serial string) bool {
 	return shared > 0 && len(serial) == len(c.Serial) && serial[:shared] == c.Serial[:shared]
 }
 
-// Obtained reports whether the certificate or token with the origin o was obtained with c.
+// Obtained reports whether the certificate or cluster token with the origin o was obtained with c.
 func (c CertificateInfo) Obtained(o Origin) bool {
 	serial, ok := strings.CutPrefix(o.By, "certificate ")
 	return ok && c.Includes(serial)
 }
 
-// Origin says who has obtained a certificate or added a token.
+// Origin says who has obtained a certificate or added a cluster token.
 type Origin struct {
 	// By is "token ID", "certificate SERIAL", "user NAME" or "anonymous". It is empty if the caller is unknown.
 	By string `json:"by,omitempty"`
-	// Member and Address say where a caller without credentials has obtained this certificate or token, or the
-	// one with which this one was obtained. Member is a member's ID. Both are empty for all other callers.
+	// Member and Address are set if a caller without credentials obtained this certificate or cluster token, either
+	// directly or by way of another certificate or token. They are the ID of the member that served that caller, and
+	// the address at which it did. Otherwise both are empty.
 	Member  string `json:"member,omitempty"`
 	Address string `json:"address,omitempty"`
 }
 
-// Anonymous reports whether a certificate or token goes back to a caller without credentials. It is then
+// Anonymous reports whether a certificate or cluster token goes back to a caller without credentials. It is then
 // revoked when o.Address no longer admits such callers.
 func (o Origin) Anonymous() bool { return o.Address != "" }

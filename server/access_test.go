@@ -33,12 +33,12 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/etcd/snapshot"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/route"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // rank is how much a caller may do in a cluster with users. Each rank includes the lower ones.

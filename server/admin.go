@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 // peerTimeout is how long a member waits for the status of another. Tests raise it.
@@ -69,9 +69,9 @@ func (s *Server) ClusterStatus(ctx context.Context) admin.ClusterStatus {
 	return s.admin.ClusterStatus(ctx)
 }
 
-// serveClusterView serves the cluster's status and reasons to the console. They share a
-// response so that both come from the same member, even through a load balancer, and
-// occupy only one of the browser's few connections.
+// serveClusterView serves the cluster's status and the output of `muster why` to the web console. They share a
+// response so that both come from the same member, even through a load balancer, and occupy only one of the browser's
+// few connections.
 func (s *Server) serveClusterView(w http.ResponseWriter, r *http.Request) {
 	var view struct {
 		Status admin.ClusterStatus `json:"status"`

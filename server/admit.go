@@ -23,8 +23,8 @@ import (
 	"github.com/musterhq/muster/server/internal/route"
 )
 
-// newHandlers returns the handlers for the HTTP requests of the client port and of the port for metrics. They find
-// the route of each request, and apply its rule.
+// newHandlers returns the handlers for the HTTP requests of the client port and of the port for metrics. The handlers
+// look up each request in package route, and enforce the access rule that they find there.
 func (s *Server) newHandlers(metrics http.Handler) (clients, monitoring http.Handler) {
 	own, health := s.routes(metrics), s.monitoringRoutes(metrics)
 	checked := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.admit(w, r, own.ServeHTTP) })
@@ -50,7 +50,8 @@ func (s *Server) newHandlers(metrics http.Handler) (clients, monitoring http.Han
 	return clients, monitoring
 }
 
-// serveProgram checks a request to the program's handlers, and passes it on. The audit log sees only the checks.
+// serveProgram checks a request to the embedding program's handlers, and passes it on. The audit log records the
+// result of the checks, but not what the program's handler does.
 func (s *Server) serveProgram(w http.ResponseWriter, r *http.Request, web *middleware.Access) {
 	admitted := false
 	s.audit.Serve(w, route.With(r, route.Program), func(w http.ResponseWriter, r *http.Request) {
@@ -66,7 +67,7 @@ func (s *Server) serveProgram(w http.ResponseWriter, r *http.Request, web *middl
 }
 
 var errNotOwnCertificate = status.Error(codes.Unauthenticated,
-	"muster: "+NeedsCertificate+" for this request; send it to an address whose certificate comes from the cluster")
+	"muster: "+gate.NeedsCertificate+" for this request; send it to an address whose certificate comes from the cluster")
 
 // admit calls next if the sender of a request has the permission that its route needs. Otherwise it responds.
 func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
@@ -125,8 +126,8 @@ func (s *Server) admitCertificate(r *http.Request) error {
 	return err
 }
 
-// consoleBackend serves the requests of the console's key browser. They don't pass the gate's interceptors with the
-// client's certificate, so it confirms that certificate.
+// consoleBackend serves the requests of the web console's key browser. These reach the etcd API without the client's
+// certificate, so consoleBackend itself checks that the certificate is still valid.
 type consoleBackend struct {
 	console.API
 	grpc.ClientConnInterface
@@ -147,7 +148,9 @@ func (b consoleBackend) Invoke(ctx context.Context, method string, req, resp any
 	return b.ClientConnInterface.Invoke(ctx, method, req, resp, opts...)
 }
 
-// callerOf returns the sender of a request that was admitted. It notes the check of a proof for the audit log.
+// callerOf returns the sender of a request that has passed the access checks. If the request has an
+// [admin.ProofHeader], which shows that the sender knows a cluster token, callerOf verifies it and notes the result
+// for the audit log.
 func (s *Server) callerOf(r *http.Request) admin.Caller {
 	c := admin.Caller{User: cmp.Or(route.RequestOf(r.Context()).User, s.api.User(s.api.HTTPContext(r)))}
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {

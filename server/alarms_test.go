@@ -10,10 +10,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/etcd/service/alarm"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/service/alarm"
 )
 
 // TestAlarmsAndHealth: a raised alarm is ill health until it is left out.

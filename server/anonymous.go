@@ -32,7 +32,8 @@ func accepts(listener, local string) bool {
 // anonymousInterval is the time between two calls of [muster.Authority.RevokeAnonymous].
 const anonymousInterval = 200 * time.Millisecond
 
-// revokeAnonymous revokes what anonymous callers have obtained at addresses that no longer admit them, until ctx ends.
+// revokeAnonymous revokes the certificates and cluster tokens that anonymous callers have obtained at addresses that no
+// longer admit them, until ctx ends.
 func (s *Server) revokeAnonymous(ctx context.Context) {
 	for s.authority != nil {
 		open := s.admitsAnonymous

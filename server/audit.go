@@ -35,7 +35,7 @@ func (a Audit) check(disk fsys.FS, dataDir string) error {
 		return nil // the node creates this directory, and checks that it can write there
 	}
 	if err := audit.Check(disk, a.File); err != nil {
-		return invalid("--audit-log: %w", err)
+		return invalid("{--audit-log}: %w", err)
 	}
 	return nil
 }
@@ -50,8 +50,9 @@ func (s *Server) newAudit() *audit.Log {
 	})
 }
 
-// secrets returns the secrets in the configuration that have no recognisable form. A short one is left out: a name
-// may contain it by chance, and the gap in that name would give the secret away.
+// secrets returns the configured secrets that the audit log must redact, and can't recognise by their format. Short
+// secrets are left out: a logged name may contain one by chance, and a reader who knows the name could infer the
+// secret from the redacted part.
 func (c Config) secrets() []string {
 	all := []string{c.Auth.RootPassword}
 	for line := range strings.Lines(c.Node.JoinToken) {

@@ -409,7 +409,7 @@ func TestAuditLogMustOpenAtTheStart(t *testing.T) {
 	dir := t.TempDir()
 	for _, file := range []string{dir, filepath.Join(dir, "missing", "audit.log")} {
 		_, err := Start(t.Context(), Config{NoClientPort: true, Audit: Audit{File: file}})
-		if !errors.Is(err, muster.ErrConfig) || !strings.Contains(err.Error(), "--audit-log: open "+file) {
+		if !errors.Is(err, muster.ErrConfig) || !strings.Contains(err.Error(), "server.Config.Audit.File: open "+file) {
 			t.Errorf("%s: %v", file, err)
 		}
 	}

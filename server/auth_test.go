@@ -97,9 +97,9 @@ func TestAuthenticationConfig(t *testing.T) {
 	}{
 		{Auth{}, ""},
 		{Auth{Token: "simple", BcryptCost: 4, TokenTTL: 1}, ""},
-		{Auth{Token: "jwt"}, "--auth-token"},
-		{Auth{BcryptCost: 3}, "--bcrypt-cost 3: want 4 to 31"},
-		{Auth{TokenTTL: -1}, "--auth-token-ttl"},
+		{Auth{Token: "jwt"}, "server.Config.Auth.Token"},
+		{Auth{BcryptCost: 3}, "server.Config.Auth.BcryptCost 3: want 4 to 31"},
+		{Auth{TokenTTL: -1}, "server.Config.Auth.TokenTTL"},
 	} {
 		_, err := c.cfg.options(false)
 		if c.says == "" && err != nil || c.says != "" && (!errors.Is(err, muster.ErrConfig) || !strings.Contains(err.Error(), c.says)) {

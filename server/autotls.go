@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"fmt"
 	"io/fs"
 	"path/filepath"
 	"slices"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -45,7 +45,7 @@ func autoTLS(disk fsys.FS, dataDir string, hosts []string, now time.Time) (cert,
 	}
 	pair, err := certs.SelfSigned(hosts, now, now.Add(autoTLSLife))
 	if err != nil {
-		return "", "", fmt.Errorf("make a certificate (--auto-tls): %w", err)
+		return "", "", wording.Errorf("make a certificate ({--auto-tls}): %w", err)
 	}
 	keyDER, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	err = cmp.Or(err, disk.MkdirAll(dir, 0o700))
@@ -58,7 +58,7 @@ func autoTLS(disk fsys.FS, dataDir string, hosts []string, now time.Time) (cert,
 		err = writePEM(disk, cert, &pem.Block{Type: "CERTIFICATE", Bytes: pair.Certificate[0]}, 0o644)
 	}
 	if err != nil {
-		return "", "", fmt.Errorf("save the certificate (--auto-tls): %w", err)
+		return "", "", wording.Errorf("save the certificate ({--auto-tls}): %w", err)
 	}
 	return cert, key, nil
 }

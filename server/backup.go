@@ -4,14 +4,15 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/musterhq/muster/internal/etcd/service/backups"
-	"github.com/musterhq/muster/internal/etcd/target"
+	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/server/internal/service/backups"
+	"github.com/musterhq/muster/server/internal/target"
 )
 
 // Backup configures the cluster's backups; see docs/backup.md. The settings belong to the cluster.
-// A member applies its Backup to the cluster when it starts, unless the last Backup that any member applied
-// was the same. `muster backup set` therefore stays in effect until the configuration changes. The zero
-// value changes nothing, and does not switch backups off.
+// When a member starts, it applies the fields that have changed since its last start, unless another member has
+// applied the same change. `muster backup set` therefore stays in effect for all other fields. Clearing a field
+// never ends encryption or shortens retention. The zero value changes nothing, and does not switch backups off.
 type Backup struct {
 	// To is the target: the absolute path of a directory, or s3://bucket/prefix. Credentials for S3 come
 	// from the environment of each member.
@@ -24,12 +25,19 @@ type Backup struct {
 	S3PathStyle bool
 	// S3CAFile is a PEM file, on every member, with the authority of the server's certificate.
 	S3CAFile string
+	// S3SSE is the server-side encryption: "AES256" or "aws:kms". "none" ends it. Default: as the bucket says.
+	S3SSE string
+	// S3SSEKeyID is the key for "aws:kms". "none" returns to the default, which is the server's own key.
+	S3SSEKeyID string
 
 	// Every is the time between two full backups. Default: 1 h.
 	Every time.Duration
 	// Keep is the retention policy. Default: "24h,7d,4w", which keeps every moment of 24 hours, one backup
 	// for each of 7 days, and one for each of 4 weeks.
 	Keep string
+	// Grace is the running time for which an expired file stays on the target. If it is negative, expired
+	// files are deleted at once. Default: 24 h.
+	Grace time.Duration
 	// MaxLoss is the time within which a change reaches the target. If it is negative, only full backups
 	// are taken. Default: 10 s.
 	MaxLoss time.Duration
@@ -37,7 +45,7 @@ type Backup struct {
 	// unavailable. Above it, the changes are dropped and the backups have a gap. Default: 1 GiB.
 	MaxPendingBytes int64
 	// EncryptTo lists public keys of age (age-encryption.org). Any one of the matching private keys can
-	// restore the backups. Default: no encryption.
+	// restore the backups. The single entry "none" ends encryption. Default: no encryption.
 	EncryptTo []string
 
 	// Allow lists the targets that this member may use. Unlike the other fields, it applies to this member
@@ -53,7 +61,7 @@ func (b Backup) target() target.Config {
 	return target.Config{Location: b.To, Endpoint: b.S3Endpoint, Region: b.S3Region, PathStyle: b.S3PathStyle, CAFile: b.S3CAFile}
 }
 
-// allowlist returns b.Allow in the form of the service. b must be valid.
+// allowlist returns b.Allow in the form that the backup service takes. b must be valid.
 func (b Backup) allowlist() *target.Allowlist {
 	list, err := target.ParseAllowlist(b.Allow, b.target())
 	if err != nil {
@@ -62,12 +70,22 @@ func (b Backup) allowlist() *target.Allowlist {
 	return list
 }
 
-// settings returns b in the form of the service, or nil if b has no settings for the cluster.
+// settings returns b in the form that the backup service takes, or nil if b has no settings for the cluster.
 func (b Backup) settings() *backups.Settings {
+	text := func(d time.Duration) string {
+		if d == 0 {
+			return "" // the default
+		}
+		return units.FormatDuration(d)
+	}
 	s := &backups.Settings{
 		Config: b.target(),
-		Every:  backups.FormatDuration(b.Every), MaxLoss: backups.FormatDuration(b.MaxLoss),
+		Every:  text(b.Every), MaxLoss: text(b.MaxLoss),
 		Keep: b.Keep, MaxPending: b.MaxPendingBytes, Recipients: b.EncryptTo,
+		Grace: text(b.Grace),
+	}
+	if b.Grace < 0 {
+		s.Grace = "0s"
 	}
 	if b.MaxLoss < 0 {
 		s.MaxLoss = backups.MaxLossOff
@@ -75,6 +93,7 @@ func (b Backup) settings() *backups.Settings {
 	if b.To == "" && len(b.Allow) > 0 {
 		s.Config = target.Config{} // the fields for S3 only say what Allow means
 	}
+	s.SSE, s.SSEKeyID = b.S3SSE, b.S3SSEKeyID
 	if s.Equal(backups.Settings{}) {
 		return nil
 	}
@@ -84,11 +103,11 @@ func (b Backup) settings() *backups.Settings {
 func (b Backup) validate() error {
 	allowed, err := target.ParseAllowlist(b.Allow, b.target())
 	if err != nil {
-		return invalid("--backup-allow: %w", err)
+		return invalid("{--backup-allow}: %w", err)
 	}
 	if s := b.settings(); s != nil {
 		if err := cmp.Or(s.Check(), allowed.Check(s.Config)); err != nil {
-			return invalid("backups (--backup-to and the like): %w", err)
+			return invalid("backups ({--backup-to} and the like): %w", err)
 		}
 	}
 	return nil

@@ -9,18 +9,23 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/compare"
 	nodemetrics "github.com/musterhq/muster/metrics"
 	"github.com/musterhq/muster/server/internal/metrics"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
-// firstProgramRequest is the lowest type of requests between members that the server leaves to the program.
+// firstProgramRequest is the lowest request type that the embedding program may use. The type is the first byte of a
+// request between members; lower values are reserved for the server.
 const firstProgramRequest = 0x80
 
-// callbacks holds what the node and the store report to. They may do so before the server exists.
+// callbacks holds the receivers of the node's and the store's callbacks, which may be called before the server exists.
 type callbacks struct {
 	requests    muster.RequestMux
+	changes     service.Changes
 	events      admin.Recorder
 	metrics     *metrics.Metrics
+	guard       *compare.Guard
 	nodeMetrics *nodemetrics.Recorder
 	server      atomic.Pointer[Server] // nil until the server runs
 }

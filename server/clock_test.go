@@ -8,11 +8,11 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/etcd/service/backups"
-	"github.com/musterhq/muster/internal/etcd/target"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/internal/testkit/servertest"
+	"github.com/musterhq/muster/server/internal/service/backups"
+	"github.com/musterhq/muster/server/internal/target"
+	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
 func awaitReason(t *testing.T, code string, hosts ...*servertest.Host) {

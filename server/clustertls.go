@@ -16,10 +16,6 @@ import (
 	"github.com/musterhq/muster/server/internal/gate"
 )
 
-// NeedsCertificate is the start of the error text for a caller without credentials, on an address whose
-// certificate comes from the cluster.
-const NeedsCertificate = gate.NeedsCertificate
-
 // clusterTLS reports whether the cluster's own authority issues the certificate of the client port.
 func (c Config) clusterTLS() bool { return c.Node.Token != "" && !c.TLS.on() }
 
@@ -68,7 +64,7 @@ func machineHosts(endpoints []*endpoint) []string {
 	return out
 }
 
-// clusterHosts returns the host names and IP addresses by which clients may reach a member that has a token.
+// clusterHosts returns the host names and IP addresses by which clients may reach a member that has a cluster token.
 func (c Config) clusterHosts(endpoints []*endpoint, advertised string) (out []string) {
 	peerHost, _ := address.Parse(c.Node.PeerAdvertise) // an empty host is skipped
 	for _, h := range slices.Concat(hosts(endpoints, advertised), c.TLS.Names, machineHosts(endpoints), []string{peerHost.Host}) {
@@ -85,7 +81,8 @@ var dnsName = regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*\.?$`)
 // isHost reports whether a certificate can be valid for a host.
 func isHost(host string) bool { return net.ParseIP(host) != nil || dnsName.MatchString(host) }
 
-// newGate returns the checks for addresses with a certificate from the cluster, or nil if there are none.
+// newGate returns the checker of client credentials for the addresses whose certificate the cluster issues, or nil if
+// there are no such addresses.
 func (s *Server) newGate() *gate.Gate {
 	if !s.cfg.clusterTLS() {
 		return nil
@@ -96,8 +93,9 @@ func (s *Server) newGate() *gate.Gate {
 	}
 }
 
-// relayedTLS returns the TLS state of the HTTP request that the JSON gateway has turned into the call of ctx.
-// It returns nil for other calls, and unless the cluster issues the certificates: only these name a user there.
+// relayedTLS returns the TLS state of the HTTP request that the JSON gateway has turned into the call of ctx. It
+// returns nil for other calls. It also returns nil if the cluster doesn't issue the client certificates, because the
+// gateway accepts no other certificate as the identity of a user.
 func (s *Server) relayedTLS(ctx context.Context) *tls.ConnectionState {
 	if call := s.gateway.Call(ctx); call != nil && s.gate != nil {
 		return call.TLS()

@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/server/internal/gate"
 )
 
 // tokenMember is a member with a token.
@@ -182,7 +183,7 @@ func TestStrangersGetOnlyHealthChecks(t *testing.T) {
 				}
 			}
 			_, err := m.etcd(clientv3.Config{TLS: m.anonymous()}).Get(m.ctx, "a")
-			if err == nil || !strings.Contains(err.Error(), NeedsCertificate) {
+			if err == nil || !strings.Contains(err.Error(), gate.NeedsCertificate) {
 				t.Errorf("a read without credentials: %v", err)
 			}
 		}
@@ -321,7 +322,7 @@ func TestCertificateHasTheNamesOfTheMember(t *testing.T) {
 			{TLS: TLS{Auto: true, Names: []string{"a.example:2379"}}},
 			{TLS: TLS{Auto: true, Names: []string{"https://a.example"}}},
 		} {
-			if err := c.withDefaults().validate(); err == nil || !strings.Contains(err.Error(), "--tls-names") {
+			if err := c.withDefaults().validate(); err == nil || !strings.Contains(err.Error(), "server.Config.TLS.Names") {
 				t.Errorf("%+v: %v", c.TLS, err)
 			}
 		}

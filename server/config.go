@@ -14,6 +14,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/middleware"
 )
@@ -98,7 +100,7 @@ type Config struct {
 	// 100 ms.
 	WatchProgressInterval time.Duration
 
-	// Auth configures tokens and passwords.
+	// Auth configures login tokens and passwords.
 	Auth Auth
 	// Limits bounds the size of requests, of responses in memory, and of the store.
 	Limits Limits
@@ -137,12 +139,12 @@ type HTTP struct {
 	HostWhitelist []string
 }
 
-// Auth configures tokens and passwords.
+// Auth configures login tokens and passwords.
 type Auth struct {
-	// Token is the kind of tokens, as in etcd: simple, or jwt with the options
-	// sign-method, pub-key, priv-key and ttl. Default: simple.
+	// Token is the kind of login tokens, as in etcd: simple, or jwt with the options sign-method, pub-key, priv-key and
+	// ttl. Default: simple.
 	Token string
-	// TokenTTL is the time after which an unused simple token expires. Default: 5 minutes.
+	// TokenTTL is the time after which an unused simple login token expires. Default: 5 minutes.
 	TokenTTL time.Duration
 	// BcryptCost is the cost of hashing a password, from 4 to 31. Default: 10.
 	BcryptCost int
@@ -157,13 +159,13 @@ type Auth struct {
 func (a Auth) options(certNames bool) (etcdapi.Authentication, error) {
 	jwt, err := etcdapi.ParseTokenSpec(cmp.Or(a.Token, "simple"))
 	if err != nil {
-		return etcdapi.Authentication{}, invalid("--auth-token: %w", err)
+		return etcdapi.Authentication{}, invalid("{--auth-token}: %w", err)
 	}
 	if a.BcryptCost != 0 && (a.BcryptCost < bcrypt.MinCost || a.BcryptCost > bcrypt.MaxCost) {
-		return etcdapi.Authentication{}, invalid("--bcrypt-cost %d: want %d to %d", a.BcryptCost, bcrypt.MinCost, bcrypt.MaxCost)
+		return etcdapi.Authentication{}, invalid("{--bcrypt-cost} %d: want %d to %d", a.BcryptCost, bcrypt.MinCost, bcrypt.MaxCost)
 	}
 	if a.TokenTTL < 0 {
-		return etcdapi.Authentication{}, invalid("--auth-token-ttl %v: want a positive time", a.TokenTTL)
+		return etcdapi.Authentication{}, invalid("{--auth-token-ttl} %v: want a positive time", a.TokenTTL)
 	}
 	if len(a.RootPassword) > 72 { // the limit of bcrypt
 		return etcdapi.Authentication{}, invalid("the password of root is longer than 72 bytes")
@@ -212,29 +214,31 @@ type AutoCompaction struct {
 
 // ParseAutoCompaction parses the values of etcd's flags --auto-compaction-mode and
 // --auto-compaction-retention. In mode revision, the retention is a number of
-// revisions. In mode periodic, it is a duration such as 30m, or a number of hours.
+// revisions. In mode periodic, it is a duration such as 30m or 7d, or a number of hours.
 // The retention 0 disables compaction.
+//
+// Deprecated: Only muster itself needs it, to read its flags. Set the fields of [AutoCompaction] instead.
 func ParseAutoCompaction(mode, retention string) (AutoCompaction, error) {
 	n, err := strconv.ParseInt(retention, 10, 64)
 	switch mode {
 	case "revision":
 		if err != nil || n < 0 {
-			return AutoCompaction{}, fmt.Errorf("--auto-compaction-retention %q: want a number of revisions, such as 1000", retention)
+			return AutoCompaction{}, wording.Errorf("{--auto-compaction-retention} %q: want a number of revisions, such as 1000", retention)
 		}
 		return AutoCompaction{Revisions: n}, nil
 	case "periodic":
 		const maxHours = 100 * 365 * 24 // more would overflow a Duration
-		d := time.Duration(min(n, maxHours)) * time.Hour
+		d := time.Duration(min(max(n, -1), maxHours)) * time.Hour
 		if err != nil {
-			d, err = time.ParseDuration(retention)
+			d, err = units.ParseDuration(retention)
 		}
 		if err != nil || d < 0 {
 			return AutoCompaction{},
-				fmt.Errorf("--auto-compaction-retention %q: want a duration, such as 30m, or a number of hours", retention)
+				wording.Errorf("{--auto-compaction-retention} %q: want a duration, such as 30m or 7d, or a number of hours", retention)
 		}
 		return AutoCompaction{Period: d}, nil
 	}
-	return AutoCompaction{}, fmt.Errorf("--auto-compaction-mode %q: want periodic or revision", mode)
+	return AutoCompaction{}, wording.Errorf("{--auto-compaction-mode} %q: want periodic or revision", mode)
 }
 
 // CorruptCheck compares the data of the members by hashes. If the data of a member
@@ -290,34 +294,34 @@ func (c Config) validate() error {
 		return err
 	}
 	if len(c.TLS.Names) > 0 && c.Node.Token == "" && !c.TLS.Auto {
-		return invalid("--tls-names is for a certificate that muster creates: give --token-file or --auto-tls")
+		return invalid("{--tls-names} is for a certificate that muster creates: give {--token-file} or {--auto-tls}")
 	}
 	if c.NoClientPort {
 		if c.Listen != "" || c.Advertise != "" || len(c.HTTPHandlers) > 0 {
 			return invalid("Config.NoClientPort excludes Config.Listen, Config.Advertise and Config.HTTPHandlers")
 		}
 	} else if host, _, _ := net.SplitHostPort(clients[0].addr); c.Advertise == "" && !clients[0].unix && address.Unspecified(host) {
-		return invalid("--listen %q is every address of this machine, and none that could be told to others: "+
-			"say with --advertise where clients reach it", c.Listen)
+		return invalid("{--listen} %q is every address of this machine, and none that could be told to others: "+
+			"say with {--advertise} where clients reach it", c.Listen)
 	}
 	if _, err := middleware.NewAccess(c.HTTP.CORS, nil, nil); err != nil {
-		return invalid("--cors %w", err)
+		return invalid("{--cors} %w", err)
 	}
 	switch limits, keep := c.Limits, c.AutoCompaction; {
 	case c.Metrics != "" && c.Metrics != "basic" && c.Metrics != "extensive":
-		return invalid("metrics %q (--metrics): want basic or extensive", c.Metrics)
+		return invalid("metrics %q ({--metrics}): want basic or extensive", c.Metrics)
 	case c.RequestTimeout < 0:
 		return invalid("request timeout %v: want a positive time", c.RequestTimeout)
 	case c.WatchProgressInterval < 0:
-		return invalid("interval of watch progress (--watch-progress-notify-interval) %v: want a positive time", c.WatchProgressInterval)
+		return invalid("interval of watch progress ({--watch-progress-notify-interval}) %v: want a positive time", c.WatchProgressInterval)
 	case limits.TxnOps < 0:
-		return invalid("--max-txn-ops %d: want a positive number", limits.TxnOps)
+		return invalid("{--max-txn-ops} %d: want a positive number", limits.TxnOps)
 	case limits.RequestBytes < 0 || limits.RequestBytes > MaxRequestBytes:
-		return invalid("--max-request-bytes %d: want 1 byte to 32 MiB (%d)", limits.RequestBytes, MaxRequestBytes)
+		return invalid("{--max-request-bytes} %d: want 1 byte to 32 MiB (%d)", limits.RequestBytes, MaxRequestBytes)
 	case limits.ResponseBytes < 0:
-		return invalid("--response-memory-bytes %d: want a positive number", limits.ResponseBytes)
+		return invalid("{--response-memory-bytes} %d: want a positive number", limits.ResponseBytes)
 	case keep.Period < 0 || keep.Revisions < 0 || keep.Period > 0 && keep.Revisions > 0:
-		return invalid("automatic compaction (--auto-compaction-mode, --auto-compaction-retention): " +
+		return invalid("automatic compaction ({--auto-compaction-mode}, {--auto-compaction-retention}): " +
 			"want a period or a number of revisions, and one of them")
 	}
 	return nil
@@ -325,5 +329,5 @@ func (c Config) validate() error {
 
 // invalid returns an error about the configuration.
 func invalid(format string, args ...any) error {
-	return fmt.Errorf("%w: %w", muster.ErrConfig, fmt.Errorf(format, args...))
+	return fmt.Errorf("%w: %w", muster.ErrConfig, wording.Errorf(format, args...))
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 // A restarted member may need a long time to catch up, or be unable to, as with a full disk. It can still serve
@@ -36,8 +36,8 @@ func (s *Server) answerCredentials(ctx context.Context, _ cluster.NodeID, _ []by
 	return s.credentialsVersion(), nil
 }
 
-// leaderAgrees reports whether this member has the cluster's current credentialsVersion. It returns false if the
-// leader doesn't respond, or runs a release that doesn't know the request.
+// leaderAgrees reports whether this member has the same users, roles and other credentials as the leader. It returns
+// false if the leader doesn't respond, or runs a release that doesn't know the request.
 func (s *Server) leaderAgrees(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.electionTimeout())
 	defer cancel()

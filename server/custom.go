@@ -97,15 +97,15 @@ func (c *custom) isBuiltinPath(path string) bool {
 	})
 }
 
-// hasMethod reports whether a gRPC method, written as /service/method, belongs to the program.
+// hasMethod reports whether a gRPC method, written as /service/method, belongs to the embedding program.
 func (c *custom) hasMethod(method string) bool {
 	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
 	_, ok := c.services[service]
 	return ok
 }
 
-// countCustomCall is an interceptor that counts the program's unary calls, and refuses them once the
-// server stops.
+// countCustomCall is an interceptor that counts the embedding program's unary calls, and refuses them once the server
+// stops.
 func (s *port) countCustomCall(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if s.custom.hasMethod(info.FullMethod) {
 		s.custom.inFlight.Add(1) // before the check, so that await misses no call
@@ -117,7 +117,7 @@ func (s *port) countCustomCall(ctx context.Context, req any, info *grpc.UnarySer
 	return next(ctx, req)
 }
 
-// await waits until the program's requests have finished or ctx ends, but at most for the timeout: an HTTP
+// await waits until the embedding program's requests have finished or ctx ends, but at most for the timeout: an HTTP
 // request may be a stream without end.
 func (c *custom) await(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)

@@ -8,7 +8,9 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/etcd/service/alarm"
+	"github.com/musterhq/muster/server/internal/gate"
+	"github.com/musterhq/muster/server/internal/listener"
+	"github.com/musterhq/muster/server/internal/service/alarm"
 )
 
 // Deprecated: These types have moved to package admin.
@@ -42,3 +44,14 @@ func Explain(ctx context.Context, n Explains, all bool) WhyAnswer { return admin
 func WhyAlarms(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
 	return alarm.Why(st, alarms)
 }
+
+// SpeaksTLS is the start of the error text that a plain HTTP request gets on a TLS port.
+//
+// Deprecated: It was exported for muster's commands, which no longer use it.
+const SpeaksTLS = listener.SpeaksTLS
+
+// NeedsCertificate is the start of the error text for a caller without credentials, on an address whose
+// certificate comes from the cluster.
+//
+// Deprecated: It was exported for muster's commands, which no longer use it.
+const NeedsCertificate = gate.NeedsCertificate

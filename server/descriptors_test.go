@@ -12,7 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/testkit/servertest"
+	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
 func withFewDescriptors(h *servertest.Host) { h.SetDescriptorLimit(256) }

@@ -11,14 +11,14 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/etcd/archive"
-	"github.com/musterhq/muster/internal/etcd/service/backups"
-	"github.com/musterhq/muster/internal/etcd/snapshot"
-	"github.com/musterhq/muster/internal/etcd/target"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/internal/testkit/servertest"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/restore"
+	"github.com/musterhq/muster/server/internal/service/backups"
+	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/server/internal/target"
+	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
 // putVersion puts a value, and returns its revision.
@@ -75,8 +75,9 @@ func TestBackupsAreOnTheFileSystemOfTheContext(t *testing.T) {
 		if err != nil || len(series) != 1 {
 			t.Fatalf("got %v, %v; want one series", series, err)
 		}
-		opt := archive.RestoreOptions{Node: muster.RestoreOptions{Name: restored.Name}}
-		if _, _, err := archive.Restore(ctx, dir, series[0], archive.Moment{Revision: revision}, servertest.DataDir, opt); err != nil {
+		opt := restore.Options{Name: restored.Name, BumpRevision: new(int64)}
+		from := restore.Backups{Target: dir, Series: series[0], At: archive.Moment{Revision: revision}}
+		if _, err := restore.Run(ctx, from, servertest.DataDir, opt); err != nil {
 			t.Fatal(err)
 		}
 		wantRestored(t, c, restored, "wanted")
@@ -92,8 +93,8 @@ func TestSnapshotsAreOnTheFileSystemOfTheContext(t *testing.T) {
 			t.Fatal(err)
 		}
 		restored := c.Add()
-		opt := snapshot.RestoreOptions{Node: muster.RestoreOptions{Name: restored.Name}}
-		if _, err := snapshot.Restore(restored.Context(), &file, servertest.DataDir, opt); err != nil {
+		opt := restore.Options{Name: restored.Name}
+		if _, err := restore.Run(restored.Context(), restore.Snapshot{File: &file}, servertest.DataDir, opt); err != nil {
 			t.Fatal(err)
 		}
 		wantRestored(t, c, restored, "saved")

@@ -136,7 +136,7 @@ func TestAccess(t *testing.T) {
 		if code, _ := ask("POST", "/v1/transfer?to=x", "https://evil.example", ""); code != 403 {
 			t.Errorf("the cluster is changed by a page from elsewhere: %d", code)
 		}
-		if err := (Config{Listen: "127.0.0.1:1", HTTP: HTTP{CORS: []string{"example.org"}}}).validate(); !errors.Is(err, muster.ErrConfig) || !strings.Contains(err.Error(), "--cors") {
+		if err := (Config{Listen: "127.0.0.1:1", HTTP: HTTP{CORS: []string{"example.org"}}}).validate(); !errors.Is(err, muster.ErrConfig) || !strings.Contains(err.Error(), "server.Config.HTTP.CORS") {
 			t.Errorf("an origin that is none: %v", err)
 		}
 	})
@@ -197,7 +197,7 @@ func TestGatewayReadsNoEndlessMessage(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer resp.Body.Close()
-		if b, _ := io.ReadAll(resp.Body); resp.StatusCode != 400 || !strings.Contains(string(b), "--max-request-bytes") {
+		if b, _ := io.ReadAll(resp.Body); resp.StatusCode != 400 || !strings.Contains(string(b), "server.Config.Limits.RequestBytes") {
 			t.Errorf("%d %s", resp.StatusCode, b)
 		}
 	})

@@ -103,8 +103,8 @@ func (s *Server) hasBegun(ctx context.Context) error {
 	}
 }
 
-// grpcHealth implements grpc.health.v1 for the whole server, which is the service with an empty name. It says
-// SERVING while /readyz finds no obstacle.
+// grpcHealth implements grpc.health.v1 for the whole server, which is the service with an empty name. It says SERVING
+// while /readyz finds nothing that keeps the member from serving.
 type grpcHealth struct {
 	healthpb.UnimplementedHealthServer
 	serving         func() bool

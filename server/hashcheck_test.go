@@ -8,8 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/etcd/service/hashcheck"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/server/internal/service/hashcheck"
 )
 
 // A member whose keys differ from those of the others is named in an alarm.

@@ -23,9 +23,9 @@ type Health struct {
 // measureTimeout is how long /health waits for a measurement of the free space.
 const measureTimeout = 250 * time.Millisecond
 
-// serveHealth reports a member as healthy if it has no obstacle and a linearizable read succeeds. ?exclude=NAME
-// ignores an alarm. With ?serializable=true, only alarms and a serializable read count: a probe that restarts
-// the member must not do so because the disk has stalled.
+// serveHealth reports a member as healthy if nothing keeps it from serving and a linearizable read succeeds.
+// ?exclude=NAME ignores an alarm. With ?serializable=true, only alarms and a serializable read count: a probe that
+// restarts the member must not do so because the disk has stalled.
 func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	serializable := r.URL.Query().Get("serializable") == "true"
 	if !serializable {
@@ -75,7 +75,8 @@ func (s *Server) readyChecks() (checks []check) {
 	return checks
 }
 
-// checkHealth returns an error if the member has an obstacle that counts, or if a read fails.
+// checkHealth returns an error if a condition that the caller selects keeps the member from serving, or if a read
+// fails.
 func (s *Server) checkHealth(ctx context.Context, serializable bool, counts func(obstacle) bool) error {
 	if err := s.obstacles().first(counts); err != nil {
 		return err
@@ -96,7 +97,7 @@ func (s *Server) tryRead(ctx context.Context, serializable bool) error {
 			return fmt.Errorf("READ INDEX ERROR:%w", err)
 		}
 	}
-	// A range would cost as much as it has keys, even with a limit, because the response counts them.
+	// Read a single key. A range read would visit all its keys even with a limit, because the response counts them.
 	_, err := s.store.Range(ctx, &pb.RangeRequest{Key: []byte{0}, KeysOnly: true, Serializable: true})
 	if err != nil {
 		return fmt.Errorf("RANGE ERROR:%s", status.Convert(err).Message())

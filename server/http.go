@@ -30,9 +30,6 @@ const EtcdVersion = "3.7.3"
 // etcdClusterVersion is what etcd calls the version that all members agree on.
 const etcdClusterVersion = "3.7.0"
 
-// SpeaksTLS is the start of the error text that a plain HTTP request gets on a TLS port.
-const SpeaksTLS = listener.SpeaksTLS
-
 // Versions is the response to GET /version.
 type Versions struct {
 	version.Versions

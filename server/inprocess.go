@@ -46,8 +46,8 @@ func (s *Server) DialOptions() []grpc.DialOption {
 	return []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials())}
 }
 
-// Node is the node of a server. It has all methods of [muster.Node], except that it refuses Propose and
-// Commit. The server stops when its node does. Requests of an etcd client are not limited to the term of
+// Node is the node of a server. It has all methods of [muster.Node], except that it refuses Propose, Commit and
+// CommitAll. The server stops when its node does. Requests of an etcd client are not limited to the term of
 // [muster.Node.Lead].
 type Node struct{ *muster.Node }
 
@@ -65,3 +65,6 @@ func (n Node) Commit(ctx context.Context, command []byte) (uint64, error) {
 	_, err := n.Propose(ctx, command)
 	return 0, err
 }
+
+// CommitAll returns [muster.ErrRefused], like [Node.Propose].
+func (n Node) CommitAll(ctx context.Context, _ [][]byte) (uint64, error) { return n.Commit(ctx, nil) }

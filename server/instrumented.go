@@ -11,21 +11,21 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/metrics"
+	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/statemachine"
 )
 
-// instrumentedNode wraps a node to record metrics of proposals and reads, and to add the reasons of the
-// services to Why.
+// instrumentedNode wraps a node to record metrics of proposals and reads, and to extend Why with what the server's
+// background services, such as backups, are waiting for.
 type instrumentedNode struct {
 	member
 	metrics  *metrics.Metrics
 	services *service.Member
 }
 
-// Why returns what the node and the services wait for.
+// Why returns what the node and the server's background services wait for.
 func (n instrumentedNode) Why() []event.Reason {
 	own := n.member.Why()
 	if diagnose.Halted(own) {
@@ -48,21 +48,35 @@ func (n instrumentedNode) checkData() error {
 // it adds the time to the command. That time lies between the client's request and the response, so a restore
 // to a moment has every write that was acknowledged before it, and none that was sent after it.
 func (n instrumentedNode) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
-	r, err := n.member.Propose(ctx, n.stamp(command))
+	r, err := n.member.Propose(ctx, n.stamp(ctx, command))
 	n.countFailure(err)
 	return r, err
 }
 
 // Commit is like Propose for [muster.Node.Commit].
 func (n instrumentedNode) Commit(ctx context.Context, command []byte) (uint64, error) {
-	index, err := n.member.Commit(ctx, n.stamp(command))
+	index, err := n.member.Commit(ctx, n.stamp(ctx, command))
 	n.countFailure(err)
 	return index, err
 }
 
-func (n instrumentedNode) stamp(command []byte) []byte {
+// CommitAll is like Propose for [muster.Node.CommitAll].
+func (n instrumentedNode) CommitAll(ctx context.Context, commands [][]byte) (uint64, error) {
 	if j := n.services.Store.Journal(); j.State().On {
-		return j.Stamp(command, n.services.Clock.Now().UnixNano())
+		now, stamped := n.services.StampTime(ctx).UnixNano(), make([][]byte, len(commands))
+		for i, command := range commands {
+			stamped[i] = j.Stamp(command, now)
+		}
+		commands = stamped
+	}
+	index, err := n.member.CommitAll(ctx, commands)
+	n.countFailure(err)
+	return index, err
+}
+
+func (n instrumentedNode) stamp(ctx context.Context, command []byte) []byte {
+	if j := n.services.Store.Journal(); j.State().On {
+		return j.Stamp(command, n.services.StampTime(ctx).UnixNano())
 	}
 	return command
 }

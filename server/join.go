@@ -2,6 +2,7 @@ package server
 
 import (
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -27,13 +28,14 @@ func (c *Config) peerScheme() string {
 // token shows that a node belongs to the cluster. Who may join then depends on the policy,
 // which is not known at startup.
 func peerPortWarning(n muster.Config) string {
-	const risk = ": whoever reaches the peer port can pose as a member. Use --join-token-file to prevent that"
+	const risk = ": whoever reaches the peer port can pose as a member. Use {--join-token-file} to prevent that"
 	switch {
 	case n.JoinToken != "", n.Token != "":
 	case n.PeerTLS.Auto:
-		return "connections between members are encrypted, but not authenticated (--peer-auto-tls)" + risk
+		return wording.Expand("connections between members are encrypted, but not authenticated ({--peer-auto-tls})" + risk)
 	case n.PeerTLS.SystemRoots:
-		return "members that connect to others show no certificate, because the cluster has no authority of its own (--peer-tls-ca)" + risk
+		return wording.Expand("members that connect to others show no certificate, because the cluster has " +
+			"no authority of its own ({--peer-tls-ca})" + risk)
 	}
 	return ""
 }

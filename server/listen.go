@@ -13,7 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/descriptors"
+	"github.com/musterhq/muster/internal/socket"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/listener"
 )
 
@@ -28,11 +30,11 @@ type endpoint struct {
 // endpoints parses Listen and ListenMetrics.
 func (c Config) endpoints() (clients, metrics []*endpoint, err error) {
 	if !c.NoClientPort {
-		clients, err = c.parseEndpoints("address to listen on for clients (--listen)", c.Listen)
+		clients, err = c.parseEndpoints("address to listen on for clients ({--listen})", c.Listen)
 		clients = mergeSchemes(clients)
 	}
 	if err == nil && c.ListenMetrics != "" {
-		metrics, err = c.parseEndpoints("address to listen on for metrics (--listen-metrics)", c.ListenMetrics)
+		metrics, err = c.parseEndpoints("address to listen on for metrics ({--listen-metrics})", c.ListenMetrics)
 	}
 	return clients, metrics, err
 }
@@ -50,7 +52,7 @@ func mergeSchemes(endpoints []*endpoint) (out []*endpoint) {
 	return out
 }
 
-func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
+func (c Config) parseEndpoints(what wording.Name, list string) (out []*endpoint, err error) {
 	for _, a := range strings.Split(list, ",") {
 		if a = strings.TrimSpace(a); a == "" && strings.Trim(list, ", ") != "" {
 			continue
@@ -69,7 +71,7 @@ func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
 			case "https":
 				if !e.tls {
 					return nil, invalid("%s %s: there is no certificate to speak TLS with; "+
-						"give --token-file, --tls-cert and --tls-key, or --auto-tls", what, a)
+						"give {--token-file}, {--tls-cert} and {--tls-key}, or {--auto-tls}", what, a)
 				}
 			default:
 				return nil, invalid("%s %q: want host:port, or a URL that starts with http://, https://, "+
@@ -95,13 +97,13 @@ func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
 
 // listen opens a listener for each endpoint. If any fails, it closes the others. purpose
 // and flag appear in the error message.
-func listen(ctx context.Context, endpoints []*endpoint, purpose, flag string) (err error) {
+func listen(ctx context.Context, endpoints []*endpoint, purpose string, flag wording.Name) (err error) {
 	for i, e := range endpoints {
 		if e.Listener, err = e.open(address.NetworkOf(ctx)); err != nil {
 			return errors.Join(fmt.Errorf("listen for %s on %s: %w (choose another with %s)", purpose, e.addr, err, flag),
 				closeAll(endpoints[:i]))
 		}
-		e.Listener = descriptors.FromContext(ctx).Listen(e.Listener, descriptors.Client)
+		e.Listener = descriptors.FromContext(ctx).Listen(socket.WrapListener(e.Listener), descriptors.Client)
 	}
 	return nil
 }
@@ -156,10 +158,9 @@ func (c Config) advertised(clients []*endpoint) string {
 	return strings.Join(out, ",")
 }
 
-// enableTLS wraps the listener of each endpoint that is configured for TLS. With
-// TLS.Auto, it first creates a certificate in the data directory, which the node must
-// have created. authority is nil without a token. refused is called for each client whose
-// token is not valid.
+// enableTLS wraps the listener of each endpoint that is configured for TLS. With TLS.Auto, it first creates a
+// certificate in the data directory, which the node must have created. authority is nil without a cluster token.
+// refused is called for each client whose token is not valid.
 func (c *Config) enableTLS(
 	ctx context.Context, authority *muster.Authority, clients, metrics []*endpoint, advertised string,
 	refused func(net.Addr, error),

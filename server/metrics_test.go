@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/generated"
 )
 
 // scrape reads /metrics as Prometheus does.
@@ -188,16 +189,14 @@ func TestMetricsOfPeers(t *testing.T) {
 	})
 }
 
-// Each metric that the documentation says is served with etcd's name is, and the
-// other way round.
+// Each metric that the documentation says is served with etcd's name is. Each served metric is
+// documented, with its type and labels.
 func TestMetricsAreDocumented(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
-		page, err := os.ReadFile("../docs/http.md")
+		page, err := os.ReadFile("../docs/reference/metrics.md")
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, section, _ := strings.Cut(string(page), "\n## Metrics\n")
-		section, _, _ = strings.Cut(section, "\n## ")
 		s, _ := single(t, func(c *Config) { c.Metrics, c.Limits.QuotaBytes = "extensive", 1<<30 })
 		inJSON(t, s.ClientAddr(), "/v3/kv/range", `{"key":"YQ=="}`) // what takes time is served from the first time
 		fs := scrape(t, s.ClientAddr())
@@ -208,17 +207,19 @@ func TestMetricsAreDocumented(t *testing.T) {
 				fs[name] = f
 			}
 		}
-		row := regexp.MustCompile("(?m)^\\| `([a-z_]+)` \\|")
-		var told []string
-		for _, m := range row.FindAllStringSubmatch(section, -1) {
-			told = append(told, m[1])
+		for _, m := range regexp.MustCompile("(?m)^\\| `((?:etcd|grpc)_[a-z_]+)` \\|").FindAllStringSubmatch(string(page), -1) {
 			if fs[m[1]] == nil {
 				t.Errorf("%s is in the documentation and not served", m[1])
 			}
 		}
-		for name := range fs {
-			if (strings.HasPrefix(name, "etcd_") || strings.HasPrefix(name, "grpc_")) && !slices.Contains(told, name) {
-				t.Errorf("%s is served and has no row in the documentation", name)
+		for name, f := range fs {
+			var labels []string
+			for _, l := range f.GetMetric()[0].GetLabel() {
+				labels = append(labels, l.GetName())
+			}
+			row := generated.Row(generated.Code(name), strings.ToLower(f.GetType().String()), generated.Code(labels...), f.GetHelp())
+			if !strings.HasPrefix(name, "go_") && !strings.HasPrefix(name, "process_") && !strings.Contains(string(page), row) {
+				t.Errorf("the documentation lacks the row %s", row)
 			}
 		}
 	})

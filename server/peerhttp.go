@@ -54,7 +54,8 @@ func (c *callbacks) servePeerHTTP(request io.Reader, response io.Writer) bool {
 // peerMembers returns the status code and the body of the response to GET /members.
 func (s *Server) peerMembers(header http.Header) (code int, body []byte) {
 	if s.cfg.Node.JoinToken != "" || s.cfg.Node.Token != "" {
-		return http.StatusForbidden, []byte("This cluster has a token, so its peer port doesn't list the members. Use the client port.\n")
+		return http.StatusForbidden,
+			[]byte("This cluster has a cluster token, so its peer port doesn't list the members. Use the client port.\n")
 	}
 	list := s.api.Members()
 	if list == nil {

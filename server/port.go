@@ -22,7 +22,7 @@ import (
 // open, or don't read their responses.
 const idleTimeout = 300 * time.Millisecond
 
-// port holds what serves the client port. It knows in which order these parts must stop.
+// port holds the listeners and servers of the client port. It knows in which order these parts must stop.
 type port struct {
 	log     *slog.Logger
 	metrics *metrics.Metrics

@@ -10,13 +10,13 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
-// redirect decides whether clients are sent to other members. That happens while this member has a local obstacle and
-// another member has none. If all members have one, as during a long transaction, requests wait as usual.
+// redirect decides whether clients are sent to other members. That happens while this member can't serve but another
+// member can. If no member can, as during a long transaction, requests wait as usual.
 type redirect struct {
 	s       *Server
 	verdict atomic.Pointer[verdict]
@@ -24,18 +24,18 @@ type redirect struct {
 	stuckAt atomic.Uint64 // the commit index, if it has not changed for maxLag although more entries wait; otherwise 0
 	wake    chan struct{}
 
-	// Only run uses these.
+	// Only the method run uses the following fields.
 	progress []progress // of other members, oldest first
 	reported progress   // the applied index that another member reported last; zero if no other member serves
 	waiting  progress   // the commit index, and since when later entries have been waiting; zero if none waits
 	joining  time.Time  // since when this node has known of a cluster without being a member; zero otherwise
 }
 
-// verdict says whether clients are sent away.
+// verdict says whether this member serves its clients, or redirects them to other members.
 type verdict struct {
 	cause error // nil: clients are served
 
-	// replaced ends when the verdict changes from serving clients to sending them away, or back.
+	// replaced is a context that ends when this member starts or stops redirecting its clients to other members.
 	replaced context.Context //nolint:containedctx // streams wait for it
 	replace  context.CancelFunc
 }
@@ -63,7 +63,7 @@ func newRedirect(s *Server) *redirect {
 	return r
 }
 
-// maxLag returns how long a member may be behind the others before its clients are sent away.
+// maxLag returns how long a member may be behind the others before its clients are redirected to other members.
 func (r *redirect) maxLag() time.Duration { return 2 * max(r.s.services.ElectionTimeout, time.Second) }
 
 // sendsAway reports whether clients are sent to other members now.
@@ -100,7 +100,7 @@ func (r *redirect) run(ctx context.Context) {
 			return
 		case <-r.wake:
 			_ = wait.Sleep(ctx, 10*time.Millisecond) // many requests may ask for a decision
-		case <-time.After(interval):
+		case <-time.After(wait.UntilTick(interval)):
 		}
 	}
 }
@@ -146,14 +146,14 @@ func (r *redirect) decide(ctx context.Context) error {
 	return cause
 }
 
-// isIdle reports whether the log has not grown since another member reported the same applied index. Such a report
-// expires, because a follower can't see that it is behind: the commit index in a heartbeat never exceeds the
-// follower's own log.
+// isIdle reports whether this member has applied its whole log, and another member has recently reported the same
+// applied index. An old report doesn't count, because this member may have fallen behind since without noticing: the
+// commit index in a heartbeat never exceeds the follower's own log.
 func (r *redirect) isIdle(st *cluster.Status) bool {
 	return st.Last == st.Applied && st.Applied == r.reported.index && time.Since(r.reported.at) < 2*r.maxLag()
 }
 
-// watchCommits updates r.stuckAt.
+// watchCommits notes in r.stuckAt when the commit index stops advancing.
 func (r *redirect) watchCommits(st *cluster.Status) {
 	switch {
 	case st.Last == st.Committed:
@@ -198,8 +198,8 @@ func askEarlierRelease(ctx context.Context, m *service.Member, id cluster.NodeID
 	return servingResponse{Serves: resp.Status.Leader != 0 && self.DiskStalled == 0, Applied: resp.Status.Applied}
 }
 
-// decideOutsideCluster is decide for a node that is founding, joining or being repaired. It sends clients away only
-// after the cluster has existed for maxLag. Until then, requests wait.
+// decideOutsideCluster decides whether to redirect clients while this node is founding, joining or being repaired. It
+// sends clients away only after the cluster has existed for maxLag. Until then, requests wait.
 func (r *redirect) decideOutsideCluster() error {
 	switch {
 	case !r.clusterExists():

@@ -7,7 +7,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 // earlierPeers is a node whose peers run release 0.3.0, and have the given status. An empty status stands for a

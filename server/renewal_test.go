@@ -26,7 +26,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/internal/testkit/servertest"
+	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
 const renewalInterval = 250 * time.Millisecond

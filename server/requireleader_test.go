@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/musterhq/muster/internal/testkit/servertest"
+	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
 const shortElectionTimeout = 100 * time.Millisecond

@@ -7,39 +7,50 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/internal/etcd/service/reserve"
+	"github.com/musterhq/muster/server/internal/service/reserve"
 	"github.com/musterhq/muster/statemachine"
 )
 
-// reservingNode wraps a node so that commands use the reserve when the disk is full.
+// reservingNode wraps a node so that commands can use the reserved disk space when the disk is full.
 type reservingNode struct {
 	member
 	reserve *reserve.Reserve
 }
 
-// Propose passes the command to the node, and repeats that while the reserve makes room.
+// Propose passes the command to the node, and retries on a full disk while reserved space is being released.
 func (n reservingNode) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
+	return retryOnFullDisk(ctx, n.reserve, func() (statemachine.Result, error) { return n.member.Propose(ctx, command) })
+}
+
+// Commit is like Propose for [muster.Node.Commit].
+func (n reservingNode) Commit(ctx context.Context, command []byte) (uint64, error) {
+	return retryOnFullDisk(ctx, n.reserve, func() (uint64, error) { return n.member.Commit(ctx, command) })
+}
+
+// CommitAll is like Propose for [muster.Node.CommitAll].
+func (n reservingNode) CommitAll(ctx context.Context, commands [][]byte) (uint64, error) {
+	return retryOnFullDisk(ctx, n.reserve, func() (uint64, error) { return n.member.CommitAll(ctx, commands) })
+}
+
+func retryOnFullDisk[T any](ctx context.Context, r *reserve.Reserve, propose func() (T, error)) (T, error) {
 	for first := time.Now(); ; {
-		result, err := n.member.Propose(ctx, command)
-		if !errors.Is(err, muster.ErrDiskFull) || !n.reserve.AwaitRoom(ctx, first) {
+		result, err := propose()
+		if !errors.Is(err, muster.ErrDiskFull) || !r.AwaitRoom(ctx, first) {
 			return result, err
 		}
 	}
 }
 
-// Commit is like Propose for [muster.Node.Commit].
-func (n reservingNode) Commit(ctx context.Context, command []byte) (uint64, error) {
-	for first := time.Now(); ; {
-		index, err := n.member.Commit(ctx, command)
-		if !errors.Is(err, muster.ErrDiskFull) || !n.reserve.AwaitRoom(ctx, first) {
-			return index, err
-		}
-	}
+// backupDisk implements backups.Disk.
+type backupDisk struct {
+	*reserve.Reserve
+	server *Server
 }
 
-// unreservedUsage is like diskUsage, but the reserve doesn't count as free.
-func (s *Server) unreservedUsage() admin.DiskUsage {
-	d := s.diskUsage()
-	d.Free = s.reserve.Unreserved(d.Free)
+// Usage is like Server.diskUsage, but the space that the member reserves for recovering from a full disk doesn't
+// count as free.
+func (b backupDisk) Usage() admin.DiskUsage {
+	d := b.server.diskUsage()
+	d.Free = b.Unreserved(d.Free)
 	return d
 }

@@ -5,7 +5,8 @@ import (
 	"os"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/etcd/snapshot"
+	"github.com/musterhq/muster/server/internal/restore"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // RestoreOptions configures [Restore]. The zero value is valid.
@@ -33,12 +34,15 @@ func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
 		return muster.Restoration{}, err
 	}
 	defer f.Close()
-	return snapshot.Restore(context.Background(), f, dir, snapshot.RestoreOptions{
-		Options:       snapshot.Options{SkipHashCheck: opt.SkipHashCheck, Progress: opt.Progress},
-		Node:          muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster, Seeds: opt.Seeds},
-		BumpRevision:  opt.BumpRevision,
-		MarkCompacted: opt.MarkCompacted,
+	from := restore.Snapshot{File: f, Read: snapshot.Options{SkipHashCheck: opt.SkipHashCheck, Progress: opt.Progress}}
+	r, err := restore.Run(context.Background(), from, dir, restore.Options{
+		Name:          opt.Name,
+		Cluster:       opt.Cluster,
+		Seeds:         opt.Seeds,
+		BumpRevision:  &opt.BumpRevision,
+		MarkCompacted: &opt.MarkCompacted,
 	})
+	return r.Restoration, err
 }
 
 // SnapshotStatus describes the content of a snapshot.

@@ -27,12 +27,12 @@ var errJoining = errors.New("it has not received the cluster's data yet")
 // whyTrailer is the trailer in which a client that gets notSent finds the cause.
 const whyTrailer = "muster-why-bin"
 
-// options returns the interceptors that send clients away.
+// options returns the interceptors that redirect clients to other members while this one can't serve.
 func (r *redirect) options() []grpc.ServerOption {
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(r.unary), grpc.ChainStreamInterceptor(r.stream)}
 }
 
-// keeps reports whether this member serves a request even while it sends its clients away.
+// keeps reports whether this member serves a request even while it redirects its clients to other members.
 func (r *redirect) keeps(rule route.Redirect) bool {
 	switch rule {
 	case route.Keep:
@@ -79,8 +79,9 @@ func hadNoEffect(err error) bool {
 		errors.Is(err, rpctypes.ErrGRPCNoLeader)
 }
 
-// holdWhileCatchingUp delays a request until it is known whether a member that has just started is far behind. A write
-// can't be sent away once it is proposed. The delay ends early if rule lets a lagging member serve the request.
+// holdWhileCatchingUp delays a request on a member that has just started, until the member knows whether it lags so
+// far that clients should use another member. The request must wait because a write can't be redirected once it is
+// proposed. The delay ends early if rule lets a lagging member serve the request.
 func (r *redirect) holdWhileCatchingUp(ctx context.Context, rule route.Redirect) {
 	limit := 2 * r.maxLag()
 	if deadline, ok := ctx.Deadline(); ok {
@@ -104,7 +105,8 @@ func (r *redirect) isJoining() bool {
 	return !g.ClusterID.IsZero() && g.Applied == 0 && g.Leader != g.Self
 }
 
-// awaitVerdict gives a member whose disk is full, or about to fill up, the time to find another member that serves.
+// awaitVerdict gives a member whose disk is full, or about to fill up, the time to find a member to which it can
+// redirect its clients.
 func (r *redirect) awaitVerdict(ctx context.Context) {
 	v := r.verdict.Load()
 	if v.cause != nil || len(r.s.node.Status().Members) < 2 {
@@ -118,7 +120,8 @@ func (r *redirect) awaitVerdict(ctx context.Context) {
 	}
 }
 
-// stream refuses new streams while clients are sent away, and ends the watches, which would get no more events.
+// stream refuses new streams while clients are redirected to other members, and ends the watches, which would get no
+// more events.
 func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	rule := route.OfRPC(info.FullMethod, nil).Redirect
 	if r.keeps(rule) {
@@ -142,7 +145,8 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 		}
 	})()
 	err := next(srv, streamWithContext{stream, ctx})
-	// The join may have begun while the stream waited. etcd's client would not retry a renewal after a timeout.
+	// This node may have begun to join a cluster while the stream waited. etcd's client would not retry a renewal
+	// after a timeout.
 	if rule == route.KeepWithData && status.Code(err) == codes.Unavailable && r.isJoining() {
 		return cannotServe(errJoining)
 	}
@@ -163,7 +167,8 @@ type streamWithContext struct {
 // Context implements grpc.ServerStream.
 func (s streamWithContext) Context() context.Context { return s.ctx }
 
-// sendAway returns the error that makes the caller of a request without effect try another member.
+// sendAway returns the error that makes a client retry its request on another member. Use it only if the request has
+// had no effect.
 func sendAway(ctx context.Context, cause error) error {
 	if len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) == 0 {
 		return cannotServe(cause) // not etcd's Go client

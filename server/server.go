@@ -21,15 +21,8 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/clock"
-	"github.com/musterhq/muster/internal/etcd/service"
-	"github.com/musterhq/muster/internal/etcd/service/backups"
-	"github.com/musterhq/muster/internal/etcd/service/lessor"
-	"github.com/musterhq/muster/internal/etcd/service/migration"
-	"github.com/musterhq/muster/internal/etcd/service/quota"
-	"github.com/musterhq/muster/internal/etcd/service/reserve"
-	"github.com/musterhq/muster/internal/etcd/service/tokenhash"
-	"github.com/musterhq/muster/internal/etcd/storefs"
-	"github.com/musterhq/muster/internal/etcd/storehook"
+	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/audit"
@@ -41,6 +34,14 @@ import (
 	"github.com/musterhq/muster/server/internal/lockapi"
 	"github.com/musterhq/muster/server/internal/memconn"
 	"github.com/musterhq/muster/server/internal/metrics"
+	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/service/backups"
+	"github.com/musterhq/muster/server/internal/service/lessor"
+	"github.com/musterhq/muster/server/internal/service/migration"
+	"github.com/musterhq/muster/server/internal/service/quota"
+	"github.com/musterhq/muster/server/internal/service/reserve"
+	"github.com/musterhq/muster/server/internal/service/tokenhash"
+	"github.com/musterhq/muster/server/internal/storehook"
 	"github.com/musterhq/muster/server/internal/tracing"
 )
 
@@ -61,6 +62,7 @@ type member interface {
 	Traffic() []cluster.Traffic
 	Repairs() (found, repaired uint64)
 	DiskSpace() (free, total int64, err error)
+	CommitAll(ctx context.Context, commands [][]byte) (uint64, error)
 }
 
 var _ member = (*muster.Node)(nil)
@@ -124,10 +126,10 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := listen(ctx, clients, "clients", "--listen"); err != nil {
+	if err := listen(ctx, clients, "clients", "{--listen}"); err != nil {
 		return nil, err
 	}
-	if err := listen(ctx, monitoring, "metrics", "--listen-metrics"); err != nil {
+	if err := listen(ctx, monitoring, "metrics", "{--listen-metrics}"); err != nil {
 		return nil, errors.Join(err, closeAll(clients))
 	}
 	closePorts := func() error { return errors.Join(closeAll(clients), closeAll(monitoring)) }
@@ -137,21 +139,23 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 
 	m := metrics.New(cfg.Metrics == "extensive")
-	cb := &callbacks{metrics: m}
+	cb := &callbacks{metrics: m, guard: compare.NewGuard()}
 	store := kv.New(storehook.Options(ctx, kv.Options{
 		FS: storefs.For(fsys.FromContext(ctx)), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
-		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: cb.committed,
+		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: cb.committed, OnChange: cb.changes.Notify,
 	}))
 	nc := cfg.Node
 	nc.MaxCommandBytes = cfg.commandBytes()
-	nc.Features = append(cluster.Features{migration.Feature, migration.EncryptionFeature, backups.Feature}, nc.Features...)
+	nc.Features = append(cluster.Features{
+		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2,
+	}, nc.Features...)
 	nc.ClientAdvertise = advertised
 	nc.Confidential = func() bool { return cfg.confidential(store) }
 	cfg.guardSharedAuthority(&nc, store, cb)
 	cb.addTo(&nc)
 	ctx = cfg.Tracing.nodeContext(ctx)
 	reserve.MakeRoomToStart(fsys.FromContext(ctx), nc.DataDir)
-	node, err := muster.Start(ctx, nc, storehook.Machine(ctx, store))
+	node, err := muster.Start(compare.NewContext(ctx, cb.guard), nc, storehook.Machine(ctx, store))
 	if err != nil {
 		return nil, errors.Join(err, closePorts())
 	}
@@ -203,7 +207,7 @@ func newServer(
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
 	s.services = &service.Member{
 		Store: store, DataDir: cfg.Node.DataDir, FS: fsys.FromContext(ctx), Clock: clock.FromContext(ctx), Log: log,
-		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(),
+		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(), Guard: cb.guard, Changes: &cb.changes,
 	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())
 	if n, ok := untraced.(reserve.Node); ok {
@@ -238,7 +242,7 @@ func newServer(
 	}
 	var space *quota.Quota
 	if cfg.Limits.QuotaBytes > 0 {
-		space = quota.New(cfg.Limits.QuotaBytes, store)
+		space = quota.New(cfg.Limits.QuotaBytes, store, store.JournalSpace())
 		api.Quota = space
 	}
 	if s.reserve != nil {

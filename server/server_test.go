@@ -24,6 +24,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
@@ -108,6 +109,13 @@ func (n *fakeNode) Commit(_ context.Context, cmd []byte) (uint64, error) {
 	n.index++
 	_, err := n.store.Apply(n.index, []statemachine.Entry{{Index: n.index, Command: cmd}})
 	return n.index, err
+}
+
+func (n *fakeNode) CommitAll(ctx context.Context, cmds [][]byte) (index uint64, err error) {
+	for i := 0; i < len(cmds) && err == nil; i++ {
+		index, err = n.Commit(ctx, cmds[i])
+	}
+	return index, err
 }
 
 func (n *fakeNode) ReadAhead(ctx context.Context) (uint64, error) { return n.ReadIndex(ctx) }
@@ -259,7 +267,7 @@ func newRigAt(t testing.TB, l net.Listener, change func(*Config)) *rig {
 			{Member: cluster.Member{ID: 2, Name: "b", PeerAddr: "h2:2380", Role: cluster.Learner}, Match: 7, Progress: "snapshot", Sent: 10, Total: 20},
 		},
 	}}
-	cb := &callbacks{metrics: metrics.New(false)}
+	cb := &callbacks{metrics: metrics.New(false), guard: compare.NewGuard()}
 	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
 	change(&cfg)
 	cb.addTo(&cfg.Node)

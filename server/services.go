@@ -4,19 +4,20 @@ import (
 	"context"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/etcd/service"
-	"github.com/musterhq/muster/internal/etcd/service/alarm"
-	"github.com/musterhq/muster/internal/etcd/service/backups"
-	"github.com/musterhq/muster/internal/etcd/service/compaction"
-	"github.com/musterhq/muster/internal/etcd/service/hashcheck"
-	"github.com/musterhq/muster/internal/etcd/service/lessor"
-	"github.com/musterhq/muster/internal/etcd/service/migration"
-	"github.com/musterhq/muster/internal/etcd/service/quota"
-	"github.com/musterhq/muster/internal/etcd/service/tokenhash"
+	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/service/alarm"
+	"github.com/musterhq/muster/server/internal/service/backups"
+	"github.com/musterhq/muster/server/internal/service/compaction"
+	"github.com/musterhq/muster/server/internal/service/hashcheck"
+	"github.com/musterhq/muster/server/internal/service/lessor"
+	"github.com/musterhq/muster/server/internal/service/migration"
+	"github.com/musterhq/muster/server/internal/service/quota"
+	"github.com/musterhq/muster/server/internal/service/tokenhash"
 )
 
-// listServices returns everything that runs beside the requests of clients. `muster why` shows the
-// reasons in this order. The etcd API uses leases and space too; space is nil without a quota.
+// listServices returns the server's background services, such as lease expiry, compaction and backups. `muster why`
+// reports what they wait for in this order. leases and space are passed in because the etcd API uses them too; space
+// is nil without a quota.
 func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []service.Service {
 	m, cfg := s.services, s.cfg
 	return []service.Service{
@@ -27,7 +28,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		hashcheck.Service(m, !cfg.NoDataComparison, hashcheck.Schedule(cfg.CorruptCheck)),
 		alarm.Service(m),
 		migration.Service(m),
-		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), s.unreservedUsage),
+		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), backupDisk{s.reserve, s}),
 		tokenhash.Service(),
 		s.tracer.Service(),
 		s.audit.Service(),

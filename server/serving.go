@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 // obstacle is a condition that keeps this member from serving some or all requests.
@@ -23,11 +23,12 @@ type obstacle struct {
 	// local is set if other members may not have this obstacle, and requests would fail here. Clients are then sent
 	// to another member, if one can serve them.
 	local bool
-	// unexplained is set if no other reason of `muster why` describes the obstacle. servingService then adds one.
+	// unexplained is set if nothing else in the output of `muster why` describes this condition. servingService then
+	// adds an entry for it.
 	unexplained bool
 }
 
-// The checks to which obstacles belong. An alarm's check is the name of the alarm.
+// The names of the health checks that an obstacle can fail. An alarm's check has the name of the alarm.
 const (
 	checkStopping     = "not_stopping"
 	checkData         = "data_corruption"
@@ -38,7 +39,7 @@ const (
 	checkLinearizable = "linearizable_read"
 )
 
-// obstacles lists the obstacles of a member, in the order in which they are reported.
+// obstacles lists the conditions that keep a member from serving, in the order in which they are reported.
 type obstacles []obstacle
 
 // first returns the error of the first obstacle for which counts returns true, or nil.
@@ -62,8 +63,8 @@ func (s *Server) obstacles() obstacles {
 	return all
 }
 
-// obstaclesOf is like [Server.obstacles] for a given status, but ignores whether clients are still sent away.
-// redirect uses it to decide that.
+// obstaclesOf is like [Server.obstacles] for a given status, but ignores whether clients are still redirected to other
+// members. redirect uses it to decide that.
 func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	add := func(o obstacle) {
 		if o.err != nil {
@@ -125,7 +126,8 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 		add(obstacle{check: checkLinearizable, err: err, local: true, unexplained: true})
 	}
 
-	// An operator who saw this member healthy would stop the next one, and the cluster would lose its quorum.
+	// A member that replaces a voter is not ready until it votes. If it looked healthy earlier, an operator would
+	// stop the next member, and the cluster would lose its quorum.
 	if self.DueToVote || st.Joint && self.Replaces != 0 {
 		add(obstacle{check: checkVote, err: errors.New("this member replaces a voter, and doesn't vote yet"), unexplained: true})
 	}
@@ -138,8 +140,8 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	return out
 }
 
-// makesUnready reports whether clients should use another member because of o. The alarm NOSPACE is raised on all
-// members, and only clients can end it.
+// makesUnready reports whether clients should use another member because of o. That is not so for the alarm NOSPACE:
+// it affects all members alike, and clients must still connect to free space and clear it.
 func (o obstacle) makesUnready() bool { return o.check != pb.AlarmType_NOSPACE.String() }
 
 // isServing reports whether clients should use this member.
@@ -157,7 +159,7 @@ func (s *Server) isCaughtUp() bool {
 	}
 }
 
-// servingService returns the service that reports the obstacles.
+// servingService returns the service that reports why this member can't serve.
 func (s *Server) servingService() service.Service {
 	return service.Service{
 		Why: func() (reasons []event.Reason) {

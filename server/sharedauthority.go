@@ -2,33 +2,35 @@ package server
 
 import (
 	"crypto/x509"
-	"errors"
 	"net"
 	"slices"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/kv"
 )
 
 // This file protects the peer port if the members' authority signs for clients too. A valid certificate
 // then doesn't show that a node belongs to the cluster.
 
-var errUserCertificate = errors.New("it belongs to a user, and the same authority signs for clients and members; " +
-	"if it is a member's certificate, list the members' names in --peer-cert-allowed-cn")
+var errUserCertificate error = wording.Error("it belongs to a user, and the same authority signs for clients and members; " +
+	"if it is a member's certificate, list the members' names in {--peer-cert-allowed-cn}")
 
-// guardSharedAuthority changes node.PeerTLS if the peer port would accept the certificates of clients. New
-// nodes then need approval while the data is confidential. An approval doesn't stop a program that poses as
-// a member, so the peer port also refuses the certificates of users who may not read everything.
+// guardSharedAuthority tightens node.PeerTLS if one certificate authority signs for both clients and members, so that
+// a client could connect to the peer port. While reading the store needs credentials, a new node then joins only with
+// an operator's approval. A client could still pose as an existing member, so the peer port also refuses the
+// certificates of users without the role root.
 func (c *Config) guardSharedAuthority(node *muster.Config, store *kv.Store, cb *callbacks) {
 	own := c.sharedPeerCredentials()
 	if own == nil {
 		return
 	}
 	if c.Node.Token == "" && c.Node.Logger != nil {
-		c.Node.Logger.Warn("one authority signs for clients and members, so a client's certificate may be used to pose as a member; " +
-			"list the names in the members' certificates with --peer-cert-allowed-cn or --peer-cert-allowed-hostname")
+		c.Node.Logger.Warn(wording.Expand("one authority signs for clients and members, " +
+			"so a client's certificate may be used to pose as a member; " +
+			"list the names in the members' certificates with {--peer-cert-allowed-cn} or {--peer-cert-allowed-hostname}"))
 	}
 	ownName, verify := own.Certificate.Leaf.Subject.CommonName, node.PeerTLS.Verify
 	node.PeerTLS.SharedAuthority = true

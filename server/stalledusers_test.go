@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/internal/testkit/servertest"
+	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
 // A member that has received a snapshot lacks the commands in it until the snapshot is installed. The installation

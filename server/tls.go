@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -71,32 +72,32 @@ func (f TLS) validate() error {
 	var errs []error
 	refuse := func(broken bool, format string, args ...any) {
 		if broken {
-			errs = append(errs, fmt.Errorf(format, args...))
+			errs = append(errs, wording.Errorf(format, args...))
 		}
 	}
-	const turnOn = "give --tls-cert and --tls-key, or --auto-tls"
+	const turnOn = "give {--tls-cert} and {--tls-key}, or {--auto-tls}"
 	if f.Source != nil {
 		refuse(f.Auto || f.port().Files != certs.Files{}, "TLS.Source replaces Auto and all files of TLS: set only one of these")
 	} else {
-		refuse((f.CertFile == "") != (f.KeyFile == ""), "--tls-cert and --tls-key: give both, or none")
-		refuse(f.Auto && f.CertFile != "", "both --auto-tls and --tls-cert: choose one")
+		refuse((f.CertFile == "") != (f.KeyFile == ""), "{--tls-cert} and {--tls-key}: give both, or none")
+		refuse(f.Auto && f.CertFile != "", "both {--auto-tls} and {--tls-cert}: choose one")
 		refuse(!f.on() && f.KeyFile == "" && (f.CAFile != "" || f.ClientAuth || checksClients),
-			"--tls-ca, --tls-client-auth and what they ask of clients need TLS: "+turnOn)
-		refuse((f.ClientCertFile == "") != (f.ClientKeyFile == ""), "--tls-client-cert and --tls-client-key: give both, or none")
-		refuse(f.ClientCertFile != "" && !f.on(), "--tls-client-cert is for when members speak TLS to clients: "+turnOn)
-		refuse(f.ClientAuth && f.CAFile == "", "--tls-client-auth: name the authority that signs the clients' certificates with --tls-ca")
+			"{--tls-ca}, {--tls-client-auth} and what they ask of clients need TLS: "+turnOn)
+		refuse((f.ClientCertFile == "") != (f.ClientKeyFile == ""), "{--tls-client-cert} and {--tls-client-key}: give both, or none")
+		refuse(f.ClientCertFile != "" && !f.on(), "{--tls-client-cert} is for when members speak TLS to clients: "+turnOn)
+		refuse(f.ClientAuth && f.CAFile == "", "{--tls-client-auth}: name the authority that signs the clients' certificates with {--tls-ca}")
 	}
 	refuse(!f.ClientAuth && checksClients,
-		"--client-crl-file, --client-cert-allowed-cn and --client-cert-allowed-hostname look at clients' certificates: "+
-			"ask for those with --tls-client-auth")
+		"{--client-crl-file}, {--client-cert-allowed-cn} and {--client-cert-allowed-hostname} look at clients' certificates: "+
+			"ask for those with {--tls-client-auth}")
 	for _, name := range f.Names {
-		refuse(!isHost(name), "--tls-names %q: want a host name or an IP address, without a scheme or a port", name)
+		refuse(!isHost(name), "{--tls-names} %q: want a host name or an IP address, without a scheme or a port", name)
 	}
-	refuse(loErr != nil, "--tls-min-version %v", loErr)
-	refuse(hiErr != nil, "--tls-max-version %v", hiErr)
-	refuse(hi != 0 && lo > hi, "--tls-min-version %s is above --tls-max-version %s", f.MinVersion, f.MaxVersion)
-	refuse(suitesErr != nil, "--cipher-suites: %v", suitesErr)
-	refuse(len(f.CipherSuites) > 0 && lo == tls.VersionTLS13, "--cipher-suites is for TLS 1.2, which --tls-min-version TLS1.3 leaves out")
+	refuse(loErr != nil, "{--tls-min-version} %v", loErr)
+	refuse(hiErr != nil, "{--tls-max-version} %v", hiErr)
+	refuse(hi != 0 && lo > hi, "{--tls-min-version} %s is above {--tls-max-version} %s", f.MinVersion, f.MaxVersion)
+	refuse(suitesErr != nil, "{--cipher-suites}: %v", suitesErr)
+	refuse(len(f.CipherSuites) > 0 && lo == tls.VersionTLS13, "{--cipher-suites} is for TLS 1.2, which {--tls-min-version} TLS1.3 leaves out")
 	if len(errs) > 0 {
 		return invalid("%w", errors.Join(errs...))
 	}
@@ -147,7 +148,8 @@ func (f TLS) warning() string {
 	if len(weak) == 0 {
 		return ""
 	}
-	return "--cipher-suites allows suites with known weaknesses; remove them unless a client needs them: " + strings.Join(weak, ", ")
+	return wording.Sprintf("{--cipher-suites} allows suites with known weaknesses; remove them unless a client needs them: %s",
+		strings.Join(weak, ", "))
 }
 
 // check returns an error if the files or the source can't be used.

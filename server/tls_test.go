@@ -365,18 +365,18 @@ func TestListenOnSeveralAddresses(t *testing.T) {
 
 func TestWrongTLSSettingsAreTold(t *testing.T) {
 	for name, c := range map[string]Config{
-		"--tls-key":                      {TLS: TLS{CertFile: "c"}},
-		"choose one":                     {TLS: TLS{CertFile: "c", KeyFile: "k", Auto: true}},
-		"--tls-client-key":               {TLS: TLS{CertFile: "c", KeyFile: "k", ClientCertFile: "c"}},
-		"give --tls-cert":                {TLS: TLS{ClientCertFile: "c", ClientKeyFile: "k"}},
-		"need TLS":                       {TLS: TLS{CAFile: "ca"}},
-		"--tls-ca":                       {TLS: TLS{Auto: true, ClientAuth: true}},
-		"ask for those":                  {TLS: TLS{Auto: true, CRLFile: "crl"}},
-		"want TLS1.2 or TLS1.3":          {TLS: TLS{Auto: true, MinVersion: "TLS1.1"}},
-		"is above":                       {TLS: TLS{Auto: true, MinVersion: "TLS1.3", MaxVersion: "TLS1.2"}},
-		"not a known cipher suite":       {TLS: TLS{Auto: true, CipherSuites: []string{"TLS_RSA_WITH_ROT13"}}},
-		"which --tls-min-version TLS1.3": {TLS: TLS{Auto: true, MinVersion: "TLS1.3", CipherSuites: []string{"TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"}}},
-		"no certificate to speak TLS":    {Listen: "https://127.0.0.1:0"},
+		"server.Config.TLS.KeyFile":                 {TLS: TLS{CertFile: "c"}},
+		"choose one":                                {TLS: TLS{CertFile: "c", KeyFile: "k", Auto: true}},
+		"server.Config.TLS.ClientKeyFile":           {TLS: TLS{CertFile: "c", KeyFile: "k", ClientCertFile: "c"}},
+		"give server.Config.TLS.CertFile":           {TLS: TLS{ClientCertFile: "c", ClientKeyFile: "k"}},
+		"need TLS":                                  {TLS: TLS{CAFile: "ca"}},
+		"server.Config.TLS.CAFile":                  {TLS: TLS{Auto: true, ClientAuth: true}},
+		"ask for those":                             {TLS: TLS{Auto: true, CRLFile: "crl"}},
+		"want TLS1.2 or TLS1.3":                     {TLS: TLS{Auto: true, MinVersion: "TLS1.1"}},
+		"is above":                                  {TLS: TLS{Auto: true, MinVersion: "TLS1.3", MaxVersion: "TLS1.2"}},
+		"not a known cipher suite":                  {TLS: TLS{Auto: true, CipherSuites: []string{"TLS_RSA_WITH_ROT13"}}},
+		"which server.Config.TLS.MinVersion TLS1.3": {TLS: TLS{Auto: true, MinVersion: "TLS1.3", CipherSuites: []string{"TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"}}},
+		"no certificate to speak TLS":               {Listen: "https://127.0.0.1:0"},
 	} {
 		err := c.withDefaults().validate()
 		if !errors.Is(err, muster.ErrConfig) || !strings.Contains(err.Error(), name) {

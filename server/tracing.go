@@ -37,15 +37,16 @@ func (t Tracing) validate() error {
 		return nil
 	}
 	if t.SamplingRate < 0 || t.SamplingRate > tracing.MaxSamplingRate {
-		return invalid("--distributed-tracing-sampling-rate %d: want 0 to %d", t.SamplingRate, tracing.MaxSamplingRate)
+		return invalid("{--distributed-tracing-sampling-rate} %d: want 0 to %d", t.SamplingRate, tracing.MaxSamplingRate)
 	}
 	if err := tracing.CheckAddress(t.address()); err != nil {
-		return invalid("--distributed-tracing-address %q: %w", t.Address, err)
+		return invalid("{--distributed-tracing-address} %q: %w", t.Address, err)
 	}
 	return nil
 }
 
-// nodeContext returns the context with which the node is started.
+// nodeContext returns the context with which the node is started. If tracing is on, it carries a [timeline.Timeline]
+// for the node.
 func (t Tracing) nodeContext(ctx context.Context) context.Context {
 	if !t.Enabled {
 		return ctx

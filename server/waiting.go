@@ -23,8 +23,8 @@ func (l Limits) responseBytes() int64 {
 	return budget.DefaultLimit
 }
 
-// relay returns the call of the JSON gateway to which the context of a gRPC handler belongs,
-// or nil.
+// relay takes the context of a gRPC handler. If the JSON gateway made that gRPC call for an HTTP request, relay
+// returns the gateway's side of the call. Otherwise it returns nil.
 func (s *Server) relay(ctx context.Context) etcdapi.Relay {
 	if c := s.gateway.Call(ctx); c != nil {
 		return c
@@ -32,8 +32,8 @@ func (s *Server) relay(ctx context.Context) etcdapi.Relay {
 	return nil
 }
 
-// whyRequestsWait returns the reasons about requests that wait for memory or for a processor.
-// Anybody may read reasons, so only the log names users and keys.
+// whyRequestsWait returns the entries of `muster why` about requests that wait for memory or for a processor. The
+// entries name no users or keys, because anybody may read them; those details are only logged.
 func (s *Server) whyRequestsWait() (reasons []event.Reason) {
 	if st := s.budget.Stats(); st.Noticeable() {
 		addr, held := s.budget.Holder()

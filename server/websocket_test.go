@@ -17,14 +17,14 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
-// socket is a client's WebSocket.
-type socket struct {
+// webSocket is a client's WebSocket.
+type webSocket struct {
 	*websocket.Conn
 	t testing.TB
 }
 
 // opened opens a WebSocket; header holds names and values in turn.
-func opened(t testing.TB, url string, header ...string) *socket {
+func opened(t testing.TB, url string, header ...string) *webSocket {
 	t.Helper()
 	c, _, err := tryToOpen(t, url, nil, header...)
 	if err != nil {
@@ -33,7 +33,7 @@ func opened(t testing.TB, url string, header ...string) *socket {
 	return c
 }
 
-func tryToOpen(t testing.TB, url string, client *http.Client, header ...string) (*socket, int, error) {
+func tryToOpen(t testing.TB, url string, client *http.Client, header ...string) (*webSocket, int, error) {
 	t.Helper()
 	o := &websocket.DialOptions{HTTPClient: cmp.Or(client, newHTTPClient(t, nil)), HTTPHeader: http.Header{}}
 	for i := 0; i+1 < len(header); i += 2 {
@@ -58,10 +58,10 @@ func tryToOpen(t testing.TB, url string, client *http.Client, header ...string) 
 	}
 	c.SetReadLimit(-1)
 	t.Cleanup(func() { c.CloseNow() })
-	return &socket{c, t}, code, nil
+	return &webSocket{c, t}, code, nil
 }
 
-func (s *socket) say(text string) {
+func (s *webSocket) say(text string) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
 	defer cancel()
@@ -71,7 +71,7 @@ func (s *socket) say(text string) {
 }
 
 // hear is the next message, with identities as X, or with what it was closed.
-func (s *socket) hear() string {
+func (s *webSocket) hear() string {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	kind, b, err := s.Read(ctx)
@@ -85,7 +85,7 @@ func (s *socket) hear() string {
 		ids.ReplaceAllString(blanks.ReplaceAllString(string(b), "$1$2"), `"$1":"X"`)
 }
 
-func (s *socket) hears(want ...string) {
+func (s *webSocket) hears(want ...string) {
 	s.t.Helper()
 	for i, w := range want {
 		if got := s.hear(); got != w {

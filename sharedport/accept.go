@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"time"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
 const (
@@ -21,7 +23,7 @@ const (
 	backlog = 128
 )
 
-// pendingConn is an accepted connection that has not been passed to a group.
+// pendingConn is an accepted connection that has not been passed to a Raft group.
 type pendingConn struct {
 	net.Conn
 	since time.Time
@@ -47,7 +49,7 @@ func (p *Port) accept() {
 		case p.acceptErrs <- err:
 		default:
 		}
-		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
+		pause = wait.Backoff(pause, 5*time.Millisecond, time.Second)
 		select {
 		case <-time.After(pause):
 		case <-p.closed:
@@ -83,7 +85,7 @@ func (p *Port) waitForRoom() bool {
 	return false
 }
 
-// addPending starts a goroutine that passes c to its group or refuses it.
+// addPending starts a goroutine that passes c to its Raft group or refuses it.
 func (p *Port) addPending(c net.Conn) {
 	now := time.Now()
 	err := c.SetDeadline(now.Add(preambleTimeout))
@@ -108,8 +110,8 @@ func (p *Port) addPending(c net.Conn) {
 	})
 }
 
-// route reads the preamble of c, whose element in p.pending is e. It reports whether it has moved c to the backlog
-// of a group. If not, it tells the dialler why.
+// route reads the first bytes of c, which name the Raft group that the dialler wants. e is the element of c in
+// p.pending. It reports whether it has moved c to the backlog of a group. If not, it tells the dialler why.
 func (p *Port) route(c net.Conn, e *list.Element) bool {
 	group, err := readPreamble(c)
 	other, isOther := errors.AsType[protocolError](err)

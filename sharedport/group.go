@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/descriptors"
 )
 
-// groupNetwork is the network of one group.
+// groupNetwork is the network of one Raft group.
 type groupNetwork struct {
 	port  *Port
 	group string
@@ -61,7 +61,7 @@ func (n groupNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return c, nil
 }
 
-// requestGroup sends the preamble and reads the reply.
+// requestGroup sends the name of the wanted Raft group on a new connection, and reads whether it is accepted.
 //
 // A node replaces its leader early if the leader's address refuses connections or closes them at once. So the error
 // for a group that doesn't run matches ECONNREFUSED, the error for a busy group doesn't, and I/O errors are wrapped.
@@ -102,7 +102,7 @@ type causeError struct {
 func (e *causeError) Error() string { return e.text }
 func (e *causeError) Unwrap() error { return e.cause }
 
-// listener accepts the connections of one group.
+// listener accepts the connections of one Raft group.
 type listener struct {
 	port    *Port
 	group   string

@@ -3,19 +3,18 @@ package sharedport
 import (
 	"cmp"
 	"container/list"
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"sync"
-	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/descriptors"
+	"github.com/musterhq/muster/internal/socket"
 )
 
-// Port is a peer port that several groups share. Its methods may be called concurrently.
+// Port is a peer port that several Raft groups share. Its methods may be called concurrently.
 type Port struct {
 	network   muster.Network
 	listener  net.Listener
@@ -40,7 +39,7 @@ func Listen(addr string) (*Port, error) { return ListenOn(nil, addr) }
 // mustertest puts into a member's configuration. A nil network means TCP.
 func ListenOn(network muster.Network, addr string) (*Port, error) {
 	if network == nil {
-		network = tcp{}
+		network = socket.TCP{}
 	}
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -132,17 +131,4 @@ func (p *Port) isClosed() bool {
 	default:
 		return false
 	}
-}
-
-// tcp is the network of the operating system, with the keep-alive settings of a node that has its own port.
-type tcp struct{}
-
-var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 3 * time.Second, Count: 3}
-
-func (tcp) Listen(addr string) (net.Listener, error) {
-	return (&net.ListenConfig{KeepAliveConfig: keepAlive}).Listen(context.Background(), "tcp", addr)
-}
-
-func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	return (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext(ctx, "tcp", addr)
 }

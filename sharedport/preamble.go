@@ -24,7 +24,7 @@ const (
 	maxName   = 255 // bytes
 )
 
-// status is the acceptor's response to a preamble.
+// status is the byte with which a shared port accepts or refuses a new connection's request for a Raft group.
 type status byte
 
 const (
@@ -53,7 +53,7 @@ func (e protocolError) isHTTP() bool {
 	return len(e) >= 3 && strings.Trim(string(e[:3]), "ABCDEFGHIJKLMNOPQRSTUVWXYZ") == ""
 }
 
-// checkName returns an error if the name of a group doesn't fit into a preamble.
+// checkName returns an error if the name of a Raft group doesn't fit into a preamble.
 func checkName(group string) error {
 	if group == "" || len(group) > maxName {
 		return fmt.Errorf("sharedport: the name of a group must have 1 to %d bytes, not %d", maxName, len(group))
@@ -86,7 +86,7 @@ func readHeader(r io.Reader) (first, second byte, err error) {
 	return b[len(magic)], b[len(magic)+1], nil
 }
 
-// readPreamble returns the name of the group that the dialler asks for. It reads nothing beyond the preamble.
+// readPreamble returns the name of the Raft group that the dialler asks for. It reads nothing beyond the preamble.
 func readPreamble(r io.Reader) (group string, err error) {
 	v, length, err := readHeader(r)
 	switch {

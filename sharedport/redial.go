@@ -9,11 +9,12 @@ import (
 	"time"
 )
 
-// redialPause is how long dials to an address wait after it has refused a connection, to share one attempt.
-// It must be short compared with the time that a node waits before it replaces a crashed leader.
+// redialPause is how long to wait before dialling an address again after it has refused a connection. All Raft groups
+// that dial it during the pause share one attempt. The pause must be short compared with the time that a node waits
+// before it replaces a crashed leader.
 const redialPause = 2 * time.Millisecond
 
-// redial is one attempt to connect that several groups wait for.
+// redial is one attempt to connect that several Raft groups wait for.
 //
 // After a process has ended, each node dials it 50 times per election timeout. With hundreds of groups, separate
 // attempts would take the CPU time that the elections need.

@@ -15,8 +15,8 @@ import (
 // cloningMachine is a machine whose state has a Clone method.
 type cloningMachine[S, C, R any] struct{ *machine[S, C, R] }
 
-// cloneCheck records that Clone has returned a copy that differs from the state. Such a machine saves the state
-// itself, within Capture.
+// cloneCheck records that Clone has returned a copy that differs from the state. From then on, Capture encodes the
+// original state instead of a copy.
 type cloneCheck struct {
 	failed bool
 	took   time.Duration // time for the last save within Capture
@@ -58,9 +58,10 @@ func (m cloningMachine[S, C, R]) cloneState() (_ *S, err error) {
 	return nil, errors.New("Clone has returned nil")
 }
 
-// isTrueClone reports whether a snapshot can be made from the clone. A snapshot is verified only against its
-// source, so a field that Clone forgets must be found here. Commands wait meanwhile, so only a sample is compared.
-// One difference counts for good, because the next sample might miss it.
+// isTrueClone reports whether the result of the state's Clone method equals the state, so that a snapshot can be made
+// from it. The snapshot is later verified only against the clone, so only this check can find a field that Clone
+// forgets. The check blocks commands, so it compares only a sample of the state. After one difference Clone is never
+// trusted again, because the next sample might miss that difference.
 func (m cloningMachine[S, C, R]) isTrueClone(clone *S) bool {
 	if m.clones.failed {
 		return false
@@ -72,8 +73,9 @@ func (m cloningMachine[S, C, R]) isTrueClone(clone *S) bool {
 	return err == nil
 }
 
-// saveNow saves the state in memory, and returns a function that writes the result. Most captures are only
-// hashed, so a large state is saved only after the node has asked for that once.
+// saveNow encodes the state into a buffer, and returns a function that writes the buffer. It is used if the state's
+// Clone method is faulty. The node usually captures a state only to hash it, so saveNow skips the encoding if that
+// was slow last time. Calling the returned function then fails, and makes the next call of saveNow encode the state.
 func (m cloningMachine[S, C, R]) saveNow() func(io.Writer) error {
 	check := &m.clones
 	if check.took > quickSave && !check.wanted.Load() {
@@ -94,7 +96,7 @@ func (m cloningMachine[S, C, R]) saveNow() func(io.Writer) error {
 	}
 }
 
-// captured is a copy of the contents that later commands don't change.
+// captured is a copy of the replicated state that later commands don't change.
 type captured[S, C, R any] struct {
 	program  *program[S, C, R]
 	contents contents[S, R]

@@ -32,8 +32,8 @@ func newContents[S, R any]() contents[S, R] {
 	return c
 }
 
-// unsavable returns an error after which the node goes on without the snapshot or the hash. Any other error would
-// stop all members, and again at every start, because they have the same state.
+// unsavable returns the error for a state that can't be encoded, after which the node goes on without the snapshot or
+// the hash. Any other error would stop all members, and again at every start, because they have the same state.
 func unsavable(err error) error { return fmt.Errorf("%w: %w", statemachine.ErrUnsavable, err) }
 
 // hash returns the hash of c. If the state has no Hash method, at most the given number of its

@@ -19,9 +19,9 @@ const (
 	maxSessions = 64
 )
 
-// A session holds the last commands that one Replica has submitted without a key. Each call of
-// Submit has a slot to itself until it returns, and the commands of a slot have increasing
-// numbers. So only the last command of a slot can still be retried.
+// A session detects retries of the commands that one Replica submits without an idempotency key. It has one slot for
+// each concurrent call of Submit, and the commands of a slot have increasing numbers. A call keeps its slot until it
+// returns, so only the last command of each slot can be retried and must be remembered.
 type session[R any] struct {
 	lastSeq uint64 // sequence number of the last command
 	slots   []slotRecord[R]
@@ -32,13 +32,14 @@ type slotRecord[R any] struct {
 	outcome outcome[R]
 }
 
-// sessionTable holds the sessions that were used most recently.
+// sessionTable holds the most recently used sessions, by which retried commands are recognised.
 type sessionTable[R any] struct {
 	byID      map[uint64]*session[R]
 	forgotten uint64 // highest sequence number in a session that was removed
 }
 
-// last returns the last command of a slot, or a record with the number 0.
+// last returns the number and outcome of the last command that a replica has submitted in a slot, so that a retry can
+// be recognised. A slot serves one call of Submit at a time; see session. The number is 0 if there was no command.
 func (t *sessionTable[R]) last(id uint64, slot int) slotRecord[R] {
 	if s := t.byID[id]; s != nil && slot < len(s.slots) {
 		return s.slots[slot]
@@ -46,7 +47,8 @@ func (t *sessionTable[R]) last(id uint64, slot int) slotRecord[R] {
 	return slotRecord[R]{}
 }
 
-// add records the outcome of a command.
+// add records the outcome of a command under the replica that submitted it (see session), so that a retry gets the
+// same outcome.
 func (t *sessionTable[R]) add(e *envelope, o outcome[R]) {
 	s := t.byID[e.session]
 	if s == nil {
@@ -108,8 +110,8 @@ func (k keyRecord) hash() uint64 {
 	return mix(mix(binary.BigEndian.Uint64(k.key[:]), k.digest), mix(k.seq, k.added))
 }
 
-// keyTable holds the idempotency keys, oldest first. Elements of its slices never change, so a
-// copy of the struct is a snapshot of everything but positions.
+// keyTable holds the idempotency keys, oldest first. Elements of its slices never change, so a copy of the struct is
+// not affected by later commands, except for the map in the field positions, which the copy shares.
 type keyTable struct {
 	records   []keyRecord
 	outcomes  [][]byte // of the last len(outcomes) records
@@ -118,8 +120,8 @@ type keyTable struct {
 	sum       uint64   // of the hashes of records
 	forgotten uint64   // sequence number of the last record that was removed
 
-	// elapsed measures the age of keys, in nanoseconds. It advances with the replicated time, but
-	// only by limited steps, so that a wrong clock can't make the keys expire. It may wrap around.
+	// elapsed measures the age of idempotency keys, in nanoseconds. It advances with the replicated time, but only by
+	// limited steps, so that a wrong clock can't make the keys expire. It may wrap around.
 	elapsed  uint64
 	lastTime int64 // the replicated time at the last step
 
@@ -127,7 +129,7 @@ type keyTable struct {
 	removed   uint64
 }
 
-// find returns the record of a key and its stored outcome.
+// find returns the record of an idempotency key and its stored outcome.
 func (t *keyTable) find(key keyHash) (record keyRecord, stored []byte, ok bool) {
 	position, ok := t.positions[key]
 	if !ok {
@@ -137,7 +139,7 @@ func (t *keyTable) find(key keyHash) (record keyRecord, stored []byte, ok bool) 
 	return t.records[i], t.outcome(i), true
 }
 
-// outcome returns the stored outcome of record i, or nil if it was dropped.
+// outcome returns the stored result of the command with the i-th idempotency key, or nil if that result was dropped.
 func (t *keyTable) outcome(i int) []byte {
 	if j := i - (len(t.records) - len(t.outcomes)); j >= 0 {
 		return t.outcomes[j]
@@ -145,7 +147,7 @@ func (t *keyTable) outcome(i int) []byte {
 	return nil
 }
 
-// expire removes the keys that are older than window at the replicated time now.
+// expire removes the idempotency keys that are older than window at the replicated time now.
 func (t *keyTable) expire(now int64, window time.Duration) {
 	// elapsed grows by at most maxStep at a time. A clock that jumps forward adds maxStep although no time
 	// has passed. To tolerate two such jumps, a key is kept for 2*maxStep longer than the window.
@@ -157,7 +159,7 @@ func (t *keyTable) expire(now int64, window time.Duration) {
 	}
 }
 
-// add adds a key that is not in the table, and removes keys and outcomes above the limits.
+// add adds an idempotency key that is not in the table, and removes keys and outcomes above the limits.
 func (t *keyTable) add(record keyRecord, stored []byte, maxKeys, maxBytes int) {
 	if len(stored) > maxBytes {
 		stored = nil
@@ -183,7 +185,7 @@ func (t *keyTable) removeOldest() {
 	t.removed++
 }
 
-// dropOutcome drops the oldest outcome.
+// dropOutcome drops the oldest stored command result, but keeps its idempotency key.
 func (t *keyTable) dropOutcome() {
 	size := len(t.outcomes[0])
 	t.outcomes, t.bytes, t.dropped = t.outcomes[1:], t.bytes-size, t.dropped+size

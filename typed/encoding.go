@@ -19,7 +19,8 @@ type Codec interface {
 	Unmarshal(data []byte, v any) error
 }
 
-// coder encodes the values of one type as format 1 does: with the program's own encoding, or as JSON.
+// coder encodes the values of one type for format 1 of commands and snapshots: with the program's own encoding, or as
+// JSON.
 type coder struct {
 	codec Codec // nil: JSON
 

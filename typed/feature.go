@@ -11,12 +11,12 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// Feature is the exact encoding, which muster 0.3.0 lacks. A new cluster requires it before its first command.
-// A cluster from 0.3.0 goes on with JSON, so that it can go back, until JSON would change a value. To give such
-// a cluster the faster encoding earlier, pass Feature to [muster.Node.Require].
+// Feature is the cluster feature for this package's lossless binary encoding, which muster 0.3.0 lacks. A new cluster
+// requires it before its first command. A cluster from 0.3.0 goes on with JSON, so that it can go back, until JSON
+// would change a value. To give such a cluster the faster encoding earlier, pass Feature to [muster.Node.Require].
 const Feature cluster.Feature = "muster/typed-format-2"
 
-// formatChoice decides between format 1 and format 2.
+// formatChoice decides whether commands and snapshots use format 1 (JSON) or format 2 (package exact).
 type formatChoice struct {
 	required atomic.Bool // the cluster is known to require Feature
 	node     atomic.Pointer[muster.Node]
@@ -72,8 +72,9 @@ func (f *formatChoice) requireSoon() {
 	})
 }
 
-// chooseFormat is called while the cluster is not known to require Feature. It changes e to format 1, or makes
-// the cluster require Feature.
+// chooseFormat makes sure that all members can decode the command e. It is called while the cluster is not known to
+// require [Feature], the binary encoding. It either changes e to JSON (format 1), or makes the cluster require
+// Feature.
 func (r *Replica[S, C, R]) chooseFormat(ctx context.Context, e *envelope, command *C) error {
 	m := r.machine
 	if m.applied.Load() == 0 {
@@ -99,7 +100,7 @@ func (r *Replica[S, C, R]) chooseFormat(ctx context.Context, e *envelope, comman
 	return nil
 }
 
-// limiter limits a check to one in each second of the clock.
+// limiter lets a check run at most once per second.
 type limiter struct{ second atomic.Int64 }
 
 func (l *limiter) allow() bool {

@@ -34,8 +34,9 @@ const (
 	kindDismiss   = 6
 )
 
-// awaitsReportFlag is set in the byte of the kind if envelope.awaitsReport is true, and a zero byte follows. That is
-// a longer form of the same uvarint, so muster 0.3.0 can read it.
+// awaitsReportFlag encodes envelope.awaitsReport in a log entry. It is set in the byte that holds the entry's kind,
+// and a zero byte is added after that byte. The flag is the continuation bit of a uvarint, so muster 0.3.0, which
+// doesn't know the flag, reads the two bytes as the same kind.
 const awaitsReportFlag = 0x80
 
 // envelope is a command with the data that the members need to apply it exactly once.

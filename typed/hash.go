@@ -74,7 +74,8 @@ func hashString(s string) uint64 {
 	return h
 }
 
-// share divides a budget among n parts, and returns the budget of one part.
+// share divides the number of elements that may be hashed among n parts of a value, and returns the number for one
+// part.
 func share(budget, n int) int {
 	if budget == unlimited || n == 0 {
 		return budget
@@ -141,7 +142,7 @@ func (h *hasher) hash(v reflect.Value, budget int) uint64 {
 	return sum
 }
 
-// pointed is a value behind a pointer, with the budget for its hash.
+// pointed is a value behind a pointer, with the number of its elements that may be hashed.
 type pointed struct {
 	value  reflect.Value
 	budget int
@@ -177,7 +178,7 @@ func (h *hasher) hashFields(v reflect.Value, l *layout, budget int) (sum uint64)
 	return sum
 }
 
-// prefix returns how many of n bytes are hashed.
+// prefix returns how many leading bytes of a value of n bytes go into its hash.
 func (h *hasher) prefix(n, budget int) int {
 	if n/bytesPerElement <= budget {
 		return n

@@ -52,8 +52,8 @@ func layoutOf(t reflect.Type) *layout {
 	return l
 }
 
-// usedContainers counts the fields of the struct v that hold elements. A new field that is not used yet must not
-// change which elements of the other fields are hashed.
+// usedContainers counts the fields of the struct v that hold elements. Empty fields are not counted, because a field
+// that a new version adds but doesn't use yet must not change which elements of the other fields are hashed.
 func (l *layout) usedContainers(v reflect.Value) (n int) {
 	for _, f := range l.fields {
 		switch x := v.Field(f.index); {

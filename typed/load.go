@@ -48,7 +48,8 @@ func (p *program[S, C, R]) load(from io.Reader) (contents[S, R], error) {
 	return c, nil
 }
 
-// readHead returns the format of a snapshot, and all that follows in format 1, or all up to the state in format 2.
+// readHead returns the format version of a snapshot, and the bytes that follow it: all of them in format 1, and those
+// before the application's state in format 2.
 func readHead(in *bufio.Reader) (format uint64, head []byte, err error) {
 	start, err := in.Peek(len(snapshotMagic) + 2*binary.MaxVarintLen64)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -69,14 +70,15 @@ func readHead(in *bufio.Reader) (format uint64, head []byte, err error) {
 	return format, head, err
 }
 
-// encodedState is the state in a snapshot.
+// encodedState is the application's state as it is encoded in a snapshot.
 type encodedState struct {
 	stream    io.Reader // from package exact; nil if the state's coder has written data
 	data      []byte
 	inventory *exact.Inventory // only in format 2
 }
 
-// findState reads the last fields of the head, which say where the state is. rest is the snapshot after the head.
+// findState locates the application's encoded state in a snapshot, by reading the last fields of the snapshot's
+// header. rest is the part of the snapshot after the header.
 func findState(format uint64, head *reader, rest io.Reader) (s encodedState, err error) {
 	if format == format1 {
 		return encodedState{data: head.bytes()}, nil
@@ -105,7 +107,8 @@ func (s encodedState) decode(c coder, state any) error {
 	return s.inventory.Check(state)
 }
 
-// decodeState decodes a state that the application version writer has saved.
+// decodeState decodes the application's state from a snapshot. writer is the application version of the program that
+// saved it.
 func (p *program[S, C, R]) decodeState(encoded encodedState, writer int, state *S) error {
 	if m := p.opt.Migration; m.covers(writer) {
 		return m.migrate(encoded, writer, p.opt.Codec, state)
@@ -114,8 +117,8 @@ func (p *program[S, C, R]) decodeState(encoded encodedState, writer int, state *
 	if _, ownMethods := p.states.codec.(binaryCodec); err != nil || p.states.codec == nil || ownMethods || encoded.inventory != nil {
 		return err
 	}
-	// Format 1 has no inventory, so only the size can show that Options.Codec has ignored a field. The size varies
-	// a little for equal states, for example with the order of a map.
+	// A snapshot of format 1 doesn't list the fields that held data, so only the size can show that Options.Codec has
+	// ignored a field. The size varies a little for equal states, for example with the order of a map.
 	again, err := p.states.encode(state)
 	if was := len(encoded.data); err == nil && len(again) < was-was/10-64 {
 		return fmt.Errorf("the codec has ignored a part of the state: %d bytes were saved, and %d are left", was, len(again))

@@ -45,7 +45,8 @@ type machine[S, C, R any] struct {
 	failureHashes *rate.Limiter
 }
 
-// errForgotten is the outcome of a retry whose earlier attempts may have been forgotten.
+// errForgotten is the result of a retried command if the table that detects duplicates may no longer hold its earlier
+// attempts.
 var errForgotten = fmt.Errorf("%w: the retry came after the cluster had forgotten commands of that time", muster.ErrUnknownOutcome)
 
 // Apply implements statemachine.Memory. The result of a command is an outcome or a *heldEntry.
@@ -72,7 +73,7 @@ func (m *machine[S, C, R]) Apply(data []byte) statemachine.Result {
 	return result
 }
 
-// applyEntry applies an entry that changes the contents. An error means that the member must stop.
+// applyEntry applies a log entry that changes the replicated state. An error means that the member must stop.
 func (m *machine[S, C, R]) applyEntry(e *envelope) (statemachine.Result, error) {
 	if e.version > m.opt.AppVersion {
 		return nil, m.tooOld("the command", e.version)
@@ -100,7 +101,8 @@ func (m *machine[S, C, R]) applyEntry(e *envelope) (statemachine.Result, error) 
 	return o, nil
 }
 
-// applyOnce applies m.command unless it is a repetition. If undecoded is not nil, it rejects the command instead.
+// applyOnce applies m.command unless it is a retry of a command that was already applied. undecoded is the error from
+// decoding the command: if it is not nil, applyOnce rejects the command instead.
 func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 	c := &m.contents
 	c.time, c.version = max(c.time, e.time), max(c.version, e.version)
@@ -118,10 +120,10 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 	} else if e.number < last.number {
 		return outcome[R]{err: errForgotten} // a late retry: the Submit of this command has already returned
 	}
-	// The command is in neither table, so it is new, with one exception. If it is a retry, and the tables
-	// have dropped a command that was applied since the first attempt, the dropped command may be this one.
-	// A first attempt needs no such check. It can't come after its retry, because a member's proposals keep
-	// their order in the log.
+	// The command is in neither of the tables that detect duplicates (sessions and idempotency keys), so it is new,
+	// with one exception. If it is a retry, and the tables have dropped a command that was applied since the first
+	// attempt, the dropped command may be this one. A first attempt needs no such check. It can't come after its
+	// retry, because a member's proposals keep their order in the log.
 	if e.retryAfter != 0 && e.retryAfter <= forgotten {
 		return outcome[R]{err: errForgotten}
 	}
@@ -153,7 +155,7 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 	return o
 }
 
-// findKey returns the outcome for e if its key is known. Any goroutine may call it.
+// findKey returns the stored outcome of the command e if its idempotency key is known. Any goroutine may call it.
 func (m *machine[S, C, R]) findKey(e *envelope) (outcome[R], bool) {
 	m.keysMu.Lock()
 	defer m.keysMu.Unlock()
@@ -187,7 +189,8 @@ func (m *machine[S, C, R]) call(info Info, undecoded error) (result R, rejected 
 	return result, rejected
 }
 
-// publish updates the copies of the sequence number and of the time.
+// publish updates the copies of the sequence number and the replicated time that other goroutines read without the
+// lock.
 func (m *machine[S, C, R]) publish() {
 	m.applied.Store(m.contents.seq)
 	m.time.Store(m.contents.time)

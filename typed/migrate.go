@@ -67,7 +67,8 @@ func (m *Migration) check(to reflect.Type, below int, codec Codec) error {
 	return m.earlier.check(m.from, m.version, codec)
 }
 
-// covers reports whether m is for snapshots that the application version writer has saved. m may be nil.
+// covers reports whether m converts a snapshot, given the application version of the program that saved it (writer).
+// m may be nil.
 func (m *Migration) covers(writer int) bool { return m != nil && writer <= m.version }
 
 // migrate decodes the state of an earlier version, and converts it.

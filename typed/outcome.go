@@ -17,7 +17,8 @@ type outcome[R any] struct {
 	err error  // if not nil, it is returned in place of what is stored
 }
 
-// A stored outcome is empty if it is lost. Otherwise it begins with one of these bytes.
+// These bytes begin the encoding of a command's result or error, which is stored to answer retries. An empty encoding
+// means that the result is lost.
 const (
 	storedResult    = 1 // followed by the result from its coder
 	storedRejection = 2 // followed by the texts and values of the rejection, each with its length
@@ -43,7 +44,8 @@ func (p *program[S, C, R]) stored(o outcome[R]) (data []byte) {
 	return data
 }
 
-// storedInFormat1 converts a stored outcome for a snapshot of format 1. It returns an error if that loses data.
+// storedInFormat1 converts the stored result or error of a command to the older snapshot format, which muster 0.3.0
+// can read. It returns an error if that loses data.
 func (p *program[S, C, R]) storedInFormat1(stored []byte) ([]byte, error) {
 	if len(stored) == 0 || stored[0] != storedExact {
 		return stored, nil

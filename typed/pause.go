@@ -20,7 +20,8 @@ import (
 
 var errPaused = unsavable(errors.New("this member waits to learn whether a later version of the program has applied a command"))
 
-// dispute is a command of a later version on which this member has failed.
+// dispute describes a command from a later application version that has failed on this member. The member pauses until
+// it learns whether the command fails in that version too.
 type dispute struct {
 	failure      failure
 	awaitsReport bool  // see envelope
@@ -31,13 +32,15 @@ type dispute struct {
 	lastHeld *heldEntry   // at the time of the first query
 }
 
-// pause holds the entries since a disputed command.
+// pause holds back the log entries after a command from a later application version that has failed on this member; see
+// dispute.
 type pause struct {
 	held    []*heldEntry // the first is the disputed command, which has its result
 	answers []report     // the reports and dismissals; they may be about held commands
 }
 
-// heldEntry is an entry whose result is delayed by a pause.
+// heldEntry is a log entry whose result is delayed until a newer member reports the outcome of a failed command; see
+// dispute.
 type heldEntry struct {
 	envelope envelope
 	done     chan struct{} // closed when the next two fields are final
@@ -63,20 +66,23 @@ func (h *heldEntry) isDone() bool {
 
 func (m *machine[S, C, R]) isPaused() bool { return m.disputed.Load() != nil }
 
-// isDisputed reports whether the machine pauses at the command. Any goroutine may call it.
+// isDisputed reports whether the machine has paused at the command to wait for a newer member's outcome. Any goroutine
+// may call it.
 func (m *machine[S, C, R]) isDisputed(seq uint64) bool {
 	d := m.disputed.Load()
 	return d != nil && d.failure.seq == seq
 }
 
-// failureBudget is the number of elements of the state that are hashed for a failure.
+// failureBudget is the number of elements of the state that are hashed after a command has failed, to compare the
+// members' states.
 const failureBudget = 1000
 
-// failureHashRate limits these hashes, for each second, while no member is older. They are then only needed if a
-// member goes back to an earlier version.
+// failureHashRate limits how often per second the state is hashed after failed commands, while no member runs an older
+// application version. The hashes are then needed only if a member is downgraded.
 const failureHashRate = 200
 
-// noteRejection records that the last command was rejected, and begins a pause if the command is disputed.
+// noteRejection records that the last command was rejected. If a later application version may have accepted it, the
+// machine pauses; see dispute.
 func (m *machine[S, C, R]) noteRejection(e *envelope, r *rejection) {
 	f := failure{seq: m.contents.seq, cause: r.cause}
 	disputed := e.program > m.opt.AppVersion && r.cause != causeError
@@ -95,7 +101,8 @@ func (m *machine[S, C, R]) noteRejection(e *envelope, r *rejection) {
 	}
 }
 
-// hold adds an entry to the pause. Only the disputed command has a result.
+// hold queues a log entry while the machine is paused, waiting to learn whether a command that failed here also
+// failed on members with a newer application version. result is set only for that failed command.
 func (m *machine[S, C, R]) hold(e envelope, result statemachine.Result) *heldEntry {
 	e.command = bytes.Clone(e.command)
 	h := &heldEntry{envelope: e, done: make(chan struct{}), result: result}
@@ -107,7 +114,8 @@ func (m *machine[S, C, R]) hold(e envelope, result statemachine.Result) *heldEnt
 var errDismissed = errors.New("this member has applied a command that older members have rejected while it was unreachable; " +
 	"run the older program on it, or empty its data directory; give such commands a MinVersion")
 
-// applyReport applies a report, a query or a dismissal. An error means that the member must stop.
+// applyReport applies a log entry by which members of different application versions agree on a failed command; see
+// report. An error means that the member must stop.
 func (m *machine[S, C, R]) applyReport(e *envelope) error {
 	x := decodeReport(e)
 	known := x.first <= m.contents.seq && !m.isDisputed(x.first)
@@ -135,7 +143,8 @@ func (m *machine[S, C, R]) applyReport(e *envelope) error {
 	return nil
 }
 
-// resume applies the held entries, up to a disputed command that has no answer yet.
+// resume applies the log entries that were queued while the machine waited to learn whether a failed command also
+// failed in a newer application version; see dispute. It stops if another command causes such a wait.
 func (m *machine[S, C, R]) resume() (err error) {
 	p := &m.pause
 	for {
@@ -165,7 +174,8 @@ func (m *machine[S, C, R]) resume() (err error) {
 	}
 }
 
-// endPause ends a pause. If entries are still held, a snapshot has replaced them, and their callers retry.
+// endPause stops waiting to learn whether a failed command also failed in a newer application version; see dispute.
+// If log entries are still queued behind that command, a snapshot has replaced them, and their callers retry.
 func (m *machine[S, C, R]) endPause() {
 	for _, h := range m.pause.held {
 		h.result, h.err = nil, muster.ErrUnknownOutcome

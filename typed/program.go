@@ -112,8 +112,8 @@ func (p *program[S, C, R]) decodeCommand(e *envelope, command *C) error {
 	return p.commands.decode(e.command, command, strictness)
 }
 
-// digest returns the hash by which a command is compared with an earlier one under the same key.
-// If possible it hashes the value, because the encoding changes when a later version adds a field.
+// digest returns the hash by which a command is compared with an earlier one under the same idempotency key. If
+// possible it hashes the value, because the encoding changes when a later version adds a field.
 func (p *program[S, C, R]) digest(command *C, encoded []byte) uint64 {
 	if p.commands.plain {
 		var h hasher

@@ -17,7 +17,8 @@ type rejection struct {
 	values []string // those errors that can be encoded, each after its valuePrefix
 }
 
-// valueMark begins the stored value of an error. muster 0.3.0 reads such a value as the text of another wrapped error.
+// valueMark is the prefix that tells the encoded value of an error from the error texts that are stored with it, for
+// a rejected command. muster 0.3.0 doesn't know the prefix, and reads the value as the text of another wrapped error.
 const valueMark = "\x00value "
 
 // valuePrefix returns the beginning of a stored error of type t.
@@ -77,7 +78,8 @@ func (r *rejection) store() []byte {
 	return b
 }
 
-// loadRejection returns a copy of a rejection from what store has written after the first byte.
+// loadRejection decodes a stored error of the apply function, given the result of rejection.store without its first
+// byte.
 func loadRejection(data []byte) error {
 	r := reader{data: data}
 	copied := rejection{texts: []string{string(r.bytes())}}
@@ -91,7 +93,8 @@ func loadRejection(data []byte) error {
 	return &copied
 }
 
-// As decodes an error of the target's type if r was decoded.
+// As supports errors.As for a rejection that was loaded from its stored form, and so lacks the original error. It
+// decodes the stored error of the target's type, if there is one.
 func (r *rejection) As(target any) bool {
 	t := reflect.TypeOf(target).Elem()
 	prefix := valuePrefix(t)
@@ -115,8 +118,9 @@ func (r *rejection) Error() string { return r.texts[0] }
 
 func (r *rejection) Unwrap() error { return r.err }
 
-// Is compares texts if r was decoded, because an error has no other identity that is the same in
-// another process. An application's error may have the same text as one of muster's by chance.
+// Is supports errors.Is for a rejection that was loaded from its stored form. It compares the texts of the errors,
+// because an error has no other identity that is the same in another process. An application's error may have the
+// same text as one of muster's by chance.
 func (r *rejection) Is(target error) bool {
 	if target == ErrRejected {
 		return true

@@ -22,7 +22,9 @@ import (
 //
 // The first report or dismissal in the log counts, so all members decide alike, also after a restart.
 
-// report is the content of a report, a query or a dismissal. The last two are about one command.
+// report is a log entry by which members of different application versions agree on failed commands. A report lists the
+// commands that failed on its sender. A query asks for a report of one command, and a dismissal rejects that command if
+// nobody reports.
 type report struct {
 	kind        uint64
 	first, last uint64 // sequence numbers
@@ -36,15 +38,15 @@ type failure struct {
 	state uint64 // a quick hash of the state after the command; 0 if there is none
 }
 
-// The causes of a failure.
+// The causes for which a command can fail.
 const (
 	causeError   = 0 // any other error of the apply function
 	causeUnknown = 1
 	causePanic   = 2
 )
 
-// agrees reports whether two versions of a program have the same state after failing on a command. Neither an
-// error nor a panic undoes a change, so with different causes that needs evidence.
+// agrees reports whether two versions of a program have the same state after failing on a command. Neither an error nor
+// a panic undoes a change, so if the causes differ, the hashes of the states must be equal.
 func (f failure) agrees(other failure) bool {
 	return f.seq == other.seq && (f.cause == other.cause || f.state == other.state && f.state != 0)
 }
@@ -56,7 +58,7 @@ func appendFailures(b []byte, failures []failure) []byte {
 	return b
 }
 
-// failures reads failures up to the end of the data.
+// failures decodes descriptions of rejected commands up to the end of the data.
 func (r *reader) failures() (all []failure) {
 	for len(r.data) > 0 {
 		all = append(all, failure{r.uvarint(), r.uvarint(), r.uvarint()})
@@ -80,7 +82,8 @@ const (
 	maxQueries    = 10 // that are committed before a member gives up
 )
 
-// sendReports proposes this member's reports, queries and dismissals. It returns when the node has stopped.
+// sendReports proposes the log entries by which this member and those of other application versions agree on failed
+// commands; see report. It returns when the node has stopped.
 func (m *machine[S, C, R]) sendReports(node *muster.Node) {
 	ctx := context.Background()
 	for err := error(nil); err == nil; {
@@ -108,7 +111,8 @@ func (m *machine[S, C, R]) sendReports(node *muster.Node) {
 	}
 }
 
-// query asks for a report of the disputed command, or dismisses the command after maxQueries without one.
+// query asks the other members whether a command that failed here has failed for them too. After maxQueries without a
+// response, it proposes to reject the command.
 func (m *machine[S, C, R]) query(ctx context.Context, node *muster.Node, d *dispute) {
 	propose := func(kind uint64) bool {
 		x := report{kind: kind, first: d.failure.seq, last: d.failure.seq}
@@ -121,7 +125,7 @@ func (m *machine[S, C, R]) query(ctx context.Context, node *muster.Node, d *disp
 		return
 	}
 	// The submitting member may have had more commands in flight when it failed. Those that were in the log at the
-	// first query are dismissed without a timeout of their own.
+	// first query are rejected at once if they fail here too, without waiting again for a response.
 	for last := d.lastHeld; d != nil && d.awaitsReport && !last.isDone() && propose(kindDismiss); {
 		d = m.disputed.Load()
 	}
@@ -140,8 +144,8 @@ type versionCheck struct {
 	lowest   atomic.Int64 // at the last check that has reached all members
 }
 
-// mayHaveOlder returns the result of the last check, and begins the next one if it is due. An outdated result
-// costs time or makes an older member stop, but loses nothing.
+// mayHaveOlder reports whether the last check found that a member may run an older application version, and begins the
+// next check if it is due. An outdated result costs time or makes an older member stop, but loses nothing.
 func (v *versionCheck) mayHaveOlder(node *muster.Node, own int) bool {
 	if v.checks.allow() && !v.checking.Swap(true) {
 		go func() {

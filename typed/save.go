@@ -102,7 +102,7 @@ func writeAll(w io.Writer, parts ...[]byte) error {
 	return nil
 }
 
-// appendHead appends everything but the state. It passes each stored outcome through convert.
+// appendHead appends all of a snapshot but the application's state. It passes each stored outcome through convert.
 func (p *program[S, C, R]) appendHead(b []byte, c *contents[S, R], convert func([]byte) []byte) []byte {
 	b = appendUvarints(b, uint64(p.opt.AppVersion), uint64(c.version), c.seq, uint64(c.time))
 	b = appendUvarints(b, c.sessions.forgotten, uint64(len(c.sessions.byID)))

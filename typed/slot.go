@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster"
 )
 
-// slot numbers the commands of one submission at a time; see session.
+// slot gives increasing numbers to commands, so that retries are recognised. One call of Submit uses it at a time; see
+// session.
 type slot struct {
 	index  int
 	number uint64 // of the last command
@@ -21,9 +22,11 @@ type slot struct {
 	cancel          atomic.Value
 }
 
-// takeSlot returns the free slot that was used last, so that few slots are in use.
+// takeSlot reserves a slot, which numbers the commands of one call of Submit at a time so that retries are
+// recognised. It prefers the free slot that was used last, so that few slots are in use.
 func (r *Replica[S, C, R]) takeSlot(ctx context.Context) (*slot, error) {
-	for retries := 0; ; retries++ {
+	var pause retryPause
+	for {
 		var s *slot
 		r.mu.Lock()
 		if n := len(r.free); n > 0 {
@@ -36,7 +39,7 @@ func (r *Replica[S, C, R]) takeSlot(ctx context.Context) (*slot, error) {
 		if s != nil {
 			return s, nil
 		}
-		if !backOff(ctx, retries) {
+		if !pause.sleep(ctx) {
 			return nil, withContext(ctx, muster.ErrOverloaded)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // Submit replicates a command, and returns the result of the apply function. It retries until ctx
@@ -70,7 +71,7 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 	return result, err
 }
 
-// prepare completes e, except for the fields that change with each attempt.
+// prepare fills in e, the log entry that wraps a command, except for the fields that change with each attempt.
 func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, command *C) (err error) {
 	m := r.machine
 	// The command is encoded first, so that an invalid one is refused even without a quorum.
@@ -143,7 +144,8 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (o
 		}
 	}
 	node, timeout, refusals, unknown := r.node.Load(), firstTimeout, 0, false
-	for retries := 0; ; retries++ {
+	var pause retryPause
+	for {
 		e.time = unixNano(node.CommandTime(ctx))
 		result, timedOut, err := s.attempt(ctx, node, e.encode(), timeout)
 		if held, ok := result.(*heldEntry); ok {
@@ -160,7 +162,7 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (o
 			e.retryAfter = next
 		}
 		if timedOut && errors.Is(err, muster.ErrUnknownOutcome) {
-			timeout = min(2*timeout, maxTimeout)
+			timeout = wait.Backoff(timeout, firstTimeout, maxTimeout)
 		}
 		// A node that can reach a leader returns ErrNotLeader again and again only for a context
 		// from Node.Lead whose term is over. That context may be detached, and never end.
@@ -169,7 +171,7 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (o
 		} else {
 			refusals = 0
 		}
-		if (timedOut || isTemporary(err)) && refusals < maxRefusals && backOff(ctx, retries) {
+		if (timedOut || isTemporary(err)) && refusals < maxRefusals && pause.sleep(ctx) {
 			continue
 		}
 		if unknown && !errors.Is(err, muster.ErrUnknownOutcome) {
@@ -207,24 +209,27 @@ func isTemporary(err error) bool {
 
 // retry calls request until it succeeds, fails for good, or ctx ends.
 func retry(ctx context.Context, request func() error) error {
-	for retries := 0; ; retries++ {
+	var pause retryPause
+	for {
 		err := request()
 		if err == nil {
 			return nil
 		}
-		if !isTemporary(err) || !backOff(ctx, retries) {
+		if !isTemporary(err) || !pause.sleep(ctx) {
 			return withContext(ctx, err)
 		}
 	}
 }
 
-// backOff waits before a retry, longer after more retries. It returns false if ctx ends first.
-func backOff(ctx context.Context, retries int) bool {
-	d := 4 * time.Millisecond << min(retries, 6)
-	select {
-	case <-time.After(d/2 + rand.N(d/2)):
-	case <-ctx.Done():
-	}
+const minPause, maxPause = 4 * time.Millisecond, 256 * time.Millisecond
+
+// retryPause is the pause between the attempts of one request.
+type retryPause struct{ last time.Duration }
+
+// sleep waits before a retry, longer after more retries. It returns false if ctx has ended.
+func (p *retryPause) sleep(ctx context.Context) bool {
+	p.last = wait.Backoff(p.last, minPause, maxPause)
+	_ = wait.Sleep(ctx, p.last/2+rand.N(p.last/2))
 	return ctx.Err() == nil
 }
 

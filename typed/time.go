@@ -18,12 +18,13 @@ func (r *Replica[S, C, R]) ResetTime(ctx context.Context) error {
 		return err
 	}
 	node := r.node.Load()
+	pause := retryPause{last: maxPause}
 	for isAhead(r.machine.time.Load(), unixNano(node.CommandTime(ctx))) {
 		if err := r.machine.format.require(ctx); err != nil {
 			return fmt.Errorf("reset the time: %w", err)
 		}
 		e := envelope{kind: kindResetTime, exact: true, time: unixNano(node.CommandTime(ctx))}
-		if err := proposeOnce(ctx, node, &e); err != nil && (!isTemporary(err) || !backOff(ctx, math.MaxInt)) {
+		if err := proposeOnce(ctx, node, &e); err != nil && (!isTemporary(err) || !pause.sleep(ctx)) {
 			return withContext(ctx, fmt.Errorf("reset the time: %w", err))
 		}
 		if err := r.catchUp(ctx); err != nil {
@@ -51,7 +52,8 @@ func (m *machine[S, C, R]) ReplicatedTime() time.Time {
 	return time.Time{}
 }
 
-// unixNano returns t for an envelope. For a time that has no such number it returns 0, which has no effect.
+// unixNano returns t in Unix nanoseconds, as the time of a command. If t is out of range it returns 0, which leaves the
+// replicated time unchanged.
 func unixNano(t time.Time) int64 {
 	if t.Unix() < 0 || t.Unix() >= math.MaxInt64/int64(time.Second) {
 		return 0

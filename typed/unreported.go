@@ -18,7 +18,8 @@ const (
 	maxReportedFailures = 128     // in one report
 )
 
-// reports holds what this member can report, and what it should. None of that is replicated.
+// reports tracks the command outcomes that this member can report to members with an older application version, and
+// those that it still has to report. It is not replicated.
 type reports struct {
 	work      chan struct{} // wakes sendReports
 	dismissed atomic.Bool   // a command was dismissed, so sendReports must take a snapshot
@@ -37,8 +38,9 @@ func (r *reports) wake() {
 	}
 }
 
-// save encodes the unreported commands for a snapshot: their count, their sequence numbers, and the failures since
-// the first. Without them, a member that has loaded the snapshot would not notice a dismissal.
+// save encodes for a snapshot the commands whose outcomes are not yet reported to older members: their count, their
+// sequence numbers, and the failures since the first. Without them, a member that has loaded the snapshot would not
+// notice if older members, for lack of a report, reject a command that it has accepted.
 func (r *reports) save() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -69,7 +71,8 @@ func (r *reports) addUnreported(seq uint64) {
 	r.unreported = append(r.unreported, seq)
 }
 
-// lastUnreported returns the newest unreported command, or 0.
+// lastUnreported returns the sequence number of the newest command whose outcome is not yet reported to older members,
+// or 0.
 func (r *reports) lastUnreported() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -88,7 +91,7 @@ func (r *reports) addFailure(f failure) {
 	}
 }
 
-// finish ends the wait for the reports of a range of commands. The caller holds mu.
+// finish wakes the callers that wait until the outcomes of a range of commands are reported. The caller holds mu.
 func (r *reports) finish(first, last uint64) {
 	r.unreported = slices.DeleteFunc(r.unreported, func(seq uint64) bool { return first <= seq && seq <= last })
 	for seq, done := range r.wanted {
@@ -99,28 +102,32 @@ func (r *reports) finish(first, last uint64) {
 	}
 }
 
-// logged is called for each report in the log.
+// logged records that the Raft log now has an entry that tells members with an older application version which
+// commands have failed.
 func (r *reports) logged(x *report) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.finish(x.first, x.last)
 }
 
-// contradicts reports whether the log has no report of the command, and this member has accepted it.
+// contradicts is called when members with an older application version reject a command because nobody told them its
+// outcome. It reports whether that conflicts with this member's state: this member has accepted the command, and no
+// entry in the log says so.
 func (r *reports) contradicts(dismissed uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Contains(r.unreported, dismissed) && len(r.between(dismissed, dismissed)) == 0
 }
 
-// between returns the failures in a range of commands. The caller holds mu.
+// between returns the rejected commands in a range of sequence numbers. The caller holds mu.
 func (r *reports) between(first, last uint64) []failure {
 	later := r.failures[sort.Search(len(r.failures), func(i int) bool { return r.failures[i].seq >= first }):]
 	return later[:sort.Search(len(later), func(i int) bool { return later[i].seq > last })]
 }
 
-// want makes this member report a command that it has applied, and that is not disputed. The result is closed when
-// the log has a report. It is nil if the member doesn't know the outcome.
+// want schedules a report: a log entry that tells members with an older application version whether a command has
+// failed. This member must have applied the command, and not be waiting for such a report itself. The returned
+// channel is closed when the log has the report. It is nil if this member doesn't know the outcome.
 func (r *reports) want(seq uint64) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -136,8 +143,9 @@ func (r *reports) want(seq uint64) <-chan struct{} {
 
 var errNoReport = errors.New("a snapshot has replaced the command before older members had learned its outcome")
 
-// await calls want, and waits for the report. It returns errNoReport if the member forgets the command meanwhile,
-// because a snapshot of an older member may hide a dismissal.
+// await waits until the log has a report of a command's outcome for older members; see want. It returns errNoReport
+// if the member forgets the command meanwhile, because a snapshot of an older member may have replaced the log entry
+// by which older members rejected the command.
 func (r *reports) await(ctx context.Context, node *muster.Node, seq uint64) error {
 	done := r.want(seq)
 	if done == nil {
@@ -154,7 +162,8 @@ func (r *reports) await(ctx context.Context, node *muster.Node, seq uint64) erro
 	return nil
 }
 
-// next returns a report of the wanted commands, or nil if there are none.
+// next returns the next log entry that this member should propose to tell members with an older application version
+// which commands have failed. It returns nil if none is needed.
 func (r *reports) next() *report {
 	r.mu.Lock()
 	defer r.mu.Unlock()

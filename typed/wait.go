@@ -36,7 +36,7 @@ func (r *Replica[S, C, R]) WaitFor(ctx context.Context, topic string, done func(
 	return r.wait(ctx, subject{topic: topic}, done)
 }
 
-// topical is a state that names the topics of its commands.
+// topical is a state with the method Topics, which [Replica.WaitFor] needs.
 type topical[C, R any] interface{ Topics(C, R) []string }
 
 func (r *Replica[S, C, R]) wait(ctx context.Context, about subject, done func(*S) bool) error {
@@ -101,7 +101,7 @@ type subject struct {
 	topic string
 }
 
-// signal wakes the callers that wait for one subject.
+// signal wakes the callers that wait for the same thing: any command (Wait), or a command about one topic (WaitFor).
 type signal struct {
 	changed chan struct{}
 	callers int

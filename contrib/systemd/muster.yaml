@@ -45,6 +45,7 @@ data-dir: /var/lib/muster/data
 # backup-allow: /var/backups/muster
 # backup-every: 1h
 # backup-keep: 24h,7d,4w
+# backup-grace: 24h
 # backup-max-loss: 10s
 # backup-max-pending: 1GiB
 # backup-encrypt-to: age1...
@@ -54,6 +55,7 @@ data-dir: /var/lib/muster/data
 #
 # backup-to: s3://BUCKET/PREFIX
 # backup-allow: s3://BUCKET/PREFIX
+# backup-s3-sse: AES256
 # backup-s3-endpoint: https://s3.example.org
 # backup-s3-region: us-east-1
 # backup-s3-path-style: true

@@ -35,7 +35,7 @@ type run struct {
 
 var runs atomic.Int64
 
-// start calls Find with a context that ends with ctx or with the run.
+// start calls the provider's Find. Its context ends when ctx does, or when the test calls run.end.
 func start(ctx context.Context, t *testing.T, s Subject) *run {
 	t.Helper()
 	ctx, cancel := context.WithCancel(ctx)

@@ -111,7 +111,7 @@ func TestLoopbackElsewhere(t *testing.T) {
 	ip(t, "addr", "add", "10.77.0.1/24", "dev", "eth0")
 	ip(t, "link", "set", "eth0", "up")
 	text := firstError(t, &multicast.Provider{Cluster: "x", Interfaces: []string{"eth0"}}, "127.0.0.1:1")
-	if !strings.Contains(text, "is a loopback address") || !strings.Contains(text, "--peer-advertise") {
+	if !strings.Contains(text, "is a loopback address") || !strings.Contains(text, "Config.PeerAdvertise") {
 		t.Errorf("it says %q", text)
 	}
 }

@@ -27,12 +27,12 @@ func repeat(ctx context.Context, pace look.Pace, changed func() bool, ask func()
 			asked := ask()
 			if asked.IsZero() {
 				again = changesBefore(ctx, time.Now().Add(retry), changed)
-				retry = min(2*retry, pace.Max, maxRetry)
+				retry = wait.Backoff(retry, pace.Min, min(pace.Max, maxRetry))
 				continue
 			}
 			// Wait a little longer, because the system may have delayed the packet.
 			again = changesBefore(ctx, asked.Add(pause+pause/20), changed)
-			pause = min(2*time.Since(asked), pace.Max)
+			pause = wait.Backoff(time.Since(asked), pace.Min, pace.Max)
 		}
 	}
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/pion/mdns/v2"
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
+
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // session is the state of one call of Find, for one goroutine.
@@ -125,8 +127,8 @@ func (s *session) announce() error {
 		return err
 	}
 	if ip.IsLoopback() && !now.loopback() {
-		return fmt.Errorf("multicast: %s is a loopback address, and can't be announced on %v; "+
-			"advertise an address that other nodes can reach (--peer-advertise)", s.self, now)
+		return wording.Errorf("multicast: %s is a loopback address, and can't be announced on %v; "+
+			"advertise an address that other nodes can reach ({--peer-advertise})", s.self, now)
 	}
 	c4, c6, err := listen()
 	if err != nil {

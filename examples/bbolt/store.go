@@ -30,7 +30,8 @@ var errInvalid = fmt.Errorf("invalid command: it needs a key of 1 to %d bytes", 
 // The database has one bucket for the keys, and one that holds the header.
 var dataBucket, headerBucket, headerKey = []byte("data"), []byte("header"), []byte("header")
 
-// header describes the data. Each transaction changes both, so they match after a crash.
+// header is the metadata that is stored beside the keys, such as their hash. Each transaction updates the header
+// together with the keys, so the two match after a crash.
 type header struct {
 	index uint64 // all entries up to this index are applied
 	hash  uint64 // the sum of hashPair over all keys

@@ -33,3 +33,28 @@ func FromContext(ctx context.Context) Clock {
 	c, _ := ctx.Value(contextKey{}).(Clock)
 	return c
 }
+
+// Reading is what a wall clock has shown at one moment of this process's monotonic clock.
+type Reading struct {
+	Wall, At time.Time
+	Took     time.Duration // the clock may have shown Wall up to this long before At
+}
+
+// Read reads another member's clock with a request. It returns the zero Reading if the request fails.
+func Read(request func() (time.Time, error)) Reading {
+	began := time.Now()
+	wall, err := request()
+	if err != nil {
+		return Reading{}
+	}
+	return Reading{Wall: wall, At: time.Now(), Took: time.Since(began)}
+}
+
+// Now estimates the current time of the clock that was read, by adding the time that has passed since. The result is a
+// lower bound, unless that clock has jumped. A zero Reading returns the zero time.
+func (r Reading) Now() time.Time {
+	if r.Wall.IsZero() {
+		return r.Wall
+	}
+	return r.Wall.Add(time.Since(r.At))
+}

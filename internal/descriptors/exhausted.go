@@ -46,7 +46,8 @@ func (p *Pool) Relieve(err error) bool {
 	return running
 }
 
-// shrink lowers the room for clients, and releases the slots that no longer fit.
+// shrink lowers the number of file descriptors that clients may use, and releases the slots of the connections above
+// that number.
 func (p *Pool) shrink() (released []*Slot, running bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

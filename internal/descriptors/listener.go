@@ -6,8 +6,8 @@ import (
 	"net"
 )
 
-// Listen returns a listener like l, whose connections are of type *[Conn] and have a slot of the given kind.
-// It returns l itself if [Pool.For] returns nil.
+// Listen returns a listener like l, whose connections are of type *[Conn] and have a file descriptor slot of the given
+// kind. It returns l itself if [Pool.For] returns nil.
 func (p *Pool) Listen(l net.Listener, kind Kind) net.Listener {
 	if p = p.For(l); p == nil {
 		return l
@@ -44,7 +44,7 @@ func (l *listener) Close() error {
 	return l.Listener.Close()
 }
 
-// Conn is an accepted connection with its slot.
+// Conn is an accepted connection with its slot in the pool of file descriptors.
 type Conn struct {
 	net.Conn
 	Slot *Slot

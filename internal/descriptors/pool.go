@@ -30,10 +30,10 @@ type Pool struct {
 	ceiling   int              // maximum number of client connections, for reportTime after exhausted
 }
 
-// Process is the pool of this process. It follows changes of the limit.
+// Process is the file descriptor pool of this process. It follows changes of the limit.
 var Process = New(systemLimit)
 
-// New returns a pool for a simulated process, whose limit is the result of the given function.
+// New returns a file descriptor pool for a simulated process, whose limit is the result of the given function.
 func New(limit func() int) *Pool { return &Pool{limit: limit} }
 
 type contextKey struct{}
@@ -44,7 +44,7 @@ func NewContext(ctx context.Context, p *Pool) context.Context {
 	return context.WithValue(ctx, contextKey{}, p)
 }
 
-// FromContext returns the pool that ctx carries, or [Process].
+// FromContext returns the file descriptor pool that ctx carries, or [Process].
 func FromContext(ctx context.Context) *Pool {
 	if p, ok := ctx.Value(contextKey{}).(*Pool); ok {
 		return p
@@ -52,8 +52,8 @@ func FromContext(ctx context.Context) *Pool {
 	return Process
 }
 
-// For returns the pool that limits the connections of l. It returns nil if they use no descriptors of p, as with a
-// listener in memory in a real process. A nil p stands for [Process].
+// For returns the file descriptor pool that limits the connections of l. It returns nil if they use no descriptors of
+// p, as with a listener in memory in a real process. A nil p stands for [Process].
 func (p *Pool) For(l net.Listener) *Pool {
 	if p != nil && p != Process {
 		return p
@@ -65,7 +65,7 @@ func (p *Pool) For(l net.Listener) *Pool {
 	return nil
 }
 
-// Join reserves the share of one member, until leave is called. leave must be called once.
+// Join reserves the file descriptors that one member needs, until leave is called. leave must be called once.
 func (p *Pool) Join() (leave func()) {
 	add := func(n int) {
 		p.mu.Lock()
@@ -109,12 +109,12 @@ func (p *Pool) room(kind Kind) int {
 	return max(room, minRoom)
 }
 
-// reportTime is how long a shortage counts after it was last seen.
+// reportTime is how long a shortage of file descriptors is still reported after it was last seen.
 const reportTime = 10 * time.Second
 
 func isRecent(t time.Time) bool { return !t.IsZero() && time.Since(t) < reportTime }
 
-// Shortage describes the use of a pool.
+// Shortage describes the use of a file descriptor pool.
 type Shortage struct {
 	Limit int // descriptors of the process
 	Room  int // connections that clients may have
@@ -124,7 +124,7 @@ type Shortage struct {
 	Exhausted bool // the process has had no descriptor left
 }
 
-// Shortage reports which shares are used up, or were during the last ten seconds.
+// Shortage reports which shares of the file descriptors are used up, or were during the last ten seconds.
 func (p *Pool) Shortage() Shortage {
 	p.mu.Lock()
 	defer p.mu.Unlock()

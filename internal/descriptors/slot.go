@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// Kind says which share a connection uses.
+// Kind is the class of a connection. Each class may use its own part of the process's file descriptors.
 type Kind int
 
 const (
@@ -20,7 +20,7 @@ const (
 	kinds
 )
 
-// Slot is the place of one accepted connection in a pool. The methods of a nil Slot do nothing.
+// Slot is the place of one accepted connection in a file descriptor pool. The methods of a nil Slot do nothing.
 type Slot struct {
 	pool     *Pool
 	kind     Kind
@@ -35,11 +35,13 @@ type Slot struct {
 	streams int
 }
 
-// spare returns how many places of a share are kept for short-lived connections, such as health probes and commands.
+// spare returns how many file descriptors of a share are kept for short-lived connections, such as health probes and
+// commands.
 func spare(room int) int { return min(max(room/8, 16), room/2, 256) }
 
-// grace returns how long a connection may be quiet before it can be replaced. With fewer places that time is
-// shorter, so that the backlog of a listener always drains at about a thousand connections a second.
+// grace returns how long a connection may be idle before it may be closed to make room for another. With fewer file
+// descriptors that time is shorter, so that the backlog of a listener always drains at about a thousand connections a
+// second.
 func grace(places int) time.Duration {
 	return min(max(time.Duration(places)*time.Millisecond, 20*time.Millisecond), 250*time.Millisecond)
 }
@@ -51,9 +53,9 @@ const (
 	admitInterval = 5 * time.Millisecond
 )
 
-// Admit returns a slot for an accepted connection. If the share is used up, Admit closes another connection,
-// and waits for a short time if none can be closed yet. If ctx ends first, it closes conn and returns an error.
-// A nil pool returns a nil Slot.
+// Admit returns a file descriptor slot for an accepted connection. If the share for its kind is used up, Admit closes
+// another connection, and waits for a short time if none can be closed yet. If ctx ends first, it closes conn and
+// returns an error. A nil pool returns a nil Slot.
 //
 // Admit closes a connection only if it has never sent a request, or if it is one of the newest and has no stream. So
 // clients that connected before the shortage keep their connections, and new connections replace each other.
@@ -75,8 +77,8 @@ func (p *Pool) Admit(ctx context.Context, kind Kind, conn io.Closer) (*Slot, err
 	}
 }
 
-// tryAdmit returns a new slot if there is room. Otherwise it tries to release another slot, and returns that slot as
-// replaced. The caller must close its connection and try again.
+// tryAdmit returns a new file descriptor slot if there is room. Otherwise it tries to release another slot, and returns
+// that slot as replaced. The caller must close its connection and try again.
 func (p *Pool) tryAdmit(kind Kind, conn io.Closer) (slot, replaced *Slot) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -129,7 +131,8 @@ func (p *Pool) choose(kind Kind) *Slot {
 	return idle.best
 }
 
-// candidates counts slots, and keeps the one that has been in its state for the longest time.
+// candidates counts connections that could be closed to free a descriptor, and remembers the one that has been in its
+// state longest.
 type candidates struct {
 	count   int
 	best    *Slot // nil if none may be closed yet
@@ -177,8 +180,9 @@ func (s *Slot) EndRequest() {
 	}
 }
 
-// BeginStream is like BeginRequest for a request that may never end, such as a watch. The connection is then
-// not replaced until EndStream is called. If that would use a spare place, BeginStream returns an error instead.
+// BeginStream is like BeginRequest for a request that may never end, such as a watch. The connection is then not closed
+// to make room until EndStream is called. If that would use a descriptor that is kept for short-lived connections,
+// BeginStream returns an error instead.
 func (s *Slot) BeginStream() error {
 	if s == nil {
 		return nil

@@ -2,7 +2,9 @@
 //
 // Each explanation is an [event.Reason]: a code, a text, and advice for the operator. The files
 // table_*.go define a function for each message, so the compiler checks its name and its
-// arguments. A test writes the tables of docs/why.md from those files.
+// arguments. A test writes the lists in docs/why.md from those files.
+//
+// A way out names settings and commands through package wording. A text names none, because other nodes quote it.
 //
 // The packages in internal/core already know why they wait, and call these functions. [Why]
 // and [Survey] derive further reasons from the [State] of a node.
@@ -18,12 +20,15 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // Reason is short for [event.Reason].
 type Reason = event.Reason
 
-// Advice is a step that an operator can take. It is part of a reason's way out.
+// Advice is a step that an operator can take. It is inserted into the part of a [Reason] that says how to fix the
+// problem.
 type Advice string
 
 // About returns r with the ID and address of the node that r concerns.
@@ -45,27 +50,41 @@ func reason[F any](code, text, wayOut string) F {
 	if !ok {
 		firstMessage[code] = Reason{Text: text, WayOut: wayOut}
 	}
-	return function[F](func(a *arguments) any {
-		return Reason{Code: code, Text: a.fill(cmp.Or(text, first.Text)), WayOut: a.fill(cmp.Or(wayOut, first.WayOut))}
+	text, wayOut = cmp.Or(text, first.Text), cmp.Or(wayOut, first.WayOut)
+	return function[F](text+wayOut, func(a *arguments) any {
+		return Reason{Code: code, Text: a.fill(text), WayOut: a.fill(wording.Expand(wayOut))}
 	})
 }
 
 // advice is like [reason], but the function returns an [Advice].
 func advice[F any](text string) F {
-	return function[F](func(a *arguments) any { return Advice(a.fill(text)) })
+	return function[F](text, func(a *arguments) any { return Advice(a.fill(wording.Expand(text))) })
 }
 
 // function returns a function of type F that passes its arguments to body.
-func function[F any](body func(*arguments) any) F {
+func function[F any](template string, body func(*arguments) any) F {
+	names := placeholders(template)
 	return reflect.MakeFunc(reflect.TypeFor[F](), func(in []reflect.Value) []reflect.Value {
-		return []reflect.Value{reflect.ValueOf(body(&arguments{values: in}))}
+		return []reflect.Value{reflect.ValueOf(body(&arguments{values: in, names: names}))}
 	}).Interface().(F)
+}
+
+// placeholders returns the names of the values in template, in the order of their first appearance.
+func placeholders(template string) (names []string) {
+	for _, rest := range strings.Split(template, "{")[1:] {
+		name := rest[:strings.IndexAny(rest, ":}")]
+		isSetting := strings.Contains(name, "--")
+		if !isSetting && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // arguments are the values for the placeholders of one message.
 type arguments struct {
 	values []reflect.Value
-	names  []string // the placeholders that have appeared so far; names[i] stands for values[i]
+	names  []string // the placeholders; names[i] stands for values[i]
 }
 
 // fill replaces each placeholder in text with its value. A value in a command, between
@@ -80,7 +99,7 @@ func (a *arguments) fill(text string) string {
 		placeholder, rest, _ = strings.Cut(rest, "}")
 		v := a.format(placeholder)
 		if backquotes += strings.Count(before, "`"); backquotes%2 == 1 {
-			v = ShellWord(v)
+			v = shell.Quote(v)
 		}
 		b.WriteString(v)
 	}
@@ -92,9 +111,6 @@ func (a *arguments) fill(text string) string {
 // colon: "voters:voter" yields "1 voter" or "3 voters".
 func (a *arguments) format(placeholder string) string {
 	name, noun, counted := strings.Cut(placeholder, ":")
-	if !slices.Contains(a.names, name) {
-		a.names = append(a.names, name)
-	}
 	value := a.values[slices.Index(a.names, name)].Interface()
 	switch v := value.(type) {
 	case time.Duration:

@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/messages"
+	"github.com/musterhq/muster/internal/wording"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the tables of docs/why.md")
+var rewrite = flag.Bool("rewrite", false, "write the lists of docs/why.md")
 
 const page = "../../docs/why.md"
 
@@ -44,14 +45,14 @@ var sections = map[string]string{
 
 func readMessages(t *testing.T) []messages.Message {
 	t.Helper()
-	all, err := messages.Read("../..")
+	all, err := messages.Read("../..", wording.Serve)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return all
 }
 
-// TestDocs: docs/why.md has the table of this package.
+// TestDocs: docs/why.md lists the reasons of this package.
 func TestDocs(t *testing.T) {
 	have, err := os.ReadFile(page)
 	if err != nil {
@@ -69,8 +70,9 @@ func TestDocs(t *testing.T) {
 		if begin < 0 {
 			t.Fatalf("%s has no heading %q for %s", page, sections[file], file)
 		}
-		rows := regexp.MustCompile(`(?s)\|---\|---\|---\|\n(\|[^\n]*\n)*`).FindStringIndex(want[begin:])
-		want = want[:begin+rows[0]] + "|---|---|---|\n" + markdown(section) + want[begin+rows[1]:]
+		old, _, _ := strings.Cut(want[begin+1:], "\n## ")
+		introduction, _, _ := strings.Cut(old, "\n- `")
+		want = strings.Replace(want, old, introduction+"\n"+markdown(section), 1)
 	}
 	switch {
 	case want == string(have):
@@ -84,30 +86,43 @@ func TestDocs(t *testing.T) {
 	}
 }
 
-// markdown returns one line for each code.
-func markdown(rows []messages.Message) string {
+// markdown returns a list with one item for each code, and its texts and ways out below it.
+func markdown(section []messages.Message) string {
 	var codes []string
-	texts, waysOut := map[string]string{}, map[string]string{}
-	add := func(to map[string]string, code, text string) {
-		text = fact.ReplaceAllStringFunc(text, italic)
-		if to[code] != "" && text != "" {
-			text = "<br>" + text
+	items := map[string]string{}
+	for _, m := range section {
+		if items[m.Code] == "" {
+			codes = append(codes, m.Code)
 		}
-		to[code] += text
-	}
-	for _, r := range rows {
-		code := r.Code
-		if texts[code] == "" {
-			codes = append(codes, code)
+		if m.Text != "" {
+			items[m.Code] += wrapItem(m.Text)
 		}
-		add(texts, code, r.Text)
-		add(waysOut, code, r.WayOut)
+		if m.WayOut != "" {
+			items[m.Code] += wrapItem("**Way out:** " + m.WayOut)
+		}
 	}
 	var b strings.Builder
 	for _, code := range codes {
-		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", code, texts[code], waysOut[code])
+		fmt.Fprintf(&b, "- `%s`\n%s", code, items[code])
 	}
 	return b.String()
+}
+
+// word matches text that stays on one line: a word, or a command with its punctuation.
+var word = regexp.MustCompile("(`[^`]*`|\\S)+")
+
+// wrapItem returns a template as a nested list item, wrapped at 100 columns.
+func wrapItem(template string) string {
+	var b strings.Builder
+	line := "  -"
+	for _, w := range word.FindAllString(fact.ReplaceAllStringFunc(template, italic), -1) {
+		if len(line)+1+len(w) > 100 {
+			b.WriteString(line + "\n")
+			line = "   "
+		}
+		line += " " + w
+	}
+	return b.String() + line + "\n"
 }
 
 var fact = regexp.MustCompile(`\{[^}]+\}`)
@@ -132,7 +147,7 @@ func TestParameters(t *testing.T) {
 		template := m.WayOut
 		if !m.IsAdvice {
 			first := firstMessage[m.Code]
-			template = cmp.Or(m.Text, first.Text) + cmp.Or(m.WayOut, first.WayOut)
+			template = cmp.Or(m.Text, first.Text) + cmp.Or(m.WayOut, wording.Serve.Expand(first.WayOut))
 		}
 		var want []string
 		for _, placeholder := range fact.FindAllString(template, -1) {
@@ -166,7 +181,7 @@ func TestMessagesAreFilledIn(t *testing.T) {
 			Reason{
 				Code:   "kept_for_floor",
 				Text:   "n3 is a voter although 1 are enough, because the policy keeps at least 3 voters",
-				WayOut: "to have fewer voters, run `muster policy set floor=1`",
+				WayOut: "to have fewer voters, call Node.SetPolicy or run `muster policy set floor=1`",
 			},
 		},
 		{ // a value is quoted only in a command, and is not searched for placeholders
@@ -174,12 +189,29 @@ func TestMessagesAreFilledIn(t *testing.T) {
 			Reason{
 				Code:   "announced_learner",
 				Text:   "a {b} stays a learner: it was announced as one, and nobody has promoted it yet",
-				WayOut: "run `muster promote 'a {b}'`",
+				WayOut: "call Node.Promote or run `muster promote 'a {b}'`",
+			},
+		},
+		{ // a setting is named for this program, and a value is not searched for settings
+			DiscoveryFoundNothing("file:{--seeds} --seeds Config.Seeds"),
+			Reason{
+				Code:   "discovery_found_nothing",
+				Text:   "the discovery source file:{--seeds} --seeds Config.Seeds has found no other node yet",
+				WayOut: "start the other nodes, or correct the settings of Config.Discovery; this node keeps looking",
 			},
 		},
 	} {
 		if c.got != c.want {
 			t.Errorf("got %+v, want %+v", c.got, c.want)
+		}
+	}
+}
+
+// Nodes quote each other's texts in refusals, and the other node may run in another program.
+func TestTextsNameNoSetting(t *testing.T) {
+	for _, m := range readMessages(t) {
+		if regexp.MustCompile("--|Config\\.|MUSTER_|`muster ").MatchString(m.Text) {
+			t.Errorf("the text of %s names a setting or a command: %s", m.Name, m.Text)
 		}
 	}
 }

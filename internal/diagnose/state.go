@@ -28,7 +28,7 @@ type State struct {
 	DiskStalled  time.Duration    // 0 if the disk works
 	ApplyStalled time.Duration    // 0 if the state machine works
 	Backlog      *Backlog         // nil if the state machine keeps up
-	Comparison   Comparison       // of the members' states
+	Differences  []event.Reason   // between the members' states
 
 	SnapshotTime time.Duration // how long the node has been taking a snapshot; 0 if it takes none
 	SnapshotErr  error         // why the last snapshot could not be taken, or nil

@@ -4,17 +4,17 @@ package diagnose
 const (
 	transferSlow = "wait for the transfer; if it is too slow, check the network and the disks of both members"
 	askThatNode  = "wait; if it takes long, run `muster why` on {name}"
-	sameExpect   = "start all founders with the same --expect, or all without it and with the same seeds"
+	sameExpect   = "start all founders with the same {--expect}, or all without it and with the same seeds"
 	startPinned  = "start a member of that cluster that still has its data; "
 	checkDisk    = "look for disk errors in the system's log, and check the storage of the data directory; acknowledged writes are kept"
 	stopped      = "this node has stopped: {error}"
 	noTLS        = "no connection with {node}: {cause}"
 )
 
-// Advice that gives up data.
+// Advice that loses data if the operator follows it.
 const (
 	// Without --join-only, a node with an empty directory may found a second cluster.
-	emptyAndJoin  = "an empty data directory and --join-only"
+	emptyAndJoin  = "an empty data directory and {--join-only}"
 	startAsNew    = "start this node with " + emptyAndJoin + ", under the same name: it takes the place of the old member"
 	oldGeneration = "the cluster was re-formed without the writes that only {name} has: keep its directory if you may need " +
 		"them, and start {name} with " + emptyAndJoin

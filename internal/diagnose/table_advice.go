@@ -5,9 +5,10 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wording"
 )
 
-// Advice that is inserted into reasons, or replaces their way out.
+// Advice for operators that is inserted into a diagnostic message, or replaces the fix that the message suggests.
 var (
 	diskFirst   = advice[func(name string) Advice]("{name} is running, but can't write: follow the advice for its disk")
 	leaderFirst = Advice("nothing can be done about this without a leader: follow the advice for the missing leader first")
@@ -36,14 +37,15 @@ var (
 // Fix returns what an operator can do about a refused connection. name is the name of the
 // refused member.
 func Fix(code wire.RefusalCode, name string) Advice {
-	return Advice(strings.ReplaceAll(cmp.Or(fixes[code], string(defaultFix)), "{name}", name))
+	template := wording.Expand(cmp.Or(fixes[code], string(defaultFix)))
+	return Advice(strings.ReplaceAll(template, "{name}", name))
 }
 
 var fixes = map[wire.RefusalCode]string{
 	wire.RefusedGenerationConflict: "keep one of the two clusters: stop all members of the other, and start each with " +
 		emptyAndJoin + "; what was acknowledged there is lost",
 	wire.RefusedFeature:       "start {name} with the release that the other members run",
-	wire.RefusedToken:         "start all nodes of the cluster with the same token (--join-token-file)",
+	wire.RefusedToken:         "start all nodes of the cluster with the same join token ({--join-token-file})",
 	wire.RefusedOldGeneration: oldGeneration,
 	wire.RefusedNewGeneration: oldGeneration,
 	wire.RefusedRolledBack: "if all members were put back from copies, or the others have no quorum, keep all data directories " +
@@ -53,14 +55,14 @@ var fixes = map[wire.RefusalCode]string{
 	wire.RefusedRemoved: "stop {name} if it still runs; to come back, it needs " + emptyAndJoin,
 	wire.RefusedProtocol: "run releases on both that have a protocol version in common; to upgrade from an old release, " +
 		"install the releases between them one after the other",
-	wire.RefusedCluster: "if both are to be in one cluster, start them with the same --cluster; " +
+	wire.RefusedCluster: "if both are to be in one cluster, start them with the same {--cluster}; " +
 		"otherwise remove the wrong address from the seeds",
 	wire.RefusedClusterID: "remove the wrong address from the seeds; two clusters can't be merged: to move a node to the " +
 		"other one and give up its data, start it with " + emptyAndJoin,
 	wire.RefusedNotMe: "run `muster why` at {name}, which expects another node at this address",
 	wire.RefusedIncarnation: "if another node has taken over the address of {name}, start {name} elsewhere with its " +
 		"data directory; if its data is gone, start it with an empty one",
-	wire.RefusedCopy:    "stop the copy, and start it under its own --name with an empty data directory",
+	wire.RefusedCopy:    "stop the copy, and start it under its own {--name} with an empty data directory",
 	wire.RefusedUnknown: "wait, if {name} was added just now; otherwise make sure that it was started with the seeds of this cluster",
 	wire.RefusedBusy:    "wait: it is tried again; if it takes long, find out who opens so many connections to the peer port",
 }

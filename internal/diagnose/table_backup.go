@@ -25,7 +25,7 @@ var (
 			"put the files back from a copy, or accept the loss with `muster backup dismiss`")
 	BackupNotAllowed = reason[func(member, cause string) Reason](event.CodeBackupNotAllowed,
 		"{member} takes no backups, because its configuration doesn't allow the cluster's target: {cause}",
-		"choose an allowed target with `muster backup set`; or add the target to --backup-allow, and restart the member")
+		"choose an allowed target with `muster backup set`; or add the target to {--backup-allow}, and restart the member")
 	BackupNotSet = reason[func(cause string) Reason](event.CodeBackupNotSet,
 		"the backup settings in this member's configuration are not in effect yet: {cause}",
 		"start all members, and upgrade those that run a release without backups")

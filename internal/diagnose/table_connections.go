@@ -38,28 +38,29 @@ var (
 	TLSNotYetValid = reason[func(node, cause string) Reason](event.CodeTLSNotYetValid, noTLS,
 		"make sure that the clocks of both machines are right; otherwise wait, or use another certificate")
 	TLSUnknownAuthority = reason[func(node, cause string) Reason](event.CodeTLSUnknownAuthority, noTLS,
-		"give all members certificates of the same authority, and the authority's certificate with --peer-tls-ca")
+		"give all members certificates of the same authority, and the authority's certificate with {--peer-tls-ca}")
 	TLSCertificateRefused = reason[func(node, cause string) Reason](event.CodeTLSCertificateRefused, noTLS,
 		"run `muster why` on the other side. A member's certificate needs the extended key usages serverAuth and "+
-			"clientAuth; with --peer-tls-system-roots it must also name the host that is dialled")
+			"clientAuth; if the system's authorities verify it, it must also name the host that is dialled")
 	TLSExpected = reason[func(node, cause string) Reason](event.CodeTLSExpected, noTLS,
-		"start all members with --peer-tls-cert, --peer-tls-key and --peer-tls-ca, or all with --peer-auto-tls, or all without")
+		"start all members with {--peer-tls-cert}, {--peer-tls-key} and {--peer-tls-ca}, or all with "+
+			"{--peer-auto-tls}, or all without; where peer addresses are URLs, TLS needs https")
 	TLSFiles = reason[func(node, cause string) Reason](event.CodeTLSFiles, noTLS,
 		"fix the files; they are read at the next attempt, and nothing needs to be restarted")
 	TLSToken = reason[func(node, cause string) Reason](event.CodeTLSToken, noTLS,
-		"start every node with --token-file and a valid token of the cluster; `muster token create` prints a new one")
+		"start every node with {--token-file} and a valid cluster token; `muster token create` prints a new one")
 	TLSClock = reason[func(node, cause string) Reason](event.CodeTLSClock, noTLS,
 		"set the clocks of both machines right; the nodes then connect by themselves")
 	TLSPending = reason[func(cause string) Reason](event.CodeTLSPending,
 		"the cluster is moving to TLS, and this member still accepts plain text: {cause}",
 		"restart the other members, one at a time, with https peer URLs and certificates of the same authority")
 	TokenPending = reason[func(cause string) Reason](event.CodeTokenPending,
-		"the cluster still accepts nodes without the token: {cause}",
-		"restart the other members, one at a time, with --token-file and the same token")
+		"the cluster still accepts nodes without the cluster token: {cause}",
+		"restart the other members, one at a time, with {--token-file} and the same cluster token")
 	TokenUnknown = reason[func(id string) Reason](event.CodeTokenUnknown,
-		"this member's token {ID} is not a token of its cluster, so the member could not join again after losing its disk",
-		"start it with a token of the cluster; or, if the token is new, run `muster token add FILE` on this member")
+		"this member's cluster token {ID} is unknown to its cluster, so the member could not join again after losing its disk",
+		"start it with a valid cluster token; or, if this one is new, run `muster token add FILE` on this member")
 	TokenUnknownLocked = reason[func() Reason](event.CodeTokenUnknown,
-		"this member can't read the authority of its cluster: its token is no longer valid, and its file `keyring` is lost",
-		"start it with a valid token of the cluster; `muster token create` on another member prints one")
+		"this member can't read the authority of its cluster: its cluster token is no longer valid, and its file `keyring` is lost",
+		"start it with a valid cluster token; on another member, `muster token create` prints one")
 )

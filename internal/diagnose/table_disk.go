@@ -12,7 +12,7 @@ var (
 		"this node is sending {name} the snapshot at index {index}: {progress}", transferSlow)
 	SnapshotSendingLimited = reason[func(name string, index uint64, progress string) Reason](event.CodeSnapshotSending,
 		"this node is sending {name} the snapshot at index {index}: {progress}",
-		"wait; to make it faster, restart the voters one at a time with a higher --snapshot-send-rate")
+		"wait; to make it faster, restart the voters one at a time with a higher {--snapshot-send-rate}")
 	SnapshotReceiving = reason[func(index uint64, name, progress string) Reason](event.CodeSnapshotReceiving,
 		"this node is receiving the snapshot at index {index} from {name}: {progress}", transferSlow)
 	SnapshotNotSent = reason[func(index uint64, name string, time time.Duration, err error) Reason](event.CodeSnapshotNotSent,

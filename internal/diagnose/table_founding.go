@@ -22,18 +22,18 @@ var (
 	SeedsDiffer = reason[func(node string, itsSeeds, seeds []string) Reason](event.CodeSeedsDiffer,
 		"{node} has the seeds {its seeds}, but this node has {seeds}", "start every founder with the same seeds, in any order")
 	SeedsDifferExpect = reason[func(node string, itsExpect int, seeds []string) Reason](event.CodeSeedsDiffer,
-		"{node} was started with --expect {its expect}, but this node founds a cluster with its seeds {seeds}", sameExpect)
+		"{node} expects any {its expect} founders, but this node founds a cluster with its seeds {seeds}", sameExpect)
 	SeedsDifferNone = reason[func(node string) Reason](event.CodeSeedsDiffer,
-		"{node} was started without seeds, with --single or to join, and can't found a cluster with this node",
-		"start every founder with the same seeds and without --join-only; with etcd's flags, give every founder "+
+		"{node} was started without seeds, to run alone or to join, and can't found a cluster with this node",
+		"start every founder with the same seeds and without {--join-only}; with etcd's flags, give every founder "+
 			"the cluster state new")
 	ExpectDiffers = reason[func(node string, itsExpect, expect int) Reason](event.CodeExpectDiffers,
 		"{node} expects {its expect} founders, but this node expects {expect}", sameExpect)
 	ExpectDiffersSeeds = reason[func(node string, itsSeeds []string) Reason](event.CodeExpectDiffers,
-		"{node} founds a cluster with its seeds {its seeds}, but this node was started with --expect", "")
+		"{node} founds a cluster with its seeds {its seeds}, but this node expects a number of founders", "")
 	ClusterNameDiffers = reason[func(node, itsClusterName, clusterName string) Reason](event.CodeClusterNameDiffers,
 		"{node} belongs to a cluster named \"{its cluster name}\", this node to \"{cluster name}\"",
-		"start both with the same --cluster, or remove the address from the seeds")
+		"start both with the same {--cluster}, or remove the address from the seeds")
 	ClusterNameDiffersRefused = reason[func(node, clusterName string) Reason](event.CodeClusterNameDiffers,
 		"{node} belongs to a cluster with another name than \"{cluster name}\"", "")
 	VersionDiffers = reason[func(node, itsProtocols, protocols string) Reason](event.CodeVersionDiffers,
@@ -46,16 +46,16 @@ var (
 		"list every founder once; if these are two nodes, one has a copy of the other's data directory, which must be emptied")
 	SameName = reason[func(otherAddr, addr string) Reason](event.CodeSameName,
 		"the nodes at {other addr} and {addr} have the same name",
-		"start one of them with another --name and an empty data directory")
+		"start one of them with another {--name} and an empty data directory")
 	SameAddress = reason[func(otherAddr, addr string) Reason](event.CodeSameAddress,
 		"the nodes at {other addr} and {addr} advertise the same peer address",
-		"start each with a --peer-advertise at which the others can reach it")
+		"start each with an address in {--peer-advertise} at which the others can reach it")
 	NotASeed = reason[func(seeds []string) Reason](event.CodeNotASeed,
 		"this node is not one of the seeds {seeds}; it will join the cluster when they have founded it",
 		"wait for the seeds; to make this node a founder, add its address to the seeds of every node")
 	OneSeed = reason[func(seeds []string) Reason](event.CodeOneSeed,
 		"the seeds are {seeds}, but founding a cluster with seeds needs at least two",
-		"list the addresses of all founders, or use --single to found a cluster of one node")
+		"list the addresses of all founders, or use {--single} to found a cluster of one node")
 	WaitingForCoordinator = reason[func(count int, name string) Reason](event.CodeWaitingForCoordinator,
 		"all {count} seeds respond; {name} will found the cluster", askThatNode)
 	WaitingForCoordinatorExpect = reason[func(founders, name string) Reason](event.CodeWaitingForCoordinator,
@@ -109,11 +109,11 @@ var (
 			"start this node with an empty data directory")
 	ClusterRefusesNode = reason[func(node, cause string) Reason](event.CodeClusterExists,
 		"{node} is in a cluster and has refused this node, so this node founds no other: {cause}",
-		"start this node with a token, certificates and a release that this cluster accepts; to found another cluster, "+
+		"start this node with a cluster token or join token, certificates and a release that this cluster accepts; to found another cluster, "+
 			"start this node with an empty data directory, and without that address in its seeds and discovery")
 	ClusterMayExist = reason[func(node, cause string) Reason](event.CodeClusterExists,
 		"{node} may be in a cluster, so this node founds none; the connection to it was refused: {cause}",
-		"give both nodes the same token or certificate authority; if that node is gone or has nothing to do with "+
+		"give both nodes the same cluster token, join token or certificate authority; if that node is gone or has nothing to do with "+
 			"this cluster, restart this node without that address in the seeds and discovery of any node")
 	ClusterKnownToPeer = reason[func(node string) Reason](event.CodeClusterExists,
 		"{node} has seen signs of an existing cluster, so this node founds none", "run `muster why` on that node")
@@ -130,10 +130,10 @@ var (
 	TooManyEligible = reason[func(count, expect int, nodes string, twice, majority int) Reason](event.CodeTooManyEligible,
 		"{count} nodes want to found a cluster of {expect} ({nodes}); that could lead to two clusters, so they wait",
 		"stop nodes until fewer than {twice} are left, and start them again once the cluster is founded; or "+
-			"start all with --expect {majority} or more")
+			"start all with {--expect} {majority} or more")
 	TooFewEligible = reason[func(count, expect int, nodes string) Reason](event.CodeTooFewEligible,
 		"{count} of the {expect} founders are available: {nodes}",
-		"start more nodes with --expect {expect}, each with the address of at least one other node")
+		"start more nodes with {--expect} {expect}, each with the address of at least one other node")
 	WaitingForFirstAnswer = reason[func(node string) Reason](event.CodeWaitingForFirstAnswer,
 		"this node has just met {node} and waits for that node's list of reachable nodes",
 		"wait a few seconds, then run `muster why` again")
@@ -155,10 +155,10 @@ var (
 		"start it again with its data; {or give them up}")
 	CoFounderMissingChanged = reason[func(coFounders, missing string) Reason](event.CodeCoFounderMissing,
 		"this node has agreed to found a cluster with {co-founders}, but {missing} can't found a cluster with it any more",
-		"start it again with its data, and with the same --expect, --cluster, token and TLS settings as this node")
+		"start it again with its data, and with the same {--expect}, {--cluster}, cluster token or join token, and TLS settings as this node")
 	JoinsOnly = reason[func(node string) Reason](event.CodeJoinsOnly,
-		"{node} was started with --single or to join a cluster, and doesn't found one with this node",
-		"start another node in its place, or start that one with --expect")
+		"{node} was started to run alone or to join a cluster, and doesn't found one with this node",
+		"start another node in its place, or start that one with {--expect}")
 	Pinned = reason[func(pin cluster.ClusterID, pinFile string) Reason](event.CodePinned,
 		"this node's pin file says that the node was in cluster {pin}, but its data directory doesn't contain "+
 			"that cluster; it waits for a member of that cluster, and founds or joins no other",
@@ -175,8 +175,8 @@ var (
 			"that cluster, which has this node as a voter", startAsNew)
 	DiscoveryFailed = reason[func(source string, err error) Reason](event.CodeDiscoveryFailed,
 		"the discovery source {source} fails: {error}",
-		"fix the error; the node retries the source by itself. You can also list addresses with --seeds")
+		"fix the error; the node retries the source by itself. You can also list addresses with {--seeds}")
 	DiscoveryFoundNothing = reason[func(source string) Reason](event.CodeDiscoveryFoundNothing,
 		"the discovery source {source} has found no other node yet",
-		"start the other nodes, or correct the settings of --discover; this node keeps looking")
+		"start the other nodes, or correct the settings of {--discover}; this node keeps looking")
 )

@@ -10,10 +10,10 @@ var (
 	NoClusterFound = reason[func(addresses []string, clusterName string) Reason](event.CodeNoClusterFound,
 		"none of {addresses} is in a cluster named \"{cluster name}\", and this node was started only to join",
 		"start a member of that cluster, repair the network to it, or correct the addresses; if there is no "+
-			"cluster yet, start its founders without --join-only, and not with etcd's cluster state existing")
+			"cluster yet, start its founders without {--join-only}, and not with etcd's cluster state existing")
 	NoClusterFoundNoAddress = reason[func(clusterName string) Reason](event.CodeNoClusterFound,
 		"this node was started only to join cluster \"{cluster name}\", but it has no address to ask",
-		"start a member of that cluster where discovery finds it, or set its address with --seeds")
+		"start a member of that cluster where discovery finds it, or set its address with {--seeds}")
 	NoClusterFoundRefused = reason[func(clusterName string, addresses []string) Reason](event.CodeNoClusterFound,
 		"this node was started only to join cluster \"{cluster name}\", but was refused by {addresses}",
 		"fix the cause that each refusal names")
@@ -27,7 +27,7 @@ var (
 		"this node has found cluster {cluster} and asks to join it", "")
 	JoinPendingUnreachable = reason[func(cluster cluster.ClusterID, cause string) Reason](event.CodeJoinPending,
 		"this node has asked to join cluster {cluster}: {cause}",
-		"make sure that the leader can reach this node's address, or set another one with --peer-advertise")
+		"make sure that the leader can reach this node's address, or set another one with {--peer-advertise}")
 	RateLimited = reason[func(cluster cluster.ClusterID, cause string) Reason](event.CodeRateLimited,
 		"this node has asked to join cluster {cluster}: {cause}",
 		"wait for its turn; run `muster why` on a member to see which nodes are catching up")

@@ -30,7 +30,8 @@ var (
 		"make sure that all members run, with the same version of the program, and wait for the next comparison")
 	StateDiffersNoMajority = reason[func(names []string, index uint64) Reason](event.CodeStateDiffers,
 		"the states of {names} differ at index {index}, and no majority of them agrees",
-		findNondeterminism+"then back up the member whose state you want to keep, and restore the cluster from that backup")
+		findNondeterminism+"then run `muster snapshot save FILE` on the member whose state you want to keep, "+
+			"and restore the cluster from that snapshot")
 	ReplayDiffers = reason[func(index uint64) Reason](event.CodeReplayDiffers,
 		"this node has replayed its log, and its state at index {index} has another hash than before the start, so "+
 			"acknowledged results may have changed",

@@ -47,8 +47,8 @@ var (
 	LogNotKept = reason[func(member, limit, leader string) Reason](event.CodeLogNotKept,
 		"{member} does not catch up: it needs another snapshot, because it fell behind by more than the {limit} of log "+
 			"that {leader} keeps for it",
-		"raise --snapshot-send-rate if it is set, give {member} a faster network or disk, or write less; or restart the members "+
-			"with a higher --snapshot-log-bytes: a leader keeps four times that value, or twice the size of its snapshot if that is more")
+		"raise {--snapshot-send-rate} if it is set, give {member} a faster network or disk, or write less; or restart the members "+
+			"with a higher {--snapshot-log-bytes}: a leader keeps four times that value, or twice the size of its snapshot if that is more")
 	LogNotKeptNoRoom = reason[func(member, leader, free string) Reason](event.CodeLogNotKept,
 		"{member} does not catch up: it needs another snapshot, because {leader} has only {free} free and can't keep its log for it",
 		"free some space on the disk of {leader}, or write less")
@@ -75,15 +75,15 @@ var (
 		"if the disk of that member is gone, run `muster remove {other ID}`; otherwise start it again")
 	NameConflict = reason[func(addr, name, memberAddr string) Reason](event.CodeNameConflict,
 		"the node at {addr} can't join: its name belongs to {name} at {member addr}, which responds",
-		"stop the node at {addr}, or start it with another --name and an empty data directory")
+		"stop the node at {addr}, or start it with another {--name} and an empty data directory")
 	NameConflictSilent = reason[func(addr, name, memberAddr, deadAfter string) Reason](event.CodeNameConflict,
 		"the node at {addr} can't join until {name} at {member addr}, whose name it has, has been silent for {dead after}",
-		"if {name} has lost its disk, wait; otherwise stop the node at {addr}, or start it with another --name "+
+		"if {name} has lost its disk, wait; otherwise stop the node at {addr}, or start it with another {--name} "+
 			"and an empty data directory")
 	NameConflictNever = reason[func(addr, name, memberAddr string, id cluster.NodeID) Reason](event.CodeNameConflict,
 		"the node at {addr} can't join: its name belongs to {name} at {member addr}, which is silent, and dead-after is never",
 		"if {name} has lost its disk, run `muster remove {ID} --below-floor`; otherwise stop the node at {addr}, "+
-			"or start it with another --name and an empty data directory")
+			"or start it with another {--name} and an empty data directory")
 	VoterStuck = reason[func(member, silent, aLearnerReplacesItOrNot string, startItAgain Advice) Reason](event.CodeVoterStuck,
 		"{member} is a voter and responds, but has stored no log entry for {silent}; {a learner replaces it or not}",
 		"{start it again}")
@@ -135,5 +135,5 @@ var (
 		"only {active} of {voters:voter} respond: nothing can be decided", "{start the missing voters}")
 	Announced = reason[func(role, addresses string, id cluster.NodeID) Reason](event.CodeAnnounced,
 		"a {role} was announced at {addresses} ({ID}), and no node has joined from there",
-		"start it with that address as its --peer-advertise; or withdraw the announcement with `muster remove {ID}`")
+		"start it with that address as its advertised peer address; or withdraw the announcement with `muster remove {ID}`")
 )

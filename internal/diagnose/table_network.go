@@ -13,7 +13,7 @@ var (
 		"no leader for {leaderless} (term {term}): {reached} of {voters:voter} can be reached, and {quorum} are "+
 			"needed; missing: {missing}",
 		"start {more} of the missing members again with their data directories, or repair the network to them; "+
-			"if they run at new addresses, restart this node with those in --seeds. Only if so many voters are "+
+			"if they run at new addresses, restart this node with those in {--seeds}. Only if so many voters are "+
 			"lost for good that fewer than {quorum} are left: "+reform)
 	NoQuorumReachableLost = reason[func(leaderless time.Duration, term uint64, reached, voters, quorum int,
 		missing string, lost []string, clusterName string) Reason](event.CodeNoQuorumReachable, "",
@@ -41,7 +41,7 @@ var (
 		"repair the network from {leader} to {name}")
 	VoteSplit = reason[func(term uint64, counts string, quorum int) Reason](event.CodeVoteSplit,
 		"the votes of term {term} are split: {counts}; {quorum} are needed",
-		"wait: the candidates try again after random times; if it happens often, raise --election-timeout")
+		"wait: the candidates try again after random times; if it happens often, raise {--election-timeout}")
 	PeerUnreachable = reason[func(node string, time time.Duration, err string) Reason](event.CodePeerUnreachable,
 		"{node} can't be reached for {time}: {error}", "start it if it is down; otherwise repair the network to it")
 	PeerUnreachableRuns = advice[func(name, member string) Advice](

@@ -33,7 +33,7 @@ var (
 		"{member} is removed: its disk is gone, and {other ID} has taken its name", "")
 	LeaderZone = reason[func(member, zone, leaderZone string) Reason](event.CodeLeaderZone,
 		"{member} becomes the leader: {zone} is preferred to {leader zone}", "")
-	AskedFor     = reason[func(member string) Reason](event.CodeAskedFor, "{member} is removed, as --if assumes", "")
+	AskedFor     = reason[func(member string) Reason](event.CodeAskedFor, "{member} is removed, as the plan assumes", "")
 	AskedForLead = reason[func(member, other string) Reason](event.CodeAskedFor,
 		"{member} becomes the leader in place of {other}, which is to be removed", "")
 )

@@ -19,7 +19,8 @@ var (
 		"wait until a learner has caught up, or remove the learners first")
 	BelowFloor = reason[func(member string, left, voters, min int) Reason](event.CodeBelowFloor,
 		"without {member}, {left} of {voters:voter} would be left, and the policy keeps at least {min}",
-		"add a member and wait until it has caught up, lower the minimum with `muster policy set floor={left}`, or use --below-floor")
+		"add a member and wait until it has caught up, lower the minimum with `muster policy set floor={left}`, "+
+			"or use {remove --below-floor}")
 	NotVoter = reason[func(member string) Reason](event.CodeNotVoter,
 		"{member} is not a voter, so it has no vote to hand over", "stop the member; it needs no replacement")
 	NotLearner = reason[func(member string) Reason](event.CodeNotLearner,

@@ -12,8 +12,8 @@ var (
 		"memory for responses is short ({used} of {limit} in use), which has delayed {count:request} by up to "+
 			"{time}; they wait for the client at {client}, which holds {held}; small requests are not delayed",
 		"this member's log names the user and the keys of that client: stop it, or make it read in pages; or restart "+
-			"this member with more memory and a larger --response-memory-bytes")
+			"this member with more memory and a larger {--response-memory-bytes}")
 	PasswordsWaiting = reason[func(count int, time time.Duration) Reason](event.CodePasswordsWaiting,
 		"passwords arrive faster than they are checked, which has delayed {count:request} by up to {time}",
-		"wait; if it happens often, make the clients keep their tokens, or give this member more processors")
+		"wait; if it happens often, make the clients keep their login tokens, or give this member more processors")
 )

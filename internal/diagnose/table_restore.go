@@ -10,16 +10,16 @@ var (
 	RestoreWaitsForSeed = reason[func(node, err string) Reason](event.CodeRestoreWaitsForSeed,
 		"this node was restored from a snapshot, and has to know what each seed holds before it serves; {node} does not respond: {error}",
 		"start that node, restored from the same file or with an empty data directory; if it is gone for good, "+
-			"start the restored nodes with --seeds that omit it")
+			"start the restored nodes without its address in {--seeds}")
 	WaitingForRestoredNode = reason[func(node, name string) Reason](event.CodeWaitingForRestoredNode,
 		"{node} was restored from a snapshot; this node will join the cluster that the restored nodes found", askThatNode)
 	RestoredNodeMissing = reason[func(node string) Reason](event.CodeRestoredNodeMissing,
 		"{node} was restored from a snapshot and no longer responds; it may have founded a cluster",
 		"start it again, or start a node with an empty data directory at its address; if neither is possible, "+
 			"stop all nodes, delete their data directories, and restore again")
-	ConflictSnapshotsDiffer = reason[func(node, itsBackup, backup string) Reason](event.CodeConflictSnapshotsDiffer,
+	ConflictSnapshotsDiffer = reason[func(node, itsSnapshot, snapshot string) Reason](event.CodeConflictSnapshotsDiffer,
 		"{node} was restored from a different snapshot than this node, with different options, or by an earlier "+
-			"release ({its backup} there, {backup} here); neither serves",
+			"release ({its snapshot} there, {snapshot} here); neither serves",
 		"stop the node that has the wrong data and delete its data directory; then start it empty, or restore "+
 			"the same file with the same options first")
 	ConflictRestoredNode = reason[func(node string, itsCluster cluster.ClusterID) Reason](event.CodeConflictRestoredNode,

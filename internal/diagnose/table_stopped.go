@@ -11,7 +11,7 @@ var (
 			"its data directory to another disk. If the directory can't be read and the other members have a "+
 			"leader, start the node with "+emptyAndJoin)
 	DataDamaged = reason[func(err string) Reason](event.CodeDataDamaged, stopped,
-		"follow the advice in the error, and keep the data directory until another member or a backup has all data")
+		"follow the advice in the error, and keep the data directory until another member, a snapshot or a backup has all data")
 	DataDamagedRepairable = reason[func(err string) Reason](event.CodeDataDamaged, stopped,
 		"start the node again with its data directory; `muster serve` does that by itself")
 	RolledBackStopped = reason[func(err string, fixTheCause Advice) Reason](event.CodeRolledBack, stopped, "{fix the cause}")

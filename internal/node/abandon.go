@@ -8,6 +8,8 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // AbandonGenesis withdraws this node's agreement to found a cluster; see
@@ -21,27 +23,27 @@ func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
 	for {
 		answer := make(chan error, 1)
 		if !n.call(func() { answer <- n.m.AbandonGenesis(gone) }) {
-			return n.stoppedErr()
+			return n.live.StoppedErr()
 		}
-		err, waitErr := receive(ctx, n, answer)
+		err, waitErr := live.Receive(ctx, n.live, answer)
 		if waitErr != nil {
-			return fmt.Errorf("%w: %w", ErrUnknownOutcome, waitErr)
+			return fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, waitErr)
 		}
 		var no *wire.Nack
 		switch {
 		case err == nil:
 			return nil
 		case !errors.As(err, &no):
-			return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+			return fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, err)
 		case no.Code == event.CodeStopped:
-			return ErrStopped
+			return outcome.ErrStopped
 		case no.Code != wire.CodeBeingAsked:
-			return fmt.Errorf("%w: %s", ErrRefused, no.Reason)
+			return fmt.Errorf("%w: %s", outcome.ErrRefused, no.Reason)
 		}
-		if _, err := receive(ctx, n, time.After(n.cfg.Heartbeat)); errors.Is(err, ErrStopped) {
+		if _, err := live.Receive(ctx, n.live, time.After(n.cfg.Heartbeat)); errors.Is(err, outcome.ErrStopped) {
 			return err
 		} else if err != nil {
-			return fmt.Errorf("%w: %s: %w", ErrRefused, no.Reason, err)
+			return fmt.Errorf("%w: %s: %w", outcome.ErrRefused, no.Reason, err)
 		}
 	}
 }

@@ -37,8 +37,8 @@ type batchTime struct {
 
 func (b batchTime) perCommand() time.Duration { return b.took / time.Duration(b.commands) }
 
-// measure records that the state machine has applied a batch of at least one command. The last
-// argument says whether callers were refused lately.
+// measure updates the estimated speed of the state machine after it has applied a batch of at least one command.
+// overloaded says whether proposals were recently refused with ErrOverloaded.
 func (r *applyRate) measure(commands int, took time.Duration, overloaded bool) {
 	batch := batchTime{int64(commands), took}
 	small, large := r.last, batch

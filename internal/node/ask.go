@@ -10,31 +10,34 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// Ask sends a question to the Answer function of a member and returns the answer; see
+// Ask sends a request to the Answer function of a member and returns the response; see
 // muster.Node.Ask.
 func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]byte, error) {
-	v := n.live.view.Load()
+	v := n.live.View()
 	switch {
 	case n.ctx.Err() != nil:
-		return nil, n.stoppedErr()
+		return nil, n.live.StoppedErr()
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case !v.InCluster():
-		return nil, ErrNotMember
+		return nil, outcome.ErrNotMember
 	case len(question) > wire.MaxQuestion:
-		return nil, fmt.Errorf("%w: the request has %d bytes, but the limit is %d", ErrTooLarge, len(question), wire.MaxQuestion)
+		return nil, fmt.Errorf("%w: the request has %d bytes, but the limit is %d",
+			outcome.ErrTooLarge, len(question), wire.MaxQuestion)
 	case to == v.Status.Self.ID:
 		answer, err := n.answerResult(to, n.answerQuestion(ctx, to, question))
-		return answer, withContext(ctx, err)
+		return answer, outcome.WithContext(ctx, err)
 	}
 	answer, err := n.askPeer(ctx, to, question)
-	return answer, withContext(ctx, err)
+	return answer, outcome.WithContext(ctx, err)
 }
 
 func (n *Node) askPeer(ctx context.Context, to cluster.NodeID, question []byte) ([]byte, error) {
+	// Once the request was sent, the peer may have acted on it. A missing response is then an unknown outcome.
 	a, sent, err := n.tr.Ask(ctx, to, question)
 	refusal, refused := errors.AsType[*wire.Refusal](err)
 	switch {
@@ -42,17 +45,17 @@ func (n *Node) askPeer(ctx context.Context, to cluster.NodeID, question []byte) 
 		return n.answerResult(to, a)
 	case errors.Is(err, transport.ErrClosed):
 		if sent {
-			return nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, n.stoppedErr())
+			return nil, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, n.live.StoppedErr())
 		}
-		return nil, n.stoppedErr()
+		return nil, n.live.StoppedErr()
 	case sent:
-		return nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+		return nil, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, err)
 	case errors.Is(err, transport.ErrNoPeer):
-		return nil, fmt.Errorf("%w: %s is not a member of this cluster", ErrRefused, to)
+		return nil, fmt.Errorf("%w: %s is not a member of this cluster", outcome.ErrRefused, to)
 	case refused && refusal.Code == wire.RefusedMalformed:
-		return nil, fmt.Errorf("%w: %s runs an older release, which does not support such requests", ErrRefused, to)
+		return nil, fmt.Errorf("%w: %s runs an older release, which does not support such requests", outcome.ErrRefused, to)
 	}
-	return nil, fmt.Errorf("%w: %w", ErrUnreachable, err)
+	return nil, fmt.Errorf("%w: %w", outcome.ErrUnreachable, err)
 }
 
 // answerResult converts a member's answer to the body or error that Ask returns. The
@@ -62,16 +65,16 @@ func (n *Node) answerResult(by cluster.NodeID, a wire.Answer) ([]byte, error) {
 	case wire.Answered:
 		return a.Body, nil
 	case wire.Declined:
-		return nil, fmt.Errorf("%w: %s", ErrRefused, strings.TrimPrefix(string(a.Body), ErrRefused.Error()+": "))
+		return nil, fmt.Errorf("%w: %s", outcome.ErrRefused, strings.TrimPrefix(string(a.Body), outcome.ErrRefused.Error()+": "))
 	case wire.Busy:
-		return nil, fmt.Errorf("%w: %s: %s", ErrOverloaded, by, a.Body)
+		return nil, fmt.Errorf("%w: %s: %s", outcome.ErrOverloaded, by, a.Body)
 	}
 	return nil, n.cfg.AnswerError(by, string(a.Body))
 }
 
 // Question implements transport.Handler.
 func (x *handler) Question(ctx context.Context, peer wire.Hello, question []byte) (a wire.Answer) {
-	n, v := (*Node)(x), x.live.view.Load()
+	n, v := (*Node)(x), x.live.View()
 	r := v.CheckPeer(peer, true) // check again: the peer may have been removed since it connected
 	switch {
 	case r != nil:
@@ -83,14 +86,14 @@ func (x *handler) Question(ctx context.Context, peer wire.Hello, question []byte
 	}
 	n.callbacks.answering.Add(1)
 	defer n.callbacks.answering.Add(-1)
-	n.runOwned(func() { a = n.answerQuestion(ctx, peer.Self.NodeID, question) })
+	n.live.RunOwned(func() { a = n.answerQuestion(ctx, peer.Self.NodeID, question) })
 	return a
 }
 
 // awaitListed reports whether the peer is a member. It waits for up to an election timeout, because
 // this member may not have applied the entry that added the peer.
 func (n *Node) awaitListed(ctx context.Context, peer wire.Hello) bool {
-	for ticks := 0; !n.live.view.Load().Lists(peer); ticks++ {
+	for ticks := 0; !n.live.View().Lists(peer); ticks++ {
 		if ticks == n.cfg.ElectionTicks || wait.Sleep(ctx, n.cfg.Heartbeat) != nil {
 			return false
 		}
@@ -105,7 +108,7 @@ func (n *Node) answerQuestion(ctx context.Context, from cluster.NodeID, question
 	}
 	body, err := n.cfg.Answer(ctx, from, question)
 	switch {
-	case errors.Is(err, ErrRefused):
+	case errors.Is(err, outcome.ErrRefused):
 		return declined(err.Error())
 	case err != nil:
 		return wire.Answer{Verdict: wire.Failed, Body: []byte(err.Error())}

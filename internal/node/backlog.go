@@ -3,6 +3,7 @@ package node
 import (
 	"container/list"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"sync"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // A command that is in the log must be applied, even if its caller has given up. If commands
@@ -35,6 +38,8 @@ const (
 // backlog estimates how long the state machine needs for the commands that it has not applied.
 type backlog struct {
 	applyRate
+	live      *live.State
+	callbacks *callbacks
 
 	queued      atomic.Int64  // commands that were passed to the applier, and are not applied
 	queuedIndex atomic.Uint64 // index of the last entry that was passed to the applier
@@ -46,13 +51,13 @@ type backlog struct {
 	callers list.List // of *caller, in the order of arrival
 }
 
-// overloaded reports whether a caller was refused lately.
+// overloaded reports whether a proposal was recently refused because the state machine is too far behind.
 func (b *backlog) overloaded() bool {
 	at := b.refusedAt.Load()
 	return at != nil && time.Since(*at) < overloadTime
 }
 
-// caller is a call of Propose that waits for a shorter backlog.
+// caller is a call of Propose that waits until the state machine has fewer commands left to apply.
 type caller struct {
 	deadline time.Time // zero: none
 	admitted chan struct{}
@@ -71,33 +76,33 @@ func patience(deadline time.Time) time.Duration {
 
 // unapplied returns the number of committed commands that are not applied. Raft passes only a
 // limited size of entries to the applier; each further entry counts as one command.
-func (n *Node) unapplied() int64 {
-	passed := max(n.backlog.queuedIndex.Load(), n.live.applied.Load())
-	return n.backlog.queued.Load() + int64(max(n.live.committed.Load(), passed)-passed)
+func (b *backlog) unapplied() int64 {
+	passed := max(b.queuedIndex.Load(), b.live.Applied.Load())
+	return b.queued.Load() + int64(max(b.live.Committed.Load(), passed)-passed)
 }
 
-// hasRoomFor reports whether the backlog is short enough for a command with this deadline. It
-// assumes that each other member has as many uncommitted commands as this one.
-func (n *Node) hasRoomFor(deadline time.Time) bool {
-	b, members := &n.backlog, int64(max(1, len(n.live.view.Load().Membership.Members)))
-	unapplied, uncommitted := n.unapplied(), b.uncommitted.Load()
+// hasRoomFor reports whether so few commands wait to be applied that a new command with this deadline may be proposed
+// now. It assumes that each other member has as many uncommitted commands as this one.
+func (b *backlog) hasRoomFor(deadline time.Time) bool {
+	members := int64(max(1, len(b.live.View().Membership.Members)))
+	unapplied, uncommitted := b.unapplied(), b.uncommitted.Load()
 	wait := b.timeFor(unapplied + members*uncommitted)
 	return unapplied+uncommitted < b.limit.Load() && (wait <= shortBacklog || wait <= min(maxBacklog, patience(deadline)))
 }
 
 // admit waits until a command may be proposed, and counts it as uncommitted.
-func (n *Node) admit(ctx context.Context) error {
-	b := &n.backlog
+func (b *backlog) admit(ctx context.Context) error {
 	deadline, _ := ctx.Deadline()
-	if b.waiting.Load() == 0 && n.hasRoomFor(deadline) {
+	// A new caller must not overtake the queue, or the waiting callers could starve.
+	if b.waiting.Load() == 0 && b.hasRoomFor(deadline) {
 		b.uncommitted.Add(1)
 		return nil
 	}
 	c := &caller{deadline: deadline, admitted: make(chan struct{})}
-	if waits, err := n.enqueue(c); !waits {
+	if waits, err := b.enqueue(c); !waits {
 		return err
 	}
-	stuck := n.callbacks.alarm.Load().rung
+	stuck := b.callbacks.alarm.Load().rung
 	for {
 		// The checks become more frequent as the deadline nears, because the estimate can rise at the end of any
 		// batch. A late caller that is not refused holds up the callers behind it, while the state machine idles.
@@ -110,26 +115,41 @@ func (n *Node) admit(ctx context.Context) error {
 		case <-c.admitted:
 			return nil
 		case <-stuck:
-			if stuck = nil; !n.callbacks.inApplier() {
+			stuck = nil
+			if !b.callbacks.inApplier() {
 				continue
 			}
-			check = func(*caller) error { return errInApplier }
+			check = func(*caller) error { return outcome.ErrInApplier }
 		case <-recheck:
-			check = n.refuseIfLate
+			check = b.refuseIfLate
 		case <-ctx.Done():
-			check = func(*caller) error { return n.notProposed(ctx) }
-		case <-n.ctx.Done():
-			check = func(*caller) error { return n.stoppedErr() }
+			check = func(*caller) error { return b.notProposed(ctx) }
+		case <-b.live.Context().Done():
+			check = func(*caller) error { return b.live.StoppedErr() }
 		}
+		// If c was admitted meanwhile, it is counted as uncommitted and must go on, so that proposeOnce ends that
+		// count.
 		if err := b.removeIf(c, check); err != nil {
 			return err
 		}
 	}
 }
 
-// enqueue adds c to the queue, unless it can be admitted or refused at once.
-func (n *Node) enqueue(c *caller) (waits bool, err error) {
-	b := &n.backlog
+// notProposed returns the error for a command whose context ended before the command was proposed.
+func (b *backlog) notProposed(ctx context.Context) error {
+	err := fmt.Errorf("%w: %w", errGivenUp, ctx.Err())
+	switch missing := noLeaderErr(b.live.View()); {
+	case missing != nil:
+		return fmt.Errorf("%w: %w", missing, err)
+	case errors.Is(ctx.Err(), context.DeadlineExceeded) && b.timeFor(b.unapplied()) > shortBacklog:
+		return fmt.Errorf("%w: %w", outcome.ErrOverloaded, err)
+	}
+	return err
+}
+
+// enqueue adds c to the queue of proposals that wait for the state machine to catch up, unless c can proceed or be
+// refused at once.
+func (b *backlog) enqueue(c *caller) (waits bool, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if last := b.callers.Back(); last != nil {
@@ -137,17 +157,18 @@ func (n *Node) enqueue(c *caller) (waits bool, err error) {
 	}
 	c.place = b.callers.PushBack(c)
 	b.waiting.Add(1)
-	n.admitWaitingLocked()
+	// Check again now that c is counted. admitWaiting skips an empty queue, so room may have appeared unnoticed.
+	b.admitWaitingLocked()
 	if c.place != nil && b.overloaded() {
-		if err = n.refuseIfLate(c); err != nil {
+		if err = b.refuseIfLate(c); err != nil {
 			b.remove(c)
 		}
 	}
 	return c.place != nil, err
 }
 
-// removeIf removes c from the queue if check returns an error, and returns that error. It returns
-// nil if c has been admitted.
+// removeIf removes c from the queue of waiting proposals if check returns an error, and returns that error. It returns
+// nil if c has already been allowed to propose.
 func (b *backlog) removeIf(c *caller, check func(*caller) error) (err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -167,9 +188,8 @@ func (b *backlog) remove(c *caller) {
 
 // refuseIfLate returns ErrOverloaded if the state machine would get to the command of c too late.
 // The caller must hold backlog.mu.
-func (n *Node) refuseIfLate(c *caller) error {
-	b := &n.backlog
-	unapplied := n.unapplied()
+func (b *backlog) refuseIfLate(c *caller) error {
+	unapplied := b.unapplied()
 	if unapplied == 0 {
 		return nil // c waits for something else, such as a quorum
 	}
@@ -178,33 +198,32 @@ func (n *Node) refuseIfLate(c *caller) error {
 	if wait := b.timeFor(commands); wait > max(shortBacklog, patience(c.deadline)) {
 		b.refusedAt.Store(new(time.Now()))
 		return fmt.Errorf("%w: the state machine needs about %v for the %d commands before this one",
-			ErrOverloaded, wait.Round(time.Millisecond), commands)
+			outcome.ErrOverloaded, wait.Round(time.Millisecond), commands)
 	}
 	return nil
 }
 
-// admitWaiting admits as many waiting callers as the backlog allows. It is called when the
-// backlog has shrunk.
-func (n *Node) admitWaiting() {
-	if b := &n.backlog; b.waiting.Load() > 0 {
+// admitWaiting lets as many waiting calls of Propose proceed as the state machine can keep up with. It is called when
+// the number of unapplied commands has fallen.
+func (b *backlog) admitWaiting() {
+	if b.waiting.Load() > 0 {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		n.admitWaitingLocked()
+		b.admitWaitingLocked()
 	}
 }
 
-func (n *Node) admitWaitingLocked() {
-	b := &n.backlog
+func (b *backlog) admitWaitingLocked() {
 	for b.callers.Len() > 0 {
 		c := b.callers.Front().Value.(*caller)
-		if !n.hasRoomFor(c.deadline) {
+		if !b.hasRoomFor(c.deadline) {
 			return
 		}
 		b.wake(c)
 	}
 }
 
-// wake admits a waiting caller.
+// wake lets c, a waiting call of Propose, go on to propose its command.
 func (b *backlog) wake(c *caller) {
 	b.uncommitted.Add(1)
 	b.remove(c)
@@ -214,20 +233,18 @@ func (b *backlog) wake(c *caller) {
 // admitAtTick is like admitWaiting, but admits at least one caller if the state machine is idle.
 // The uncommitted commands may have been lost on their way to the leader, and only a later
 // command reveals that.
-func (n *Node) admitAtTick() {
-	b := &n.backlog
+func (b *backlog) admitAtTick() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if first := b.callers.Front(); first != nil && n.unapplied() == 0 {
+	if first := b.callers.Front(); first != nil && b.unapplied() == 0 {
 		b.wake(first.Value.(*caller))
 	}
-	n.admitWaitingLocked()
+	b.admitWaitingLocked()
 }
 
-// countCommitted moves the commands of committed entries into the count of queued ones. It is
-// called on the event loop, before the applier gets the entries.
-func (n *Node) countCommitted(entries []*raftpb.Entry) {
-	b, w := &n.backlog, &n.waiters
+// countCommitted counts the commands in newly committed entries as waiting to be applied. Those that this node has
+// proposed no longer count as uncommitted. It is called on the event loop, before the applier gets the entries.
+func (b *backlog) countCommitted(entries []*raftpb.Entry, w *waiters) {
 	var all, own int64
 	w.mu.Lock()
 	for _, e := range entries {
@@ -236,7 +253,7 @@ func (n *Node) countCommitted(entries []*raftpb.Entry) {
 		}
 		_ = wire.ReadCommands(e.GetData(), func(id wire.RequestID, _ []byte) { // the applier reports a corrupt entry
 			all++
-			if id.Origin == n.cfg.Self.NodeID {
+			if id.Origin == b.live.Self {
 				if p := w.getLocked(id.Seq); p != nil && p.uncommitted.Swap(false) {
 					own++
 				}
@@ -244,18 +261,18 @@ func (n *Node) countCommitted(entries []*raftpb.Entry) {
 		})
 	}
 	w.mu.Unlock()
+	// Add before subtracting. A concurrent caller then sees too long a backlog for a moment, and not too short a one.
 	b.queued.Add(all)
 	b.queuedIndex.Store(entries[len(entries)-1].GetIndex())
 	b.uncommitted.Add(-own)
-	n.admitWaiting()
+	b.admitWaiting()
 }
 
-// slowApply describes the backlog if it is long or callers were refused lately, and returns nil
-// otherwise.
-func (n *Node) slowApply() *diagnose.Backlog {
-	b := &n.backlog
-	commands := n.unapplied() + b.waiting.Load()
-	long := n.unapplied() > 0 && b.timeFor(commands) > maxBacklog
+// slowApply describes how far the state machine is behind, for diagnostics. It returns nil unless the state machine is
+// far behind, or proposals were recently refused for that reason.
+func (b *backlog) slowApply() *diagnose.Backlog {
+	commands := b.unapplied() + b.waiting.Load()
+	long := b.unapplied() > 0 && b.timeFor(commands) > maxBacklog
 	if !long && !b.overloaded() {
 		return nil
 	}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -18,22 +20,22 @@ const writeGrace = 250 * time.Millisecond
 // the description of the snapshot and the number of bytes written; see muster.Node.Backup.
 func (n *Node) Backup(ctx context.Context, w io.Writer) (meta snapshot.Meta, size int64, err error) {
 	if n.callbacks.inApplier() {
-		return meta, 0, errInApplier
+		return meta, 0, outcome.ErrInApplier
 	}
+	// Without a read index, a member that is cut off would back up a state that lacks acknowledged commands.
 	index, err := n.ReadIndex(ctx)
 	if err != nil {
 		return meta, 0, err
 	}
-	if n.reportedComparison(n.live.view.Load()).Outvoted(n.cfg.Self.NodeID) {
-		const reason = "this member's state differs from that of the majority; back up another member"
-		return meta, 0, n.cfg.RefusedError(event.CodeStateDiffers, reason)
+	if err := n.cfg.Guard.Check(n.cfg.Self.NodeID); err != nil {
+		return meta, 0, n.cfg.RefusedError(event.CodeStateDiffers, err.Error()+"; back up another member")
 	}
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
 	snap, err := n.intactSnapshot(running, index)
 	if err == nil {
-		size, err = snap.WriteBackup(&contextWriter{running, w})
+		size, err = snap.Save(&contextWriter{running, w})
 	}
 	switch {
 	case err == nil:
@@ -41,9 +43,9 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (meta snapshot.Meta, siz
 	case ctx.Err() != nil:
 		err = ctx.Err()
 	case n.ctx.Err() != nil:
-		err = n.stoppedErr()
+		err = n.live.StoppedErr()
 	default:
-		n.suspectSnapshot(err)
+		n.scrubber.SuspectSnapshot(err)
 	}
 	return meta, 0, fmt.Errorf("back up the state at index %d: %w", index, err)
 }
@@ -56,15 +58,16 @@ func (n *Node) intactSnapshot(ctx context.Context, index uint64) (*snapshot.Snap
 		snap, err := n.awaitSnapshot(ctx, index, func(snap *snapshot.Snapshot, release func()) {
 			context.AfterFunc(ctx, release)
 			// Verify calls the state machine, so Close must wait for it.
-			n.spawn(func() { verified <- n.cfg.Disk.Snapshots.Verify(snap, snapshot.Until(ctx)) })
+			n.live.Go(func() { verified <- n.cfg.Disk.Snapshots.Verify(snap, snapshot.Until(ctx)) })
 		})
 		if err != nil {
 			return nil, err
 		}
-		fault, err := receive(ctx, n, verified)
-		if err = cmp.Or(err, fault); !n.suspectSnapshot(err) {
+		fault, err := live.Receive(ctx, n.live, verified)
+		if err = cmp.Or(err, fault); !n.scrubber.SuspectSnapshot(err) {
 			return snap, err
 		}
+		// The scrub now replaces the damaged snapshot by one with a higher index.
 		index = snap.Index + 1
 	}
 }

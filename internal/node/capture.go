@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
 )
 
-// capture is a goroutine that writes or hashes a captured state while the applier continues.
+// capture is a goroutine that writes or hashes a point-in-time view of the state machine, while the applier goes on
+// applying commands.
 type capture struct {
 	cancel context.CancelCauseFunc
 	done   chan struct{} // closed when the captured state is closed
@@ -22,54 +24,78 @@ func (c *capture) wait() error {
 	return c.err
 }
 
-// capturing reports whether a captured state is in use. Like all methods in this file, it is
-// called by the applier.
-func (n *Node) capturing() bool {
-	if n.capture == nil {
+// captures runs the goroutines that write or hash a point-in-time view of the state machine, one at a time. It
+// implements statehash.Captures, and is owned by the applier.
+type captures struct {
+	live    *live.State
+	machine statemachine.Capturer // nil if the state machine can't capture its state
+	last    *capture              // or nil
+}
+
+// Busy reports whether a point-in-time view of the state machine is still being written or hashed.
+func (cs *captures) Busy() bool {
+	if cs.last == nil {
 		return false
 	}
 	select {
-	case <-n.capture.done:
+	case <-cs.last.done:
 		return false
 	default:
 		return true
 	}
 }
 
-// useCaptured calls use in a new goroutine, and then closes state.
-func (n *Node) useCaptured(state statemachine.Captured, use func(context.Context) error) *capture {
-	ctx, cancel := context.WithCancelCause(n.ctx)
+// Wait waits until no point-in-time view of the state machine is being written or hashed.
+func (cs *captures) Wait() {
+	if cs.last != nil {
+		<-cs.last.done
+	}
+}
+
+// Use is like start, but stops the node if use fails.
+func (cs *captures) Use(state statemachine.Captured, use func() error) {
+	cs.start(state, func(context.Context) error {
+		if err := use(); err != nil {
+			cs.live.Stop(err)
+		}
+		return nil
+	})
+}
+
+// start calls use in a new goroutine, and then closes state.
+func (cs *captures) start(state statemachine.Captured, use func(context.Context) error) *capture {
+	ctx, cancel := context.WithCancelCause(cs.live.Context())
 	c := &capture{cancel: cancel, done: make(chan struct{})}
-	n.capture = c
-	n.spawn(func() {
+	cs.last = c
+	cs.live.Go(func() {
 		defer close(c.done)
 		defer cancel(nil)
 		if c.err = use(ctx); c.err != nil && ctx.Err() != nil {
 			c.err = context.Cause(ctx)
 		}
 		if err := state.Close(); err != nil {
-			n.fail(fmt.Errorf("state machine: close a captured state: %w", errors.Join(err, c.err)))
+			cs.live.Stop(fmt.Errorf("state machine: close a captured state: %w", errors.Join(err, c.err)))
 		}
 	})
 	return c
 }
 
-// captureCheckpoint implements member.Applier.Capture. The machine must be a Capturer.
-func (n *Node) captureCheckpoint(dir string) (wait func() error, err error) {
-	if n.capturing() {
+// checkpoint implements member.Applier.Capture. The machine must be a Capturer.
+func (cs *captures) checkpoint(dir string) (wait func() error, err error) {
+	if cs.Busy() {
 		return nil, member.ErrCaptureBusy
 	}
-	state, err := n.cfg.Disk.Machine.(statemachine.Capturer).Capture()
+	state, err := cs.machine.Capture()
 	if err != nil {
 		return nil, err
 	}
-	return n.useCaptured(state, func(ctx context.Context) error { return state.Checkpoint(ctx, dir) }).wait, nil
+	return cs.start(state, func(ctx context.Context) error { return state.Checkpoint(ctx, dir) }).wait, nil
 }
 
-// endCapture interrupts the use of a captured state and waits until the state is closed. It is
+// interrupt interrupts the use of a captured state and waits until the state is closed. It is
 // called before a received snapshot replaces the state.
-func (n *Node) endCapture() {
-	if c := n.capture; c != nil {
+func (cs *captures) interrupt() {
+	if c := cs.last; c != nil {
 		c.cancel(snapshot.ErrStale)
 		<-c.done
 	}

@@ -11,7 +11,9 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // changeOnce requests a membership or policy change once and waits for the reply.
@@ -28,9 +30,9 @@ func (n *Node) awaitReply(ctx context.Context, ask func(reply func(wire.ChangeRe
 		return wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeStopped, Reason: "the node has stopped"}
 	}
 	// The event loop has the request now, so without a reply its outcome is unknown.
-	r, err := receive(ctx, n, answer)
+	r, err := live.Receive(ctx, n.live, answer)
 	switch {
-	case errors.Is(err, ErrStopped):
+	case errors.Is(err, outcome.ErrStopped):
 		return wire.ChangeReply{Status: wire.ChangeUnknown, Code: event.CodeStopped, Reason: "the node has stopped"}
 	case err != nil:
 		return wire.ChangeReply{Status: wire.ChangeUnknown, Code: "timeout", Reason: "no answer in time"}
@@ -44,13 +46,14 @@ func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, err
 	if err := n.checkCaller(ctx); err != nil {
 		return wire.ChangeReply{}, err
 	}
+	// All attempts share one ID, so that a change whose reply was lost is not made a second time.
 	c.Request = rand.Text()
 	unknown := false
 	var last wire.ChangeReply
 	for {
-		if out := membershipErr(n.live.view.Load()); out != nil {
+		if out := membershipErr(n.live.View()); out != nil {
 			if unknown {
-				out = fmt.Errorf("%w: %w", ErrUnknownOutcome, out)
+				out = fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, out)
 			}
 			return last, out
 		}
@@ -69,14 +72,14 @@ func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, err
 		case <-time.After(n.cfg.Heartbeat):
 		case <-n.ctx.Done():
 			if unknown {
-				return last, fmt.Errorf("%w: %w", ErrUnknownOutcome, n.stoppedErr())
+				return last, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, n.live.StoppedErr())
 			}
-			return last, n.stoppedErr()
+			return last, n.live.StoppedErr()
 		case <-ctx.Done():
 			if unknown {
-				return last, fmt.Errorf("%w: %s: %w", ErrUnknownOutcome, last.Reason, ctx.Err())
+				return last, fmt.Errorf("%w: %s: %w", outcome.ErrUnknownOutcome, last.Reason, ctx.Err())
 			}
-			return last, fmt.Errorf("%w: %s: %w", ErrNotLeader, last.Reason, ctx.Err())
+			return last, fmt.Errorf("%w: %s: %w", outcome.ErrNotLeader, last.Reason, ctx.Err())
 		}
 	}
 }
@@ -90,17 +93,18 @@ func membershipErr(v *member.View) error {
 	case v.Stage == wire.Removed:
 		return member.ErrRemoved
 	}
-	return ErrNotMember
+	return outcome.ErrNotMember
 }
 
 // SetPolicy changes settings of the cluster's policy; see cluster.PolicyKeys.
 func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why string) error {
 	if _, ok := edits["join"]; ok {
 		// Invalid settings must not make the cluster require the feature.
-		if _, err := n.live.view.Load().Membership.Policy.Edited(edits); err != nil {
+		if _, err := n.live.View().Membership.Policy.Edited(edits); err != nil {
 			return n.cfg.RefusedError(event.CodeInvalid, err.Error())
 		}
-		if err := n.Require(ctx, wire.FeatureJoinPolicy); err != nil {
+		// The feature comes first, because a member of an earlier release would not enforce the setting.
+		if err := n.Features.Require(ctx, wire.FeatureJoinPolicy); err != nil {
 			return err
 		}
 	}
@@ -121,20 +125,16 @@ func (n *Node) Forecast(ctx context.Context, suppose string) (event.Forecast, er
 	case err != nil:
 		return event.Forecast{}, err
 	case errors.Is(a.err, replica.ErrNotLeader):
-		return event.Forecast{}, fmt.Errorf("%w: %w", ErrNotLeader, a.err)
+		return event.Forecast{}, fmt.Errorf("%w: %w", outcome.ErrNotLeader, a.err)
 	}
 	return a.f, a.err
-}
-
-func (n *Node) electionTimeout() time.Duration {
-	return time.Duration(n.cfg.ElectionTicks) * n.cfg.Heartbeat
 }
 
 // Remove removes the member with the given ID or alias, or cancels its announcement if
 // it has not joined yet; see muster.Node.Remove. With belowFloor, the cluster may have
 // fewer voters afterwards than the policy demands.
 func (n *Node) Remove(ctx context.Context, id cluster.NodeID, belowFloor bool) error {
-	if m, ok := n.live.view.Load().Membership.Known(id); ok {
+	if m, ok := n.live.View().Membership.Known(id); ok {
 		id = m.ID
 	}
 	step := wire.Step{Op: wire.OpRemove, Member: cluster.Member{ID: id}, BelowFloor: belowFloor}
@@ -145,7 +145,7 @@ func (n *Node) Remove(ctx context.Context, id cluster.NodeID, belowFloor bool) e
 	if err != nil || id != n.cfg.Self.NodeID {
 		return err
 	}
-	if !n.leads(n.live.view.Load()) {
+	if !n.leads(n.live.View()) {
 		n.call(func() { n.m.Left(reply.Index) })
 		return nil
 	}
@@ -154,7 +154,7 @@ func (n *Node) Remove(ctx context.Context, id cluster.NodeID, belowFloor bool) e
 	case <-n.ctx.Done():
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%w: the removal is decided, but not completed yet: %w", ErrUnknownOutcome, ctx.Err())
+		return fmt.Errorf("%w: the removal is decided, but not completed yet: %w", outcome.ErrUnknownOutcome, ctx.Err())
 	}
 }
 
@@ -180,14 +180,14 @@ func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []stri
 	return err
 }
 
-// changeMember makes a membership change with one step and returns its log index. It then
+// changeMember makes the membership change s and returns its log index. It then
 // waits until this node has applied the change, or until ctx ends.
 func (n *Node) changeMember(ctx context.Context, s wire.Step) (index uint64, err error) {
 	reply, err := n.Change(ctx, wire.Change{Steps: []wire.Step{s}, Why: "asked for"})
 	if err != nil {
 		return 0, err
 	}
-	_ = n.wait(ctx, func(v *member.View) bool { return v.Status.Applied >= reply.Index })
+	_ = n.live.Wait(ctx, func(v *member.View) bool { return v.Status.Applied >= reply.Index })
 	return reply.Index, nil
 }
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 )
@@ -26,15 +28,17 @@ const writeLimits = 4
 func (n *Node) end() {
 	<-n.ctx.Done()
 	cause := context.Cause(n.ctx)
+	// Closing gets a goroutine of its own, because a stalled disk can block it for ever.
 	closed := make(chan error, 1)
-	go n.runOwned(func() { closed <- n.closeAll(cause) })
+	go n.live.RunOwned(func() { closed <- n.closeAll(cause) })
 	err := n.awaitClosed(closed)
-	if !errors.Is(cause, errClosed) {
+	if !errors.Is(cause, live.ErrClosed) {
 		err = cause // errors of closing may be consequences of cause
 	}
-	if recorded := n.damage.stopErr.Load(); recorded != nil {
+	if recorded := n.stopErr.Load(); recorded != nil {
 		err = *recorded
 	}
+	// Store the error first: a program calls Err as soon as it sees the Stopped event, or Done is closed.
 	n.err.Store(&err)
 	defer n.setEnded()
 	if errors.Is(cause, errReplaced) {
@@ -42,6 +46,7 @@ func (n *Node) end() {
 	}
 	e := event.Stopped{Err: errorText(err)}
 	n.log.Info(e.Text(), "event", e.Kind())
+	// Calls of OnEvent must not overlap, so the last event is dropped if an earlier call is still blocked.
 	if n.cfg.OnEvent != nil && !n.callbacks.delivering.Load() {
 		n.cfg.OnEvent(e)
 	}
@@ -60,7 +65,8 @@ func (n *Node) awaitClosed(closed <-chan error) error {
 		}
 		took := time.Since(began)
 		if writing := n.writing.elapsed(); took >= limit && writing >= writeLimits*limit {
-			return fmt.Errorf("%w: a write to the log has not finished for %s", ErrStalled, event.Span(writing.Milliseconds()))
+			return fmt.Errorf("%w: a write to the log has not finished for %s",
+				outcome.ErrStalled, event.Span(writing.Milliseconds()))
 		}
 		switch span := event.Span(took.Milliseconds()); {
 		case took < closeLimits*limit:
@@ -69,57 +75,64 @@ func (n *Node) awaitClosed(closed <-chan error) error {
 		case n.callbacks.delivering.Load():
 			return fmt.Errorf("closing has not finished for %s, because Config.OnEvent has not returned", span)
 		case n.callbacks.applying.Load():
-			return fmt.Errorf("the state machine has not returned for %s: it is blocked, or %w", span, ErrStalled)
+			return fmt.Errorf("the state machine has not returned for %s: it is blocked, or %w", span, outcome.ErrStalled)
 		default:
-			return fmt.Errorf("%w: closing has not finished for %s", ErrStalled, span)
+			return fmt.Errorf("%w: closing has not finished for %s", outcome.ErrStalled, span)
 		}
 	}
 }
 
-// failRequests ends all proposals and reads with cause. left holds those that the event loop has
+// failRequests ends all proposals and reads with ErrStopped. left holds those that the event loop has
 // not taken.
-func (n *Node) failRequests(left inputs, cause error) {
+func (n *Node) failRequests(left inputs) {
+	stopped := n.live.StoppedErr()
+	// The event loop owns n.reading, and may still add waiters, which nobody would finish after the drain below.
 	<-n.loopEnded
+	// The member has never seen these commands, so they have certainly not happened.
 	for _, p := range left.proposals {
-		p.Finish(nil, stopped(cause))
+		p.Finish(nil, stopped)
 	}
 	for _, r := range left.reads {
-		r.finish(0, stopped(cause))
+		r.finish(0, stopped)
 	}
 	for _, r := range n.reading {
-		r.finish(0, stopped(cause))
+		r.finish(0, stopped)
 	}
+	// These commands may be in a log, and the other members can commit them without this node.
 	for _, p := range n.waiters.drain() {
-		p.Finish(nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, stopped(cause)))
+		p.Finish(nil, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, stopped))
 	}
 }
 
-// closeAll fails the remaining requests with cause, waits until all goroutines have ended, and
+// closeAll fails the remaining requests, waits until all goroutines have ended, and
 // closes all files.
 func (n *Node) closeAll(cause error) error {
+	// Close the inbox first. Each request is then refused by the inbox, returned here, or known to the event loop.
 	left := n.in.close()
-	n.wg.Go(func() { n.failRequests(left, cause) }) // at once, because a callback may wait for a request
-	_ = n.tr.Close()                                // ends all calls of the handler
-	n.wg.Wait()
+	n.live.Go(func() { n.failRequests(left) }) // at once, because a callback may wait for a request
+	_ = n.tr.Close()                           // ends all calls of the handler
+	// No file may be closed before this returns: the appender, the applier and the scrub still use them.
+	n.live.Join()
 	n.m.Close()
+	// An idle node, which only stands in while the data directory is repaired, has no files to close. They belong to
+	// the repair, or to the node that was started after it.
 	if n.idle {
 		return nil
 	}
-	if !errors.Is(cause, errClosed) {
-		n.damage.stopErr.Store(new(n.recordStop(cause)))
+	if !errors.Is(cause, live.ErrClosed) {
+		n.stopErr.Store(new(n.scrubber.RecordStop(cause)))
 	}
 	disk := n.cfg.Disk
-	errs := []error{disk.Machine.Close()}
-	if n.replay.refused {
-		errs = append(errs, n.discardReplayed())
-	}
-	n.saveHashes()
+	errs := []error{disk.Machine.Close(), n.hashes.Close()}
 	n.writing.start()
-	if hs := n.m.UnsavedHardState(); hs != nil && errors.Is(cause, errClosed) {
+	// The commit index only speeds up the next start. It is not written after a failure, which may be the log's.
+	if hs := n.m.UnsavedHardState(); hs != nil && errors.Is(cause, live.ErrClosed) {
 		errs = append(errs, disk.Log.Append([]raftlog.Batch{{HardState: hs}}))
 	}
 	logErr := disk.Log.Close()
-	if errs = append(errs, logErr); logErr == nil {
+	errs = append(errs, logErr)
+	// A repair trusts the recorded end of the log, so the end is recorded only once the log is synced.
+	if logErr == nil {
 		n.saveLogEnd(cause)
 	}
 	n.writing.stop()
@@ -131,9 +144,9 @@ func (n *Node) closeAll(cause error) error {
 // BeginClose stops the node like Close, but doesn't wait.
 func (n *Node) BeginClose() {
 	if n.callbacks.inApplier() {
-		n.replay.closedByMachine = true
+		n.hashes.NoteClosedByMachine()
 	}
-	n.cancel(errClosed)
+	n.live.Stop(live.ErrClosed)
 }
 
 // Close stops the node. It returns when all goroutines have ended and all files are synced and
@@ -142,7 +155,7 @@ func (n *Node) BeginClose() {
 func (n *Node) Close() error {
 	n.BeginClose()
 	<-n.Done()
-	if n.closed() {
+	if n.live.Closed() {
 		return n.Err()
 	}
 	return nil

@@ -16,7 +16,7 @@ type contact struct {
 
 // LastContact returns the time of the last contact with a leader; see muster.Node.LastContact.
 func (n *Node) LastContact() time.Time {
-	c := &n.live.contact
+	c := &n.contact
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if g := n.Glance(); g.Leader != 0 && g.Leader == g.Self && n.ctx.Err() == nil {
@@ -36,7 +36,7 @@ func (n *Node) noteContact(received []inbound, ticked bool) {
 	for _, in := range received {
 		found = found || slices.ContainsFunc(in.batch.Raft, fromLeader)
 	}
-	if c := &n.live.contact; found {
+	if c := &n.contact; found {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.at = time.Now()

@@ -1,39 +1,37 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"time"
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/wait"
 )
 
-func (n *Node) descriptors() *descriptors.Pool { return cmp.Or(n.cfg.Descriptors, descriptors.Process) }
-
 // reserveDescriptors keeps file descriptors for this node until it begins to stop. From then on a worker
 // no longer waits for a descriptor, so that the node can end.
-func (n *Node) reserveDescriptors() {
-	context.AfterFunc(n.ctx, n.descriptors().Join())
-	n.spawn(n.logDescriptors)
+func reserveDescriptors(node *live.State, pool *descriptors.Pool) {
+	context.AfterFunc(node.Context(), pool.Join())
+	node.Go(func() { logDescriptors(node, pool) })
 }
 
 // logDescriptors logs the beginning of each shortage of file descriptors, until the node ends.
-func (n *Node) logDescriptors() {
-	for short := false; wait.Sleep(n.ctx, 5*time.Second) == nil; {
-		reasons := n.whyDescriptors()
+func logDescriptors(node *live.State, pool *descriptors.Pool) {
+	for short := false; wait.Tick(node.Context(), 5*time.Second) == nil; {
+		reasons := whyDescriptors(pool)
 		if len(reasons) > 0 && !short {
-			n.log.Warn(reasons[0].Text)
+			node.Logger.Warn(reasons[0].Text)
 		}
 		short = len(reasons) > 0
 	}
 }
 
 // whyDescriptors returns a reason if the process is short of file descriptors.
-func (n *Node) whyDescriptors() (out []event.Reason) {
-	s := n.descriptors().Shortage()
+func whyDescriptors(pool *descriptors.Pool) (out []event.Reason) {
+	s := pool.Shortage()
 	switch {
 	case s.Exhausted:
 		out = append(out, diagnose.DescriptorsExhausted(s.Limit))

@@ -1,9 +1,11 @@
 package node
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/diagnose"
 )
 
 // source is a discovery provider with its last result.
@@ -20,26 +22,32 @@ func (n *Node) discover() {
 	for _, p := range n.cfg.Discovery {
 		s := &source{Provider: p}
 		n.sources = append(n.sources, s)
-		n.spawn(func() {
-			s.Find(n.ctx, n.cfg.Self.PeerAddr, func(addrs []string, err error) { n.handleDiscovery(s, addrs, err) })
+		n.live.Go(func() {
+			s.Find(n.ctx, n.cfg.Self.PeerAddr, func(addrs []string, err error) {
+				if s.record(n.cfg.Self.PeerAddr, addrs, err) {
+					n.log.Warn("discovery failed; trying again", "source", s.String(), "err", err)
+				}
+				if len(addrs) > 0 {
+					n.call(func() { n.m.Discovered(addrs) })
+				}
+			})
 		})
 	}
 }
 
-// handleDiscovery handles a result of a discovery provider. It logs err unless the
-// provider's previous error was identical.
-func (n *Node) handleDiscovery(s *source, addrs []string, err error) {
+// record stores a result of the provider, and reports whether err is a new error. self is this node's address.
+func (s *source) record(self string, addrs []string, err error) (newErr bool) {
 	s.mu.Lock()
-	news := err != nil && (s.err == nil || s.err.Error() != err.Error())
+	defer s.mu.Unlock()
+	newErr = err != nil && (s.err == nil || s.err.Error() != err.Error())
 	s.err = err
-	for _, a := range addrs {
-		s.found = s.found || a != n.cfg.Self.PeerAddr
-	}
-	s.mu.Unlock()
-	if news {
-		n.log.Warn("discovery failed; trying again", "source", s.String(), "err", err)
-	}
-	if len(addrs) > 0 {
-		n.call(func() { n.m.Discovered(addrs) })
-	}
+	s.found = s.found || slices.ContainsFunc(addrs, func(a string) bool { return a != self })
+	return newErr
+}
+
+// describe returns the provider's last result, for Why.
+func (s *source) describe() diagnose.Source {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return diagnose.Source{Name: s.String(), Found: s.found, Err: s.err}
 }

@@ -2,9 +2,12 @@ package node
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -12,73 +15,83 @@ import (
 // diskInterval is the time between two checks of the free space.
 const diskInterval = 5 * time.Second
 
-// watchDisk checks the free space regularly until the node ends.
-func (n *Node) watchDisk() {
-	n.checkDisk()
-	for wait.Sleep(n.ctx, diskInterval) == nil {
-		n.checkDisk()
+// diskMonitor reports a disk that is nearly full, and makes writes wait while the disk is full.
+type diskMonitor struct {
+	live    *live.State
+	space   func() (free, total int64, err error) // see Config.DiskSpace
+	room    *diskio.Room
+	machine statemachine.Waiter // nil if the state machine can't wait for room
+	emit    func(event.Event)
+
+	low atomic.Pointer[event.DiskSpace] // nil: there is enough free space
+}
+
+// watchSpace checks the free space for the directory dir regularly until the node ends.
+func (d *diskMonitor) watchSpace(dir string) {
+	d.checkSpace(dir)
+	for wait.Tick(d.live.Context(), diskInterval) == nil {
+		d.checkSpace(dir)
 	}
 }
 
-// checkDisk emits an event when the free space becomes low, and when it no longer is. Less than
+// checkSpace emits an event when the free space becomes low, and when it no longer is. Less than
 // 1 GiB is low, or less than 5% on a disk smaller than 20 GiB. An operator then has time to act
 // before the disk is full.
-func (n *Node) checkDisk() {
-	free, total, err := n.cfg.DiskSpace()
+func (d *diskMonitor) checkSpace(dir string) {
+	free, total, err := d.space()
 	if err != nil {
 		return // a write will fail if the disk is full
 	}
-	e := event.DiskSpace{Dir: n.cfg.Dir.Path(), Free: free, Total: total, Low: free < min(total/20, 1<<30)}
+	e := event.DiskSpace{Dir: dir, Free: free, Total: total, Low: free < min(total/20, 1<<30)}
 	var low *event.DiskSpace
 	if e.Low {
 		low = &e
 	}
-	if wasLow := n.diskLow.Swap(low) != nil; wasLow != e.Low {
-		n.emit(e)
+	if wasLow := d.low.Swap(low) != nil; wasLow != e.Low {
+		d.emit(e)
 	}
 }
 
 // waitWhenFull makes the log and the data directory wait while the disk is full. When the node
 // has to stop, all waits end, also those of the state machine.
-func (n *Node) waitWhenFull() {
-	machine, _ := n.cfg.Disk.Machine.(statemachine.Waiter)
-	context.AfterFunc(n.ctx, func() {
-		n.cfg.Room.Close()
-		if machine != nil {
-			machine.Interrupt()
+func (d *diskMonitor) waitWhenFull() {
+	context.AfterFunc(d.live.Context(), func() {
+		d.room.Close()
+		if d.machine != nil {
+			d.machine.Interrupt()
 		}
 	})
-	n.cfg.Room.Begin()
-	n.spawn(n.logDiskFull)
+	d.room.Begin()
+	d.live.Go(d.logFull)
 }
 
-// diskFull returns the error of a write that waits because the disk is full, or nil if no write
+// full returns the error of a write that waits because the disk is full, or nil if no write
 // waits.
-func (n *Node) diskFull() error {
-	if _, cause := n.cfg.Room.Full(); cause != nil {
+func (d *diskMonitor) full() error {
+	if _, cause := d.room.Full(); cause != nil {
 		return cause
 	}
-	if machine, ok := n.cfg.Disk.Machine.(statemachine.Waiter); ok {
-		return machine.WaitsForRoom()
+	if d.machine != nil {
+		return d.machine.WaitsForRoom()
 	}
 	return nil
 }
 
-// logDiskFull logs when writes begin to wait for space on the disk, and when they continue.
-func (n *Node) logDiskFull() {
+// logFull logs when writes begin to wait for space on the disk, and when they continue.
+func (d *diskMonitor) logFull() {
 	var was error
 	for {
-		changed, full := n.cfg.Room.Full()
+		changed, full := d.room.Full()
 		switch {
 		case full != nil:
-			n.log.Error("the disk is full: no writes until there is room", "err", full)
+			d.live.Logger.Error("the disk is full: no writes until there is room", "err", full)
 		case was != nil:
-			n.log.Info("there is room on the disk again: writes go on")
+			d.live.Logger.Info("there is room on the disk again: writes go on")
 		}
 		was = full
 		select {
 		case <-changed:
-		case <-n.ctx.Done():
+		case <-d.live.Context().Done():
 			return
 		}
 	}

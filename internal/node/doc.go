@@ -16,6 +16,9 @@
 // blocks a goroutine. Instead, [Node.Propose] returns ErrOverloaded while too many commands are
 // pending. If the disk or the state machine fails, the node stops; see [Node.Err].
 //
+// Work beside Raft has packages of its own: features, keyring, clocks, scrub and others below this one. They don't
+// know Node. Each gets the node's [live.State], and small interfaces for what else it needs; see parts.go.
+//
 // Package muster is the public API of this package. The simulator runs the same member.Member
 // without this package.
 package node

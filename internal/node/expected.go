@@ -27,12 +27,13 @@ func (n *Node) isOlderThan(peer wire.Hello) bool {
 	return peer.Age > 0 && (n.age()-time.Second).Milliseconds() > peer.Age
 }
 
-// askNameTimeout limits the call in expectedName. It must end before a single founder stops waiting.
+// askNameTimeout limits the request with which expectedName asks a peer whether its cluster lists this node. It must be
+// shorter than the time that a new node waits before it founds a cluster alone.
 const askNameTimeout = 400 * time.Millisecond
 
-// expectedName returns a value for peer.ToName, which members of release 0.3.0 don't send. It asks the peer
-// whether its cluster lists this node's name at this node's address. It returns this node's name if so, the
-// expected ID in place of a name if not, and "" if the peer doesn't respond.
+// expectedName finds out which member the peer meant to dial. It is needed for peers of release 0.3.0, which don't send
+// peer.ToName. It returns this node's name if the peer's cluster lists that name at this node's address. Otherwise it
+// returns the dialled member's ID as text, or "" if the peer doesn't respond.
 func (n *Node) expectedName(v *member.View, peer wire.Hello) string {
 	if known := n.expected.Load(); known != nil && known.NodeID == peer.To {
 		return known.Name

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
 )
 
 // handler implements transport.Handler. Its methods are called on goroutines of the transport.
@@ -16,14 +17,14 @@ type handler Node
 
 // Hello implements transport.Handler.
 func (x *handler) Hello() wire.Hello {
-	h := x.live.view.Load().Hello()
+	h := x.live.View().Hello()
 	h.Now, h.Age = x.cfg.Clock.Now().UnixMilli(), (*Node)(x).age().Milliseconds()
 	return h
 }
 
 // Check implements transport.Handler.
 func (x *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
-	n, v := (*Node)(x), x.live.view.Load()
+	n, v := (*Node)(x), x.live.View()
 	peer.Younger = n.isOlderThan(peer)
 	r := v.CheckPeer(peer, inbound)
 	if v.MustAskForName(peer, r) {
@@ -37,7 +38,7 @@ func (x *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 		n.call(func() { n.m.OtherClusterSeen(peer.Self, peer.ClusterID) })
 	}
 	if r == nil {
-		n.live.refusals.accepted(peer.Self.PeerAddr)
+		n.refusals.accepted(peer.Self.PeerAddr)
 	}
 	if r != nil && r.Code != wire.RefusedSelf && !r.Code.Temporary() {
 		n.peerRefused(peer.Self.NodeID, peer.Self.Name, peer.Self.PeerAddr, r, false)
@@ -47,7 +48,9 @@ func (x *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 
 // Messages implements transport.Handler.
 func (x *handler) Messages(peer wire.Hello, b *wire.Batch) error {
-	if r := x.live.view.Load().RecheckPeer(peer); r != nil {
+	// After the handshake, the peer may have turned out to be rolled back, or this member may have halted. Raft must
+	// not count the peer's votes and acknowledgements then.
+	if r := x.live.View().RecheckPeer(peer); r != nil {
 		return r
 	}
 	x.in.put(func(in *inputs) { in.batches = append(in.batches, inbound{peer.Self.NodeID, b}) })
@@ -77,11 +80,12 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 		return n.answerReach(peer)
 	}
 	if req.Hash != nil {
-		return n.answerHash(peer, *req.Hash)
+		return hashedNode{n}.respond(peer, *req.Hash)
 	}
+	// The buffer keeps the event loop from blocking if the peer has gone.
 	answer := make(chan wire.Response, 1)
 	if n.call(func() { n.m.Control(peer, req, func(r wire.Response) { answer <- r }) }) {
-		if r, err := receive(ctx, n, answer); err == nil {
+		if r, err := live.Receive(ctx, n.live, answer); err == nil {
 			return r
 		}
 	}
@@ -91,12 +95,12 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 // roundTrip calls Config.OnRoundTrip.
 func (n *Node) roundTrip(to cluster.NodeID, took time.Duration) {
 	if n.cfg.OnRoundTrip != nil {
-		n.runOwned(func() { n.cfg.OnRoundTrip(to, took) })
+		n.live.RunOwned(func() { n.cfg.OnRoundTrip(to, took) })
 	}
 }
 
 // peerName returns the name of a member, for transport.Config.PeerName.
-func (n *Node) peerName(id cluster.NodeID) string { return n.live.view.Load().Name(id) }
+func (n *Node) peerName(id cluster.NodeID) string { return n.live.View().Name(id) }
 
 // linkChanged passes an event on the connections to a peer to the member.
 func (n *Node) linkChanged(id cluster.NodeID, e wire.LinkEvent) {
@@ -127,7 +131,7 @@ func (n *Node) plainHello(peer wire.Hello) {
 // node, and false if this node refused the peer. An event is emitted unless the
 // refusal repeats the previous reason.
 func (n *Node) peerRefused(id cluster.NodeID, name, addr string, r *wire.Refusal, byPeer bool) {
-	if n.live.refusals.put(refusalKey{id, addr, byPeer}, name, r, time.Now()) {
+	if n.refusals.put(refusalKey{id, addr, byPeer}, name, r, time.Now()) {
 		n.emit(event.PeerRefused{Peer: id, Addr: addr, Code: string(r.Code), Reason: r.Reason, ByPeer: byPeer})
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // HandOver prepares the cluster for the stop of this node: it transfers leadership to
@@ -23,44 +24,44 @@ func (n *Node) HandOver(ctx context.Context) {
 	}
 	n.awaitPromotion(ctx)
 	var steps []wire.Step
-	for ctx.Err() == nil && n.leads(n.live.view.Load()) {
+	for ctx.Err() == nil && n.leads(n.live.View()) {
 		steps, _ = onLoop(ctx, n, n.m.StandDown) // empty if ctx has ended
 		reply := n.awaitReply(ctx, func(reply func(wire.ChangeReply)) { reply(n.m.TransferLeadership(0)) })
 		if reply.Status != wire.ChangeApplied {
 			n.log.Warn("leadership could not be handed over before stopping", "reason", reply.Reason)
 			return
 		}
-		try, cancel := context.WithTimeout(ctx, 2*n.electionTimeout())
+		try, cancel := context.WithTimeout(ctx, 2*n.live.ElectionTimeout)
 		// Wait for the new leader. If this node still leads after the timeout, try again.
-		_ = n.wait(try, func(v *member.View) bool { return v.Status.Leader != 0 && !n.leads(v) })
+		_ = n.live.Wait(try, func(v *member.View) bool { return v.Status.Leader != 0 && !n.leads(v) })
 		cancel()
 	}
 	n.standDown(ctx, steps)
 }
 
-// awaitPromotion waits while a connected learner is due to vote, for at most two election
-// timeouts. If this voter stopped first, the others might lack the quorum to promote it.
+// awaitPromotion delays the stop of this voter while a connected learner is about to be promoted, for at most two
+// election timeouts. If this voter stopped first, the others might lack the quorum for that promotion.
 func (n *Node) awaitPromotion(ctx context.Context) {
 	due := func() bool {
 		s := n.Status()
 		return s.Self.Role == cluster.Voter &&
 			slices.ContainsFunc(s.Members, func(m cluster.MemberStatus) bool { return m.DueToVote && m.Connected })
 	}
-	limit := 2 * n.electionTimeout()
+	limit := 2 * n.live.ElectionTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(deadline)/2) // leave time to transfer leadership
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	// A joint configuration still needs a quorum of the old voters. After an error the node stops anyway.
-	_ = n.wait(ctx, func(v *member.View) bool { return v.Status.Leader == 0 || !v.Status.Joint && !due() })
+	_ = n.live.Wait(ctx, func(v *member.View) bool { return v.Status.Leader == 0 || !v.Status.Joint && !due() })
 }
 
 // standDown makes a learner a voter in place of this node. steps is the change that this node
 // planned while it led; if it is empty, the leader plans the change. standDown takes at most
 // two election timeouts.
 func (n *Node) standDown(ctx context.Context, steps []wire.Step) {
-	v := n.live.view.Load()
+	v := n.live.View()
 	self, ok := v.Membership.Member(n.cfg.Self.NodeID)
 	spare := slices.ContainsFunc(v.Membership.Members, func(m cluster.Member) bool { return m.Role == cluster.Learner })
 	if ctx.Err() != nil || !v.InCluster() || !ok || self.Role != cluster.Voter || !spare {
@@ -69,9 +70,9 @@ func (n *Node) standDown(ctx context.Context, steps []wire.Step) {
 	if len(steps) == 0 {
 		steps = []wire.Step{{Op: wire.OpStandDown, Member: cluster.Member{ID: self.ID}}}
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*n.electionTimeout())
+	ctx, cancel := context.WithTimeout(ctx, 2*n.live.ElectionTimeout)
 	defer cancel()
-	if n.wait(ctx, func(v *member.View) bool { return v.Status.Leader != 0 }) != nil {
+	if n.live.Wait(ctx, func(v *member.View) bool { return v.Status.Leader != 0 }) != nil {
 		return
 	}
 	reply := n.changeOnce(ctx, wire.Change{Request: rand.Text(), Steps: steps, Why: "it stops"})
@@ -89,7 +90,7 @@ func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 	if err := n.checkCaller(ctx); err != nil {
 		return err
 	}
-	old := n.live.view.Load().Status.Leader
+	old := n.live.View().Status.Leader
 	if to != 0 && old == to {
 		return nil
 	}
@@ -100,28 +101,28 @@ func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 	for retry := false; ; retry = true {
 		try, cancel := ctx, context.CancelFunc(func() {})
 		if retry { // the old leader may have stepped down, and then Change would wait for a new one
-			try, cancel = context.WithTimeout(ctx, 2*n.electionTimeout())
+			try, cancel = context.WithTimeout(ctx, 2*n.live.ElectionTimeout)
 		}
 		_, err := n.Change(try, wire.Change{Steps: []wire.Step{{Op: wire.OpTransfer, Member: cluster.Member{ID: to}}}, Why: "asked for"})
 		cancel()
 		if err != nil && !(retry && to == 0 && n.lostLeadership(old)) {
-			if retry && ctx.Err() != nil && !errors.Is(err, ErrUnknownOutcome) { // the earlier request may still succeed
-				err = fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+			if retry && ctx.Err() != nil && !errors.Is(err, outcome.ErrUnknownOutcome) { // the earlier request may still succeed
+				err = fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, err)
 			}
 			return err
 		}
-		try, cancel = context.WithTimeout(ctx, 2*n.electionTimeout())
-		err = n.wait(try, moved)
+		try, cancel = context.WithTimeout(ctx, 2*n.live.ElectionTimeout)
+		err = n.live.Wait(try, moved)
 		cancel()
 		switch {
 		case err == nil:
 			return nil
 		case ctx.Err() != nil:
-			return fmt.Errorf("%w: leadership has not moved yet: %w", ErrUnknownOutcome, err)
+			return fmt.Errorf("%w: leadership has not moved yet: %w", outcome.ErrUnknownOutcome, err)
 		case try.Err() == nil:
 			return err
 		case to == 0 && n.lostLeadership(old):
-			return fmt.Errorf("%w: this member has stopped leading, and nobody else leads yet", ErrUnknownOutcome)
+			return fmt.Errorf("%w: this member has stopped leading, and nobody else leads yet", outcome.ErrUnknownOutcome)
 		}
 	}
 }
@@ -129,7 +130,7 @@ func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 // lostLeadership reports whether this node was the leader and now knows no leader, so
 // that it has no leadership to transfer. The argument is the previous leader's ID.
 func (n *Node) lostLeadership(old cluster.NodeID) bool {
-	return old == n.cfg.Self.NodeID && n.live.view.Load().Status.Leader == 0
+	return old == n.cfg.Self.NodeID && n.live.View().Status.Leader == 0
 }
 
 // leads reports whether this node leads a cluster with other voters.

@@ -4,7 +4,9 @@ import (
 	"context"
 	"sync"
 
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // termKey is the key under which a context holds the term that its proposals are limited to.
@@ -14,11 +16,11 @@ type termKey struct{ node *Node }
 // Lead calls work once in each term in which this node leads; see muster.Node.Lead.
 func (n *Node) Lead(ctx context.Context, work func(ctx context.Context, term uint64)) error {
 	if n.callbacks.inApplier() {
-		return errInApplier
+		return outcome.ErrInApplier
 	}
 	var last, term uint64
 	for {
-		if err := n.wait(ctx, func(v *member.View) bool { term = ledTerm(v); return term > last }); err != nil {
+		if err := n.live.Wait(ctx, func(v *member.View) bool { term = live.LedTerm(v); return term > last }); err != nil {
 			return err
 		}
 		n.leadTerm(ctx, term, work)
@@ -26,22 +28,16 @@ func (n *Node) Lead(ctx context.Context, work func(ctx context.Context, term uin
 	}
 }
 
-// ledTerm returns the term in which the node leads, or 0.
-func ledTerm(v *member.View) uint64 {
-	if v.Status.Leader == 0 || v.Status.Leader != v.Status.Self.ID {
-		return 0
-	}
-	return v.Status.Term
-}
-
 func (n *Node) leadTerm(ctx context.Context, term uint64, work func(context.Context, uint64)) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
+	// The context ends a moment after the term. So it also carries the term: otherwise a command that work proposes
+	// in that moment would be forwarded to the next leader.
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, termKey{n}, term))
 	defer cancel()
 	watching.Go(func() {
 		defer cancel()
-		_ = n.wait(ctx, func(v *member.View) bool { return ledTerm(v) != term }) // an error ends the work too
+		_ = n.live.Wait(ctx, func(v *member.View) bool { return live.LedTerm(v) != term }) // an error ends the work too
 	})
 	// A new leader may not have applied all that its predecessor has committed. Work that
 	// began earlier would decide from an old state. A leader's read fails only if the term or

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	goruntime "runtime"
 	"time"
+
+	"github.com/musterhq/muster/internal/node/live"
 )
 
 // loop runs the event loop until the node ends. It never waits for the network, the appender
@@ -31,6 +33,8 @@ func (n *Node) loop() {
 			}
 		}
 		in := n.in.take()
+		// Functions run before the proposals and reads of the same batch. So a cancellation can overtake its request;
+		// cancelProposal and cancelRead leave a mark for that case.
 		for _, f := range in.funcs {
 			f()
 		}
@@ -44,14 +48,16 @@ func (n *Node) loop() {
 		n.read(in.reads)
 		n.in.recycle(in)
 		n.m.Drive()
-		n.previewCommit()
+		// The next three calls must follow Drive, which passes new entries to the preview. Before it, the preview may
+		// hold an overwritten entry at a committed index, and they would take that entry for committed.
+		n.preview.advanceCommit(n.m.HeldSnapshot())
 		n.finishCommits()
-		n.commitKeyrings()
-		n.recordConfirmedReads()
+		n.preview.commitKeyrings()
+		n.tracer.recordConfirmedReads(n.m, n.reading)
 		if ticked {
 			n.m.AfterTick()
-			n.admitAtTick()
-			n.checkApplier()
+			n.backlog.admitAtTick()
+			n.callbacks.checkApplier()
 		}
 	}
 }
@@ -63,7 +69,7 @@ func (n *Node) recoverLogPanic() {
 		return
 	}
 	if recover() != nil {
-		n.fail(fmt.Errorf("read the log: %w", n.m.LogError()))
+		n.live.Stop(fmt.Errorf("read the log: %w", n.m.LogError()))
 	}
 }
 
@@ -87,30 +93,12 @@ func onLoop[T any](ctx context.Context, n *Node, work func() T) (T, error) {
 	if err := ctx.Err(); err != nil {
 		return none, err
 	}
+	// The buffer keeps the event loop from blocking if the caller has given up.
 	out := make(chan T, 1)
 	if !n.call(func() { out <- work() }) {
-		return none, n.stoppedErr()
+		return none, n.live.StoppedErr()
 	}
-	return receive(ctx, n, out)
-}
-
-// receive returns the next value from c, or an error if ctx or the node ends first.
-func receive[T any](ctx context.Context, n *Node, c <-chan T) (v T, err error) {
-	select {
-	case v = <-c:
-		return v, nil
-	case <-ctx.Done():
-		err = ctx.Err()
-	case <-n.ctx.Done():
-		err = n.stoppedErr()
-	}
-	// A reply that arrived at the same time is preferred: it tells the caller the outcome.
-	select {
-	case v = <-c:
-		return v, nil
-	default:
-		return v, err
-	}
+	return live.Receive(ctx, n.live, out)
 }
 
 // Alive returns nil as soon as the event loop has responded.

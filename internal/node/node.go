@@ -1,9 +1,8 @@
 package node
 
 import (
+	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -18,13 +17,21 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/clocks"
+	"github.com/musterhq/muster/internal/node/features"
+	"github.com/musterhq/muster/internal/node/keyring"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/scrub"
+	"github.com/musterhq/muster/internal/node/statehash"
+	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/diskio"
@@ -41,10 +48,11 @@ type Config struct {
 	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes
 	Room            *diskio.Room                          // makes writes wait while the disk is full
 	MaxCommandBytes int
-	HashInterval    time.Duration // between two comparisons of the states; 0 or less: no comparison
+	HashInterval    time.Duration  // between two comparisons of the states; 0 or less: no comparison
+	Guard           *compare.Guard // nil unless the server compares the members itself
 
 	Dir           *datadir.Dir    // owned
-	Journal       *damage.Journal // of Dir
+	Repairs       *damage.Tracker // of Dir
 	ScrubInterval time.Duration   // between two passes of the scrub; 0 or less: no scrub
 
 	Network         transport.Network
@@ -73,75 +81,91 @@ type Config struct {
 
 // Node is a running node.
 type Node struct {
+	// The parts that package muster calls directly.
+	Features *features.Gate
+	Keyring  *keyring.Keeper
+	TLSMove  *keyring.TLSMove
+	Clocks   *clocks.Monitor
+
 	cfg Config
 	log *slog.Logger
 	tr  *transport.Transport
 	m   *member.Member // owned by the event loop
 
-	in      *inbox
-	appends *queue[member.AppendJob]
-	applies *queue[member.ApplyJob]
-	waiters waiters
-	pending atomic.Int64     // approximate size of all commands in calls of Propose, in bytes
-	reading map[uint64]*read // by token; owned by the event loop
-	backlog backlog
-	preview preview
-	capture *capture // the last one, or nil; owned by the applier
-	hashes  hashes
-	replay  replay
+	in       *inbox
+	appends  *queue[member.AppendJob]
+	applies  *queue[member.ApplyJob]
+	waiters  waiters
+	pending  atomic.Int64     // approximate size of all commands in calls of Propose, in bytes
+	reading  map[uint64]*read // by token; owned by the event loop
+	backlog  backlog
+	preview  preview
+	captures captures
+	hashes   *statehash.Hashes
 
 	// Finished proposals and reads, for reuse. Each node has its own pools, because a channel
 	// that was made in a testing/synctest bubble can't be used outside it.
 	spareProposals, spareReads sync.Pool
 
-	live    live
-	sources []*source
-	streams streams
-	diskLow atomic.Pointer[event.DiskSpace] // nil: there is enough free space
-	writing stopwatch                       // runs while the log is written
-	ticked  stopwatch                       // restarted at each tick of the event loop
-	events  *queue[event.Event]
-	clocks  clocks
-	damage  damageState
-	idle    bool // see StartIdle
+	overrides setting.Overrides // used only by the event loop
 
-	keyringWaits atomic.Pointer[event.Reason]  // why the node can't use the cluster's authority yet, or nil
-	tlsWaits     atomic.Pointer[event.Reason]  // why the move to TLS has not ended, or nil
-	expected     atomic.Pointer[wire.Identity] // the ID and the name that expectedName has found last, or nil
+	live     *live.State
+	refusals refusals
+	contact  contact
+	sources  []*source
+	streams  streams
+	disk     diskMonitor
+	tracer   tracer
+	writing  stopwatch // runs while the log is written
+	ticked   stopwatch // restarted at each tick of the event loop
+	events   *queue[event.Event]
+	scrubber *scrub.Scrubber
+	idle     bool // see StartIdle
 
-	ctx      context.Context // ends when the node has to stop; its cause says why
-	cancel   context.CancelCauseFunc
-	wg       sync.WaitGroup  // all goroutines of the node except end
+	expected atomic.Pointer[wire.Identity] // the ID and the name that expectedName has found last, or nil
+
+	ctx      context.Context // live.Context()
 	ended    context.Context // ends when the node has ended; see end
 	setEnded context.CancelFunc
 	err      atomic.Pointer[error] // set before the Stopped event; see Err
+	stopErr  atomic.Pointer[error] // result of scrubber.RecordStop
 
-	commandClock commandClock
-	callbacks    callbacks
-	loopEnded    chan struct{} // closed when the event loop has returned
+	callbacks callbacks
+	loopEnded chan struct{} // closed when the event loop has returned
 }
 
 // newNode returns a node that has no member yet, and no goroutines.
 func newNode(cfg Config) *Node {
 	n := &Node{
-		cfg: cfg, log: cfg.Logger.With("node", cfg.Self.Name),
-		in: newInbox(), appends: newQueue[member.AppendJob](), applies: newQueue[member.ApplyJob](), events: newQueue[event.Event](),
-		reading: map[uint64]*read{}, loopEnded: make(chan struct{}),
+		cfg:       cfg,
+		log:       cfg.Logger.With("node", cfg.Self.Name),
+		in:        newInbox(),
+		appends:   newQueue[member.AppendJob](),
+		applies:   newQueue[member.ApplyJob](),
+		events:    newQueue[event.Event](),
+		reading:   map[uint64]*read{},
+		loopEnded: make(chan struct{}),
 	}
-	n.backlog.limit.Store(minLimit)
-	n.replay.changed = make(chan struct{}, 1)
-	n.hashes.rounds = map[uint64]*round{}
+	n.live = live.New(live.Config{
+		Self:            cfg.Self.NodeID,
+		Logger:          n.log,
+		Heartbeat:       cfg.Heartbeat,
+		ElectionTimeout: time.Duration(cfg.ElectionTicks) * cfg.Heartbeat,
+	})
+	n.ctx = n.live.Context()
+	n.cfg.Guard = cmp.Or(cfg.Guard, compare.NewGuard())
+	n.cfg.IsWrong = n.cfg.Guard.IsWrong
+	n.hashes = newHashes(n)
 	n.cfg.Config.Logger = func(text string) { n.log.Debug("raft: " + text) } // events report what matters to operators
 	n.cfg.Discovers = len(cfg.Discovery) > 0
-	n.clocks.last = map[cluster.NodeID]skew{}
-	n.live.changed = make(chan struct{})
+	n.cfg.Descriptors = cmp.Or(cfg.Descriptors, descriptors.Process)
 	n.streams.sending, n.streams.failed = map[cluster.NodeID]progress{}, map[cluster.NodeID]failure{}
 	if cfg.SnapshotRate > 0 {
 		n.streams.limit = rate.NewLimiter(rate.Limit(cfg.SnapshotRate), int(min(cfg.SnapshotRate, 1<<20)))
 	}
-	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.ended, n.setEnded = context.WithCancel(context.Background())
-	n.callbacks.alarm.Store(n.newAlarm())
+	n.callbacks.ended = n.ended
+	n.callbacks.alarm.Store(n.callbacks.newAlarm())
 	n.tr = transport.New(transport.Config{
 		Network:        cfg.Network,
 		Keyring:        cfg.Keyring,
@@ -155,11 +179,10 @@ func newNode(cfg Config) *Node {
 		OnTLSFailure:   n.tlsFailed,
 		OnPlainHello:   n.plainHello,
 		OnLink:         n.linkChanged,
-		RedialInterval: replica.FailoverStep(n.electionTimeout()),
-		RedialTime:     2 * n.electionTimeout(), // raft's leader steps down after that at the latest
+		RedialInterval: replica.FailoverStep(n.live.ElectionTimeout),
+		RedialTime:     2 * n.live.ElectionTimeout, // raft's leader steps down after that at the latest
 	})
-	n.damage.suspect = make(chan struct{}, 1)
-	n.damage.inherited.Store(cfg.Journal.Record().Pending())
+	n.connectParts()
 	return n
 }
 
@@ -168,62 +191,48 @@ func newNode(cfg Config) *Node {
 func Start(cfg Config) (*Node, error) {
 	n := newNode(cfg)
 	n.cfg.Surroundings = n.surroundings
+	n.Clocks.Machine, _ = cfg.Disk.Machine.(statemachine.Timekeeper)
 	m, err := member.New(n.cfg.Config, (*runtime)(n))
 	if err != nil {
-		n.cancel(err)
-		return nil, n.recordStop(err)
+		n.live.Stop(err)
+		return nil, n.scrubber.RecordStop(err)
 	}
 	n.m = m
-	n.reserveDescriptors()
-	a := &member.Applier{Self: cfg.Self.NodeID, Machine: cfg.Disk.Machine, Snapshots: cfg.Disk.Snapshots, TakeWaiter: n.waiters.takeWaiter}
-	if _, ok := a.Machine.(statemachine.Capturer); ok {
-		a.Capture = n.captureCheckpoint
+	reserveDescriptors(n.live, n.cfg.Descriptors)
+	a := &member.Applier{
+		Self:       cfg.Self.NodeID,
+		Machine:    cfg.Disk.Machine,
+		Snapshots:  cfg.Disk.Snapshots,
+		TakeWaiter: n.waiters.takeWaiter,
 	}
-	n.recordIndexes(a)
-	n.waitWhenFull() // before any goroutine writes; otherwise a full disk would stop the node
-	n.discover()     // before the transport starts: requests of peers read n.sources
+	if n.captures.machine != nil {
+		a.Capture = n.captures.checkpoint
+	}
+	n.tracer.recordIndexes(a)
+	n.disk.waitWhenFull() // before any goroutine writes; otherwise a full disk would stop the node
+	n.discover()          // before the transport starts: requests of peers read n.sources
 	n.tr.Start()
-	n.spawn(n.loop)
-	n.spawn(n.appender)
-	n.spawn(func() { n.applier(a) })
-	n.spawn(n.deliverEvents)
-	if n.hashesState() {
-		n.spawn(n.keepHashesSaved)
-		n.spawn(n.compareStates)
+	n.live.Go(n.loop)
+	n.live.Go(n.appender)
+	n.live.Go(func() { n.applier(a) })
+	n.live.Go(n.deliverEvents)
+	n.live.Go(func() { n.cfg.Guard.Run(n.ctx, n, n.live.ElectionTimeout, n.log) })
+	if n.hashes.Enabled() {
+		n.live.Go(func() { n.hashes.KeepSaved(n.ctx, cfg.Heartbeat) })
+		n.live.Go(func() { n.hashes.Run(n.ctx) })
 	}
-	n.watchClock()
-	n.spawn(n.compareClocks)
+	n.Clocks.Start()
 	if cfg.Keyring != nil {
-		n.spawn(n.followKeyring)
-		n.spawn(n.createAuthority)
+		n.Keyring.Start()
 	}
 	if cfg.RecordsPeerMode {
-		n.spawn(n.recordPeerMode)
+		n.live.Go(n.TLSMove.Run)
 	}
-	n.spawn(n.watchDisk)
-	n.watchDamage()
-	go n.runOwned(n.end)
+	n.live.Go(func() { n.disk.watchSpace(cfg.Dir.Path()) })
+	n.scrubber.Start()
+	go n.live.RunOwned(n.end)
 	return n, nil
 }
-
-// errClosed is the cause of n.ctx after Close.
-var errClosed = errors.New("closed")
-
-// closed reports whether the node stops because of Close.
-func (n *Node) closed() bool { return errors.Is(context.Cause(n.ctx), errClosed) }
-
-// fail stops the node because of err. Only the first call has an effect.
-func (n *Node) fail(err error) { n.cancel(err) }
-
-// stopped returns the error for callers after the node has ended because of cause.
-func stopped(cause error) error {
-	if cause == nil || errors.Is(cause, errClosed) {
-		return ErrStopped
-	}
-	return fmt.Errorf("%w: %w", ErrStopped, cause)
-}
-
-func (n *Node) stoppedErr() error { return stopped(context.Cause(n.ctx)) }
 
 // Done returns a channel that is closed when the node has ended.
 func (n *Node) Done() <-chan struct{} { return n.ended.Done() }

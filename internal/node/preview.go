@@ -9,6 +9,9 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/outcome"
+	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -16,6 +19,10 @@ import (
 
 // preview is what the node knows about the entries of its log that are not applied.
 type preview struct {
+	live       *live.State
+	machine    statemachine.Previewer // nil if the state machine has no previews
+	hasKeyring bool                   // the node has a token
+
 	incomplete atomic.Bool                      // the log could not be read at the start
 	committed  atomic.Uint64                    // see cluster.Glance.Previewed
 	keyring    atomic.Pointer[committedKeyring] // the newest change of the keyring that took effect at its commit, or nil
@@ -46,40 +53,43 @@ type committedKeyring struct {
 	generation uint64
 }
 
-// ReadAhead waits until everything that was committed before the call is applied or previewed; see
-// muster.Node.ReadAhead.
+// ReadAhead waits until every command that was committed before the call is either applied, or was shown to the state
+// machine in advance (see [statemachine.Previewer]); see muster.Node.ReadAhead.
 func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
+	// If some unapplied commands could not be shown to the state machine in advance, the read must wait until they are
+	// applied.
 	return n.awaitRead(ctx, !n.preview.incomplete.Load())
 }
 
-// previewStored previews the entries that an earlier process has left in the log. snapshot is the index up to which
+// addStored previews the entries that an earlier process has left in the log. snapshot is the index up to which
 // the membership is known, and opened the index up to which the state machine contains the entries.
-func (n *Node) previewStored(snapshot, opened uint64) {
-	log, after := n.cfg.Disk.Log, max(snapshot, opened)
-	n.preview.opened = opened
-	if n.cfg.Keyring != nil {
+func (p *preview) addStored(log *raftlog.Log, snapshot, opened uint64) {
+	after := max(snapshot, opened)
+	p.opened = opened
+	if p.hasKeyring {
+		// The trust record is part of the membership, which is replayed from the snapshot even if the state machine
+		// is ahead.
 		after = snapshot
-	} else if _, previews := n.cfg.Disk.Machine.(statemachine.Previewer); !previews {
+	} else if p.machine == nil {
 		return
 	}
 	for next := after + 1; next <= log.LastIndex(); {
 		entries, err := log.Entries(next, log.LastIndex()+1, 1<<20)
 		if err != nil { // the node reports the error when raft needs the entry
-			n.preview.incomplete.Store(true)
-			n.previewGap(next, log.LastIndex())
+			p.incomplete.Store(true)
+			p.addGap(next, log.LastIndex())
 			return
 		}
-		n.previewEntries(next, entries)
+		p.addEntries(next, entries)
 		next += uint64(len(entries))
 	}
 }
 
-// previewEntries records that entries have replaced the log from the index first on, and passes their commands to the
+// addEntries records that entries have replaced the log from the index first on, and passes their commands to the
 // state machine. It is called on the event loop.
-func (n *Node) previewEntries(first uint64, entries []*raftpb.Entry) {
-	p := &n.preview
+func (p *preview) addEntries(first uint64, entries []*raftpb.Entry) {
+	// Forget the overwritten entries first. Otherwise they would count as committed when their replacements are.
 	p.dropFrom(first)
-	machine, previews := n.cfg.Disk.Machine.(statemachine.Previewer)
 	for _, e := range entries {
 		index, data := e.GetIndex(), e.GetData()
 		if e.GetType() != raftpb.EntryNormal {
@@ -92,16 +102,16 @@ func (n *Node) previewEntries(first uint64, entries []*raftpb.Entry) {
 			continue
 		}
 		_ = wire.ReadCommands(data, func(id wire.RequestID, cmd []byte) { // the applier reports a corrupt entry
-			if c := p.commits[id.Seq]; c != nil && id.Origin == n.cfg.Self.NodeID {
+			if c := p.commits[id.Seq]; c != nil && id.Origin == p.live.Self {
 				c.index = index
 			}
-			if previews && index > p.opened {
+			if p.machine != nil && index > p.opened {
 				p.commands = append(p.commands, statemachine.Entry{Index: index, Term: e.GetTerm(), Command: cmd})
 			}
 		})
 	}
-	if previews {
-		machine.Preview(first, p.commands)
+	if p.machine != nil {
+		p.machine.Preview(first, p.commands)
 		clear(p.commands)
 		p.commands = p.commands[:0]
 	}
@@ -117,29 +127,30 @@ func (p *preview) dropFrom(index uint64) {
 	}
 }
 
-// previewSnapshot records that a received snapshot replaces the whole log, including entries below the snapshot's
+// addSnapshot records that a received snapshot replaces the whole log, including entries below the snapshot's
 // index that were never committed.
-func (n *Node) previewSnapshot(index uint64) {
-	n.preview.snapshot = index
-	n.preview.dropFrom(0)
-	n.previewGap(0, index)
-	n.previewEntries(index+1, nil)
+func (p *preview) addSnapshot(index uint64) {
+	p.snapshot = index
+	p.dropFrom(0)
+	p.addGap(0, index)
+	p.addEntries(index+1, nil)
 }
 
-// previewGap calls [statemachine.Previewer.PreviewGap], if the state machine has that method.
-func (n *Node) previewGap(first, last uint64) {
-	if machine, ok := n.cfg.Disk.Machine.(statemachine.Previewer); ok {
-		machine.PreviewGap(first, last)
+// addGap calls [statemachine.Previewer.PreviewGap], if the state machine has that method.
+func (p *preview) addGap(first, last uint64) {
+	if p.machine != nil {
+		p.machine.PreviewGap(first, last)
 	}
 }
 
-// previewCommit updates cluster.Glance.Previewed. It must run after new entries were previewed: the commit index
-// rises before that, while the state machine's preview may still have commands that the leader has overwritten.
-func (n *Node) previewCommit() {
-	committed := n.live.committed.Load()
-	n.preview.committed.Store(committed)
-	if held := n.m.HeldSnapshot(); held > committed { // the log gets no entries until the applier is idle
-		n.previewGap(committed+1, held)
+// advanceCommit publishes the commit index as cluster.Glance.Previewed. It must run after new entries were shown to the
+// state machine (see [statemachine.Previewer]). Otherwise commands that were shown earlier, and that the leader has
+// since overwritten, would seem committed. held is the index of a received snapshot that waits for the applier, or 0.
+func (p *preview) advanceCommit(held uint64) {
+	committed := p.live.Committed.Load()
+	p.committed.Store(committed)
+	if held > committed { // the log gets no entries until the applier is idle
+		p.addGap(committed+1, held)
 	}
 }
 
@@ -157,16 +168,16 @@ func (p *preview) expectCommit(seq uint64) {
 }
 
 // awaitsSnapshot reports whether a received snapshot is not installed yet.
-func (n *Node) awaitsSnapshot() bool { return n.live.applied.Load() < n.preview.snapshot }
+func (p *preview) awaitsSnapshot() bool { return p.live.Applied.Load() < p.snapshot }
 
-// finishCommits finishes the calls of Commit whose commands are committed. It can't leave that to the applier's queue,
-// because raft limits the size of that queue. It is called on the event loop, after previewEntries has got the log up
-// to the commit index.
+// finishCommits wakes the callers of Commit whose commands are now committed. It doesn't wait until raft hands out
+// these entries to be applied, because raft holds entries back while the state machine is behind. It is called on the
+// event loop, after addEntries has got the log up to the commit index.
 func (n *Node) finishCommits() {
-	if n.awaitsSnapshot() {
+	if n.preview.awaitsSnapshot() {
 		return // the callers could not predict the state at their commands
 	}
-	committed, st := n.live.committed.Load(), &n.live.view.Load().Status
+	committed, st := n.live.Committed.Load(), &n.live.View().Status
 	for seq, c := range n.preview.commits {
 		var err error
 		switch {
@@ -174,7 +185,8 @@ func (n *Node) finishCommits() {
 		case c.index != 0 && c.index <= committed:
 		case c.index == 0 && c.term != 0 && c.term != st.Term:
 			// The command may have been lost with its leader, and the replica would find that out only by applying the log.
-			if err = ErrUnknownOutcome; n.m.CancelProposal(seq) {
+			err = outcome.ErrUnknownOutcome
+			if n.m.CancelProposal(seq) {
 				err = errRejected
 			}
 		default:
@@ -190,15 +202,15 @@ func (n *Node) finishCommits() {
 	}
 }
 
-// commitKeyrings makes the committed changes of the keyring available to adoptKeyring, so that the revocation of a
+// commitKeyrings makes the committed changes of the keyring available to keyring.Keeper, so that the revocation of a
 // certificate doesn't wait for the applier. It is called on the event loop, while the view is up to date.
-func (n *Node) commitKeyrings() {
-	p, applied := &n.preview, n.live.applied.Load()
-	if n.awaitsSnapshot() {
+func (p *preview) commitKeyrings() {
+	applied := p.live.Applied.Load()
+	if p.awaitsSnapshot() {
 		return // the snapshot may contain another change with the same version
 	}
-	for ; len(p.keyrings) > 0 && p.keyrings[0].index <= n.live.committed.Load(); p.keyrings = slices.Delete(p.keyrings, 0, 1) {
-		m := p.withCommittedKeyring(n.live.view.Load().Membership)
+	for ; len(p.keyrings) > 0 && p.keyrings[0].index <= p.live.Committed.Load(); p.keyrings = slices.Delete(p.keyrings, 0, 1) {
+		m := p.withCommittedKeyring(p.live.View().Membership)
 		if k := p.keyrings[0]; k.index > applied && k.Version == m.KeyringVersion+1 { // the replica accepts a change on the same condition
 			p.keyring.Store(&committedKeyring{k.KeyringUpdate, m.Generation})
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -50,67 +51,103 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 // muster.Node.Commit.
 func (n *Node) Commit(ctx context.Context, cmd []byte) (uint64, error) {
 	if n.callbacks.inApplier() { // the call would not block the applier, so no alarm would reveal it
-		return 0, errInApplier
+		return 0, outcome.ErrInApplier
 	}
 	result, err := n.replicate(ctx, cmd, true)
 	index, _ := result.(uint64)
 	return index, err
 }
 
-// replicate implements Propose, and Commit if early is true.
-func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemachine.Result, error) {
+// CommitAll is like Commit for several commands; see muster.Node.CommitAll.
+func (n *Node) CommitAll(ctx context.Context, cmds [][]byte) (last uint64, err error) {
+	if n.callbacks.inApplier() {
+		return 0, outcome.ErrInApplier
+	}
+	term, _ := ctx.Value(termKey{n}).(uint64)
+	ps := make([]*proposal, len(cmds))
+	for i, cmd := range cmds {
+		if err := n.checkCommand(ctx, cmd); err != nil {
+			return 0, err
+		}
+		ps[i] = &proposal{cmd: cmd, term: term, early: true, done: make(chan struct{}, 1)}
+		ps[i].uncommitted.Store(true)
+	}
+	n.backlog.uncommitted.Add(int64(len(ps)))
+	defer func() {
+		for _, p := range ps {
+			n.uncount(p)
+		}
+	}()
+	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, ps...) }) {
+		return 0, n.live.StoppedErr()
+	}
+	for _, p := range ps {
+		if !n.callbacks.awaitRequest(ctx, p.done) || p.err != nil {
+			n.call(func() {
+				for _, p := range ps {
+					n.cancelProposal(p)
+				}
+			})
+			// Even if p has certainly not happened, the other commands may have.
+			return 0, outcome.WithContext(ctx, outcome.ErrUnknownOutcome)
+		}
+		index, _ := p.result.(uint64)
+		last = max(last, index)
+	}
+	return last, nil
+}
+
+// checkCommand returns an error if cmd must not be proposed. It is called before the event loop sees the command, so
+// each error means that the command has not happened.
+func (n *Node) checkCommand(ctx context.Context, cmd []byte) error {
 	if err := n.checkRequest(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	if len(cmd) > n.cfg.MaxCommandBytes {
-		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(cmd), n.cfg.MaxCommandBytes)
+		return fmt.Errorf("%w: %d bytes, at most %d", outcome.ErrTooLarge, len(cmd), n.cfg.MaxCommandBytes)
 	}
-	if full := n.diskFull(); full != nil {
-		return nil, fmt.Errorf("%w: %w", ErrDiskFull, full)
+	if full := n.disk.full(); full != nil {
+		return fmt.Errorf("%w: %w", outcome.ErrDiskFull, full)
 	}
-	if n.live.view.Load().CutOff {
-		return nil, errCutOff
+	if n.live.View().CutOff {
+		return errCutOff
+	}
+	return nil
+}
+
+// replicate implements Propose, and Commit if early is true.
+func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemachine.Result, error) {
+	if err := n.checkCommand(ctx, cmd); err != nil {
+		return nil, err
 	}
 	size := int64(len(cmd)) + ProposalOverhead
 	if n.pending.Add(size) > n.cfg.MaxPendingBytes && !early { // Commit is exempt: waiting proposals may use up the limit
 		n.pending.Add(-size)
-		return nil, ErrOverloaded
+		return nil, outcome.ErrOverloaded
 	}
 	defer n.pending.Add(-size)
 	term, _ := ctx.Value(termKey{n}).(uint64)
 	for {
 		if early {
 			n.backlog.uncommitted.Add(1)
-		} else if err := n.admit(ctx); err != nil {
+		} else if err := n.backlog.admit(ctx); err != nil {
 			return nil, err
 		}
 		result, err := n.proposeOnce(ctx, term, cmd, early)
 		if errors.Is(err, errGivenUp) {
-			return nil, n.notProposed(ctx)
+			return nil, n.backlog.notProposed(ctx)
 		}
 		// A rejected command was not applied, so it is safe to propose it again, unless it
 		// was meant for the term that has ended.
 		if !errors.Is(err, errRejected) || ctx.Err() != nil || term != 0 {
-			return result, withContext(ctx, err)
+			return result, outcome.WithContext(ctx, err)
 		}
 	}
 }
 
-// notProposed returns the error for a command whose context ended before the command was proposed.
-func (n *Node) notProposed(ctx context.Context) error {
-	err := fmt.Errorf("%w: %w", errGivenUp, ctx.Err())
-	switch missing := n.noLeaderErr(); {
-	case missing != nil:
-		return fmt.Errorf("%w: %w", missing, err)
-	case errors.Is(ctx.Err(), context.DeadlineExceeded) && n.backlog.timeFor(n.unapplied()) > shortBacklog:
-		return fmt.Errorf("%w: %w", ErrOverloaded, err)
-	}
-	return err
-}
-
 // errRejected is the error of a proposal that the leader did not add to its log. The command
 // was not applied and never will be.
-var errRejected = fmt.Errorf("%w: leadership moved", ErrNotLeader)
+var errRejected = fmt.Errorf("%w: leadership moved", outcome.ErrNotLeader)
 
 // proposeOnce proposes a command that was admitted, and waits for the result.
 func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early bool) (statemachine.Result, error) {
@@ -118,13 +155,11 @@ func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early b
 	if !ok {
 		p = &proposal{done: make(chan struct{}, 1)}
 	}
-	p.cmd, p.term, p.early, p.traced = cmd, term, early, n.tracedRequest(ctx)
+	p.cmd, p.term, p.early, p.traced = cmd, term, early, n.tracer.request(ctx)
 	p.uncommitted.Store(true)
 	result, finished, err := n.submit(ctx, p)
-	if p.uncommitted.Swap(false) {
-		n.backlog.uncommitted.Add(-1)
-		n.admitWaiting()
-	}
+	n.uncount(p)
+	// An unfinished proposal must not be reused: its late result would reach another caller.
 	if finished {
 		*p = proposal{done: p.done} // nobody uses p after Finish
 		n.spareProposals.Put(p)
@@ -132,28 +167,39 @@ func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early b
 	return result, err
 }
 
+// uncount removes p from the backlog's uncommitted commands.
+func (n *Node) uncount(p *proposal) {
+	// countCommitted clears the same flag, so the command leaves the count exactly once.
+	if p.uncommitted.Swap(false) {
+		n.backlog.uncommitted.Add(-1)
+		n.backlog.admitWaiting()
+	}
+}
+
 // submit passes p to the event loop and waits for its result. If finished is false, the event loop
 // or the applier may still use p.
 func (n *Node) submit(ctx context.Context, p *proposal) (_ statemachine.Result, finished bool, _ error) {
 	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, p) }) {
-		return nil, false, n.stoppedErr()
+		return nil, false, n.live.StoppedErr()
 	}
 	// The event loop, the applier or closeAll finishes the proposal, unless a stalled disk
 	// blocks them.
-	if n.awaitRequest(ctx, p.done) {
+	if n.callbacks.awaitRequest(ctx, p.done) {
 		return p.result, true, p.err
 	}
+	// Only the event loop knows whether the command has left this node, so wait for its verdict. Without a verdict
+	// the outcome is unknown.
 	var timeout time.Duration
 	if n.ended.Err() == nil {
 		n.call(func() { n.cancelProposal(p) })
-		timeout = n.electionTimeout()
+		timeout = n.live.ElectionTimeout
 	}
 	result, err := p.unfinished(timeout)
 	if err != nil && n.callbacks.inApplier() {
-		if errors.Is(err, ErrUnknownOutcome) {
-			return nil, false, fmt.Errorf("%w: %w", err, errInApplier)
+		if errors.Is(err, outcome.ErrUnknownOutcome) {
+			return nil, false, fmt.Errorf("%w: %w", err, outcome.ErrInApplier)
 		}
-		return nil, false, errInApplier
+		return nil, false, outcome.ErrInApplier
 	}
 	return result, false, err
 }
@@ -170,7 +216,7 @@ func (p *proposal) unfinished(timeout time.Duration) (statemachine.Result, error
 	case <-p.done:
 		return p.result, p.err
 	case <-time.After(timeout):
-		return nil, ErrUnknownOutcome
+		return nil, outcome.ErrUnknownOutcome
 	}
 }
 
@@ -184,7 +230,7 @@ func (n *Node) propose(ps []*proposal) {
 	}
 	if !n.m.InCluster() {
 		for _, p := range ps {
-			p.Finish(nil, ErrNotMember)
+			p.Finish(nil, outcome.ErrNotMember)
 		}
 		return
 	}
@@ -200,6 +246,7 @@ func (n *Node) propose(ps []*proposal) {
 			n.preview.expectCommit(p.seq)
 		}
 	}
+	// The waiters are added before the next Drive, so the applier can't reach a command before its waiter exists.
 	n.waiters.add(ps)
 	for _, p := range ps {
 		if p.canceled {
@@ -217,13 +264,15 @@ func (n *Node) cancelProposal(p *proposal) {
 	if n.waiters.get(p.seq) != p {
 		return // p is finished, or the applier is about to finish it
 	}
+	// The command has certainly not happened only if the replica has neither proposed nor forwarded it.
 	if n.m.CancelProposal(p.seq) {
 		n.waiters.take(p.seq)
 		p.Finish(nil, errGivenUp)
 		return
 	}
+	// The applier may have taken p since the check above. Only the goroutine that takes p may finish it.
 	if n.waiters.take(p.seq) == p {
-		p.Finish(nil, ErrUnknownOutcome)
+		p.Finish(nil, outcome.ErrUnknownOutcome)
 	}
 }
 

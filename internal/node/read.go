@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/timeline"
 )
 
@@ -38,29 +41,30 @@ func (n *Node) awaitRead(ctx context.Context, ahead bool) (uint64, error) {
 	if err := n.checkRequest(ctx); err != nil {
 		return 0, err
 	}
-	if n.live.view.Load().CutOff {
+	if n.live.View().CutOff {
 		return 0, errCutOff
 	}
 	r, ok := n.spareReads.Get().(*read)
 	if !ok {
 		r = &read{done: make(chan struct{}, 1)}
 	}
-	r.ahead, r.traced = ahead, n.tracedRequest(ctx)
+	r.ahead, r.traced = ahead, n.tracer.request(ctx)
 	if !n.in.put(func(in *inputs) { in.reads = append(in.reads, r) }) {
-		return 0, n.stoppedErr()
+		return 0, n.live.StoppedErr()
 	}
-	if n.awaitRequest(ctx, r.done) {
+	if n.callbacks.awaitRequest(ctx, r.done) {
 		index, err := r.index, r.err
 		*r = read{done: r.done}
 		n.spareReads.Put(r)
 		return index, err
 	}
 	if n.ended.Err() != nil { // a stalled disk blocks the event loop, which should have finished r
-		return 0, n.stoppedErr()
+		return 0, n.live.StoppedErr()
 	}
+	// r is not reused. The event loop may still finish it, which would release a later read with an old index.
 	n.call(func() { n.cancelRead(r) })
 	if n.callbacks.inApplier() {
-		return 0, errInApplier
+		return 0, outcome.ErrInApplier
 	}
 	return 0, fmt.Errorf("%w: %w", n.readErr(ctx), ctx.Err())
 }
@@ -71,7 +75,7 @@ func (n *Node) read(rs []*read) {
 		switch {
 		case r.canceled:
 		case !n.m.InCluster():
-			r.finish(0, ErrNotMember)
+			r.finish(0, outcome.ErrNotMember)
 		case r.ahead:
 			r.token = n.m.ReadAhead()
 			n.reading[r.token] = r
@@ -93,10 +97,10 @@ func (n *Node) cancelRead(r *read) {
 
 // readErr returns the error for a read whose context ended before the read was done.
 func (n *Node) readErr(ctx context.Context) error {
-	switch missing := n.noLeaderErr(); {
+	switch missing := noLeaderErr(n.live.View()); {
 	case missing != nil:
 		return missing
-	case n.unapplied() > 0:
+	case n.backlog.unapplied() > 0:
 		return errors.New("the state machine has not applied all committed commands yet")
 	case errors.Is(ctx.Err(), context.Canceled):
 		return errors.New("the read was not confirmed yet")
@@ -105,14 +109,34 @@ func (n *Node) readErr(ctx context.Context) error {
 }
 
 // noLeaderErr returns ErrNotMember or ErrNotLeader if this node knows no leader, and otherwise nil.
-func (n *Node) noLeaderErr() error {
-	switch v := n.live.view.Load(); {
+func noLeaderErr(v *member.View) error {
+	switch {
 	case !v.InCluster():
-		return ErrNotMember
+		return outcome.ErrNotMember
 	case v.Status.Leader == 0:
-		return ErrNotLeader
+		return outcome.ErrNotLeader
 	}
 	return nil
 }
 
-var errNoAnswer = fmt.Errorf("%w: no quorum has confirmed the leader in time", ErrNotLeader)
+var errNoAnswer = fmt.Errorf("%w: no quorum has confirmed the leader in time", outcome.ErrNotLeader)
+
+// Ready waits until this node is a member, knows the leader, and has applied everything that
+// was committed at that time; see muster.Node.Ready.
+func (n *Node) Ready(ctx context.Context) error {
+	if n.callbacks.inApplier() {
+		return outcome.ErrInApplier
+	}
+	err := n.live.Wait(ctx, live.HasLeader)
+	if err == nil {
+		// Knowing the leader is not enough: this member may still be far behind.
+		_, err = n.ReadIndex(ctx)
+	}
+	if err != nil && ctx.Err() != nil {
+		if why := n.Why(); len(why) > 0 {
+			return fmt.Errorf("not ready: %s: %w", why[0].Text, ctx.Err())
+		}
+		return fmt.Errorf("not ready: %w", ctx.Err())
+	}
+	return err
+}

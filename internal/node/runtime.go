@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // runtime implements member.Runtime. Its methods are called on the event loop.
@@ -26,7 +27,7 @@ func (b *runtime) SetPeers(addrs map[cluster.NodeID]string) { b.tr.SetPeers(addr
 // Call implements member.Network.
 func (b *runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done member.CallDone) {
 	n := (*Node)(b)
-	n.spawn(func() {
+	n.live.Go(func() {
 		ctx, cancel := context.WithTimeout(n.ctx, timeout)
 		defer cancel()
 		resp, hello, err := n.tr.Call(ctx, addr, to, req)
@@ -37,12 +38,12 @@ func (b *runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout
 // Append implements member.Workers.
 func (b *runtime) Append(j member.AppendJob) {
 	n := (*Node)(b)
-	if j.Image != nil {
-		b.backlog.queuedIndex.Store(j.Image.Index) // the entries up to a received snapshot are never applied
-		n.previewSnapshot(j.Image.Index)
+	if j.Received != nil {
+		b.backlog.queuedIndex.Store(j.Received.Index) // the entries up to a received snapshot are never applied
+		n.preview.addSnapshot(j.Received.Index)
 	}
 	if entries := j.Append.Entries; len(entries) > 0 {
-		n.previewEntries(entries[0].GetIndex(), entries)
+		n.preview.addEntries(entries[0].GetIndex(), entries)
 	}
 	b.appends.put(j)
 }
@@ -50,14 +51,14 @@ func (b *runtime) Append(j member.AppendJob) {
 // Apply implements member.Workers.
 func (b *runtime) Apply(j member.ApplyJob) {
 	n := (*Node)(b)
-	n.recordCommit(j)
+	n.tracer.recordCommit(j)
 	if j.Begin != nil {
-		n.previewStored(j.Begin.Through, j.Begin.Opened)
+		n.preview.addStored(n.cfg.Disk.Log, j.Begin.Through, j.Begin.Opened)
 	}
 	if j.Apply != nil {
-		n.countCommitted(j.Apply.Entries)
+		n.backlog.countCommitted(j.Apply.Entries, &n.waiters)
 		n.finishCommits() // before the applier can finish them with its results
-		n.hashes.noteHashPoints(j.Apply.Entries)
+		n.hashes.NoteHashPoints(j.Apply.Entries)
 	}
 	b.applies.put(j)
 }
@@ -65,7 +66,7 @@ func (b *runtime) Apply(j member.ApplyJob) {
 // Later implements member.Workers.
 func (b *runtime) Later(work, done func()) {
 	n := (*Node)(b)
-	n.spawn(func() {
+	n.live.Go(func() {
 		work()
 		n.call(done)
 	})
@@ -78,16 +79,21 @@ func (b *runtime) After(d time.Duration, done func()) {
 
 // Changed implements member.Watcher.
 func (b *runtime) Changed(v *member.View) {
+	// Switch before the view is published. The view wakes the keyring's Keeper, which closes the connections without
+	// a token only if the keyring is exclusive by then.
 	if b.cfg.Keyring != nil && v.TokenOnly && !b.idle {
 		b.cfg.Keyring.SetExclusive()
 	}
-	b.live.publish(v)
+	if v.Status.Leader != 0 { // before that, the policy may be an old one from the disk
+		b.overrides.CheckPolicy(b.log, &b.cfg.Policy, &v.Membership.Policy)
+	}
+	b.live.Publish(v)
 }
 
 // Progress implements member.Watcher.
 func (b *runtime) Progress(applied, committed uint64) {
-	b.live.applied.Store(applied)
-	b.live.committed.Store(committed)
+	b.live.Applied.Store(applied)
+	b.live.Committed.Store(committed)
 }
 
 // Dropped implements member.Watcher. It finishes the proposals that were not applied and never
@@ -95,7 +101,7 @@ func (b *runtime) Progress(applied, committed uint64) {
 func (b *runtime) Dropped(d replica.Dropped) {
 	err := errRejected
 	if d.Overloaded {
-		err = ErrOverloaded
+		err = outcome.ErrOverloaded
 	}
 	for i := range d.Count {
 		if p := b.waiters.take(d.First + i); p != nil {
@@ -107,7 +113,8 @@ func (b *runtime) Dropped(d replica.Dropped) {
 // Unknown implements member.Watcher.
 func (b *runtime) Unknown(seq uint64) {
 	if p := b.waiters.take(seq); p != nil {
-		p.Finish(nil, fmt.Errorf("%w: this member has skipped to a snapshot, which may contain the command", ErrUnknownOutcome))
+		p.Finish(nil, fmt.Errorf("%w: this member has skipped to a snapshot, which may contain the command",
+			outcome.ErrUnknownOutcome))
 	}
 }
 
@@ -115,8 +122,10 @@ func (b *runtime) Unknown(seq uint64) {
 func (b *runtime) ReadDone(r replica.ReadDone) {
 	if x := b.reading[r.Token]; x != nil {
 		delete(b.reading, r.Token)
-		(*Node)(b).previewCommit()
-		(*Node)(b).commitKeyrings()
+		// Update the preview before the caller wakes. Otherwise a caller of ReadAhead could miss a command or a
+		// revocation that was committed before its read.
+		b.preview.advanceCommit(b.m.HeldSnapshot())
+		b.preview.commitKeyrings()
 		x.finish(r.Index, nil)
 	}
 }
@@ -128,4 +137,4 @@ func (b *runtime) Emit(e event.Event) { (*Node)(b).emit(e) }
 func (b *runtime) Warn(text string, err error) { b.log.Warn(text, "err", err) }
 
 // Fail implements member.Watcher.
-func (b *runtime) Fail(err error) { (*Node)(b).fail(err) }
+func (b *runtime) Fail(err error) { b.live.Stop(err) }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,40 +37,46 @@ type streams struct {
 const sendAttempts = 10
 
 // Stream implements member.Network.
-func (b *runtime) Stream(to cluster.NodeID, img *snapshot.Snapshot, m *raftpb.Message, done func(error)) {
+func (b *runtime) Stream(to cluster.NodeID, snap *snapshot.Snapshot, m *raftpb.Message, done func(error)) {
 	n := (*Node)(b)
-	n.spawn(func() {
-		err := n.stream(to, img, m)
+	n.live.Go(func() {
+		err := n.stream(to, snap, m)
 		p, _ := n.streams.progressTo(to)
-		n.streams.ended(to, img.Index, err)
-		n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: img.Index, Sent: p.at, Total: img.Size(),
+		n.streams.ended(to, snap.Index, err)
+		n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: snap.Index, Sent: p.at, Total: snap.Size(),
 			Done: err == nil, Err: errorText(err)})
+		// A failure must be reported too: raft sends the follower no entries until it has the result.
 		n.call(func() { done(err) })
 	})
 }
 
-func (n *Node) stream(to cluster.NodeID, img *snapshot.Snapshot, m *raftpb.Message) error {
+func (n *Node) stream(to cluster.NodeID, snap *snapshot.Snapshot, m *raftpb.Message) error {
+	if err := n.cfg.Guard.Check(n.cfg.Self.NodeID); err != nil {
+		_ = wait.Sleep(n.ctx, n.live.ElectionTimeout) // raft would ask again at the next heartbeat
+		return err
+	}
 	message, err := proto.Marshal(m)
 	if err != nil {
 		return fmt.Errorf("encode snapshot message: %w", err)
 	}
-	if err := n.cfg.Disk.Snapshots.CheckOnce(img, snapshot.Until(n.ctx)); err != nil {
-		n.suspectSnapshot(err)
+	// Verify before sending, so that damage on this disk doesn't replace another member's state.
+	if err := n.cfg.Disk.Snapshots.CheckOnce(snap, snapshot.Until(n.ctx)); err != nil {
+		n.scrubber.SuspectSnapshot(err)
 		return err
 	}
-	n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: img.Index, Total: img.Size()})
+	n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: snap.Index, Total: snap.Size()})
 	throttle := eventThrottle{at: time.Now()}
 	opt := snapshot.SendOptions{Limit: n.streams.limit, Message: message, Progress: func(sent, total int64) {
-		n.streams.send(to, progress{index: img.Index, at: sent, total: total})
+		n.streams.send(to, progress{index: snap.Index, at: sent, total: total})
 		if sent < total && throttle.due(sent, total, time.Now()) {
-			n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: img.Index, Sent: sent, Total: total})
+			n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: snap.Index, Sent: sent, Total: total})
 		}
 	}}
 	for try := range sendAttempts {
 		if try > 0 && wait.Sleep(n.ctx, time.Duration(try)*n.cfg.Heartbeat) != nil {
 			return n.ctx.Err()
 		}
-		if err = n.streamOnce(to, img, opt); err == nil || n.ctx.Err() != nil || n.suspectSnapshot(err) {
+		if err = n.streamOnce(to, snap, opt); err == nil || n.ctx.Err() != nil || n.scrubber.SuspectSnapshot(err) {
 			return err
 		}
 	}
@@ -78,17 +85,17 @@ func (n *Node) stream(to cluster.NodeID, img *snapshot.Snapshot, m *raftpb.Messa
 
 // memberName returns the name of a member, or "" if this node doesn't know the member.
 func (n *Node) memberName(id cluster.NodeID) string {
-	m, _ := n.live.view.Load().Membership.Member(id)
+	m, _ := n.live.View().Membership.Member(id)
 	return m.Name
 }
 
-func (n *Node) streamOnce(to cluster.NodeID, img *snapshot.Snapshot, opt snapshot.SendOptions) error {
+func (n *Node) streamOnce(to cluster.NodeID, snap *snapshot.Snapshot, opt snapshot.SendOptions) error {
 	conn, err := n.tr.OpenSnapshot(n.ctx, to)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	return snapshot.Send(n.ctx, conn, img, opt)
+	return snapshot.Send(n.ctx, conn, snap, opt)
 }
 
 // Snapshot implements transport.Handler. It receives a snapshot and passes it to the member,
@@ -109,13 +116,13 @@ func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) 
 				Total: total, Done: have == total})
 		}
 	}
-	img, message, err := n.cfg.Disk.Snapshots.Receive(ctx, conn, received)
+	snap, message, err := n.cfg.Disk.Snapshots.Receive(ctx, conn, received)
 	p := n.streams.received(from, err)
 	if err != nil {
 		n.emit(event.SnapshotReceiving{From: from, Name: peer.Self.Name, Index: index, Have: p.at, Total: p.total, Err: err.Error()})
 		switch {
 		case errors.Is(err, snapshot.ErrStorage):
-			n.fail(err)
+			n.live.Stop(err)
 		case errors.Is(err, snapshot.ErrStale):
 			n.call(func() { n.m.SnapshotRefused(peer, message) })
 		case peer.Agreed() < wire.RepairProtocol && (errors.Is(err, snapshot.ErrDamaged) || errors.Is(err, snapshot.ErrSender)):
@@ -123,8 +130,9 @@ func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) 
 		}
 		return
 	}
-	release := n.cfg.Disk.Snapshots.Acquire(img)
-	if !n.call(func() { n.m.SnapshotReceived(peer, img, release, message) }) {
+	// Hold the snapshot, so that it is not pruned while it waits for the event loop and the applier.
+	release := n.cfg.Disk.Snapshots.Acquire(snap)
+	if !n.call(func() { n.m.SnapshotReceived(peer, snap, release, message) }) {
 		release()
 	}
 }
@@ -183,4 +191,39 @@ func errorText(err error) string {
 		return ""
 	}
 	return err.Error()
+}
+
+// serveFetch sends a snapshot to a member whose own snapshot is damaged.
+func (n *Node) serveFetch(ctx context.Context, peer wire.Hello, conn net.Conn) {
+	release := func() {}
+	defer func() { release() }()
+	err := snapshot.Serve(ctx, conn, func(index uint64) (*snapshot.Snapshot, error) {
+		// A snapshot holds all data, and nodes that were never admitted can connect too.
+		m, ok := n.live.View().Membership.Member(peer.Self.NodeID)
+		if !ok || m.Incarnation != peer.Self.Incarnation {
+			return nil, errors.New("only members may ask for a snapshot")
+		}
+		if err := n.cfg.Guard.Check(n.cfg.Self.NodeID); err != nil {
+			return nil, err
+		}
+		type held struct {
+			snap    *snapshot.Snapshot
+			release func()
+		}
+		// This waits with the node's context. If the peer's context ended the wait, nobody would release the
+		// snapshot.
+		h, err := onLoop(n.ctx, n, func() (h held) {
+			h.snap, h.release = n.m.SnapshotFor(index)
+			return h
+		})
+		if h.snap == nil {
+			return nil, cmp.Or(err, fmt.Errorf("it has no snapshot at index %d or later yet", index))
+		}
+		release = h.release
+		return h.snap, n.cfg.Disk.Snapshots.CheckOnce(h.snap, snapshot.Until(ctx))
+	}, snapshot.SendOptions{Limit: n.streams.limit})
+	if err == nil {
+		n.log.Info("sent a snapshot to a member whose data is damaged", "member", peer.Self.Name)
+	}
+	n.scrubber.SuspectSnapshot(err)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/core/replica"
+	"github.com/musterhq/muster/internal/node/outcome"
 )
 
 // stopwatch measures how long an operation has been running. Any goroutine may read it.
@@ -25,10 +26,10 @@ func (s *stopwatch) elapsed() time.Duration {
 
 // errCutOff is returned for requests that this member can't complete because its disk has
 // stalled. Nothing was sent to the leader.
-var errCutOff = fmt.Errorf("%w that this member can follow: its disk has stalled", ErrNotLeader)
+var errCutOff = fmt.Errorf("%w that this member can follow: its disk has stalled", outcome.ErrNotLeader)
 
 // stallLimit returns the time after which a write counts as stalled.
-func (n *Node) stallLimit() time.Duration { return replica.StallLimit(n.electionTimeout()) }
+func (n *Node) stallLimit() time.Duration { return replica.StallLimit(n.live.ElectionTimeout) }
 
 // loopStalled returns how long the event loop has been blocked, or 0 if it works. The event
 // loop uses the disk rarely: it reads old log entries, and saves the node's state when the

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/diskio"
@@ -74,7 +75,7 @@ func startNode(t *testing.T, network *transport.Memory, i int, fs *crashfs.FS) (
 	if err != nil {
 		t.Fatal(err)
 	}
-	journal, err := damage.Open(dir)
+	repairs, err := damage.Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +94,7 @@ func startNode(t *testing.T, network *transport.Memory, i int, fs *crashfs.FS) (
 			Heartbeat: 20 * time.Millisecond, ElectionTicks: 10, SnapshotLogBytes: 1 << 30, MaxPendingBytes: 1 << 20,
 			Disk: member.Disk{Log: log, Snapshots: images, State: dir, Machine: h.machine},
 		},
-		MaxCommandBytes: 1 << 10, Dir: dir, Journal: journal, Room: diskio.NewRoom(),
+		MaxCommandBytes: 1 << 10, Dir: dir, Repairs: repairs, Room: diskio.NewRoom(),
 		DiskSpace: func() (int64, int64, error) { return 1 << 40, 1 << 40, nil },
 		Network:   at, Listeners: []net.Listener{l}, Logger: slog.New(slog.DiscardHandler),
 	})
@@ -155,18 +156,18 @@ func TestLeaderWhoseDiskStalls(t *testing.T) {
 	if !told() {
 		t.Errorf("reasons %v, want disk_stalled", old.Why())
 	}
-	eventually.True(t, "the member finds that it can't follow", func() bool { return old.live.view.Load().CutOff })
+	eventually.True(t, "the member finds that it can't follow", func() bool { return old.live.View().CutOff })
 	if l := old.Glance().Leader; l != 0 {
 		t.Errorf("clients who need a leader are told of %s, and stay", l)
 	}
-	if err := propose(old); !errors.Is(err, ErrNotLeader) {
+	if err := propose(old); !errors.Is(err, outcome.ErrNotLeader) {
 		t.Errorf("write at a member that can't store it: %v, want ErrNotLeader", err)
 	}
-	if _, err := old.ReadIndex(t.Context()); !errors.Is(err, ErrNotLeader) {
+	if _, err := old.ReadIndex(t.Context()); !errors.Is(err, outcome.ErrNotLeader) {
 		t.Errorf("read at a member that can't follow: %v, want ErrNotLeader", err)
 	}
 
-	if err := old.Close(); !errors.Is(err, ErrStalled) {
+	if err := old.Close(); !errors.Is(err, outcome.ErrStalled) {
 		t.Errorf("Close: %v, want ErrStalled", err)
 	}
 	if err := <-written; err == nil {

@@ -13,9 +13,9 @@ import (
 
 // Status returns what this node knows about itself and the cluster; see muster.Node.Status.
 func (n *Node) Status() *cluster.Status {
-	s := n.live.view.Load().Status
+	s := n.live.View().Status
 	s.Members = slices.Clone(s.Members)
-	s.Applied, s.Committed = n.live.applied.Load(), n.live.committed.Load()
+	s.Applied, s.Committed = n.live.Applied.Load(), n.live.Committed.Load()
 	s.Committed = max(s.Committed, s.Applied)
 	s.Last = max(s.Last, s.Committed)
 	s.Pending = n.waiters.count()
@@ -55,11 +55,11 @@ func (n *Node) Traffic() (out []cluster.Traffic) {
 // Glance returns the part of Status that is sent with every response to a client. It allocates
 // nothing.
 func (n *Node) Glance() cluster.Glance {
-	v := n.live.view.Load()
+	v := n.live.View()
 	s := &v.Status
 	g := cluster.Glance{ClusterID: s.ClusterID, Self: s.Self.ID, Alias: s.Self.Alias, Leader: s.Leader, Term: s.Term}
-	g.Committed = n.live.committed.Load()
-	g.Applied = n.live.applied.Load()
+	g.Committed = n.live.Committed.Load()
+	g.Applied = n.live.Applied.Load()
 	g.Previewed = n.preview.committed.Load()
 	if v.CutOff {
 		g.Leader = 0 // so that clients that need a leader use another member

@@ -12,6 +12,8 @@ import (
 // state machine, the next start can replace a damaged log or snapshot. cause is why the node stops.
 func (n *Node) saveLogEnd(cause error) {
 	meta, log := n.m.AppliedMeta(), n.cfg.Disk.Log
+	// Don't record the end of a log that may have lost acknowledged entries: the next start would take that log for
+	// complete.
 	if meta == nil || errors.Is(cause, member.ErrLogIncomplete) || log.Doubt() != (raftlog.Doubt{}) {
 		return
 	}
@@ -20,7 +22,7 @@ func (n *Node) saveLogEnd(cause error) {
 		return
 	}
 	hard := log.HardState()
-	_ = n.cfg.Journal.Update(func(r *damage.Record) { // without the record, the stop is like a crash
+	_ = n.cfg.Repairs.Update(func(r *damage.Record) { // without the record, the stop is like a crash
 		r.Membership = meta
 		r.Stop = &damage.Stop{
 			Self:      n.cfg.Self.NodeID,

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/wait"
@@ -22,8 +23,8 @@ func (n *Node) TakeSnapshot(ctx context.Context) error {
 	if err := n.checkCaller(ctx); err != nil {
 		return err
 	}
-	if n.live.applied.Load() == 0 {
-		return ErrNotMember
+	if n.live.Applied.Load() == 0 {
+		return outcome.ErrNotMember
 	}
 	// The applied index may be too low: Propose returns before the event loop learns that its command is applied.
 	index, err := onLoop(ctx, n, func() uint64 { _, committed := n.m.Indexes(); return committed })
@@ -35,7 +36,7 @@ func (n *Node) TakeSnapshot(ctx context.Context) error {
 		if err == nil {
 			return n.cfg.Disk.Snapshots.Prune(1)
 		}
-		if !errors.Is(err, ErrDiskFull) {
+		if !errors.Is(err, outcome.ErrDiskFull) {
 			return err
 		}
 	}
@@ -63,7 +64,7 @@ func (n *Node) awaitSnapshot(
 			seen = attempt
 			switch {
 			case diskio.IsFull(err), errors.Is(err, snapshot.ErrNoSpace):
-				return result{err: fmt.Errorf("%w: %w", ErrDiskFull, err)}
+				return result{err: fmt.Errorf("%w: %w", outcome.ErrDiskFull, err)}
 			case member.IsUnsavable(err) && failedOnce:
 				return result{err: err}
 			case member.IsUnsavable(err):

@@ -10,41 +10,42 @@ import (
 	"github.com/musterhq/muster/internal/timeline"
 )
 
-// The methods in this file record times for traces. They do nothing if Config.Timeline is nil.
+// tracer records the times of writes and reads for traces. Its methods do nothing if timeline is nil.
+type tracer struct{ timeline *timeline.Timeline }
 
-// tracedRequest returns where the details of a call are recorded, or nil if the call is
+// request returns where the times of a proposal or read are recorded, or nil if the call is
 // not traced.
-func (n *Node) tracedRequest(ctx context.Context) *timeline.Request {
-	if n.cfg.Timeline == nil {
+func (tr *tracer) request(ctx context.Context) *timeline.Request {
+	if tr.timeline == nil {
 		return nil
 	}
 	return timeline.RequestFrom(ctx)
 }
 
 // stepStart returns the start time for recordWrites.
-func (n *Node) stepStart() time.Time {
-	if n.cfg.Timeline == nil {
+func (tr *tracer) stepStart() time.Time {
+	if tr.timeline == nil {
 		return time.Time{}
 	}
 	return time.Now()
 }
 
-func (n *Node) recordWrites(jobs []member.AppendJob, start time.Time) {
-	if t := n.cfg.Timeline; t != nil {
+func (tr *tracer) recordWrites(jobs []member.AppendJob, start time.Time) {
+	if t := tr.timeline; t != nil {
 		for _, j := range jobs {
 			recordStep(&t.Writes, j.Append.Entries, start)
 		}
 	}
 }
 
-func (n *Node) recordCommit(j member.ApplyJob) {
-	if t := n.cfg.Timeline; t != nil && j.Apply != nil {
+func (tr *tracer) recordCommit(j member.ApplyJob) {
+	if t := tr.timeline; t != nil && j.Apply != nil {
 		recordStep(&t.Commits, j.Apply.Entries, time.Now())
 	}
 }
 
-func (n *Node) recordApplies(jobs []member.ApplyJob, start time.Time) {
-	if t := n.cfg.Timeline; t != nil {
+func (tr *tracer) recordApplies(jobs []member.ApplyJob, start time.Time) {
+	if t := tr.timeline; t != nil {
 		for _, j := range jobs {
 			if j.Apply != nil {
 				recordStep(&t.Applies, j.Apply.Entries, start)
@@ -60,8 +61,8 @@ func recordStep(steps *timeline.Steps, entries []*raftpb.Entry, start time.Time)
 }
 
 // recordIndexes makes the applier record the log index of each traced proposal.
-func (n *Node) recordIndexes(a *member.Applier) {
-	if n.cfg.Timeline == nil {
+func (tr *tracer) recordIndexes(a *member.Applier) {
+	if tr.timeline == nil {
 		return
 	}
 	take := a.TakeWaiter
@@ -76,12 +77,12 @@ func (n *Node) recordIndexes(a *member.Applier) {
 
 // recordConfirmedReads records when traced reads begin to wait for the state machine. It
 // is called on the event loop.
-func (n *Node) recordConfirmedReads() {
-	if n.cfg.Timeline == nil || len(n.reading) == 0 {
+func (tr *tracer) recordConfirmedReads(m *member.Member, reading map[uint64]*read) {
+	if tr.timeline == nil || len(reading) == 0 {
 		return
 	}
-	n.m.ConfirmedReads(func(token, index uint64) {
-		if r := n.reading[token]; r != nil && r.traced != nil && r.traced.Confirmed.Load() == nil {
+	m.ConfirmedReads(func(token, index uint64) {
+		if r := reading[token]; r != nil && r.traced != nil && r.traced.Confirmed.Load() == nil {
 			r.traced.Index.Store(index)
 			r.traced.Confirmed.Store(new(time.Now()))
 		}

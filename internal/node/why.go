@@ -18,7 +18,7 @@ import (
 )
 
 // Why returns what this node waits for, and what would end the wait. It sends no requests.
-func (n *Node) Why() []event.Reason { return diagnose.Why(n.state(n.live.view.Load())) }
+func (n *Node) Why() []event.Reason { return diagnose.Why(n.state(n.live.View())) }
 
 // state returns the input for package diagnose: the event loop's view v, plus the
 // state of connections, the disk, snapshot transfers and discovery.
@@ -27,19 +27,20 @@ func (n *Node) state(v *member.View) *diagnose.State {
 	self, _ := v.Status.Member(v.Status.Self.ID)
 	s := &diagnose.State{
 		Status: v.Status, Membership: v.Membership.Clone(),
-		Core:          slices.Concat(v.Why, n.whyDamage(), n.whyToken(), n.whyTLS(), n.whyDescriptors(), n.whyTime(), n.whyReplay()),
+		Core: slices.Concat(v.Why, n.scrubber.Why(), n.Keyring.Why(), n.TLSMove.Why(),
+			whyDescriptors(n.cfg.Descriptors), n.Clocks.Why(), n.hashes.WhyReplayDiffers()),
 		OtherClusters: v.OtherClusters,
 		Reach: cluster.Reach{
 			Self: v.Status.Self.ID, Name: v.Status.Self.Name, Leader: v.Status.Leader, State: v.Status.State,
 			Election: v.Election, Links: []cluster.Link{},
 		},
-		Refusals:     n.live.refusals.own(now),
-		DiskFull:     n.diskFull(),
-		DiskLow:      n.diskLow.Load(),
+		Refusals:     n.refusals.own(now),
+		DiskFull:     n.disk.full(),
+		DiskLow:      n.disk.low.Load(),
 		DiskStalled:  max(time.Duration(self.DiskStalled)*time.Millisecond, n.loopStalled()),
 		ApplyStalled: time.Duration(self.ApplyStalled) * time.Millisecond,
-		Backlog:      n.slowApply(),
-		Comparison:   n.reportedComparison(v),
+		Backlog:      n.backlog.slowApply(),
+		Differences:  n.hashes.WhyMembersDiffer(),
 		SnapshotTime: v.SnapshotTime,
 		SnapshotErr:  v.SnapshotErr,
 		Transfers:    n.streams.transfers(now, n.cfg.SnapshotRate),
@@ -55,12 +56,10 @@ func (n *Node) state(v *member.View) *diagnose.State {
 		}
 		s.Reach.Links = append(s.Reach.Links, l)
 		s.Peers = append(s.Peers, diagnose.Peer{Link: l, Addr: p.Addr, Refusal: p.Refusal, OwnRefusal: p.OwnRefusal,
-			ClockAhead: n.clocks.ahead(p.ID)})
+			ClockAhead: n.Clocks.Ahead(p.ID)})
 	}
 	for _, x := range n.sources {
-		x.mu.Lock()
-		s.Sources = append(s.Sources, diagnose.Source{Name: x.String(), Found: x.found, Err: x.err})
-		x.mu.Unlock()
+		s.Sources = append(s.Sources, x.describe())
 	}
 	return s
 }
@@ -72,7 +71,7 @@ const surveyTimeout = time.Second
 // reach. It sends the requests to the peer addresses, because client ports may be unreachable.
 // It takes about a second at most.
 func (n *Node) Survey(ctx context.Context) event.Survey {
-	v := n.live.view.Load()
+	v := n.live.View()
 	out := event.Survey{Members: []event.Witness{}, Reasons: []event.Reason{}}
 	if !v.InCluster() || n.ctx.Err() != nil {
 		return out
@@ -114,7 +113,7 @@ func (n *Node) fetchReport(ctx context.Context, addr string, m cluster.Member) e
 
 // answerReach answers the Survey of another member of the same cluster.
 func (n *Node) answerReach(peer wire.Hello) wire.Response {
-	v := n.live.view.Load()
+	v := n.live.View()
 	if !v.InCluster() || peer.ClusterID != v.Status.ClusterID {
 		return member.NotMemberResponse()
 	}

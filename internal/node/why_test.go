@@ -1,13 +1,13 @@
 package node
 
 import (
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/damage"
@@ -25,7 +25,7 @@ func TestWhyStalled(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer dir.Close()
-	journal, err := damage.Open(dir)
+	repairs, err := damage.Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,10 +39,11 @@ func TestWhyStalled(t *testing.T) {
 			n.ticked.began.Store(&long)
 		},
 	} {
-		n := &Node{cfg: Config{Journal: journal, Room: diskio.NewRoom()}, ctx: t.Context(), tr: transport.New(transport.Config{})}
+		n := newNode(Config{Repairs: repairs, Room: diskio.NewRoom(), Logger: slog.New(slog.DiscardHandler)})
 		v := &member.View{Stage: wire.InCluster}
 		v.Status.Self, v.Status.Members = self.Member, []cluster.MemberStatus{self}
 		change(v, n)
+		n.live.Publish(v)
 		got := ""
 		for _, r := range diagnose.Why(n.state(v)) {
 			got += r.Code

@@ -4,7 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -19,14 +21,18 @@ func (n *Node) appender() {
 		}
 		for len(jobs) > 0 {
 			n.writing.start()
-			start := n.stepStart()
+			start := n.tracer.stepStart()
 			written, err := w.RunBatch(jobs)
 			n.writing.stop()
+			// Stop instead of retrying: the kernel may have dropped the data, and a second sync could succeed without
+			// it.
 			if err != nil {
-				n.fail(err)
+				n.live.Stop(err)
 				return
 			}
-			n.recordWrites(jobs[:written], start)
+			n.tracer.recordWrites(jobs[:written], start)
+			// Report the jobs only after the write, and in order. Raft then counts this member towards the entries'
+			// quorum.
 			n.in.put(func(in *inputs) { in.appended = append(in.appended, jobs[:written]...) })
 			jobs = jobs[written:]
 		}
@@ -36,20 +42,22 @@ func (n *Node) appender() {
 // restore makes the applier replace the state of the state machine with a snapshot, and waits
 // for it. The appender may wait for the applier, because the applier never waits for the
 // appender.
-func (n *Node) restore(img *snapshot.Snapshot) error {
+func (n *Node) restore(snap *snapshot.Snapshot) error {
 	done := make(chan struct{})
-	n.applies.put(member.ApplyJob{Restore: img, Restored: func() { close(done) }})
-	_, err := receive(context.Background(), n, done)
+	n.applies.put(member.ApplyJob{Restore: snap, Restored: func() { close(done) }})
+	_, err := live.Receive(context.Background(), n.live, done)
 	return err
 }
 
 // applier calls the state machine until the node ends.
 func (n *Node) applier(a *member.Applier) {
-	n.callbacks.applier = goroutineID()
+	// Other goroutines read this field only after they have seen applying set, so it needs no lock.
+	n.callbacks.applier = live.GoroutineID()
 	defer func() {
+		// The applier has taken these proposals from n.waiters, so failRequests can't finish them.
 		for _, w := range a.Unfinished() {
 			if w != nil {
-				w.Finish(nil, ErrUnknownOutcome)
+				w.Finish(nil, outcome.ErrUnknownOutcome)
 			}
 		}
 	}()
@@ -61,19 +69,23 @@ func (n *Node) applier(a *member.Applier) {
 			finished, err := n.applyBatch(a, jobs)
 			n.callbacks.applying.Store(false)
 			if err != nil {
-				n.fail(err)
+				n.live.Stop(err)
 				return
 			}
 			jobs = jobs[finished:]
 		}
 	}
-	n.hashAtStop(a.Through())
+	if n.live.Closed() {
+		n.callbacks.applying.Store(true)
+		n.hashes.AtStop(a.Through())
+		n.callbacks.applying.Store(false)
+	}
 }
 
 // applyBatch carries out jobs from the front of the slice, and returns how many it has finished.
 func (n *Node) applyBatch(a *member.Applier, jobs []member.ApplyJob) (finished int, err error) {
 	if jobs[0].Restore != nil {
-		n.endCapture()
+		n.captures.interrupt()
 	}
 	a.MaxCommands = n.backlog.batchLimit()
 	start := time.Now()
@@ -84,17 +96,18 @@ func (n *Node) applyBatch(a *member.Applier, jobs []member.ApplyJob) (finished i
 	batch := a.LastBatch()
 	if batch.Applied > 0 {
 		n.backlog.measure(batch.Applied, time.Since(start), n.backlog.overloaded())
-		n.replay.unhashed = true
+		n.hashes.NoteApplied()
 	}
-	if err := n.checkReplay(a, jobs[0]); err != nil {
+	if err := n.hashes.CheckReplay(a, jobs[0]); err != nil {
 		return 0, err
 	}
 	n.backlog.queued.Add(-int64(batch.Commands))
-	n.admitWaiting()
-	n.recordApplies(jobs[:finished], start)
+	n.backlog.admitWaiting()
+	n.tracer.recordApplies(jobs[:finished], start)
+	// This advances the applied index and releases reads, so it must follow the check of the replay.
 	n.in.put(func(in *inputs) { in.completed = append(in.completed, done...) })
 	if batch.HashPoint {
-		err = n.hashState(a.Through())
+		err = n.hashes.AtHashPoint(a.Through())
 	}
 	return finished, err
 }

@@ -29,6 +29,8 @@ func (h *handler) Hello() wire.Hello {
 // Check implements transport.Handler. This node sends requests only to members of its own cluster,
 // and not to those that a re-formed cluster has left behind.
 func (h *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
+	// Note what the peer wants, and then check it like any request. A member that dials the old identity would
+	// otherwise be refused before this node has learned its address.
 	forMember := inbound && (peer.To != 0 || peer.Purpose != wire.ForControl)
 	peer.To, peer.Purpose = 0, wire.ForControl
 	if refusal := h.view.Load().CheckPeer(peer, inbound); refusal != nil {
@@ -41,8 +43,11 @@ func (h *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 	}
 	switch {
 	case forMember:
+		// A damaged disk must take no part in Raft. A new identity proves a quorum only if the old one had no share
+		// in it.
 		return &wire.Refusal{Code: wire.RefusedRepairing, Reason: busyRepairing}
 	case !inbound && !ours:
+		// Data from another cluster, or from before a re-forming, would replace this member's with another history.
 		return &wire.Refusal{Code: wire.RefusedUnknown, Reason: "it is not a working member of this node's cluster"}
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/salvage"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -30,7 +31,7 @@ type Options struct {
 	NoScrub bool
 }
 
-// need is what a disk needs from other members.
+// need is what the repair of a data directory needs from other members.
 type need int
 
 const (
@@ -45,7 +46,7 @@ type Disk struct {
 	member.Disk // without Pin
 	Dir         *datadir.Dir
 	Identity    datadir.Identity
-	Journal     *damage.Journal
+	Repairs     *damage.Tracker
 
 	opt   Options
 	state member.State
@@ -61,6 +62,7 @@ type Disk struct {
 // that can't be repaired, and leaves the damaged files in place.
 func Open(path string, opt Options) (*Disk, error) {
 	dir, identityErr := datadir.Open(path, opt.Dir)
+	// Don't draw a new identity here. The log beside the damaged file belongs to the old one.
 	if errors.Is(identityErr, datadir.ErrDamaged) {
 		dir, _ = datadir.OpenWithoutIdentity(path, opt.Dir) // identityErr explains a failure better
 	}
@@ -70,6 +72,7 @@ func Open(path string, opt Options) (*Disk, error) {
 	d := &Disk{Disk: member.Disk{State: dir}, Dir: dir, Identity: dir.Identity(), opt: opt, identityErr: identityErr}
 	d.opt.Log.FS, d.opt.Log.Accept = dir.FS(), d.acceptLog
 	err := d.open()
+	// Start again after each repair, so that the rewritten files pass the same checks as any others.
 	for errors.Is(err, errRepaired) {
 		if d.Log != nil {
 			_ = d.Log.Close() // nothing was appended
@@ -100,10 +103,11 @@ func (d *Disk) Close() error {
 }
 
 func (d *Disk) open() (err error) {
-	if d.Journal, err = damage.Open(d.Dir); err != nil {
+	if d.Repairs, err = damage.Open(d.Dir); err != nil {
 		return err
 	}
-	if err := d.Journal.CheckLimits(); err != nil {
+	// Check the limit before anything is repaired, or a supervisor's restarts would repair a failing disk for ever.
+	if err := d.Repairs.CheckLimits(); err != nil {
 		return err
 	}
 	if d.Snapshots, err = d.openSnapshots(d.Dir.SnapshotPath()); err != nil {
@@ -116,6 +120,8 @@ func (d *Disk) open() (err error) {
 	if stateErr != nil && d.state.Stage != wire.InCluster {
 		return d.require(needIdentity, datadir.PartState, stateErr)
 	}
+	// A program that lacks a required feature must stop before it opens the log or the state machine. It could take
+	// their newer formats for damage, and replace them.
 	if err := d.opt.Accept(&d.state); err != nil {
 		return err
 	}
@@ -150,15 +156,16 @@ func withAdvice(path string, err error) error {
 	if !salvage.IsDamage(err) {
 		return err
 	}
-	return fmt.Errorf("%w; this node knows no other copy to repair it from: put the file back, or %s; "+
-		"if other members run, start this node with an empty data directory and Config.JoinOnly", err, salvage.Advice(path))
+	return wording.Errorf("%w; this node knows no other copy to repair it from: put the file back, or %s; "+
+		"if other members run, start this node with an empty data directory and {--join-only}", err, salvage.Advice(path))
 }
 
-// loadState sets d.state. If the file is damaged or missing, it returns that error, and takes the
-// cluster from the snapshot if there is one.
+// loadState reads the member's state file into d.state. If the file is damaged or missing, it returns that error, and
+// takes the cluster's ID and members from the snapshot if there is one.
 func (d *Disk) loadState() error {
 	found, err := d.Dir.LoadState(&d.state)
 	snap := d.Snapshots.Newest()
+	// Without its state file, a member would look like a new node, and could found a second cluster.
 	if err == nil && !found && (snap != nil || d.Snapshots.Unreadable() != nil) {
 		err = d.Dir.Verify(datadir.PartState) // the state is saved before the first snapshot
 	}
@@ -168,9 +175,10 @@ func (d *Disk) loadState() error {
 	return err
 }
 
-// openLog sets d.Log, and records the number of the log's new segment.
+// openLog opens the Raft log as d.Log. It records the number of the log's new segment, so that the next start notices
+// if that file is lost.
 func (d *Disk) openLog() (err error) {
-	fs, path, known := d.Dir.FS(), d.Dir.LogPath(), d.Journal.Record()
+	fs, path, known := d.Dir.FS(), d.Dir.LogPath(), d.Repairs.Record()
 	if err := fs.MkdirAll(path, 0o700); err != nil {
 		return err
 	}
@@ -185,6 +193,7 @@ func (d *Disk) openLog() (err error) {
 	case known.Repair.LogIncomplete:
 		return member.ErrLogIncomplete
 	case d.state.Begun && newest < max(known.Segment, 1):
+		// The remaining segments would open as a valid log, without the newest votes and entries.
 		return fmt.Errorf("%w: the newest file of the log in %s is gone", member.ErrCorrupt, path)
 	}
 	if d.Log, err = raftlog.Open(path, d.opt.Log); err != nil {
@@ -197,7 +206,10 @@ func (d *Disk) openLog() (err error) {
 			return err
 		}
 	}
-	return d.Journal.Update(func(r *damage.Record) { r.Segment, r.Stop = newest+1, nil })
+	// Store the number of the new log segment only after the segment exists. Otherwise, after a crash in between, the
+	// segment would seem lost. Also forget where the log ended at the last clean shutdown, before new entries are
+	// appended.
+	return d.Repairs.Update(func(r *damage.Record) { r.Segment, r.Stop = newest+1, nil })
 }
 
 // acceptLog returns an error if a log that ends at index last has lost entries. By itself, a
@@ -210,11 +222,12 @@ func (d *Disk) acceptLog(last uint64) error {
 	if err != nil {
 		return err
 	}
-	if stop := d.Journal.Record().StopAfter(newest); stop != nil && last < stop.LastIndex {
+	if stop := d.Repairs.Record().StopAfter(newest); stop != nil && last < stop.LastIndex {
 		return fmt.Errorf("%w: the log in %s had entries up to %d when the node stopped, but ends at %d",
 			member.ErrCorrupt, d.Dir.LogPath(), stop.LastIndex, last)
 	}
 	d.openMachineEarly()
+	// Only synced entries are applied, so the missing ones were not lost in a crash.
 	if d.Opened > last {
 		return fmt.Errorf("%w: the state machine contains entries up to %d, but the log in %s ends at %d",
 			member.ErrCorrupt, d.Opened, d.Dir.LogPath(), last)
@@ -225,7 +238,7 @@ func (d *Disk) acceptLog(last uint64) error {
 // openMachineEarly opens the state machine to learn its index, unless that was tried before or its files must be
 // discarded.
 func (d *Disk) openMachineEarly() {
-	if d.Machine == nil && d.machineErr == nil && !d.Journal.Record().Repair.DiscardMachine {
+	if d.Machine == nil && d.machineErr == nil && !d.Repairs.Record().Repair.DiscardMachine {
 		d.machineErr = d.tryOpenMachine()
 	}
 }
@@ -248,26 +261,27 @@ func (d *Disk) openSnapshots(path string) (*snapshot.Store, error) {
 // openMachine opens the state machine. If its files are damaged, it sets them aside and opens an
 // empty one, which the member fills from the snapshot and the log.
 func (d *Disk) openMachine() error {
-	if d.openMachineEarly(); !d.Journal.Record().Repair.DiscardMachine {
+	if d.openMachineEarly(); !d.Repairs.Record().Repair.DiscardMachine {
 		cause := d.machineErr
 		if !errors.Is(cause, statemachine.ErrDamaged) {
 			return cause
 		}
-		if err := d.Journal.Found(datadir.PartMachine, cause); err != nil {
+		// Record the damage before any file is moved, so that a start after a crash continues the repair.
+		if err := d.Repairs.Found(datadir.PartMachine, cause); err != nil {
 			return err
 		}
 	}
-	// The files stay in place if nothing can replace them.
+	// Check the snapshot first. If nothing can replace the state machine's files, they stay in place for an operator.
 	if !d.NeedsPeers() {
 		if err := d.checkSnapshot(); err != nil {
 			return err
 		}
 	}
-	err := d.Journal.Update(func(r *damage.Record) { r.Repair.Method = cmp.Or(r.Repair.Method, event.RepairRebuilt) })
+	err := d.Repairs.Update(func(r *damage.Record) { r.Repair.Method = cmp.Or(r.Repair.Method, event.RepairRebuilt) })
 	if err != nil {
 		return err
 	}
-	if err := d.Journal.SetAside(datadir.PartMachine); err != nil {
+	if err := d.Repairs.SetAside(datadir.PartMachine); err != nil {
 		return err
 	}
 	return d.tryOpenMachine()
@@ -277,17 +291,17 @@ func (d *Disk) openMachine() error {
 // Otherwise the member would serve, and call itself ready, until the scrub finds the damage again.
 func (d *Disk) checkMachine() error {
 	machine, ok := d.Machine.(statemachine.Verifier)
-	if !ok || d.opt.NoScrub || !d.Journal.Record().MachineDamaged {
+	if !ok || d.opt.NoScrub || !d.Repairs.Record().MachineDamaged {
 		return nil
 	}
 	cause := machine.Verify(snapshot.FullSpeed)
 	if cause == nil {
-		return d.Journal.Update(func(r *damage.Record) { r.MachineDamaged = false })
+		return d.Repairs.Update(func(r *damage.Record) { r.MachineDamaged = false })
 	}
 	if !errors.Is(cause, statemachine.ErrDamaged) {
 		return cause
 	}
-	if err := d.Journal.Found(datadir.PartMachine, cause); err != nil {
+	if err := d.Repairs.Found(datadir.PartMachine, cause); err != nil {
 		return err
 	}
 	// The state machine can be opened only once, so the next start rebuilds it, if the snapshot is intact by now.
@@ -325,27 +339,29 @@ func (d *Disk) checkPeersFile() error {
 	if !salvage.IsDamage(cause) {
 		return cause
 	}
-	if err := d.Journal.Found(datadir.PartPeers, cause); err != nil {
+	if err := d.Repairs.Found(datadir.PartPeers, cause); err != nil {
 		return err
 	}
-	return d.Journal.SetAside(datadir.PartPeers)
+	return d.Repairs.SetAside(datadir.PartPeers)
 }
 
-// require repairs the damaged part from the member's other files, and then returns errRepaired. If those files don't
-// suffice, it records that the repair needs other members. If there are no other members, it returns cause with
-// advice.
+// require repairs a damaged part of the data directory from the member's other files, and then returns errRepaired.
+// If those files don't suffice, it records that the repair needs n from other members. If there are no other members,
+// it returns cause with advice.
 func (d *Disk) require(n need, part datadir.Part, cause error) error {
 	provenAlone, err := d.repairFromOwnFiles(part, cause)
 	if err != nil {
 		return err
 	}
 	peers, alone := member.KnownPeers(d.opt.Dir.Name, &d.state, d.Disk)
+	// Other members can repair this one only if it still belongs to their cluster. A repair must not bring back a
+	// member that was removed, runs on an old copy of its disk, or was excluded by `recover force-new`.
 	if alone || provenAlone || d.state.Stage != wire.InCluster || d.state.RolledBack != "" || d.state.Outdated != "" {
-		if d.Journal.Record().Pending() {
-			return errors.Join(withAdvice(d.Dir.Path(), cause), d.Journal.Abandon())
+		if d.Repairs.Record().Pending() {
+			return errors.Join(withAdvice(d.Dir.Path(), cause), d.Repairs.Abandon())
 		}
 		return withAdvice(d.Dir.Path(), cause)
 	}
 	d.need, d.peers = n, peers
-	return d.Journal.Found(part, cause)
+	return d.Repairs.Found(part, cause)
 }

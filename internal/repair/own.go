@@ -23,7 +23,8 @@ var (
 	errNotEnough = errors.New("the intact files don't suffice")
 )
 
-// maxOwnRepairs is the number of parts that one start repairs: identity, state, log, manifest and snapshot.
+// maxOwnRepairs limits how many damaged parts one start repairs without other members. There are five such parts:
+// identity, state, log, manifest and snapshot.
 const maxOwnRepairs = 5
 
 // repairFromOwnFiles returns errRepaired if it has repaired the damaged part, and nil if the member's other files
@@ -37,11 +38,13 @@ func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, e
 		return false, err
 	}
 	defer r.Close()
+	// Each repair calls begin once it is known to be possible, and before it replaces a file. So an impossible repair
+	// leaves the damaged files as they are, and an interrupted one is on record.
 	begin := func() error {
 		return inOrder(
-			func() error { return d.Journal.Found(part, cause) },
+			func() error { return d.Repairs.Found(part, cause) },
 			func() error {
-				return d.Journal.Update(func(r *damage.Record) { r.Repair.Method = event.RepairRebuilt })
+				return d.Repairs.Update(func(r *damage.Record) { r.Repair.Method = event.RepairRebuilt })
 			},
 		)
 	}
@@ -60,7 +63,7 @@ func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, e
 		err = d.rewriteIdentity(r, begin)
 	case part == datadir.PartState:
 		err = inOrder(begin,
-			func() error { return d.Journal.SetAside(datadir.PartState) },
+			func() error { return d.Repairs.SetAside(datadir.PartState) },
 			func() error { return d.Dir.SaveState(r.State) })
 	}
 	switch {
@@ -73,19 +76,21 @@ func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, e
 	return r.Alone, err
 }
 
-// rewriteIdentity writes the identity of an only member again, from its membership.
+// rewriteIdentity rebuilds the identity file of a cluster's only member from its entry in the membership.
 func (d *Disk) rewriteIdentity(r *salvage.Remains, begin func() error) error {
 	self, ok := r.Self()
 	if name := d.opt.Dir.Name; !ok || name != "" && name != self.Name {
 		return errNotEnough
 	}
+	// Request IDs contain the number of times that the member has started, so the new identity file must not repeat an
+	// earlier count. Otherwise a command replayed from the log could give its result to the caller of a new command.
 	starts, err := r.Starts(self.ID)
 	if err != nil {
 		return err
 	}
 	id := datadir.Identity{Incarnation: self.Incarnation, Name: self.Name, Epoch: starts + 1, Boots: []string{rand.Text()}}
 	err = inOrder(begin,
-		func() error { return d.Journal.SetAside(datadir.PartIdentity) },
+		func() error { return d.Repairs.SetAside(datadir.PartIdentity) },
 		func() error { return d.Dir.SaveIdentity(id) })
 	if err == nil {
 		d.Identity, d.identityErr = id, nil
@@ -96,9 +101,10 @@ func (d *Disk) rewriteIdentity(r *salvage.Remains, begin func() error) error {
 // rewriteSnapshot restores the manifest of the newest snapshot from its copy, or else takes a new snapshot.
 func (d *Disk) rewriteSnapshot(r *salvage.Remains, begin func() error) error {
 	if len(r.Snapshots) > 0 && r.Snapshots[0].ManifestErr != nil && r.Snapshots[0].Snapshot != nil {
-		setAside := func(path string) error { return d.Journal.SetFileAside(path, filepath.Base(path)) }
+		setAside := func(path string) error { return d.Repairs.SetFileAside(path, filepath.Base(path)) }
 		return inOrder(begin, func() error { return r.Snapshots[0].RestoreManifest(setAside) })
 	}
+	// The log must continue the new snapshot, or the entries between them would never be applied.
 	if d.Opened+1 < d.Log.FirstIndex() {
 		return errNotEnough
 	}
@@ -112,9 +118,11 @@ func (d *Disk) snapshotMachine(r *salvage.Remains, begin func() error) (snapshot
 	if err != nil {
 		return meta, err
 	}
+	// A snapshot with a guessed term or membership could give this member another quorum than its peers have.
 	if d.Machine == nil || !exact {
 		return meta, errNotEnough
 	}
+	// The new snapshot is built beside the old ones, which stay until it is verified and durable.
 	staged, err := d.openStaging()
 	if err != nil {
 		return meta, err
@@ -132,7 +140,7 @@ func (d *Disk) snapshotMachine(r *salvage.Remains, begin func() error) (snapshot
 	}
 	return meta, inOrder(begin,
 		// The membership may stem from the snapshot that is about to be set aside.
-		func() error { return d.Journal.Update(func(r *damage.Record) { r.Membership = &meta }) },
+		func() error { return d.Repairs.Update(func(r *damage.Record) { r.Membership = &meta }) },
 		func() error { return d.replaceSnapshots(event.RepairRebuilt) })
 }
 
@@ -146,6 +154,7 @@ func (d *Disk) rewriteLog(r *salvage.Remains, begin func() error) error {
 	if d.machineErr != nil && !errors.Is(d.machineErr, statemachine.ErrDamaged) {
 		return d.machineErr
 	}
+	// Only entries that the base contains may be dropped. Every later one must be intact, up to the end of the log.
 	continues := func(index uint64) bool { return r.Log.Reach(index, raftlog.Intact) >= r.Last }
 	var base snapshot.Meta
 	var err error
@@ -163,8 +172,10 @@ func (d *Disk) rewriteLog(r *salvage.Remains, begin func() error) error {
 		return err
 	}
 	// After a lost segment, the new one must not reuse its number: the file may be put back.
-	number := max(r.Log.Segment, d.Journal.Record().Segment) + 1
-	if err := d.Journal.Update(func(r *damage.Record) { r.Repair.NewSegment = number }); err != nil {
+	number := max(r.Log.Segment, d.Repairs.Record().Segment) + 1
+	// Store the number of the new log segment in the repair record before creating the segment. Otherwise, after a
+	// crash, raftlog.Open would delete the old segments before setOldLogAside could save them.
+	if err := d.Repairs.Update(func(r *damage.Record) { r.Repair.NewSegment = number }); err != nil {
 		return err
 	}
 	return r.Log.Rewrite(number, raftlog.Mark{Index: base.Index, Term: base.Term}, r.Last, r.HardState())
@@ -175,12 +186,13 @@ func (d *Disk) canStartFrom(s snapshot.Remains) bool {
 	return s.Snapshot != nil && (d.Opened >= s.Index || s.Verify(snapshot.FullSpeed) == nil)
 }
 
-// setOldLogAside sets the segments aside that rewriteLog has replaced. raftlog.Open would delete them.
+// setOldLogAside moves the damaged log segments that rewriteLog has replaced to the folder "damaged". raftlog.Open
+// would delete them.
 func (d *Disk) setOldLogAside() error {
-	names, err := raftlog.SegmentsBefore(d.Dir.FS(), d.Dir.LogPath(), d.Journal.Record().Repair.NewSegment)
+	names, err := raftlog.SegmentsBefore(d.Dir.FS(), d.Dir.LogPath(), d.Repairs.Record().Repair.NewSegment)
 	for _, name := range names {
 		if err == nil {
-			err = d.Journal.SetFileAside(filepath.Join(d.Dir.LogPath(), name), filepath.Join(string(datadir.PartLog), name))
+			err = d.Repairs.SetFileAside(filepath.Join(d.Dir.LogPath(), name), filepath.Join(string(datadir.PartLog), name))
 		}
 	}
 	return err

@@ -29,9 +29,9 @@ import (
 const (
 	// retryHeartbeats is the number of heartbeat intervals between two rounds of requests.
 	retryHeartbeats = 5
-	// maxAddrs limits the number of addresses that are asked.
+	// maxAddrs limits the number of addresses at which a repair looks for members.
 	maxAddrs = 256
-	// maxNotes limits the number of addresses that a reason describes.
+	// maxNotes limits the number of peers whose responses `muster why` shows for a waiting repair.
 	maxNotes = 5
 )
 
@@ -46,7 +46,7 @@ type Peers struct {
 	Report    func(event.Reason) // called with what the repair waits for
 }
 
-// remote is the state of one call of FromPeers.
+// remote is the state of a repair that needs other members; see [Disk.FromPeers].
 type remote struct {
 	disk   *Disk
 	cfg    Peers
@@ -70,6 +70,8 @@ type remote struct {
 func (d *Disk) FromPeers(ctx context.Context, cfg Peers) (err error) {
 	r := &remote{disk: d, cfg: cfg, clusterID: d.state.ClusterID, generation: d.state.Generation}
 	stopped := member.StoppedView(cfg.Member, d.state)
+	// With the summary of this log in the Hello, a peer that has other committed entries refuses to send its
+	// snapshot.
 	stopped.SetStoredLog(d.Disk)
 	r.memberView.Store(stopped)
 	r.drawSuccessor()
@@ -109,7 +111,7 @@ func (d *Disk) FromPeers(ctx context.Context, cfg Peers) (err error) {
 	}
 }
 
-// drawSuccessor chooses a new random identity to join under.
+// drawSuccessor chooses the new random identity under which this node asks to join if its log can't be repaired.
 func (r *remote) drawSuccessor() {
 	cfg := r.cfg.Member
 	_, _ = rand.Read(cfg.Self.Incarnation[:]) // never fails
@@ -133,6 +135,7 @@ func (r *remote) learn(addrs ...string) {
 // round asks each member once for what the disk needs, and reports whether the disk is repaired.
 func (r *remote) round(ctx context.Context) (done bool, err error) {
 	members, notes := r.findMembers(ctx)
+	// Ask under the old identity first. The cluster would not recognise a removed member under the new one.
 	if err := r.checkStillMember(ctx, members); err != nil {
 		return false, err
 	}
@@ -151,8 +154,9 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 				notes = append(notes, fmt.Sprintf("%s: %v", addr, err))
 			}
 		}
-		// Earlier releases send a snapshot only to a member that lacks entries. If only they
-		// respond, this node has to become a new member.
+		// Earlier releases send a snapshot only to a member that lacks entries. If only they respond, this node has
+		// to become a new member. Any other failure is only a reason to wait, because a new identity gives up an
+		// intact log.
 		if unable == 0 || unable < len(members) {
 			r.cfg.Report(diagnose.DamageNeedsSnapshot(r.damage(), progress(notes)))
 			return false, nil
@@ -161,6 +165,8 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 	for _, addr := range members {
 		joined, err := r.join(ctx, addr)
 		if err == nil {
+			// The cluster has committed the addition without this disk, so its leader has every committed entry. Only
+			// now may the old log be set aside.
 			s := r.successor
 			id := datadir.Identity{Incarnation: s.Self.Incarnation, Name: s.Self.Name, Epoch: s.Epoch, Boots: s.Boots}
 			return true, r.disk.replaceIdentity(id, joined)
@@ -176,9 +182,9 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 }
 
 // damage describes the damage that is being repaired.
-func (r *remote) damage() string { return r.disk.Journal.Record().Repair.Damage.Err }
+func (r *remote) damage() string { return r.disk.Repairs.Record().Repair.Damage.Err }
 
-// progress joins the last notes about the responses of other members.
+// progress returns one text that says how the other members last responded to this node's requests for a repair.
 func progress(notes []string) string {
 	return cmp.Or(strings.Join(notes[max(len(notes)-maxNotes, 0):], "; "), "no other member has connected yet")
 }
@@ -278,6 +284,7 @@ func (r *remote) join(ctx context.Context, addr string) (*wire.JoinReply, error)
 	case j != nil && j.Status != wire.JoinDone:
 		return j, errors.New(j.Reason)
 	case j != nil && j.Membership != nil && j.Membership.ID == r.clusterID:
+		// This response is the only ground for giving up the log, so it must show this identity in this cluster.
 		if _, ok := j.Membership.Member(self.NodeID); ok {
 			return j, nil
 		}

@@ -41,11 +41,13 @@ func (d *Disk) checkSnapshot() error {
 		// The first snapshot of a new member was not installed yet.
 		return d.require(needIdentity, datadir.PartSnapshot, cause)
 	}
+	// The empty first snapshot is a valid base only for a log that was never compacted. Only founders have the
+	// genesis record from which it is built.
 	if !d.state.Founded || d.Log.FirstIndex() != member.GenesisIndex+1 {
 		return d.require(needSnapshot, datadir.PartSnapshot, cause)
 	}
 	// The log holds every entry since the cluster was founded.
-	if err := d.Journal.Found(datadir.PartSnapshot, cause); err != nil {
+	if err := d.Repairs.Found(datadir.PartSnapshot, cause); err != nil {
 		return err
 	}
 	staged, err := d.openStaging()
@@ -60,6 +62,7 @@ func (d *Disk) checkSnapshot() error {
 
 // openStaging returns an empty store for the snapshot that replaceSnapshots installs.
 func (d *Disk) openStaging() (*snapshot.Store, error) {
+	// An interrupted repair may have left a snapshot here that doesn't fit the log any more.
 	if err := d.Dir.FS().RemoveAll(d.Dir.StagingPath()); err != nil {
 		return nil, err
 	}
@@ -70,8 +73,8 @@ func (d *Disk) openStaging() (*snapshot.Store, error) {
 // between the two steps, the next start finds no snapshot and repeats the repair.
 func (d *Disk) replaceSnapshots(method event.RepairMethod) error {
 	return inOrder(
-		func() error { return d.Journal.Update(func(r *damage.Record) { r.Repair.Method = method }) },
-		func() error { return d.Journal.SetAside(datadir.PartSnapshot) },
+		func() error { return d.Repairs.Update(func(r *damage.Record) { r.Repair.Method = method }) },
+		func() error { return d.Repairs.SetAside(datadir.PartSnapshot) },
 		func() error { return d.Dir.FS().Rename(d.Dir.StagingPath(), d.Dir.SnapshotPath()) },
 		func() error { return fsys.SyncDir(d.Dir.FS(), d.Dir.Path()) },
 		d.reopenSnapshots,
@@ -94,20 +97,24 @@ func (d *Disk) replaceIdentity(id datadir.Identity, joined *wire.JoinReply) erro
 	if d.Log != nil {
 		_ = d.Log.Close() // its content is given up
 	}
+	// Stale makes the new member wait for a snapshot with data. The cluster's empty first one would leave the old
+	// state in place, and the log would be applied on top of it.
 	d.Stale = d.Stale || d.Opened > 0
+	// This setting is not in the membership. If it were lost, this member could admit unapproved nodes as a leader.
 	approval := d.state.ApprovalByDefault
 	d.Identity, d.Log, d.Opened, d.state = id, nil, 0, member.JoinedState(joined.Membership)
 	d.state.ApprovalByDefault = approval
 	update := func(change func(*damage.Repair)) func() error {
-		return func() error { return d.Journal.Update(func(r *damage.Record) { change(&r.Repair) }) }
+		return func() error { return d.Repairs.Update(func(r *damage.Record) { change(&r.Repair) }) }
 	}
 	return inOrder(
 		update(func(r *damage.Repair) { r.Method, r.DiscardMachine, r.LogIncomplete = event.RepairRejoined, true, true }),
 		// A directory without an identity is recognised by its state, so the state must be intact
 		// by then. Meanwhile LogIncomplete keeps the old identity from running.
 		func() error { return member.SaveJoined(d.Dir, d.state, joined.Met) },
-		func() error { return d.Journal.SetAside(datadir.PartIdentity, datadir.PartLog, datadir.PartSnapshot) },
+		func() error { return d.Repairs.SetAside(datadir.PartIdentity, datadir.PartLog, datadir.PartSnapshot) },
 		func() error { return d.Dir.FS().RemoveAll(d.Dir.StagingPath()) },
+		// The old log is gone by now. If the mark were cleared earlier, a crash could let the old identity run on it.
 		update(func(r *damage.Repair) { r.LogIncomplete = false }),
 		d.openLog,
 		d.reopenSnapshots,

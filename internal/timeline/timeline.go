@@ -20,7 +20,7 @@ type Timeline struct {
 	Applies Steps // calls of the state machine
 }
 
-// Step is work that a member did for consecutive log entries.
+// Step is one stage of work, such as writing or applying, that a member did for consecutive log entries.
 type Step struct {
 	First, Last uint64 // log indexes
 	Start, End  time.Time
@@ -37,7 +37,7 @@ type Steps struct {
 	added uint64
 }
 
-// Add records a step.
+// Add records when the member did one stage of work, such as writing or applying, for a range of log entries.
 func (s *Steps) Add(step Step) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,4 +1,5 @@
-// Package wait has a sleep that a context can end, and wakes goroutines that wait on a channel.
+// Package wait has a sleep that a context can end and the pauses between retries, and wakes goroutines
+// that wait on a channel.
 package wait
 
 import (
@@ -8,12 +9,38 @@ import (
 
 // Sleep waits for d. If ctx ends first, it returns the error of ctx.
 func Sleep(ctx context.Context, d time.Duration) error {
+	// A timer that is due at once is run by its own goroutine. If two goroutines of a synctest bubble do that at the
+	// same time, the race detector of Go 1.26 crashes.
+	if d <= 0 {
+		return ctx.Err()
+	}
 	select {
 	case <-time.After(d):
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// Tick waits until the clock shows the next multiple of interval. If ctx ends first, it returns the error of ctx.
+//
+// Use it for checks that go on while a member is idle. They then all run at the same moments, and waking the process
+// costs much more than such a check.
+func Tick(ctx context.Context, interval time.Duration) error { return Sleep(ctx, UntilTick(interval)) }
+
+// UntilTick returns how long [Tick] would wait. The result is positive, and at most interval.
+func UntilTick(interval time.Duration) time.Duration {
+	now := time.Now()
+	return interval - now.Sub(now.Truncate(interval))
+}
+
+// Backoff returns the next pause between retries: twice the previous pause, but between least and most. Pass zero
+// for the first pause. If least is greater than most, the result is most.
+func Backoff[D ~int64](previous, least, most D) D {
+	if previous > most/2 { // doubling could overflow
+		return most
+	}
+	return min(max(2*previous, least), most)
 }
 
 // Notify sends to a channel of capacity 1, unless there is a value in it already.

@@ -10,7 +10,7 @@
 // code is 0 if every applicable scenario had the right result, 1 if one did not
 // or could not be run, and 2 for wrong arguments.
 //
-// It does not measure performance. docs/robustness.md describes muster's other
+// It does not measure performance. docs/internals/robustness.md describes muster's other
 // tests.
 package main
 

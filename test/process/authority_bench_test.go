@@ -32,6 +32,7 @@ func BenchmarkTokenAgainstFiles(b *testing.B) {
 		"--tls-cert", own.Cert, "--tls-key", own.Key, "--tls-ca", ca.File, "--tls-client-auth")
 	token, dir := library.NewToken(0), b.TempDir()
 	withToken := startForBenchmark(b, "--token", token)
+	runMuster(b, []string{"MUSTER_TOKEN=" + token}, "put", "k", "v", "--endpoint", "https://"+withToken[0], longTimeout) // waits for the cluster
 	issue := exec.Command(testproc.Muster(b), "cert", "client", "alice", "--dir", dir, "--endpoint", "https://"+withToken[0], longTimeout)
 	issue.Env = []string{"MUSTER_TOKEN=" + token}
 	if out, err := issue.CombinedOutput(); err != nil {

@@ -116,7 +116,7 @@ func TestOneTokenUnderLoad(t *testing.T) {
 
 	stranger := newMember(t, "n4", "--join-only", "--seeds", seeds[0])
 	stranger.start()
-	eventually(t, "n4 says that it needs the token", func() bool { return strings.Contains(stranger.why(), "requires a token") })
+	eventually(t, "n4 says that it needs the token", func() bool { return strings.Contains(stranger.why(), "requires a cluster token") })
 	stranger.Kill()
 
 	// ms[0] will be killed, so it must lead, and the clients use the others.

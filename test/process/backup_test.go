@@ -38,7 +38,7 @@ func untrusted(t *testing.T, m *member) {
 // A member whose directory is restored from an older copy is refused, exits, and doesn't
 // start again. The cluster loses nothing. A clone of the directory on another machine is
 // also refused, and the original member keeps running.
-func TestRestoredBackupOrClonedDisk(t *testing.T) {
+func TestRolledBackOrClonedDisk(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)

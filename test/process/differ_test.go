@@ -91,3 +91,38 @@ func TestStoreOfReleaseDoesNotDiffer(t *testing.T) {
 		}
 	}
 }
+
+// Each release answers the other's requests for hashes, and understands its verdicts.
+func TestWrongLeaderResignsBesideReleasedMembers(t *testing.T) {
+	depth.Slow(t)
+	t.Parallel()
+	for name, wrongIsReleased := range map[string]bool{"0.3.0 is wrong": true, "today's build is wrong": false} {
+		t.Run(name, func(t *testing.T) {
+			ms := founders(t, 3)
+			bad := ms[2]
+			for _, m := range ms {
+				if (m == bad) == wrongIsReleased {
+					m.binary = testproc.V03.Muster(t)
+				}
+				m.start()
+			}
+			ready(t, ms...)
+			put(t, dial(t, ms...), "a", "1")
+			same(t, ms[0], bad)
+			bad.term()
+			tamper(t, filepath.Join(bad.dir, "machine"))
+			if wrongIsReleased {
+				bad.start() // 0.3.0 resigns only if it also starts comparisons
+			} else {
+				bad.start("--no-data-comparison")
+			}
+			for _, m := range ms {
+				logsError(t, m, "the data of n3 differs")
+			}
+			eventually(t, "n3 gives up leadership", func() bool {
+				muster(t, "transfer", bad.name, "--endpoint", ms[0].client)
+				return strings.Contains(bad.Output(), "has transferred leadership, because its data differs")
+			})
+		})
+	}
+}

@@ -14,27 +14,20 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// TestDocumentedCommands runs the shell commands of the README's tour and of the
-// getting-started page in order, on free ports. Each command must succeed.
+// TestDocumentedCommands runs the shell commands of the README and of the getting-started page in order, on
+// free ports. Each command must succeed.
 func TestDocumentedCommands(t *testing.T) {
 	t.Parallel()
-	for _, tt := range []struct{ page, from string }{
-		{"README.md", "## A cluster in one terminal"},
-		{"docs/getting-started.md", "# Getting started"},
-	} {
-		t.Run(filepath.Base(tt.page), func(t *testing.T) {
+	for _, page := range []string{"README.md", "docs/getting-started.md"} {
+		t.Run(filepath.Base(page), func(t *testing.T) {
 			t.Parallel()
-			text, err := os.ReadFile("../../" + tt.page)
+			text, err := os.ReadFile("../../" + page)
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, text2, found := strings.Cut(string(text), tt.from+"\n")
-			if !found {
-				t.Fatalf("%s has no heading %q", tt.page, tt.from)
-			}
-			script, endpoint := onFreePorts(t, shellBlocks(text2))
-			if strings.Count(script, "muster ") < 5 {
-				t.Fatalf("%s has no commands:\n%s", tt.page, script)
+			script, endpoint := onFreePorts(t, shellCommands(string(text)))
+			if !strings.Contains(script, "muster serve") || !clientCommand.MatchString(script) {
+				t.Fatalf("%s doesn't start and use a member:\n%s", page, script)
 			}
 			script = clientCommand.ReplaceAllString(script, "$0 "+longTimeout)
 			runScript(t, script, "MUSTER_ENDPOINT="+endpoint)
@@ -45,13 +38,37 @@ func TestDocumentedCommands(t *testing.T) {
 // clientCommand matches the start of the documented commands that connect to a member.
 var clientCommand = regexp.MustCompile(`(?m)^muster (put|get|status|why|members|plan|leave|snapshot save|lease \w+|lock|compact|user [\w-]+|auth \w+|role [\w-]+)\b`)
 
-// shellBlocks returns the text of all code blocks that are marked as sh.
-func shellBlocks(page string) string {
+var (
+	codeBlock = regexp.MustCompile("(?ms)^ *```(sh|console)\n(.*?)^ *```")
+	// prompted matches a command of a transcript, with its continuation lines.
+	prompted = regexp.MustCompile(`(?m)^ *\$ ((?:.*\\\n)*.*\n)`)
+	// notRun matches the commands that build or test a clone, and the demo, which reads from the terminal.
+	notRun = regexp.MustCompile(`(?m)^ *(go|make|muster demo)\b.*\n`)
+)
+
+// shellCommands returns the code blocks that are marked as sh, and the commands of those marked as console.
+func shellCommands(page string) string {
 	var script strings.Builder
-	for _, block := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```").FindAllStringSubmatch(page, -1) {
-		script.WriteString(block[1])
+	for _, block := range codeBlock.FindAllStringSubmatch(page, -1) {
+		if block[1] == "sh" {
+			script.WriteString(block[2])
+			continue
+		}
+		for _, command := range prompted.FindAllStringSubmatch(block[2], -1) {
+			script.WriteString(command[1])
+		}
 	}
-	return script.String()
+	return notRun.ReplaceAllString(script.String(), "")
+}
+
+func TestDocumentedCommandsIncludeTranscripts(t *testing.T) {
+	const page = "```sh\ngo test ./...\nmuster status\n```\n" +
+		"```go\nmuster.Start()\n```\n" +
+		"  ```console\n  $ muster get \\\n    greeting\n  hello\n  ```\n"
+	const want = "muster status\nmuster get \\\n    greeting\n"
+	if got := shellCommands(page); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }
 
 // onFreePorts replaces each loopback address in the script by a free one. It also
@@ -77,9 +94,11 @@ func runScript(t *testing.T, script string, env ...string) {
 	env = append(env, "PATH="+filepath.Dir(muster)+string(os.PathListSeparator)+os.Getenv("PATH"))
 	if _, err := exec.LookPath("curl"); err != nil {
 		script = "curl() { :; }\n" + script
+	} else {
+		script = "curl() { command curl --fail \"$@\"; }\n" + script
 	}
 	shell := testproc.Process{Log: filepath.Join(t.TempDir(), "log"), Env: env}
-	if err := shell.Start("bash", "-c", "set -eux; cd "+dir+"\n"+script); err != nil {
+	if err := shell.Start("bash", "-c", "set -eux -o pipefail; cd "+dir+"\n"+script); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {

@@ -11,7 +11,6 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/musterhq/muster/internal/etcd/service/backups"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/s3test"
 )
@@ -30,14 +29,14 @@ func TestBackupRestoresEveryMoment(t *testing.T) {
 	ready(t, ms...)
 	voters(t, ms[0], 3)
 	ms[0].prints("every", "backup", "set", "--to", to, "--every", depth.Pick("4s", "10s"), "--max-loss", "500ms")
-	awaitBackups(t, ms[0], "a verified backup", func(st backups.Status) bool { return st.OK })
+	awaitBackups(t, ms[0], "a verified backup", func(st backupStatus) bool { return st.OK })
 
 	w := &recordedWriter{t: t, members: ms, random: rand.New(rand.NewPCG(25, 0)), clients: map[*member]*clientv3.Client{}}
 	for _, m := range ms {
 		w.clients[m] = dial(t, m)
 	}
 	uploader := func() *member {
-		st := awaitBackups(t, ms[0], "an uploading member", func(st backups.Status) bool { return st.Member != "" })
+		st := awaitBackups(t, ms[0], "an uploading member", func(st backupStatus) bool { return st.Member != "" })
 		return ms[slices.IndexFunc(ms, func(m *member) bool { return m.name == st.Member })]
 	}
 	writeWithout := func(m *member) {
@@ -64,7 +63,7 @@ func TestBackupRestoresEveryMoment(t *testing.T) {
 		s3.Start()
 		w.write(40)
 		end := w.moments[len(w.moments)-1].time
-		awaitBackups(t, ms[0], "all changes on the target", func(st backups.Status) bool { return st.OK && st.Shipped.Time.After(end) })
+		awaitBackups(t, ms[0], "all changes on the target", func(st backupStatus) bool { return st.OK && st.Shipped.Time.After(end) })
 	}
 	ms[0].prints("found the cluster's hash", "backup", "verify")
 
@@ -121,7 +120,7 @@ func checkRestore(t *testing.T, env, flags []string, want moment) {
 }
 
 // awaitBackups waits until the status of the backups fulfills a condition.
-func awaitBackups(t *testing.T, m *member, what string, ok func(backups.Status) bool) (st backups.Status) {
+func awaitBackups(t *testing.T, m *member, what string, ok func(backupStatus) bool) (st backupStatus) {
 	t.Helper()
 	defer func() {
 		if t.Failed() {
@@ -129,7 +128,7 @@ func awaitBackups(t *testing.T, m *member, what string, ok func(backups.Status) 
 		}
 	}()
 	eventually(t, what, func() bool {
-		st = backups.Status{}
+		st = backupStatus{}
 		return m.get("/v1/backup", &st) == nil && ok(st)
 	})
 	return st
@@ -254,4 +253,12 @@ func (w *recordedWriter) change(ctx context.Context, c *clientv3.Client) (err er
 		_, err = c.Put(ctx, key(), value)
 	}
 	return err
+}
+
+// backupStatus is a part of the output of `muster backup status --output json`.
+type backupStatus struct {
+	OK       bool
+	Problems []struct{ Text string }
+	Member   string
+	Shipped  struct{ Time time.Time }
 }

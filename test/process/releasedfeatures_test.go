@@ -16,7 +16,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"github.com/musterhq/muster/internal/etcd/service/backups"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
@@ -145,7 +144,7 @@ func awaitShipped(t *testing.T, status func() string) {
 	t.Helper()
 	now := time.Now()
 	eventually(t, "all changes are on the target", func() bool {
-		var st backups.Status
+		var st backupStatus
 		return json.Unmarshal([]byte(status()), &st) == nil && st.OK && st.Shipped.Time.After(now)
 	})
 }

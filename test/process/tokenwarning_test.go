@@ -28,7 +28,7 @@ func TestTokenFromTheEnvironmentIsWarnedOf(t *testing.T) {
 	m.start()
 	for _, warning := range []string{
 		"environment variable MUSTER_TOKEN_FILE.*for good.*restart this member without the token",
-		"other users can read the token file",
+		"other users can read the cluster token file",
 	} {
 		eventually(t, "the member warns: "+warning, func() bool { return regexp.MustCompile("WARN.*" + warning).MatchString(m.Output()) })
 	}

@@ -4,16 +4,46 @@
 //   - testdata lists everything that a release's packages export. TestReleasedAPI
 //     compares each listing with today's packages, using golang.org/x/exp/apidiff.
 //   - The examples of each release are compiled with today's library and run.
-//   - cmd/muster/testdata/released lists the commands, flags, variables,
-//     configuration keys and JSON fields; a test in cmd/muster looks for them.
+//   - TestReleasedCommands runs each release's own tests of its commands against
+//     today's program.
+//   - server/cli/testdata/released lists the commands, flags, variables,
+//     configuration keys and JSON fields; a test in server/cli looks for them.
 //   - test/process/testdata/released has what a release wrote to disk, its metrics
 //     and its HTTP paths; tests in test/process read them, and upgrade a running
 //     cluster of the release, with and without a token.
 //
-// To add the next release, add it to Releases in internal/testkit/testproc/released.go
+// # If a release's test of a command fails
+//
+//	TEST_SLOW=1 go test ./test/released -run TestReleasedCommands/a3e23442
+//
+// A failure means that a user's script may break, so fix the program if you can.
+// Otherwise change the single expectation, in one of the files in testdata/commands.
+// They are applied in this order:
+//
+//   - harness.txt, if the cause is the test itself, such as a mock or a timeout.
+//   - wording.txt, if only a text for people has changed.
+//   - behaviour.txt, for a deliberate change. Describe it in docs/upgrading.md too.
+//
+// An edit looks like this. Several lines with the same sign form one text.
+//
+//	# The reason.
+//	@ cmd/muster/*_test.go 1e92715 a3e23442
+//	- a text in these files of these releases
+//	+ the replacement for each occurrence
+//
+// # Adding a release
+//
+// Add the release to Releases in internal/testkit/testproc/released.go
 // and run
 //
 //	go test ./test/released ./test/process -run TestMakeReleased -make-released
 //
 // Files of earlier releases stay as they are.
+//
+// Then add its commit to the edits in harness.txt that it needs: first those that run
+// today's program, and those that keep tests away from addresses that aren't theirs.
+// List the tests that never start the program in skipped.txt. After 0.3.0, the tests
+// of commands are in server/cli, so that package needs program.go and must be the one
+// that is run. Its tests also need an edit that makes bubble.Loopback use real time
+// and real ports.
 package released

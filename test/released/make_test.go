@@ -29,22 +29,14 @@ func TestMakeReleased(t *testing.T) {
 	makeInterface(t, source)
 }
 
-// makeInterface has cmd/muster/released_test.go list the names. Releases before
-// that file was written get today's.
+// makeInterface lets the release's own released_test.go list the names.
 func makeInterface(t *testing.T, source string) {
 	t.Helper()
-	const lister, command = "released_test.go", "cmd/muster"
-	copied := filepath.Join(source, command, lister)
-	if _, err := os.Stat(copied); errors.Is(err, fs.ErrNotExist) {
-		b, err := os.ReadFile(filepath.Join("../..", command, lister))
-		if err == nil {
-			err = os.WriteFile(copied, b, 0o644)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
+	command := "server/cli"
+	if _, err := os.Stat(filepath.Join(source, command)); errors.Is(err, fs.ErrNotExist) {
+		command = "cmd/muster" // where earlier releases have their commands
 	}
-	out, err := filepath.Abs(filepath.Join("../..", command, "testdata/released", string(testproc.LastRelease)+".txt"))
+	out, err := filepath.Abs(filepath.Join("../../server/cli/testdata/released", string(testproc.LastRelease)+".txt"))
 	if err != nil {
 		t.Fatal(err)
 	}

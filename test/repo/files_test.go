@@ -2,6 +2,7 @@ package repo_test
 
 import (
 	"go/ast"
+	"maps"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -10,7 +11,7 @@ import (
 )
 
 // fsysFolders lists the folders whose packages reach files only through package fsys.
-const fsysFolders = ". admin kv server internal/core internal/etcd internal/node internal/repair internal/storage"
+const fsysFolders = ". admin kv server internal/core internal/kvshared internal/node internal/repair internal/storage"
 
 // fileCall matches the names through which a package would bypass package fsys.
 var fileCall = regexp.MustCompile(`^(os\.(Ch(dir|mod|own|times)|CopyFS|Create.*|DirFS|Link|Lstat|Mkdir.*|Open.*|` +
@@ -19,21 +20,23 @@ var fileCall = regexp.MustCompile(`^(os\.(Ch(dir|mod|own|times)|CopyFS|Create.*|
 
 // realFiles lists the folders and files that may use the files of the operating system, and why.
 var realFiles = map[string]string{
-	"internal/storage/fsys":               "it implements the file system",
-	"internal/storage/datadir/datadir.go": "it resolves symbolic links",
-	"internal/storage/snapshot/draft.go":  "it recognises hard links",
-	"internal/etcd/storefs":               "it implements the file system for Pebble",
-	"internal/etcd/etcddir":               "it reads the data directory of etcd",
-	"internal/etcd/etcdsnap/realfile.go":  "bbolt needs a real file",
-	"internal/etcd/etcdsnap/write.go":     "bbolt needs a real file",
-	"internal/etcd/target/directory.go":   "it resolves symbolic links",
-	"internal/node/replay.go":             "it reads the executable",
-	"kv/options.go":                       "it sets the default",
-	"kv/internal/engine/osfs_other.go":    "it is the default",
-	"kv/internal/engine/osfs_windows.go":  "it is the default",
-	"server/restore.go":                   "it reads the file that a user names",
-	"server/internal/audit/file.go":       "it opens pipes, and appends beside other writers",
-	"server/internal/etcdapi/jwt.go":      "it reads a file of the configuration",
+	"internal/storage/fsys":                  "it implements the file system",
+	"internal/storage/datadir/datadir.go":    "it resolves symbolic links",
+	"internal/storage/snapshot/draft.go":     "it recognises hard links",
+	"internal/kvshared/storefs":              "it implements the file system for Pebble",
+	"server/internal/etcddir":                "it reads the data directory of etcd",
+	"internal/kvshared/etcdsnap/realfile.go": "bbolt needs a real file",
+	"internal/kvshared/etcdsnap/write.go":    "bbolt needs a real file",
+	"server/internal/target/directory.go":    "it resolves symbolic links",
+	"internal/node/statehash/replay.go":      "it reads the executable",
+	"kv/options.go":                          "it sets the default",
+	"kv/internal/engine/osfs_other.go":       "it is the default",
+	"kv/internal/engine/osfs_windows.go":     "it is the default",
+	"server/restore.go":                      "it reads the file that a user names",
+	"server/cli":                             "commands read the files that a user names",
+	"server/internal/testkit":                "only tests use it",
+	"server/internal/audit/file.go":          "it opens pipes, and appends beside other writers",
+	"server/internal/etcdapi/jwt.go":         "it reads a file of the configuration",
 }
 
 // mostRealCalls is the limit for a file in realFiles that otherwise uses package fsys.
@@ -43,10 +46,11 @@ const mostRealCalls = 1
 // reaches in another way escapes those faults.
 func TestFilesGoThroughTheSeam(t *testing.T) {
 	t.Chdir(root)
-	limited := []string{"internal/etcd/etcdsnap/write.go", "internal/etcd/target/directory.go", "server/internal/audit/file.go"}
+	limited := []string{"internal/kvshared/etcdsnap/write.go", "server/internal/target/directory.go", "server/internal/audit/file.go"}
+	exempt := slices.Collect(maps.Keys(realFiles))
 	for _, p := range parseTree(t) {
 		inFolder := func(folder string) bool { return within(p.path, folder) }
-		if !slices.ContainsFunc(strings.Fields(fsysFolders), inFolder) || realFiles[p.path] != "" {
+		if !slices.ContainsFunc(strings.Fields(fsysFolders), inFolder) || slices.ContainsFunc(exempt, inFolder) {
 			continue
 		}
 		for _, f := range p.files {

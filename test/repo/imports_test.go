@@ -8,56 +8,64 @@ import (
 
 // Groups of folders that many others may import.
 const (
-	// small are packages that know nothing of muster.
-	small = "internal/address internal/clock internal/descriptors internal/textfile internal/timeline internal/wait "
+	// small are packages that import only each other.
+	small = "internal/address internal/clock internal/descriptors internal/shell internal/socket internal/textfile " +
+		"internal/timeline internal/units internal/wait internal/wording "
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
-	// formats are the files and requests that kv and the server both read.
-	formats = "internal/etcd/etcdsnap internal/etcd/backup internal/etcd/journal internal/etcd/migrationstate internal/etcd/keyrange " +
-		"internal/etcd/storefs "
 	// files is access to the disk, which knows nothing of Raft.
-	files = "internal/storage/fsys internal/storage/diskio "
+	files = "internal/storage/fsys internal/storage/diskio internal/storage/filekind "
 )
 
 // allowed lists the folders that the packages in each folder may import, besides each other.
 // A package belongs to the deepest folder that is listed. "." is only the root package.
 var allowed = map[string]string{
-	"cluster":              "",
+	"cluster":              "internal/units",
 	"pki":                  "",
 	"statemachine":         "",
-	"event":                "cluster",
+	"event":                "cluster internal/units internal/wording",
 	"discovery":            small,
 	"internal/address":     "",
 	"internal/clock":       "",
 	"internal/descriptors": "internal/wait",
+	"internal/shell":       "",
+	"internal/socket":      "",
 	"internal/textfile":    "",
 	"internal/timeline":    "",
+	"internal/units":       "",
 	"internal/wait":        "",
+	"internal/wording":     "",
+	"internal/setting":     "cluster internal/units",
 	"internal/network":     small + "cluster pki",
-	"internal/diagnose":    "cluster event internal/network/wire",
-	"internal/core":        "cluster event internal/diagnose internal/network/wire",
-	"internal/storage":     "cluster event internal/descriptors internal/diagnose internal/network/wire internal/wait",
-	"internal/node":        small + "cluster event statemachine discovery internal/core internal/diagnose internal/network internal/storage",
+	"internal/compare":     "cluster internal/wait",
+	"internal/diagnose":    "cluster event internal/network/wire internal/shell internal/wording",
+	"internal/core":        "cluster event internal/diagnose internal/network/wire internal/setting",
+	"internal/storage":     "cluster event internal/descriptors internal/diagnose internal/network/wire internal/shell internal/wait internal/wording",
+	"internal/node":        small + "cluster event statemachine discovery internal/core internal/compare internal/diagnose internal/network internal/storage internal/setting",
 	"internal/repair":      small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/storage",
-	".":                    small + public + "internal/core internal/diagnose internal/network internal/node internal/repair internal/storage",
-	"admin":                small + public + "internal/diagnose",
+	".":                    small + public + "internal/core internal/compare internal/diagnose internal/network internal/node internal/repair internal/storage internal/setting",
+	"admin":                small + public + "internal/diagnose internal/setting",
 	"typed":                small + public,
 	"metrics":              small + public,
 	"sharedport":           small + public,
-	"mustertest":           small + public + "internal/network/transport internal/storage/fsys internal/storage/snapshot",
+	"mustertest":           small + public + "internal/compare internal/network/transport internal/storage/fsys internal/storage/snapshot",
 	"examples":             public,
-	"internal/testkit":     public + "kv server internal",
-	"cmd/mustersim":        "internal/testkit/sim",
+	"internal/testkit":     public + "internal",
 	"test":                 public + "internal/testkit",
 
 	"internal/storage/recovery": "cluster internal/core internal/network/wire internal/node/member internal/storage",
-	"internal/storage/salvage":  "cluster internal/core internal/network/wire internal/node/member internal/storage",
+	"internal/storage/salvage":  "cluster internal/core internal/network/wire internal/node/member internal/shell internal/storage internal/wording",
 
 	// The store and the server use the library as other programs do.
-	"kv":            formats + files + "statemachine internal/descriptors internal/wait",
-	"internal/etcd": small + public + files + "kv internal/diagnose",
-	"server":        small + public + files + "kv internal/etcd internal/diagnose internal/network/certs",
-	"cmd/muster":    small + public + files + "kv server internal/etcd internal/network/certs internal/testkit/loopback",
+	"internal/kvshared": files,
+	"kv":                files + "statemachine internal/kvshared internal/descriptors internal/wait",
+	"server":            small + public + files + "kv internal/kvshared internal/compare internal/diagnose internal/network/certs internal/setting",
+	"server/cli":        small + public + files + "kv server internal/kvshared internal/network/certs internal/testkit/loopback",
+	"cmd/muster":        "server/cli",
+
+	"server/internal/testkit": public + "kv server internal",
+	"server/test":             "server/internal/testkit",
+	"cmd/mustersim":           "server/test/simcmd",
 }
 
 // within reports whether the package with this path is in the folder, at any depth.

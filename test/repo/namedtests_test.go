@@ -30,7 +30,7 @@ func TestNamedTestsExist(t *testing.T) {
 		t.Fatal(err)
 	}
 	for page, text := range pages(t) {
-		if filepath.Dir(page) != "docs" {
+		if !within(filepath.ToSlash(page), "docs") {
 			continue
 		}
 		for _, m := range regexp.MustCompile("`(Test[A-Z]\\w+|[a-z_-]+\\.(?:txt|mutant))`").FindAllStringSubmatch(text, -1) {

@@ -218,11 +218,11 @@ func TestNodeWithoutAValidTokenIsToldWhy(t *testing.T) {
 		token      func(c *tokenCluster) string
 		own, other string // what the node and a member report
 	}{
-		{"none", func(*tokenCluster) string { return "" }, "this node has none", "it has no token"},
+		{"none", func(*tokenCluster) string { return "" }, "this node has none", "it has no cluster token"},
 		{"auto-tls", func(c *tokenCluster) string {
 			c.more = func(_ string, cfg *muster.Config) { cfg.PeerTLS.Auto = true }
 			return ""
-		}, "this node has none", "it has no token"},
+		}, "this node has none", "it has no cluster token"},
 		{"foreign", func(*tokenCluster) string { return muster.NewToken(0) }, "another cluster", "another cluster"},
 		{"revoked", func(c *tokenCluster) string {
 			token := c.addToken(0)
@@ -280,7 +280,7 @@ func TestStartRefusesAnUnusableToken(t *testing.T) {
 		}
 		c.Crash("n1")
 		c.tokens["n1"] = ""
-		if _, err := c.TryStart("n1"); !errors.Is(err, muster.ErrData) || !strings.Contains(err.Error(), "protected by a token") {
+		if _, err := c.TryStart("n1"); !errors.Is(err, muster.ErrData) || !strings.Contains(err.Error(), "protected by a cluster token") {
 			t.Errorf("a member without its token: %v", err)
 		}
 	})
@@ -377,7 +377,7 @@ func TestRemovedMemberIsShutOut(t *testing.T) {
 		keyring := filepath.Join(c.Dir("n4"), "keyring")
 		secrets, err := os.ReadFile(keyring)
 		c.must(err)
-		disk := c.Backup("n4")
+		disk := c.CopyDir("n4")
 		c.must(c.Member("n1").Remove(ctx, id(n4)))
 		waitStopped(t, n4)
 		if b, err := os.ReadFile(keyring); err != nil || bytes.Contains(b, []byte("key")) {
@@ -394,14 +394,14 @@ func TestRemovedMemberIsShutOut(t *testing.T) {
 			t.Errorf("the keyring after another start: %d bytes, %v", len(b), err)
 		}
 
-		c.Restore("n4", disk)
+		c.ReplaceDir("n4", disk)
 		c.Start("n4")
 		waitStopped(t, c.Member("n4"))
 		if err := c.Member("n4").Err(); !errors.Is(err, muster.ErrRemoved) {
 			t.Fatalf("the copy ended with %v", err)
 		}
 
-		c.Restore("n4", disk)
+		c.ReplaceDir("n4", disk)
 		c.revoke(c.token)
 		c.must(c.Leader(ctx).Authority().Rotate(ctx))
 		c.must(c.Leader(ctx).Authority().Retire(ctx))
@@ -433,7 +433,7 @@ func TestRunningClusterMovesToTheToken(t *testing.T) {
 				propose(t, c.Member(name), "at "+name)
 			}
 			restart("n1", c.token)
-			c.awaitWhy("n1", "token_pending", "n2 runs without a token")
+			c.awaitWhy("n1", "token_pending", "n2 runs without a cluster token")
 			time.Sleep(2 * time.Second) // until the leader no longer reports the restart
 			if reasons := c.Member("n2").Why(); len(reasons) > 0 {
 				t.Errorf("a member without the token reports %v", reasons)
@@ -458,7 +458,7 @@ func TestRunningClusterMovesToTheToken(t *testing.T) {
 			}
 			c.tokens["n4"] = ""
 			c.Start("n4")
-			c.awaitWhy("n1", "tls_token", "it has no token")
+			c.awaitWhy("n1", "tls_token", "it has no cluster token")
 			c.Crash("n4")
 			c.more = nil // the earlier settings can be dropped, one member at a time
 			restart("n2", c.token)
@@ -488,7 +488,7 @@ func TestNewMemberDoesNotEndTheMoveEarly(t *testing.T) {
 		if trust := c.Member("n1").Authority().Trust(); trust.Exclusive || len(trust.Authorities) > 0 {
 			t.Fatal("n1 refuses n3, which has no token yet")
 		}
-		c.awaitWhy("n2", "token_pending", "n3 runs without a token")
+		c.awaitWhy("n2", "token_pending", "n3 runs without a cluster token")
 		c.tokens["n3"] = c.token
 		c.Restart("n3")
 		c.Until(ctx, "n3 has the authority", func() bool { return len(c.Member("n3").Authority().Trust().Authorities) > 0 })

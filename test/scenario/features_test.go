@@ -52,7 +52,7 @@ func TestRequiredFeature(t *testing.T) {
 		restart("n1", true) // the refused attempts have recorded nothing
 		restart("n1", false)
 
-		before := c.Backup("n3")
+		before := c.CopyDir("n3")
 		if err := follower(ctx, c).Require(within(t, time.Minute), feature); err != nil {
 			t.Fatal(err)
 		}
@@ -69,7 +69,7 @@ func TestRequiredFeature(t *testing.T) {
 		}
 
 		// An earlier copy of a disk has no record, so only the other members can refuse it.
-		c.Restore("n3", before)
+		c.ReplaceDir("n3", before)
 		old["n3"] = true
 		c.Start("n3")
 		c.Until(ctx, "n3 is refused", func() bool { return why(c.Member("n3"), "peer_refuses", string(feature)) })

@@ -136,7 +136,7 @@ func TestChangedApplyIsRefusedAfterAPowerFailure(t *testing.T) {
 		c := startCluster(t, p.options(1))
 		wantNextCount(t, c, 1)
 		time.Sleep(2 * time.Second)
-		c.Restore("n1", c.Backup("n1"))
+		c.ReplaceDir("n1", c.CopyDir("n1"))
 		if err := os.Truncate(filepath.Join(c.Dir("n1"), "machine", "count"), 0); err != nil { // it was never synced
 			t.Fatal(err)
 		}
@@ -215,12 +215,12 @@ func TestSavedHashesRaiseNoFalseAlarm(t *testing.T) {
 		must(c.Member("n1").Backup(t.Context(), io.Discard))
 
 		// The log loses its end, and a release that leaves the file alone writes other entries there.
-		earlier := c.Backup("n1")
+		earlier := c.CopyDir("n1")
 		wantNextCount(t, c, 15)
 		c.Crash()
 		hashes, err := os.ReadFile(hashesPath(c))
 		must(hashes, err)
-		c.Restore("n1", earlier)
+		c.ReplaceDir("n1", earlier)
 		for count := range int64(2) {
 			must(nil, os.WriteFile(hashesPath(c), hashes, 0o600))
 			c.Start("n1")

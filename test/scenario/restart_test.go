@@ -187,9 +187,9 @@ func TestWhySaysHowToFindMovedMembers(t *testing.T) {
 		c.Crash()
 		moved = true
 		c.Start()
-		c.Until(ctx, "the way out names --seeds", func() bool {
+		c.Until(ctx, "the way out names Config.Seeds", func() bool {
 			return slices.ContainsFunc(c.Member("n1").Why(), func(r event.Reason) bool {
-				return r.Code == "no_quorum_reachable" && strings.Contains(r.WayOut, "if they run at new addresses, restart this node with those in --seeds")
+				return r.Code == "no_quorum_reachable" && strings.Contains(r.WayOut, "if they run at new addresses, restart this node with those in Config.Seeds")
 			})
 		})
 		c.Crash("n1")

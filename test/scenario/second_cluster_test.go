@@ -273,7 +273,7 @@ func TestOlderMemberIsNotTheNewcomer(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := startCluster(t, mustertest.Options{})
 		c.Crash()
-		volumes := map[string]string{"n1": c.Backup("n1"), "n2": c.Backup("n2")}
+		volumes := map[string]string{"n1": c.CopyDir("n1"), "n2": c.CopyDir("n2")}
 		for _, name := range c.Founders() {
 			c.Wipe(name)
 		}
@@ -281,7 +281,7 @@ func TestOlderMemberIsNotTheNewcomer(t *testing.T) {
 		c.Start()
 		c.Ready(t.Context())
 		for _, name := range []string{"n1", "n2"} {
-			c.Restore(name, volumes[name])
+			c.ReplaceDir(name, volumes[name])
 			c.Start(name)
 			time.Sleep(5 * time.Second)
 			if m := c.Member(name); !why(m, event.CodeConflictTwoClusters) || why(m, event.CodeConflictFoundedAgain) {
@@ -305,7 +305,7 @@ func TestMovedMemberIsNotTheNewcomer(t *testing.T) {
 		}})
 		c.Join(t.Context(), "x")
 		c.Crash("x")
-		c.Restore("n1", c.Backup("x"))
+		c.ReplaceDir("n1", c.CopyDir("x"))
 		c.Start("n1")
 		time.Sleep(5 * time.Second)
 		if m := c.Member("n1"); !why(m, event.CodeConflictTwoClusters) || why(m, event.CodeConflictFoundedAgain) {

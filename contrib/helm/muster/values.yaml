@@ -30,9 +30,10 @@ backup:
   to: ""              # s3://BUCKET/PREFIX, or a directory such as /var/backups/muster
   every: ""           # the time between two full backups; default: 1h
   keep: ""            # default: 24h,7d,4w
+  grace: ""           # the running time for which an expired file stays; default: 24h
   maxLoss: ""         # the longest time until a change is on the target, or off; default: 10s
-  maxPendingBytes: 0  # the changes that may wait for the target; default: 1 GiB
-  encryptTo: []       # public keys of age
+  maxPendingBytes: 0  # the changes that may wait for the target, such as 512MiB; default: 1GiB
+  encryptTo: []       # public keys of age; only [none] ends encryption
   # The only targets that the members use, whatever `muster backup set` says: directories,
   # s3://BUCKET/PREFIX or https://HOST:PORT/BUCKET/PREFIX; or [none]. Default: backup.to if it
   # is set, and otherwise any target.
@@ -44,6 +45,8 @@ backup:
     endpoint: ""  # default: AWS
     region: ""
     pathStyle: false
+    sse: ""       # server-side encryption: AES256 or aws:kms; only none ends it
+    sseKeyId: ""  # the key for aws:kms
     # A Secret with the keys AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, if needed,
     # AWS_SESSION_TOKEN. A pod reads it when it starts.
     existingSecret: ""

@@ -50,7 +50,8 @@ func (p Pace) Repeat(ctx context.Context, report Report, look func(context.Conte
 		}
 		now := Found(addrs, err)
 		now.Report(report)
-		if pause = min(2*pause, p.Max); !now.similar(last) {
+		pause = wait.Backoff(pause, p.Min, p.Max)
+		if !now.similar(last) {
 			pause = p.Min
 		}
 		last = now

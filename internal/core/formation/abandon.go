@@ -19,28 +19,25 @@ const (
 	codeClusterExists   = "cluster_exists"
 )
 
-// Abandon discards the genesis record (the proposed list of founders) that this node
-// has accepted. The argument gone lists founders by name or incarnation. The operator
-// confirms that these founders are permanently lost, along with any cluster that they
-// founded from the record.
+// Abandon discards the genesis record (the proposed list of founders) that this node has accepted. The argument gone
+// lists founders by name or incarnation. The operator confirms that these founders are permanently lost, along with
+// any cluster that they founded from that genesis record.
 //
-// If the record superseded earlier records, the list must include their unresponsive
-// founders too, because this node also forgets those records. Such a founder may only
-// have moved, and may have founded a cluster (see blockingFounders).
+// If the genesis record superseded earlier ones, the list must include their unresponsive founders too, because this
+// node also forgets those records. Such a founder may only have moved, and may have founded a cluster (see
+// blockingFounders).
 //
 // Abandon returns a *wire.Nack if a listed founder responds, if an unresponsive
 // founder is not listed, or if this node has accepted no record. The code
 // wire.CodeBeingAsked means that a founder is still being probed, and that the caller
 // should try again.
 //
-// After the next Effects are saved, this node never accepts or commits the record
-// again. Founding needs every founder, so a founder that comes back can't found a
-// cluster from the record. The operator must abandon the record at every remaining
-// founder, because a founder that still holds it blocks any other founding (see
-// chooseGenesis).
+// After the next Effects are saved, this node never accepts or commits the genesis record again. Founding needs every
+// founder, so a founder that comes back can't found a cluster from the record. The operator must abandon the record
+// at every remaining founder, because a founder that still holds it blocks any other founding (see chooseGenesis).
 //
-// Two clusters can result only if the operator is wrong: the listed founders did found
-// a cluster from the record, and a member of that cluster is still running.
+// Two clusters can result only if the operator is wrong: the listed founders did found a cluster from the genesis
+// record, and a member of that cluster is still running.
 func (f *Formation) Abandon(gone []string) error {
 	switch {
 	case f.done:
@@ -48,7 +45,7 @@ func (f *Formation) Abandon(gone []string) error {
 	case f.genesisUnreadable():
 		return nack(codeMalformed, "this node can't read the genesis that it accepted; start the version of muster that wrote it")
 	case f.accepted == nil:
-		return nack(codeNothingAccepted, "this node has not accepted a genesis; run the command on the nodes that `muster why` names")
+		return nack(codeNothingAccepted, "this node has not accepted a genesis; abandon it on the nodes that the advice names")
 	}
 	named, err := f.resolveNames(gone)
 	if err != nil {
@@ -58,6 +55,8 @@ func (f *Formation) Abandon(gone []string) error {
 		return err
 	}
 	f.out.Events = append(f.out.Events, event.GenesisAbandoned{Cluster: f.acceptedID, Gone: nodeNames(named)})
+	// The ID is saved in the same write that drops the genesis record, so a founder that returns can't have it
+	// accepted again. Promised stays as it is: delayed requests with lower ballots must still be refused.
 	f.d.Abandoned = append(slices.Clone(f.d.Abandoned), f.acceptedID)
 	f.d.Stage, f.d.Accepted, f.d.Genesis, f.dirty = wire.Promised, wire.Ballot{}, nil, true
 	f.setAccepted()
@@ -127,6 +126,8 @@ func (f *Formation) checkGone(named []wire.Identity) error {
 		if sameIncarnation(x, f.cfg.Self) {
 			continue
 		}
+		// A founder that has not been probed yet is not silent. Without this wait, a node that has just started would
+		// believe any list of lost founders.
 		if p := f.find(x.PeerAddr); p != nil && p.unanswered() {
 			f.probeAll()
 			return nack(wire.CodeBeingAsked, "this node is still checking whether %s at %s responds; try again in a few seconds",
@@ -142,6 +143,7 @@ func (f *Formation) checkGone(named []wire.Identity) error {
 				"which may have founded that cluster; start this node with an empty data directory so that it joins",
 				x.Name, x.Incarnation, live.hello.ClusterID)
 		case !isNamed && live == nil:
+			// Any silent founder may be running the cluster. The operator must vouch for each of them.
 			return nack(codeNotAllNamed, "%s (incarnation %s) doesn't respond either but was not named; start it, "+
 				"or name every founder that is gone for good", x.Name, x.Incarnation)
 		}

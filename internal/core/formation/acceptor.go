@@ -33,6 +33,8 @@ const (
 // is sent, because the caller writes [Effects.Save] before it sends anything.
 func (f *Formation) handlePrepare(h wire.Hello, r wire.Prepare) wire.Promise {
 	code, why := f.checkPrepare(h, r)
+	// The coordinator of the promised ballot relies on what this node has reported. A lower ballot must not get
+	// another genesis record accepted. An equal ballot is a repeated request.
 	if code == "" && r.Ballot.Compare(f.d.Promised) < 0 {
 		code, why = codeBallotLow, fmt.Sprintf("this node has already promised attempt %d", f.d.Promised.Counter)
 	}
@@ -44,13 +46,18 @@ func (f *Formation) handlePrepare(h wire.Hello, r wire.Prepare) wire.Promise {
 		if f.attempt != nil {
 			f.preempted++
 		}
+		// End this node's own attempt. It has a lower ballot, and handlePromise would accept its genesis record
+		// without looking at the promise just made.
 		f.attempt, f.idleTicks, f.otherAttempt = nil, 0, true
 	}
+	// The accepted genesis record may have founded a cluster already, and this node may be the last to know it.
 	return wire.Promise{Ballot: r.Ballot, Accepted: f.d.Accepted, Genesis: f.d.Genesis}
 }
 
 // recordPromise records that this node has promised ballot b.
 func (f *Formation) recordPromise(b wire.Ballot) {
+	// The promise must survive a crash. Otherwise this node could accept a lower ballot, or use its own ballot again
+	// for another genesis record.
 	f.d.Promised, f.dirty = b, true
 	f.highest = max(f.highest, b.Counter)
 	if f.d.Stage == wire.Blank {
@@ -69,6 +76,7 @@ func (f *Formation) checkPrepare(h wire.Hello, r wire.Prepare) (code, why string
 	sorted := slices.IsSortedFunc(r.Founders, func(a, b wire.Identity) int { return a.Incarnation.Compare(b.Incarnation) })
 	switch {
 	case r.To != self:
+		// A new disk knows nothing of what the old one has accepted, so it must not promise in the old one's place.
 		return codeWrongDisk, fmt.Sprintf("the node at this address has another data directory now (incarnation %s)", self)
 	case h.Cluster != f.cfg.Cluster:
 		return codeName, fmt.Sprintf("this node belongs to a cluster named %q", f.cfg.Cluster)
@@ -77,12 +85,15 @@ func (f *Formation) checkPrepare(h wire.Hello, r wire.Prepare) (code, why string
 	case r.Expect != f.cfg.Expect:
 		return codeExpect, f.describeFounding()
 	case f.cfg.Mode == Static && !sameSet(f.cfg.Seeds, r.Seeds):
+		// Equal seed lists make every attempt ask the same addresses, so each finds what an earlier one has left
+		// there.
 		return codeSeeds, f.describeFounding()
 	case !sorted, !slices.ContainsFunc(r.Founders, named), r.Ballot.Node != h.Self.Incarnation:
 		return codeMalformed, "the founders are not sorted, or this node or the coordinator is not among them"
 	case f.cfg.Mode == Dynamic:
 		return f.checkFounders(r.Founders)
 	case len(r.Founders) != len(f.cfg.Seeds):
+		// The quorum is every seed. A seed that is left out may be the only one that remembers a cluster.
 		return codeSeeds, fmt.Sprintf("%d founders for %d seeds", len(r.Founders), len(f.cfg.Seeds))
 	}
 	return "", ""
@@ -92,7 +103,7 @@ func (f *Formation) checkPrepare(h wire.Hello, r wire.Prepare) (code, why string
 // of founders, as text for messages.
 func (f *Formation) describeFounding() string {
 	if f.cfg.Mode == Dynamic {
-		return fmt.Sprintf("this node was started with --expect %d", f.cfg.Expect)
+		return fmt.Sprintf("this node expects %d founders", f.cfg.Expect)
 	}
 	return fmt.Sprintf("this node's seeds are %s", diagnose.List(f.cfg.Seeds))
 }
@@ -102,9 +113,9 @@ func (f *Formation) describeFounding() string {
 func (f *Formation) checkMayFound() (code, why string) {
 	switch {
 	case f.cfg.Mode == JoinOnly:
-		return codeJoinOnly, "this node was started with --join-only and founds no cluster"
+		return codeJoinOnly, "this node was started only to join, and founds no cluster"
 	case f.cfg.Mode == Single:
-		return codeSingle, "this node was started with --single and founds a cluster alone"
+		return codeSingle, "this node was started to found a cluster alone"
 	case f.pinned():
 		return codePinned, fmt.Sprintf("this node's pin file says that the node was in cluster %s, so it founds no other", f.cfg.Pin)
 	case f.seesCluster():
@@ -137,12 +148,15 @@ func (f *Formation) recordAccept(b wire.Ballot, raw []byte) {
 	if f.d.Accepted == b && bytes.Equal(f.d.Genesis, raw) {
 		return
 	}
+	// Once the coordinator has the response, the cluster may exist. So the genesis record is saved first: after a
+	// crash, this node must not help to found another.
 	f.d.Stage, f.d.Accepted, f.d.Genesis, f.dirty = wire.Accepted, b, raw, true
 	f.setAccepted()
 	f.idleTicks = 0
 }
 
 func (f *Formation) checkAccept(r wire.Accept) (code, why string) {
+	// Check again, because this node may have learned of a cluster since its promise.
 	if code, why = f.checkMayFound(); code != "" {
 		return code, why
 	}
@@ -151,6 +165,7 @@ func (f *Formation) checkAccept(r wire.Accept) (code, why string) {
 	case r.To != self:
 		return codeWrongDisk, fmt.Sprintf("the node at this address has another data directory now (incarnation %s)", self)
 	case r.Ballot.IsZero() || r.Ballot != f.d.Promised:
+		// A lower ballot would break this node's promise. A higher one was prepared without this node's report.
 		return codeBallotLow, fmt.Sprintf("this node has promised attempt %d, not this one", f.d.Promised.Counter)
 	}
 	g, err := wire.DecodeGenesis(r.Genesis)
@@ -162,6 +177,7 @@ func (f *Formation) checkAccept(r wire.Accept) (code, why string) {
 	case g.Protocol != wire.GenesisProtocol, !g.Has(self):
 		return codeMalformed, "the genesis has another version, or this node is not one of its founders"
 	case f.abandoned(r.Genesis):
+		// The operator has allowed another founding, on the condition that this genesis record is never completed.
 		return codeAbandoned, "an operator has abandoned this genesis on this node; abandon it on the coordinator as well"
 	}
 	return "", ""
@@ -171,6 +187,8 @@ func (f *Formation) checkAccept(r wire.Accept) (code, why string) {
 // proposal that this node has accepted, the node becomes a member. Otherwise it
 // refuses.
 func (f *Formation) handleCommit(r wire.Commit) wire.CommitReply {
+	// A delayed Commit may be for a genesis record that this node has since replaced. Following it could give both
+	// records a majority of running founders; see rule R1 in docs/formation-protocol.md.
 	if f.d.Stage != wire.Accepted || f.genesisUnreadable() || !bytes.Equal(r.Genesis, f.d.Genesis) {
 		return wire.CommitReply{Code: codeNotAccepted, Refused: "this node has not accepted that genesis"}
 	}

@@ -47,6 +47,7 @@ func (f *Formation) makeRoom() bool {
 	oldest := -1
 	for i := range f.peers {
 		p := &f.peers[i]
+		// An address that has ever responded is kept: its Hello may be this node's only knowledge of a cluster.
 		dead := !p.seed && !p.live && !p.hasHello && !p.probing && p.err != ""
 		if dead && (oldest < 0 || p.sinceChange > f.peers[oldest].sinceChange) {
 			oldest = i

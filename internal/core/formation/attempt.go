@@ -47,6 +47,7 @@ const maxBackoff = 3
 // coordinate starts or continues an attempt to found the cluster, if it is this
 // node's turn.
 func (f *Formation) coordinate() {
+	// Giving up an attempt is always safe. The next Prepare round finds whatever the founders have accepted.
 	if f.attempt != nil && f.attemptOutdated() {
 		f.attempt = nil
 	}
@@ -85,6 +86,8 @@ func (f *Formation) startDelay(founders []founder) int {
 // seen.
 func (f *Formation) startAttempt(founders []founder) {
 	f.blocked = nil
+	// A ballot must never stand for two genesis records. The incarnation sets it apart from the ballots of other
+	// nodes, and the promise, which is saved before any Prepare is sent, from this node's ballots after a restart.
 	b := wire.Ballot{Counter: f.highest + 1, Node: f.cfg.Self.Incarnation}
 	f.recordPromise(b)
 	f.idleTicks, f.otherAttempt = 0, false
@@ -145,6 +148,7 @@ func (f *Formation) sendRound() {
 func (f *Formation) handlePromise(from cluster.Incarnation, r wire.Promise) {
 	t := f.attempt
 	i := f.founderIndex(from, r.Ballot, r.Code)
+	// A repeated promise that arrives in the Accept round must not be counted as an acceptance.
 	if i < 0 || t.genesis != nil {
 		return
 	}
@@ -155,6 +159,8 @@ func (f *Formation) handlePromise(from cluster.Incarnation, r wire.Promise) {
 	if r.Genesis != nil && !slices.ContainsFunc(t.reported, func(raw []byte) bool { return bytes.Equal(raw, r.Genesis) }) {
 		t.reported = append(t.reported, r.Genesis)
 	}
+	// Wait for every founder, not for a majority. Two majorities may share only a node that has lost its disk, and
+	// the missing founder may be the only one that remembers a cluster.
 	if slices.Contains(t.answered, false) {
 		return
 	}
@@ -165,6 +171,7 @@ func (f *Formation) handlePromise(from cluster.Incarnation, r wire.Promise) {
 	}
 	t.genesis = raw
 	clear(t.answered)
+	// This node's promise is still t.ballot, because a higher one would have ended the attempt.
 	f.recordAccept(t.ballot, raw)
 	f.resetWaits(acceptRequest)
 	f.handleAcceptReply(f.cfg.Self.Incarnation, wire.AcceptReply{Ballot: t.ballot})
@@ -179,6 +186,8 @@ func (f *Formation) handleAcceptReply(from cluster.Incarnation, r wire.AcceptRep
 		return
 	}
 	t.answered[i] = true
+	// The cluster starts only when the genesis record is on every founder's disk. Any one disk that survives then
+	// prevents a second cluster.
 	if slices.Contains(t.answered, false) {
 		return
 	}
@@ -201,6 +210,7 @@ func (f *Formation) founderIndex(from cluster.Incarnation, b wire.Ballot, code s
 	if t == nil {
 		return -1
 	}
+	// Match by incarnation, not by address: a wiped node at a founder's address doesn't speak for that founder.
 	i := slices.IndexFunc(t.founders, func(x founder) bool { return x.id.Incarnation == from })
 	switch {
 	case i < 0:
@@ -210,6 +220,7 @@ func (f *Formation) founderIndex(from cluster.Incarnation, b wire.Ballot, code s
 		f.preempted++
 		return -1
 	case code != "" || b != t.ballot:
+		// A delayed promise for an earlier ballot doesn't show what the founder has accepted since.
 		return -1
 	}
 	return i
@@ -238,15 +249,18 @@ func (f *Formation) chooseGenesis() ([]byte, bool) {
 			continue
 		}
 		if founders := f.blockingFounders(old); err != nil || founders != nil {
-			// A cluster may have been founded from the old record. A new record would found a second one.
+			// A cluster may have been founded from the old genesis record. A new one would found a second cluster.
 			blocking := &wire.Genesis{Founders: founders, Instead: append(old.Instead, old.Founders)}
 			f.blocked = &blocked{founders: t.founders, reported: foundersOf(t.reported), genesis: blocking, abandoned: f.abandoned(raw)}
 			return nil, false
 		}
+		// The new genesis record lists the founders of all that it replaces. Otherwise several replacements, each of
+		// a minority, could together leave out a majority of the first one's founders.
 		instead = slices.Concat(instead, old.Instead, [][]wire.Identity{old.Founders})
 	}
 	if old, err := wire.DecodeGenesis(t.highestGenesis); err == nil && slices.EqualFunc(old.Founders, t.founders, sameFounder) &&
 		!f.abandoned(t.highestGenesis) {
+		// Propose the same bytes: the cluster ID is their hash, and a Commit for them may be on its way.
 		return t.highestGenesis, true
 	}
 	if len(t.founders) == 1 && f.cfg.Alone != nil {
@@ -285,6 +299,8 @@ func foundersOf(geneses [][]byte) (all []wire.Identity) {
 // together with a founder that seemed lost but had only moved.
 func (f *Formation) blockingFounders(old wire.Genesis) []wire.Identity {
 	for _, founders := range slices.Concat(old.Instead, [][]wire.Identity{old.Founders}) {
+		// A missing majority may be running as a cluster. A missing minority needs one of the present founders for a
+		// quorum, and that founder ignores the old genesis record once it has accepted the new one.
 		if len(missing(founders, f.attempt.founders)) >= len(founders)/2+1 {
 			return founders
 		}
@@ -302,6 +318,8 @@ func (f *Formation) blockingFounders(old wire.Genesis) []wire.Identity {
 	case len(gone) == 0,
 		f.cfg.Mode == Static && !sameSet(f.cfg.Seeds, old.Seeds),
 		f.cfg.Mode == Dynamic && slices.ContainsFunc(gone, elsewhere):
+		// Silence doesn't show that a founder is lost. A genesis record is replaced only if another disk responds in
+		// a founder's place.
 		return old.Founders
 	}
 	return nil

@@ -27,10 +27,9 @@ func (f *Formation) clusters() []cluster.ClusterID {
 	return slices.Compact(ids)
 }
 
-// provenGenesis returns the encoded founding record of an existing cluster if that
-// record names this node as a founder, or nil. The record is either the proposal that
-// this node has currently accepted, or an earlier proposal that a member reports. An
-// earlier proposal counts only if the current proposal can no longer be committed.
+// provenGenesis returns the encoded genesis record of an existing cluster that has this node as a founder, or nil. It
+// is either the genesis record that this node has accepted last or, if that one can no longer be committed, an
+// earlier one that a member reports.
 func (f *Formation) provenGenesis() []byte {
 	if f.d.Stage != wire.Accepted || f.genesisUnreadable() {
 		return nil
@@ -40,8 +39,12 @@ func (f *Formation) provenGenesis() []byte {
 		switch {
 		case !p.inCluster(f.cfg.Cluster):
 		case p.hello.ClusterID == f.acceptedID:
+			// The cluster ID is the hash of the genesis record, and a member exists only after all founders have
+			// accepted it. So this member's Hello is as good as a Commit.
 			return f.d.Genesis
 		case dead && p.namesSelf && !f.abandoned(p.genesis):
+			// This node accepted that genesis record before its current one. Going back is safe only because the
+			// current one can never be committed (rule R2 in docs/formation-protocol.md).
 			return p.genesis
 		}
 	}
@@ -61,9 +64,13 @@ func (f *Formation) acceptedIsDead() bool {
 // disk knows nothing of that cluster. If it joined, it could vote twice in one
 // term (Raft thesis, section 3.8: votes must survive restarts).
 func (f *Formation) rolledBack() bool {
+	// handleJoinReply keeps a successful response only if it lists this node as a voter. A node is promoted only after
+	// it has stored entries. This disk has no entries, so it must have lost them.
 	if f.joinReply != nil && f.joinReply.Status == wire.JoinDone {
 		return true
 	}
+	// Every founder has saved its acceptance before the cluster started. A founder without it has an older copy of
+	// its disk, or has abandoned the genesis record.
 	return f.d.Stage != wire.Accepted && f.findPeer(func(p *peer) bool { return p.inCluster(f.cfg.Cluster) && p.namesSelf }) != nil
 }
 
@@ -81,8 +88,11 @@ func (f *Formation) joinTarget() (cluster.ClusterID, bool) {
 	case f.pinned(): // the pin tells which of several clusters is the right one
 		return f.Pinned(), slices.Contains(ids, f.cfg.Pin)
 	case len(ids) != 1:
+		// Nothing shows which of several clusters has the right data, so the operator must decide.
 		return cluster.ClusterID{}, false
 	case f.d.Stage == wire.Accepted && !f.acceptedIsDead():
+		// This node may be a voter of the cluster that it has agreed to found, and that cluster may need it for a
+		// quorum.
 		return cluster.ClusterID{}, false
 	}
 	return ids[0], true

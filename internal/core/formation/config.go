@@ -23,7 +23,7 @@ const (
 	// it meets, or joins the cluster of one of them.
 	Dynamic
 
-	// fromBackup replaces every mode but Single on a restored node. See restored.go.
+	// fromBackup is the mode of a node that was restored from a backup, unless it founds alone. See restored.go.
 	fromBackup
 )
 

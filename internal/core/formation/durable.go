@@ -25,11 +25,11 @@ type Durable struct {
 	// Backup identifies the backup that this node was restored from or, for a member, that
 	// its cluster was founded from. It is "" if there is none. See restored.go.
 	Backup string `json:"backup,omitempty"`
-	// Met holds the restored nodes that this node has met while it was in no cluster. The
-	// slice is never modified.
+	// Met lists the nodes restored from a backup that this node has been in contact with before it became a member.
+	// The slice is never modified.
 	Met []wire.Identity `json:"met_restored,omitempty"`
-	// Evidence holds the proof of a cluster that this node has got while it was in none. See
-	// evidence.go. The slice is never modified.
+	// Evidence lists the signs of an existing cluster that this node has seen before it became a member. They keep it
+	// from founding another; see evidence.go. The slice is never modified.
 	Evidence []Evidence `json:"cluster_evidence,omitempty"`
 }
 

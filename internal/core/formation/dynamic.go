@@ -13,6 +13,7 @@ import (
 // proposal, that is reported as a problem, so that this node waits.
 func (f *Formation) dynamicFounders() ([]founder, []problem) {
 	eligible := f.eligible()
+	// The accepted genesis record may have founded a cluster, so this node must not pick other founders.
 	if f.accepted != nil {
 		return f.acceptedFounders(eligible)
 	}
@@ -23,6 +24,8 @@ func (f *Formation) dynamicFounders() ([]founder, []problem) {
 	case accepted != nil:
 		return nil, []problem{{kind: whyAcceptedElsewhere, peer: accepted}}
 	case len(f.visible(eligible)) >= 2*f.cfg.Expect:
+		// Two disjoint groups of Expect nodes could each found a cluster. With fewer nodes, any two groups share a
+		// founder.
 		return nil, []problem{{kind: whyTooMany}}
 	case len(eligible)+1 < f.cfg.Expect:
 		return nil, append(f.unavailablePeers(), problem{kind: whyTooFew})
@@ -46,6 +49,7 @@ func (f *Formation) conflictingPeers() []problem {
 		switch kind := f.problemWith(p); {
 		case p.self:
 		case p.unanswered():
+			// The first Probe is still in flight, and the node at this address may be a member of a cluster.
 			problems = append(problems, problem{kind: whyFirstAnswer, peer: p})
 		case kind == whyExpectDiffers, kind == whyPeerPinned, kind == whyPeerHasEvidence:
 			problems = append(problems, problem{kind: kind, peer: p})
@@ -189,6 +193,8 @@ func (f *Formation) checkFounders(founders []wire.Identity) (code, why string) {
 	if accepted {
 		return "", ""
 	}
+	// The coordinator has made the following checks too, but it may not reach all the nodes that this founder
+	// reaches.
 	if k := slices.IndexFunc(f.peers, func(p peer) bool { return f.problemWith(&p) == whyExpectDiffers }); k >= 0 {
 		return codeExpect, f.explain(problem{kind: whyExpectDiffers, peer: &f.peers[k]}).Text
 	}

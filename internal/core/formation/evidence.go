@@ -42,20 +42,22 @@ func (f *Formation) ExpectedBy(h wire.Hello) {
 	f.proceed()
 }
 
-// ExpectedInPlainText is like ExpectedBy for a member that this node has refused because it speaks plain text.
-// Anybody could have sent h, so the node doesn't join, and doesn't save the evidence.
+// ExpectedInPlainText handles a connection without TLS from a member whose cluster lists this node's name and address.
+// This node requires TLS and has refused the connection. It takes the connection as a sign that its cluster exists, and
+// so founds no new one. But h is not authenticated, so the node doesn't join that cluster, and forgets the connection
+// when it restarts.
 func (f *Formation) ExpectedInPlainText(h wire.Hello) {
 	if f.done || f.d.Backup != "" || f.evidenceAt(h.Self.PeerAddr) != nil {
 		return
 	}
 	const reason = "it expects a member with this node's name here, but still speaks plain text; " +
-		"to join it, start this node without TLS and without the token"
+		"to join it, start this node without TLS and without the cluster token"
 	f.addEvidence(Evidence{Addr: h.Self.PeerAddr, Name: h.Self.Name, Code: wire.RefusedTLSExpected, Reason: reason}, false)
 	f.proceed()
 }
 
-// TokenRevoked handles a connection from a member on the given host that has refused this
-// node's token as revoked.
+// TokenRevoked handles a connection from a member on the given host that has refused this node's cluster token as
+// revoked.
 func (f *Formation) TokenRevoked(host string, r *wire.Refusal) {
 	if f.done || f.d.Backup != "" {
 		return
@@ -64,16 +66,19 @@ func (f *Formation) TokenRevoked(host string, r *wire.Refusal) {
 	f.proceed()
 }
 
-// recordRefusal updates the evidence after a call to addr was refused.
+// recordRefusal records what a refusal by the node at addr shows about an existing cluster.
 func (f *Formation) recordRefusal(addr string, r *wire.Refusal) {
 	e := Evidence{Addr: addr, Name: r.From.Name, Code: r.Code, Reason: r.Reason}
 	switch {
 	case r.Code == wire.RefusedCluster:
+		// The node there has another cluster name, so founding under this name duplicates nothing.
 		f.dropEvidence(addr)
 	case !r.Member.IsZero(), r.Revoked:
-		// A restored node doesn't save the evidence. Only emptying its directory would remove it again.
+		// Only a member refuses in this way. Nodes that it refuses must not found a second cluster with each other. A
+		// restored node doesn't save the evidence, because only emptying its directory would remove it again.
 		f.addEvidence(e, f.d.Backup == "")
 	case r.Code.TLS():
+		// A failed handshake is weaker evidence than a member's refusal, and must not replace what was saved.
 		if f.evidenceAt(addr) == nil {
 			f.addEvidence(e, false)
 		}
@@ -82,10 +87,11 @@ func (f *Formation) recordRefusal(addr string, r *wire.Refusal) {
 	}
 }
 
-// addEvidence records e in place of earlier evidence about its address. If save is set, e
+// addEvidence records e, a sign of an existing cluster, in place of earlier ones from its address. If save is set, e
 // outlasts a restart.
 func (f *Formation) addEvidence(e Evidence, save bool) {
-	// No evidence is needed if this node only joins, or if it can't found without a promise from e.Addr.
+	// Evidence of a cluster only prevents founding. It is not needed if this node never founds, or can't found
+	// without a promise from e.Addr.
 	if f.cfg.Mode == JoinOnly || f.cfg.Mode == Static && slices.Contains(f.cfg.Seeds, e.Addr) {
 		return
 	}
@@ -100,10 +106,11 @@ func (f *Formation) addEvidence(e Evidence, save bool) {
 	}
 	f.dropEvidence(e.Addr)
 	*list = append(slices.Clip(*list), e)
+	// Without the write, a restart while the members are down would let this node found a second cluster.
 	f.dirty = f.dirty || save
 }
 
-// dropEvidence forgets the evidence about addr.
+// dropEvidence forgets any sign that the node at addr is a member of a cluster.
 func (f *Formation) dropEvidence(addr string) {
 	at := func(e Evidence) bool { return e.Addr == addr }
 	if slices.ContainsFunc(f.d.Evidence, at) {
@@ -114,7 +121,7 @@ func (f *Formation) dropEvidence(addr string) {
 	}
 }
 
-// evidenceAt returns the evidence about addr, or nil.
+// evidenceAt returns the recorded sign that the node at addr is a member of a cluster, or nil.
 func (f *Formation) evidenceAt(addr string) *Evidence {
 	for _, list := range [][]Evidence{f.d.Evidence, f.unsaved} {
 		if i := slices.IndexFunc(list, func(e Evidence) bool { return e.Addr == addr }); i >= 0 {
@@ -124,10 +131,10 @@ func (f *Formation) evidenceAt(addr string) *Evidence {
 	return nil
 }
 
-// hasEvidence reports whether this node has any evidence of a cluster.
+// hasEvidence reports whether this node has seen a sign that its cluster already exists; see [Evidence].
 func (f *Formation) hasEvidence() bool { return len(f.d.Evidence)+len(f.unsaved) > 0 }
 
-// explainEvidence returns a reason for each piece of evidence.
+// explainEvidence returns a reason for each sign of an existing cluster that keeps this node from founding one.
 func (f *Formation) explainEvidence() (reasons []event.Reason) {
 	for i, e := range slices.Concat(f.d.Evidence, f.unsaved) {
 		node := e.Addr
@@ -152,8 +159,8 @@ func (f *Formation) explainEvidence() (reasons []event.Reason) {
 	return reasons
 }
 
-// listens reports whether this node still waits for members that may dial it; see
-// Config.ListenTicks.
+// listens reports whether this node still delays founding, to give the members of an existing cluster time to dial
+// it; see Config.ListenTicks.
 func (f *Formation) listens() bool {
 	ticks := f.cfg.ListenTicks
 	if f.cfg.Mode != Single {

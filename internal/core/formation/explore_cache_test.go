@@ -21,9 +21,9 @@ type stateCache struct {
 	falling bool     // the incarnations of a host's disks decrease instead of increasing
 
 	mu          sync.Mutex
-	records     []*record // by number; those from recordCount on are nil
+	records     []*historyRecord // by number; those from recordCount on are nil
 	recordCount int
-	noteOf      map[[sha256.Size]byte]*record
+	noteOf      map[[sha256.Size]byte]*historyRecord
 	states      []*nodeState // by number; those from stateCount on are nil
 	stateCount  int
 	stateOf     map[[sha256.Size]byte]*nodeState
@@ -40,7 +40,7 @@ const (
 func newCatalogue(nodes []*node, falling bool) *stateCache {
 	c := &stateCache{
 		falling: falling, spare: -1,
-		records: make([]*record, maxRecords), noteOf: map[[sha256.Size]byte]*record{},
+		records: make([]*historyRecord, maxRecords), noteOf: map[[sha256.Size]byte]*historyRecord{},
 		states: make([]*nodeState, maxNodeStates), stateOf: map[[sha256.Size]byte]*nodeState{},
 		clusters: map[cluster.ClusterID]*foundedCluster{},
 	}
@@ -51,7 +51,7 @@ func newCatalogue(nodes []*node, falling bool) *stateCache {
 }
 
 // record returns the stored record that equals n.
-func (c *stateCache) record(n record) *record {
+func (c *stateCache) record(n historyRecord) *historyRecord {
 	b, err := json.Marshal([]any{n.kind, n.from, n.to, n.disk, n.msg.hello, n.msg.req, n.msg.resp, n.text})
 	if err != nil {
 		panic(err)
@@ -121,7 +121,7 @@ func (c *stateCache) foundedBy(raw []byte) *foundedCluster {
 		f.founders = append(f.founders, c.diskOf(i.Incarnation))
 		f.accepted = append(f.accepted, c.accepted(acceptance{i.Incarnation, id}))
 	}
-	f.couldCommit = c.record(record{kind: isFact, couldCommit: f, text: "real " + id.String()})
+	f.couldCommit = c.record(historyRecord{kind: isFact, couldCommit: f, text: "real " + id.String()})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old := c.clusters[id]; old != nil {
@@ -139,6 +139,6 @@ func (c *stateCache) known(id cluster.ClusterID) *foundedCluster {
 }
 
 // accepted returns the record that a genesis was accepted.
-func (c *stateCache) accepted(a acceptance) *record {
-	return c.record(record{kind: isFact, accept: &a, text: fmt.Sprintf("%s accepted %s", a.by, a.id)})
+func (c *stateCache) accepted(a acceptance) *historyRecord {
+	return c.record(historyRecord{kind: isFact, accept: &a, text: fmt.Sprintf("%s accepted %s", a.by, a.id)})
 }

@@ -110,7 +110,7 @@ func (w *expander) read(host int, s *nodeState) {
 // addsRecords reports whether a result adds anything that isn't in flight
 // already.
 func (w *expander) addsRecords(r *result) bool {
-	return slices.ContainsFunc(r.records, func(n *record) bool {
+	return slices.ContainsFunc(r.records, func(n *historyRecord) bool {
 		return w.in[n.id] != w.round && (n.kind > isResponse || !w.isObsolete(w.p.nodes[n.to], n))
 	})
 }

@@ -29,7 +29,7 @@ const (
 type result struct {
 	to      *nodeState
 	moved   *nodeState // new state of the spare host; nil if unchanged
-	records []*record
+	records []*historyRecord
 	no      string // code of a refusal
 	lost    bool   // connections close, so that responses in flight to this node are lost
 	saved   bool
@@ -56,7 +56,7 @@ func (c *stateCache) run(s *nodeState, in input) *result {
 		return c.abandon(s, in)
 	}
 	w, n := s.copy()
-	var asked *record
+	var asked *historyRecord
 	var replies []Reply
 	switch in & kinds {
 	case arrives:
@@ -166,7 +166,7 @@ func (c *stateCache) attempt(n *node, in input) {
 // setVisibleFor sets the visible disks on which the effect of a message
 // depends, for nodes with dynamic founding: the founders of the node's own
 // attempt, or those in a Prepare.
-func (c *stateCache) setVisibleFor(n *node, m *record) {
+func (c *stateCache) setVisibleFor(n *node, m *historyRecord) {
 	switch {
 	case n.f == nil || n.cfg.Mode != Dynamic:
 	case m.msg.req != nil && m.msg.req.Prepare != nil:
@@ -177,7 +177,7 @@ func (c *stateCache) setVisibleFor(n *node, m *record) {
 }
 
 // arrive delivers a record to a node.
-func (c *stateCache) arrive(n *node, m *record) []Reply {
+func (c *stateCache) arrive(n *node, m *historyRecord) []Reply {
 	switch {
 	case m.kind != isRequest:
 		n.f.HandleResponse(m.msg.from, m.msg.hello, *m.msg.resp)

@@ -22,7 +22,7 @@ func (c *stateCache) origin(d disk) disk {
 }
 
 // diskOfRecord returns the disk of the member in a Hello.
-func (c *stateCache) diskOfRecord(n *record) disk { return c.origin(disk{n.from, n.disk}) }
+func (c *stateCache) diskOfRecord(n *historyRecord) disk { return c.origin(disk{n.from, n.disk}) }
 
 // move starts a node's disk at the spare host and a blank disk in its place.
 func (c *stateCache) move(s *nodeState) *result {

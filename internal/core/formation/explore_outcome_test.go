@@ -28,13 +28,13 @@ func (c *stateCache) outcome(s *nodeState, w *world, n *node) *result {
 	for _, m := range w.inFlight {
 		if m.kind() != "other" || m.req.Join != nil {
 			m.boot, m.hello.Stage = 0, shown(m.hello.Stage)
-			r.records = append(r.records, c.record(record{kind: isRequest, from: s.host,
+			r.records = append(r.records, c.record(historyRecord{kind: isRequest, from: s.host,
 				to: slices.Index(c.hosts, m.to), disk: s.nth, msg: m}))
 		}
 	}
 	r.saved = !same(n.disk, s.n.disk)
 	r.to = c.intern(next)
-	slices.SortFunc(r.records, func(a, b *record) int { return int(a.id) - int(b.id) })
+	slices.SortFunc(r.records, func(a, b *historyRecord) int { return int(a.id) - int(b.id) })
 	r.records = slices.Compact(r.records)
 	return r
 }
@@ -52,12 +52,12 @@ func shown(s wire.Stage) wire.Stage {
 // sights returns the Hellos of a new member: one in the response to a Probe,
 // and one in any other response, which doesn't contain the genesis of the
 // cluster.
-func (c *stateCache) sights(d disk, n *node) []*record {
+func (c *stateCache) sights(d disk, n *node) []*historyRecord {
 	probe := RespondAsMember(n.disk, cluster.Membership{}, wire.Request{Probe: &wire.Probe{}})
 	probe.Probe.Known = c.hosts
-	var out []*record
+	var out []*historyRecord
 	for _, r := range []wire.Response{probe, {Nack: &wire.Nack{Code: codeNotBlank}}} {
-		out = append(out, c.record(record{kind: isMemberHello, from: d.host, disk: d.nth,
+		out = append(out, c.record(historyRecord{kind: isMemberHello, from: d.host, disk: d.nth,
 			msg: message{from: n.host, hello: n.hello(), resp: &r}}))
 	}
 	return out
@@ -66,7 +66,7 @@ func (c *stateCache) sights(d disk, n *node) []*record {
 // reply adds the response to a request. Refusals are not sent, because they
 // could only end an attempt, and an attempt without responses does nothing
 // either.
-func (c *stateCache) reply(r *result, s *nodeState, asked *record, y wire.Response) {
+func (c *stateCache) reply(r *result, s *nodeState, asked *historyRecord, y wire.Response) {
 	if s.n.f == nil {
 		w := newWorld()
 		if w.checkDurable(s.n, responseState(y)); r.bad == "" {
@@ -86,7 +86,7 @@ func (c *stateCache) reply(r *result, s *nodeState, asked *record, y wire.Respon
 	n := r.to.n
 	m := message{from: n.host, to: asked.msg.from, hello: n.hello(), resp: &y}
 	m.hello.Stage = shown(m.hello.Stage)
-	r.records = append(r.records, c.record(record{kind: isResponse, from: s.host, to: asked.from, disk: asked.disk, msg: m}))
+	r.records = append(r.records, c.record(historyRecord{kind: isResponse, from: s.host, to: asked.from, disk: asked.disk, msg: m}))
 }
 
 // broken returns the rule that the node itself has violated, or "".

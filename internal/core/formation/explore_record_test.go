@@ -17,9 +17,9 @@ const (
 	isFact                          // seen by no node; used by the rules
 )
 
-// record is a message that was sent, or something that has happened. It is
+// historyRecord is a message that was sent, or something that has happened. It is
 // never withdrawn, and stored once, however often the message was sent.
-type record struct {
+type historyRecord struct {
 	id   uint16
 	hash uint64
 	kind recordKind
@@ -50,7 +50,7 @@ func ballotOf(m message) wire.Ballot {
 
 // addressee returns the incarnation to which a request is addressed, or zero
 // for any.
-func (n *record) addressee() cluster.Incarnation {
+func (n *historyRecord) addressee() cluster.Incarnation {
 	switch r := n.msg.req; {
 	case r == nil:
 	case r.Prepare != nil:
@@ -66,8 +66,8 @@ type foundedCluster struct {
 	id          cluster.ClusterID
 	genesis     wire.Genesis
 	founders    []disk
-	accepted    []*record // the facts that each founder has accepted it
-	couldCommit *record   // the fact that it could commit something
+	accepted    []*historyRecord // the facts that each founder has accepted it
+	couldCommit *historyRecord   // the fact that it could commit something
 }
 
 // lost reports whether no founder of the cluster still has its disk and its

@@ -13,7 +13,7 @@ import (
 // isObsolete reports whether a request or response can't have any effect on its
 // receiver any more, so that it makes no difference whether it is still in
 // flight. The real code must agree.
-func (w *expander) isObsolete(s *nodeState, n *record) bool {
+func (w *expander) isObsolete(s *nodeState, n *historyRecord) bool {
 	if n.kind == isResponse && s.ended(n.disk) {
 		return true
 	}
@@ -42,14 +42,14 @@ func (w *expander) isObsolete(s *nodeState, n *record) bool {
 func (s *nodeState) ended(nth int) bool { return s.n.f == nil || s.nth != nth }
 
 // joinObsolete reports whether a request to join isn't repeated any more.
-func (n *record) joinObsolete(s *step) bool {
+func (n *historyRecord) joinObsolete(s *step) bool {
 	return n.kind == isRequest && n.msg.req.Join != nil && n.from == s.host && s.to.ended(n.disk)
 }
 
 // isNews reports whether it makes a difference to a node to see a member. For a
 // node that has accepted nothing, the only news is that there is another
 // cluster. Only the response to a Probe tells of a cluster that it can join.
-func (w *expander) isNews(s *nodeState, n *record) bool {
+func (w *expander) isNews(s *nodeState, n *historyRecord) bool {
 	if w.x.literal || s.n.disk.Stage == wire.Accepted {
 		return true
 	}

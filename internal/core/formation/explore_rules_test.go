@@ -40,7 +40,7 @@ func (w *expander) after(n *step) []*nodeState {
 }
 
 // holds reports whether a record exists after a step.
-func (w *expander) holds(n *step, x *record) bool {
+func (w *expander) holds(n *step, x *historyRecord) bool {
 	return w.in[x.id] == w.round || slices.Contains(n.added, x)
 }
 

@@ -9,7 +9,7 @@ type step struct {
 	to      *nodeState // new state of the node
 	moved   *nodeState // new state of the spare host; nil if unchanged
 	left    budget
-	added   []*record
+	added   []*historyRecord
 	dropped []uint16 // sorted
 	sum     uint64   // of the new world state
 	bad     string   // the violated rule, or ""

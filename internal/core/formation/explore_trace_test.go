@@ -73,7 +73,7 @@ func (x *explorer) describeInput(s *nodeState, n *step) string {
 	return fmt.Sprintf("is wiped and is now %02x", n.to.n.cfg.Self.Incarnation[0])
 }
 
-func (x *explorer) describeReceived(n *record) string {
+func (x *explorer) describeReceived(n *historyRecord) string {
 	from := n.msg.from
 	switch q, y := n.msg.req, n.msg.resp; {
 	case n.kind == isMemberHello:
@@ -98,7 +98,7 @@ func (x *explorer) describeReceived(n *record) string {
 	return "is added by " + from
 }
 
-func (x *explorer) describeSent(n *record) string {
+func (x *explorer) describeSent(n *historyRecord) string {
 	switch q, y := n.msg.req, n.msg.resp; {
 	case n.kind > isResponse:
 		return ""

@@ -48,6 +48,7 @@ type Formation struct {
 func New(cfg Config, d Durable) *Formation {
 	f := &Formation{cfg: cfg.withDefaults(), d: d}
 	f.d.Stage = d.stage()
+	// Each ballot that this node has used was saved as a promise first, so its next ballot is a new one.
 	f.highest = d.Promised.Counter
 	if f.cfg.Mode != Single {
 		for _, addr := range f.cfg.Seeds {
@@ -93,6 +94,7 @@ func (f *Formation) HandleResponse(addr string, h wire.Hello, r wire.Response) {
 	}
 	f.recordResponse(p, h)
 	f.recordRestored(h)
+	// Only a response ends the evidence of a cluster at this address. A member that is silent may just be down.
 	if !p.inCluster(f.cfg.Cluster) {
 		f.dropEvidence(addr)
 	}
@@ -123,13 +125,14 @@ func (f *Formation) dispatch(addr string, h wire.Hello, r wire.Response) {
 	}
 }
 
-// handleProbeReply records the addresses that peer p knows and, if p is a member, the
-// record from which its cluster was founded.
+// handleProbeReply records the addresses that peer p knows and, if p is a member, the genesis record from which its
+// cluster was founded.
 func (f *Formation) handleProbeReply(p *peer, r wire.ProbeReply) {
 	if f.cfg.Mode == Dynamic && !p.probed {
 		p.wait[probeRequest] = 1 // the peer listed whom it sees before it had met this node: ask again
 	}
 	p.probed, p.genesis, p.namesSelf, p.sees = true, nil, false, r.Sees
+	// The genesis record can make this node a voter, so it counts only if its hash is the ID of the peer's cluster.
 	if p.inCluster(f.cfg.Cluster) && len(r.Genesis) > 0 && wire.GenesisID(r.Genesis) == p.hello.ClusterID {
 		if g, err := wire.DecodeGenesis(r.Genesis); err == nil {
 			p.genesis, p.namesSelf = r.Genesis, g.Has(f.cfg.Self.Incarnation)
@@ -176,6 +179,8 @@ func (f *Formation) HandleFailure(addr string, refusal *wire.Refusal, err string
 // has a common protocol version and the same cluster name. The response is in
 // the next Effects, as a Reply with this ID.
 func (f *Formation) HandleRequest(id uint64, h wire.Hello, r wire.Request) {
+	// A restored sender is saved before the response is sent. It may found a cluster because of that response, and
+	// restored nodes that ask later must hear of it.
 	f.recordRestored(h)
 	f.out.Replies = append(f.out.Replies, Reply{ID: id, Response: f.respond(h, r)})
 	if f.done {
@@ -225,6 +230,8 @@ func (f *Formation) proceed() {
 	if f.done {
 		return
 	}
+	// This comes before joining: a founder that has missed the Commit is already a voter, and the cluster may be
+	// unable to elect a leader without it.
 	if raw := f.provenGenesis(); raw != nil {
 		f.becomeFounder(raw, nil)
 		return
@@ -234,6 +241,8 @@ func (f *Formation) proceed() {
 		return
 	}
 	id, joins := f.joinTarget()
+	// Founding comes last. The earlier cases mean that a cluster exists or may exist, so they also hold back an
+	// attempt that has already begun.
 	switch {
 	case joins:
 		f.attempt = nil
@@ -283,6 +292,8 @@ func (f *Formation) becomeFounder(raw []byte, notify []string) {
 		return // explained by Why
 	}
 	id := wire.GenesisID(raw)
+	// The stage is saved before Raft starts and before any Commit is sent. A node that had acknowledged entries and
+	// then forgot its cluster could accept another genesis record.
 	f.d.Stage, f.d.Founded, f.d.Genesis, f.d.ClusterID = wire.InCluster, true, raw, id
 	f.finish()
 	f.out.Events = append(f.out.Events, event.Founded{Cluster: id, Founders: nodeNames(g.Founders)})

@@ -81,6 +81,8 @@ func (f *Formation) staticFounders() ([]founder, []problem) {
 			self = true
 			list = append(list, founder{addr: p.addr, id: f.cfg.Self})
 		case kind != noProblem:
+			// A seed is never left out, however long it is silent. It may be a member of a cluster behind a
+			// partition.
 			problems = append(problems, problem{kind: kind, peer: p})
 		default:
 			list = append(list, founder{addr: p.addr, id: p.hello.Self})
@@ -118,6 +120,7 @@ func (f *Formation) problemWith(p *peer) problemKind {
 	case p.hello.Stage == wire.Removed:
 		return whyRemoved
 	case !p.hello.Pin.IsZero():
+		// The peer's pin file shows that it was in a cluster before it lost its disk. That cluster may still exist.
 		return whyPeerPinned
 	case f.cfg.Mode == fromBackup:
 		return f.restoredProblemWith(p)
@@ -144,6 +147,7 @@ func findConflict(x founder, others []founder) (kind problemKind, with string) {
 	for _, o := range others {
 		switch {
 		case o.id.Incarnation == x.id.Incarnation, o.id.NodeID == x.id.NodeID:
+			// Two addresses lead to one node, or to copies of one disk. It must not count as two founders.
 			return whySameNode, o.addr
 		case o.id.PeerAddr == x.id.PeerAddr && x.id.PeerAddr != "":
 			return whySameAddress, o.addr

@@ -62,6 +62,7 @@ func (f *Formation) joinFailed(addr string) {
 
 // handleJoinReply handles a member's response to a request to join.
 func (f *Formation) handleJoinReply(p *peer, r wire.JoinReply) {
+	// Decide again which cluster to join: this node may have seen a second one while the request was in flight.
 	id, ok := f.joinTarget()
 	if !ok || !p.inCluster(f.cfg.Cluster) || p.hello.ClusterID != id || f.joinCluster != id {
 		return
@@ -77,6 +78,8 @@ func (f *Formation) handleJoinReply(p *peer, r wire.JoinReply) {
 		if !ok {
 			return
 		}
+		// Only a learner may start with an empty log. If the cluster lists this identity as a voter, the disk has
+		// forgotten entries and votes. The response is then kept, and rolledBack keeps the node out.
 		if m.Role == cluster.Learner {
 			f.finishJoin(p.addr, id, r)
 			return

@@ -116,6 +116,8 @@ func (f *Formation) recordResponse(p *peer, h wire.Hello) {
 	if p.hello.Stage == wire.Accepted && h.Stage != wire.Accepted {
 		f.blocked = nil // the genesis that blocked the last attempt may have been given up
 	}
+	// The last Probe described another disk or cluster. nextMember must wait for a new one, which shows whether this
+	// node is a founder of that cluster.
 	if p.hello.ClusterID != h.ClusterID || p.hello.Self.Incarnation != h.Self.Incarnation {
 		p.probed, p.genesis, p.namesSelf, p.sees = false, nil, false, nil
 	}
@@ -130,6 +132,7 @@ func (f *Formation) recordFailure(p *peer, refusal *wire.Refusal, err string) {
 	if p.live || self != p.self {
 		p.sinceChange = 0
 	}
+	// p.hello is kept, so a member that falls silent still keeps this node from founding; see seesCluster.
 	p.probing, p.live, p.self = false, false, self
 	p.refusal, p.err = refusal, err
 	if self {

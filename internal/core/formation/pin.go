@@ -32,6 +32,8 @@ func (f *Formation) Pinned() cluster.ClusterID {
 }
 
 func (f *Formation) pinned() bool {
+	// A founder writes its pin file before it saves that it is a member. After a crash in between it still has the
+	// accepted genesis record, and must finish the founding instead of waiting for its own cluster.
 	return !f.done && !f.cfg.Pin.IsZero() && f.accepted == nil && !f.genesisUnreadable()
 }
 

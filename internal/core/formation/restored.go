@@ -49,13 +49,15 @@ func (f *Formation) accountedFor(x wire.Identity) bool {
 	return f.isLive(x) || x.PeerAddr == f.cfg.Self.PeerAddr || p != nil && (p.live || p.self)
 }
 
-// awaitedRestored returns a restored node whose cluster this empty node has to wait for, or
-// nil.
+// awaitedRestored returns a peer that was restored from a backup and will found the cluster, so that this empty node
+// has to wait and join. It returns nil if there is none.
 func (f *Formation) awaitedRestored() *wire.Identity {
 	if f.cfg.Mode == fromBackup || f.cfg.Mode == Single {
 		return nil
 	}
 	for i, x := range f.d.Met {
+		// A restored node that has fallen silent may have founded its cluster. Only another node at its address ends
+		// the wait.
 		if f.isLive(x) || !f.accountedFor(x) {
 			return &f.d.Met[i]
 		}
@@ -63,8 +65,8 @@ func (f *Formation) awaitedRestored() *wire.Identity {
 	return nil
 }
 
-// restoredFounders implements the founders method for a restored node. The founders are all
-// restored nodes that this node or its peers know.
+// restoredFounders returns the nodes that found a cluster from this node's backup, or the problems that prevent that.
+// They are all restored nodes that this node or its peers know.
 func (f *Formation) restoredFounders() ([]founder, []problem) {
 	var problems []problem
 	known := slices.Clone(f.d.Met)
@@ -84,6 +86,7 @@ func (f *Formation) restoredFounders() ([]founder, []problem) {
 	if len(problems) > 0 {
 		return nil, problems
 	}
+	// A restored node that any peer has met may have founded a cluster from the backup already.
 	for _, x := range distinct(known) {
 		if !f.accountedFor(x) {
 			problems = append(problems, problem{kind: whyRestoredMissing, missing: x})
@@ -105,10 +108,13 @@ func (f *Formation) restoredFounders() ([]founder, []problem) {
 	return f.checkDistinct(founders, problems)
 }
 
-// restoredProblemWith makes the checks of problemWith that apply only to a restored node.
+// restoredProblemWith returns what keeps this node, which was restored from a backup, from founding a cluster with
+// peer p, or noProblem.
 func (f *Formation) restoredProblemWith(p *peer) problemKind {
 	switch {
 	case p.hello.Backup != "" && p.hello.Backup != f.d.Backup:
+		// Founders start at the same log position without exchanging their state, so Raft would never notice
+		// different data.
 		return whyBackupsDiffer
 	case p.hello.Backup == "" && p.hello.Stage == wire.Accepted: // an empty cluster may exist
 		return whyRestoreBlocked

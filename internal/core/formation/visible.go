@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// dynamicProblemWith makes the checks of problemWith that apply only in Dynamic mode.
+// dynamicProblemWith returns what keeps peer p from founding a cluster with this node in Dynamic mode, or noProblem.
 func (f *Formation) dynamicProblemWith(p *peer) problemKind {
 	switch {
 	case p.hasEvidence:
@@ -46,6 +46,7 @@ func (f *Formation) eligible() []*peer {
 func (f *Formation) visible(eligible []*peer) []cluster.Incarnation {
 	all := []cluster.Incarnation{f.cfg.Self.Incarnation}
 	for _, p := range eligible {
+		// Nodes that only a peer can reach count too, because they could form a second group of founders.
 		all = append(append(all, p.hello.Self.Incarnation), p.sees...)
 	}
 	slices.SortFunc(all, cluster.Incarnation.Compare)

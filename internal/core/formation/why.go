@@ -74,7 +74,7 @@ func (p *peer) about(r event.Reason) event.Reason {
 // about returns r as a reason that concerns the founder x.
 func (x founder) about(r event.Reason) event.Reason { return diagnose.About(x.id.NodeID, x.addr, r) }
 
-// explain returns the reason to show for x.
+// explain returns the text that `muster why` shows for a problem that prevents founding.
 func (f *Formation) explain(x problem) event.Reason {
 	switch eligible := f.eligible(); x.kind {
 	case whyNotASeed:

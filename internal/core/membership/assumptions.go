@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// assumption is one element of the list that [Forecast] gets.
+// assumption is a hypothetical event for [Forecast], such as "fail n2".
 type assumption struct{ verb, object string }
 
 const assumptionForms = "remove NAME, fail NAME, recover NAME, add [ZONE], set KEY=VALUE; several separated by commas"

@@ -29,6 +29,7 @@ func Forecast(s State, p cluster.Policy, tick cluster.Duration, suppose string) 
 		return f, err
 	}
 	x := simulation{State: s, settings: p}
+	// The simulation changes members in place, and must not touch the caller's state.
 	x.Members = slices.Clone(s.Members)
 	x.Joint, x.Pending = false, false
 	if err := x.changeSettings(all); err != nil {

@@ -40,6 +40,8 @@ func (v *view) leadershipBlocker(m MemberState) string {
 		return v.absence(m)
 	case m.Stopping:
 		return "is about to stop"
+	case m.Wrong:
+		return "must be replaced first: its data differs"
 	case m.Stalled:
 		return "has a slow disk"
 	case m.ApplyStalled:

@@ -23,15 +23,18 @@ func AtAddressOf(m, old cluster.Member) bool {
 	return strings.EqualFold(m.PeerAddr, old.PeerAddr) || old.MovesTo != "" && strings.EqualFold(m.PeerAddr, old.MovesTo)
 }
 
-// wiped reports whether the member m shows that the disk of the member old is gone.
+// wiped reports whether m has joined with the name and at the address of the member old, which shows that old's disk
+// is gone.
 func wiped(old, m MemberState) bool { return replaces(m, old) && AtAddressOf(m.Member, old.Member) }
 
-// mayReplace reports whether m has the name of the member old, and may take its place now.
+// mayReplace reports whether m, which has joined under the name of the member old, may take old's place now. That
+// requires old's disk to be gone, or old to be dead.
 func (v *view) mayReplace(m, old MemberState) bool {
 	return !old.Active && wiped(old, m) || replaces(m, old) && v.isDead(old)
 }
 
-// awaitsDeadAfter reports whether m has the name of a member that it may not replace yet.
+// awaitsDeadAfter reports whether m has joined under the name of another member, and can't replace that member until
+// it has been silent for the policy's dead-after.
 func (v *view) awaitsDeadAfter(m MemberState) bool {
 	old, ok := find(v.Members, m.Member.Replaces)
 	return ok && !v.mayReplace(m, old)
@@ -56,8 +59,9 @@ func blockedByPair(ms []MemberState, m MemberState, besides cluster.NodeID) bool
 	})
 }
 
-// blockedByPair is like the function blockedByPair, but a new member is not blocked by an old
-// member that is a dead learner. That learner may be listed until remove-after.
+// blockedByPair reports whether learner m can't be promoted because its node is listed twice, with an old and a new
+// disk. Unlike the function of the same name, it ignores an old member that is a dead learner, which may stay listed
+// until remove-after.
 func (v *view) blockedByPair(m MemberState, besides cluster.NodeID) bool {
 	if old, ok := find(v.learners, m.Member.Replaces); ok && v.isDead(old) {
 		m.Member.Replaces = 0
@@ -69,6 +73,8 @@ func (v *view) blockedByPair(m MemberState, besides cluster.NodeID) bool {
 // voter.
 func (v *view) substitutes(out MemberState) []MemberState {
 	return slices.DeleteFunc(slices.Clone(v.learners), func(m MemberState) bool {
+		// A learner that replaces a wiped voter must catch up like any other. It may take only that voter's place:
+		// beside it, the quorum would count a disk that no longer exists.
 		return v.promotionBlocker(m) != "" || v.blockedByPair(m, out.Member.ID)
 	})
 }

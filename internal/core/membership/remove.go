@@ -24,6 +24,7 @@ func PlanRemove(s State, p Policy, id cluster.NodeID, belowMinimum bool) (Change
 	if r != nil {
 		return Change{}, r
 	}
+	// A learner is part of no quorum, so the checks below are not needed.
 	if m.Member.Role == cluster.Learner {
 		return Change{Remove: []cluster.NodeID{id}}, nil
 	}
@@ -38,9 +39,11 @@ func PlanRemove(s State, p Policy, id cluster.NodeID, belowMinimum bool) (Change
 func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 	kept, rest := without(v.voters, []MemberState{gone}), without(v.Members, []MemberState{gone})
 	members := countMembers(rest)
+	// Keep the present number of voters if enough members remain, so that writes stay on as many disks as before.
 	want := max(Target(members, v.policy), min(len(v.voters), members, v.maxVoters()))
 	ready := v.substitutes(gone)
 	n := min(len(ready), max(0, want-len(kept)))
+	// Each promotion may raise the quorum. Promote fewer learners rather than depend on them for it.
 	for n > 0 && !mayPromoteInRemoval(kept, n) {
 		n--
 	}
@@ -55,14 +58,16 @@ func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 		// vote, and writes would be acknowledged by one disk.
 		return refuse(gone, diagnose.LastVoterSecond(v.label(gone)))
 	case left < min(v.minVoters, len(v.voters)):
+		// A smaller quorum stores each write on fewer disks. Only the operator may allow that, with belowMinimum.
 		return refuse(gone, diagnose.BelowFloor(v.label(gone), left, len(v.voters), v.minVoters))
 	}
 	promoted := countZoneVotes(kept).pickPromoted(ready, n)
 	return Change{Promote: ids(promoted), Remove: []cluster.NodeID{gone.Member.ID}}, nil
 }
 
-// mayPromoteInRemoval reports whether n learners may join the voters that a removal keeps.
-// One learner takes the place of the removed voter. More must make the number of voters odd.
+// mayPromoteInRemoval reports whether a change that removes a voter may also promote n learners. kept lists the
+// remaining voters. A single learner just replaces the removed voter. Several are allowed only if the number of voters
+// ends up odd. The promotion must also pass keepsQuorum, unless it replaces one of only two voters.
 func mayPromoteInRemoval(kept []MemberState, n int) bool {
 	if len(kept) == 1 && n == 1 {
 		return true // two voters survive no failure, before the change or after it

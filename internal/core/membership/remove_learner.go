@@ -9,6 +9,8 @@ import (
 // join-expiry has passed.
 func (v *view) removeUnseen() (Change, Why) {
 	gone := where(v.learners, func(m MemberState) bool {
+		// Unseen is set only by the leader that added the learner, so a learner that has ever responded never expires
+		// here.
 		return m.Unseen && !m.Active && v.policy.LearnerExpiryTicks > 0 && m.SilentTicks >= v.policy.LearnerExpiryTicks
 	})
 	return Change{Remove: ids(gone)}, aboutEach(gone, func(m MemberState) event.Reason {
@@ -20,11 +22,14 @@ func (v *view) removeUnseen() (Change, Why) {
 // enough voters without them and all voters are active. A removal can't be undone,
 // so Plan tries promotions and demotions first.
 func (v *view) removeDead() (Change, Why) {
+	// While a voter is missing, a silent learner that returns may be the quickest replacement. A removed one can't
+	// return.
 	if len(v.voters) < v.target || countActive(v.voters) < len(v.voters) {
 		return Change{}, nil
 	}
 	var gone []MemberState
 	for _, m := range v.learners {
+		// Check the learners together: each may be dispensable alone while all of them are not.
 		if v.silentTooLong(m) && !v.neededForTarget(append(gone, m)) {
 			gone = append(gone, m)
 		}

@@ -31,6 +31,8 @@ func (v *view) replaceVoters() (Change, Why) {
 		zones[zone(best.out)]--
 		zones[zone(best.in)]++
 		used = append(used, best.out, best.in)
+		// Promote and demote in the same change. With the promotion alone, three voters would become four with one of
+		// them dead, and a failure of the new voter would cost the quorum.
 		c.Promote = append(c.Promote, best.in.Member.ID)
 		c.Demote = append(c.Demote, best.out.Member.ID)
 		why = append(why, v.whySwap(best)...)
@@ -63,6 +65,7 @@ func (v *view) bestReplacement(zones zoneVotes, used []MemberState) (best swap, 
 // demoting two dead voters out of five lowers the quorum from three to two.
 func (v *view) demoteDead() (Change, Why) {
 	dead := v.dead()
+	// Without this bound the quorum would shrink with each failure, until one disk acknowledged writes alone.
 	n := min(len(dead), len(v.voters)-v.minVoters)
 	n -= (len(v.voters) - n + 1) % 2 // so that an odd number is left
 	if n <= 0 || v.policy.MinVoters == 0 {

@@ -36,6 +36,8 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	case requested:
 		return refuse(m, diagnose.NotLearnerWanted(v.label(m)))
 	}
+	// The request only makes the learner eligible. The planner's rules decide, so it can't bypass their quorum
+	// checks.
 	c, _ := v.nextChange()
 	if slices.Contains(c.Promote, id) {
 		return c, nil
@@ -74,6 +76,7 @@ func PlanLead(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 		return c, nil
 	}
 	demoted := countZoneVotes(v.voters).pickDemoted(v.voters, v.Leader, 1)
+	// The voters that stay must be a quorum on their own, in case the standby fails right after its promotion.
 	if !keepsQuorum(without(v.voters, demoted), 1) {
 		return refuse(m, diagnose.WouldLoseQuorum(v.label(m), countActive(v.voters), len(v.voters), v.votersToStart()))
 	}
@@ -107,8 +110,11 @@ func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason)
 	case id == v.Leader:
 		return refuse(m, diagnose.IsLeader(v.label(m)))
 	case len(v.standbys) == 0:
+		// Without a replacement the voter keeps its vote. Otherwise a rolling restart would shrink the quorum.
 		return refuse(m, diagnose.NoStandbyStop(v.label(m), name(m)))
 	case !keepsQuorum(kept, 1):
+		// The new voter would be needed for the quorum. If it failed, the return of the demoted member would not
+		// help.
 		return refuse(m, diagnose.WouldLoseQuorumStop(v.label(m), countActive(kept), len(v.voters)))
 	}
 	return Change{Promote: ids(countZoneVotes(kept).pickPromoted(v.standbys, 1)), Demote: []cluster.NodeID{id}}, nil

@@ -39,6 +39,9 @@ type MemberState struct {
 	// ApplyStalled is set if the member's state machine hangs or did recently. The
 	// member then doesn't become the leader.
 	ApplyStalled bool
+	// Wrong is set if the member's data differs from that of a majority. Such a member
+	// gives up leadership at once.
+	Wrong bool
 	// Stuck is set if a voter responds, but has long stored none of the entries that
 	// it lacks. It can't help to commit an entry, so Active is false, and SilentTicks
 	// is the time without progress.
@@ -62,6 +65,7 @@ func newView(s State, p Policy) view {
 	p.StabilityTicks = cmp.Or(p.StabilityTicks, defaultStabilityTicks)
 	v := view{State: s, policy: p, memberCount: countMembers(s.Members)}
 	v.target = Target(v.memberCount, p)
+	// By default the minimum follows the number of members, whether they respond or not. So failures never lower it.
 	v.minVoters = cmp.Or(p.MinVoters, v.target)
 	for _, m := range s.Members {
 		m.Active = m.Active || m.Member.ID == s.Leader && !m.Stalled
@@ -94,9 +98,11 @@ func (v *view) promotionBlocker(m MemberState) string {
 		return event.CodeStopping
 	case m.Snapshotting:
 		return event.CodeReceivingSnapshot
+	// A voter can acknowledge a new entry only after all earlier ones. Commits that need it would stop until then.
 	case !m.CaughtUp:
 		return event.CodeCatchingUp
 	case m.Stalled, m.ActiveTicks < v.policy.StabilityTicks && !v.fillsVacancy(m) && !v.votesAtOnce(m):
+		// A learner that keeps failing would raise the quorum without helping to reach it.
 		return event.CodeNotStable
 	case m.Member.Wanted == cluster.Learner:
 		return event.CodeAnnouncedLearner

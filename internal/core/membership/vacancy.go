@@ -12,7 +12,8 @@ import (
 // doesn't raise the quorum, so nothing is lost if the learner fails, and there is no reason
 // to wait until it has proved stable.
 
-// fillsVacancy reports whether the promotion of the learner m would fill a vacancy.
+// fillsVacancy reports whether the learner m would take the place of a voter that was removed or has lost its disk.
+// Such a promotion doesn't raise the quorum.
 func (v *view) fillsVacancy(m MemberState) bool {
 	if old, ok := find(v.voters, m.Member.Replaces); ok {
 		return v.mayReplace(m, old)
@@ -20,7 +21,7 @@ func (v *view) fillsVacancy(m MemberState) bool {
 	return len(v.voters)%2 == 0 && len(v.voters) < v.target && !v.blockedByPair(m, 0)
 }
 
-// DueToVote returns the learners that can fill a vacancy, and need only catch up to be
+// DueToVote returns the learners that can take the place of a removed or wiped voter, and need only catch up to be
 // promoted. The result depends on nothing that only the leader knows.
 func DueToVote(all *cluster.Membership, p Policy) []cluster.NodeID {
 	paired := slices.ContainsFunc(all.Members, func(m cluster.Member) bool { return m.Replaces != 0 })

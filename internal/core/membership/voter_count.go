@@ -12,6 +12,8 @@ import (
 // once, or one if the number of voters is even.
 func (v *view) promoteMissing() (Change, Why) {
 	n := v.promotionStep()
+	// One more voter on top of an odd number raises the quorum and survives no more failures, so a lone standby
+	// waits. And a promotion that loses the quorum can't be undone, because the demotion would need that quorum.
 	if len(v.voters) >= v.target || len(v.standbys) < n || !keepsQuorum(v.voters, n) {
 		return Change{}, nil
 	}
@@ -62,6 +64,7 @@ func (v *view) demoteSurplus() (Change, Why) {
 		return Change{}, nil
 	}
 	left := max(v.target, v.minVoters+1-v.minVoters%2) // odd
+	// Silent voters are demoted first, so the active ones, which are a majority now, remain one.
 	chosen := countZoneVotes(v.voters).pickDemoted(v.voters, v.Leader, len(v.voters)-left)
 	return Change{Demote: ids(chosen)}, aboutEach(chosen, func(m MemberState) event.Reason {
 		return diagnose.Demoting(v.label(m), len(v.voters), v.target)

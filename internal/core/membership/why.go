@@ -69,7 +69,7 @@ func (v *view) whyLearner(m MemberState, c Change) event.Reason {
 	return diagnose.Standby(v.label(m), v.memberCount, max(len(v.voters), v.target))
 }
 
-// whyNotReady explains the promotionBlocker of the learner m, which must have one.
+// whyNotReady explains why the learner m can't be promoted yet. promotionBlocker must have returned a code for m.
 func (v *view) whyNotReady(m MemberState) event.Reason {
 	namesake, shared := first(v.Members, func(o MemberState) bool { return replaces(o, m) })
 	switch who, code := v.label(m), v.promotionBlocker(m); {

@@ -35,7 +35,9 @@ func (v *view) promotionsDone() bool {
 // the new voter fails. It returns false if no such swap is an improvement.
 func (v *view) bestZoneSwap() (best swap, found bool) {
 	zones := countZoneVotes(v.voters)
+	// The leader keeps its vote, so that a better spread never costs an election.
 	for _, out := range without(v.voters, []MemberState{v.leader()}) {
+		// A better spread is optional, and must not make the quorum depend on a learner that was just promoted.
 		if !keepsQuorum(without(v.voters, []MemberState{out}), 1) {
 			continue
 		}
@@ -46,6 +48,7 @@ func (v *view) bestZoneSwap() (best swap, found bool) {
 		for _, in := range substitutes {
 			s := swap{out, in}
 			better := cmp.Or(zones.gain(best)-zones.gain(s), compareActive(out, best.out), compareForDemotion(out, best.out)) < 0
+			// Only a strict gain counts. Otherwise votes would move back and forth between equal zones for ever.
 			if zones.gain(s) > 0 && (!found || better) {
 				best, found = s, true
 			}

@@ -39,12 +39,16 @@ func (r *Replica) applyConf(e *raftpb.Entry) error {
 	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
 		return fmt.Errorf("entry %d: configuration change: %w", e.GetIndex(), err)
 	}
+	// The entry that leaves a joint configuration has no context: the membership changed when that configuration was
+	// entered.
 	if !cc.LeaveJoint() {
 		c, err := wire.DecodeChange(cc.GetContext())
 		if err != nil {
 			return fmt.Errorf("entry %d: %w", e.GetIndex(), err)
 		}
 		if len(c.Steps) == 1 && c.Steps[0].Op == wire.OpReform {
+			// Re-forming skips the checks of applyChange. It must take effect whatever the membership is, because no
+			// quorum is left that could commit another change.
 			r.reform(e.GetIndex(), c)
 			return nil
 		}
@@ -53,7 +57,9 @@ func (r *Replica) applyConf(e *raftpb.Entry) error {
 			return nil // raft must not apply a change that was refused or is a duplicate
 		}
 	}
+	// Raft's configuration follows the membership within the same entry, so no snapshot has one without the other.
 	r.conf = r.raft.ApplyConfChange(cc)
+	// A snapshot from before this index may not list a new member, whose raft would ignore it; see storage.Snapshot.
 	r.storage.conf = e.GetIndex()
 	r.finishRemovals()
 	r.finishChange(e.GetIndex())
@@ -64,6 +70,9 @@ func (r *Replica) applyConf(e *raftpb.Entry) error {
 // reports whether the change was applied.
 func (r *Replica) applyChange(index uint64, c wire.Change) bool {
 	m := &r.membership
+	// A caller repeats a request whose outcome is unknown, so a change may be in the log twice. Only the first copy
+	// counts: the second could undo a change that was made between them. A first copy is checked again at its place
+	// in the log, because an invalid configuration would make raft panic on every member.
 	if _, ok := m.Outcome(c.Request); ok {
 		return false
 	}
@@ -78,6 +87,8 @@ func (r *Replica) applyChange(index uint64, c wire.Change) bool {
 		r.applyRequirement(index, c.Require.Feature)
 	}
 	if c.Keyring != nil {
+		// A release that knows no cluster tokens would drop the keyring from its snapshots. Requiring the feature in
+		// the same entry leaves no index at which such a release may run with a keyring.
 		r.applyRequirement(index, wire.FeatureToken)
 		m.Keyring, m.KeyringVersion = c.Keyring.Sealed, c.Keyring.Version
 	}
@@ -96,6 +107,8 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 	switch s.Op {
 	case wire.OpAdd:
 		s.Member = m.Admit(s.Member)
+		// Only the leader that adds a member can know that the member has never responded. A later leader must not
+		// expire a learner as unseen that may hold data.
 		if r.termStart > 0 {
 			r.peers.added[s.Member.ID] = r.tick
 		}
@@ -112,6 +125,7 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 		m.Put(have)
 		r.eventAt(index, event.Demoted{ID: have.ID, Name: have.Name, Namesake: r.sharesName(have), Index: index})
 	case wire.OpRemove:
+		// Remove leaves a tombstone, so the member can't return with its old log and its old vote.
 		m.Remove(have.ID, index)
 		for i := range m.Members {
 			if o := &m.Members[i]; o.Replaces == have.ID {
@@ -169,6 +183,8 @@ func (r *Replica) finishRemovals() {
 	var kept []cluster.Member
 	for _, m := range r.membership.Leaving {
 		if slices.Contains(slices.Concat(r.conf.GetVoters(), r.conf.GetVotersOutgoing(), r.conf.GetLearners()), uint64(m.ID)) {
+			// A quorum of the outgoing voters is still needed, and may depend on this member. It must stay reachable,
+			// and must not stop yet.
 			kept = append(kept, m)
 			continue
 		}

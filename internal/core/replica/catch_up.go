@@ -20,18 +20,21 @@ func (p *peer) endRound(tick uint64, electionTicks int, match, last uint64) bool
 	case p.round == 0:
 		p.round, p.began = last, tick
 	case match >= p.round:
+		// A quick round means that the peer lacks at most the writes of one election timeout. As a voter, it would
+		// not hold up commits for longer than that.
 		p.caughtUp = tick-p.began < uint64(electionTicks)
 		p.round, p.began = last, tick
 		return true
 	case tick-p.began >= uint64(electionTicks):
+		// Don't wait for the round to end: a peer that has stopped storing entries would stay fit for promotion.
 		p.caughtUp = false
 	}
 	return false
 }
 
-// fillVacancy runs when a member has acknowledged entries. If the member is a learner whose
-// vote the cluster lacks, and has just caught up, its promotion begins at once. The learner
-// serves clients from now on, so an operator may stop another member before the next tick.
+// fillVacancy promotes a learner as soon as an acknowledgement shows that it has caught up, if the cluster is short
+// of a voter. It doesn't wait for the next tick: the learner serves clients from now on, so an operator may stop
+// another member at any moment.
 func (r *Replica) fillVacancy(id cluster.NodeID) {
 	p := r.peers.known[id]
 	if r.termStart == 0 || p == nil || p.caughtUp || !slices.Contains(r.dueToVote(), id) {
@@ -52,15 +55,15 @@ func (r *Replica) dueToVote() []cluster.NodeID {
 	return membership.DueToVote(&r.membership, r.policy())
 }
 
-// catchUp records how a member has kept up in this leader's term. Unlike a peer, it is
-// kept when the member reconnects.
+// catchUp records how well a member has kept up with the log in this leader's term. Unlike the member's [peer] value,
+// it is not reset when the member reconnects.
 type catchUp struct {
 	match    uint64 // highest acknowledged index at the last tick
 	advanced uint64 // last tick at which the member stored an entry, or lacked none
 
 	acceptsUnlisted bool // as of its last heartbeat response
 
-	// The other fields are used in messages only.
+	// The remaining fields are used only to explain a wait in `muster why`.
 	rounds       int       // finished catch-up rounds
 	disconnects  int       // how often it stopped responding
 	disconnected uint64    // tick of the last time

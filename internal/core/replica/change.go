@@ -25,7 +25,7 @@ type change struct {
 	handOverAt uint64 // tick at which leadership was first offered to another member, because the change needs that; 0 if it wasn't
 }
 
-// maxChanges is the maximum number of waiting changes.
+// maxChanges is the maximum number of membership changes in the leader's queue.
 const maxChanges = 4096
 
 // Change requests a membership change. The response comes in Effects.Replies after the
@@ -34,6 +34,8 @@ const maxChanges = 4096
 // the leader's ID. A request may be repeated with the same request ID, and gets the same
 // response.
 func (r *Replica) Change(token uint64, c wire.Change) {
+	// Outcomes are replicated state, so any member can respond to a repeated request, even after the leader that made
+	// the change has failed.
 	if o, ok := r.membership.Outcome(c.Request); ok {
 		r.reply(token, outcomeReply(o))
 		return
@@ -43,6 +45,7 @@ func (r *Replica) Change(token uint64, c wire.Change) {
 		return
 	}
 	q := &r.changes
+	// A repeated request waits for the queued change, so both callers get the same outcome.
 	if i := slices.IndexFunc(q.queue, func(x change) bool { return x.c.Request == c.Request }); i >= 0 {
 		q.queue[i].tokens = append(q.queue[i].tokens, token)
 		return
@@ -65,6 +68,9 @@ func (r *Replica) Change(token uint64, c wire.Change) {
 // configuration is in use.
 func (r *Replica) proposeChange() {
 	q := &r.changes
+	// A change is planned against the applied membership, which is current only if the log holds no unapplied change.
+	// That needs the entries of earlier terms to be applied too. It also ensures that this leader has committed an
+	// entry of its term, so no uncommitted change of an earlier leader can return and form a disjoint quorum.
 	for len(q.queue) > 0 && q.index == 0 && r.applied >= r.termStart && !r.joint() {
 		next := &q.queue[0]
 		c, reply := r.complete(next.c)
@@ -85,6 +91,8 @@ func (r *Replica) proposeChange() {
 		if c.Request != next.c.Request { // a change that has to be made before the requested one
 			q.queue = slices.Insert(q.queue, 0, change{c: c})
 		}
+		// The caller gets no response yet: the next leader may overwrite the entry. finishChange responds once it is
+		// applied.
 		q.index = r.last
 	}
 }
@@ -110,6 +118,7 @@ func (r *Replica) finishChange(index uint64) {
 // If c removes a voter, complete instead returns the demotion that must come first, under
 // a new request ID. If c transfers leadership to a standby, it returns the promotion likewise.
 func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
+	// The request may have been queued while a copy from the previous leader was in the log, but not yet applied.
 	if o, ok := r.membership.Outcome(c.Request); ok {
 		reply := outcomeReply(o)
 		return c, &reply
@@ -120,17 +129,23 @@ func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 		var refused *event.Reason
 		switch s.Op {
 		case wire.OpAdd:
+			// The node was added under another request ID, and has missed the response. The incarnation shows that it
+			// still has the same disk.
 			if have, ok := r.membership.Member(s.Member.ID); ok && have.Incarnation == s.Member.Incarnation {
 				return c, &wire.ChangeReply{Status: wire.ChangeApplied, Index: r.applied}
 			}
 			c.Steps = r.addSteps(s)
 		case wire.OpRemove:
 			var plan membership.Change
+			// Plan now, not when the request was queued. Each of two removals may be safe alone while both together
+			// lose the quorum.
 			plan, refused = membership.PlanRemove(r.plannerState(), r.policy(), s.Member.ID, s.BelowFloor)
 			if refused != nil && r.tooEarlyToRefuse(refused) {
 				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: refused.Code, Reason: refused.Text}
 			}
 			if have, _ := r.membership.Member(s.Member.ID); refused == nil && have.Role == cluster.Voter {
+				// A removed member stops at once, while members that have not applied the change may need its vote. A
+				// demoted member keeps running. The request stays in the queue, and removes the learner afterwards.
 				c = r.ownChange(demoteFirst(plan), c.Why)
 			} else {
 				c.Steps = steps(plan)
@@ -149,6 +164,7 @@ func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			plan, refused = membership.PlanStandDown(r.plannerState(), r.policy(), s.Member.ID)
 			c.Steps = steps(plan)
 			if p := r.peers.known[s.Member.ID]; refused == nil && p != nil {
+				// Otherwise the planner could give the vote back to the member just before it stops.
 				p.stopping = r.tick
 			}
 		}
@@ -211,6 +227,8 @@ func demoteFirst(p membership.Change) membership.Change {
 // ownChange returns a change that this leader makes without a request.
 func (r *Replica) ownChange(p membership.Change, why string) wire.Change {
 	r.peers.plan++
+	// A change whose request ID has an outcome is skipped, so the ID must be new. A term has one leader, and the
+	// counter restarts only with the term.
 	request := fmt.Sprintf("plan-%s-%d-%d", r.cfg.Self.ID, r.basic.GetTerm(), r.peers.plan)
 	return wire.Change{Request: request, Steps: steps(p), Why: why}
 }
@@ -244,6 +262,7 @@ func changeEntry(c wire.Change) *raftpb.Entry {
 			cc.Changes = append(cc.Changes, confSingle(typ, uint64(s.Member.ID)))
 		}
 	}
+	// Raft would take a configuration change without steps as the request to leave a joint configuration.
 	if len(cc.Changes) == 0 {
 		return &raftpb.Entry{Data: wire.EncodeUpdate(c)}
 	}
@@ -264,15 +283,17 @@ func confChangeEntry(cc *raftpb.ConfChangeV2) *raftpb.Entry {
 
 func (r *Replica) joint() bool { return len(r.conf.GetVotersOutgoing()) > 0 }
 
-// abandonChanges ends all requests when leadership is lost. The waiting changes did
-// not happen. The outcome of the one in flight is unknown. The callers repeat their
-// requests with the same request ID.
+// abandonChanges responds to all queued requests for membership changes when leadership is lost. The changes that
+// were not proposed did not happen. The outcome of the change in flight is unknown. The callers repeat their requests
+// with the same request ID.
 func (r *Replica) abandonChanges() {
 	q := &r.changes
 	for i, c := range q.queue {
 		reply := wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotLeader,
 			Reason: "leadership was lost before the change was proposed"}
 		if i == 0 && q.index > 0 {
+			// The entry is in the log, and the next leader may commit it. A refusal would claim that it never
+			// happens.
 			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: "leadership_lost",
 				Reason: "leadership was lost before the change was decided"}
 		}

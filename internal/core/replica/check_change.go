@@ -2,11 +2,13 @@ package replica
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/setting"
 )
 
 // check returns why a change can't be applied to the membership m, as a code and a
@@ -26,6 +28,12 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		if _, err := m.Policy.Edited(c.Policy); err != nil {
 			return event.CodeInvalid, err.Error()
 		}
+		// Members of earlier releases refuse a duration such as 7d. If this member accepted it, their policies would differ.
+		if !maps.Equal(c.Policy, setting.Portable(c.Policy)) {
+			return event.CodeInvalid, "the member that got this request can't read the duration; write it as in 90s or 168h"
+		}
+		// An earlier release would refuse the unknown setting while this one applies it, and the memberships would
+		// differ.
 		if _, ok := c.Policy["join"]; ok && !m.Features.Has(wire.FeatureJoinPolicy) {
 			return event.CodeInvalid, "the setting join needs a newer release on every member"
 		}
@@ -33,6 +41,8 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 	}
 	voters := len(m.Voters())
 	for i, s := range c.Steps {
+		// Each step is checked against the membership before the change. That is valid only if no other step affects
+		// the same member.
 		if slices.ContainsFunc(c.Steps[:i], func(o wire.Step) bool { return o.Member.ID == s.Member.ID }) {
 			return event.CodeInvalid, fmt.Sprintf("two steps for member %s", s.Member.ID)
 		}
@@ -50,6 +60,7 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 			voters--
 		}
 	}
+	// Without a voter nothing can be committed, not even a change that adds one.
 	if voters == 0 {
 		return event.CodeInvalid, "the last voter can't be removed or demoted"
 	}
@@ -82,6 +93,8 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 	}
 	switch {
 	case removed:
+		// Peers refuse a removed ID, and its node stops when it hears of the removal. If the ID were added again, a
+		// member that lags behind could stop the new member.
 		why = fmt.Sprintf("member %s (%s) was removed at index %d: an identity is never used again", id, tombstone.Name, tombstone.Index)
 	case !isMember && s.Op != wire.OpAdd:
 		why = unknown

@@ -1,37 +1,50 @@
 package replica
 
 import (
-	"maps"
 	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-func TestCommitNoticeIsDeferrableUnlessTheFollowerWaits(t *testing.T) {
+func TestFollowerAcknowledgesAWriteOnce(t *testing.T) {
+	w := newWorld(t, 1, 3, 3)
+	w.elect(1)
+	w.ticks(5)
+	for _, at := range []cluster.NodeID{1, 2} {
+		acks := 0
+		w.onSend = func(_ cluster.NodeID, b *wire.Batch) {
+			for _, m := range b.Raft {
+				if m.GetType() == raftpb.MsgAppResp {
+					acks++
+				}
+			}
+		}
+		w.nodes[at].proposeBytes([]byte("x"))
+		w.settle()
+		if acks != 2 {
+			t.Errorf("write at %d: two followers sent %d acknowledgements", at, acks)
+		}
+		for id, n := range w.nodes {
+			if applied, _ := n.rep.Indexes(); applied != w.leader().rep.last {
+				t.Errorf("write at %d: member %d has applied %d of %d entries", at, id, applied, w.leader().rep.last)
+			}
+		}
+	}
+}
+
+func TestLostAcknowledgementIsRepeatedAfterAHeartbeat(t *testing.T) {
 	w := newWorld(t, 1, 3, 3)
 	leader := w.elect(1)
 	w.ticks(5)
-	for _, c := range []struct {
-		name string
-		do   func()
-		want map[cluster.NodeID]int // deferrable batches by receiver
-	}{
-		{"write at 2", func() { w.nodes[2].proposeBytes([]byte("x")) }, map[cluster.NodeID]int{3: 1}},
-		{"write at the leader", func() { leader.proposeBytes([]byte("x")) }, map[cluster.NodeID]int{2: 1, 3: 1}},
-		{"read at 2", func() { w.nodes[2].read() }, nil},
-		{"heartbeats", func() { w.ticks(3) }, nil},
-	} {
-		got := map[cluster.NodeID]int{}
-		w.onSend = func(to cluster.NodeID, b *wire.Batch) {
-			if b.Deferrable {
-				got[to]++
-			}
-		}
-		c.do()
-		w.settle()
-		if !maps.Equal(got, c.want) {
-			t.Errorf("%s: deferrable batches %v, want %v", c.name, got, c.want)
-		}
+	w.lose = func(from, _ cluster.NodeID, _ *raftpb.Message) bool { return from == 3 }
+	leader.proposeBytes([]byte("x"))
+	w.settle()
+	w.heal()
+	w.ticks(1)
+	if match := leader.rep.raft.Status().Progress[3].Match; match != leader.rep.last {
+		t.Errorf("the leader knows that member 3 has %d of %d entries", match, leader.rep.last)
 	}
 }

@@ -17,7 +17,7 @@ import (
 // its commit index without comparing terms, and installs any snapshot above that index. This file checks the
 // assumption before raft gets a message, and halts the replica if the assumption is broken.
 
-// terms tracks the terms of this member's log.
+// terms tracks which term each entry of this member's log has, to detect a leader that has lost committed entries.
 type terms struct {
 	own    wire.LogSummary // as of the last Effects; Commit may be behind raft's
 	leader wire.LogSummary // the last summary that a leader has sent
@@ -45,8 +45,9 @@ type Diverged struct {
 	Log  wire.LogSummary // what is known about the peer's log
 }
 
-// SummarizeLog returns the summary of a stored log. earlier is a summary of committed entries from an earlier run,
-// and may be zero. earlier provides the terms of compacted entries, the leaders of the terms, and a commit index.
+// SummarizeLog returns the summary of a stored log: the terms of its entries, which members compare to detect that
+// their logs differ. earlier is a summary of committed entries that was saved before the restart, and may be zero. It
+// provides the terms of compacted entries, the leaders of the terms, and a commit index.
 func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
 	termOf := func(index uint64) uint64 {
 		term, _ := log.Term(index) // the index is in the log
@@ -72,11 +73,14 @@ func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
 		x.Leader = earlier.LeaderOf(x.Term)
 		s.Extend(x)
 	}
+	// Each of the three is a lower bound of the commit index: only applied entries are compacted or saved in a
+	// summary. Too high a value would turn an ordinary overwrite of entries into proof of lost writes.
 	s.Commit = min(max(base, earlier.Through(last).Last().Last, log.HardState().GetCommit()), last)
 	return s
 }
 
-// LogSummary returns the summary of this member's log.
+// LogSummary returns which terms the entries of this member's log have. Members compare these summaries to detect that
+// their committed entries differ.
 func (r *Replica) LogSummary() wire.LogSummary { return r.terms.own.Through(r.last) }
 
 // AppliedTerm returns the term of the last applied entry, or 0 if it is unknown.
@@ -89,18 +93,22 @@ func (r *Replica) AppliedTerm() uint64 {
 	return 0
 }
 
-// recordTerms adds the snapshot, the entries and the commit index in rd to the summary.
+// recordTerms adds the snapshot, the entries and the commit index in rd to the summary of this member's log.
 func (r *Replica) recordTerms(rd raft.Ready) {
 	t := &r.terms
 	if meta := rd.Snapshot.GetMetadata(); meta.GetIndex() > 0 {
 		if t.leader.Commit >= t.own.Commit {
 			t.own = t.leader // it describes the entries in the snapshot
 		}
+		// The snapshot replaces the log. Uncommitted entries may differ from those in the snapshot, so their terms
+		// must not stay in the summary below the new commit index.
 		if t.own = t.own.Committed().Through(meta.GetIndex()); t.own.Last().Term > meta.GetTerm() {
 			t.own = wire.LogSummary{}
 		}
 		r.extendTerms(meta.GetIndex(), meta.GetTerm())
 	}
+	// A new leader overwrites uncommitted entries. Drop their terms before the commit index passes them, or this
+	// member would seem to contradict its leader.
 	if len(rd.Entries) > 0 && rd.Entries[0].GetIndex() <= t.own.Last().Last {
 		t.own = t.own.Through(rd.Entries[0].GetIndex() - 1)
 	}
@@ -115,6 +123,8 @@ func (r *Replica) extendTerms(index, term uint64) {
 	switch {
 	case term == t.own.Last().Term:
 	case term == r.proposals.led:
+		// A leader whose disk was put back can win the same term twice. Index and term then no longer identify an
+		// entry, so the summary also names the process that led the term.
 		span.Leader = r.cfg.Process
 	default:
 		span.Leader = t.leader.LeaderOf(term)
@@ -122,7 +132,7 @@ func (r *Replica) extendTerms(index, term uint64) {
 	t.own.Extend(span)
 }
 
-// attachSummary adds this leader's summary to a snapshot, and to appends until the receiver has
+// attachSummary adds the summary of this leader's log to each MsgSnap, and to each MsgApp until the receiver has
 // accepted one. Raft doesn't use the context of these messages, so earlier releases ignore it.
 func (r *Replica) attachSummary(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgSnap || m.GetType() == raftpb.MsgApp && !r.terms.matched[cluster.NodeID(m.GetTo())] {
@@ -139,6 +149,8 @@ func (r *Replica) admitLog(m *raftpb.Message) bool {
 	case m.GetTerm() < r.basic.GetTerm():
 		return true // raft ignores the content
 	case typ == raftpb.MsgApp, typ == raftpb.MsgSnap, typ == raftpb.MsgReadIndexResp:
+		// Each of these messages makes this member rely on the leader's log. A read index counts too: if the leader
+		// has lost committed writes, its indexes refer to another history than the one applied here.
 		return r.admitLeader(m)
 	case typ == raftpb.MsgAppResp && !m.GetReject() && r.termStart > 0 && m.GetTerm() == r.basic.GetTerm():
 		return r.admitAck(m)
@@ -157,10 +169,13 @@ func (r *Replica) admitLeader(m *raftpb.Message) bool {
 		return true // the usual case, which needs no allocation
 	}
 	theirs, complete := leaderLog(m)
+	// Every leader has all entries that were committed before its term (Raft thesis, section 3.6). If this one
+	// doesn't, raft must not respond: the leader would count the response as a copy of its own, different entries.
 	if proven := t.own.Contradicts(theirs); proven || t.own.Committed().DiffersAt(theirs) > 0 {
 		r.distrust(m, theirs, proven)
 		return false
 	}
+	// Keep the leader's summary only after it has passed the check, because a snapshot makes it this member's own.
 	if complete {
 		t.leader = theirs
 		for i, x := range t.own.Spans {
@@ -202,6 +217,8 @@ func leaderLog(m *raftpb.Message) (s wire.LogSummary, complete bool) {
 // earlier release doesn't check its leader, and responds with its commit index.
 func (r *Replica) admitAck(m *raftpb.Message) bool {
 	index := m.GetIndex()
+	// A leader's log never shrinks within its term. Raft would take a higher index as the follower's match index, and
+	// then count the follower for future entries that it has never received.
 	if index <= r.last {
 		r.terms.matched[cluster.NodeID(m.GetFrom())] = true
 		return true
@@ -225,11 +242,17 @@ func (r *Replica) lacksAcknowledged(m *raftpb.Message) bool {
 	heartbeat := m.GetType() == raftpb.MsgHeartbeat && m.GetTerm() >= r.basic.GetTerm()
 	switch {
 	case heartbeat && m.GetCommit() > r.last:
+		// The leader still counts this member's copy of the missing entries. If the member went on, its vote could
+		// elect a leader that lacks them.
 		r.out.LostEntries = &LostEntries{Leader: leader, Acked: m.GetCommit(), Last: r.last}
 		return true
 	case heartbeat && m.GetCommit() > r.basic.GetCommit() && m.GetTerm() != t.own.Last().Term:
+		// Let the heartbeat reset the election timer, but commit nothing. The next append shows whether the log
+		// matches.
 		t.acked, m.Commit = ack{m.GetTerm(), m.GetCommit()}, new(r.basic.GetCommit())
 	case m.GetType() == raftpb.MsgApp && m.GetTerm() == t.acked.term && m.GetTerm() >= r.basic.GetTerm() && m.GetIndex() <= t.acked.index:
+		// This member has acknowledged the leader's entry at this index. Another term there means that the disk has
+		// lost that entry.
 		if own := t.own.Through(m.GetIndex()).Last(); own.Last == m.GetIndex() && own.Term != m.GetLogTerm() {
 			r.out.LostEntries = &LostEntries{Leader: leader, Acked: t.acked.index, Last: m.GetIndex() - 1}
 			return true
@@ -268,6 +291,8 @@ func (r *Replica) Halt() {
 	if r.terms.halted {
 		return
 	}
+	// A failover would start an election, and a held snapshot would replace the log, which may be the last copy of
+	// the lost writes. Neither passes through admitLog again.
 	r.terms.halted, r.failover, r.heldSnapshot = true, failover{}, nil
 	now := r.raft.BasicStatus()
 	if now.RaftState == raft.StateFollower {

@@ -45,7 +45,8 @@ type Doubt struct {
 	Damaged     bool
 }
 
-// voteMark says how far a vote can be trusted. It is the Context of a vote message.
+// voteMark says whether a voter's log may lack entries that the voter has acknowledged. It is the Context of a vote
+// message.
 type voteMark string
 
 const (
@@ -71,7 +72,8 @@ func markOf(m *raftpb.Message) voteMark {
 	return sureVote
 }
 
-// doubts is what this member knows about its own doubt and those of others.
+// doubts tracks which logs may lack acknowledged entries because their end was dropped: this member's log, and those
+// of the members that vote for it.
 type doubts struct {
 	own     Doubt
 	covered map[uint64]uint64 // by candidate: the term of its last request, if its log had reached the limit
@@ -91,15 +93,16 @@ type reportedLog struct {
 	tick        uint64 // of the report
 }
 
-// SetDoubt sets the doubt about this member's log. It must be called after New if there is a doubt, and
-// again with the zero value when the log has stored that the doubt is over.
+// SetDoubt records whether this member's log may lack acknowledged entries. If it may, SetDoubt must be called after
+// New, and again with the zero value once the log has durably recorded that it is complete.
 func (r *Replica) SetDoubt(d Doubt) { r.doubts.own, r.doubts.covered = d, map[uint64]uint64{} }
 
 // InDoubt reports whether this member's log may lack entries that it has acknowledged.
 func (r *Replica) InDoubt() bool { return r.doubts.own != Doubt{} }
 
-// watchDoubt runs at each tick. It ends a doubt under a leader that was elected before the doubt began. After an
-// election that is not needed: the log ends the doubt when it gets an entry of a later term.
+// watchDoubt runs at each tick. If this member's log may lack acknowledged entries (see [Doubt]), it finds out when
+// the leader has sent them all again. That is needed only while the leader stays the same: an entry of a later term
+// also proves that the log is complete.
 //
 // It is not enough to reach the commit index, because the leader may still count this member's acknowledgement
 // of a later entry. So this member asks the leader to append a new entry. That entry follows every entry that
@@ -109,9 +112,11 @@ func (r *Replica) watchDoubt() {
 	if !r.InDoubt() || d.ending {
 		return
 	}
+	// FirstSeq differs in each run, so an entry that was requested before the damage doesn't count as the new one.
 	request := fmt.Sprintf("doubt-%s-%d", r.cfg.Self.ID, r.cfg.FirstSeq)
 	if _, applied := r.membership.Outcome(request); applied {
 		d.ending = true
+		// This member's votes stay marked until the log writer has synced this job, and with it all earlier entries.
 		r.out.Append = append(r.out.Append, Append{Sync: true, EndDoubt: true})
 		return
 	}
@@ -127,7 +132,8 @@ func (r *Replica) watchDoubt() {
 	}
 }
 
-// markVote marks the message m from raft, if it is a doubtful vote or a pre-vote request of a member in doubt.
+// markVote adds a warning to the outgoing message m if this member's log may lack acknowledged entries. It marks
+// pre-vote requests, and votes for a candidate that may lack these entries too.
 func (r *Replica) markVote(m *raftpb.Message) {
 	typ, self := m.GetType(), m.GetTo() == uint64(r.cfg.Self.ID)
 	grants := (typ == raftpb.MsgVoteResp || typ == raftpb.MsgPreVoteResp) && !m.GetReject()
@@ -137,14 +143,17 @@ func (r *Replica) markVote(m *raftpb.Message) {
 	if !r.InDoubt() || typ != raftpb.MsgPreVote && (!grants || r.doubts.covered[m.GetTo()] == m.GetTerm()) {
 		return
 	}
+	// The vote for itself is marked too. Otherwise this member and a follower that never got the dropped entry would
+	// be a quorum of three voters, and would overwrite the entry on the third.
 	m.Context = []byte(r.doubts.own.mark())
 	if typ == raftpb.MsgVoteResp && !self {
+		// A candidate of an earlier release ignores the mark, and would count the vote.
 		m.Reject = new(true)
 	}
 }
 
-// unwrapVote turns a doubtful vote, which is sent as a rejection, back into a grant. It returns other messages
-// unchanged.
+// unwrapVote returns m as a granted vote if it comes from a voter whose log may lack acknowledged entries. Such a
+// voter sends its vote as a rejection with a mark. Other messages are returned unchanged.
 func unwrapVote(m *raftpb.Message) *raftpb.Message {
 	if m.GetType() != raftpb.MsgVoteResp || markOf(m) == sureVote {
 		return m
@@ -152,7 +161,8 @@ func unwrapVote(m *raftpb.Message) *raftpb.Message {
 	return &raftpb.Message{Type: m.Type, From: m.From, To: m.To, Term: m.Term, Context: m.Context}
 }
 
-// stepRaft passes m to raft. It holds a doubtful vote back until it is safe to count it.
+// stepRaft passes m to raft. If m is the vote of a member whose log may lack acknowledged entries, it is held back
+// until it is safe to count.
 func (r *Replica) stepRaft(m *raftpb.Message) {
 	switch typ := m.GetType(); {
 	case typ == raftpb.MsgVote || typ == raftpb.MsgPreVote:
@@ -170,6 +180,8 @@ func (r *Replica) noteVoteRequest(m *raftpb.Message) {
 	d, from := &r.doubts, cluster.NodeID(m.GetFrom())
 	if r.InDoubt() {
 		delete(d.covered, m.GetFrom())
+		// This is Raft's election restriction, applied to the longest log that this member can have had. A candidate
+		// that passes it would have got the vote without the damage too.
 		if cmp.Or(cmp.Compare(m.GetLogTerm(), d.own.Term), cmp.Compare(m.GetIndex(), d.own.Index)) >= 0 {
 			d.covered[m.GetFrom()] = m.GetTerm()
 		}
@@ -197,11 +209,14 @@ func (r *Replica) countGrant(m *raftpb.Message) {
 	if !current(m) {
 		return
 	}
+	// A vote shows how two logs compared in one campaign. Votes of an earlier term, and pre-votes, must not help to
+	// meet the rules for this one.
 	maps.DeleteFunc(d.grants, func(_ uint64, g *raftpb.Message) bool { return !current(g) })
 	if d.grants == nil {
 		d.grants = map[uint64]*raftpb.Message{}
 	}
 	d.grants[m.GetFrom()] = m
+	// Raft can't take a vote back, so it sees the doubtful ones only after both halves of the configuration allow it.
 	if !r.mayCountDoubtful(r.conf.GetVoters()) || !r.mayCountDoubtful(r.conf.GetVotersOutgoing()) {
 		return
 	}
@@ -212,7 +227,8 @@ func (r *Replica) countGrant(m *raftpb.Message) {
 	}
 }
 
-// mayCountDoubtful applies the two rules at the top of this file to one half of the configuration.
+// mayCountDoubtful reports whether this candidate may count the votes of members whose logs may lack acknowledged
+// entries. voters is one half of a joint configuration, or all voters. The top of this file explains the two rules.
 func (r *Replica) mayCountDoubtful(voters []uint64) bool {
 	count := map[voteMark]int{}
 	for _, id := range voters {
@@ -227,13 +243,18 @@ func (r *Replica) mayCountDoubtful(voters []uint64) bool {
 		overlap = len(voters) - quorum + 1
 	}
 	all := count[sureVote]+count[tornVote]+count[damagedVote] == len(voters)
+	// A committed entry is missing on at most len(voters)-overlap voters. If more voters than that have voted without
+	// doubt about their logs, one of them has the entry (rule 1). If as many as overlap logs are damaged, they may have
+	// held all copies of the entry, and only an operator may accept that loss (rule 2).
 	return len(voters) == 0 || count[sureVote] > len(voters)-overlap || all && count[damagedVote] < overlap
 }
 
-// doubtReportTimeouts is the number of election timeouts without a leader after which Why reports logs in doubt.
+// doubtReportTimeouts is the number of election timeouts without a leader after which [Replica.Why] reports the
+// members whose logs may lack acknowledged entries.
 const doubtReportTimeouts = 3
 
-// whyDoubts returns a reason if a quorum of the voters runs, but too few of them can cast a sure vote.
+// whyDoubts returns a reason if a quorum of the voters runs, but can't elect a leader because too many of their logs
+// may lack acknowledged entries.
 func (r *Replica) whyDoubts() []event.Reason {
 	voters, timeout := r.membership.Voters(), uint64(r.cfg.ElectionTicks)
 	if r.basic.Lead != raft.None || r.tick-r.election.since < doubtReportTimeouts*timeout && len(voters) > 1 {

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Effects is what the caller has to carry out. The elements of each slice are in the
-// order in which they must be carried out.
+// Effects is what the caller of a [Replica] has to carry out. The elements of each slice are in the order in which
+// they must be carried out.
 type Effects struct {
 	Send      []Outgoing        // may be sent at once
 	Append    []Append          // for the log writer
@@ -45,7 +45,7 @@ type Outgoing struct {
 	Batch *wire.Batch
 }
 
-// Append is one job of the log writer.
+// Append is one write to the Raft log, with the messages that may be sent when it is done.
 type Append struct {
 	Entries   []*raftpb.Entry
 	HardState *raftpb.HardState // nil if unchanged
@@ -61,7 +61,7 @@ type Append struct {
 	self               []*raftpb.Message // messages to raft itself when the job is done
 }
 
-// Apply is one job of the applier.
+// Apply is a batch of committed entries to be applied to the state machine.
 type Apply struct {
 	Entries []*raftpb.Entry // consecutive, never empty
 	self    []*raftpb.Message

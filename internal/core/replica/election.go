@@ -11,8 +11,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// election records the votes that this member has seen since it last knew a leader. It
-// is used in messages only.
+// election records the votes that this member has seen since it last knew a leader. It is used only for diagnostics.
 type election struct {
 	since   uint64   // tick at which the last leader was lost
 	decided uint64   // last term that had a leader

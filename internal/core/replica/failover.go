@@ -29,17 +29,17 @@ import (
 // A failover changes only the time of an election. Raft's safety doesn't depend on it, and
 // if it fails, raft's own timer starts the next election.
 
-// The times of a failover are counted in steps, because ticks are too long.
+// A failover, the early election after a leader's crash, counts time in steps that are shorter than a tick.
 const (
 	// stepsPerTimeout is the number of steps in an election timeout. A failover ends after
 	// that time.
 	stepsPerTimeout = 50
-	// waitSteps is how long the evidence must last before this member forgets its leader.
+	// waitSteps is for how many failover steps the leader must seem to have crashed before this member forgets it.
 	// Package lessor relies on this minimum time between two leaders.
 	waitSteps = 7
-	// yieldSteps is how long this member doesn't campaign after it has granted a pre-vote.
+	// yieldSteps is for how many failover steps this member doesn't campaign after it has granted a pre-vote.
 	yieldSteps = 4
-	// retrySteps is how long a candidate waits for other votes after a rejection.
+	// retrySteps is for how many failover steps a candidate waits for other votes after a rejection.
 	retrySteps = 2
 )
 
@@ -79,8 +79,11 @@ func (r *Replica) LinkChanged(id cluster.NodeID, e wire.LinkEvent) {
 	switch e {
 	case wire.PeerConnected:
 		l.open++
+		// This member's own port may have been unreachable until now, so a working leader has had no chance to
+		// connect.
 		r.failover.waitAgain()
 	case wire.PeerHungUp, wire.PeerTimedOut:
+		// A timeout is no sign of a crash: behind a partition the leader may be running.
 		l.open, l.hungUp = l.open-1, e == wire.PeerHungUp
 	case wire.DialRefused, wire.DialAnswered:
 		l.refused = e == wire.DialRefused
@@ -89,7 +92,8 @@ func (r *Replica) LinkChanged(id cluster.NodeID, e wire.LinkEvent) {
 	r.watchLeaderLink()
 }
 
-// waitAgain restarts the wait, unless the crash is certain.
+// waitAgain restarts the wait before the early election that replaces a crashed leader. It does nothing if the leader
+// is known to have restarted, because the crash is then certain.
 func (f *failover) waitAgain() {
 	if !f.restarted {
 		f.waited = 0
@@ -104,6 +108,7 @@ func (r *Replica) PeerRestarted(id cluster.NodeID) {
 		r.beginFailover()
 	}
 	if f := &r.failover; f.leader == id {
+		// The wait protects a leader that may still run. This one has ended, so one more step is enough.
 		f.restarted, f.waited = true, max(f.waited, waitSteps-1)
 	}
 }
@@ -129,12 +134,12 @@ func (r *Replica) beginFailover() {
 // [Replica.FailoverTick] at intervals of [FailoverStep].
 func (r *Replica) FailingOver() bool { return r.failover.leader != 0 }
 
-// hasEvidence reports whether the leader of the failover still seems to have crashed.
+// hasEvidence reports whether the leader that this member is trying to replace still seems to have crashed.
 func (r *Replica) hasEvidence() bool {
 	return r.failover.restarted || r.links[r.failover.leader].down()
 }
 
-// FailoverTick advances the time of a failover by one step.
+// FailoverTick advances the clock of the early election after a leader's crash by one [FailoverStep].
 func (r *Replica) FailoverTick() {
 	if !r.FailingOver() {
 		return
@@ -150,9 +155,12 @@ func (r *Replica) FailoverTick() {
 		f.waited = 0
 		return
 	}
+	// A leader renews leases for a short time without asking a quorum. If it only seems to have crashed, it could
+	// otherwise renew a lease that its successor has revoked.
 	if f.waited++; f.waited < waitSteps {
 		return
 	}
+	// Raft ignores requests for votes while it has heard from a leader within the election timeout.
 	if now.Lead != raft.None {
 		_ = r.raft.ForgetLeader() // never fails on a follower
 	}
@@ -162,9 +170,9 @@ func (r *Replica) FailoverTick() {
 	}
 }
 
-// hasTurn reports whether this member is the one to campaign at this step. The voters take
-// turns, so that they don't split the vote, and a voter whose log is behind costs one step.
-// The first turn is one step after the wait, when the others have forgotten the leader too.
+// hasTurn reports whether it is this member's turn to campaign after the leader's crash. The voters take turns of one
+// failover step each, so that they don't split the vote. The turns begin one step after the voters have forgotten the
+// leader.
 func (r *Replica) hasTurn() bool {
 	order, turn := r.successors(), r.failover.waited-waitSteps-1
 	if turn < 0 || len(order) == 0 {
@@ -217,6 +225,8 @@ func (r *Replica) admitInFailover(m *raftpb.Message) bool {
 			f.yielded, f.pause = true, yieldSteps
 		}
 	case raftpb.MsgPreVoteResp:
+		// A quorum of pre-votes makes raft raise the term, which deposes a working leader. So grants that arrive
+		// after the leader has shown itself, or after this member has yielded, are dropped.
 		return m.GetReject() || r.evidenceLasted() && !f.yielded
 	case raftpb.MsgVoteResp:
 		if m.GetReject() && m.GetTerm() > f.rejected {
@@ -226,14 +236,14 @@ func (r *Replica) admitInFailover(m *raftpb.Message) bool {
 	return true
 }
 
-// evidenceLasted reports whether this member may take part in an early election.
+// evidenceLasted reports whether the leader has seemed to be down for long enough that this member may take part in
+// an early election.
 func (r *Replica) evidenceLasted() bool { return r.hasEvidence() && r.failover.waited >= waitSteps }
 
-// yieldsTo reports whether this member leaves the election to the sender of the pre-vote
-// request m. Raft lets any number of members win a pre-vote, and they would split the vote.
-// If two requests cross, the member with the longer log goes on, or else the earlier
-// successor. The followers of one leader rarely differ in the term of their last entry, so
-// it is not compared.
+// yieldsTo reports whether this member should let the sender of the pre-vote request m campaign in its place. Raft lets
+// several members win a pre-vote, and they would then split the vote. So if two members campaign at once, the one with
+// the longer log continues. On a tie, the one that comes first in [Replica.successors] does. The terms of their last
+// entries are not compared, because they rarely differ between followers of one leader.
 func (r *Replica) yieldsTo(m *raftpb.Message) bool {
 	now := r.raft.BasicStatus()
 	switch {

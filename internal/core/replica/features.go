@@ -9,12 +9,13 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// checkRequirement refuses to require a feature that a member has not recorded. Such a
-// member was added after the others were asked, and may be unable to apply the feature.
+// checkRequirement refuses a change that makes a feature required, unless every member has recorded that feature in
+// its data directory. A member that joined after the others recorded it may run a release without the feature.
 func checkRequirement(m *cluster.Membership, c wire.Change) (code, why string) {
 	if len(c.Steps)+len(c.Policy) > 0 || c.Keyring != nil {
 		return event.CodeInvalid, "a change that requires a feature can't change anything else"
 	}
+	// Learners count too: they apply the same commands as voters.
 	for _, mem := range m.Members {
 		if !slices.Contains(c.Require.RecordedBy, mem.ID) {
 			return wire.CodeNotRecorded, fmt.Sprintf("member %s has not recorded the feature %q", mem.Name, c.Require.Feature)
@@ -23,8 +24,8 @@ func checkRequirement(m *cluster.Membership, c wire.Change) (code, why string) {
 	return "", ""
 }
 
-// checkKeyring refuses a keyring that was not derived from the current one. It would undo the
-// changes that were made meanwhile, such as a revocation.
+// checkKeyring refuses a new trust record (the cluster's tokens and certificate authorities) unless it was derived
+// from the current one. It would undo the changes that were made meanwhile, such as a revocation.
 func checkKeyring(m *cluster.Membership, c wire.Change) (code, why string) {
 	switch {
 	case len(c.Steps)+len(c.Policy) > 0:

@@ -85,6 +85,8 @@ func (f *inFlight) takeRange(first, end uint64) []span {
 // resolveInFlight reports the commands that the applied entry e proves to be dropped.
 func (r *Replica) resolveInFlight(e *raftpb.Entry) error {
 	f := &r.proposals.inFlight
+	// Terms never decrease along the log. A command of an earlier term that has not been applied by now never will
+	// be, so its caller may safely propose it again.
 	r.reportDropped(f.takeBefore(e.GetTerm()), false)
 	data := e.GetData()
 	if len(f.spans) == 0 || e.GetType() != raftpb.EntryNormal || len(data) == 0 || wire.EntryKind(data[0]) != wire.EntryCommands {
@@ -92,6 +94,7 @@ func (r *Replica) resolveInFlight(e *raftpb.Entry) error {
 	}
 	return wire.ReadCommands(data, func(id wire.RequestID, _ []byte) {
 		if id.Origin == r.cfg.Self.ID {
+			// This member's commands are in the log in the order of their numbers, so the skipped ones can't follow.
 			r.reportDropped(f.takeApplied(id.Seq), false)
 		}
 	})
@@ -99,6 +102,8 @@ func (r *Replica) resolveInFlight(e *raftpb.Entry) error {
 
 func (r *Replica) reportDropped(spans []span, overloaded bool) {
 	for _, s := range spans {
+		// These commands were not seen in an applied entry, but may be in an installed snapshot. If they were
+		// reported as dropped, their callers would retry, and they could be applied twice.
 		for ; s.first < min(s.end, r.proposals.inFlight.unknownBelow); s.first++ {
 			r.out.Unknown = append(r.out.Unknown, s.first)
 		}
@@ -108,7 +113,8 @@ func (r *Replica) reportDropped(spans []span, overloaded bool) {
 	}
 }
 
-// skipInFlight handles the installation of a snapshot whose last entry has the given term.
+// skipInFlight records that the commands in flight may be contained in a snapshot that is being installed, so that
+// they are never reported as dropped. term is the term of the snapshot's last entry.
 func (r *Replica) skipInFlight(term uint64) {
 	if f := &r.proposals.inFlight; len(f.spans) > 0 {
 		f.unknownBelow = f.spans[len(f.spans)-1].end

@@ -24,11 +24,11 @@ type joinRequest struct {
 }
 
 const (
-	// maxJoinQueue is the maximum length of the queue. Other nodes are told to try
-	// again later.
+	// maxJoinQueue is the maximum length of the queue of nodes that wait to join. Other nodes are told to try again
+	// later.
 	maxJoinQueue = 4096
-	// joinQueueTimeouts is the number of election timeouts after which a node that
-	// doesn't repeat its request is dropped.
+	// joinQueueTimeouts is the number of election timeouts after which a node that doesn't repeat its join request is
+	// dropped from the queue.
 	joinQueueTimeouts = 10
 	// newcomerTimeouts is the number of election timeouts after which a new learner that
 	// doesn't respond no longer counts as catching up.
@@ -63,13 +63,14 @@ func (r *Replica) EnqueueJoin(m cluster.Member) *wire.ChangeReply {
 	return &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeRateLimited, Reason: reason}
 }
 
-// DequeueJoin removes a node from the queue. A node that can't be reached loses its
-// place that way, and doesn't block the others.
+// DequeueJoin removes a node from the queue of nodes that wait to join. A node that can't be reached loses its place
+// that way, and doesn't block the others.
 func (r *Replica) DequeueJoin(id cluster.NodeID) {
 	r.peers.joinQueue = slices.DeleteFunc(r.peers.joinQueue, func(q joinRequest) bool { return q.member.ID == id })
 }
 
-// pruneJoinQueue removes nodes that have stopped asking, and those that were added.
+// pruneJoinQueue removes from the join queue the nodes that have stopped repeating their request or have become
+// members.
 func (r *Replica) pruneJoinQueue() {
 	r.peers.joinQueue = slices.DeleteFunc(r.peers.joinQueue, func(q joinRequest) bool {
 		_, is := r.membership.Member(q.member.ID)
@@ -90,6 +91,8 @@ func (r *Replica) countNewcomers() int {
 		if p == nil && !unseen || p != nil && p.caughtUp {
 			continue // without a message so far, a learner of an earlier leader is probably down
 		}
+		// A learner that crashed after joining never catches up. If it kept counting, a few of them would block all
+		// joins.
 		if ticks <= newcomerTimeouts*r.cfg.ElectionTicks {
 			n++
 		}

@@ -38,6 +38,7 @@ func (r *Replica) updateLeader(rd raft.Ready) {
 	if was.Lead == now.Lead && was.GetTerm() == now.GetTerm() {
 		return
 	}
+	// Raft forgets its pending ReadIndex requests when the term or the role changes.
 	r.reads.resend = true
 	r.leaderAt = r.tick
 	r.watchLeaderLink()
@@ -65,10 +66,12 @@ func (r *Replica) startTerm(entries []*raftpb.Entry) {
 	if r.termStart == 0 {
 		panic(fmt.Sprintf("replica: leader of term %d without an entry of that term", r.basic.GetTerm()))
 	}
+	// Duplicates need to be recognised within one term only, because HandleForward drops the commands of other terms.
 	r.proposals.led, r.proposals.forwarded = r.basic.GetTerm(), map[cluster.NodeID]uint64{}
-	r.notices.awaited = map[cluster.NodeID]uint64{}
 	r.terms.matched = map[cluster.NodeID]bool{}
 	r.changes.inherited = len(r.confs) > 0
+	// What this member saw as an earlier leader is outdated. No peer may be promoted, or replaced as dead, because of
+	// it.
 	r.peers.startTerm(r.tick)
 	r.slowWrites = slowWrites{}
 }
@@ -95,6 +98,8 @@ func (r *Replica) CampaignAtStart() {
 // CampaignAsFounder starts an election if this member is the first voter. The caller knows that there is no leader.
 func (r *Replica) CampaignAsFounder() {
 	voters := r.membership.Voters()
+	// Halt stops only ticks and incoming messages. A halted sole voter needs neither to win, and would write to its
+	// log.
 	if len(voters) > 0 && voters[0] == r.cfg.Self.ID && !r.terms.halted && !r.joint() {
 		_ = r.raft.Campaign() // after an error this member campaigns after the election timeout
 	}

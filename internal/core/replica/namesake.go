@@ -18,10 +18,10 @@ type namesake struct {
 }
 
 const (
-	// maxNamesakes is the maximum number of namesakes that are reported at a time.
+	// maxNamesakes limits how many nodes a leader reports as refused because a member has their name.
 	maxNamesakes = 16
-	// namesakeTicks is how long a namesake is reported after its last request. A node that
-	// was refused asks again every 50 ticks.
+	// namesakeTicks is how long a leader reports a node that it has refused because a member has its name, counted
+	// from the node's last request. Such a node asks again every 50 ticks.
 	namesakeTicks = 120
 )
 
@@ -47,7 +47,11 @@ func (r *Replica) addSteps(add wire.Step) []wire.Step {
 		wiped := m.ID != r.cfg.Self.ID && membership.AtAddressOf(add.Member, m)
 		switch {
 		case !wiped && !dead:
+			// The member may only be cut off, and the node may have its name by mistake. No step frees the name, so
+			// check refuses the change.
 			r.noteNamesake(add.Member, m)
+		// A node that replaces a voter has neither its log nor its vote, so it must start as a learner under its own
+		// ID. The planner swaps the two in one change, which keeps the size of the quorum.
 		case m.Role == cluster.Voter:
 			all[0].Member.Replaces = m.ID
 		case !wiped && all[0].Member.Replaces == 0 && m.Wanted != cluster.Learner:
@@ -79,7 +83,8 @@ func (r *Replica) noteNamesake(node, holder cluster.Member) {
 	}
 }
 
-// conflictEnded reports whether a namesake has joined or stopped asking, or the name is free.
+// conflictEnded reports whether a node that was refused because a member had its name has joined or stopped asking,
+// or whether the name is free now.
 func (r *Replica) conflictEnded(n namesake) bool {
 	_, joined := r.membership.Member(n.node.ID)
 	holder, _ := r.membership.Member(n.holder)

@@ -13,8 +13,9 @@ import (
 // state can't be saved. So that lost members can still be replaced, it then sends its older snapshot and the log after
 // it. A new member is not listed in that snapshot, and learns of its own addition from the log.
 
-// acceptsUnlisted is the RejectHint of a heartbeat response whose sender accepts a snapshot that doesn't list it. Raft
-// doesn't use that field in heartbeat responses. Earlier releases never set it, and wait for a newer snapshot.
+// acceptsUnlisted is a flag with which a new member tells the leader that it accepts a snapshot taken before it was
+// added to the cluster. The flag is sent as the RejectHint of a heartbeat response, where raft doesn't use that field.
+// Earlier releases never set it, and wait for a newer snapshot.
 const acceptsUnlisted = 1
 
 // SetUnsavable records whether the state machine keeps refusing to write a snapshot.
@@ -29,14 +30,17 @@ func (r *Replica) Unlisted() bool {
 	return !removed
 }
 
-// markUnlisted sets acceptsUnlisted in the heartbeat responses of a new member.
+// markUnlisted marks a new member's heartbeat response, to tell the leader that the member accepts a snapshot from
+// before it was added.
 func (r *Replica) markUnlisted(m *raftpb.Message) {
+	// The older snapshot may be the cluster's first, which is empty and would leave stale data in the state machine.
 	if m.GetType() == raftpb.MsgHeartbeatResp && !r.cfg.StaleMachine && r.Unlisted() {
 		m.RejectHint = new(uint64(acceptsUnlisted))
 	}
 }
 
-// noteUnlisted records whether the sender of a heartbeat response has set acceptsUnlisted.
+// noteUnlisted records whether the sender of a heartbeat response accepts a snapshot from before it was added to the
+// cluster.
 func (r *Replica) noteUnlisted(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeatResp && r.termStart > 0 {
 		r.peers.catchUpOf(cluster.NodeID(m.GetFrom())).acceptsUnlisted = m.GetRejectHint() == acceptsUnlisted
@@ -46,6 +50,7 @@ func (r *Replica) noteUnlisted(m *raftpb.Message) {
 // sendSnapshot passes a MsgSnap to the caller, unless its receiver needs a newer snapshot.
 func (r *Replica) sendSnapshot(m *raftpb.Message) {
 	if to := cluster.NodeID(m.GetTo()); !listsReceiver(m) && !r.peers.catchUpOf(to).acceptsUnlisted {
+		// Raft has paused the follower for this snapshot, and resumes only after a report.
 		r.SnapshotSent(to, false)
 		return
 	}

@@ -60,6 +60,8 @@ func (p *peers) silence(id cluster.NodeID, tick uint64) (ticks int, unseen bool)
 		return int(tick - h.last), false
 	}
 	added, ok := p.added[id]
+	// Count from the start of this term at the earliest. The peer may have responded to the previous leader until
+	// then, and must not be taken for dead right after an election.
 	return int(tick - max(p.began, added)), ok
 }
 
@@ -77,6 +79,7 @@ func (r *Replica) peerHeard(m *raftpb.Message) {
 	}
 	p := r.peers.known[from]
 	if p == nil || p.silent {
+		// After an interruption the peer must catch up and prove stable again before it can be promoted.
 		p = &peer{since: r.tick, acked: r.tick, stored: r.tick}
 		r.peers.known[from] = p
 	}

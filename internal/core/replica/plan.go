@@ -15,12 +15,15 @@ import (
 // plan runs regularly on a leader, and starts the next change that package membership
 // plans.
 func (r *Replica) plan() {
+	// Until the entries of earlier terms are applied, the membership may lack a committed change.
 	if !r.LeadsUpToDate() {
 		return
 	}
 	state := r.clusterState()
 	plan, why := membership.Plan(state, r.policy())
 	r.peers.why = why
+	// With the whole log applied, no entry that leaves the joint configuration is on its way. Without one, no further
+	// change could ever be made.
 	if state.Joint && r.applied == r.last {
 		r.leaveJoint()
 	}
@@ -94,9 +97,12 @@ func (r *Replica) memberState(m cluster.Member, pr tracker.Progress) membership.
 	ms := membership.MemberState{
 		Member: m, Match: pr.Match, Snapshotting: pr.State == tracker.StateSnapshot,
 		Stalled: r.logStalled(m.ID) > 0, ApplyStalled: r.applyStalled(m.ID),
+		Wrong: r.cfg.IsWrong != nil && r.cfg.IsWrong(m.ID),
 	}
 	switch {
 	case hangs > 0:
+		// With asynchronous writes, a member responds to heartbeats while its disk hangs. It can't help to commit, so
+		// the planner must not count it towards a quorum.
 		ms.SilentTicks = int(hangs)
 	case m.ID == r.cfg.Self.ID:
 		ms.Active, ms.CaughtUp, ms.ActiveTicks = true, true, int(r.tick)
@@ -106,7 +112,8 @@ func (r *Replica) memberState(m cluster.Member, pr tracker.Progress) membership.
 	default:
 		ms.SilentTicks, ms.Unseen = r.peers.silence(m.ID, r.tick)
 	}
-	// A learner that makes no progress needs no such rule: it doesn't count as caught up.
+	// A voter that stores no entries doesn't count towards a quorum, even if it responds. A learner needs no such
+	// rule, because it then doesn't count as caught up.
 	if stuck := r.stuckTicks(m.ID, pr.Match); stuck > 0 && m.Role == cluster.Voter && m.ID != r.cfg.Self.ID {
 		ms.Stuck, ms.Active = ms.Active, false
 		ms.SilentTicks = max(ms.SilentTicks, stuck)

@@ -64,6 +64,7 @@ func TestPolicyRefused(t *testing.T) {
 		setPolicy("p1", "target-voters", "3", "floor", "5"),
 		setPolicy("p2", "fish", "1"),
 		{Request: "p3"},
+		setPolicy("p4", "remove-after", "7d"), // release 0.3.0 would not apply it
 	} {
 		token := l.change(c)
 		w.settle()

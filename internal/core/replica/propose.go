@@ -48,13 +48,16 @@ func (r *Replica) Propose(cmd []byte) uint64 {
 func (r *Replica) ProposeInTerm(term uint64, cmd []byte) uint64 {
 	seq := r.Propose(cmd)
 	r.proposals.waiting[len(r.proposals.waiting)-1].fenced = true
+	// This covers leadership that is already lost. If it is lost while the command waits, updateLeader drops the
+	// command, so that a deposed leader's decision never reaches its successor's log.
 	if r.termStart == 0 || r.basic.GetTerm() != term {
 		r.rejectWaiting(func(w proposal) bool { return w.fenced && w.id.Seq == seq })
 	}
 	return seq
 }
 
-// ProposeHashPoint appends a [wire.HashPoint] to the log, if this member leads and can do so now.
+// ProposeHashPoint appends an entry at which all members hash their state (see [wire.HashPoint]), if this member
+// leads and can do so now.
 func (r *Replica) ProposeHashPoint() {
 	if r.termStart > 0 && r.appends < maxAppends && !r.mayLoseVote() && !r.transferring() {
 		_ = r.propose(&raftpb.Entry{Data: []byte(wire.HashPoint)}) // the caller asks again later
@@ -100,9 +103,13 @@ func (r *Replica) HandleForward(from cluster.NodeID, f wire.Forward) {
 	if f.First.Origin != from {
 		return // a follower may forward only its own commands
 	}
+	// p.forwarded covers only the term that this process led last. For any other term, and for a duplicate, a
+	// rejection could be false: the follower would retry a command that is already in the log.
 	if f.Term == 0 || f.Term != p.led || f.First.Seq <= p.forwarded[from] {
 		return
 	}
+	// Record the numbers even if the commands are rejected below. The follower then reports them as dropped, so a
+	// duplicate of this message must not be accepted later.
 	p.forwarded[from] = f.First.Seq + uint64(len(f.Cmds)) - 1
 	_, isMember := r.membership.Member(from)
 	switch {
@@ -110,6 +117,7 @@ func (r *Replica) HandleForward(from cluster.NodeID, f wire.Forward) {
 		r.reject(f.First, len(f.Cmds), false)
 		return
 	case r.termStart == 0 || f.Term != r.basic.GetTerm():
+		// This process led that term and has not seen these numbers, so the commands are certainly not in the log.
 		r.reject(f.First, len(f.Cmds), false)
 		return
 	case p.bytes > r.cfg.MaxPendingBytes:
@@ -134,6 +142,8 @@ func (r *Replica) HandleReject(x wire.ForwardReject) {
 	if x.First.Origin != r.cfg.Self.ID {
 		return
 	}
+	// Only commands that are still in flight are reported, so a late or repeated rejection gives none a second
+	// outcome.
 	dropped := r.proposals.inFlight.takeRange(x.First.Seq, x.First.Seq+x.Count)
 	if len(dropped) > 0 && !x.Overloaded {
 		r.proposals.rejected = rejection{dropped[0].term, r.tick}
@@ -145,7 +155,8 @@ func (r *Replica) HandleReject(x wire.ForwardReject) {
 // commands are forwarded to the next leader.
 func (r *Replica) needsLeadership(w proposal) bool { return w.fenced || w.id.Origin != r.cfg.Self.ID }
 
-// rejectWaiting removes the waiting commands that match, and tells their members.
+// rejectWaiting removes the queued commands for which match returns true, and reports them as dropped to the members
+// that proposed them.
 func (r *Replica) rejectWaiting(match func(proposal) bool) {
 	p := &r.proposals
 	p.waiting = slices.DeleteFunc(p.waiting, func(w proposal) bool {
@@ -162,7 +173,8 @@ func (r *Replica) rejectWaiting(match func(proposal) bool) {
 	})
 }
 
-// flush proposes or forwards whatever is waiting, as far as possible.
+// flush proposes or forwards the queued commands and membership changes, and sends the queued reads, as far as
+// possible.
 func (r *Replica) flush() {
 	if r.termStart > 0 {
 		r.proposeChange()
@@ -200,9 +212,8 @@ func (r *Replica) proposeGroup() {
 		p.group = nil
 	}
 	if r.propose(&raftpb.Entry{Data: data}) == nil {
-		r.notices.proposed(p.waiting[:n], r.last)
-		// The entry is of the current term. In a later one this member could lead only
-		// after another Effects, and raft would have refused the entry until then.
+		// The commands are recorded with the term of the entry. Raft can't be leading a later term than r.basic
+		// shows, because winning an election takes another call of Effects.
 		r.markInFlight(n)
 	}
 }
@@ -227,6 +238,8 @@ func (r *Replica) forward() {
 			cmds[i] = p.waiting[i].cmd
 		}
 		b := r.sends.to(cluster.NodeID(r.basic.Lead))
+		// Only the leader of this term accepts the commands, and they are sent only once. So the first applied entry
+		// of a later term settles their outcome, even if this message is lost.
 		b.Forwards = append(b.Forwards, wire.Forward{Term: r.basic.GetTerm(), First: p.waiting[0].id, Cmds: cmds})
 		r.markInFlight(run)
 	}

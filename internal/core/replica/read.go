@@ -75,12 +75,15 @@ func (r *Replica) issueReads() {
 	if again && !q.resend || !again && len(q.waiting) == 0 || !r.canReadIndex() {
 		return
 	}
+	// A read must not join a batch that was already sent: the read index might be from before the read began, and
+	// miss a write that had completed by then. Resending is safe, because any later index is recent enough.
 	if !again {
 		q.batch, q.waiting = q.waiting, nil
 		q.first = q.next
 	}
 	q.resend, q.sent = false, r.tick
 	request := binary.BigEndian.AppendUint64(make([]byte, 0, readRequestLen), q.next)
+	// The term is read after all reads of the batch have begun. The leader relies on that in confirmRead.
 	r.raft.ReadIndex(binary.BigEndian.AppendUint64(request, r.raft.BasicStatus().GetTerm()))
 	q.next++
 }
@@ -98,6 +101,8 @@ const readRequestLen = 16
 // began. The request proves the same for its sender, because it contains the sender's term.
 func (r *Replica) confirmRead(m *raftpb.Message) bool {
 	voters := r.conf.GetVoters()
+	// Two members are a quorum only if both vote, among at most three voters. A joint configuration needs two
+	// quorums.
 	if len(voters) > 3 || r.joint() || !slices.Contains(voters, m.GetFrom()) || !slices.Contains(voters, m.GetTo()) {
 		return false
 	}
@@ -106,6 +111,8 @@ func (r *Replica) confirmRead(m *raftpb.Message) bool {
 	}
 	senderTerm := binary.BigEndian.Uint64(m.GetEntries()[0].GetData()[8:])
 	now := r.raft.BasicStatus() // r.basic is updated only in Effects, and may be stale
+	// The election of a later leader needs the vote of the sender or of this member. If both are still in this term,
+	// no such leader had committed a write when the reads began.
 	if now.RaftState != raft.StateLeader || now.GetTerm() != r.basic.GetTerm() || senderTerm != now.GetTerm() {
 		return false
 	}
@@ -144,6 +151,8 @@ func (q *reads) noteApplied(term uint64) {
 
 func (r *Replica) handleReadState(s raft.ReadState) {
 	q := &r.reads
+	// The response to an earlier batch has an index from before these reads began. Request numbers rise across
+	// restarts, so this also drops responses to an earlier process.
 	if len(s.RequestCtx) != readRequestLen || len(q.batch) == 0 || binary.BigEndian.Uint64(s.RequestCtx) < q.first {
 		return // a second response for an earlier batch
 	}
@@ -163,7 +172,8 @@ func (r *Replica) handleReadState(s raft.ReadState) {
 
 func (r *Replica) releaseReads() {
 	r.reads.confirmedAhead = slices.DeleteFunc(r.reads.confirmedAhead, func(d ReadDone) bool {
-		// The commands in a snapshot are known only when it is installed.
+		// Below the local commit index, this member's entries are the leader's. If some of them came in a snapshot,
+		// their commands are known only once it is installed.
 		if d.Index > r.basic.GetCommit() || r.installsSnapshot() {
 			return false
 		}
@@ -171,6 +181,8 @@ func (r *Replica) releaseReads() {
 		return true
 	})
 	r.reads.confirmed = slices.DeleteFunc(r.reads.confirmed, func(c confirmedReads) bool {
+		// Being committed is not enough: the read goes to the state machine, which must contain every write up to the
+		// read index.
 		if c.index > r.applied {
 			return false
 		}

@@ -22,10 +22,11 @@ func (r *Replica) Effects() Effects {
 		r.flush()
 	}
 	r.releaseReads()
+	// Messages carry the commit index. None may tell a peer that a configuration change is committed while a crash
+	// could still make this member forget that; see confirmsConfChange.
 	if r.confirming == 0 {
 		r.out.Send = r.sends.take()
 	}
-	r.notices.markDeferrable(r.out.Send)
 	if r.storage.wanted {
 		r.out.TakeSnapshot = true
 	}
@@ -40,21 +41,26 @@ func (r *Replica) ready(rd raft.Ready) {
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		r.last = rd.Snapshot.GetMetadata().GetIndex()
 	}
+	// The steps below need the term and the commit index of this Ready, which updateLeader copies to r.basic.
 	r.updateLeader(rd)
 	r.recordTerms(rd)
 	for _, s := range rd.ReadStates {
 		r.handleReadState(s)
 	}
 	confirms := r.confirmsConfChange(rd)
+	// Requests for votes wait until the candidate has stored its own term and vote; see sendVoteRequests.
 	var votes outbox
 	for _, m := range rd.Messages {
 		r.attachSummary(m)
 		switch {
 		case m.GetTo() == raft.LocalAppendThread:
+			// Raft asks for no sync if only the commit index changes. That of a configuration change needs one.
 			a := r.appendJob(m, rd.MustSync || confirms)
 			a.confirmsConfChange, confirms = confirms, false
 			r.out.Append = append(r.out.Append, a)
 		case m.GetTo() == raft.LocalApplyThread:
+			// r.applied stays as it is until Applied. Reads are released by it, and would otherwise miss these
+			// entries.
 			r.applies++
 			r.out.Apply = append(r.out.Apply, Apply{Entries: m.GetEntries(), self: m.GetResponses()})
 		case m.GetType() == raftpb.MsgPreVote && r.delaysCampaign():
@@ -67,9 +73,12 @@ func (r *Replica) ready(rd raft.Ready) {
 			r.markUnlisted(m)
 			r.noteVoteSent(m)
 			r.markVote(m)
+			// Raft attaches votes and acknowledgements to the write that they depend on. What is left may be sent at
+			// once, even a leader's entries that it has not stored itself (Raft thesis, section 10.2.1).
 			r.sends.raft(m)
 		}
 	}
+	// If this Ready has no write, an earlier one had the commit index, perhaps without a sync.
 	if confirms {
 		r.out.Append = append(r.out.Append, Append{Sync: true, confirmsConfChange: true})
 	}
@@ -88,6 +97,7 @@ func (r *Replica) sendVoteRequests(votes []Outgoing) {
 	if len(r.out.Append) == 0 { // the vote was written earlier
 		r.out.Append = append(r.out.Append, Append{Sync: true})
 	}
+	// The log writer works in order, so the vote is durable once the last job is synced.
 	last := &r.out.Append[len(r.out.Append)-1]
 	last.Sync = true
 	last.Durable = append(last.Durable, votes...)
@@ -111,10 +121,11 @@ func (r *Replica) confirmsConfChange(rd raft.Ready) bool {
 	n := len(r.confs)
 	commit := r.basic.GetCommit()
 	r.confs = slices.DeleteFunc(r.confs, func(i uint64) bool { return i <= commit })
+	// CommittedEntries alone would be too late: raft hands out only entries that this member has stored, while its
+	// messages carry the new commit index at once.
 	if len(r.confs) == n && !slices.ContainsFunc(rd.CommittedEntries, isConfChange) {
 		return false
 	}
-	r.notices.confCommit = commit
 	r.confirming++
 	return true
 }
@@ -126,18 +137,24 @@ func (r *Replica) appendJob(m *raftpb.Message, mustSync bool) Append {
 	if m.Term != nil || m.Vote != nil || m.Commit != nil {
 		a.HardState = &raftpb.HardState{Term: m.Term, Vote: m.Vote, Commit: m.Commit}
 	}
+	// mustSync covers a new term or vote without entries. A member that forgot its vote in a crash could vote twice
+	// in one term. A snapshot is acknowledged like entries, so it must be durable too.
 	a.Sync = mustSync || a.Snapshot != nil
 	if len(a.Entries) > 0 {
 		r.appends++
 	}
 	var out outbox
+	// These responses tell that the write is durable, so they all wait for it. That includes those to this member
+	// itself: a leader must not count its own copy of an entry, nor a candidate its own vote, any earlier.
 	for _, resp := range m.GetResponses() {
 		r.noteVoteSent(resp)
 		r.markVote(resp)
 		a.vote = a.vote || resp.GetType() == raftpb.MsgVoteResp
-		if resp.GetTo() == uint64(r.cfg.Self.ID) {
+		switch {
+		case resp.GetTo() == uint64(r.cfg.Self.ID):
 			a.self = append(a.self, resp)
-		} else {
+		case r.lastAck.repeats(resp) && a.HardState != nil: // the response to a commit notice; see lastAck
+		default:
 			out.raft(resp)
 		}
 	}

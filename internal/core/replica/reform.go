@@ -37,6 +37,7 @@ func ReformEntry(only cluster.Member, generation, index, term uint64) *raftpb.En
 func (r *Replica) reform(index uint64, c wire.Change) {
 	only := c.Steps[0].Member
 	leave := &raftpb.ConfChangeV2{}
+	// The lost majority can't commit the end of a joint configuration, and raft enters no second one.
 	if r.joint() {
 		r.conf = r.raft.ApplyConfChange(leave)
 	}
@@ -49,6 +50,8 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 			enter.Changes = append(enter.Changes, confSingle(raftpb.ConfChangeRemoveNode, id))
 		}
 	}
+	// Raft changes several voters only through a joint configuration. It is left within the same entry, so a quorum
+	// of the old voters is never needed.
 	r.raft.ApplyConfChange(enter)
 	r.conf = r.raft.ApplyConfChange(leave)
 	r.storage.conf = index

@@ -31,6 +31,9 @@ type Config struct {
 	MaxGroupBytes   int   // maximum size of the commands in one entry; default 1 MiB
 	MaxPendingBytes int64 // size of the waiting commands above which a leader rejects forwarded ones; default 256 MiB
 	Logger          Logger
+
+	// IsWrong reports whether a member's data is known to differ from that of a majority. It may be nil.
+	IsWrong func(cluster.NodeID) bool
 }
 
 // Replica is one member. It must be used by one goroutine only.
@@ -58,7 +61,7 @@ type Replica struct {
 
 	terms      terms
 	proposals  proposals
-	notices    commitNotices
+	lastAck    lastAck
 	reads      reads
 	changes    changes
 	peers      peers
@@ -91,10 +94,14 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 	if err := r.adopt(newest); err != nil {
 		return nil, err
 	}
+	// Messages and entries of an earlier process may still arrive. With the same numbers, their results would be
+	// taken for those of new commands and reads.
 	r.proposals.next, r.reads.next = cfg.FirstSeq, cfg.FirstSeq
 	r.peers.known, r.peers.catchUps = map[cluster.NodeID]*peer{}, map[cluster.NodeID]*catchUp{}
 	r.links = map[cluster.NodeID]link{}
 	r.workers = newWorkers(&r.cfg)
+	// ReadOnlyOption keeps its default, so reads are confirmed by a quorum and depend on no clock. Raft's forwarding
+	// is off because it would append a duplicated MsgProp twice; see HandleForward.
 	node, err := raft.NewRawNode(&raft.Config{
 		ID:                        uint64(cfg.Self.ID),
 		ElectionTick:              cfg.ElectionTicks,
@@ -122,6 +129,8 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 	r.startCommit = r.basic.GetCommit()
 	r.terms.own = SummarizeLog(log, cfg.Earlier)
 	r.terms.own.Commit = max(r.terms.own.Commit, r.startCommit, cfg.Committed)
+	// A configuration change from before the restart may be committed elsewhere. confirmsConfChange and
+	// mayCountDoubtful must know of it.
 	if r.confs, err = uncommittedConfs(log, r.startCommit); err != nil {
 		return nil, fmt.Errorf("start raft: %w", err)
 	}
@@ -152,6 +161,8 @@ func (r *Replica) Tick() {
 	if r.basic.Lead != raft.None {
 		r.votes.until = 0 // that election is over
 	}
+	// Without ticks raft never campaigns. A halted member must not, and an election whose votes are still being
+	// written must not be replaced by the next one.
 	if !r.terms.halted && (r.basic.Lead != raft.None || !r.votesPending()) {
 		r.raft.Tick()
 	}
@@ -174,6 +185,7 @@ func (r *Replica) Step(m *raftpb.Message) {
 	m = unwrapVote(m)
 	switch {
 	case !r.admitLog(m), r.lacksAcknowledged(m), r.rejectsMatched(m):
+		// Raft assumes that no disk loses synced entries, so these checks must come before it sees the message.
 		return
 	case m.GetType() == raftpb.MsgProp:
 		return // commands are forwarded with HandleForward
@@ -187,6 +199,7 @@ func (r *Replica) Step(m *raftpb.Message) {
 	case r.refusesLeadership(m), !r.admitInFailover(m):
 		return
 	}
+	r.lastAck.received(m)
 	r.noteUnlisted(m)
 	r.noteVoteMessage(m)
 	r.peerHeard(m)
@@ -225,11 +238,14 @@ func (r *Replica) Appended(a Append) error {
 	}
 	if a.Snapshot != nil {
 		r.workers.installs--
+		// The applied index moves only now that the state machine holds the snapshot, so no read is released too
+		// early.
 		if err := r.adopt(a.Snapshot); err != nil {
 			return err
 		}
 		r.event(event.SnapshotInstalled{Index: r.applied})
 	}
+	// The write is done, so raft may count this member's own acknowledgement or vote.
 	for _, m := range a.self {
 		r.stepRaft(m)
 	}
@@ -252,9 +268,12 @@ func (r *Replica) Applied(a Apply) error {
 	r.reads.noteApplied(a.Entries[len(a.Entries)-1].GetTerm())
 	r.applies--
 	r.workers.apply.done(r.tick)
+	// Raft learns of the applied index only after the configuration changes above have taken effect. From then on it
+	// may campaign or accept the next change, and must do so with the new configuration.
 	for _, m := range a.self {
 		_ = r.raft.Step(m) // see stepRaft
 	}
+	// No older configuration change is left that could be applied on top of the snapshot's; see Step.
 	if m := r.heldSnapshot; m != nil && r.applies == 0 {
 		r.heldSnapshot = nil
 		_ = r.raft.Step(m) // see stepRaft

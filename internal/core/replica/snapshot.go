@@ -22,6 +22,8 @@ func EncodeMembership(m cluster.Membership) []byte {
 // adopt takes the membership, the configuration and the applied index from a snapshot.
 func (r *Replica) adopt(s *raftpb.Snapshot) error {
 	meta := s.GetMetadata()
+	// Unmarshal keeps the fields that the JSON omits. Without this reset, parts of the old membership would survive
+	// on this member only.
 	r.membership = cluster.Membership{}
 	if meta.GetIndex() > 0 {
 		if err := json.Unmarshal(s.GetData(), &r.membership); err != nil {
@@ -43,6 +45,12 @@ func (r *Replica) HeldSnapshot() uint64 { return r.heldSnapshot.GetSnapshot().Ge
 // SnapshotPending reports whether a MsgSnap waits until the applier is idle; see Step.
 func (r *Replica) SnapshotPending() bool { return r.heldSnapshot != nil }
 
+// TookSnapshot reports whether the MsgSnap with this index, which was just passed to Step, has been accepted by raft
+// or waits for the applier. It doesn't need a call of Effects first.
+func (r *Replica) TookSnapshot(index uint64) bool {
+	return r.HeldSnapshot() == index || r.raft.BasicStatus().GetCommit() == index
+}
+
 // SnapshotSent tells raft whether a snapshot of Effects.Snapshots reached its receiver. It
 // must be called for each of them, or raft never sends anything to that member again.
 func (r *Replica) SnapshotSent(to cluster.NodeID, ok bool) {
@@ -56,6 +64,7 @@ func (r *Replica) SnapshotSent(to cluster.NodeID, ok bool) {
 // SnapshotTaken records a new snapshot of the state machine. s comes from
 // [Replica.SnapshotMeta].
 func (r *Replica) SnapshotTaken(s *raftpb.Snapshot) {
+	// A newer snapshot may have been installed while this one was written. The log no longer continues the older one.
 	if s.GetMetadata().GetIndex() > r.storage.newest.GetMetadata().GetIndex() {
 		r.storage.newest = s
 	}
@@ -65,6 +74,8 @@ func (r *Replica) SnapshotTaken(s *raftpb.Snapshot) {
 // SnapshotMeta describes a snapshot of the state machine taken at index, which must be
 // the applied index.
 func (r *Replica) SnapshotMeta(index uint64) (*raftpb.Snapshot, error) {
+	// The membership and the configuration are known only at the applied index. If they were stored with the state of
+	// another index, a restart would skip or repeat a change of the voters.
 	if index != r.applied {
 		return nil, fmt.Errorf("the snapshot is at index %d, but the applied index is %d", index, r.applied)
 	}

@@ -39,17 +39,17 @@ func StallLimit(electionTimeout time.Duration) time.Duration {
 
 // All limits below are multiples of [StallLimit], except campaignDelayTimeouts.
 const (
-	// applyLimits is how long an apply may take. A state machine may have much to do
-	// for one command.
+	// applyLimits is how long the state machine may take for a batch of entries, in multiples of StallLimit. It may
+	// have much to do for one command.
 	applyLimits = 10
-	// ackLimits is how long a follower may take to acknowledge an entry. It is needed
-	// for members of releases that don't report a stalled disk.
+	// ackLimits is how long a follower may take to acknowledge an entry, in multiples of StallLimit. It is needed for
+	// members of releases that don't report a stalled disk.
 	ackLimits = 3
-	// followLimits is how long a write may take before this member refuses clients,
-	// which would wait for entries that it can't store.
+	// followLimits is how long a write of the log may take, in multiples of StallLimit, before this member refuses
+	// clients. They would wait for entries that it can't store.
 	followLimits = 3
-	// recoveryLimits is how long all writes must have been quick before a disk that has
-	// stalled counts as working again.
+	// recoveryLimits is how long all writes must have been quick before a disk that has stalled counts as working
+	// again, in multiples of StallLimit.
 	recoveryLimits = 5
 	// campaignDelayTimeouts is the number of election timeouts for which a member with a
 	// stalled disk lets others campaign first.
@@ -89,7 +89,7 @@ func (s *stallWatch) done(tick uint64) (took uint64) {
 	return s.took
 }
 
-// busy returns for how many ticks the worker has been busy with the current job.
+// busy returns for how many ticks the log writer or applier has been busy with the current job.
 func (s *stallWatch) busy(tick uint64) uint64 {
 	if s.jobs == 0 {
 		return 0
@@ -123,7 +123,7 @@ func (s *stallWatch) check(tick uint64) bool {
 	return s.stalled != was
 }
 
-// ticks returns for how long the worker has been stalled, or 0 if it isn't.
+// ticks returns for how long the log writer or applier has been stalled, or 0 if it isn't.
 func (s *stallWatch) ticks(tick uint64) uint64 {
 	if !s.stalled {
 		return 0
@@ -190,8 +190,8 @@ func (r *Replica) watchWorkers() {
 // next one is asked.
 func (r *Replica) transferIfStalled() {
 	w := &r.workers
-	// If a command takes all members that long, their reports arrive within one more
-	// limit, and then no other member is considered.
+	// A long command stalls the appliers of all members, and a transfer would not help. Wait one more StallLimit, so
+	// that the followers' reports of their own stalls can arrive.
 	applyHangs := w.apply.busy(r.tick) >= w.apply.limit+w.log.limit
 	logHangs := w.log.hangs(r.tick)
 	if r.transferring() || !applyHangs && !logHangs || logHangs && !r.othersCanLead() {
@@ -227,6 +227,7 @@ func (r *Replica) othersStored(index uint64) bool {
 // quorumOfOthers reports whether the voters for which ok returns true are a quorum
 // without this member.
 func (r *Replica) quorumOfOthers(ok func(cluster.NodeID) bool) bool {
+	// A joint configuration needs a majority of both the new and the old voters.
 	for _, voters := range [][]uint64{r.conf.GetVoters(), r.conf.GetVotersOutgoing()} {
 		n := 0
 		for _, id := range voters {
@@ -256,8 +257,8 @@ func (r *Replica) delaysCampaign() bool {
 		log.stalled && (r.basic.Lead != raft.None || r.tick-r.election.since < campaignDelayTimeouts*uint64(r.cfg.ElectionTicks))
 }
 
-// refusesLeadership reports whether m asks this member to take over leadership while
-// its disk has stalled, its applier hangs or its log is in doubt. The leader then goes on leading.
+// refusesLeadership reports whether m is a leadership transfer that this member must ignore, because its disk has
+// stalled, its state machine hangs, or its log may lack acknowledged entries. The leader then goes on leading.
 func (r *Replica) refusesLeadership(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgTimeoutNow && (r.workers.log.stalled || r.workers.apply.hangs(r.tick) || r.InDoubt())
 }
@@ -280,7 +281,8 @@ func (r *Replica) HandleStall(from cluster.NodeID, s wire.Stall) {
 	}
 }
 
-// reportedStall returns the last report of an active peer, if it is still valid.
+// reportedStall returns what an active peer has last reported about its stalled log writer or applier. It returns
+// zero if the report is older than an election timeout.
 func (r *Replica) reportedStall(p *peer) stall {
 	if r.termStart == 0 || !p.active(r.tick, r.cfg.ElectionTicks) || p.reported == 0 || r.tick-p.reported > uint64(r.cfg.ElectionTicks) {
 		return stall{}
@@ -319,7 +321,7 @@ func (r *Replica) logHangs(id cluster.NodeID) uint64 {
 	return min(stalled, r.tick-r.peers.known[id].stored)
 }
 
-// applyStalled reports whether the applier of a member hangs, or hung recently. Such a member should not lead.
+// applyStalled reports whether the state machine of a member hangs, or hung recently. Such a member should not lead.
 func (r *Replica) applyStalled(id cluster.NodeID) bool {
 	if id == r.cfg.Self.ID {
 		return r.workers.apply.stalled
@@ -327,8 +329,9 @@ func (r *Replica) applyStalled(id cluster.NodeID) bool {
 	return r.reportedStall(r.peers.known[id]).apply > 0
 }
 
-// applyHangs is like logHangs, for the applier. The status reports it instead of applyStalled, because a member
-// serves again as soon as one long command is applied.
+// applyHangs returns for how many ticks a member's state machine has been busy with one batch of entries, or 0 if
+// that is within the limit. Unlike applyStalled, it forgets a stall at once, because the member serves again as soon
+// as a long command is applied.
 func (r *Replica) applyHangs(id cluster.NodeID) uint64 {
 	if id == r.cfg.Self.ID {
 		return r.workers.apply.hangsFor(r.tick)

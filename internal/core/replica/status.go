@@ -66,8 +66,8 @@ func (r *Replica) Leader() (cluster.NodeID, uint64) {
 	return cluster.NodeID(r.basic.Lead), r.basic.GetTerm()
 }
 
-// Why returns what the leader waits for before it changes the membership. Other members
-// return a reason only if logs that are in doubt prevent an election.
+// Why returns what the leader waits for before it changes the membership. Other members return a reason only if logs
+// that may lack acknowledged entries prevent an election.
 func (r *Replica) Why() []event.Reason {
 	return slices.Concat(r.whyDoubts(), r.whyJoinsWait(), r.whyNamesakes(), r.whyAnnounced(), r.whyNotPlanned())
 }

@@ -40,9 +40,12 @@ func (s *storage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 	if old := s.log.HardState(); old != nil {
 		hs.Term, hs.Vote, hs.Commit = new(old.GetTerm()), new(old.GetVote()), new(old.GetCommit())
 	}
+	// A snapshot holds only committed entries, so raising the commit index to it claims nothing new.
 	if hs.GetCommit() < meta.GetIndex() {
 		hs.Commit = new(meta.GetIndex())
 	}
+	// A crash can come between storing a received snapshot and storing the sender's term. The stored vote belongs to
+	// the older term. This member has sent none in the newer one, because a vote is synced first.
 	if hs.GetTerm() < meta.GetTerm() {
 		hs.Term, hs.Vote = new(meta.GetTerm()), nil
 	}
@@ -89,6 +92,7 @@ func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 // check returns an error if entries between the snapshot and the log are missing.
 func (s *storage) check() error {
 	index, first, last := s.newest.GetMetadata().GetIndex(), s.log.FirstIndex(), s.log.LastIndex()
+	// Entries in a gap after the snapshot would never be applied, and this member's state would silently differ.
 	if index+1 < first || index > last {
 		return fmt.Errorf("the log holds entries %d to %d, the newest snapshot is at index %d: they don't match, "+
 			"so one of them is missing or damaged", first, last, index)

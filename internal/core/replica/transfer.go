@@ -60,6 +60,8 @@ func (r *Replica) repeatTransfer() {
 		return
 	}
 	s := r.raft.BasicStatus()
+	// As in raft, the target must have the whole log first. Otherwise it could depose this leader and then lose the
+	// election.
 	if r.progress()[cluster.NodeID(s.LeadTransferee)].Match == r.last {
 		r.sends.raft(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(s.ID), To: new(s.LeadTransferee), Term: new(s.GetTerm())})
 	}
@@ -143,6 +145,8 @@ func (r *Replica) handOverFirst(head *change, c wire.Change) (wire.Change, *wire
 	}
 	switch {
 	case to.ID == 0 && len(promote.Promote) > 0:
+		// A learner can't be elected. Promote it first, while this leader keeps its vote, and transfer leadership
+		// afterwards.
 		return r.ownChange(promote, c.Why), nil
 	case to.ID == 0 || head.handOverAt > 0 && r.tick-head.handOverAt > uint64(2*r.cfg.ElectionTicks):
 		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: r.applied, Code: event.CodeNoCandidate,

@@ -45,7 +45,7 @@ type Handshake struct {
 	revokedBy string // identifies the list of revoked certificates in messages
 }
 
-// Load asks the source for its current credentials. usage is as in [pki.Source].
+// Load returns the port's current TLS credentials, from its Source or its Files. usage is as in [pki.Source].
 func (p Port) Load(usage x509.ExtKeyUsage) (h *Handshake, err error) {
 	h = &Handshake{Port: p, revokedBy: "by the source"}
 	h.Name = cmp.Or(p.Name, "from its source")
@@ -60,7 +60,7 @@ func (p Port) Load(usage x509.ExtKeyUsage) (h *Handshake, err error) {
 	return h, h.validate()
 }
 
-// Check returns an error unless the credentials for both sides can be loaded.
+// Check returns an error unless the port's TLS credentials for accepting and for dialling can be loaded.
 func (p Port) Check() error {
 	_, err := p.Load(x509.ExtKeyUsageServerAuth)
 	if err == nil {
@@ -117,6 +117,7 @@ func (h *Handshake) ClientConfig(minVersion uint16, host string) *tls.Config {
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &h.Certificate, nil },
 		InsecureSkipVerify:   true, //nolint:gosec // verifyServer verifies the certificate
 	}
+	// InsecureSkipVerify switches off every check, not only that of the host name. This puts the others back.
 	if h.Roots != nil || h.Public {
 		c.VerifyConnection = func(s tls.ConnectionState) error { return h.verifyServer(s, host) }
 	}

@@ -39,6 +39,7 @@ func (f Files) LoadWith(
 		}
 	}
 	if f.Revoked != "" {
+		// An unreadable list is an error. Treating it as empty would admit every revoked certificate.
 		if c.Revoked, err = readRevoked(f.Revoked); err != nil {
 			return c, fmt.Errorf("revoked certificates: %w", err)
 		}

@@ -15,8 +15,8 @@ import (
 
 // accept accepts connections until the listener is closed.
 func (t *Transport) accept(l net.Listener) {
-	const firstRetry = 5 * time.Millisecond
-	retry, pool := firstRetry, t.cfg.Descriptors.For(l)
+	var pause time.Duration
+	pool := t.cfg.Descriptors.For(l)
 	for {
 		raw, err := l.Accept()
 		if err != nil {
@@ -26,13 +26,15 @@ func (t *Transport) accept(l net.Listener) {
 			// The process may be out of file descriptors for a while.
 			pool.Relieve(err)
 			t.cfg.Logger.Warn("can't accept peer connections", "err", err)
-			if wait.Sleep(t.ctx, retry) != nil {
+			pause = wait.Backoff(pause, 5*time.Millisecond, time.Second)
+			if wait.Sleep(t.ctx, pause) != nil {
 				return
 			}
-			retry = min(2*retry, time.Second)
 			continue
 		}
-		retry = firstRetry
+		pause = 0
+		// Until a connection has shown that it comes from a peer, it counts against a limit. Otherwise silent
+		// connections could take the file descriptors that the log and the members need.
 		slot, err := pool.Admit(t.ctx, descriptors.Stranger, raw)
 		if err != nil {
 			return
@@ -68,6 +70,8 @@ func (t *Transport) serve(c *conn) {
 			if p := t.peer(peer.Self.NodeID); p != nil {
 				wait.Notify(p.connectNow)
 			}
+			// This is reported before any message is passed on, so a follower never takes a leader for crashed that
+			// it hears.
 			t.cfg.OnLink(peer.Self.NodeID, wire.PeerConnected)
 			err = t.serveMessages(c, peer)
 			if isTimeout(err) {
@@ -113,6 +117,7 @@ func (t *Transport) greetDialler(c *conn) (wire.Hello, error) {
 	}
 	own := t.cfg.Handler.Hello()
 	own.TLS = t.Move().Active()
+	// The certificate comes first. Handler.Check acts on the Hello, and waives the join token if peer.Issuer is set.
 	refusal := t.authenticate(c, &peer, peer.Purpose)
 	if refusal == nil {
 		refusal = t.check(c, peer)

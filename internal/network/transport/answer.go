@@ -38,7 +38,7 @@ func (t *Transport) serveQuestions(c *conn, peer wire.Hello) error {
 	defer c.Close()
 	defer cancel()
 	a.wg.Go(func() { // keep-alive frames
-		for wait.Sleep(ctx, t.cfg.KeepAlive) == nil {
+		for wait.Tick(ctx, t.cfg.KeepAlive) == nil {
 			a.send(wire.AppendFrame(nil, wire.KindAnswer, nil))
 		}
 	})
@@ -62,7 +62,7 @@ func (t *Transport) serveQuestions(c *conn, peer wire.Hello) error {
 	}
 }
 
-// answer calls the Handler in a goroutine, which sends the answer.
+// answer handles a peer's request in a new goroutine, which sends the response.
 func (a *answerer) answer(q wire.Question) {
 	ctx, cancel := context.WithCancel(a.ctx)
 	a.mu.Lock()

@@ -18,9 +18,8 @@ const askIdle = 30 * time.Second
 // ErrNoPeer is returned for a node that is not in the set of peers.
 var ErrNoPeer = errors.New("not a peer of this node")
 
-// Ask sends a question of at most [wire.MaxQuestion] bytes to a peer and returns the
-// answer. All questions to a peer share one connection. If there is an error, sent
-// reports whether the peer may have received the question.
+// Ask sends an application's request of at most [wire.MaxQuestion] bytes to a peer and returns the response. All such
+// requests to a peer share one connection. If there is an error, sent reports whether the peer may have received it.
 func (t *Transport) Ask(ctx context.Context, to cluster.NodeID, question []byte) (a wire.Answer, sent bool, err error) {
 	ctx, end, err := t.begin(ctx)
 	if err != nil {
@@ -37,13 +36,14 @@ func (t *Transport) Ask(ctx context.Context, to cluster.NodeID, question []byte)
 			return wire.Answer{}, false, err
 		}
 		a, sent, err := c.ask(ctx, question)
+		// Retry only a request of which no byte was written. Any other may have been carried out.
 		if sent || !errors.Is(err, errConnEnded) {
 			return a, sent, err
 		}
 	}
 }
 
-// errConnEnded is returned if a connection ended before the question was sent.
+// errConnEnded is returned if a connection ended before a request of [Transport.Ask] was sent.
 var errConnEnded = errors.New("connection ended")
 
 // questionConn returns the connection that carries [Transport.Ask] requests to p,
@@ -88,8 +88,8 @@ type questionConn struct {
 	err     error                       // why the connection ended; set before done is closed
 }
 
-// usable reports whether questions to addr can be sent on the connection. If the
-// connection is to a different address, usable closes it.
+// usable reports whether requests to addr can be sent on the connection. If the connection is to a different address,
+// usable closes it.
 func (q *questionConn) usable(addr string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -107,6 +107,7 @@ func (q *questionConn) ask(ctx context.Context, question []byte) (a wire.Answer,
 		q.mu.Unlock()
 		return wire.Answer{}, false, errConnEnded
 	}
+	// A number is never reused, so a late response to a cancelled request can't reach another caller.
 	q.last++
 	number := q.last
 	q.waiting[number] = answer
@@ -137,8 +138,8 @@ func (q *questionConn) ask(ctx context.Context, question []byte) (a wire.Answer,
 	}
 }
 
-// readAnswers passes answers to the callers that wait for them. It returns when the
-// connection breaks, is silent for IdleTimeout, or was not used for askIdle.
+// readAnswers passes a peer's responses to the callers that wait for them. It returns when the connection breaks, is
+// silent for IdleTimeout, or was not used for askIdle.
 func (q *questionConn) readAnswers() error {
 	in := bufio.NewReaderSize(q.conn, 16<<10)
 	for !q.endIfIdle() {

@@ -23,10 +23,10 @@ var (
 		ErrNotMuster)
 )
 
-// portCheckInterval is the minimum time between two checks of one address.
+// portCheckInterval is the minimum time between two checks whether an address is a client port.
 const portCheckInterval = 30 * time.Second
 
-// portChecks holds the results of checkPort for the addresses that have not responded with a Hello.
+// portChecks remembers which of the addresses that have not responded with a Hello are client ports.
 type portChecks struct {
 	mu     sync.Mutex
 	byAddr map[string]*portCheck

@@ -21,7 +21,8 @@ type conn struct {
 	traffic atomic.Pointer[traffic] // nil: the other side is not a peer
 	writing sync.Mutex              // held by writeFrame
 
-	// For a node with a token or a Move; see Transport.CloseOutdated.
+	// These fields describe the connection's credentials, which may cease to be accepted; see
+	// Transport.CloseOutdated.
 	plain    bool        // the connection has no TLS; guarded by t.mu
 	issuer   string      // the ID of the token or authority in use, or ""; guarded by t.mu
 	watched  bool        // CloseOutdated checks the connection; guarded by t.mu

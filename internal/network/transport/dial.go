@@ -25,7 +25,7 @@ func (e *OwnRefusal) Error() string {
 // Unwrap returns the *[wire.Refusal].
 func (e *OwnRefusal) Unwrap() error { return e.Refusal }
 
-// ownHello is the key of the context value that [WithHello] sets.
+// ownHello is the context key under which [WithHello] stores the greeting to send on new connections.
 type ownHello struct{}
 
 // WithHello returns a context for calls that send h instead of the result of Handler.Hello.
@@ -47,12 +47,13 @@ func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpo
 	}
 	var err error
 	if keyring != nil && !moving {
+		// There is no fallback here. Otherwise whoever responds at the address could make this node use plain text.
 		err = attempt(t.dialWithToken)
 	} else if err = t.connectWithoutToken(ctx, addr, attempt); err == nil {
 		t.Move().learn(addr, peer)
 	}
 	if isTLSRefusal(err) && moving {
-		// The cluster is moving to the token, and the peer may already require it.
+		// The cluster is moving to a cluster token, and the peer may already require it.
 		if c2, peer2, err2 := t.connectWith(ctx, t.dialWithToken, addr, purpose, to); !errors.Is(err2, errNoToken) {
 			c, peer, err = c2, peer2, err2
 		}
@@ -63,10 +64,10 @@ func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpo
 	return c, peer, err
 }
 
-// dialFunc opens a connection in one protocol: plain text, TLS, or TLS with the token.
+// dialFunc opens a connection in one protocol: plain text, TLS, or TLS with the cluster token.
 type dialFunc func(ctx context.Context, addr string) (net.Conn, error)
 
-// connectWith is one attempt of connect.
+// connectWith opens a connection with dial, and exchanges Hellos within DialTimeout.
 func (t *Transport) connectWith(ctx context.Context, dial dialFunc,
 	addr string, purpose wire.Purpose, to cluster.NodeID,
 ) (*conn, wire.Hello, error) {
@@ -126,6 +127,7 @@ func (t *Transport) greetAcceptor(ctx context.Context, c *conn, purpose wire.Pur
 	if r := t.authenticate(c, &peer, purpose); r != nil {
 		return wire.Hello{}, &OwnRefusal{r}
 	}
+	// Addresses are reused. Another node there must get neither the member's entries nor its snapshot.
 	if to != 0 && peer.Self.NodeID != to {
 		return peer, &OwnRefusal{&wire.Refusal{
 			Code:   wire.RefusedNotMe,
@@ -138,6 +140,7 @@ func (t *Transport) greetAcceptor(ctx context.Context, c *conn, purpose wire.Pur
 	} else {
 		t.secure.Delete(to)
 	}
+	// Both sides check: only this node may know that the peer was removed, or runs on an old copy of its disk.
 	if r := t.cfg.Handler.Check(peer, false); r != nil {
 		return peer, &OwnRefusal{r}
 	}

@@ -42,6 +42,7 @@ func (f *framer) add(b *wire.Batch) error {
 		}
 	}
 	rest := wire.Batch{Rejects: b.Rejects}
+	// A peer of protocol 1 would reject the whole frame, with the Raft messages in it.
 	if f.protocol >= 2 {
 		rest.Stall = b.Stall
 	}

@@ -119,6 +119,7 @@ func (p *peer) flushQueue(out *framer) (sent bool, err error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	// The batches are not queued again, because some may have arrived. Raft repeats what it still needs.
 	if err != nil {
 		p.queue.dropped += uint64(len(items))
 	}

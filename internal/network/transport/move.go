@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Move is a member's part in the move of a running cluster from plain text to TLS. Until the move ends, the
-// member accepts both on each of its listeners. It dials with TLS the nodes that have said in their Hello
-// that they have TLS, and all others in plain text. If a node refuses one way, the member tries the other.
+// Move is a member's state while its running cluster switches from plain text to TLS. Until that has ended, the
+// member accepts both on each of its listeners. It dials with TLS the nodes that have said in their Hello that they
+// have TLS, and all others in plain text. If a node refuses one way, the member tries the other.
 //
 // A nil *Move is a move that has ended.
 type Move struct {
@@ -45,7 +45,8 @@ type tlsOnly struct{}
 // TLSOnly returns a context for calls that must use TLS, even while the cluster moves to it.
 func TLSOnly(ctx context.Context) context.Context { return context.WithValue(ctx, tlsOnly{}, true) }
 
-// Move returns the argument of [SecureAfter], or nil if Config.Network has another origin.
+// Move returns the state of the switch from plain text to TLS, or nil if Config.Network doesn't come from
+// [SecureAfter].
 func (t *Transport) Move() *Move {
 	n, _ := t.cfg.Network.(secureNetwork)
 	return n.move
@@ -65,7 +66,8 @@ func (t *Transport) acceptsPlain() bool {
 	return !t.UsesTLS() || t.Move().Active()
 }
 
-// connectWithoutToken is an attempt of connect with the settings of Config.Network.
+// connectWithoutToken calls attempt to connect with the settings of Config.Network, without the cluster token. While
+// the cluster switches to TLS, it tries both plain text and TLS.
 func (t *Transport) connectWithoutToken(ctx context.Context, addr string, attempt func(dialFunc) error) error {
 	move := t.Move()
 	if !move.Active() || ctx.Value(tlsOnly{}) != nil {

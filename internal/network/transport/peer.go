@@ -43,7 +43,6 @@ type peer struct {
 	mu        sync.Mutex
 	addr      string
 	queue     queue
-	deferral  deferral
 	connected bool
 	protocol  int       // version of the connection; 0: not connected
 	since     time.Time // of the last change of connected
@@ -55,22 +54,19 @@ type peer struct {
 
 func newPeer(t *Transport, id cluster.NodeID, addr string) *peer {
 	ctx, cancel := context.WithCancel(t.ctx)
-	p := &peer{
+	return &peer{
 		t: t, id: id, addr: addr, ctx: ctx, cancel: cancel, began: time.Now(),
 		queued: make(chan struct{}, 1), connectNow: make(chan struct{}, 1), dialling: make(chan struct{}, 1),
 	}
-	p.deferral.wake = func() { wait.Notify(p.queued) }
-	return p
 }
 
 // push queues a batch. It returns false if the queue is full.
 func (p *peer) push(b *wire.Batch) bool {
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	now := time.Now()
-	ok := p.queue.push(b, p.t.cfg.MaxQueueBytes, now)
+	ok := p.queue.push(b, p.t.cfg.MaxQueueBytes, time.Now())
+	p.mu.Unlock()
 	if ok {
-		p.deferral.queued(b.Deferrable, now)
+		wait.Notify(p.queued)
 	}
 	return ok
 }
@@ -109,7 +105,7 @@ func (p *peer) status() PeerStatus {
 // run keeps a connection until the peer is removed.
 func (p *peer) run() {
 	cfg := &p.t.cfg
-	failures := 0
+	var backoff time.Duration
 	var broke time.Time // when the last connection ended
 	for p.ctx.Err() == nil {
 		addr := p.address()
@@ -127,11 +123,13 @@ func (p *peer) run() {
 			return
 		}
 		p.setDisconnected(addr, err)
+		// Only a refused or closed connection is a sign of a crash. After a timeout, the peer may be running behind a
+		// partition.
 		if absent {
 			cfg.OnLink(p.id, wire.DialRefused)
 		}
 		if lasted >= steady {
-			failures = 0
+			backoff = 0
 		}
 		switch {
 		case p.address() != addr:
@@ -140,12 +138,12 @@ func (p *peer) run() {
 		case absent && time.Since(broke) < cfg.RedialTime:
 			p.pause(cfg.RedialInterval)
 		default:
-			d := min(firstPause<<min(failures, 10), lastPause)
+			backoff = wait.Backoff(backoff, firstPause, lastPause)
+			d := backoff
 			if absent {
 				d = min(d, absentPause)
 			}
 			p.pause(d - rand.N(d/4+1))
-			failures++
 		}
 	}
 }

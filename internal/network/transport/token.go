@@ -17,15 +17,15 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// This file has the TLS handshake of nodes that have a token; see package trust.
+// This file has the TLS handshake of nodes that have a cluster token; see package trust.
 //
 // The two sides agree on an issuer by ALPN (RFC 7301). The dialler offers a protocol name for each
 // of its issuers, and one for each reason for a refusal. The acceptor picks one name. Then both
 // verify each other's certificate as usual, with that issuer as the only authority. With TLS 1.3
 // the acceptor's certificate comes first, so the dialler sends nothing of itself to a stranger.
 //
-// While a running cluster moves to the token, its members also accept connections with their earlier
-// settings (plain text, or the operator's certificates), and try those settings first when they dial.
+// While a running cluster moves to a cluster token, its members also accept connections with their earlier settings
+// (plain text, or the operator's certificates), and try those settings first when they dial.
 const (
 	issuerProtocol  = "muster/issuer/"
 	refusalProtocol = "muster/refused/"
@@ -38,17 +38,17 @@ const (
 // tokenOnly is the key of the context value that [TokenOnly] sets.
 type tokenOnly struct{}
 
-// TokenOnly returns a context for calls that must use the token, even while the cluster moves to it.
+// TokenOnly returns a context for calls that must use the cluster token, even while the cluster moves to it.
 func TokenOnly(ctx context.Context) context.Context { return context.WithValue(ctx, tokenOnly{}, true) }
 
-// errNoToken is the reason for which a node with a token refuses one without.
-var errNoToken = ownRefusal(wire.RefusedTLSToken, "it has no token, and this node requires one")
+// errNoToken is the reason for which a node with a cluster token refuses one without.
+var errNoToken = ownRefusal(wire.RefusedTLSToken, "it has no cluster token, and this node requires one")
 
-// PeerLacksToken reports whether a call has failed because the peer runs without any token.
+// PeerLacksToken reports whether a call has failed because the peer runs without a cluster token.
 func PeerLacksToken(err error) bool { return errors.Is(err, errNoToken) }
 
-// tokenRequired is the refusal that is sent to a node without a token.
-var tokenRequired = &wire.Refusal{Code: wire.RefusedTLSToken, Reason: "it requires a token, and this node has none"}
+// tokenRequired is the refusal that is sent to a node without a cluster token.
+var tokenRequired = &wire.Refusal{Code: wire.RefusedTLSToken, Reason: "it requires a cluster token, and this node has none"}
 
 // withoutTLS returns Config.Network without its TLS layer, and the settings of that layer. The
 // settings are nil if there is no such layer.
@@ -59,13 +59,15 @@ func (t *Transport) withoutTLS() (Network, *certs.Port) {
 	return t.cfg.Network, nil
 }
 
-// issuerHandshake returns this node's credentials for the issuer with the given ID.
+// issuerHandshake returns this node's TLS credentials for the cluster token or certificate authority with the given
+// ID.
 func (t *Transport) issuerHandshake(id string) (*certs.Handshake, error) {
 	source := t.cfg.Keyring.NodeSource(id, t.cfg.Handler.Hello().Self.Incarnation)
 	return certs.Port{Source: source, Mutual: true, Clock: t.cfg.Keyring.Clock}.Load(x509.ExtKeyUsageServerAuth)
 }
 
-// dialWithToken dials addr and returns after the handshake.
+// dialWithToken dials addr, and returns after a TLS handshake with a cluster token or the cluster's certificate
+// authority.
 func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, error) {
 	network, _ := t.withoutTLS()
 	raw, err := network.Dial(ctx, addr)
@@ -84,6 +86,8 @@ func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, e
 			if !ok {
 				return errNoToken
 			}
+			// This node offers its own token even if it is revoked. A peer that picks that token must not be trusted
+			// for it.
 			if verdict := keyring.Verdict(id); verdict != trust.Valid {
 				return ownRefusal(wire.RefusedTLSToken, t.explainVerdict("the token "+id, verdict))
 			}
@@ -91,6 +95,7 @@ func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, e
 				return err
 			}
 			c.issuer = id
+			// The ID of an issuer is public. Only the certificate proves that the peer has the secret.
 			return c.own.ClientConfig(tls.VersionTLS13, "").VerifyConnection(s)
 		},
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.own.Certificate, nil },
@@ -113,12 +118,12 @@ func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, e
 	return c, nil
 }
 
-// tokenRefused returns the error for a peer that refuses this node's token.
+// tokenRefused returns the error for a peer that refuses this node's cluster token.
 func (t *Transport) tokenRefused(v trust.Verdict) error {
 	return &wire.Refusal{Code: wire.RefusedTLSToken, Reason: t.explainVerdict("this node's token", v), Revoked: v == trust.Revoked}
 }
 
-// explainVerdict returns why a token is refused. The argument token is how the text refers to it.
+// explainVerdict returns why a cluster token is refused. The argument token is how the text refers to it.
 func (t *Transport) explainVerdict(token string, v trust.Verdict) string {
 	switch v {
 	case trust.Expired:
@@ -129,7 +134,8 @@ func (t *Transport) explainVerdict(token string, v trust.Verdict) string {
 	return "one of the two nodes has a token of another cluster; this node's token has the ID " + t.cfg.Keyring.Own().ID()
 }
 
-// acceptWithToken performs the handshake on raw, which is the connection below c, and sets c.stream.
+// acceptWithToken performs the TLS handshake of a node that has a cluster token on raw, which is the connection below
+// c, and sets c.stream.
 func (t *Transport) acceptWithToken(c *conn, raw net.Conn) error {
 	keyring := t.cfg.Keyring
 	_, previous := t.withoutTLS()
@@ -137,6 +143,7 @@ func (t *Transport) acceptWithToken(c *conn, raw net.Conn) error {
 	var refusal error
 	revoked := false
 	configure := func(hello *tls.ClientHelloInfo) (config *tls.Config, err error) {
+		// The list is not authenticated, so it counts only while this node has no trust record of its own.
 		revoked = keyring.Version() == 0 && slices.Contains(hello.SupportedProtos, revokedProtocol+keyring.Own().ID())
 		var offered []string
 		for _, name := range hello.SupportedProtos {
@@ -173,6 +180,8 @@ func (t *Transport) acceptWithToken(c *conn, raw net.Conn) error {
 	if err != nil && revoked {
 		return t.tokenRefused(trust.Revoked)
 	}
+	// A node completes a TLS handshake even with a peer that it refuses, to tell the peer why. That handshake asks for
+	// no client certificate, so its success must not admit the peer.
 	if refusal != nil {
 		if err == nil { // the dialler verifies no certificates, and now waits for a Hello
 			_ = wire.WriteOpening(s, wire.Hello{}, tokenRequired)
@@ -184,8 +193,8 @@ func (t *Transport) acceptWithToken(c *conn, raw net.Conn) error {
 	return s.explain(err)
 }
 
-// explainToken is like [tlsConn.explain]. It handles the errors whose cause is different if this
-// node uses a token, and returns nil for all others.
+// explainToken is like [tlsConn.explain]. It handles the errors whose cause is different if this node uses a cluster
+// token, and returns nil for all others.
 func (c *tlsConn) explainToken(err error) error {
 	notTLS, plain := errors.AsType[tls.RecordHeaderError](err)
 	invalid, unverified := errors.AsType[*tls.CertificateVerificationError](err)
@@ -234,8 +243,8 @@ func (t *Transport) authenticate(c *conn, peer *wire.Hello, purpose wire.Purpose
 	return nil
 }
 
-// outdatedGrace is how long a connection stays open after it has become outdated. Within
-// that time the dialler opens a new connection, without losing a message.
+// outdatedGrace is how long a connection stays open after this node has stopped accepting its credentials, or plain
+// text. Within that time the dialler opens a new connection, without losing a message.
 const outdatedGrace = 2 * time.Second
 
 // CloseOutdated marks the connections that this node would refuse now, and closes them after outdatedGrace.
@@ -244,6 +253,7 @@ func (t *Transport) CloseOutdated() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	found := false
+	// TLS checks credentials only in the handshake. Without this, an open connection would outlast a revocation.
 	for c := range t.conns {
 		valid := keyring == nil || c.issuer == "" && !keyring.Exclusive() || keyring.Verdict(c.issuer) == trust.Valid
 		if c.plain && !t.acceptsPlain() {

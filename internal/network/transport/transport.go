@@ -26,7 +26,7 @@ var ErrClosed = errors.New("transport is closed")
 // concurrently, but never within a call of Send, SetPeers or Close. They may call Send
 // and SetPeers, but not Close.
 type Handler interface {
-	// Hello returns the current greeting of this node. The transport sets Purpose and To.
+	// Hello returns the first message that this node sends on a connection. The transport sets Purpose and To.
 	Hello() wire.Hello
 
 	// Check returns a refusal, or nil to accept the connection. It is called before
@@ -47,8 +47,8 @@ type Handler interface {
 	// earlier if the transport itself is closed.
 	Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn)
 
-	// Question answers a question of a peer. ctx ends when the peer no longer waits for the
-	// answer. The transport sets Number.
+	// Question handles a request that a peer has sent with [Transport.Ask]. ctx ends when the peer no longer waits
+	// for the response. The transport sets Number.
 	Question(ctx context.Context, peer wire.Hello, question []byte) wire.Answer
 
 	// Unreachable is called if messages to a peer were dropped, if its connection broke,
@@ -68,8 +68,8 @@ type Config struct {
 	Handler   Handler
 	Logger    *slog.Logger // nil: no logs
 
-	// Keyring, if not nil, secures all connections with the node's token. If Network comes from
-	// [Secure], its TLS settings are ignored once [trust.Keyring.Exclusive] is true.
+	// Keyring, if not nil, secures all connections with the node's cluster token. If Network comes from [Secure], its
+	// TLS settings are ignored once [trust.Keyring.Exclusive] is true.
 	Keyring *trust.Keyring
 
 	// Descriptors limits the accepted connections that are not known to come from a peer; nil: the pool of the process.
@@ -78,8 +78,8 @@ type Config struct {
 	// PeerName, if not nil, returns the name of a member, for [wire.Hello.ToName].
 	PeerName func(cluster.NodeID) string
 
-	// RoundTrip, if not nil, is called with the time that a peer took to answer a
-	// greeting. It must return at once.
+	// RoundTrip, if not nil, is called with the time that a peer took to respond to this node's Hello. It must return
+	// at once.
 	RoundTrip func(to cluster.NodeID, took time.Duration)
 
 	// HTTP, if not nil, may answer an HTTP request. See muster.Config.PeerHTTP.
@@ -224,6 +224,8 @@ func (t *Transport) SetPeers(peers map[cluster.NodeID]string) {
 		}
 		p.cancel()
 		delete(t.peers, id)
+		// A peer is checked when it connects. A removed member must dial again to be refused, and to learn of its
+		// removal.
 		for c := range t.conns {
 			if c.from == id {
 				removed = append(removed, c)

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -22,10 +23,10 @@ type serial []byte
 
 const serialBytes = 20
 
-// family is the first part of a serial number. A certificate shares it with all its renewals.
+// family is the prefix of a serial number that a client certificate shares with all its renewals.
 type family [12]byte
 
-// serialOf returns n in its full length, or nil if the cluster can't have issued it.
+// serialOf returns the serial number n in its full length, or nil if the cluster can't have issued it.
 func serialOf(n *big.Int) serial {
 	if n == nil || n.Sign() <= 0 || n.BitLen() >= 8*serialBytes || n.BitLen() <= 8*(serialBytes-len(family{})) {
 		return nil
@@ -50,8 +51,8 @@ func (s serial) family() (f family) {
 // String returns s as openssl prints it.
 func (s serial) String() string { return fmt.Sprintf("%X", new(big.Int).SetBytes(s).Bytes()) }
 
-// certificate is the entry of one family in the record. It describes the newest certificate of the family. The
-// keys are short because each change replicates the whole record.
+// certificate is the trust record's entry for a client certificate and all its renewals. It describes the newest of
+// them. The JSON keys are short because each change replicates the whole trust record.
 type certificate struct {
 	Serial    serial     `json:"s"`
 	User      string     `json:"u,omitempty"`
@@ -80,7 +81,7 @@ func (c certificate) info() pki.CertificateInfo {
 
 func (c certificate) expired(now time.Time) bool { return c.Expires != 0 && now.Unix() > c.Expires }
 
-// entryOf returns the entry for a certificate that the authority with the given ID has signed.
+// entryOf returns the trust record's entry for a client certificate that the authority with the given ID has signed.
 func entryOf(leaf *x509.Certificate, authorityID string) certificate {
 	return certificate{
 		Serial:    serialOf(leaf.SerialNumber),
@@ -91,7 +92,8 @@ func entryOf(leaf *x509.Certificate, authorityID string) certificate {
 	}
 }
 
-// dropExpired removes the entries that no longer matter.
+// dropExpired removes expired client certificates from the trust record. A revoked one stays until all its renewals
+// must have expired too.
 func (r *Record) dropExpired(now time.Time) {
 	r.Certificates = slices.DeleteFunc(r.Certificates, func(c certificate) bool {
 		if c.Revoked == 0 || c.Expires == 0 {
@@ -103,7 +105,8 @@ func (r *Record) dropExpired(now time.Time) {
 	})
 }
 
-// certificate returns the entry of the family of s, or nil.
+// certificate returns the trust record's entry for the client certificate with the serial number s, or nil. A
+// certificate and its renewals have the same entry.
 func (r *Record) certificate(s serial) *certificate {
 	f := s.family()
 	if i := slices.IndexFunc(r.Certificates, func(c certificate) bool { return c.Serial.family() == f }); i >= 0 {
@@ -112,14 +115,14 @@ func (r *Record) certificate(s serial) *certificate {
 	return nil
 }
 
-// The list is full with maxCertificates entries, or if their texts have maxTextBytes in JSON. So the sealed
-// record stays below 4 MiB, which is half of what a message between members can hold.
+// The trust record lists at most maxCertificates client certificates, whose texts have at most maxTextBytes in JSON.
+// So the encrypted record stays below 4 MiB, which is half of what a message between members can hold.
 const (
 	maxCertificates = 10_000
 	maxTextBytes    = 1 << 20
 )
 
-// checkRoom returns an error if the list is full.
+// checkRoom returns an error if the trust record can't list another client certificate.
 func (r *Record) checkRoom() error {
 	var text []byte
 	for _, c := range r.Certificates {
@@ -130,11 +133,12 @@ func (r *Record) checkRoom() error {
 	if fits && len(r.Certificates) < maxCertificates {
 		return nil
 	}
-	return fmt.Errorf("the cluster has %d client certificates that have not expired, which is the limit; "+
+	return wording.Errorf("the cluster has %d client certificates that have not expired, which is the limit; "+
 		"`muster cert renew` adds none, and `muster cert revoke --all` ends them all", len(r.Certificates))
 }
 
-// Issue signs a certificate for a user and lists it. It returns the certificate and its chain in PEM.
+// Issue signs a client certificate for a user, and lists it in the trust record. It returns the certificate and its
+// chain in PEM.
 func (r *Record) Issue(user string, key crypto.PublicKey, ttl time.Duration, origin pki.Origin, now time.Time) ([]byte, error) {
 	if err := r.checkRoom(); err != nil {
 		return nil, err
@@ -147,8 +151,11 @@ func (r *Record) Issue(user string, key crypto.PublicKey, ttl time.Duration, ori
 	return chain, err
 }
 
-// Renew is like Issue for a certificate with the user, the key, the lifetime and the family of leaf.
+// Renew signs a new client certificate with the user, the key and the lifetime of leaf, and returns it with its chain
+// in PEM. Revoking either certificate revokes both.
 func (r *Record) Renew(leaf *x509.Certificate, now time.Time) ([]byte, error) {
+	// Check leaf against the trust record that is being edited, not the one of the handshake. The edit is committed
+	// only on top of this version, so no renewal can follow a revocation.
 	authorityID := r.signerOf(leaf)
 	switch {
 	case authorityID == "":
@@ -161,10 +168,12 @@ func (r *Record) Renew(leaf *x509.Certificate, now time.Time) ([]byte, error) {
 	old := entryOf(leaf, authorityID)
 	listed, next := r.certificate(old.Serial), old
 	if listed != nil {
+		// The renewal inherits the origin, so an anonymous caller can't escape RevokeAnonymous by renewing.
 		next = *listed
 	} else if err := r.checkRoom(); err != nil {
 		return nil, err
 	}
+	// With the same prefix, revoking a stolen certificate also ends what the thief has renewed from it.
 	f := old.Serial.family()
 	next.Serial = newSerial(f[:])
 	next.Renewals++
@@ -209,6 +218,7 @@ var errForeign = errors.New("the certificate is not a client certificate of this
 
 // signerOf returns the ID of the authority that has signed the client certificate leaf, or "" if none has.
 func (r *Record) signerOf(leaf *x509.Certificate) string {
+	// An authority signs the certificates of the client port too. Those must not be renewed as a client's.
 	if serialOf(leaf.SerialNumber) == nil || !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageClientAuth) {
 		return ""
 	}
@@ -220,7 +230,7 @@ func (r *Record) signerOf(leaf *x509.Certificate) string {
 	return ""
 }
 
-// revokes reports whether a certificate of an authority is revoked.
+// revokes reports whether the trust record revokes a client certificate that one of its authorities has signed.
 func (r *Record) revokes(leaf *x509.Certificate) bool {
 	if c := r.certificate(serialOf(leaf.SerialNumber)); c != nil {
 		return c.Revoked != 0
@@ -228,17 +238,18 @@ func (r *Record) revokes(leaf *x509.Certificate) bool {
 	return r.OnlyListed
 }
 
-// RevokeSerial revokes the family of the certificate with the serial number n, and returns its entry. A
-// certificate that is not listed is revoked only if unlisted is set.
+// RevokeSerial revokes the client certificate with the serial number n and all its renewals, and describes the newest
+// of them. A certificate that the trust record doesn't list is revoked only if unlisted is set.
 func (r *Record) RevokeSerial(n *big.Int, unlisted bool, now time.Time) (info pki.CertificateInfo, changed bool, err error) {
 	s := serialOf(n)
 	if s == nil {
-		return info, false, errors.New("this is not the serial number of a client certificate; `muster cert list` shows them")
+		return info, false, wording.Errorf("this is not the serial number of a client certificate; `muster cert list` shows them")
 	}
 	c := r.certificate(s)
+	// A mistyped number must not look like a success while the stolen certificate stays valid.
 	if c == nil && !unlisted {
-		return info, false, errors.New("no listed certificate has this serial number: it is mistyped, has ended already, " +
-			"or was issued by release 0.3.0. In the last case, name the certificate's file, or add --unlisted")
+		return info, false, wording.Errorf("no listed certificate has this serial number: it is mistyped, has ended already, " +
+			"or was issued by release 0.3.0. In the last case, name the certificate's file, or add {revoke --unlisted}")
 	}
 	if c == nil {
 		// The expiry is unknown, so the entry stays until the newest authority is retired.
@@ -251,13 +262,15 @@ func (r *Record) RevokeSerial(n *big.Int, unlisted bool, now time.Time) (info pk
 	return c.info(), changed, nil
 }
 
-// Revoke is like RevokeSerial for a certificate, which need not be listed if an authority has signed it.
+// Revoke revokes the client certificate leaf and all its renewals. The trust record need not list leaf, if one of the
+// cluster's authorities has signed it.
 func (r *Record) Revoke(leaf *x509.Certificate, now time.Time) (info pki.CertificateInfo, changed bool, err error) {
 	if r.certificate(serialOf(leaf.SerialNumber)) == nil {
 		authorityID := r.signerOf(leaf)
 		if authorityID == "" {
 			return info, false, errForeign
 		}
+		// There is no checkRoom here: a full list must not prevent a revocation.
 		r.Certificates = append(r.Certificates, entryOf(leaf, authorityID))
 	}
 	return r.RevokeSerial(leaf.SerialNumber, false, now)
@@ -266,11 +279,12 @@ func (r *Record) Revoke(leaf *x509.Certificate, now time.Time) (info pki.Certifi
 // RevokeAll revokes all client certificates, including those that are not listed.
 func (r *Record) RevokeAll() bool {
 	changed := !r.OnlyListed || len(r.Certificates) > 0
+	// Marking each entry would miss the certificates that were never listed. So from now on an entry is required.
 	r.Certificates, r.OnlyListed = nil, true
 	return changed
 }
 
-// indexCertificates fills the fields of c that follow from the certificates of its record.
+// indexCertificates fills the fields of c that are derived from the client certificates in its trust record.
 func (c *keys) indexCertificates() {
 	r := c.record
 	c.certificates, c.anonymous, c.hasRevoked = make(map[family]*certificate, len(r.Certificates)), r.anonymous(), r.OnlyListed
@@ -280,7 +294,7 @@ func (c *keys) indexCertificates() {
 	}
 }
 
-// HasRevoked reports whether the record revokes a client certificate.
+// HasRevoked reports whether the trust record revokes a client certificate.
 func (k *Keyring) HasRevoked() bool { return k.current.Load().hasRevoked }
 
 // Certificates returns the client certificates that have not expired.
@@ -296,9 +310,11 @@ func (k *Keyring) Certificates() pki.Certificates {
 	return out
 }
 
-// Revoked reports whether a verified client certificate is revoked. If the result is not certain, the
-// certificate may be newer than the record. A valid certificate that is not listed is added to the list later.
+// Revoked reports whether a verified client certificate is revoked. certain is false if the certificate may just be
+// newer than this member's trust record. A valid certificate that the trust record lacks is added to it later.
 func (k *Keyring) Revoked(leaf *x509.Certificate) (revoked, certain bool) {
+	// The holder of a cluster token can sign any number of certificates with it, so they are not revoked one by one:
+	// they become invalid with the token; see Trusts.
 	if _, ok := tokenOfCertificate(leaf); ok {
 		return false, true
 	}
@@ -307,6 +323,8 @@ func (k *Keyring) Revoked(leaf *x509.Certificate) (revoked, certain bool) {
 		return entry.Revoked != 0, true
 	}
 	if c.record.OnlyListed {
+		// Refuse for now. The caller may catch up and ask again, in case another member has just issued the
+		// certificate.
 		return true, false
 	}
 	c.mu.Lock()
@@ -317,8 +335,9 @@ func (k *Keyring) Revoked(leaf *x509.Certificate) (revoked, certain bool) {
 	return false, true
 }
 
-// list adds a certificate that release 0.3.0 has issued to the list.
+// list adds a client certificate to the trust record. Release 0.3.0 issued certificates without listing them.
 func (r *Record) list(leaf *x509.Certificate, now time.Time) (changed bool) {
+	// RevokeAll may have run since this edit was queued. Listing the certificate then would make it valid again.
 	if r.OnlyListed || r.certificate(serialOf(leaf.SerialNumber)) != nil || now.After(leaf.NotAfter) {
 		return false
 	}

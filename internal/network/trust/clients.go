@@ -15,7 +15,7 @@ import (
 
 // This file has the certificates of clients and of the client port.
 
-// tokenDomain follows the ID of a token in the server name that an administrator's client sends.
+// tokenDomain follows the ID of a cluster token in the server name that an administrator's client sends.
 const tokenDomain = ".token.muster.invalid"
 
 // ServerCredentials returns the credentials for one connection to the client port; see
@@ -25,6 +25,7 @@ func (k *Keyring) ServerCredentials(serverName string, hosts []string) (pki.Cred
 	if id, ok := strings.CutSuffix(serverName, tokenDomain); ok {
 		return k.tokenCredentials(c, id)
 	}
+	// The pool is empty rather than nil, because crypto/tls takes nil for the system's authorities.
 	out := pki.Credentials{Roots: x509.NewCertPool()}
 	var err error
 	if len(c.authorities()) == 0 {
@@ -43,7 +44,8 @@ func (k *Keyring) ServerCredentials(serverName string, hosts []string) (pki.Cred
 	return out, err
 }
 
-// CheckServerName returns an error if a client has sent the name of a token that the client port refuses.
+// CheckServerName returns an error if a client's TLS server name contains the ID of a cluster token that the client
+// port refuses.
 func (k *Keyring) CheckServerName(serverName string) error {
 	if id, ok := strings.CutSuffix(serverName, tokenDomain); ok {
 		if v := k.tokenVerdict(k.current.Load(), id); v != Valid {
@@ -53,7 +55,8 @@ func (k *Keyring) CheckServerName(serverName string) error {
 	return nil
 }
 
-// tokenVerdict is like clientVerdict, but doesn't accept the ID of an authority.
+// tokenVerdict returns whether the client port accepts the cluster token with the given ID. The ID of a certificate
+// authority is Unknown.
 func (k *Keyring) tokenVerdict(c *keys, id string) Verdict {
 	v := k.clientVerdict(c, id)
 	if v == Valid && !c.issuer(id).token {
@@ -62,10 +65,12 @@ func (k *Keyring) tokenVerdict(c *keys, id string) Verdict {
 	return v
 }
 
-// tokenCredentials returns the credentials for an administrator who has the token with the given ID.
+// tokenCredentials returns the client port's TLS credentials for an administrator who has the cluster token with the
+// given ID.
 func (k *Keyring) tokenCredentials(c *keys, id string) (pki.Credentials, error) {
 	i := c.issuer(id)
 	if v := k.tokenVerdict(c, id); v != Valid {
+		// No client certificate passes the empty pool. The server's certificate only tells the client why.
 		cert, err := k.unsigned(c, string(v))
 		return pki.Credentials{Certificate: cert, Roots: x509.NewCertPool()}, err
 	}
@@ -75,9 +80,9 @@ func (k *Keyring) tokenCredentials(c *keys, id string) (pki.Credentials, error) 
 	return pki.Credentials{Certificate: cert, Roots: i.clients.pool()}, err
 }
 
-// clientVerdict returns whether the client port accepts an issuer. It accepts the node's own
-// token even if the cluster doesn't know it. So an operator who has lost all credentials can
-// restart a member with a new token, and add that token to the cluster.
+// clientVerdict returns whether the client port accepts the cluster token or certificate authority with the given ID.
+// It accepts the node's own token even if the cluster doesn't know it. So an operator who has lost all credentials
+// can restart a member with a new token, and add that token to the cluster.
 func (k *Keyring) clientVerdict(c *keys, id string) Verdict { return k.verdict(c, id, true) }
 
 func (k *Keyring) serverTemplate(hosts []string, now time.Time) *x509.Certificate {
@@ -92,8 +97,8 @@ func (k *Keyring) serverTemplate(hosts []string, now time.Time) *x509.Certificat
 	return t
 }
 
-// chain returns certs. During a rotation it appends the newest authority's cross-certificate, which the
-// previous authority has signed.
+// chain returns certs. While the cluster's certificate authority is being replaced, it appends the newest authority's
+// cross-certificate, which the previous authority has signed.
 func (r *Record) chain(certs ...[]byte) [][]byte {
 	if cross := r.Authorities[0].Cross; cross != nil {
 		return append(certs, cross)
@@ -104,13 +109,14 @@ func (r *Record) chain(certs ...[]byte) [][]byte {
 // Trusts reports whether the client port accepts certificates that root has signed.
 func (k *Keyring) Trusts(root *x509.Certificate) bool {
 	c := k.current.Load()
+	// Finding the issuer is not enough: the keyring also keeps expired cluster tokens, and the node's own token after
+	// it was revoked. So check that the issuer is still accepted.
 	return slices.ContainsFunc(c.issuers, func(i issuer) bool {
 		return i.clients.cert.Equal(root) && k.clientVerdict(c, i.id) == Valid
 	})
 }
 
-// ClientConfig returns the TLS configuration of an administrator who has the token; see
-// muster.TokenTLS.
+// ClientConfig returns the TLS configuration of an administrator who has the cluster token; see muster.TokenTLS.
 func (t Token) ClientConfig() *tls.Config {
 	s, name := t.secret.signer(forAdministrators), t.ID()+tokenDomain
 	return &tls.Config{
@@ -119,6 +125,7 @@ func (t Token) ClientConfig() *tls.Config {
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection verifies the certificate, and can explain a refusal
 		VerifyConnection: func(state tls.ConnectionState) error {
 			leaf := state.PeerCertificates[0]
+			// Only a holder of the cluster token can sign for this root, so the server needs no known host name.
 			_, err := leaf.Verify(x509.VerifyOptions{Roots: s.pool(), DNSName: name})
 			if err != nil {
 				return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: t.explain(leaf, err)}
@@ -133,9 +140,9 @@ func (t Token) ClientConfig() *tls.Config {
 	}
 }
 
-// explain returns an error that says why the server's certificate leaf has failed verification with err.
-// A member that refuses a token puts its [Verdict] into the common name of an untrusted certificate.
-// That name is not authenticated, so it decides only the text of the error.
+// explain returns an error that says why the server's certificate leaf has failed verification with err. A member
+// that refuses a cluster token puts its [Verdict] into the common name of an untrusted certificate. That name is not
+// authenticated, so it decides only the text of the error.
 func (t Token) explain(leaf *x509.Certificate, err error) error {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
 		return fmt.Errorf("the clock of this machine or of the member is wrong: %w", err)

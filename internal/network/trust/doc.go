@@ -1,12 +1,12 @@
-// Package trust holds the secrets of a cluster that is protected by a token, and issues its
-// certificates. docs/security.md has the threat model.
+// Package trust holds the secrets of a cluster that is protected by a cluster token, and issues its certificates.
+// docs/security.md has the threat model.
 //
 // # Issuers
 //
-// An issuer is a secret from which a signing key is derived: a token, or an authority of the
-// cluster. Two nodes connect if they have an issuer in common. They agree on the issuer in the TLS
-// handshake, and each node signs its own certificate with it. A new node has only its token.
-// Members have the authority too, and prefer it.
+// An issuer is a secret from which a signing key is derived: a cluster token, or a certificate authority of the
+// cluster. Two nodes connect if they have an issuer in common. They agree on the issuer in the TLS handshake, and
+// each node signs its own certificate with it. A new node has only its token. Members have the authority too, and
+// prefer it.
 //
 // No node waits for another to sign its certificate. So a renewal needs no quorum, and
 // certificates of nodes are never stored.
@@ -14,16 +14,15 @@
 // The certificates of clients, and of the client port, are signed with other keys than those
 // of nodes. So neither kind can be used as the other.
 //
-// # The record
+// # The trust record
 //
-// A [Record] lists the authorities and the tokens. It is replicated with the membership,
-// encrypted with the cluster key. Next to the record is one copy of the cluster key for each valid
-// token, encrypted with that token. So a new node can decrypt the cluster key with its token. A member
-// keeps the key in its data directory, and decrypts all later records with it.
+// The trust record, a [Record], lists the authorities and the cluster tokens. It is replicated with the membership,
+// encrypted with the cluster key. Next to the record is one copy of the cluster key for each valid token, encrypted
+// with that token. So a new node can decrypt the cluster key with its token. A member keeps the key in its data
+// directory, and decrypts all later records with it.
 //
-// The record also lists the certificates of clients. A certificate and all its renewals share the first
-// bytes of their serial numbers, and have one entry. So renewals don't lengthen the list, and a
-// revocation ends them all.
+// The trust record also lists the certificates of clients. A certificate and all its renewals share the first bytes
+// of their serial numbers, and have one entry. So renewals don't lengthen the list, and a revocation ends them all.
 //
-// A [Keyring] holds a node's token, the cluster key and the newest record.
+// A [Keyring] holds a node's cluster token, the cluster key and the newest trust record.
 package trust

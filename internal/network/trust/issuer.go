@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// secret is the random content of a token or an authority.
+// secret is the random content of a cluster token or a certificate authority, from which its keys are derived.
 type secret []byte
 
 // derive returns a key for one purpose. Keys for different purposes are independent.
@@ -33,8 +33,10 @@ const (
 	forAdministrators = "administrators"
 )
 
-// signer returns the signer for a purpose. It is the same on every node that has s.
+// signer derives from s the certificate authority for one purpose, such as signing the certificates of nodes. The
+// result is the same on every node that has s.
 func (s secret) signer(purpose string) signer {
+	// Each purpose has its own key, so an administrator's certificate is never valid as a node's.
 	key := ed25519.NewKeyFromSeed(s.derive(purpose))
 	template := authorityTemplate(fmt.Sprintf("muster %s %s", purpose, s.id()))
 	template.SerialNumber = big.NewInt(1)
@@ -50,8 +52,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// An authority is valid at all times. If it could expire, a cluster that was switched off, or
-// whose clock was wrong when it was founded, would need an operator. Only retiring an authority ends it.
+// A certificate authority of the cluster is valid at all times. If it could expire, a cluster that was switched off,
+// or whose clock was wrong when it was founded, would need an operator. Only retiring an authority ends it.
 var (
 	startOfTime = time.Unix(0, 0).UTC()
 	endOfTime   = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC) // "no expiry" in RFC 5280, section 4.1.2.5

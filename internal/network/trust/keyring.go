@@ -15,9 +15,9 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// Keyring holds the secrets of one node. Its methods may be called concurrently.
+// Keyring holds a node's cluster token and its copy of the trust record. Its methods may be called concurrently.
 type Keyring struct {
-	// Clock decides when tokens and certificates are valid. It must be set before the keyring is used.
+	// Clock decides when cluster tokens and certificates are valid. It must be set before the keyring is used.
 	Clock clock.Clock
 
 	own Token
@@ -32,7 +32,8 @@ type Keyring struct {
 	queue chan queuedEdit // see Submit
 }
 
-// keys is one version of the record with its signers. It is immutable, except for the fields below mu.
+// keys is one version of the trust record, with the signing keys that are derived from it. It is immutable, except
+// for the fields below mu.
 type keys struct {
 	stored  Stored
 	record  *Record  // empty before the first record
@@ -47,14 +48,14 @@ type keys struct {
 	noticed map[family]bool      // unlisted certificates that were queued for the list
 }
 
-// issuer is a token or an authority with its signers.
+// issuer is a cluster token or a certificate authority, with the keys that sign certificates in its name.
 type issuer struct {
 	id             string
 	token          bool
 	nodes, clients signer
 }
 
-// issued is a certificate of this node.
+// issued is a cached certificate that this node has signed for itself, and the time of signing.
 type issued struct {
 	tls.Certificate
 	at time.Time
@@ -69,8 +70,8 @@ type Stored struct {
 	Sealed     string            `json:"record"` // see [cluster.Membership]
 }
 
-// NewKeyring returns the keyring of a node that has only its token. The node's own certificates
-// are valid for ttl.
+// NewKeyring returns the keyring of a node that has only its cluster token. The node's own certificates are valid for
+// ttl.
 func NewKeyring(own Token, ttl time.Duration) *Keyring {
 	k := &Keyring{own: own, ttl: ttl, queue: make(chan queuedEdit, maxBatch)}
 	k.current.Store(must(k.newKeys(Stored{}, new(Record))))
@@ -99,12 +100,12 @@ func (k *Keyring) newKeys(s Stored, r *Record) (*keys, error) {
 	return out, nil
 }
 
-// Load sets the record and the cluster key to those that the node stored before its restart.
+// Load restores the trust record, and the key that decrypts it, from what the node stored before its restart.
 func (k *Keyring) Load(s Stored) error {
 	return k.replace(s, func(Stored) error { return nil })
 }
 
-// Adopt replaces the record by that of the membership m, if that is newer, and then calls save.
+// Adopt replaces the keyring's trust record by that of the membership m, if that is newer, and then calls save.
 func (k *Keyring) Adopt(m *cluster.Membership, save func(Stored) error) error {
 	if m.Keyring == "" {
 		return nil
@@ -113,10 +114,11 @@ func (k *Keyring) Adopt(m *cluster.Membership, save func(Stored) error) error {
 }
 
 func (k *Keyring) replace(s Stored, save func(Stored) error) error {
+	// The lock is held until the save is done, so the file never ends up with the older of two versions.
 	k.adopting.Lock()
 	defer k.adopting.Unlock()
-	// A restarted member applies its log again, and must not go back to the older records in the log.
-	// A re-formed cluster may have lost the newest versions, so the generation is compared first.
+	// A restarted member applies its log again. Going back to the older trust records there would undo revocations. A
+	// re-formed cluster may have lost the newest versions, so the generation is compared first.
 	have := k.current.Load().stored
 	if s.Generation < have.Generation || s.Generation == have.Generation && s.Version <= have.Version {
 		return nil
@@ -125,6 +127,8 @@ func (k *Keyring) replace(s Stored, save func(Stored) error) error {
 		s.Key = have.Key
 	}
 	r, key, err := openRecord(s.Sealed, s.Key, k.own)
+	// A member that has lost its keyring file can't decrypt a trust record that revokes its cluster token. It must
+	// still note the revocation, or it would give root access to the holders of that token.
 	if errors.Is(err, errRevoked) {
 		k.revoked.Store(true)
 	}
@@ -136,53 +140,57 @@ func (k *Keyring) replace(s Stored, save func(Stored) error) error {
 	if err != nil {
 		return err
 	}
-	// The record is committed, so it may take effect before it is saved. A revocation then doesn't
-	// wait for a full disk.
+	// The trust record is committed, so it may take effect before it is saved. A revocation then doesn't wait for a
+	// full disk.
 	k.SetExclusive() // a cluster with an authority has finished its move to the token
 	k.current.Store(next)
 	return save(s)
 }
 
-// Version returns the version of the record, or 0 if the keyring has none.
+// Version returns the version of the trust record, or 0 if the keyring has none.
 func (k *Keyring) Version() uint64 { return k.current.Load().stored.Version }
 
-// First returns the sealed first record of a cluster, with a new authority and the node's token.
+// First returns the first trust record of a cluster, encrypted. It has a new certificate authority and the node's
+// cluster token.
 func (k *Keyring) First() string {
 	key := make(secret, 32)
 	_, _ = rand.Read(key) // never fails
-	// The other founders must be able to open the record even if the token has just expired.
+	// The other founders must be able to decrypt the trust record even if the cluster token has just expired.
 	return newRecord(k.own, k.Clock.Now()).seal(key, startOfTime)
 }
 
-// Edit calls edit with a copy of the record, which must exist. It returns the sealed result and
-// its version. sealed is "" if edit has reported no change.
+// Edit calls edit with a copy of the trust record, which must exist. It returns the encrypted result and its version.
+// sealed is "" if edit has reported no change.
 func (k *Keyring) Edit(edit func(*Record) (changed bool, err error)) (sealed string, version uint64, err error) {
 	c := k.current.Load()
+	// Handshakes read the current trust record without a lock, and must not see a change that may never be committed.
 	r := new(*c.record)
 	r.Authorities, r.Tokens, r.Certificates = slices.Clone(r.Authorities), slices.Clone(r.Tokens), slices.Clone(r.Certificates)
 	r.dropExpired(k.Clock.Now())
 	if changed, err := edit(r); !changed || err != nil {
 		return "", 0, err
 	}
+	// The replica applies only the next version. Of two concurrent edits one is refused, so neither undoes the other.
 	return r.seal(c.stored.Key, k.Clock.Now()), c.stored.Version + 1, nil
 }
 
-// SetExclusive makes the node refuse, from now on, all connections that use neither a token nor an authority.
+// SetExclusive makes the node refuse, from now on, all connections that use neither a cluster token nor the cluster's
+// certificate authority.
 func (k *Keyring) SetExclusive() { k.exclusive.Store(true) }
 
-// Exclusive reports whether the node refuses peers without a token or an authority. It does once the
-// keyring has a record, or [Keyring.SetExclusive] was called.
+// Exclusive reports whether the node refuses peers that have neither a cluster token nor the cluster's certificate
+// authority. It does once the keyring has a trust record, or [Keyring.SetExclusive] was called.
 func (k *Keyring) Exclusive() bool { return k.exclusive.Load() }
 
-// SetUpToDate records that the node has had the cluster's newest record since it started.
-// Until then, a token that is missing in the record may have been added while the node was down.
+// SetUpToDate notes that the node has had the cluster's newest trust record at some time since it started. Until
+// then, a cluster token that its trust record lacks may have been added while the node was down.
 func (k *Keyring) SetUpToDate() { k.upToDate.Store(true) }
 
-// Own returns the node's token.
+// Own returns the node's cluster token.
 func (k *Keyring) Own() Token { return k.own }
 
-// Verdict says whether a node accepts an issuer. It is sent in handshakes, so its values must
-// not change.
+// Verdict says whether a node accepts a cluster token or certificate authority. It is sent in handshakes, so its
+// values must not change.
 type Verdict string
 
 const (
@@ -192,18 +200,20 @@ const (
 	Revoked Verdict = "revoked"
 )
 
-// Verdict returns whether the node accepts the issuer with the given ID now.
+// Verdict returns whether the node accepts the cluster token or certificate authority with the given ID now.
 func (k *Keyring) Verdict(id string) Verdict {
 	return k.verdict(k.current.Load(), id, !k.upToDate.Load())
 }
 
-// verdict is like Verdict for the keys c. If trustOwn is set, the node's own token is valid even
-// if the record lacks it.
+// verdict returns whether the trust record in c accepts the cluster token or certificate authority with the given ID.
+// If trustOwn is set, the node's own token is valid even if the trust record lacks it.
 func (k *Keyring) verdict(c *keys, id string, trustOwn bool) Verdict {
 	now := k.Clock.Now()
 	if k.revoked.Load() && id == k.own.ID() {
 		return Revoked
 	}
+	// Look in the trust record first, and only then apply trustOwn. A revoked cluster token must not be valid just
+	// because this node was started with it.
 	if t := c.record.token(id); t != nil {
 		return t.verdict(now)
 	}
@@ -227,7 +237,7 @@ func (c *keys) issuer(id string) *issuer {
 	return nil
 }
 
-// Trust returns the public part of the keyring.
+// Trust returns the certificates of the cluster's authorities and a description of its tokens, without any secret.
 func (k *Keyring) Trust() pki.Trust {
 	c := k.current.Load()
 	out := pki.Trust{Version: k.Version(), Exclusive: k.Exclusive()}

@@ -13,8 +13,8 @@ import (
 
 // This file has the certificates that nodes show to each other.
 
-// Offer returns the IDs of the issuers with which the node can dial, in the order of preference.
-// The node's own token is listed even if it is invalid, so that the other side can say why it refuses.
+// Offer returns the IDs of the cluster tokens and certificate authorities with which the node can dial, in the order
+// of preference. The node's own token is listed even if it is invalid, so that the other side can say why it refuses.
 func (k *Keyring) Offer() (ids []string) {
 	own := k.own.ID()
 	for _, i := range k.current.Load().issuers {
@@ -25,11 +25,11 @@ func (k *Keyring) Offer() (ids []string) {
 	return ids
 }
 
-// maxRevokedIDs limits the size of a handshake.
+// maxRevokedIDs limits the number of revoked cluster tokens that a TLS handshake lists.
 const maxRevokedIDs = 16
 
-// RevokedIDs returns the IDs of at most maxRevokedIDs revoked tokens: the oldest one, which the founders
-// are most likely to have, and the newest ones.
+// RevokedIDs returns the IDs of at most maxRevokedIDs revoked cluster tokens: the oldest one, which the founders are
+// most likely to have, and the newest ones.
 func (k *Keyring) RevokedIDs() (ids []string) {
 	for _, t := range k.current.Load().record.Tokens {
 		if t.Revoked {
@@ -42,8 +42,8 @@ func (k *Keyring) RevokedIDs() (ids []string) {
 	return ids
 }
 
-// Choose returns the first valid issuer among those that a dialler offers. If none is valid, it
-// returns the first issuer that the node knows, and why that issuer is invalid.
+// Choose returns the first valid ID among the cluster tokens and certificate authorities that a dialling node offers.
+// If none is valid, it returns the first one that this node knows, and why it is invalid.
 func (k *Keyring) Choose(offered []string) (id string, v Verdict) {
 	v = Unknown
 	for _, o := range offered {
@@ -57,8 +57,8 @@ func (k *Keyring) Choose(offered []string) (id string, v Verdict) {
 	return id, v
 }
 
-// NodeSource returns the source of credentials for connections on which both sides use the issuer
-// with the given ID. The certificate names the identity self.
+// NodeSource returns the source of credentials for connections on which both sides use the cluster token or
+// certificate authority with the given ID. The certificate names the identity self.
 func (k *Keyring) NodeSource(id string, self cluster.Incarnation) pki.Source {
 	return func(x509.ExtKeyUsage) (pki.Credentials, error) {
 		c := k.current.Load()
@@ -70,6 +70,7 @@ func (k *Keyring) NodeSource(id string, self cluster.Incarnation) pki.Source {
 			return i.nodes.issue(leafTemplate(self.String(), now.Add(-nodeBackdating), now.Add(k.ttl),
 				x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth))
 		})
+		// Only the agreed issuer is a root. Otherwise a peer could name a valid issuer, and sign with an expired one.
 		return pki.Credentials{Certificate: cert, Roots: i.nodes.pool()}, err
 	}
 }

@@ -15,13 +15,15 @@ import (
 
 // This file records who has obtained a certificate or added a token, and ends what anonymous callers have got.
 
-// tokenOfCertificate returns the ID of the token that has signed a verified certificate; see [Token.ClientConfig].
+// tokenOfCertificate returns the ID of the cluster token that has signed a verified certificate; see
+// [Token.ClientConfig].
 func tokenOfCertificate(leaf *x509.Certificate) (id string, ok bool) {
 	return strings.CutPrefix(leaf.Issuer.CommonName, "muster "+forAdministrators+" ")
 }
 
-// OriginOfCertificate returns the origin of what a caller obtains with a verified certificate. It returns an
-// error if the certificate has ended since the caller was admitted. own is the ID of this member's token.
+// OriginOfCertificate returns the origin to record for a certificate or cluster token that a caller obtains by
+// showing the verified certificate leaf. It returns an error if leaf has expired or was revoked since the caller was
+// admitted. own is the ID of this member's cluster token.
 func (r *Record) OriginOfCertificate(leaf *x509.Certificate, own string, now time.Time) (origin pki.Origin, err error) {
 	if id, ok := tokenOfCertificate(leaf); ok {
 		return r.OriginOfToken(id, own)
@@ -39,6 +41,8 @@ func (r *Record) OriginOfCertificate(leaf *x509.Certificate, own string, now tim
 		return origin, ErrRevoked
 	}
 	s := serialOf(leaf.SerialNumber)
+	// The new credential inherits the origin of the caller's certificate, which says who first obtained it. Otherwise
+	// an anonymous caller could use its certificate to get another one that RevokeAnonymous doesn't find.
 	if c := r.certificate(s); c != nil {
 		origin = c.Origin
 	}
@@ -46,7 +50,8 @@ func (r *Record) OriginOfCertificate(leaf *x509.Certificate, own string, now tim
 	return origin, nil
 }
 
-// OriginOfToken is like OriginOfCertificate for a caller who has the token with the given ID.
+// OriginOfToken returns the origin to record for a certificate or cluster token that a caller obtains by showing the
+// cluster token with the given ID; see [Record.OriginOfCertificate].
 func (r *Record) OriginOfToken(id, own string) (origin pki.Origin, err error) {
 	switch t := r.token(id); {
 	case t != nil && t.Revoked:
@@ -60,13 +65,14 @@ func (r *Record) OriginOfToken(id, own string) (origin pki.Origin, err error) {
 	return origin, nil
 }
 
-// OriginOfUser returns the origin of what a user obtains.
+// OriginOfUser returns an origin that names the given user. An origin is stored with a certificate or cluster token,
+// and says who obtained it.
 func OriginOfUser(name string) pki.Origin {
 	const maxName = 255 // the name becomes part of the record
 	return pki.Origin{By: "user " + name[:min(len(name), maxName)]}
 }
 
-// anonymous returns the members and addresses at which anonymous callers have obtained the certificates and
+// anonymous returns the members and addresses at which anonymous callers have obtained the certificates and cluster
 // tokens that are not revoked.
 func (r *Record) anonymous() (origins []pki.Origin) {
 	add := func(o pki.Origin, revoked bool) {
@@ -83,13 +89,14 @@ func (r *Record) anonymous() (origins []pki.Origin) {
 	return origins
 }
 
-// HasAnonymous reports whether [Record.RevokeAnonymous] has something to revoke.
+// HasAnonymous reports whether the trust record has an unrevoked certificate or cluster token that an anonymous
+// caller has obtained at an address for which closed returns true.
 func (k *Keyring) HasAnonymous(closed func(member, address string) bool) bool {
 	return slices.ContainsFunc(k.current.Load().anonymous, func(o pki.Origin) bool { return closed(o.Member, o.Address) })
 }
 
-// RevokeAnonymous revokes the certificates and tokens that go back to an anonymous caller, if closed returns true
-// for their origin. It returns their serial numbers and IDs.
+// RevokeAnonymous revokes the certificates and cluster tokens that an anonymous caller has obtained, directly or
+// through each other, at an address for which closed returns true. It returns their serial numbers and IDs.
 func (r *Record) RevokeAnonymous(closed func(member, address string) bool, now time.Time) (certificates, tokens []string) {
 	for i := range r.Certificates {
 		if c := &r.Certificates[i]; c.Revoked == 0 && c.Origin.Anonymous() && closed(c.Origin.Member, c.Origin.Address) {
@@ -106,23 +113,27 @@ func (r *Record) RevokeAnonymous(closed func(member, address string) bool, now t
 	return certificates, tokens
 }
 
-// Prove returns a text that shows that the sender of request has t. The text reveals only the ID of t.
+// Prove returns a text that shows that the sender of request has the cluster token t. The text reveals only the ID of
+// t.
 func (t Token) Prove(request []byte) string {
 	mac := hmac.New(sha256.New, t.secret.derive("requests"))
 	mac.Write(request)
 	return t.ID() + "." + hex.EncodeToString(mac.Sum(nil))
 }
 
-// Proven returns the ID of the token with which [Token.Prove] has made proof, or "" if it is no valid token.
+// Proven checks a proof that [Token.Prove] has made for request. It returns the ID of the cluster token that was
+// used, or "" if the proof is wrong or the token is not valid.
 func (k *Keyring) Proven(request []byte, proof string) (id string) {
 	id, _, _ = strings.Cut(proof, ".")
 	c, t := k.current.Load(), k.own
+	// A correct proof is not enough. The keyring still has the secrets of expired tokens, and of its own revoked one.
 	if k.tokenVerdict(c, id) != Valid {
 		return ""
 	}
 	if known := c.record.token(id); known != nil {
 		t = tokenOf(known.Secret)
 	}
+	// The comparison takes constant time, so that its duration doesn't reveal the right proof.
 	if !hmac.Equal([]byte(t.Prove(request)), []byte(proof)) {
 		return ""
 	}

@@ -7,16 +7,16 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// Each change replicates the whole record, and of two concurrent changes one has to be repeated. Many clients
+// Each change replicates the whole trust record, and of two concurrent changes one has to be repeated. Many clients
 // may renew their certificates in the same second, so a member combines their edits into one change.
 
-// maxBatch is the maximum number of edits in one change.
+// maxBatch is the maximum number of edits of the trust record that share one log entry.
 const maxBatch = 512
 
-// maxPause is the longest time between two changes while edits are queued.
+// maxPause is the longest time between two changes of the trust record while edits are queued.
 const maxPause = time.Second
 
-// An Edit changes a record, and reports whether it has. It leaves the record unchanged if it returns an error.
+// An Edit changes a trust record, and reports whether it has. It leaves the record unchanged if it returns an error.
 type Edit = func(*Record) (changed bool, err error)
 
 type queuedEdit struct {
@@ -25,14 +25,14 @@ type queuedEdit struct {
 	done chan Result // has room for the result
 }
 
-// Result is the outcome of a queued edit.
+// Result is the outcome of a queued edit of the trust record.
 type Result struct {
 	Refusal error // the error of the edit
 	Err     error // the error of the change
 }
 
-// Submit queues an edit for [Keyring.RunQueue], and returns a channel for its result. The edit may be called
-// several times. It is skipped if ctx has ended, and the channel then gets no result.
+// Submit queues an edit of the trust record for [Keyring.RunQueue], and returns a channel for its result. The edit
+// may be called several times. It is skipped if ctx has ended, and the channel then gets no result.
 func (k *Keyring) Submit(ctx context.Context, edit Edit) <-chan Result {
 	q := queuedEdit{ctx, edit, make(chan Result, 1)}
 	select {
@@ -42,7 +42,7 @@ func (k *Keyring) Submit(ctx context.Context, edit Edit) <-chan Result {
 	return q.done
 }
 
-// trySubmit queues an edit whose result is not needed. It returns false if the queue is full.
+// trySubmit queues an edit of the trust record whose result is not needed. It returns false if the queue is full.
 func (k *Keyring) trySubmit(edit Edit) bool {
 	select {
 	case k.queue <- queuedEdit{context.Background(), edit, make(chan Result, 1)}:
@@ -52,7 +52,7 @@ func (k *Keyring) trySubmit(edit Edit) bool {
 	}
 }
 
-// RunQueue combines the queued edits and passes them to commit, until ctx ends.
+// RunQueue combines the queued edits of the trust record and passes them to commit, until ctx ends.
 func (k *Keyring) RunQueue(ctx context.Context, commit func(Edit) error) {
 	for {
 		var batch []queuedEdit
@@ -75,6 +75,7 @@ func (k *Keyring) RunQueue(ctx context.Context, commit func(Edit) error) {
 			}
 			return changed, nil
 		})
+		// Callers continue only after the commit, so nobody gets a certificate that the cluster has not listed.
 		for i, q := range batch {
 			if q.ctx.Err() == nil {
 				q.done <- Result{refusals[i], err}

@@ -12,33 +12,36 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/pki"
 )
 
-// Record lists the authorities, the tokens and the client certificates of a cluster.
+// Record is the trust record: it lists the certificate authorities, the cluster tokens and the client certificates of
+// a cluster.
 type Record struct {
 	Authorities []authority  `json:"authorities"` // newest first; one, or two during a rotation
 	Tokens      []knownToken `json:"tokens"`      // oldest first
 
-	// Release 0.3.0 ignores the following fields, and drops them when it changes the record.
+	// Release 0.3.0 ignores the following fields, and drops them when it changes the trust record.
 
 	Certificates []certificate `json:"certificates,omitempty"` // oldest first
-	// OnlyListed is set once all certificates were revoked. A certificate is then valid only if it is listed.
+	// OnlyListed is set once all client certificates were revoked. From then on, a certificate is valid only if
+	// Certificates has an entry for it.
 	OnlyListed bool `json:"only_listed,omitempty"`
 }
 
-// authority is one authority of a cluster.
+// authority is a certificate authority of the cluster, with its private keys.
 type authority struct {
 	Secret secret `json:"secret"`          // signs the certificates of nodes
 	Key    []byte `json:"key"`             // signs those of clients and of the client port; PKCS #8
 	Cert   []byte `json:"cert"`            // of Key, in DER
 	Cross  []byte `json:"cross,omitempty"` // of Key too, but signed by the previous authority
 
-	// Listed is set if the record has had a list of certificates since the authority was created.
+	// Listed is set if the trust record has listed client certificates since the authority was created.
 	Listed bool `json:"listed,omitempty"`
 }
 
-// knownToken is a token that was added to a cluster.
+// knownToken is the trust record's entry for a cluster token.
 type knownToken struct {
 	pki.TokenInfo
 	Secret secret `json:"secret,omitempty"` // nil once the token is revoked
@@ -46,13 +49,13 @@ type knownToken struct {
 }
 
 const (
-	// maxTokens is the maximum number of valid tokens. A handshake lists them all.
+	// maxTokens is the maximum number of valid cluster tokens. A handshake lists them all.
 	maxTokens = 64
-	// maxExpired is the number of expired tokens that a record keeps, for lists and messages.
+	// maxExpired is the number of expired cluster tokens that the trust record keeps, for lists and messages.
 	maxExpired = 32
 )
 
-// newRecord returns the first record of a cluster.
+// newRecord returns the first trust record of a cluster.
 func newRecord(first Token, now time.Time) *Record {
 	r := &Record{Authorities: []authority{newAuthority()}}
 	r.Tokens = []knownToken{{TokenInfo: first.Info(), Secret: first.secret, First: true}}
@@ -90,7 +93,7 @@ func (a authority) clientSigner() (signer, error) {
 	return signer{cert, key}, nil
 }
 
-// Info returns the ID and the expiry of the token.
+// Info returns the ID and the expiry of the cluster token.
 func (t Token) Info() pki.TokenInfo { return pki.TokenInfo{ID: t.ID(), Expires: t.Expires()} }
 
 func (t knownToken) verdict(now time.Time) Verdict {
@@ -110,11 +113,11 @@ func (r *Record) token(id string) *knownToken {
 	return nil
 }
 
-// The following methods edit a record. Each reports whether it has changed the record, and
-// changes nothing when it is repeated.
+// The following methods edit a trust record. Each reports whether it has changed the record, and changes nothing when
+// it is repeated.
 
-// AddToken makes t valid for the cluster. If an anonymous caller has added t before, a caller with
-// credentials takes it over.
+// AddToken makes the cluster token t valid. If an anonymous caller has added t before, and this caller has
+// credentials, t gets the new origin, so that [Record.RevokeAnonymous] spares it.
 func (r *Record) AddToken(t Token, origin pki.Origin, now time.Time) (bool, error) {
 	if err := t.CheckExpiry(now); err != nil {
 		return false, err
@@ -129,8 +132,8 @@ func (r *Record) AddToken(t Token, origin pki.Origin, now time.Time) (bool, erro
 		}
 		return false, nil
 	}
-	// A revoked token stays in the record until it expires. Otherwise a member that is still
-	// configured with it would accept it again.
+	// A revoked cluster token stays in the trust record until it expires. Otherwise a member that is still configured
+	// with it would accept it again.
 	var kept []knownToken
 	valid, old := 0, 0
 	for _, known := range slices.Backward(r.Tokens) {
@@ -154,21 +157,23 @@ func (r *Record) AddToken(t Token, origin pki.Origin, now time.Time) (bool, erro
 	return true, nil
 }
 
-// RevokeToken makes the token with the given ID invalid for good.
+// RevokeToken makes the cluster token with the given ID invalid for good.
 func (r *Record) RevokeToken(id string) (bool, error) {
 	t := r.token(id)
 	if t == nil {
 		// The error doesn't repeat the argument, which may be a token instead of its ID.
-		return false, errors.New("the cluster has no token with this ID; `muster token list` shows the IDs")
+		return false, wording.Errorf("the cluster has no token with this ID; `muster token list` shows the IDs")
 	}
 	changed := !t.Revoked
+	// The token's entry stays in the trust record, so that the token can't be added again.
 	t.Revoked, t.Secret = true, nil
 	return changed, nil
 }
 
-// Rotate adds a new authority, which signs from now on. The previous authority signs the new
-// one, so that clients that know only the previous one still accept the cluster.
+// Rotate adds a new certificate authority, which signs from now on. The previous authority signs the new one, so that
+// clients that know only the previous one still accept the cluster.
 func (r *Record) Rotate() (bool, error) {
+	// A repeated request must not push out the previous authority, which may be the only one that some members have.
 	if len(r.Authorities) > 1 {
 		return false, nil
 	}
@@ -184,7 +189,8 @@ func (r *Record) Rotate() (bool, error) {
 	return true, nil
 }
 
-// Retire drops the previous authority, and the certificates that were not renewed by the newest one.
+// Retire ends the replacement of the certificate authority. It drops the previous authority, and the client
+// certificates that the newest one has not renewed.
 func (r *Record) Retire() bool {
 	changed := len(r.Authorities) > 1
 	r.Authorities = r.Authorities[:1]
@@ -197,27 +203,29 @@ func (r *Record) Retire() bool {
 	return changed
 }
 
-// NewestIssuer returns the ID of the newest authority.
+// NewestIssuer returns the ID of the cluster's newest certificate authority.
 func (r *Record) NewestIssuer() string { return r.Authorities[0].Secret.id() }
 
-// HasLastingToken reports whether the cluster's first token is valid and never expires. Every member
-// knows that token, so a member that was down during a whole rotation can reconnect with it.
+// HasLastingToken reports whether the first cluster token is valid and never expires. Every member knows that token,
+// so a member that was down while the certificate authority was replaced can reconnect with it.
 func (r *Record) HasLastingToken() bool {
 	return slices.ContainsFunc(r.Tokens, func(t knownToken) bool { return t.First && !t.Revoked && t.Expires.IsZero() })
 }
 
-// sealedRecord is a record as it is replicated.
+// sealedRecord is the encrypted form in which the trust record is replicated.
 type sealedRecord struct {
 	Keys   map[string][]byte `json:"keys"`   // the cluster key, encrypted with each token; by the token's ID
 	Record []byte            `json:"record"` // in JSON, encrypted with the cluster key
-	// Revoked has the IDs of the revoked tokens, so that a member that has lost the cluster key
-	// still refuses its own token.
+	// Revoked has the IDs of the revoked cluster tokens in plain text, so that a member that can't decrypt the trust
+	// record still refuses its own token.
 	Revoked []string `json:"revoked,omitempty"`
 }
 
-// seal returns r in the form in which it is replicated.
+// seal encrypts the trust record with key for replication, and adds a copy of key for each valid cluster token.
 func (r *Record) seal(key secret, now time.Time) string {
 	s := sealedRecord{Keys: map[string][]byte{}, Record: key.encrypt(must(json.Marshal(r)))}
+	// An expired or revoked token gets no copy of the cluster key. The key itself doesn't change, so this keeps out
+	// only a holder who has never had the key or an earlier version of the trust record.
 	for _, t := range r.Tokens {
 		if t.Revoked {
 			s.Revoked = append(s.Revoked, t.ID)
@@ -228,19 +236,20 @@ func (r *Record) seal(key secret, now time.Time) string {
 	return string(must(json.Marshal(s)))
 }
 
-// errLocked means that neither the cluster key nor the token of a node opens a record.
+// errLocked means that a node can decrypt the trust record with neither its stored key nor its cluster token.
 var errLocked = errors.New("neither this node's token nor its data directory has the key to the cluster's authority")
 
-// errRevoked is like errLocked, but the cause is that the node's token was revoked.
+// errRevoked means that a node can't decrypt the trust record because its cluster token was revoked.
 var errRevoked = fmt.Errorf("%w: the token was revoked", errLocked)
 
-// openRecord is the inverse of [Record.seal]. It uses key if that is the cluster key, and
-// otherwise the token. It also returns the cluster key.
+// openRecord decrypts a trust record that [Record.seal] has encrypted. If key doesn't fit, it gets the right key with
+// the cluster token t. It also returns the key that it has used.
 func openRecord(sealed string, key secret, t Token) (*Record, secret, error) {
 	var s sealedRecord
 	if err := json.Unmarshal([]byte(sealed), &s); err != nil {
 		return nil, nil, err
 	}
+	// The stored key comes first, so a member keeps working after the token with which it joined has ended.
 	plain, err := key.decrypt(s.Record)
 	if err != nil {
 		if key, err = t.secret.decrypt(s.Keys[t.ID()]); err == nil {

@@ -11,9 +11,11 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/musterhq/muster/internal/wording"
 )
 
-// The text of a token is TokenPrefix and these bytes in base32:
+// The text of a cluster token is TokenPrefix and these bytes in base32:
 //
 //	expiry in Unix seconds, uint64 BE, 0 for never | 32 random bytes | 5 bytes of their SHA-256
 const (
@@ -26,8 +28,8 @@ const (
 
 var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// Token is a parsed token. The expiry is part of the secret from which its keys are derived, so the
-// holder of a token can't change the expiry.
+// Token is a parsed cluster token. The expiry is part of the secret from which its keys are derived, so the holder of
+// a token can't change the expiry.
 type Token struct {
 	secret secret
 	id     string // derived once, because every handshake uses it
@@ -35,7 +37,7 @@ type Token struct {
 
 func tokenOf(s secret) Token { return Token{s, s.id()} }
 
-// NewToken returns the text of a random token. With the zero time, it never expires.
+// NewToken returns the text of a random cluster token. With the zero time, it never expires.
 func NewToken(expires time.Time) string {
 	b := make([]byte, tokenBytes)
 	if !expires.IsZero() {
@@ -50,8 +52,8 @@ func checksum(b []byte) []byte {
 	return sum[:checksumBytes]
 }
 
-// ParseToken parses the text of a token. It ignores white space, a byte order mark and the case
-// of letters. Its errors never contain a part of the text.
+// ParseToken parses the text of a cluster token. It ignores white space, a byte order mark and the case of letters.
+// Its errors never contain a part of the text.
 func ParseToken(text string) (Token, error) {
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsSpace(r) || r == '\ufeff' {
@@ -71,21 +73,23 @@ func ParseToken(text string) (Token, error) {
 	case !hasPrefix && length == tokenLength:
 		return Token{}, fmt.Errorf("the token is mistyped: it must begin with %q", TokenPrefix)
 	case !hasPrefix:
-		return Token{}, fmt.Errorf("this is not a token: a token begins with %q, and `muster token new` prints one", TokenPrefix)
+		return Token{}, wording.Errorf("this is not a cluster token, which begins with %q; `muster token new` prints one",
+			TokenPrefix)
 	case length > tokenLength:
 		return Token{}, fmt.Errorf("the token is too long: it has %d characters instead of %d", length, tokenLength)
 	}
 	b, err := tokenEncoding.DecodeString(encoded)
+	// Any bytes would do as a secret. Without the checksum, a typing error would yield the token of another cluster.
 	if err != nil || len(b) != tokenBytes+checksumBytes || !bytes.Equal(b[tokenBytes:], checksum(b[:tokenBytes])) {
 		return Token{}, errors.New("the token is mistyped: its checksum doesn't match")
 	}
 	return tokenOf(b[:tokenBytes]), nil
 }
 
-// ID returns the name of the token in lists and messages. It reveals nothing of the token.
+// ID returns the name of the cluster token in lists and messages. It reveals nothing of the token.
 func (t Token) ID() string { return t.id }
 
-// Expires returns when the token expires, or the zero time if it doesn't.
+// Expires returns when the cluster token expires, or the zero time if it doesn't.
 func (t Token) Expires() time.Time {
 	seconds := binary.BigEndian.Uint64(t.secret)
 	if seconds == 0 {
@@ -94,18 +98,18 @@ func (t Token) Expires() time.Time {
 	return time.Unix(int64(min(seconds, uint64(endOfTime.Unix()))), 0).UTC()
 }
 
-// CheckExpiry returns an error if the token has expired.
+// CheckExpiry returns an error if the cluster token has expired.
 func (t Token) CheckExpiry(now time.Time) error {
 	if !expired(t.Expires(), now) {
 		return nil
 	}
-	return fmt.Errorf("the token %s expired at %s (this machine's clock shows %s); `muster token create` prints a new one",
+	return wording.Errorf("the token %s expired at %s (this machine's clock shows %s); `muster token create` prints a new one",
 		t.ID(), t.Expires().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 }
 
 func expired(expires, now time.Time) bool { return !expires.IsZero() && !now.Before(expires) }
 
-// ContainsToken reports whether text contains something that has the prefix and the length of a token.
+// ContainsToken reports whether text contains something that has the prefix and the length of a cluster token.
 func ContainsToken(text string) bool {
 	_, rest, found := strings.Cut(text, TokenPrefix)
 	return found && len(TokenPrefix)+len(rest) >= tokenLength

@@ -22,7 +22,7 @@ func TestParseTokenNamesTheFault(t *testing.T) {
 		"n" + good[1:]:                       "mistyped",
 		good[:30] + "0" + good[31:]:          "mistyped",
 		good[:30] + "é" + good[31:]:          "mistyped",
-		"c2l4dGVlbiBieXRlcyBvciBtb3JlCg==\n": "not a token",
+		"c2l4dGVlbiBieXRlcyBvciBtb3JlCg==\n": "not a cluster token",
 	} {
 		token, err := ParseToken(text)
 		switch {

@@ -43,10 +43,6 @@ type Batch struct {
 	Forwards []Forward
 	Rejects  []ForwardReject
 	Stall    *Stall // nil: nothing to report. Only peers that speak protocol version 2 can read it
-
-	// Deferrable allows the sender to delay the batch briefly, to send it together with the
-	// next one. It is not encoded.
-	Deferrable bool
 }
 
 // ErrCorruptBatch is returned if a batch can't be decoded.
@@ -130,6 +126,7 @@ func (out *Batch) add(tag byte, item []byte) error {
 		}
 		f := Forward{Term: binary.LittleEndian.Uint64(item)}
 		oneGroup := true
+		// The commands outlive this call, and the transport reuses the buffer for the next frame.
 		own := append([]byte{byte(EntryCommands)}, item[8:]...)
 		if err := ReadCommands(own, func(id RequestID, cmd []byte) {
 			if len(f.Cmds) == 0 {
@@ -140,6 +137,8 @@ func (out *Batch) add(tag byte, item []byte) error {
 		}); err != nil {
 			return fmt.Errorf("%w: forward: %w", ErrCorruptBatch, err)
 		}
+		// A Forward keeps only the first ID. Other IDs would be renumbered, and a result would go to the wrong
+		// caller.
 		if len(f.Cmds) == 0 || !oneGroup {
 			return fmt.Errorf("%w: forwarded commands must have consecutive numbers", ErrCorruptBatch)
 		}

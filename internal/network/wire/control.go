@@ -51,8 +51,8 @@ const (
 // Error implements error.
 func (n *Nack) Error() string { return fmt.Sprintf("%s: %s", n.Code, n.Reason) }
 
-// StateHash is the hash of its sender's state at a [HashPoint]. In a response, Index is 0 if the
-// sender has no hash at the index of the request.
+// StateHash is the hash of its sender's state machine at a log index at which all members compute one (see
+// [HashPoint]). In a response, Index is 0 if the sender has no hash at the index of the request.
 type StateHash struct {
 	Index uint64 `json:"index"`
 	Sum   uint64 `json:"sum"`
@@ -71,8 +71,8 @@ type ProbeReply struct {
 	Sees []cluster.Incarnation `json:"sees,omitempty"`
 	// Restored lists the nodes that the sender has met and that were restored from a backup.
 	Restored []Identity `json:"restored,omitempty"`
-	// HasEvidence is set if the sender founds no cluster, because a member has refused or
-	// expects it.
+	// HasEvidence is set if the sender knows that the cluster already exists, and so won't found a new one. It knows
+	// that if a member has refused it, or has dialled it expecting an earlier member of the same name.
 	HasEvidence bool `json:"has_evidence,omitempty"`
 }
 
@@ -91,7 +91,8 @@ func (b Ballot) Compare(o Ballot) int {
 	return cmp.Or(cmp.Compare(b.Counter, o.Counter), b.Node.Compare(o.Node))
 }
 
-// Prepare asks for a promise (phase 1 of founding).
+// Prepare asks a node to promise that it refuses lower ballots, as in phase 1 of Paxos. It begins an attempt to found
+// a cluster.
 type Prepare struct {
 	Ballot   Ballot              `json:"ballot"`
 	To       cluster.Incarnation `json:"to"`               // the incarnation of the receiver
@@ -146,7 +147,7 @@ type Join struct {
 	ListedOnly bool `json:"listed_only,omitempty"`
 }
 
-// JoinStatus is the state of a join.
+// JoinStatus is the state of a node's request to join a cluster.
 type JoinStatus string
 
 const (
@@ -172,7 +173,7 @@ type JoinReply struct {
 	RestoreSeeds []string `json:"restore_seeds,omitempty"`
 }
 
-// ChangeOp is the kind of a [Step].
+// ChangeOp is the operation in one step of a membership change.
 type ChangeOp string
 
 const (
@@ -198,7 +199,7 @@ const (
 	OpStandDown ChangeOp = "stand_down"
 )
 
-// Step changes one member.
+// Step is the part of a membership change that concerns one member.
 type Step struct {
 	Op     ChangeOp       `json:"op"`
 	Member cluster.Member `json:"member"` // only the ID, except for add and update
@@ -224,7 +225,7 @@ type Change struct {
 	Generation uint64            `json:"generation,omitempty"` // for OpReform: the new generation
 }
 
-// ChangeStatus is the state of a change.
+// ChangeStatus is the state of a requested membership change.
 type ChangeStatus string
 
 const (

@@ -12,7 +12,7 @@ import (
 // to keep.
 type Divergence []MemberLog
 
-// MemberLog is the log of one member.
+// MemberLog is the summary of one member's log, with that member's name and address.
 type MemberLog struct {
 	ID   cluster.NodeID `json:"id"`
 	Name string         `json:"name"`
@@ -20,7 +20,7 @@ type MemberLog struct {
 	Log  LogSummary     `json:"log"`
 }
 
-// maxMemberLogs limits the size of a Divergence.
+// maxMemberLogs limits the number of members whose logs a [Divergence] describes.
 const maxMemberLogs = 128
 
 // Merge returns d with the given logs, and reports whether any of them was new. It doesn't modify d.
@@ -30,6 +30,8 @@ func (d Divergence) Merge(logs ...MemberLog) (_ Divergence, changed bool) {
 		i, found := slices.BinarySearchFunc(d, x, func(a, b MemberLog) int { return cmp.Compare(a.ID, b.ID) })
 		switch {
 		case found && compareProgress(x.Log, d[i].Log) > 0:
+			// A summary is replaced only by a later one. So members reach the same result in whatever order they hear
+			// each other.
 			d[i], changed = x, true
 		case !found && len(d) < maxMemberLogs:
 			d, changed = slices.Insert(d, i, x), true
@@ -52,6 +54,8 @@ func compareEnds(a, b LogSummary) int {
 // Keep returns the log from which the cluster should continue: the most up-to-date log that has the
 // lost entries. d must not be empty.
 func (d Divergence) Keep() MemberLog {
+	// The last term can't decide alone. Members that have lost entries elect a new leader, and so look more up to
+	// date.
 	best := d.original()
 	committed := best.Log.Committed()
 	for _, x := range d {
@@ -65,7 +69,8 @@ func (d Divergence) Keep() MemberLog {
 	return best
 }
 
-// original returns the log that has committed the most of the lost entries.
+// original returns the log that was not affected by the loss of entries, or of several such logs the one that has
+// committed the most.
 func (d Divergence) original() MemberLog {
 	candidates := slices.DeleteFunc(slices.Clone(d), func(x MemberLog) bool { return len(d.lacking(x)) == 0 })
 	if len(candidates) == 0 {

@@ -6,11 +6,11 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// FeatureJoinPolicy is the setting "join" of the roster policy.
+// FeatureJoinPolicy means that members understand the setting "join" of the membership policy.
 const FeatureJoinPolicy cluster.Feature = "muster/join-policy"
 
-// FeatureToken means that members connect only with a token or the cluster's own authority. A
-// node supports it if it has a token.
+// FeatureToken means that members connect only with a cluster token or the cluster's own certificate authority. A
+// node supports it if it has a cluster token.
 const FeatureToken cluster.Feature = "muster/token"
 
 // FeatureRevocation means that members refuse the client certificates that the cluster has revoked.
@@ -21,7 +21,7 @@ const FeatureRevocation cluster.Feature = "muster/certificate-revocation"
 const FeatureTypedFormat cluster.Feature = "muster/typed-format-2"
 
 // LibraryFeatures lists the features that this build supports with any state machine. A
-// new feature also gets a line in ARCHITECTURE.md.
+// new feature also gets a line in test/repo/formats_test.go.
 var LibraryFeatures = cluster.Features{FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat}
 
 // Describe returns the name of f for a message, such as `the feature "migration"` or
@@ -42,7 +42,7 @@ type Require struct {
 	Feature cluster.Feature `json:"feature"`
 }
 
-// RequireReply is the response to [Require]. The record is durable.
+// RequireReply is the response to [Require]. The member has durably recorded the feature.
 type RequireReply struct{}
 
 // Requirement is the content of a [Change] that makes the cluster require a feature.
@@ -51,8 +51,8 @@ type Requirement struct {
 	RecordedBy []cluster.NodeID `json:"recorded_by"` // the members that have responded to Require
 }
 
-// KeyringUpdate is the content of a [Change] that replaces the cluster's authorities and tokens. It
-// also makes the cluster require [FeatureToken].
+// KeyringUpdate is the content of a [Change] that replaces the trust record, which holds the cluster tokens and
+// certificate authorities. It also makes the cluster require [FeatureToken].
 type KeyringUpdate struct {
 	Version uint64 `json:"version"` // refused unless it is one more than the current version
 	Sealed  string `json:"sealed"`  // see package trust

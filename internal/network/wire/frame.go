@@ -69,6 +69,8 @@ func ReadFrame(r io.Reader, buf *[]byte, limit int) (Kind, []byte, error) {
 		return 0, nil, err
 	}
 	n := binary.LittleEndian.Uint32(head[:])
+	// The checksum can be verified only after the read, so any four bytes could otherwise make this node allocate 4
+	// GiB.
 	if n < 1 || uint64(n) > uint64(limit)+1 {
 		return 0, nil, fmt.Errorf("%w: length %d", ErrCorruptFrame, n)
 	}

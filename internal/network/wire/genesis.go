@@ -18,7 +18,7 @@ type Genesis struct {
 	Seeds    []string   `json:"seeds,omitempty"`
 	Nonce    []byte     `json:"nonce"` // 16 random bytes
 
-	// Term is the term in which restored founders begin, or 0. Earlier releases ignore it.
+	// Term is the term in which founders that were restored from a backup begin, or 0. Earlier releases ignore it.
 	Term uint64 `json:"term,omitempty"`
 
 	// Instead holds the founders of each earlier founding proposal that this record

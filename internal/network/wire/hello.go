@@ -15,7 +15,8 @@ const (
 	ForMessages Purpose = "messages" // Batches from the dialler to the acceptor
 	ForSnapshot Purpose = "snapshot" // see package snapshot
 
-	// ForQuestions is for Questions and Answers. Older releases refuse it as malformed.
+	// ForQuestions marks a connection that carries an application's requests to another member ([Question]) and their
+	// responses ([Answer]). Older releases refuse it as malformed.
 	ForQuestions Purpose = "questions"
 
 	// ForFetch is like ForSnapshot, but the dialler receives the snapshot. Older releases refuse
@@ -70,10 +71,10 @@ type Hello struct {
 
 	// ToName is the name of the member with the ID To. Earlier releases don't send it.
 	ToName string `json:"to_name,omitempty"`
-	// ToSecure is set if the member with the ID To had TLS or a token when the sender last reached it.
+	// ToSecure is set if the member with the ID To had TLS or a cluster token when the sender last reached it.
 	ToSecure  bool `json:"to_secure,omitempty"`
 	HasLeader bool `json:"has_leader,omitempty"` // the sender knows a leader of its cluster
-	// Age is the time since the sender's identity was created, in milliseconds. It is 0 if unknown.
+	// Age is the time since the sender's data directory was created, in milliseconds. It is 0 if unknown.
 	Age int64 `json:"age,omitempty"`
 
 	Generation uint64         `json:"generation,omitempty"`  // how often the cluster was re-formed
@@ -98,11 +99,11 @@ type Hello struct {
 	// On a connection with TLS, the transport of the receiver sets it.
 	TLS bool `json:"tls,omitempty"`
 
-	// Issuer is the ID of the token or authority that has signed the sender's certificate, or ""
+	// Issuer is the ID of the cluster token or certificate authority that has signed the sender's certificate, or ""
 	// on a connection without a token. It is not sent: the transport of the receiver sets it.
 	Issuer string `json:"-"`
-	// Younger is set if Age shows that the sender's identity is newer than the receiver's. It is not
-	// sent: the receiver sets it.
+	// Younger is set if Age shows that the sender's data directory is newer than the receiver's. It is not sent: the
+	// receiver sets it.
 	Younger bool `json:"-"`
 }
 
@@ -125,6 +126,8 @@ func (h *Hello) Follows(r Run) bool {
 		return false
 	}
 	back := h.Epoch - r.Epoch
+	// A Hello lists only the latest starts. A sender that has restarted more often since r can't be checked. It is
+	// accepted, because a healthy member may restart that often while the receiver is down.
 	return back >= uint64(len(h.Boots)) || h.Boots[back] == r.Boot
 }
 
@@ -185,7 +188,7 @@ func (c RefusalCode) Temporary() bool {
 // TLS reports whether the connection failed because of TLS.
 func (c RefusalCode) TLS() bool { return strings.HasPrefix(string(c), "tls_") }
 
-// Refusal is the acceptor's answer if it refuses a connection. It is an error.
+// Refusal is the response to a Hello with which a node refuses a connection. It implements error.
 type Refusal struct {
 	Code   RefusalCode       `json:"code"`
 	Reason string            `json:"reason"`          // one sentence, for people
@@ -194,10 +197,11 @@ type Refusal struct {
 	Member cluster.ClusterID `json:"cluster_id"` // the refusing node's cluster, if any
 
 	Generation uint64 `json:"generation,omitempty"` // of that cluster
-	// Invites is the name of that cluster, for RefusedCluster, if the cluster expects the dialler as a member.
+	// Invites is the name of the refusing node's cluster. It is set only with the code RefusedCluster, and only if that
+	// cluster expects the dialler as a member.
 	Invites string `json:"invites,omitempty"`
-	// Revoked is set for RefusedTLSToken if the other side's cluster has revoked this node's token. It is
-	// not sent: the transport sets it.
+	// Revoked is set for RefusedTLSToken if the other side's cluster has revoked this node's cluster token. It is not
+	// sent: the transport sets it.
 	Revoked bool `json:"-"`
 }
 

@@ -89,6 +89,8 @@ func (s LogSummary) DiffersAt(o LogSummary) uint64 {
 // Contradicts reports whether the two logs can't belong to one cluster in which no disk has lost
 // data: they have different committed entries, or entries from two leaders of one term.
 func (s LogSummary) Contradicts(o LogSummary) bool {
+	// Uncommitted entries may differ after any change of the leader. Two leaders of one term never exist in Raft, so
+	// that counts even for uncommitted entries.
 	return s.secondLeaderAt(o) > 0 || s.Committed().DiffersAt(o.Committed()) > 0
 }
 
@@ -151,6 +153,8 @@ func DecodeLogSummary(b []byte) (LogSummary, error) {
 	s := LogSummary{Commit: numbers[0]}
 	for n := range slices.Chunk(numbers[1:], 4) {
 		x, before := TermSpan{First: n[0], Last: n[1], Term: n[2], Leader: n[3]}, s.Last()
+		// The comparisons rely on ascending spans. Others could show a difference that doesn't exist, and halt the
+		// cluster.
 		if x.First <= before.Last || x.Last < x.First || x.Term <= before.Term {
 			return LogSummary{}, errLogSummary
 		}

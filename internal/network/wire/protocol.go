@@ -9,7 +9,7 @@ import "fmt"
 //
 // A change that a member of the previous release can't read needs a new
 // version. Add the version to the list below and to the table in
-// ARCHITECTURE.md, and send the new content only to a peer whose connection
+// test/repo/formats_test.go, and send the new content only to a peer whose connection
 // has that version ([Hello.Agreed]). Content that goes into the log needs a
 // feature instead; see [LibraryFeatures].
 //

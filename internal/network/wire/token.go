@@ -11,8 +11,8 @@ import (
 // node's data directory and a random value drawn at process start, so another node can't
 // use it.
 //
-// Without TLS, an attacker who reads the traffic can test guessed tokens, so a token must
-// be long and random. One who can take over connections can pose as the node.
+// Without TLS, an attacker who reads the traffic can test guessed tokens, so a join token must be long and random.
+// One who can take over connections can pose as the node.
 func (h *Hello) Proof(token []byte) []byte {
 	mac := hmac.New(sha256.New, token)
 	for _, part := range []string{"muster join token 1", h.Cluster, string(h.Self.Incarnation[:]), h.Run().Boot} {
@@ -22,8 +22,8 @@ func (h *Hello) Proof(token []byte) []byte {
 	return mac.Sum(nil)
 }
 
-// Proven reports whether h proves that its sender knows one of the given shared secrets;
-// see [Hello.Proof]. The proofs are compared in constant time.
+// Proven reports whether h proves that its sender knows one of the given join tokens; see [Hello.Proof]. The proofs
+// are compared in constant time.
 func (h *Hello) Proven(tokens [][]byte) bool {
 	proven := false
 	for _, t := range tokens {

@@ -75,6 +75,7 @@ func (m *Member) setPeers() {
 func (m *Member) peers() map[cluster.NodeID]string {
 	peers := map[cluster.NodeID]string{}
 	all := m.Membership()
+	// A member that is being removed still votes until the joint configuration ends, so it must stay reachable.
 	for _, mem := range slices.Concat(all.Leaving, all.Members) {
 		peers[mem.ID] = mem.PeerAddr
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// ApplyJob is one job of the [Applier]. Exactly one of Begin, Apply, Checkpoint and Restore
-// is set.
+// ApplyJob is one job of the [Applier], which drives the state machine. Exactly one of Begin, Apply, Checkpoint and
+// Restore is set.
 type ApplyJob struct {
 	Begin      *Start // the node has become a member
 	Apply      *replica.Apply
@@ -31,7 +31,7 @@ type Start struct {
 	Through uint64 // the newest snapshot contains the entries up to this index, which the applier doesn't get
 }
 
-// Completion is a finished job of the applier: an Apply, or a snapshot.
+// Completion is the result of a job of the [Applier]: a batch of applied entries, or an attempt to take a snapshot.
 type Completion struct {
 	Apply *replica.Apply
 	draft *snapshot.Draft
@@ -59,8 +59,9 @@ type Applier struct {
 	// MaxCommands, if not 0, is the number of commands at which a batch ends. An entry is never split.
 	MaxCommands int
 
-	// CheckAt, if not 0, is an index at which the caller will check the state. A batch ends there. No snapshot is taken
-	// meanwhile, because it would replace the log with a state that may be wrong.
+	// CheckAt, if not 0, is a log index at which the caller will verify the state machine, so a batch ends there. No
+	// snapshot is taken until then: the state may be wrong, and a snapshot would let the log that can rebuild it be
+	// compacted.
 	CheckAt uint64
 
 	begun   int // entries of the first job that earlier batches have applied
@@ -89,7 +90,7 @@ func IsHashPoint(e *raftpb.Entry) bool {
 // ErrCaptureBusy means that an earlier capture of the state is still in use.
 var ErrCaptureBusy = errors.New("the state is already captured")
 
-// maxApply is the number of commands after which a batch ends at the latest.
+// maxApply is the number of commands at which the applier stops adding entries to one call of the state machine.
 const maxApply = 4096
 
 // RunBatch carries out as many jobs from the front of the slice as fit in one batch.
@@ -111,6 +112,8 @@ func (a *Applier) RunBatch(jobs []ApplyJob) (n int, done []Completion, err error
 	clear(a.done)
 	a.entries, a.waiters, a.done = a.entries[:0], a.waiters[:0], a.done[:0]
 	limit := min(cmp.Or(a.MaxCommands, maxApply), maxApply)
+	// A batch ends between entries, because the state machine stores only an index: after a crash, half an entry
+	// could be neither skipped nor repeated. It also ends at a hash point, so that all members hash the same state.
 	for n < len(jobs) && jobs[n].Apply != nil && len(a.entries) < limit && !a.last.HashPoint {
 		job := jobs[n].Apply
 		if err := a.add(job.Entries[a.begun]); err != nil {
@@ -140,10 +143,13 @@ func (a *Applier) Unfinished() []Waiter { return a.waiters }
 
 func (a *Applier) add(e *raftpb.Entry) error {
 	a.through = e.GetIndex()
+	// During a replay the state machine is ahead of the entry, and its hash would differ from the other members'.
 	a.last.HashPoint = IsHashPoint(e) && e.GetIndex() >= a.opened
 	if e.GetType() != raftpb.EntryNormal || !wire.HasCommands(e.GetData()) {
 		return nil
 	}
+	// After a restart, raft replays from the snapshot to rebuild the membership. The state machine may be further,
+	// and must not apply a command twice.
 	skip := e.GetIndex() <= a.opened
 	err := wire.ReadCommands(e.GetData(), func(id wire.RequestID, cmd []byte) {
 		a.last.Commands++
@@ -164,16 +170,20 @@ func (a *Applier) add(e *raftpb.Entry) error {
 }
 
 func (a *Applier) apply() error {
+	// A call with a lower index would move the state machine's stored index back, but not its data.
 	if a.through <= a.opened {
 		return nil
 	}
 	results, err := a.Machine.Apply(a.through, a.entries)
 	if err != nil {
+		// A committed command can't be skipped: the other members apply it. The only safe response is to stop.
 		return fmt.Errorf("state machine: apply through index %d: %w", a.through, err)
 	}
 	if len(results) != len(a.entries) {
 		return fmt.Errorf("state machine: %d results for %d entries", len(results), len(a.entries))
 	}
+	// The state machine need not have synced. The commands are in the logs of a quorum, and are replayed after a
+	// crash.
 	for i, w := range a.waiters {
 		if w != nil {
 			w.Finish(results[i], nil)
@@ -220,7 +230,8 @@ func checkpointError(index uint64, err error) error {
 	return fmt.Errorf("state machine: checkpoint at index %d: %w", index, err)
 }
 
-// canRetryCheckpoint reports whether the member continues after this error of a checkpoint.
+// canRetryCheckpoint reports whether the member may keep running, and try again later, after the state machine has
+// failed to write a snapshot with err.
 func canRetryCheckpoint(err error) bool {
 	return diskio.IsFull(err) || errors.Is(err, ErrCaptureBusy) || errors.Is(err, statemachine.ErrUnsavable)
 }

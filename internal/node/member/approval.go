@@ -30,27 +30,30 @@ type unapproved struct {
 const (
 	// maxUnapproved limits the memory and the log lines that unknown nodes can cause.
 	maxUnapproved = 16
-	// unapprovedTimeouts is the number of election timeouts for which a node is reported
-	// after its last request.
+	// unapprovedTimeouts is the number of election timeouts for which `muster why` lists a node that waits for
+	// approval, counted from its last join request.
 	unapprovedTimeouts = 10
 )
 
-// joinSetting returns the setting "join" of the policy, or "" for the default.
+// joinSetting returns the policy's setting "join", which says whether new nodes need approval, or "" for the default.
 func (m *Member) joinSetting(all *cluster.Membership) cluster.JoinPolicy {
 	return cmp.Or(all.Policy.Join, m.cfg.Policy.Join)
 }
 
-// confidential calls Config.Confidential, if it is set.
+// confidential reports whether the program restricts who may read the data; see muster.Config.Confidential.
 func (m *Member) confidential() bool { return m.cfg.Confidential != nil && m.cfg.Confidential() }
 
-// peersTrusted reports whether every node that can connect has shown a token or a certificate.
+// peersTrusted reports whether every node that can connect has shown a join token, a cluster token or a certificate.
 func (m *Member) peersTrusted() bool {
+	// While plain text is accepted, a certificate is optional, and only a join token keeps strangers out.
 	return m.cfg.PeersTrusted && (len(m.cfg.Tokens) > 0 || !m.acceptsPlain()) || m.state.Features.Has(wire.FeatureToken)
 }
 
-// admitsAll reports whether the policy admits every node that can connect, apart from
-// [cluster.Policy.ListedOnly]. A token or a certificate replaces the approval only by default.
+// admitsAll reports whether the policy admits every node that can connect, apart from [cluster.Policy.ListedOnly].
+// Unless the operator has set "join", a node that has shown a join token, a cluster token or a certificate needs no
+// approval.
 func (m *Member) admitsAll(all *cluster.Membership) bool {
+	// An explicit setting comes first. With join=approved, a stolen token or certificate must not be enough to join.
 	if setting := m.joinSetting(all); setting != "" {
 		return setting == cluster.JoinOpen
 	}
@@ -61,11 +64,13 @@ func (m *Member) admitsAll(all *cluster.Membership) bool {
 // advertised address.
 func (m *Member) mayJoin(all *cluster.Membership, j wire.Join) bool {
 	node, seeds := j.Self, m.cfg.Seeds
+	// The node's own ListedOnly counts too, so a removed member stays out even if the leader lacks that setting.
 	listedOnly := (m.cfg.Policy.ListedOnly || j.ListedOnly) && m.joinSetting(all) != cluster.JoinOpen
 	if listedOnly {
 		seeds = m.state.RestoreSeeds // as in etcd, the list in the flags counts only at the first start
 	}
-	// A member that has lost its disk may have a new address too. It joins when the old one is dead.
+	// A listed name is enough here, because a member that has lost its disk may come back at a new address. The node
+	// joins once the old member of that name counts as dead.
 	if _, nameListed := all.ByName(node.Name); m.admitsAll(all) && (!listedOnly || nameListed) {
 		return true
 	}
@@ -89,7 +94,8 @@ func (m *Member) checkApproval(j wire.Join) *wire.JoinReply {
 		reply.Code, reply.Reason = event.CodeNoLeader, "the leader has just changed"
 		return reply
 	}
-	// Otherwise a wiped member could replace itself while it is being removed, and would stay.
+	// Wait for pending removals. Otherwise a wiped member could replace itself while it is being removed, and would
+	// stay.
 	if m.approvals.restrictions > 0 {
 		reply.Code, reply.Reason = event.CodeChangePending, "a member is being removed, or the policy is being changed"
 		return reply
@@ -165,9 +171,9 @@ func (m *Member) openSinceUpgrade(all *cluster.Membership) bool {
 	return leader != 0 && (m.approvals.warned || applied == committed)
 }
 
-// updateJoinDefault sets State.ApprovalByDefault if the cluster is new, if its data is not
-// confidential now, or if an operator has asked for approval. Otherwise it warns once that
-// any node may join.
+// updateJoinDefault switches on the default that new nodes need approval to join while access to the data is restricted
+// (State.ApprovalByDefault). It does so only where that can't surprise an operator: the cluster is new, access is not
+// restricted now, or approval was asked for. Otherwise it warns once that any node may join.
 func (m *Member) updateJoinDefault() {
 	if m.state.ApprovalByDefault || m.cfg.Confidential == nil {
 		return
@@ -175,6 +181,8 @@ func (m *Member) updateJoinDefault() {
 	_, term := m.rep.Leader()
 	switch {
 	case m.state.Founded && term == GenesisTerm,
+		// Only a leader that has applied its log knows this. An empty state machine would seem not to be
+		// confidential.
 		m.rep.LeadsUpToDate() && !m.confidential(),
 		m.view.Membership.Policy.Join == cluster.JoinApproved:
 		m.saveApprovalByDefault()
@@ -185,8 +193,8 @@ func (m *Member) updateJoinDefault() {
 	}
 }
 
-// newJoinDefault reports whether the peer has set State.ApprovalByDefault, and this member
-// of the same cluster has not.
+// newJoinDefault reports whether a member of this cluster requires approval of new nodes by default, while this
+// member doesn't yet; see State.ApprovalByDefault.
 func (v *View) newJoinDefault(peer wire.Hello) bool {
 	return peer.ApprovalByDefault && !v.approvalByDefault && v.InCluster() && peer.ClusterID == v.Status.ClusterID
 }

@@ -36,6 +36,7 @@ func (m *Member) Change(c wire.Change, reply func(wire.ChangeReply)) {
 		c.Forwarded = true
 		m.askLeader(wire.Request{Change: &c}, func(resp wire.Response, err error) {
 			if err != nil || resp.Change == nil {
+				// Only the response may have been lost, so the leader may have made the change. That is no refusal.
 				reply(wire.ChangeReply{Status: wire.ChangeUnknown, Code: "leader_unreachable",
 					Reason: fmt.Sprintf("the leader %s did not respond: %v", m.view.Name(leader), err), Leader: leader})
 				return
@@ -74,9 +75,9 @@ func standsDown(c wire.Change) cluster.NodeID {
 	return 0
 }
 
-// probeAndStandDown makes the change c, for which standsDown returns a voter, after it has
-// checked which learners respond now. If a learner that has just failed got the vote, the voter
-// would return without one, and the next step of a rolling restart would cost the quorum.
+// probeAndStandDown checks which learners respond now, and then makes the change c, in which a stopping voter gives
+// its vote to a learner. If a learner that has just failed got the vote, the voter would return without one, and the
+// next step of a rolling restart would cost the quorum.
 func (m *Member) probeAndStandDown(c wire.Change, reply func(wire.ChangeReply)) {
 	chosen := c.Steps[0].Op == wire.OpPromote
 	m.probeMembers(func(o cluster.MemberStatus) bool {
@@ -105,6 +106,7 @@ func (m *Member) probeMembers(selected func(cluster.MemberStatus) bool, done fun
 		m.call(m.view.Addr(o.Member), o.ID, probe, CallTimeout/2, func(_ wire.Response, _ wire.Hello, err error) {
 			if err != nil {
 				allRespond = false
+				// The planner runs after the last probe, and must not count on this member.
 				m.rep.Unreachable(o.ID)
 			}
 			if pending--; pending == 0 {

@@ -18,6 +18,7 @@ func (v *View) Hello() wire.Hello {
 		Features: v.cfg.Features, ApprovalByDefault: v.approvalByDefault, HasLeader: v.Status.Leader != 0,
 		Log: v.log, Diverged: v.diverged,
 	}
+	// Releases that know nothing of features can't check them. They don't speak this protocol, so they refuse too.
 	if len(v.required) > 0 {
 		h.Protocol = max(h.Protocol, wire.FeaturesProtocol)
 	}
@@ -31,6 +32,7 @@ func (v *View) Hello() wire.Hello {
 			h.Expect = v.cfg.Expect
 		}
 	}
+	// The proof of the join token is computed from fields of the Hello, so they must be set by now.
 	if len(v.cfg.Tokens) > 0 {
 		h.Token = h.Proof(v.cfg.Tokens[0])
 	}
@@ -60,6 +62,8 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		return wire.RefusedProtocol, fmt.Sprintf("it is release %s and speaks protocol %s, %s is release %s and speaks %s; "+
 			"they have no protocol version in common", cmp.Or(peer.Version, "unknown"), peer.Protocols(),
 			self.Name, cmp.Or(v.cfg.Version, "unknown"), wire.OwnProtocols()), 0
+	// Leaving the proof out must not skip the check. It comes before the checks whose results can halt or end this
+	// node.
 	case needsProof && len(peer.Token) == 0:
 		return wire.RefusedToken, "it has no join token, but this cluster requires one", 0
 	case needsProof && !peer.Proven(v.cfg.Tokens):
@@ -76,9 +80,11 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 	case inbound && v.InCluster() && v.expectedBy(peer):
 		// The peer is refused below for its cluster ID, so that both sides report the two clusters.
 	case inbound && peer.To != 0 && peer.To != self.NodeID:
+		// The peer would take this node's responses for those of the member that had this address before.
 		return wire.RefusedNotMe, fmt.Sprintf("it expects member %s at this address, but this is %s (%s)",
 			peer.To, self.Name, self.NodeID), 0
 	case id != peer.Self.Incarnation.NodeID():
+		// Raft knows only the ID. Tying it to the disk's incarnation keeps a new disk from voting as an old member.
 		return wire.RefusedIncarnation, fmt.Sprintf("its ID %s doesn't match its incarnation %s", id, peer.Self.Incarnation), 0
 	}
 	mine, control := v.Status.ClusterID, peer.Purpose == wire.ForControl
@@ -88,8 +94,9 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		}
 		return "", "", 0
 	}
-	// The generation comes first: a member that a re-formed cluster has dropped has a tombstone
-	// too, but must learn that its disk may hold the only copy of some writes.
+	// Check whether the cluster was re-formed before checking whether the peer was removed. A member that the
+	// re-forming has dropped also counts as removed, but must learn that its disk may hold the only copy of some
+	// writes.
 	if code, why = v.checkGeneration(peer); code != "" {
 		return code, why, 0
 	}
@@ -101,9 +108,12 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		}
 		return "", "", 0 // the Hellos carry the evidence
 	}
+	// A member that is still leaving is accepted: this refusal would stop it while the joint configuration needs its
+	// vote.
 	if t, ok := v.Membership.Tombstone(id); ok && !v.leaving(id) {
 		return wire.RefusedRemoved, fmt.Sprintf("%s (%s) was removed from this cluster at index %d", t.Name, id, t.Index), t.Index
 	}
+	// Two clusters use the same indexes and terms for different entries, so raft would take their logs for equal.
 	if !peer.ClusterID.IsZero() && peer.ClusterID != mine {
 		return wire.RefusedClusterID, fmt.Sprintf("it belongs to cluster %s, but %s belongs to %s; "+
 			"two clusters named %q can't be merged", peer.ClusterID, self.Name, mine, v.Status.Cluster), 0
@@ -111,6 +121,8 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 	if code, why = v.checkFeatures(peer); code != "" {
 		return code, why, 0
 	}
+	// A member that has restarted at a new address may run on a copy of its disk. Until that is ruled out, it may open
+	// a connection for requests, but Control serves only its probes.
 	if code, why = v.checkRun(peer); code != "" && (code != wire.RefusedMoving || !inbound || !control) {
 		return code, why, 0
 	}
@@ -141,6 +153,8 @@ func (v *View) checkGeneration(peer wire.Hello) (wire.RefusalCode, string) {
 	case peer.ClusterID != v.Status.ClusterID || peer.Generation == mine && peer.ReformedBy == v.reformedBy:
 		return "", ""
 	case peer.Generation == mine:
+		// An operator has re-formed the cluster around two survivors. Neither history is the newer one, so neither
+		// node ends.
 		return wire.RefusedGenerationConflict, fmt.Sprintf("the cluster was re-formed twice as generation %d, "+
 			"around member %s there and around %s here", mine, peer.ReformedBy, v.reformedBy)
 	case peer.Generation < mine:
@@ -182,6 +196,8 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 	if m.rep == nil {
 		return
 	}
+	// A peer of another generation has another log by design. It must not get as far as the comparison below, which
+	// would halt the re-formed cluster.
 	switch code, why := m.view.checkGeneration(peer); code {
 	case "":
 	case wire.RefusedNewGeneration:
@@ -197,6 +213,8 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 		m.saveApprovalByDefault()
 	}
 	newAddress, newRun := m.view.newAddress(peer), m.view.newRun(peer)
+	// Check again on the event loop. The connection was checked against an earlier View, and another copy of the
+	// peer's disk may have been recorded since.
 	switch code, _ := m.view.checkRun(peer); {
 	case code == wire.RefusedMoving:
 		m.checkOldAddress(peer)

@@ -31,6 +31,7 @@ func (s *State) ClusterName() string {
 func (v *View) invitation(peer wire.Hello) string {
 	id, found := v.Membership.At(peer.Self.PeerAddr, 0)
 	old, isMember := v.Membership.Member(id)
+	// An invited node adopts the cluster name and joins. A node that has only dialled a wrong address must not.
 	if !found || !v.InCluster() || !peer.ClusterID.IsZero() || isMember && old.Name != peer.Self.Name {
 		return ""
 	}

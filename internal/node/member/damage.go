@@ -13,8 +13,8 @@ import (
 // had acknowledged. It is also an [ErrCorrupt].
 var ErrLogIncomplete = fmt.Errorf("%w: the end of the log is lost", ErrCorrupt)
 
-// rewrite is the replacement of a damaged snapshot or log while the member runs. Neither is needed
-// once there is a snapshot of the state machine at a later index.
+// rewrite tracks the replacement of a damaged snapshot or log while the member runs. The member takes a new snapshot at
+// a later index, after which the damaged files are no longer needed.
 type rewrite struct {
 	log   bool   // the log is damaged
 	after uint64 // the new snapshot must have a higher index; 0 until the log has a new segment
@@ -30,12 +30,14 @@ func (m *Member) ReplaceSnapshot(done func()) {
 // ReplaceLog is like ReplaceSnapshot, but also deletes all present segments of the log.
 func (m *Member) ReplaceLog(done func()) {
 	m.snapshots.rewrite = rewrite{log: true, done: done}
+	// The log deletes only whole segments, so new entries must stop going to one that may be damaged.
 	m.runtime.Append(AppendJob{Rotate: true})
 }
 
-// ReplaceDocuments saves the state and the peers document again, from memory. It then calls done.
+// ReplaceDocuments rewrites the files "state" and "peers" in the data directory from memory. It then calls done.
 func (m *Member) ReplaceDocuments(done func()) {
 	defer done()
+	// A save that is in flight replaces the peers file anyway, and two writes of one file must not overlap.
 	if m.failed || !m.save(m.state) || m.runs.saving {
 		return
 	}
@@ -44,10 +46,11 @@ func (m *Member) ReplaceDocuments(done func()) {
 	}
 }
 
-// continueRewrite runs after each tick while a rewrite waits for its snapshot.
+// continueRewrite runs after each tick while a damaged log or snapshot waits to be replaced. It takes the new
+// snapshot that makes the damaged file unnecessary.
 func (m *Member) continueRewrite() {
 	s := &m.snapshots
-	if applied, _ := m.Indexes(); applied > max(s.rewrite.after, s.current.img.Index) {
+	if applied, _ := m.Indexes(); applied > max(s.rewrite.after, s.current.snap.Index) {
 		m.takeSnapshot()
 		return
 	}
@@ -70,13 +73,14 @@ func (r *rewrite) finish() {
 	*r = rewrite{}
 }
 
-// logMaintained handles a finished rotation or compaction of the log.
+// logMaintained is called when the log writer has compacted the log or started a new segment.
 func (m *Member) logMaintained(j AppendJob) {
 	if j.Compact > 0 {
 		m.emit(event.Compacted{Index: j.Compact})
 	}
 	switch r := &m.snapshots.rewrite; {
 	case j.Rotate:
+		// The old segments have no entry above this index, so any later snapshot covers them all.
 		r.after = m.disk.Log.LastIndex()
 	case r.log && r.covers(j.Compact):
 		r.finish()
@@ -85,22 +89,23 @@ func (m *Member) logMaintained(j AppendJob) {
 
 // CurrentSnapshot returns the snapshot that this member would send, or nil. It may be deleted as
 // soon as another one is current.
-func (m *Member) CurrentSnapshot() *snapshot.Snapshot { return m.snapshots.current.img }
+func (m *Member) CurrentSnapshot() *snapshot.Snapshot { return m.snapshots.current.snap }
 
 // SnapshotFor acquires a snapshot with at least the given index, for a member whose own is damaged.
 // If there is none, it returns nil and begins to take one.
 func (m *Member) SnapshotFor(index uint64) (_ *snapshot.Snapshot, release func()) {
-	img := m.snapshots.current.img
-	if img != nil && img.Index >= index {
-		return img, m.disk.Snapshots.Acquire(img)
+	snap := m.snapshots.current.snap
+	if snap != nil && snap.Index >= index {
+		return snap, m.disk.Snapshots.Acquire(snap)
 	}
-	if applied, _ := m.Indexes(); img != nil && applied >= index {
+	if applied, _ := m.Indexes(); snap != nil && applied >= index {
 		m.takeSnapshot()
 	}
 	return nil, nil
 }
 
-// transferTimeouts is the number of election timeouts between two requests of SenderDamaged.
+// transferTimeouts is the number of election timeouts after which a leader that sends a damaged snapshot is again
+// asked to transfer leadership.
 const transferTimeouts = 10
 
 // SenderDamaged handles a damaged snapshot from a member of an earlier release. Such a leader does

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // This file stops a cluster whose members have different committed entries, as after a disk was put back to an older
@@ -18,7 +19,8 @@ import (
 // connection, before a snapshot can replace its log. A member that has the evidence saves it, halts, and passes it
 // on. The cluster stays halted until an operator re-forms it.
 
-// processID returns [replica.Config.Process] for this run.
+// processID returns a number that identifies this process among all starts of all members; see
+// [replica.Config.Process].
 func (cfg *Config) processID() uint64 {
 	h := fnv.New64a()
 	fmt.Fprint(h, cfg.Self.NodeID, cfg.Boots)
@@ -50,13 +52,16 @@ func (v *View) divergedFrom(peer wire.Hello) bool {
 	return code == ""
 }
 
-// evidenceIn returns the logs in the peer's Hello that show a divergence, or nil.
+// evidenceIn returns the log summaries in the peer's Hello that show that members have different committed entries,
+// or nil.
 func (v *View) evidenceIn(peer wire.Hello) []wire.MemberLog {
-	// A peer that is not in the membership is believed only about its own log. It can't be ignored, because the entry
-	// that added it may be among the lost ones.
+	// A peer that is not in the membership can halt this member only if its own log differs. It can't be ignored,
+	// because the entry that added it may be among the lost ones.
 	if reported := v.Lists(peer) && len(peer.Diverged) > 0; !reported && !v.differsFrom(peer) {
 		return nil
 	}
+	// The peer's log is expected to differ if the cluster was re-formed on one side only, or if the peer is known to
+	// run on a copied disk. Such a peer is refused, and must not stop the cluster.
 	generation, _ := v.checkGeneration(peer)
 	if run, _ := v.checkRun(peer); generation != "" || run != "" {
 		return nil
@@ -65,18 +70,18 @@ func (v *View) evidenceIn(peer wire.Hello) []wire.MemberLog {
 	return append(slices.Clip(peer.Diverged), own)
 }
 
-// divergedText returns the reason with which a peer is refused. It names the log to keep, because a member of an
-// earlier release shows the operator only this text.
+// divergedText returns the reason for refusing a peer when the members have different committed entries. It names the
+// log to keep, because a member of an earlier release shows the operator only this text.
 func (v *View) divergedText() string {
 	if !v.halted() {
 		return "its log has other committed entries than that of " + v.cfg.Self.Name + "; keep all data directories"
 	}
-	return fmt.Sprintf("the cluster has lost acknowledged writes; keep the data directory of %s, and run `muster why` at %s",
+	return wording.Sprintf("the cluster has lost acknowledged writes; keep the data directory of %s, and run `muster why` at %s",
 		v.diverged.Keep().Name, v.cfg.Self.Name)
 }
 
-// checkLogs runs after each round of effects. d is the evidence that the replica has found in a
-// message, or nil.
+// checkLogs halts the member if the replica has found that a peer has other committed entries; d describes that peer,
+// or is nil. It also saves the summary of the log once an entry of a new term is applied.
 func (m *Member) checkLogs(d *replica.Diverged) {
 	if d != nil {
 		m.halt(wire.MemberLog{ID: d.Peer, Name: m.view.Name(d.Peer), Addr: m.peers()[d.Peer], Log: d.Log})
@@ -90,12 +95,16 @@ func (m *Member) checkLogs(d *replica.Diverged) {
 	}
 }
 
-// halt stops the replica, and saves the logs of other members as evidence.
+// halt takes this member out of Raft because the members have different committed entries. It saves the summaries of
+// the given logs and of its own, and passes them on to the other members.
 func (m *Member) halt(logs ...wire.MemberLog) {
+	// Halt first, so that the log stays as it is even if the state can't be saved.
 	m.rep.Halt()
 	self, next, first := m.cfg.Self, m.state, len(m.state.Diverged) == 0
 	own := wire.MemberLog{ID: self.NodeID, Name: self.Name, Addr: self.PeerAddr, Log: m.rep.LogSummary()}
 	var changed bool
+	// The saved summaries keep the member halted after a restart, when the peer that has shown the difference may be
+	// down.
 	if next.Diverged, changed = next.Diverged.Merge(append(logs, own)...); !changed || m.failed || !m.save(next) {
 		return
 	}
@@ -106,9 +115,11 @@ func (m *Member) halt(logs ...wire.MemberLog) {
 	m.spreadEvidence()
 }
 
-// spreadEvidence probes all members. The Hellos carry the evidence in both directions.
+// spreadEvidence tells all members that their committed entries differ. It sends each a Probe, whose handshake
+// carries the summaries of the logs in both directions.
 func (m *Member) spreadEvidence() {
 	addrs := m.peers()
+	// The member that has the lost writes may be missing from this member's membership.
 	for _, x := range m.state.Diverged {
 		if _, listed := addrs[x.ID]; !listed && x.ID != m.cfg.Self.NodeID && x.Addr != "" {
 			addrs[x.ID] = x.Addr
@@ -128,12 +139,13 @@ func (m *Member) exchangeHellos(id cluster.NodeID, addr string) {
 	m.call(addr, id, wire.Request{Probe: &wire.Probe{}}, CallTimeout, func(wire.Response, wire.Hello, error) { delete(m.exchanging, id) })
 }
 
-// isKept reports whether the cluster should be re-formed around this member.
+// isKept reports whether the members have different committed entries, and this member has the log to keep.
 func (m *Member) isKept() bool {
 	return len(m.state.Diverged) > 0 && m.state.Diverged.Keep().ID == m.cfg.Self.NodeID
 }
 
-// BetterCopy returns the name of the member to keep, if the cluster has halted and that member is not self.
+// BetterCopy returns the name of the member whose log should be kept, if the members have different committed entries
+// and that member is not self.
 func (s *State) BetterCopy(self cluster.NodeID) (name string, ok bool) {
 	if len(s.Diverged) == 0 {
 		return "", false

@@ -4,7 +4,7 @@
 // carries them out and keeps the node's state on disk.
 //
 // The package has no goroutine, clock or socket of its own. A [Runtime] provides them:
-// internal/node in a real node, and internal/testkit/sim in a simulation. The work
+// internal/node in a real node, and server/internal/testkit/sim in a simulation. The work
 // is divided as follows:
 //
 //   - A [Member] belongs to one goroutine, the event loop. After each input the loop calls

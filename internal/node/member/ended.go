@@ -24,25 +24,31 @@ var (
 	ErrOldGeneration = errors.New("the cluster was re-formed without this node")
 )
 
-// ended returns the error that has ended the node for good, or nil.
-func (s *State) ended() error {
+// ended returns the error that has ended the named node for good, or nil.
+func (s *State) ended(name string) error {
 	switch {
 	case s.Stage == wire.Removed:
 		return fmt.Errorf("%w (at index %d of cluster %s): its data directory can't be used again; "+
 			"start with an empty one to join as a new member",
 			ErrRemoved, s.Tombstone, s.ClusterID)
 	case s.RolledBack != "":
-		return fmt.Errorf("%w: %s", ErrRolledBack, ErrorText(s.RolledBack))
+		return fmt.Errorf("%w: %s", ErrRolledBack, errorText(s.RolledBack, wire.RefusedRolledBack, name))
 	case s.Outdated != "":
-		return fmt.Errorf("%w: %s", ErrOldGeneration, ErrorText(s.Outdated))
+		return fmt.Errorf("%w: %s", ErrOldGeneration, errorText(s.Outdated, wire.RefusedOldGeneration, name))
 	}
 	return nil
 }
 
-// ErrorText returns State.RolledBack or State.Outdated as the text of an error. These fields end
-// with the advice of `muster why`, which names a flag; the library's errors name fields of Config.
-func ErrorText(stored string) string {
-	return strings.ReplaceAll(stored, "--join-only", "Config.JoinOnly")
+// errorText returns the saved explanation of why a node has stopped for good (State.RolledBack or State.Outdated). The
+// explanation ends in advice for the operator, which errorText replaces with the running program's version.
+func errorText(stored string, code wire.RefusalCode, name string) string {
+	advice := "; " + string(diagnose.Fix(code, name))
+	// Another program or release may have stored the advice. Its first words are the same in all of them.
+	const firstWords = 30
+	if cause, _, ok := strings.Cut(stored, advice[:firstWords]); ok {
+		return cause + advice
+	}
+	return stored
 }
 
 // RolledBackCause returns State.RolledBack without the advice at its end.
@@ -62,6 +68,8 @@ func (m *Member) Refused(r *wire.Refusal) {
 	if r.Code == wire.RefusedCluster && r.From.Incarnation != m.cfg.Self.Incarnation {
 		m.nameRefused(r)
 	}
+	// The refusals below can end this node for good. A member of another cluster, at a reused address, must not do
+	// that.
 	if r.From.Incarnation == m.cfg.Self.Incarnation || r.Member.IsZero() || !mine.IsZero() && r.Member != mine {
 		return // not from another member of this cluster
 	}
@@ -91,6 +99,7 @@ func (m *Member) Left(index uint64) {
 	}
 	next := m.state
 	next.Stage, next.Tombstone = wire.Removed, index
+	// Save the removal before stopping, so that the node doesn't run again as a member while its peers are down.
 	err := m.disk.State.SaveFinalState(next)
 	if err != nil && !diskio.IsFull(err) {
 		m.fail(err)
@@ -127,6 +136,6 @@ func (m *Member) endOutdated(newer uint64, reason string) {
 
 func (m *Member) saveAndEnd(next State) {
 	if !m.failed && m.save(next) {
-		m.fail(next.ended())
+		m.fail(next.ended(m.cfg.Self.Name))
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // ErrUnsupported means that the data directory requires a feature that this program lacks.
@@ -23,8 +24,8 @@ func (unsupported) Unwrap() error { return ErrUnsupported }
 // isMember reports whether the node has founded or joined a cluster.
 func (s *State) isMember() bool { return s.Stage == wire.InCluster && s.Restored == nil }
 
-// TokenOnly reports whether a node with a token must refuse nodes without one. It is false only
-// for a member of a cluster that was founded without a token, until all members have the token.
+// TokenOnly reports whether a node with a cluster token must refuse nodes without one. It is false only for a member
+// of a cluster that was founded without a cluster token, until all members have it.
 func (s *State) TokenOnly() bool { return !s.isMember() || s.Features.Has(wire.FeatureToken) }
 
 // Format returns the format version of the state file. Releases that know nothing of
@@ -46,7 +47,8 @@ func (s *State) CheckFeatures(supported cluster.Features) error {
 	}
 	if missing := s.Features.Without(supported); len(missing) > 0 {
 		if missing.Has(wire.FeatureToken) {
-			return unsupported("the cluster is protected by a token, and this member was started without one; set Config.Token")
+			return unsupported(wording.Expand("the cluster is protected by a cluster token, " +
+				"and this member was started without one; set {--token-file}"))
 		}
 		return fmt.Errorf("%w: %q; start the release that the other members run", ErrUnsupported, missing[0])
 	}
@@ -66,6 +68,8 @@ func (m *Member) RecordFeature(f cluster.Feature) wire.Response {
 	if !m.state.Features.Has(f) {
 		next := m.state
 		next.Features = append(slices.Clip(next.Features), f)
+		// The feature may be used as soon as all members have responded. By then, a restart with an older program
+		// must already be refused: it would apply the new commands differently.
 		if m.failed || !m.save(next) {
 			return wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}}
 		}

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// driveFormation carries out the effects of the formation. It saves the new state before it
-// sends anything.
+// driveFormation carries out the effects of founding or joining a cluster. It saves the new state before it sends
+// anything.
 func (m *Member) driveFormation() {
 	if m.formation == nil {
 		return
@@ -20,11 +20,17 @@ func (m *Member) driveFormation() {
 		next.Durable = *eff.Save
 		if eff.Joined != nil {
 			next.Hint, next.RestoreSeeds = eff.Joined.Membership, eff.Joined.RestoreSeeds
+			// The required features are saved in the write that makes this node a member, before it can get an entry
+			// that uses them.
 			next.Generation, next.Features = next.Hint.Generation, next.Hint.Features
+			// A new member must recognise old copies of the other members' disks too, or it could form a quorum with
+			// one.
 			if !m.adoptRuns(eff.Joined.Met) {
 				return
 			}
 		}
+		// The pin file comes first. In the other order, a crash could leave a member that has no pin file, and that
+		// would found a second cluster after losing its disk.
 		if eff.Done && !m.savePinFirst(next) {
 			return
 		}
@@ -33,6 +39,8 @@ func (m *Member) driveFormation() {
 		}
 		m.publish()
 	}
+	// Only now may anything be sent: the requests and responses claim promises and acceptances that must survive a
+	// crash.
 	for _, c := range eff.Calls {
 		m.callForFormation(c)
 	}
@@ -65,6 +73,7 @@ func (m *Member) callForFormation(c formation.Call) {
 		case err != nil:
 			refusal, _ := errors.AsType[*wire.Refusal](err)
 			if refusal != nil && hello.Stage == wire.InCluster { // this node has refused a member
+				// Whichever side has refused, a cluster exists, and this node must not found another.
 				refusal = new(*refusal)
 				refusal.From, refusal.Member = hello.Self, hello.ClusterID
 			}
@@ -75,8 +84,8 @@ func (m *Member) callForFormation(c formation.Call) {
 	})
 }
 
-// TokenRevoked records that a member on the given host has dialled this node, and has refused
-// its token as revoked.
+// TokenRevoked records that a member on the given host has dialled this node, and has refused its cluster token as
+// revoked.
 func (m *Member) TokenRevoked(host string, r *wire.Refusal) {
 	if m.formation != nil && !m.failed {
 		m.formation.TokenRevoked(host, r)
@@ -84,8 +93,8 @@ func (m *Member) TokenRevoked(host string, r *wire.Refusal) {
 }
 
 // DialledInPlainText handles a peer that this node has refused because it speaks plain text, and that has last seen
-// TLS or a token at this address. If the peer expects this node, the node has lost its disk while their cluster was
-// moving to TLS or to the token.
+// TLS or a cluster token at this address. If the peer expects this node, the node has lost its disk while their
+// cluster was moving to TLS or to the cluster token.
 func (m *Member) DialledInPlainText(peer wire.Hello) {
 	if m.formation != nil && !m.failed && peer.Cluster == m.cfg.Cluster && m.view.expectedBy(peer) {
 		m.formation.ExpectedInPlainText(peer)
@@ -115,6 +124,8 @@ func (m *Member) AbandonGenesis(gone []string) error {
 	if err := m.formation.Abandon(gone); err != nil {
 		return err
 	}
+	// The decision is in memory so far. It must be saved before the operator is told, and goes on to the next
+	// founder.
 	if m.Drive(); m.failed {
 		return errors.New("the disk failed while the decision was being saved")
 	}

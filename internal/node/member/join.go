@@ -13,6 +13,7 @@ import (
 // Control handles a request from a peer whose connection was accepted. It calls reply once,
 // or never if the node ends.
 func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Response)) {
+	// The handshake lets a member that may run on a copied disk get this far, so that it can be probed.
 	code, why := m.view.checkRun(peer)
 	switch {
 	case m.failed:
@@ -29,6 +30,8 @@ func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangeRefused, Code: "not_a_member",
 			Reason: "only members of the same cluster may request changes"}})
 	case req.Change != nil && !m.view.Lists(peer):
+		// A Hello only claims a cluster ID. Without this check, a node could add itself and bypass the approval. The
+		// response is not final, because this member may just be behind.
 		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangePending, Code: "not_a_member", Reason: NotListed}})
 	case req.Change != nil:
 		m.Change(*req.Change, func(r wire.ChangeReply) { reply(wire.Response{Change: &r}) })
@@ -63,6 +66,7 @@ func (m *Member) handleJoin(peer wire.Hello, j wire.Join, reply func(wire.JoinRe
 	case !j.Forwarded && j.Self.Incarnation != peer.Self.Incarnation:
 		refused("identity", "the request names a different node than its sender")
 	case j.Forwarded && !m.view.Lists(peer):
+		// A forwarded request skips the comparison with its sender above, so only members may send one.
 		pending("not_a_member", NotListed)
 	case j.Self.NodeID != j.Self.Incarnation.NodeID():
 		refused("identity", "the node ID doesn't match the incarnation")
@@ -87,6 +91,7 @@ func (m *Member) handleJoin(peer wire.Hello, j wire.Join, reply func(wire.JoinRe
 // joinAsLeader adds a node when its turn has come, the leader can reach it, and the policy
 // admits it.
 func (m *Member) joinAsLeader(j wire.Join, reply func(wire.JoinReply)) {
+	// A member that has missed the response asks again. It was approved already, and the replica changes nothing.
 	if m.view.isMember(j.Self.NodeID) {
 		m.addLearner(j, reply)
 		return
@@ -95,6 +100,8 @@ func (m *Member) joinAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 		reply(wire.JoinReply{Status: wire.JoinPending, Code: wait.Code, Reason: wait.Reason, Leader: m.cfg.Self.NodeID})
 		return
 	}
+	// The advertised address is only a claim. Approval goes by address, and so does the replacement of a wiped
+	// member, so the leader first checks that this very node responds there.
 	m.call(j.Self.PeerAddr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout/2, func(_ wire.Response, hello wire.Hello, err error) {
 		wait := &wire.JoinReply{Status: wire.JoinPending, Code: wire.CodeUnreachable, Leader: m.cfg.Self.NodeID}
 		switch {
@@ -103,6 +110,7 @@ func (m *Member) joinAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 		case hello.Self.Incarnation != j.Self.Incarnation:
 			wait.Reason = fmt.Sprintf("another node (%s) responds at its advertised address %s", hello.Self.Name, j.Self.PeerAddr)
 		default:
+			// Decide only now: the policy or the membership may have changed while the probe was in flight.
 			wait = m.checkApproval(j)
 		}
 		if wait == nil {
@@ -122,6 +130,7 @@ func (m *Member) addLearner(j wire.Join, reply func(wire.JoinReply)) {
 		Steps:   []wire.Step{{Op: wire.OpAdd, Member: j.Self.Member(cluster.Learner)}},
 		Why:     "asked to join",
 	}, func(r wire.ChangeReply) {
+		// An unknown outcome is reported as pending. The node asks again, which is safe whether or not it was added.
 		out := wire.JoinReply{Status: wire.JoinPending, Code: r.Code, Reason: r.Reason, Index: r.Index, Leader: r.Leader}
 		switch r.Status {
 		case wire.ChangeRefused:

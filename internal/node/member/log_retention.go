@@ -21,7 +21,8 @@ const (
 	maxStandstill     = 10 * time.Minute // how long a lagging member may make no progress, as in a repair
 )
 
-// Surroundings holds the facts from the runtime that decide whether a leader keeps its log for other members.
+// Surroundings holds the free disk space and the members under repair. A leader uses them to decide whether it delays
+// the compaction of its log for members that lag.
 type Surroundings struct {
 	Free, Total int64            // space for the data directory, in bytes; 0 if unknown
 	Repairing   []cluster.NodeID // members that take no part while they repair their data
@@ -76,7 +77,8 @@ func (m *Member) checkRetention() {
 	})
 }
 
-// needsDueEntries reports whether f could catch up from the log now, but not after the compaction.
+// needsDueEntries reports whether the follower f could catch up from the log now, but not after the pending
+// compaction.
 func (m *Member) needsDueEntries(f replica.Follower) bool {
 	return f.After < m.retention.due && f.After+1 >= m.disk.Log.FirstIndex()
 }
@@ -85,11 +87,14 @@ func (m *Member) needsDueEntries(f replica.Follower) bool {
 func (m *Member) retainOrCompact(around Surroundings) {
 	r, followers := &m.retention, m.rep.Followers()
 	m.updateLagging(followers, around.Repairing)
+	// A local snapshot covers r.due, and followers can only lower the index. So this never drops an entry that this
+	// member needs for a restart.
 	through := r.due
 	for _, f := range followers {
 		if !m.needsDueEntries(f) || !m.catchesUp(f) {
 			continue
 		}
+		// A follower without its entries can still get a snapshot. A leader with a full disk can't write at all.
 		if why := m.exceedsLimit(f, around); why.Code != "" {
 			r.track(f.ID, m.ticks).exceeded = diagnose.About(f.ID, "", why)
 			continue
@@ -115,7 +120,7 @@ func (m *Member) updateLagging(followers []replica.Follower, repairing []cluster
 			r.track(f.ID, m.ticks).seen = m.ticks
 		}
 		l := r.lagging[f.ID]
-		if l == nil || f.Replicating && f.After >= m.snapshots.current.img.Index ||
+		if l == nil || f.Replicating && f.After >= m.snapshots.current.snap.Index ||
 			min(f.SilentTicks, m.ticks-l.seen) > m.ticksIn(maxSilence) {
 			continue
 		}
@@ -139,7 +144,7 @@ func (m *Member) catchesUp(f replica.Follower) bool {
 // the transfer are then smaller than the snapshot. The limit allows the same amount again for the installation.
 func (m *Member) exceedsLimit(f replica.Follower, around Surroundings) event.Reason {
 	kept := m.logBytes(f.After, m.retention.due)
-	limit := max(2*m.snapshots.current.img.Size(), 4*m.cfg.SnapshotLogBytes)
+	limit := max(2*m.snapshots.current.snap.Size(), 4*m.cfg.SnapshotLogBytes)
 	switch name, self := m.view.Name(f.ID), m.cfg.Self.Name; {
 	case around.Total > 0 && around.Free < max(kept, min(around.Total/5, 2<<30)):
 		return diagnose.LogNotKeptNoRoom(name, self, event.Bytes(around.Free))

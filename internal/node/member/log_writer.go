@@ -11,12 +11,12 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// AppendJob is one job of the [Writer]: an Append, a compaction or a rotation.
+// AppendJob is one job of the log [Writer]: it appends to the log, compacts it, or starts a new segment.
 type AppendJob struct {
-	Append  replica.Append
-	Image   *snapshot.Snapshot // the snapshot to restore, if the Append contains one
-	Compact uint64             // if not 0, remove the entries up to this index
-	Rotate  bool               // start a new segment
+	Append   replica.Append
+	Received *snapshot.Snapshot // the snapshot to restore, if the Append contains one
+	Compact  uint64             // if not 0, remove the entries up to this index
+	Rotate   bool               // start a new segment
 }
 
 func (j *AppendJob) appends() bool { return j.Compact == 0 && !j.Rotate }
@@ -29,13 +29,16 @@ func (j *AppendJob) appends() bool { return j.Compact == 0 && !j.Rotate }
 // together with the next other data.
 func (m *Member) startAppend(a replica.Append) (done bool) {
 	if len(a.Entries) > 0 || a.Snapshot != nil || a.Sync {
+		// Take along the commit index that was held back. For a configuration change, it is what the sync is for.
 		if a.HardState == nil {
 			a.HardState = m.commit
 		}
 		m.commit = nil
 	} else if a.HardState != nil {
+		// Raft asks for a sync whenever the term or the vote changes, so this hard state has only a new commit index.
 		m.commit, a.HardState = a.HardState, nil
 	}
+	// An empty Append may still acknowledge entries that an earlier job is writing. It must not overtake that job.
 	if m.writing == 0 && a.HardState == nil && !a.Sync {
 		for _, o := range a.Durable {
 			m.runtime.Send(o.To, o.Batch)
@@ -50,10 +53,12 @@ func (m *Member) startAppend(a replica.Append) (done bool) {
 		m.snapshots.loggedBytes += int64(len(e.GetData()))
 	}
 	if a.Snapshot != nil {
-		j.Image = m.snapshots.received.img
-		if j.Image == nil || j.Image.Index != a.Snapshot.GetMetadata().GetIndex() {
+		j.Received = m.snapshots.received.snap
+		if j.Received == nil || j.Received.Index != a.Snapshot.GetMetadata().GetIndex() {
 			panic("member: raft wants to install a snapshot that was not received")
 		}
+		// offerSnapshot and maintainSnapshots must now leave the received snapshot alone, or its files could be
+		// deleted.
 		m.snapshots.installing = true
 	}
 	m.writing++
@@ -75,10 +80,11 @@ func (m *Member) Appended(j AppendJob) {
 		m.fail(err)
 		return
 	}
+	// The replica casts ordinary votes again only after the log has stored the entries that make it complete.
 	if m.rep.InDoubt() && m.disk.Log.Doubt() == (raftlog.Doubt{}) {
 		m.rep.SetDoubt(replica.Doubt{})
 	}
-	if j.Image != nil {
+	if j.Received != nil {
 		m.installed()
 	}
 }
@@ -113,7 +119,7 @@ func (w *Writer) RunBatch(jobs []AppendJob) (int, error) {
 			batches = append(batches, b)
 		}
 		n++
-		if jobs[n-1].Image != nil {
+		if jobs[n-1].Received != nil {
 			break // the next jobs have to wait until the state machine is restored
 		}
 	}
@@ -122,16 +128,21 @@ func (w *Writer) RunBatch(jobs []AppendJob) (int, error) {
 			return 0, fmt.Errorf("write the log: %w", err)
 		}
 	}
+	// The log is marked as complete only after the sync above. In the other order, a crash could leave a log that
+	// lacks acknowledged entries and no longer says so.
 	if slices.ContainsFunc(jobs[:n], func(j AppendJob) bool { return j.Append.EndDoubt }) {
 		if err := w.Log.EndDoubt(); err != nil {
 			return 0, fmt.Errorf("write the log: %w", err)
 		}
 	}
-	if last := jobs[n-1]; last.Image != nil {
-		if err := w.Restore(last.Image); err != nil {
+	// The log was reset first, so the state machine is never ahead of the log. After a crash in between,
+	// finishInstall restores it from the same snapshot.
+	if last := jobs[n-1]; last.Received != nil {
+		if err := w.Restore(last.Received); err != nil {
 			return 0, err
 		}
 	}
+	// Votes and acknowledgements go out last. The receiver counts them as durable, and after an error none is sent.
 	for _, j := range jobs[:n] {
 		for _, o := range j.Append.Durable {
 			w.Send(o.To, o.Batch)

@@ -30,8 +30,8 @@ type Config struct {
 	// Started is the wall time of this start. A restored node derives its first term from it.
 	Started time.Time
 
-	// ConfiguredCluster is set if the node keeps the name of its cluster. It is the name from the
-	// configuration, which Cluster may have replaced.
+	// ConfiguredCluster is the cluster name from the configuration. Cluster may differ from it if the node saves its
+	// cluster's name on disk. ConfiguredCluster is set only for such a node.
 	ConfiguredCluster string
 	AdoptClusterName  bool // see muster.Config
 
@@ -49,8 +49,12 @@ type Config struct {
 	SnapshotLogBytes int64 // size of the entries that are logged between two snapshots
 	MaxPendingBytes  int64
 
-	// Surroundings is called outside the event loop while the log is kept for another member. It may be nil.
+	// Surroundings returns the free disk space and the members under repair. It is called outside the event loop, while
+	// compaction of the log is delayed for a member that lags. It may be nil.
 	Surroundings func() Surroundings
+
+	// IsWrong reports whether a member's data is known to differ from that of a majority. It may be nil.
+	IsWrong func(cluster.NodeID) bool
 
 	Disk   Disk
 	Logger replica.Logger
@@ -105,7 +109,9 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	if err := m.load(); err != nil {
 		return nil, err
 	}
-	if err := m.state.ended(); err != nil {
+	// A node that has ended must not rely on its peers to refuse it again. It could form a quorum with others like
+	// it.
+	if err := m.state.ended(m.cfg.Self.Name); err != nil {
 		return nil, err
 	}
 	if err := m.loadBackup(); err != nil {
@@ -191,6 +197,8 @@ func (m *Member) Messages(from cluster.NodeID, b *wire.Batch) {
 		return
 	}
 	for _, x := range b.Raft {
+		// Only the connection's peer has passed CheckPeer. Raft believes From, and would count a vote or an
+		// acknowledgement for whichever member it names.
 		if x.GetFrom() == uint64(from) && x.GetTo() == uint64(m.cfg.Self.NodeID) {
 			m.rep.Step(x)
 		}
@@ -229,7 +237,8 @@ func (m *Member) CancelRead(token uint64)          { m.rep.CancelRead(token) }
 func (m *Member) Leader() (cluster.NodeID, uint64) { return m.rep.Leader() }
 func (m *Member) ProposeHashPoint()                { m.rep.ProposeHashPoint() }
 
-// ProposeInTerm calls [replica.Replica.ProposeInTerm].
+// ProposeInTerm queues a command that is dropped unless this member leads the given term; see
+// [replica.Replica.ProposeInTerm].
 func (m *Member) ProposeInTerm(term uint64, cmd []byte) uint64 { return m.rep.ProposeInTerm(term, cmd) }
 
 // Read begins a linearizable read and returns a number that identifies it.
@@ -241,7 +250,7 @@ func (m *Member) Read() (token uint64) {
 	return m.token
 }
 
-// ReadAhead is like [Member.Read] for [replica.Replica.ReadAhead].
+// ReadAhead is like [Member.Read], but doesn't wait until the read index is applied; see [replica.Replica.ReadAhead].
 func (m *Member) ReadAhead() (token uint64) {
 	m.token++
 	m.rep.ReadAhead(m.token)
@@ -277,7 +286,7 @@ func (m *Member) scheduleFailoverStep() {
 	})
 }
 
-// HeldSnapshot calls [replica.Replica.HeldSnapshot]. It returns 0 if the node is in no cluster.
+// HeldSnapshot returns the index of a received snapshot that waits until the applier is idle, or 0.
 func (m *Member) HeldSnapshot() uint64 {
 	if m.rep == nil {
 		return 0
@@ -285,7 +294,7 @@ func (m *Member) HeldSnapshot() uint64 {
 	return m.rep.HeldSnapshot()
 }
 
-// ConfirmedReads calls [replica.Replica.ConfirmedReads]. The node must be in a cluster.
+// ConfirmedReads calls f for each read that waits until its read index is applied. The node must be in a cluster.
 func (m *Member) ConfirmedReads(f func(token, index uint64)) { m.rep.ConfirmedReads(f) }
 
 // carryOut carries out the effects of the replica. It returns true if some work
@@ -300,6 +309,8 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 			more = true
 		}
 	}
+	// The replica is told only in Completed, when the state machine has the entries. Until then no read may rely on
+	// them.
 	for i := range eff.Apply {
 		m.runtime.Apply(ApplyJob{Apply: &eff.Apply[i]})
 	}
@@ -338,6 +349,8 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 	if eff.Removed != nil {
 		m.Left(eff.Removed.Index)
 	}
+	// A member that has lost acknowledged entries must not vote again under its ID. If the log is damaged, it is
+	// repaired at the next start. If the log is intact, the disk is an old copy, and an operator has to act.
 	if x := eff.LostEntries; x != nil && m.disk.TornLog {
 		m.fail(fmt.Errorf("%w: it ends at index %d, but this member has acknowledged %d", ErrLogIncomplete, x.Last, x.Acked))
 	} else if x != nil {

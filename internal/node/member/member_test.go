@@ -32,7 +32,7 @@ func TestSingle(t *testing.T) {
 		t.Fatalf("applied %d commands, took %d images, warned %q", s.machine.n, s.shots, s.warned)
 	}
 	applied, _ := s.m.Indexes()
-	if img := s.m.snapshots.current.img; img == nil || img.Index != applied {
+	if img := s.m.snapshots.current.snap; img == nil || img.Index != applied {
 		t.Fatalf("the image is %+v, applied %d", img, applied)
 	}
 }
@@ -110,11 +110,11 @@ func TestUselessImageIsLetGo(t *testing.T) {
 	must(t, err)
 	released := 0
 	s.m.SnapshotReceived(peer, img, func() { released++ }, message)
-	if s.m.snapshots.received.img != img {
+	if s.m.snapshots.received.snap != img {
 		t.Fatalf("it was not given to raft: %q", s.warned)
 	}
 	s.ticks(1)
-	if released != 1 || s.m.snapshots.received.img != nil {
+	if released != 1 || s.m.snapshots.received.snap != nil {
 		t.Fatalf("released %d times, coming %v", released, s.m.snapshots.received)
 	}
 }

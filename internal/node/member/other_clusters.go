@@ -71,20 +71,22 @@ func (m *Member) OtherClusterSeen(self wire.Identity, id cluster.ClusterID) {
 func (v *View) expectedBy(peer wire.Hello) bool {
 	self := v.cfg.Self
 	otherCredentials := len(peer.Token) > 0 && len(v.cfg.Tokens) == 0 && peer.Issuer == ""
+	// The name must match too. A node that has only inherited a member's address must not join that member's cluster.
 	return peer.To != 0 && peer.To != self.NodeID && cmp.Or(peer.ToName, self.Name) == self.Name && !otherCredentials &&
 		peer.Stage == wire.InCluster && peer.ClusterID != v.Status.ClusterID
 }
 
-// MustAskForName reports whether the peer may expect this node, and tells under which name only if it gets
-// an [View.InvitationRequest]. That is so for release 0.3.0. Earlier releases never tell, and have no
-// features. r is the result of CheckPeer.
+// MustAskForName reports whether the peer has dialled a member at this node's address without saying that member's
+// name, but would confirm the name in response to an [View.InvitationRequest]. That is so for release 0.3.0; earlier
+// releases never tell. r is the result of CheckPeer.
 func (v *View) MustAskForName(peer wire.Hello, r *wire.Refusal) bool {
 	return peer.ToName == "" && peer.Features.Has(wire.FeatureJoinPolicy) &&
 		r != nil && (r.Code == wire.RefusedNotMe || r.Code == wire.RefusedClusterID) && v.expectedBy(peer)
 }
 
-// InvitationRequest returns a Hello that every member refuses for its cluster name. The refusal has
-// [wire.Refusal.Invites] if that member's cluster lists this node's name at this node's address.
+// InvitationRequest returns a Hello with which this node asks a member whether its cluster lists this node's name at
+// this node's address. The Hello has a wrong cluster name on purpose, so every member refuses it. The refusal has
+// [wire.Refusal.Invites] if this node is listed.
 func (v *View) InvitationRequest() wire.Hello {
 	h := v.Hello()
 	h.Cluster, h.ClusterID = "(none: the node only asks whether it is expected)", cluster.ClusterID{}
@@ -98,8 +100,8 @@ func (v *View) InvitationRequest() wire.Hello {
 // members has dialled. A member dials again after a few seconds at most.
 const expectedFor = 10 * time.Second
 
-// handleExpected handles a peer for which expectedBy is true. A node in no cluster joins the
-// peer's cluster. A member reports the conflict.
+// handleExpected handles a peer whose cluster lists a member with this node's name and address, but with another
+// disk. A node in no cluster joins the peer's cluster. A member reports the conflict.
 func (m *Member) handleExpected(peer wire.Hello) {
 	if m.formation != nil {
 		m.formation.ExpectedBy(peer)
@@ -134,9 +136,9 @@ func (m *Member) foundedHere() bool {
 	})
 }
 
-// whyFoundedAgain returns a reason if this member has founded its cluster in place of a member of another
-// cluster. The reason fails the health checks. Members without a leader may be left over from a cluster that
-// was given up, so they cause the reason only if this cluster has a single voter.
+// whyFoundedAgain returns a reason if this node has founded a new cluster although another cluster still lists it, as
+// can happen after the loss of a disk. The reason fails the health checks. If the other cluster has no leader, it may
+// have been given up on purpose, so it is reported only if this cluster has a single voter.
 func (m *Member) whyFoundedAgain(all *cluster.Membership) []event.Reason {
 	for _, o := range m.runs.others {
 		if m.ticks < o.expectsUntil && o.replaced && (o.hasLeader || len(all.Voters()) == 1) {
@@ -187,7 +189,8 @@ func (m *Member) whyOtherClusters() []event.Reason {
 	return out
 }
 
-// otherClusterAddrs returns the addresses of the members that whyOtherClusters names.
+// otherClusterAddrs returns the addresses of the responding nodes whose cluster has this cluster's name, but another
+// ID.
 func (m *Member) otherClusterAddrs() (addrs []string) {
 	for _, o := range m.runs.others {
 		if o.responds {

@@ -10,7 +10,8 @@ const (
 	TLSPeers   PeerMode = "tls"   // the member refuses plain text
 )
 
-// RecordPeerMode durably records the mode, and reports whether it succeeded.
+// RecordPeerMode durably records whether this member talks to its peers in plain text or only with TLS. It reports
+// whether that succeeded.
 func (m *Member) RecordPeerMode(mode PeerMode) bool {
 	next := m.state
 	next.PeerMode = mode

@@ -76,10 +76,15 @@ func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 		cause = fmt.Sprintf("an old copy of its data directory: that directory has counted %s, but the cluster has seen %d",
 			event.Count(int(peer.Epoch), "start"), last.run.Epoch)
 	case !peer.Follows(last.run):
+		// The number of starts is not enough, because an old copy catches up by restarting. Each start also draws a
+		// random ID, and the disk must know the one that this member has seen last; Follows has the limit of this
+		// check.
 		cause = "an old copy of its data directory: that directory has no record of the last start that the cluster has seen"
 	case last.copiedBoot != "" && slices.Contains(peer.Boots, last.copiedBoot):
 		cause = "a copy of its data directory: it was started while the original was still running"
 	case isMember && peer.Run().Boot != last.movedBoot && !strings.EqualFold(v.Addr(m), peer.Self.PeerAddr):
+		// A copy of a running member's disk passes the checks above. Only the old address shows whether the original
+		// runs.
 		return wire.RefusedMoving, fmt.Sprintf("its address was %s before; this member is checking whether it has left that address",
 			v.Addr(m))
 	default:
@@ -119,9 +124,11 @@ func (m *Member) recordRun(peer wire.Hello) {
 	m.saveRuns()
 }
 
-// saveRuns saves the peers document if a member has restarted, or an entry of a new term was applied.
+// saveRuns saves the file "peers" if a member has restarted, or an entry of a new term was applied.
 func (m *Member) saveRuns() {
 	runs, log := m.runs.known.runs(), m.runs.log
+	// Only one write is in flight, so an older content never replaces a newer one. The callback saves what has
+	// changed since.
 	if m.runs.saving || maps.Equal(runs, m.runs.saved) && log.Last().Term == m.runs.savedTerm {
 		return
 	}
@@ -157,6 +164,7 @@ func (m *Member) forgetRemoved(all cluster.Membership) {
 	known := maps.Clone(m.runs.known)
 	maps.DeleteFunc(known, func(id cluster.NodeID, _ peerRun) bool {
 		_, removed := all.Tombstone(id)
+		// A member that is still leaving may vote, so a copy of its disk must still be recognised.
 		return removed && !slices.ContainsFunc(all.Leaving, func(x cluster.Member) bool { return x.ID == id })
 	})
 	m.runs.known = known
@@ -182,8 +190,12 @@ func (m *Member) checkOldAddress(peer wire.Hello) {
 		case refused && refusal.From.NodeID == id:
 			return // the node is there, but its run is unknown; the next Hello starts another check
 		case there.Self.NodeID == id && there.Run() != peer.Run() && there.Epoch <= peer.Epoch:
+			// Two processes run with one identity, and could vote for different candidates in one term. The later one
+			// is refused.
 			r.copiedBoot = peer.Run().Boot
 		default:
+			// This is no proof: the original may only be unreachable. But once the new start is recorded, checkRun
+			// refuses the original, so this member never accepts both.
 			r.movedBoot = peer.Run().Boot
 		}
 		m.runs.known = m.runs.known.with(id, r)

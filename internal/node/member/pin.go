@@ -6,13 +6,15 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // ErrPin means that the pin file, which names the node's cluster, contradicts the data
 // directory or the configuration.
 var ErrPin = errors.New("pin refused")
 
-// Pin says which cluster a node belongs to. See package formation for its purpose.
+// Pin is the content of the pin file, which names a node's cluster. The file is outside the data directory, so a node
+// that has lost its disk doesn't found a second cluster.
 type Pin struct {
 	Cluster   string            `json:"cluster"` // name of the cluster
 	ClusterID cluster.ClusterID `json:"cluster_id"`
@@ -37,7 +39,7 @@ func (m *Member) loadPin() error {
 	case err != nil:
 		return err
 	case found && m.pin.Cluster != m.cfg.Cluster:
-		return fmt.Errorf("%w: %s is for a cluster named %q, but this node was started for %q; correct Config.Cluster or Config.PinFile",
+		return wording.Errorf("%w: %s is for a cluster named %q, but this node was started for %q; correct {--cluster} or {--pin-file}",
 			ErrPin, path, m.pin.Cluster, m.cfg.Cluster)
 	case found && m.pin.ClusterID.IsZero():
 		return fmt.Errorf("%w: %s names no cluster; restore the file, or delete it if the node's cluster no longer exists", ErrPin, path)

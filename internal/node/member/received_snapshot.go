@@ -13,19 +13,21 @@ import (
 
 // SnapshotReceived handles a snapshot and its raft message from a peer. The snapshot is held
 // until release is called.
-func (m *Member) SnapshotReceived(peer wire.Hello, img *snapshot.Snapshot, release func(), message []byte) {
+func (m *Member) SnapshotReceived(peer wire.Hello, snap *snapshot.Snapshot, release func(), message []byte) {
 	x := m.snapshotMessage(peer, message)
 	meta := x.GetSnapshot().GetMetadata()
 	switch {
-	case x == nil || meta.GetIndex() != img.Index || meta.GetTerm() != img.Term ||
-		!bytes.Equal(x.GetSnapshot().GetData(), raftSnapshot(img).GetData()):
+	case x == nil || meta.GetIndex() != snap.Index || meta.GetTerm() != snap.Term ||
+		!bytes.Equal(x.GetSnapshot().GetData(), raftSnapshot(snap).GetData()):
+		// Raft goes by the message, but a restart goes by the stored snapshot. Both must have the same index, term
+		// and members.
 		m.runtime.Warn("a received snapshot doesn't match the Raft message that announced it",
-			fmt.Errorf("index %d from %s", img.Index, peer.Self.NodeID))
+			fmt.Errorf("index %d from %s", snap.Index, peer.Self.NodeID))
 		release()
 	case m.rep == nil:
 		release()
 	default:
-		m.offerSnapshot(x, img, release)
+		m.offerSnapshot(x, snap, release)
 	}
 }
 
@@ -41,6 +43,7 @@ func (m *Member) SnapshotRefused(peer wire.Hello, message []byte) {
 	}
 	index := x.GetSnapshot().GetMetadata().GetIndex()
 	if _, committed := m.rep.Indexes(); index <= committed {
+		// Raft installs no snapshot at or below its commit index, and only responds. So the files are not needed.
 		m.rep.Step(x)
 		return
 	}
@@ -49,6 +52,7 @@ func (m *Member) SnapshotRefused(peer wire.Hello, message []byte) {
 		release()
 		return
 	}
+	// A snapshot holds only committed entries, whoever has sent it, so the newer one can stand in for the leader's.
 	x.Snapshot = raftSnapshot(newest)
 	m.offerSnapshot(x, newest, release)
 }
@@ -64,29 +68,33 @@ func (m *Member) snapshotMessage(peer wire.Hello, message []byte) *raftpb.Messag
 	return x
 }
 
-func (m *Member) offerSnapshot(x *raftpb.Message, img *snapshot.Snapshot, release func()) {
+func (m *Member) offerSnapshot(x *raftpb.Message, snap *snapshot.Snapshot, release func()) {
 	s := &m.snapshots
-	switch have := s.received.img; {
-	case s.installing || have != nil && img.Index < have.Index:
+	have := s.received.snap
+	if s.installing || have != nil && snap.Index < have.Index {
 		release() // if the leader still finds entries missing, it sends another snapshot
 		return
-	case have != nil && img.Index == have.Index:
-		release()
-	default:
-		s.received.set(img, release)
 	}
 	m.rep.Step(x)
+	// Raft ignores the snapshot of a deposed leader, even a higher one, and may still install the earlier snapshot.
+	if have != nil && (snap.Index == have.Index || !m.rep.TookSnapshot(snap.Index)) {
+		release()
+		return
+	}
+	// Raft may discard its log for this snapshot, so it must not be pruned.
+	s.received.set(snap, release)
 }
 
 // installed makes the received snapshot the current snapshot. It is called after raft,
 // the log and the state machine have installed the snapshot.
 func (m *Member) installed() {
+	// From now on a missing log means lost data. Without this mark, the node would take it for that of a new member.
 	if err := m.saveBegun(); err != nil {
 		m.fail(err)
 		return
 	}
 	s := &m.snapshots
-	s.current.set(s.received.img, s.received.release)
+	s.current.set(s.received.snap, s.received.release)
 	s.received, s.installing, s.loggedBytes = heldSnapshot{}, false, 0
 	s.sender, _ = m.rep.Leader()
 	m.prune()

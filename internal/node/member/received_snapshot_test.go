@@ -20,8 +20,14 @@ const leader5 = cluster.NodeID(5)
 func (s *still) offered(meta snapshot.Meta) (wire.Hello, []byte) {
 	s.t.Helper()
 	_, term := s.m.Leader()
+	return s.offeredInTerm(meta, term+1)
+}
+
+// offeredInTerm is like offered, for a leader of the given term.
+func (s *still) offeredInTerm(meta snapshot.Meta, term uint64) (wire.Hello, []byte) {
+	s.t.Helper()
 	b, err := proto.Marshal(&raftpb.Message{
-		Type: raftpb.MsgSnap.Enum(), From: new(uint64(leader5)), To: new(uint64(s.m.cfg.Self.NodeID)), Term: new(term + 1),
+		Type: raftpb.MsgSnap.Enum(), From: new(uint64(leader5)), To: new(uint64(s.m.cfg.Self.NodeID)), Term: new(term),
 		Snapshot: raftSnapshot(&snapshot.Snapshot{Meta: meta}),
 	})
 	must(s.t, err)
@@ -67,6 +73,51 @@ func TestOvertakingImageIsUsed(t *testing.T) {
 	if applied, _ := s.m.Indexes(); applied != came.Index || s.restored != came.Index || s.writer.Log.FirstIndex() != came.Index+1 {
 		t.Errorf("applied %d, machine restored to %d, log from %d; the image in the store is at %d",
 			applied, s.restored, s.writer.Log.FirstIndex(), came.Index)
+	}
+}
+
+// Two snapshots can arrive before the next Drive. The member must keep the one that raft installs, which is the lower
+// one if the higher one comes from a deposed leader.
+func TestSecondSnapshotReplacesFirstOnlyIfRaftTakesIt(t *testing.T) {
+	for _, tc := range []struct {
+		name        string
+		applierBusy bool
+		secondTerm  uint64 // the first snapshot is sent in term 10
+		want        uint64
+	}{
+		{"deposed leader", false, 9, 100},
+		{"next leader", false, 11, 200},
+		{"next leader, busy applier", true, 11, 200},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			s := newStill(t, 1<<20)
+			s.m.Propose([]byte("x"))
+			s.m.Drive()
+			s.write()
+			s.m.Drive()
+			if !tc.applierBusy {
+				s.rest()
+			}
+			var released []uint64
+			receive := func(index, term uint64) {
+				draft, err := s.m.disk.Snapshots.Draft()
+				must(t, err)
+				snap, err := draft.Commit(s.meta(index))
+				must(t, err)
+				peer, message := s.offeredInTerm(snap.Meta, term)
+				release := s.m.disk.Snapshots.Acquire(snap)
+				s.m.SnapshotReceived(peer, snap, func() { released = append(released, index); release() }, message)
+			}
+			receive(100, 10)
+			receive(200, tc.secondTerm)
+			if pending := s.m.rep.SnapshotPending(); pending != tc.applierBusy {
+				t.Fatalf("a snapshot waits for the applier: %v", pending)
+			}
+			s.rest()
+			if s.restored != tc.want || len(released) != 1 || released[0] == tc.want {
+				t.Errorf("restored %d and released %v; want %d restored and the other released", s.restored, released, tc.want)
+			}
+		})
 	}
 }
 

@@ -21,6 +21,8 @@ const (
 // recoveryTerm returns the first term of a cluster that is recovered at the given time. known is the highest term
 // in the recovered data.
 func recoveryTerm(known uint64, now time.Time) uint64 {
+	// A term never goes back, so an absurd clock must not be used: later recoveries could no longer be ordered by
+	// time.
 	if now.Unix() < 0 || now.After(time.UnixMicro(maxClockTerm)) {
 		return known + unseenTerms
 	}
@@ -40,8 +42,8 @@ func (m *Member) restoredTerm() uint64 {
 	return recoveryTerm(m.state.Restored.Term, m.cfg.Started)
 }
 
-// foundingTerm returns the term in which a restored founder begins. proposed is the term in the genesis record.
-// The founder prefers that term, because with a higher one it would depose the first leader.
+// foundingTerm returns the first term of this node in a cluster that is founded from a backup. proposed is the term
+// in the genesis record. The node prefers that term, because with a higher one it would depose the first leader.
 func (m *Member) foundingTerm(proposed uint64) uint64 {
 	if own := m.restoredTerm(); proposed <= m.state.Restored.Term || proposed+termSkew < own {
 		return own // the proposer runs an earlier release, or its clock is behind

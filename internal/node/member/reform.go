@@ -14,10 +14,9 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// Reform records an operator's decision to continue the cluster with this member
-// alone. It is saved in the State while the node is stopped, and then appended to the
-// log. If the log entry is missing after a crash, it is written when the data
-// directory is next opened.
+// Reform records an operator's decision to continue the cluster with this member alone. It is saved in the member's
+// [State] while the node is stopped, and then appended to the log. If the log entry is missing after a crash, it is
+// written when the data directory is next opened.
 type Reform struct {
 	Only  cluster.Member `json:"only"`
 	Index uint64         `json:"index"` // of that entry
@@ -29,15 +28,15 @@ type Reform struct {
 
 // Recovered describes the data directory of a stopped member.
 type Recovered struct {
-	State    State
-	Image    uint64 // index of the newest snapshot; 0 if there is none
-	Term     uint64 // highest term that the member knows
-	First    uint64 // first index of the log
-	Last     uint64 // last index of the log
-	LastTerm uint64 // term of the last entry
-	Commit   uint64 // highest index known to be committed; later entries may be committed too
-	Replayed replica.Replayed
-	Doubt    raftlog.Doubt
+	State         State
+	SnapshotIndex uint64 // index of the newest snapshot; 0 if there is none
+	Term          uint64 // highest term that the member knows
+	First         uint64 // first index of the log
+	Last          uint64 // last index of the log
+	LastTerm      uint64 // term of the last entry
+	Commit        uint64 // highest index known to be committed; later entries may be committed too
+	Replayed      replica.Replayed
+	Doubt         raftlog.Doubt
 }
 
 // Reformed reports whether the cluster was re-formed with this member as its only voter, and the member has written
@@ -51,15 +50,15 @@ func (r *Recovered) Reformed() bool {
 // Recover reads the data directory of a stopped member. As at startup, it first
 // completes any snapshot installation or [Reform] that a crash has interrupted. If the log is
 // read-only, it does so only in memory.
-func Recover(self wire.Identity, log *raftlog.Log, images *snapshot.Store, docs StateStore) (Recovered, error) {
+func Recover(self wire.Identity, log *raftlog.Log, store *snapshot.Store, docs StateStore) (Recovered, error) {
 	var r Recovered
 	if _, err := docs.LoadState(&r.State); err != nil {
 		return r, err
 	}
-	img := images.Newest()
-	if img != nil {
-		r.Image = img.Index
-		if err := fitLog(log, img); err != nil {
+	snap := store.Newest()
+	if snap != nil {
+		r.SnapshotIndex = snap.Index
+		if err := fitLog(log, snap); err != nil {
 			return r, err
 		}
 		if err := finishReform(log, r.State.Reform); err != nil {
@@ -69,15 +68,15 @@ func Recover(self wire.Identity, log *raftlog.Log, images *snapshot.Store, docs 
 	hs := log.HardState()
 	r.Doubt = log.Doubt()
 	r.First, r.Last, r.Term, r.Commit = log.FirstIndex(), log.LastIndex(), hs.GetTerm(), hs.GetCommit()
-	if img == nil {
+	if snap == nil {
 		return r, nil
 	}
 	var err error
 	if r.LastTerm, err = log.Term(r.Last); err != nil {
 		return r, fmt.Errorf("term of index %d: %w", r.Last, err)
 	}
-	r.Term, r.Commit = max(r.Term, r.LastTerm), max(r.Commit, r.Image)
-	if r.Replayed, err = replica.Replay(self.Member(0), log, raftSnapshot(img)); err != nil {
+	r.Term, r.Commit = max(r.Term, r.LastTerm), max(r.Commit, r.SnapshotIndex)
+	if r.Replayed, err = replica.Replay(self.Member(0), log, raftSnapshot(snap)); err != nil {
 		return r, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	return r, nil
@@ -100,6 +99,7 @@ func (r *Recovered) DecideReform(self cluster.NodeID, now time.Time, docs StateS
 		return errors.New("this member is missing from the membership in its own log")
 	}
 	next := r.State
+	// The generation must exceed every one that this disk has heard of, so that the members of those are refused.
 	next.Generation = max(m.Generation, r.State.Generation, r.State.Newer) + 1
 	// A rolled-back disk is safe to use again: the new generation excludes all members that may hold
 	// votes or entries that this disk has lost.
@@ -110,7 +110,11 @@ func (r *Recovered) DecideReform(self cluster.NodeID, now time.Time, docs StateS
 		known = max(known, r.State.Restored.Term)
 	}
 	term := recoveryTerm(known, now)
+	// The entry follows the whole log, not the commit index. The lost majority may have committed the later entries,
+	// and acknowledged them to clients.
 	next.Reform = &Reform{Only: only, Index: r.Last + 1, Term: term, Generation: next.Generation, Unknown: r.Last - r.Commit}
+	// The state is saved before the log entry. In the other order, a crash could leave a member that has the entry,
+	// but shows the old generation to its peers until it has applied the entry.
 	if err := docs.SaveState(next); err != nil {
 		return err
 	}
@@ -124,6 +128,7 @@ func finishReform(log *raftlog.Log, r *Reform) error {
 	if r == nil || log.LastIndex() >= r.Index {
 		return nil
 	}
+	// The operator has decided on a log that reached r.Index-1. A shorter one has lost entries since.
 	if last := log.LastIndex(); last+1 != r.Index {
 		return fmt.Errorf("%w: the cluster was re-formed at index %d, but the log ends at %d; restore the directory, "+
 			"or re-form the cluster around another member", ErrCorrupt, r.Index, last)

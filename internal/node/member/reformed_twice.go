@@ -43,10 +43,13 @@ func (m *Member) checkReform() bool {
 			m.sendReformProbe(p)
 		}
 	}
+	// A sole voter needs nobody to win, so only withholding ticks keeps two re-formed members from both taking
+	// writes.
 	return !slices.ContainsFunc(m.reformProbes, func(p *reformProbe) bool { return p.inFlight || p.conflict != nil })
 }
 
-// reformProbeFor returns the entry for addr, and adds it if necessary.
+// reformProbeFor returns the state of the check whether the cluster was also re-formed at addr. It adds one if
+// necessary.
 func (m *Member) reformProbeFor(addr string) (p *reformProbe, added bool) {
 	if i := slices.IndexFunc(m.reformProbes, func(p *reformProbe) bool { return p.addr == addr }); i >= 0 {
 		return m.reformProbes[i], false
@@ -56,7 +59,8 @@ func (m *Member) reformProbeFor(addr string) (p *reformProbe, added bool) {
 	return p, true
 }
 
-// sendReformProbe probes an address. [Member.Refused] records a conflict.
+// sendReformProbe asks the node at p.addr whether the cluster was also re-formed there. If so, that node refuses the
+// connection, and [Member.Refused] records the conflict.
 func (m *Member) sendReformProbe(p *reformProbe) {
 	p.inFlight = true
 	m.call(p.addr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout, func(_ wire.Response, _ wire.Hello, err error) {

@@ -41,8 +41,8 @@ func BackupID(snap *snapshot.Snapshot, source string) (string, error) {
 	return hex.EncodeToString(sum[:12]), nil
 }
 
-// loadRestored takes a restored node out of its provisional cluster if the node has peers to
-// ask. It changes only the state in memory.
+// loadRestored makes a node that was restored from a backup found its cluster together with its peers, if it has any,
+// instead of running as the only member. It changes only the state in memory.
 func (m *Member) loadRestored() error {
 	if err := m.recognizeEarlierRestore(); err != nil || m.state.Restored == nil {
 		return err
@@ -53,6 +53,9 @@ func (m *Member) loadRestored() error {
 			m.cfg.Mode, m.cfg.Seeds = formation.Static, seeds
 		}
 	}
+	// Without this step, each node that was restored from the backup would elect itself in a cluster of its own. The
+	// step is not repeated once founding has started, because Begun is then saved as false. So a restart doesn't erase
+	// a promise that the node has made to other founders.
 	if m.state.Begun && m.cfg.Mode != formation.Single {
 		m.state.Durable, m.state.Begun = formation.Durable{Backup: m.state.Backup}, false
 	}
@@ -77,9 +80,9 @@ func (s *State) DropsBackup() bool {
 	return s.Backup != "" && s.Stage == wire.InCluster && !s.Founded && !s.Begun
 }
 
-// recognizeEarlierRestore sets State.Restored if an earlier release has restored the
-// directory and the node has not run since. No other sole founder has data before its first
-// election.
+// recognizeEarlierRestore sets State.Restored if an earlier release has restored the directory from a backup, and the
+// node has not run since. Such a node is the only founder of its cluster and has data, but has held no election yet.
+// Only a restore leads to that state.
 func (m *Member) recognizeEarlierRestore() (err error) {
 	s := &m.state
 	if s.Backup != "" || !s.Founded || s.Reform != nil || m.disk.Log.HardState().GetTerm() != GenesisTerm {
@@ -94,7 +97,8 @@ func (m *Member) recognizeEarlierRestore() (err error) {
 	return err
 }
 
-// provisionalGenesis returns [Restored.Genesis], or nil if the node was not restored.
+// provisionalGenesis returns the genesis record of the one-member cluster that a restore has written, or nil if the
+// node was not restored.
 func (s *State) provisionalGenesis() []byte {
 	if s.Restored == nil {
 		return nil
@@ -132,6 +136,7 @@ func (m *Member) recordFounders() error {
 		return err
 	}
 	snap := m.disk.Snapshots.Newest()
+	// The genesis record has no features, but the restored data may depend on them.
 	meta.Membership.Features = snap.Membership.Features
 	if err := m.disk.Snapshots.SetMembers(snap, meta.ConfState, meta.Membership); err != nil {
 		return err
@@ -151,6 +156,8 @@ func (m *Member) recordFounders() error {
 func (m *Member) dropRestored() error {
 	m.runtime.Warn("this node takes the current data of the cluster instead of the restored data",
 		errors.New("a cluster that was founded from the same snapshot is already running"))
+	// A backup's index and term say nothing about this node's place in the cluster. With an empty log, the node gets
+	// a snapshot from the leader, and the current membership with it.
 	if err := BeginLog(m.disk.Log, 0, 0, hardState(0, 0)); err != nil {
 		return err
 	}

@@ -32,13 +32,13 @@ type Network interface {
 	Call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done CallDone)
 	// Stream sends a snapshot with its raft message. The error is nil if the receiver has
 	// all of it.
-	Stream(to cluster.NodeID, img *snapshot.Snapshot, m *raftpb.Message, done func(error))
+	Stream(to cluster.NodeID, snap *snapshot.Snapshot, m *raftpb.Message, done func(error))
 }
 
 // CallDone receives the response to a request with the Hello of the node that sent it, or an error.
 type CallDone = func(wire.Response, wire.Hello, error)
 
-// Workers carry out slow work, and wait for timers.
+// Workers runs a member's disk writes, state machine calls and timers outside the event loop.
 type Workers interface {
 	Append(AppendJob) // for the [Writer], in order
 	Apply(ApplyJob)   // for the [Applier], in order

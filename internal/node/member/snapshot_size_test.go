@@ -64,7 +64,7 @@ func TestShrunkMachineGetsAnImage(t *testing.T) {
 	}
 	b.bytes = int(b.now)
 	s.ticks(30 * secondsOfTicks)
-	if got := s.m.snapshots.current.img.Size(); s.shots != 2 || got != b.now {
+	if got := s.m.snapshots.current.snap.Size(); s.shots != 2 || got != b.now {
 		t.Fatalf("%d images, the newest has %d bytes, want %d", s.shots, got, b.now)
 	}
 }

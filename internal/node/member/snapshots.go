@@ -42,15 +42,15 @@ type snapshots struct {
 
 // heldSnapshot is a snapshot that is not deleted until it is released.
 type heldSnapshot struct {
-	img     *snapshot.Snapshot // nil if there is none
+	snap    *snapshot.Snapshot // nil if there is none
 	release func()
 }
 
-func (h *heldSnapshot) set(img *snapshot.Snapshot, release func()) {
+func (h *heldSnapshot) set(snap *snapshot.Snapshot, release func()) {
 	if h.release != nil {
 		h.release()
 	}
-	h.img, h.release = img, release
+	h.snap, h.release = snap, release
 }
 
 // maintainSnapshots runs after each tick. It takes a snapshot when enough entries were
@@ -60,7 +60,7 @@ func (m *Member) maintainSnapshots() {
 	if m.rep == nil {
 		return
 	}
-	if s.received.img != nil && !s.installing && !m.rep.SnapshotPending() {
+	if s.received.snap != nil && !s.installing && !m.rep.SnapshotPending() {
 		// The log has caught up in another way. As long as the snapshot is held, the files
 		// that it shares with the state machine can't be deleted.
 		s.received.set(nil, nil)
@@ -68,7 +68,7 @@ func (m *Member) maintainSnapshots() {
 	}
 	m.checkRetention()
 	switch {
-	case s.current.img == nil:
+	case s.current.snap == nil:
 	case m.overdueBytes() >= 0:
 		m.takeSnapshot()
 	case s.rewrite.after > 0:
@@ -86,19 +86,19 @@ const smallSnapshot = 1 << 20
 // snapshotInterval returns how many bytes are logged between two snapshots.
 func (m *Member) snapshotInterval() int64 {
 	s := &m.snapshots
-	if sharesFiles := s.machineBytes > 0; sharesFiles || s.current.img == nil || s.current.img.Size() <= smallSnapshot {
+	if sharesFiles := s.machineBytes > 0; sharesFiles || s.current.snap == nil || s.current.snap.Size() <= smallSnapshot {
 		return m.cfg.SnapshotLogBytes
 	}
 	// Each snapshot copies the whole state. With a fixed interval, the cost of a command would
 	// grow with the size of the state.
-	return max(m.cfg.SnapshotLogBytes, s.current.img.Size())
+	return max(m.cfg.SnapshotLogBytes, s.current.snap.Size())
 }
 
 // overdueBytes returns how many bytes were logged since the next snapshot became due. The result is
 // negative before that.
 func (m *Member) overdueBytes() int64 {
 	s, interval := &m.snapshots, m.snapshotInterval()
-	if s.current.img == nil || m.disk.Log.FirstIndex() <= s.current.img.Index {
+	if s.current.snap == nil || m.disk.Log.FirstIndex() <= s.current.snap.Index {
 		return s.loggedBytes - interval
 	}
 	// The log begins at the snapshot, so other members may have the same one: it is the first
@@ -116,10 +116,10 @@ func (m *Member) overdueBytes() int64 {
 const (
 	// retryAfter is the minimum time between a failed attempt to take a snapshot and the next one.
 	retryAfter = time.Second
-	// pauseFactor is the ratio of the pause after an attempt to the duration of that attempt, while the state can't
-	// be saved. Such an attempt may cost as much as a snapshot, and block the applier.
+	// pauseFactor is how many times longer than a failed attempt to take a snapshot the member pauses, if the state
+	// machine keeps refusing. Such an attempt may cost as much as a snapshot, and block the applier.
 	pauseFactor = 20
-	// warnInterval is the time between two warnings while attempts keep failing.
+	// warnInterval is the time between two warnings while snapshots keep failing.
 	warnInterval = 5 * time.Minute
 )
 
@@ -131,7 +131,8 @@ func IsUnsavable(err error) bool {
 // SnapshotAttempts returns the number of attempts to take a snapshot that have begun.
 func (m *Member) SnapshotAttempts() uint64 { return m.snapshots.attempts }
 
-// SnapshotFailure returns the number and the error of the last finished attempt. The error is nil if it succeeded.
+// SnapshotFailure returns the number and the error of the last finished attempt to take a snapshot. The error is nil
+// if it succeeded.
 func (m *Member) SnapshotFailure() (attempt uint64, err error) {
 	return m.snapshots.failed, m.snapshots.err
 }
@@ -156,6 +157,7 @@ func (m *Member) takeSnapshot() {
 		}
 	}, func() {
 		if err == nil {
+			// The job goes through the applier's queue, so it runs between two batches, at a known index.
 			m.runtime.Apply(ApplyJob{Checkpoint: true})
 			return
 		}
@@ -184,6 +186,8 @@ func (m *Member) Completed(c Completion) {
 		m.snapshotDone(c.err)
 		return
 	}
+	// Jobs complete in order, so the replica's membership is now the one at c.index. It must be read here, before the
+	// event loop applies further entries.
 	raftMeta, err := m.rep.SnapshotMeta(c.index)
 	md, logged := raftMeta.GetMetadata(), m.snapshots.loggedBytes
 	if overdue := m.overdueBytes(); overdue > 0 {
@@ -195,8 +199,8 @@ func (m *Member) Completed(c Completion) {
 	m.runtime.Later(func() {
 		if writeErr = c.wait(); writeErr != nil || err != nil {
 			c.draft.Abort()
-		} else if taken.img, err = c.draft.Commit(meta); err == nil {
-			taken.release = m.disk.Snapshots.Acquire(taken.img)
+		} else if taken.snap, err = c.draft.Commit(meta); err == nil {
+			taken.release = m.disk.Snapshots.Acquire(taken.snap)
 		}
 	}, func() {
 		switch {
@@ -210,6 +214,8 @@ func (m *Member) Completed(c Completion) {
 			m.snapshotDone(err)
 		default:
 			m.snapshotDone(nil)
+			// Only a snapshot that Commit has verified and synced gets here, so no log is dropped for one that can't
+			// be loaded.
 			m.useSnapshot(taken, raftMeta, logged)
 		}
 	})
@@ -228,6 +234,8 @@ func (m *Member) snapshotDone(err error) {
 	if errors.Is(err, snapshot.ErrDamaged) && !errors.Is(err, statemachine.ErrDamaged) {
 		err = fmt.Errorf("%w: %w", statemachine.ErrDamaged, err) // the files came from the state machine
 	}
+	// After a failed write or sync, nothing is known about what the disk holds. A damaged state machine may give
+	// wrong results. Neither is cured by trying again.
 	if errors.Is(err, snapshot.ErrStorage) || errors.Is(err, statemachine.ErrDamaged) {
 		m.fail(err)
 		return
@@ -237,8 +245,8 @@ func (m *Member) snapshotDone(err error) {
 	}
 }
 
-// scheduleRetry sets the time of the next attempt after a failed one, and logs the failure. previous is the result
-// of the attempt before.
+// scheduleRetry sets the time of the next attempt to take a snapshot after a failed one, and logs the failure.
+// previous is the result of the attempt before.
 func (m *Member) scheduleRetry(previous error) {
 	s := &m.snapshots
 	s.retryAt = m.ticks + m.ticksIn(retryAfter)
@@ -261,22 +269,24 @@ func (m *Member) useSnapshot(taken heldSnapshot, meta *raftpb.Snapshot, logged i
 	s := &m.snapshots
 	s.loggedBytes = max(0, s.loggedBytes-logged)
 	previous := uint64(0)
-	if s.current.img != nil {
-		previous = s.current.img.Index
+	if s.current.snap != nil {
+		previous = s.current.snap.Index
 	}
-	if previous >= taken.img.Index {
+	if previous >= taken.snap.Index {
 		taken.release() // a received one is newer, or nothing was applied since the last
 		return
 	}
 	m.rep.SnapshotTaken(meta)
-	s.current.set(taken.img, taken.release)
+	s.current.set(taken.snap, taken.release)
 	m.prune()
-	if r := &s.rewrite; r.covers(taken.img.Index) && r.log {
-		m.runtime.Append(AppendJob{Compact: taken.img.Index}) // the damaged entries can't be kept for followers
+	if r := &s.rewrite; r.covers(taken.snap.Index) && r.log {
+		m.runtime.Append(AppendJob{Compact: taken.snap.Index}) // the damaged entries can't be kept for followers
 		return
-	} else if r.covers(taken.img.Index) {
+	} else if r.covers(taken.snap.Index) {
 		r.finish()
 	}
+	// Never compact up to the applied index. The state machine isn't synced, so after a crash it may need every entry
+	// above a snapshot.
 	m.compactLog(previous)
 }
 
@@ -292,14 +302,17 @@ func (m *Member) prune() {
 // sendSnapshot sends the current snapshot to the member for which raft wants it, and
 // reports the result to raft.
 func (m *Member) sendSnapshot(x *raftpb.Message) {
-	to, img := cluster.NodeID(x.GetTo()), m.snapshots.current.img
-	if img == nil || img.Index != x.GetSnapshot().GetMetadata().GetIndex() {
+	to, snap := cluster.NodeID(x.GetTo()), m.snapshots.current.snap
+	// A newer snapshot has replaced the one that raft's message describes. Raft asks again after the report.
+	if snap == nil || snap.Index != x.GetSnapshot().GetMetadata().GetIndex() {
 		m.rep.SnapshotSent(to, false)
 		return
 	}
 	m.retention.track(to, m.ticks)
-	release := m.disk.Snapshots.Acquire(img)
-	m.runtime.Stream(to, img, x, func(err error) {
+	// Hold the snapshot so that it isn't pruned during the transfer. Every outcome is reported, because raft sends
+	// this follower no entries until then.
+	release := m.disk.Snapshots.Acquire(snap)
+	m.runtime.Stream(to, snap, x, func(err error) {
 		release()
 		m.rep.SnapshotSent(to, err == nil)
 	})
@@ -331,8 +344,8 @@ func (m *Member) checkSize() {
 		steady := settled && s.machineBytes-size <= steadyBytes
 		s.checkingSize, s.machineBytes = false, size
 		// A second snapshot at the same index is not possible.
-		if applied, _ := m.Indexes(); steady && s.current.img != nil && applied > s.current.img.Index &&
-			s.current.img.Size() > 2*size+snapshotSlack {
+		if applied, _ := m.Indexes(); steady && s.current.snap != nil && applied > s.current.snap.Index &&
+			s.current.snap.Size() > 2*size+snapshotSlack {
 			m.takeSnapshot()
 		}
 	})

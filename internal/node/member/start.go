@@ -17,6 +17,8 @@ import (
 func (m *Member) becomeMember() error {
 	restored := m.state.Restored != nil
 	if m.state.DropsBackup() {
+		// The state machine still holds the backup, but the log is emptied. The leader's snapshot will replace the
+		// state.
 		m.disk.Opened = 0
 	}
 	if err := m.finishRestore(); err != nil {
@@ -25,6 +27,7 @@ func (m *Member) becomeMember() error {
 	if err := m.checkDisk(); err != nil {
 		return err
 	}
+	// Only a founder that has never run gets a first log. Any other would start again as a voter without its entries.
 	if !m.state.Begun && m.state.Founded {
 		if err := m.writeGenesis(); err != nil {
 			return err
@@ -44,19 +47,20 @@ func (m *Member) becomeMember() error {
 // checkDisk returns an error if data is missing. A member that has lost its vote or some of
 // its entries must not take part.
 func (m *Member) checkDisk() error {
-	img := m.disk.Snapshots.Newest()
-	if m.state.Begun && (img == nil || m.disk.Log.LastIndex() == 0) {
+	snap := m.disk.Snapshots.Newest()
+	if m.state.Begun && (snap == nil || m.disk.Log.LastIndex() == 0) {
 		return fmt.Errorf("%w: this node is a member of cluster %s, but its log or snapshot is gone; "+
 			"restore the directory, or remove the member and start it with an empty one", ErrCorrupt, m.state.ClusterID)
 	}
-	if img != nil {
-		if err := m.finishInstall(img); err != nil {
+	if snap != nil {
+		if err := m.finishInstall(snap); err != nil {
 			return err
 		}
 	}
 	if err := finishReform(m.disk.Log, m.state.Reform); err != nil {
 		return err
 	}
+	// Entries are applied only after they are synced to the log, so no crash leaves the state machine ahead of it.
 	if last := m.disk.Log.LastIndex(); m.disk.Opened > last {
 		return fmt.Errorf("%w: the state machine contains entries up to %d, but the log ends at %d, "+
 			"so entries are missing; restore the directory, or remove the member and start it with an empty one",
@@ -67,40 +71,43 @@ func (m *Member) checkDisk() error {
 
 // finishInstall finishes the installation of a received snapshot that a crash has
 // interrupted, or rebuilds an empty state machine. Package repair has verified the snapshot.
-func (m *Member) finishInstall(img *snapshot.Snapshot) error {
-	if err := fitLog(m.disk.Log, img); err != nil {
+func (m *Member) finishInstall(snap *snapshot.Snapshot) error {
+	if err := fitLog(m.disk.Log, snap); err != nil {
 		return err
 	}
-	if err := m.loadSnapshot(img); err != nil {
+	if err := m.loadSnapshot(snap); err != nil {
 		return err
 	}
 	return m.saveBegun()
 }
 
-// loadSnapshot restores the state machine from img if it is behind img. The applier must be idle.
-func (m *Member) loadSnapshot(img *snapshot.Snapshot) error {
-	if m.disk.Opened < img.Index && img.Index > GenesisIndex {
-		if err := m.disk.Machine.Restore(img.Dir(), img.Index); err != nil {
-			return fmt.Errorf("state machine: restore the snapshot at index %d: %w", img.Index, err)
+// loadSnapshot restores the state machine from snap if it is behind snap. The applier must be idle.
+func (m *Member) loadSnapshot(snap *snapshot.Snapshot) error {
+	if m.disk.Opened < snap.Index && snap.Index > GenesisIndex {
+		if err := m.disk.Machine.Restore(snap.Dir(), snap.Index); err != nil {
+			return fmt.Errorf("state machine: restore the snapshot at index %d: %w", snap.Index, err)
 		}
-		m.disk.Opened = img.Index
+		m.disk.Opened = snap.Index
 	}
 	return nil
 }
 
 // fitLog resets the log to begin after the snapshot, if the log ends before the snapshot's
 // index or has another term there.
-func fitLog(log *raftlog.Log, img *snapshot.Snapshot) error {
-	term, err := log.Term(img.Index)
-	if err == nil && term == img.Term || img.Index+1 < log.FirstIndex() {
+func fitLog(log *raftlog.Log, snap *snapshot.Snapshot) error {
+	term, err := log.Term(snap.Index)
+	// A log that has the snapshot's last entry is kept, because its later entries may be acknowledged. So is one that
+	// begins too late: that gap is damage, which a reset would hide.
+	if err == nil && term == snap.Term || snap.Index+1 < log.FirstIndex() {
 		return nil
 	}
-	hs := hardState(img.Term, img.Index)
-	if old := log.HardState(); old.GetTerm() >= img.Term {
-		hs = &raftpb.HardState{Term: old.Term, Vote: old.Vote, Commit: new(max(old.GetCommit(), img.Index))}
+	hs := hardState(snap.Term, snap.Index)
+	// The reset must not lower the term or forget the vote, or this member could vote twice in one term.
+	if old := log.HardState(); old.GetTerm() >= snap.Term {
+		hs = &raftpb.HardState{Term: old.Term, Vote: old.Vote, Commit: new(max(old.GetCommit(), snap.Index))}
 	}
-	if err := BeginLog(log, img.Index, img.Term, hs); err != nil {
-		return fmt.Errorf("begin the log after the snapshot at index %d: %w", img.Index, err)
+	if err := BeginLog(log, snap.Index, snap.Term, hs); err != nil {
+		return fmt.Errorf("begin the log after the snapshot at index %d: %w", snap.Index, err)
 	}
 	return nil
 }
@@ -136,6 +143,7 @@ func (m *Member) writeGenesis() error {
 			return fmt.Errorf("begin the log: %w", err)
 		}
 	}
+	// Begun is saved last. If it came first, a crash would leave a founder that refuses to start without its log.
 	return m.saveBegun()
 }
 
@@ -172,7 +180,7 @@ func GenesisMeta(genesis []byte, id cluster.ClusterID) (snapshot.Meta, error) {
 const bootBits = 40
 
 func (m *Member) startReplica() error {
-	img, release := m.disk.Snapshots.AcquireNewest()
+	snap, release := m.disk.Snapshots.AcquireNewest()
 	var admitted cluster.Member
 	if m.state.Hint != nil {
 		admitted, _ = m.state.Hint.Member(m.cfg.Self.NodeID)
@@ -197,17 +205,20 @@ func (m *Member) startReplica() error {
 		Tick:            cluster.Duration(m.cfg.Heartbeat),
 		MaxPendingBytes: m.cfg.MaxPendingBytes,
 		Logger:          m.cfg.Logger,
-	}, m.disk.Log, raftSnapshot(img))
+		IsWrong:         m.cfg.IsWrong,
+	}, m.disk.Log, raftSnapshot(snap))
 	if err != nil {
 		release()
 		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
+	// The replica learns of a log that may lack entries, or differs from the others, before its first tick or
+	// message, so a restart offers no moment in which this member votes as if its log were sound.
 	rep.SetDoubt(replica.Doubt(m.disk.Log.Doubt()))
 	m.rep = rep
 	if len(m.state.Diverged) > 0 {
 		rep.Halt()
 	}
-	m.snapshots.current.set(img, release)
+	m.snapshots.current.set(snap, release)
 	applied, committed := rep.Indexes()
 	m.snapshots.loggedBytes = m.disk.Log.BytesAfter(applied)
 	m.runtime.Progress(applied, committed)
@@ -217,12 +228,12 @@ func (m *Member) startReplica() error {
 }
 
 // raftSnapshot returns the metadata of a snapshot in raft's form, or nil for nil.
-func raftSnapshot(img *snapshot.Snapshot) *raftpb.Snapshot {
-	if img == nil {
+func raftSnapshot(snap *snapshot.Snapshot) *raftpb.Snapshot {
+	if snap == nil {
 		return nil
 	}
 	return &raftpb.Snapshot{
-		Data:     replica.EncodeMembership(img.Membership),
-		Metadata: &raftpb.SnapshotMetadata{Index: new(img.Index), Term: new(img.Term), ConfState: img.ConfState},
+		Data:     replica.EncodeMembership(snap.Membership),
+		Metadata: &raftpb.SnapshotMetadata{Index: new(snap.Index), Term: new(snap.Term), ConfState: snap.ConfState},
 	}
 }

@@ -54,8 +54,8 @@ type State struct {
 	// RestoreSeeds are the seeds with which a restored cluster was founded. The empty nodes
 	// among them belong to that cluster, but have to join it. Earlier releases ignore the field.
 	RestoreSeeds []string `json:"restore_seeds,omitempty"`
-	// Hint is the membership at the time when the node was added to its cluster. It is used
-	// until the node has applied its own addition.
+	// Hint is the cluster's membership at the time when the node was added to its cluster. It is used until the node
+	// has applied its own addition.
 	Hint *cluster.Membership `json:"hint,omitempty"`
 	// RolledBack explains why the cluster doesn't trust this disk any more, or is "". See
 	// ErrRolledBack.
@@ -101,11 +101,11 @@ func (m *Member) load() error {
 	return m.loadPin()
 }
 
-// store saves the state. The member uses the new state only after it is durable, so that it never
-// tells a peer something that a crash could take back.
+// store saves the node's state file. The member uses the new state only after it is durable, so that it never tells a
+// peer something that a crash could take back.
 func (m *Member) store(next State) error {
 	if m.cfg.Features.Has(wire.FeatureToken) && m.state.TokenOnly() && next.isMember() && !next.Features.Has(wire.FeatureToken) {
-		// The node has founded or joined its cluster with the token, so it must never start without a token again.
+		// The node has founded or joined its cluster with a cluster token, so it must never start without one again.
 		next.Features = append(slices.Clip(next.Features), wire.FeatureToken)
 	}
 	if m.cfg.ConfiguredCluster != "" && next.Stage == wire.InCluster && (!m.state.Begun || m.state.Restored != nil) {
@@ -118,7 +118,7 @@ func (m *Member) store(next State) error {
 	return nil
 }
 
-// save is like store, but ends the member and returns false if the state can't be saved.
+// save durably replaces the node's state file. If that fails, it stops the member and returns false.
 func (m *Member) save(next State) bool {
 	err := m.store(next)
 	if err != nil {
@@ -147,8 +147,8 @@ func (m *Member) generation(all *cluster.Membership) (uint64, cluster.NodeID) {
 	return max(m.state.Generation, all.Generation), all.ReformedBy
 }
 
-// peersDoc is the document that SavePeers saves: the last known process start of each
-// member, and the terms of the committed entries, which the log forgets when it is compacted.
+// peersDoc is the content of the file "peers": the last known process start of each member, and the terms of the
+// committed entries, which the log forgets when it is compacted.
 type peersDoc struct {
 	Met map[cluster.NodeID]wire.Run `json:"met"`
 	Log wire.LogSummary             `json:"log,omitzero"` // earlier releases ignore it

@@ -19,7 +19,7 @@ func NewIdle(cfg Config, runtime Runtime) *Member {
 	return m
 }
 
-// StoppedView returns the View with which a member that does not run greets and checks its peers.
+// StoppedView returns the View with which a member that does not run builds its Hello and checks those of its peers.
 func StoppedView(cfg Config, state State) *View { return (&Member{cfg: cfg, state: state}).newView() }
 
 // JoiningView returns the View of a new node that may join only the given cluster.
@@ -42,6 +42,7 @@ func JoinedState(all *cluster.Membership) State {
 // SaveJoined saves the state of a node that was just added, and the leader's record of each
 // member's latest process start.
 func SaveJoined(docs StateStore, state State, met map[cluster.NodeID]wire.Run) error {
+	// The state makes the node a member, so it comes last: no member runs without knowing its peers' starts.
 	if err := docs.SavePeers(peersDoc{Met: met}); err != nil {
 		return err
 	}
@@ -58,7 +59,8 @@ func KnownPeers(name string, state *State, disk Disk) (addrs []string, alone boo
 			addrs = append(addrs, m.PeerAddr)
 		}
 	}
-	// The damaged part may have added members. They will connect to this node.
+	// The unreadable part of the disk may have added members, which the peers file would list. If that file is
+	// unreadable too, the node must not assume that it is alone.
 	var doc peersDoc
 	_, err := disk.State.LoadPeers(&doc)
 	alone = len(addrs) == 0 && err == nil
@@ -70,14 +72,14 @@ func KnownPeers(name string, state *State, disk Disk) (addrs []string, alone boo
 
 // LastMembership returns the newest membership that can be read from a disk, which may be damaged.
 func LastMembership(state *State, disk Disk) cluster.Membership {
-	img := disk.Snapshots.Newest()
-	if img != nil && disk.Log != nil && len(img.Membership.Members) > 0 {
-		if r, err := replica.Replay(img.Membership.Members[0], disk.Log, raftSnapshot(img)); err == nil {
+	snap := disk.Snapshots.Newest()
+	if snap != nil && disk.Log != nil && len(snap.Membership.Members) > 0 {
+		if r, err := replica.Replay(snap.Membership.Members[0], disk.Log, raftSnapshot(snap)); err == nil {
 			return r.Membership
 		}
 	}
-	if img != nil {
-		return img.Membership
+	if snap != nil {
+		return snap.Membership
 	}
 	if state.Hint != nil {
 		return *state.Hint

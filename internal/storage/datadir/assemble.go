@@ -67,6 +67,7 @@ func assemble(fs fsys.FS, path string, opt Options, fill func(*Dir) error) error
 	if err := fs.MkdirAll(within, 0o700); err != nil {
 		return fmt.Errorf("create a subdirectory in the data directory: %w", err)
 	}
+	// The subdirectory marks the data directory as incomplete, so it must be durable before any file is moved up.
 	if err := fsys.SyncDir(fs, path); err != nil {
 		return err
 	}
@@ -96,6 +97,7 @@ func moveUp(fs fsys.FS, path string) error {
 			return fmt.Errorf("assemble data directory: %w", err)
 		}
 	}
+	// Without this sync, a power failure could keep the rename of the identity file and lose an earlier one.
 	if err := fsys.SyncDir(fs, path); err != nil {
 		return err
 	}
@@ -139,6 +141,8 @@ func removeAssembled(fs fsys.FS, path string) error {
 			return fmt.Errorf("clear data directory: %w", err)
 		}
 	}
+	// The staging subdirectory marks the other files as incomplete. If it were removed first, a crash could leave files
+	// that the next Assemble takes for those of a real node.
 	if err := fsys.SyncDir(fs, path); err != nil {
 		return err
 	}

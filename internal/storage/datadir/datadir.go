@@ -122,15 +122,18 @@ func (d *Dir) load(opt Options) error {
 	if err != nil {
 		return err
 	}
-	var r record
+	var r identityRecord
 	switch {
 	case ours:
 		r, err = load(d.fs, d.path, opt.Name)
 	case opt.Offline:
 		err = fmt.Errorf("%s is %w: it has no files of a node", d.path, ErrForeign)
 	default:
-		r, err = newRecord(Identity{Name: opt.Name}), fsys.SyncAncestors(d.fs, d.path)
+		// If a crash lost the path to the directory, a node that has promised or voted would come back as a new one.
+		r, err = newIdentityRecord(Identity{Name: opt.Name}), fsys.SyncAncestors(d.fs, d.path)
 	}
+	// The incremented start counter must be durable before the node sends anything. Otherwise the next start could get
+	// the same count: peers would take the disk for an old copy, and request IDs would be used twice.
 	if err == nil && !opt.Offline {
 		if err = r.addBoot(opt.Rand); err == nil {
 			err = r.store(d.fs, d.path)
@@ -149,10 +152,10 @@ func (d *Dir) load(opt Options) error {
 	return fsys.SyncDir(d.fs, d.path)
 }
 
-// Identity returns the identity. It does not change while the Dir is open.
+// Identity returns the identity of the node that owns the directory. It does not change while the Dir is open.
 func (d *Dir) Identity() Identity { return d.id }
 
-// Created returns the time at which the identity was created, in whole seconds. It is zero if unknown.
+// Created returns the time at which the node's identity was created, in whole seconds. It is zero if unknown.
 func (d *Dir) Created() time.Time { return d.created }
 
 // FS returns the file system of the directory.
@@ -174,7 +177,7 @@ func (d *Dir) MachinePath() string { return filepath.Join(d.path, machineDir) }
 // was saved. Possible errors are [ErrDamaged], [ErrFailed] and [ErrClosed].
 func (d *Dir) LoadState(v any) (bool, error) { return d.loadDocument(stateFile, v) }
 
-// SaveState replaces the state by v, encoded as JSON. It is durable on return. If that
+// SaveState replaces the content of the node's state file by v, encoded as JSON. It is durable on return. If that
 // fails, this and all later calls return [ErrFailed], and the node must stop.
 func (d *Dir) SaveState(v any) error { return d.saveDocument(stateFile, d.room, v) }
 
@@ -182,24 +185,25 @@ func (d *Dir) SaveState(v any) error { return d.saveDocument(stateFile, d.room, 
 // it returns an error at once instead of waiting for space.
 func (d *Dir) SaveFinalState(v any) error { return d.saveDocument(stateFile, nil, v) }
 
-// LoadPeers is like LoadState, for the value that SavePeers stored.
+// LoadPeers decodes the file "peers" into v. Its results are those of [Dir.LoadState].
 func (d *Dir) LoadPeers(v any) (bool, error) { return d.loadDocument(peersFile, v) }
 
 // SavePeers is like SaveState, but writes the peers file. It may run concurrently with
 // SaveState.
 func (d *Dir) SavePeers(v any) error { return d.saveDocument(peersFile, d.room, v) }
 
-// LoadKeyring is like LoadState, for the value that SaveKeyring stored.
+// LoadKeyring decodes the file with the cluster's secrets into v. Its results are those of [Dir.LoadState].
 func (d *Dir) LoadKeyring(v any) (bool, error) { return d.loadDocument(keyringFile, v) }
 
-// SaveKeyring is like SaveState, but writes the file with the secrets of a cluster that has a token.
+// SaveKeyring is like SaveState, but writes the file with the secrets of a cluster that is protected by a cluster
+// token.
 func (d *Dir) SaveKeyring(v any) error { return d.saveDocument(keyringFile, d.room, v) }
 
 // ClearKeyring replaces the file of SaveKeyring by one without secrets. It doesn't wait for space on
 // a full disk.
 func (d *Dir) ClearKeyring() error { return d.saveDocument(keyringFile, nil, struct{}{}) }
 
-// LoadHashes is like LoadState, for the value that SaveHashes stored.
+// LoadHashes decodes the file with hashes of the state machine into v. Its results are those of [Dir.LoadState].
 func (d *Dir) LoadHashes(v any) (bool, error) { return d.loadDocument(hashesFile, v) }
 
 // SaveHashes durably replaces the file with hashes of the state machine. A node works without that file, so
@@ -244,6 +248,8 @@ func (d *Dir) saveDocument(name string, room *diskio.Room, v any) error {
 		fs = fsys.Private(fs)
 	}
 	if err := replace(fs, room, d.path, name, b); err != nil {
+		// Either version may be on disk now, and a later sync could succeed without storing it. So the failure is
+		// final.
 		err = fmt.Errorf("%w: store %s: %w", ErrFailed, name, err)
 		d.mu.Lock()
 		defer d.mu.Unlock()

@@ -414,7 +414,7 @@ func FuzzIdentity(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var was record
+		var was identityRecord
 		readable := json.Unmarshal(body, &was) == nil
 		d, err := Open(path, Options{FS: fs})
 		if err != nil {

@@ -27,18 +27,22 @@ type Identity struct {
 // keptBoots is the maximum length of Identity.Boots.
 const keptBoots = 16
 
-// record is the content of the identity file.
-type record struct {
+// identityRecord is the content of the identity file.
+type identityRecord struct {
 	Identity
 	Created string `json:"created"` // RFC 3339, UTC
 }
 
-// newRecord returns the content of an identity file that is created now.
-func newRecord(id Identity) record { return record{id, time.Now().UTC().Format(time.RFC3339)} }
+// newIdentityRecord returns the content of an identity file that is created now.
+func newIdentityRecord(id Identity) identityRecord {
+	return identityRecord{id, time.Now().UTC().Format(time.RFC3339)}
+}
 
 // addBoot records a start of the node: it increments the start counter r.Epoch, and adds
 // a new random ID to r.Boots. At the first start, it also draws r.Incarnation.
-func (r *record) addBoot(random io.Reader) error {
+func (r *identityRecord) addBoot(random io.Reader) error {
+	// The ID is random, not derived from the name or the address. A wiped disk must not get its old ID back, because
+	// it has forgotten its votes.
 	for r.Incarnation.IsZero() {
 		if _, err := io.ReadFull(random, r.Incarnation[:]); err != nil {
 			return fmt.Errorf("generate the node's identity: %w", err)
@@ -53,31 +57,31 @@ func (r *record) addBoot(random io.Reader) error {
 	return nil
 }
 
-// load reads the identity. It returns an error if the stored node name conflicts with
-// name.
-func load(fs fsys.FS, path, name string) (record, error) {
+// load reads the identity file. It returns an error if the stored node name conflicts with name.
+func load(fs fsys.FS, path, name string) (identityRecord, error) {
 	file := filepath.Join(path, identityFile)
 	b, err := readAll(fs, file)
 	if err != nil {
-		return record{}, fmt.Errorf("read identity: %w", err)
+		return identityRecord{}, fmt.Errorf("read identity: %w", err)
 	}
-	var r record
+	var r identityRecord
 	if err := decode(file, b, &r); err != nil {
-		return record{}, err
+		return identityRecord{}, err
 	}
 	if r.Incarnation.IsZero() || r.Epoch == 0 || r.Epoch == math.MaxUint64 {
-		return record{}, damaged(file, "the ID of the directory or its count of starts is invalid")
+		return identityRecord{}, damaged(file, "the ID of the directory or its count of starts is invalid")
 	}
 	if name != "" && r.Name != "" && r.Name != name {
-		return record{}, fmt.Errorf("%s is the %w: it belongs to %q (member %s), not to %q; start %q with a directory of its own, "+
-			"or this one under the name %q", path, ErrOtherNode, r.Name, r.Incarnation.NodeID(), name, name, r.Name)
+		return identityRecord{}, fmt.Errorf("%s is the %w: it belongs to %q (member %s), not to %q; "+
+			"start %q with a directory of its own, or this one under the name %q",
+			path, ErrOtherNode, r.Name, r.Incarnation.NodeID(), name, name, r.Name)
 	}
 	r.Name = cmp.Or(r.Name, name)
 	return r, nil
 }
 
-// store writes the identity, which is durable on return.
-func (r record) store(fs fsys.FS, path string) error {
+// store writes the identity file, which is durable on return.
+func (r identityRecord) store(fs fsys.FS, path string) error {
 	b, err := encode(r)
 	if err != nil {
 		return fmt.Errorf("encode identity: %w", err)

@@ -42,6 +42,8 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 	switch {
 	case err != nil:
 		return false, fmt.Errorf("list data directory: %w", err)
+	// Check for an interrupted Retire before looking for the identity file. Retire may have moved the log away and left
+	// the identity file, and no node must start on such a directory.
 	case isStaging(fs, filepath.Join(path, retiringDir)):
 		return false, interrupted(path, "moved the node's files away")
 	case slices.Contains(names, identityFile):
@@ -49,6 +51,7 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 	case isStaging(fs, filepath.Join(path, assemblyDir)):
 		return false, interrupted(path, "created it")
 	}
+	// A new identity would inherit the state, the log and the vote of the old one.
 	for _, name := range ownFiles {
 		if slices.Contains(names, name) {
 			return false, damaged(filepath.Join(path, identityFile),

@@ -66,6 +66,7 @@ func (p *PinFile) LoadPin(v any) (bool, error) {
 	if errors.Is(err, ErrDamaged) {
 		reason = "was changed, or was not written by muster"
 	}
+	// A damaged pin file must not count as a missing one, which would let the node found another cluster.
 	return false, fmt.Errorf("%w %s: the pin file %s, so this node can't tell which cluster it belonged to; "+
 		"restore the file, or delete it if that cluster is gone for good",
 		ErrDamaged, p.path, reason)

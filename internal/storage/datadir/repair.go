@@ -92,10 +92,10 @@ func (d *Dir) Verify(p Part) error {
 
 // SaveIdentity durably replaces the identity file. The result of [Dir.Identity] does not change.
 func (d *Dir) SaveIdentity(id Identity) error {
-	return d.saveDocument(identityFile, d.room, newRecord(id))
+	return d.saveDocument(identityFile, d.room, newIdentityRecord(id))
 }
 
-// LoadRepairs is like LoadState, for the value that SaveRepairs stored.
+// LoadRepairs decodes the file that records damage and repairs into v. Its results are those of [Dir.LoadState].
 func (d *Dir) LoadRepairs(v any) (bool, error) { return d.loadDocument(repairsFile, v) }
 
 // SaveRepairs is like SaveState, but writes the file that records damage and repairs.
@@ -110,8 +110,8 @@ func (d *Dir) AsidePath() string { return filepath.Join(d.path, asideDir) }
 // StagingPath returns the directory in which a replacement for all snapshots is prepared.
 func (d *Dir) StagingPath() string { return filepath.Join(d.path, stagingDir) }
 
-// SetAside durably moves a part into AsidePath, if the part exists. If AsidePath already has
-// that part, the earlier one is kept, because the later one stems from an interrupted repair.
+// SetAside durably moves a damaged file or subdirectory into the folder "damaged", if it exists. If that folder
+// already has one of the same name, the earlier one is kept, because the later one stems from an interrupted repair.
 func (d *Dir) SetAside(p Part) error {
 	from, to := filepath.Join(d.path, string(p)), filepath.Join(d.AsidePath(), string(p))
 	trash := filepath.Join(d.AsidePath(), "trash") // a rename removes a whole directory atomically
@@ -121,6 +121,8 @@ func (d *Dir) SetAside(p Part) error {
 	if _, err := d.fs.Stat(to); !errors.Is(err, os.ErrNotExist) {
 		to = trash
 	}
+	// The target directory must be durable before the rename. Otherwise a crash could lose it, and with it what may
+	// be the last copy of some data.
 	for _, step := range []func() error{
 		func() error { return d.fs.MkdirAll(d.AsidePath(), 0o700) },
 		func() error { return d.fs.RemoveAll(trash) },

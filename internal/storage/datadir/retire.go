@@ -75,6 +75,7 @@ func retire(fs fsys.FS, path, name string) error {
 			return err
 		}
 	}
+	// The rename below lets nodes start here again. No file of the old node may return after that.
 	if err := errors.Join(fsys.SyncDir(fs, staging), fsys.SyncDir(fs, path)); err != nil {
 		return err
 	}

@@ -89,6 +89,7 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	}
 	held.Lock()
 	defer held.Unlock()
+	// Check before opening the file: closing a second descriptor would release the lock that this process holds.
 	if held.paths[path] {
 		return nil, fmt.Errorf("%w by this process", ErrLocked)
 	}

@@ -17,6 +17,7 @@ func (l *Log) Append(bs []Batch) error {
 	if err := l.failure(); err != nil {
 		return err
 	}
+	// Check before writing. A record that doesn't fit the log would be durable, and make every later Open fail.
 	size, sync, err := l.check(bs)
 	if err != nil {
 		return err
@@ -44,10 +45,15 @@ func (l *Log) Append(bs []Batch) error {
 	if size > 0 {
 		l.publish(bs)
 		reset := slices.ContainsFunc(bs, func(b Batch) bool { return b.Reset != nil })
+		// The old segments may go only if the reset is synced. Otherwise a crash would leave a log that still needs
+		// them.
 		if reset && l.w.synced == l.w.off {
 			_ = l.removeBefore(l.x.firstNeeded(l.w.seg.number)) // the next Open removes what is left
 		}
 	}
+	// Update the summary file, which has a second copy of the term and the vote, after the log is synced, so that it
+	// never describes a log record that a crash can lose. Update it before returning, so that a vote is stored twice
+	// before it is sent.
 	if sync {
 		return l.updateSummary(false)
 	}

@@ -50,7 +50,7 @@ var (
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// header is the header of a record.
+// header is the header of a record in a log segment.
 type header struct {
 	sum     uint32 // checksum of the payload
 	length  uint32 // size of the payload, a multiple of 8
@@ -77,6 +77,8 @@ func parseHeader(b []byte, segment uint32, offset int64) (header, bool) {
 		sum: le.Uint32(b[4:]), length: le.Uint32(b[8:]), segment: le.Uint32(b[12:]),
 		seq: le.Uint64(b[16:]), offset: int64(le.Uint64(b[24:])), synced: int64(le.Uint64(b[32:])),
 	}
+	// A header must state its own position. Otherwise a user's value that contains a copy of a log could pass for
+	// one.
 	ok := h.segment == segment && h.offset == offset && h.length%8 == 0 && h.synced >= 0 && h.synced <= offset &&
 		le.Uint32(b) == checksum(b[4:recordHead])
 	return h, ok
@@ -84,11 +86,10 @@ func parseHeader(b []byte, segment uint32, offset int64) (header, bool) {
 
 func appendFileHeader(buf []byte) []byte { return le.AppendUint32(append(buf, magic...), version) }
 
-// beginRecord appends space for the header of a record. The caller appends the payload.
+// beginRecord appends space for the header of a log record. The caller appends the payload.
 func beginRecord(buf []byte) []byte { return append(buf, make([]byte, recordHead)...) }
 
-// sealRecord adds the padding to the record that starts at buf[at:], and writes
-// its header.
+// sealRecord adds the padding to the log record that starts at buf[at:], and writes its header.
 func sealRecord(buf []byte, at int, h header) []byte {
 	for (len(buf)-at)%8 != 0 {
 		buf = append(buf, 0)
@@ -158,8 +159,8 @@ func appendBegin(buf []byte, b begin) []byte {
 	return le.AppendUint64(buf, b.last)
 }
 
-// parseItem reads the item at the start of b and returns its size. For padding,
-// the kind is 0 and the size is that of b.
+// parseItem reads the item of a log record at the start of b and returns its size. For padding, the kind is 0 and the
+// size is that of b.
 func parseItem(b []byte) (it item, size int, err error) {
 	it.kind = b[0]
 	if it.kind == 0 {
@@ -168,6 +169,7 @@ func parseItem(b []byte) (it item, size int, err error) {
 		}
 		return it, len(b), err
 	}
+	// An unknown item can't be skipped: it may remove or replace entries.
 	if int(it.kind) >= len(itemSizes) {
 		return it, 0, fmt.Errorf("unknown item %d, written by a newer version", it.kind)
 	}
@@ -194,7 +196,7 @@ func parseItem(b []byte) (it item, size int, err error) {
 	return it, size, err
 }
 
-// eachItem calls f for every item of a payload, in order, without the padding.
+// eachItem calls f for every item of a log record's payload, in order, without the padding.
 func eachItem(payload []byte, f func(item) error) error {
 	for at := 0; at < len(payload); {
 		it, size, err := parseItem(payload[at:])

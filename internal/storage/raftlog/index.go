@@ -62,6 +62,8 @@ func (x *index) put(i uint64, p location) error {
 	if i <= x.start() || i > x.last()+1 {
 		return fmt.Errorf("entry %d is out of range for a log with the indexes (%d, %d]", i, x.start(), x.last())
 	}
+	// Raft overwrites a conflicting entry together with all that follow it. The files keep them, so replay drops them
+	// here.
 	x.truncate(i - 1)
 	x.locs = append(x.locs, p)
 	return nil
@@ -111,6 +113,8 @@ func (x *index) begin(b begin) error {
 	if b.last < x.last() {
 		x.truncate(b.last)
 	}
+	// The segment says that earlier entries exist, but none of the segments read so far holds them. That is damage,
+	// unless a later log record shows that these entries were compacted.
 	if b.last > x.last() {
 		x.mark, x.locs, x.missing = Mark{Index: b.last}, x.locs[:0], &b.mark
 	}

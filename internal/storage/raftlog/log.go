@@ -106,6 +106,8 @@ type Log struct {
 	pending []location // of the entries in buf
 	summary summaryFile
 
+	meanRecord int // moving average of the sizes of records
+
 	mu       sync.RWMutex // never held during I/O
 	x        index
 	cache    cache
@@ -192,6 +194,8 @@ func (l *Log) Close() error {
 	if errors.Is(err, ErrClosed) {
 		return nil
 	}
+	// A clean close appends a log record which states that all earlier bytes are durable. Don't write it after a failed
+	// sync, because some of those bytes may be lost.
 	if err == nil && !l.opt.ReadOnly {
 		err = l.writeLastMark()
 	}

@@ -144,7 +144,7 @@ func TestOneWriteOneSync(t *testing.T) {
 		ops = nil
 		size := l.w.seg.size.Load()
 		must(t, l.Append([]Batch{
-			{Entries: run(3*i+1, 1, 3, 30_000), Sync: true}, {HardState: hard(1, 1, i)}, {Sync: true},
+			{Entries: run(3*i+1, 1, 3, 10_000), Sync: true}, {HardState: hard(1, 1, i)}, {Sync: true},
 		}))
 		want := "write, sync data"
 		if l.w.off > size { // zeros extend the file

@@ -86,6 +86,8 @@ func (l *Log) planRead(lo, hi, maxSize uint64) (diskRead, []*raftpb.Entry, error
 		return diskRead{}, nil, ErrClosed
 	}
 	at := lo - l.x.mark.Index - 1
+	// The read runs without the lock. Copy the locations, which an append may overwrite, and hold the segments, which
+	// a compaction may close.
 	r := diskRead{first: lo, locs: slices.Clone(l.x.locs[at : at+cached-lo])}
 	for _, s := range l.segments {
 		if s.number >= r.locs[0].segment && s.number <= r.locs[len(r.locs)-1].segment {
@@ -161,6 +163,8 @@ func (r *diskRead) readChunk(at, n int, out []*raftpb.Entry) error {
 	}
 	for i, p := range r.locs[at : at+n] {
 		index := r.first + uint64(at+i)
+		// Verify at each read. The file may have been damaged since Open, and a follower would store the wrong bytes
+		// under a new, valid checksum.
 		e, err := parseEntry(buf[p.off-first.off : p.end()-first.off])
 		if err != nil {
 			return s.corrupt(p.off, "entry %d: %s", index, err)

@@ -59,6 +59,8 @@ func (l *Log) recover() error {
 	if err := l.recoverDoubt(&s); err != nil {
 		return err
 	}
+	// Let the caller reject the log now, while its segments are unchanged. continueAfter discards an incomplete end of
+	// the log, and with it the evidence that entries were lost.
 	if l.opt.Accept != nil {
 		if err := l.opt.Accept(l.x.last()); err != nil {
 			return err
@@ -84,6 +86,7 @@ func (l *Log) listSegments() ([]uint32, error) {
 		switch {
 		case incomplete && l.opt.ReadOnly:
 		case ok && incomplete:
+			// A segment is used only after its rename, so nothing in this file was acknowledged from it.
 			if err := l.removeFile(name); err != nil {
 				return nil, err
 			}
@@ -121,6 +124,8 @@ func (l *Log) openChain(numbers []uint32) ([]link, error) {
 			return nil, seg.corrupt(seg.size.Load(), "the next segment expects this one to have %d bytes", limit)
 		}
 		chain = append(chain, k)
+		// Follow the links, not the file names. A deleted segment may reappear after a crash, with entries that were
+		// replaced.
 		n, limit = k.begin.prev, k.begin.prevLen
 		if _, found := slices.BinarySearch(numbers, n); !found {
 			slices.Reverse(chain)
@@ -202,12 +207,16 @@ func (l *Log) replay(k link, window []byte) (scanner, error) {
 // checkEnd returns an error if records are missing after the place where the
 // scanner stopped.
 func (k link) checkEnd(s *scanner) error {
+	// This segment was synced up to the limit before the next one was created, so no crash explains a bad record.
 	if k.limit >= 0 {
 		if s.off != k.limit {
 			return k.seg.corrupt(s.off, "bad record before the segment's end at byte %d", k.limit)
 		}
 		return nil
 	}
+	// A valid log record after the bad one doesn't prove corruption, because unsynced writes reach the disk in any
+	// order. But each record's header says how far the file was synced. If that includes the bad record, the bad record
+	// was durable, and may have been acknowledged.
 	mark, err := s.findSyncMark()
 	if err != nil {
 		return err
@@ -276,6 +285,7 @@ func (l *Log) continueAfter(newest link, s scanner, numbers []uint32) error {
 	if err := l.writeSummary(false); err != nil {
 		return err
 	}
+	// The old segments go last, when the new one holds the hard state and the copied entries durably.
 	return l.removeUnneeded(b.prev, numbers)
 }
 

@@ -37,10 +37,10 @@ type slot struct {
 	maybeReplaced bool // by an entry in a later gap
 }
 
-// Condition says how much is left of an entry.
+// Condition says how much of an entry can be read from a damaged log.
 type Condition int
 
-// The conditions of an entry.
+// These values say how much of an entry can be read from a damaged log.
 const (
 	Lost     Condition = iota // nothing is known about the entry
 	DataLost                  // it was a normal entry, in the term of the entry before it
@@ -69,19 +69,19 @@ func (r *Remains) Close() {
 // Doubt returns what earlier starts have dropped from the end of the log; see [Log.Doubt].
 func (r *Remains) Doubt() Doubt { return r.summary.doubt }
 
-// search returns the position of the first slot whose index is at least i, and whether its index is i.
+// search returns the position of the first entry in r.slots whose index is at least i, and whether its index is i.
 func (r *Remains) search(i uint64) (int, bool) {
 	return slices.BinarySearchFunc(r.slots, i, func(s slot, i uint64) int { return cmp.Compare(s.index, i) })
 }
 
-// DropMaybeReplaced counts uncommitted entries as lost if a later leader may have replaced them in a gap. The caller
-// must call it unless the cluster has only one member, whose entries are never replaced.
+// DropMaybeReplaced counts uncommitted entries as lost if a later leader may have replaced them in an unreadable part
+// of the log. The caller must call it unless the cluster has only one member, whose entries are never replaced.
 func (r *Remains) DropMaybeReplaced() {
 	r.slots = slices.DeleteFunc(r.slots, func(s slot) bool { return s.maybeReplaced })
 }
 
-// Reach returns the highest index i for which all entries in (after, i] are in the condition c or a better one. It
-// returns after if the next entry is in a worse condition.
+// Reach returns the highest index i for which all entries in (after, i] are at least as readable as c says. It
+// returns after if the next entry is not.
 func (r *Remains) Reach(after uint64, c Condition) uint64 {
 	at, _ := r.search(after + 1)
 	for ; at < len(r.slots) && r.slots[at].index == after+1 && r.slots[at].condition >= c; at++ {

@@ -31,15 +31,15 @@ func (r *Remains) read() error {
 			err = r.readSegment(k)
 		}
 	}
-	// The summary has each term and vote, unless an earlier release has run since it was written.
+	// The summary file has each term and vote, unless an earlier release has run since it was written.
 	if r.Hard = r.summary.restoreVote(r.Hard); r.summary.term >= max(r.Hard.GetTerm(), r.Term(r.Last), 1) {
 		r.StaleHard = false
 	}
 	return err
 }
 
-// openChain is like [Log.openChain]. Where the chain is broken, it continues with the segment that has the
-// next lower number, whose limit is then unknown.
+// openChain opens the segments of a damaged log, and returns them oldest first. If a segment's link to its
+// predecessor is lost, it continues with the next lower number; the length of that segment is then unknown.
 func (r *Remains) openChain(numbers []uint32) (chain []link, err error) {
 	var next begin // of the segment after this one; zero if it is damaged
 	for _, n := range slices.Backward(numbers) {
@@ -107,6 +107,8 @@ func (r *Remains) readSegment(k link) error {
 		if end < s.limit || k.limit >= 0 || k.seg.number == r.Segment {
 			r.Damage = cmp.Or(r.Damage, k.seg.corrupt(s.off, "the record is damaged or missing"))
 		}
+		// Bytes that can't be identified may have held entries or a vote. Assume both, until a later record settles
+		// it.
 		if whole := r.readDamaged(&s, end); !whole || end == s.limit && end != k.limit {
 			r.OpenEnd, r.StaleHard = true, true
 		}
@@ -210,6 +212,7 @@ func (r *Remains) readDamaged(s *scanner, end int64) (whole bool) {
 		case err != nil || !bytes.Equal(b[1:8], zeros[:7]) || it.kind != itemHard && it.kind != itemCompact:
 			return false
 		case it.kind == itemHard:
+			// A hard state has no checksum of its own, so it may be the damaged part.
 			r.StaleHard = true
 		}
 		at += size
@@ -217,12 +220,13 @@ func (r *Remains) readDamaged(s *scanner, end int64) (whole bool) {
 	return true
 }
 
-// conditionOf returns the condition of the encoded entry after r.Last, whose checksum doesn't match.
+// conditionOf returns how much can be trusted of b, the encoded entry after r.Last, whose checksum doesn't match.
 func (r *Remains) conditionOf(b []byte) Condition {
 	// An entry without data normally begins a term, so its term may be what was damaged.
 	if raftpb.EntryType(b[1]) != raftpb.EntryNormal || le.Uint64(b[8:]) != r.Term(r.Last) || len(b) == entryHead {
 		return Lost
 	}
+	// DataLost tells the caller that the entry didn't change the voters, so rule out a configuration change.
 	b = bytes.Clone(b)
 	b[1] = byte(raftpb.EntryConfChangeV2)
 	if _, err := parseEntry(b); err == nil { // the type is what was damaged
@@ -244,7 +248,7 @@ func (r *Remains) truncate(last, term uint64) {
 		at, _ := r.search(last + 1)
 		r.slots = r.slots[:at]
 	}
-	// The entries that were lost in a gap can have replaced earlier ones only if the leader has changed.
+	// The entries in an unreadable part of the log can have replaced earlier ones only if the leader has changed.
 	if n := len(r.slots); r.OpenEnd && n > 0 && r.slots[n-1].term != term {
 		for i := n - 1; i >= 0 && r.slots[i].index > r.Hard.GetCommit(); i-- {
 			r.slots[i].maybeReplaced = true

@@ -23,12 +23,15 @@ func (r *Remains) Rewrite(number uint32, mark Mark, last uint64, hard *raftpb.Ha
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrFailed, err)
 	}
+	// The sequence numbers continue above the summary file's, or the next Open would conclude that records are
+	// missing.
 	h := header{segment: number, seq: r.summary.seq + 1, offset: fileHeader}
 	write := func(b []byte) error {
 		_, err := f.Write(b)
 		return err
 	}
 	writeRecord := func(record []byte) error {
+		// This is not true yet, but it is by the time the file gets its name.
 		h.synced = h.offset
 		record = sealRecord(record, 0, h)
 		h.seq, h.offset = h.seq+1, h.offset+int64(len(record))

@@ -66,6 +66,10 @@ func (s *segment) corrupt(off int64, format string, args ...any) error {
 // one append for too long.
 const aheadBytes = 1 << 20
 
+// largeRecord is the mean size of records from which no zeros are written ahead. Writing each byte twice then costs
+// more than storing the file's size with each sync.
+const largeRecord = 32 << 10
+
 // zeros is never modified, so it takes no physical memory.
 var zeros [aheadBytes]byte
 
@@ -85,6 +89,7 @@ type writer struct {
 // it reaches the end of the file. An error makes the log fail.
 func (l *Log) writeRecord() error {
 	w := &l.w
+	// The header states what was synced before this write. Recovery tells damage from a torn write by that offset.
 	l.buf = sealRecord(l.buf, 0, header{segment: w.seg.number, seq: w.seq, offset: w.off, synced: w.synced})
 	// A write that failed on a full disk can be repeated, because it was never
 	// synced: the next write replaces whatever part of it reached the file.
@@ -93,6 +98,7 @@ func (l *Log) writeRecord() error {
 		return err
 	})
 	end := w.off + int64(len(l.buf))
+	l.meanRecord += (len(l.buf) - l.meanRecord) / 8
 	if err == nil && end > w.seg.size.Load() {
 		err = l.writeZeros(end)
 	}
@@ -106,10 +112,14 @@ func (l *Log) writeRecord() error {
 	return nil
 }
 
-// writeZeros extends the current segment, which ends at the given offset, with zeros. It
+// writeZeros extends the current segment, which ends at the given offset, with zeros, unless records are large. It
 // is not an error if the disk has no space for them.
 func (l *Log) writeZeros(end int64) error {
-	n, err := l.w.seg.file.WriteAt(zeros[:min(aheadBytes, max(0, l.opt.SegmentBytes-end))], end)
+	if l.meanRecord >= largeRecord {
+		l.w.seg.size.Store(end)
+		return nil
+	}
+	n, err := fsys.WriteZeros(l.w.seg.file, zeros[:min(aheadBytes, max(0, l.opt.SegmentBytes-end))], end)
 	size := end + int64(n)
 	if diskio.IsFull(err) {
 		if info, err := l.w.seg.file.Stat(); err == nil {
@@ -133,6 +143,7 @@ func (l *Log) sync() error {
 		return nil
 	}
 	start := time.Now()
+	// Never sync again after an error. Linux may have marked the pages as clean, and would then report success.
 	if err := l.w.seg.file.SyncData(); err != nil {
 		return l.fail(err)
 	}
@@ -162,6 +173,7 @@ func (l *Log) writeLastMark() error {
 
 // rotate starts a new segment. An error makes the log fail.
 func (l *Log) rotate() error {
+	// The new segment states this one's length, and recovery takes anything less for damage. So sync first.
 	if err := l.sync(); err != nil {
 		return err
 	}
@@ -177,6 +189,7 @@ func (l *Log) rotate() error {
 // which are copied into the segment.
 func (l *Log) startSegment(number uint32, seq uint64, b begin, entries []*raftpb.Entry) error {
 	l.buf = appendBegin(beginRecord(appendFileHeader(l.buf[:0])), b)
+	// Each segment repeats the hard state, so that deleting older ones never loses the term or the vote.
 	if l.x.hard != nil {
 		l.buf = appendHardState(l.buf, l.x.hard)
 	}
@@ -225,6 +238,7 @@ func (l *Log) createFile(path string, content []byte) (f fsys.File, err error) {
 	if err == nil {
 		err = l.opt.Room.Retry(func() error { return fs.Rename(tmp, path) })
 	}
+	// Records are acknowledged after a sync of the file alone. Without a durable name, a crash could lose them all.
 	if err == nil {
 		err = fsys.SyncDir(fs, l.dir)
 	}

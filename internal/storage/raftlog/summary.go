@@ -21,7 +21,8 @@ const (
 	summaryStride  = 4096 // distance between the two copies, so that they share no sector
 )
 
-// summary holds the facts that must outlive damage at the end of the newest segment.
+// summary is the content of the log's summary file: the facts that must outlive damage at the end of the newest
+// segment.
 type summary struct {
 	seq        uint64 // sequence number of a record that was synced; later records may be synced too
 	term, vote uint64 // of the hard state
@@ -41,7 +42,7 @@ func (s summary) encode(b []byte, count uint64) {
 	le.PutUint32(b, checksum(b[4:]))
 }
 
-// decodeSummary decodes one copy. The count is 0 if the copy is invalid.
+// decodeSummary decodes one of the two copies in the summary file. The count is 0 if the copy is invalid.
 func decodeSummary(b []byte) (s summary, count uint64) {
 	if le.Uint32(b) != checksum(b[4:]) || le.Uint32(b[4:]) != summaryVersion {
 		return summary{}, 0
@@ -56,6 +57,8 @@ func decodeSummary(b []byte) (s summary, count uint64) {
 
 // restoreVote returns hard with the term and the vote of s, if hard is older.
 func (s summary) restoreVote(hard *raftpb.HardState) *raftpb.HardState {
+	// A term never goes back, and a vote within a term never changes. The summary file may be the older of the two,
+	// because earlier releases don't write it.
 	if s.term > hard.GetTerm() || s.term == hard.GetTerm() && s.vote != 0 && hard.GetVote() == 0 {
 		return &raftpb.HardState{Term: new(s.term), Vote: new(s.vote), Commit: new(hard.GetCommit())}
 	}
@@ -124,8 +127,8 @@ func (l *Log) updateSummary(sync bool) error {
 	return nil
 }
 
-// writeSummary records that all records are synced. It syncs the summary if sync is set, or if the term,
-// the vote or the doubt has changed. So an ordinary append costs no second sync.
+// writeSummary notes in the summary file that all log records are synced. It syncs that file if sync is set, or if
+// the term, the vote or [Log.Doubt] has changed. So an ordinary append costs no second sync.
 func (l *Log) writeSummary(sync bool) error {
 	l.endDoubtIfCovered()
 	f := &l.summary

@@ -23,6 +23,7 @@ type tail struct {
 // examineTail examines the bytes after the last valid record, at which s has stopped.
 func (s *scanner) examineTail() (tail, error) {
 	end, err := s.endOfData()
+	// Nothing is written after the record of a clean Close, so bytes after it were never acknowledged.
 	if err != nil || end == s.off || s.closed {
 		return tail{empty: true}, err
 	}
@@ -57,7 +58,9 @@ func (s *scanner) examineTail() (tail, error) {
 	if checksum(payload.b) != h.sum && !payload.correct(h.sum) {
 		return tail{damaged: damaged}, nil
 	}
-	// The correction is wrong with a small probability, so it only sets the limit of the doubt.
+	// Changing one byte until the checksum matches can, with a small probability, yield the wrong content. So the
+	// entries of a log record that was corrected in this way are not used. They only show how far the log can have
+	// reached.
 	last, ok := lastEntry(payload.b)
 	return tail{damaged: true, known: ok && end <= start+int64(h.length), last: last}, nil
 }
@@ -116,8 +119,8 @@ func (p span) hasDamagedEntry() bool {
 	return false
 }
 
-// correctHeader looks for a change of one byte that makes p begin with a valid header. It returns that
-// header and the index of the byte, or -1.
+// correctHeader looks for a change of one byte that makes p begin with a valid header of a log record. It returns
+// that header and the index of the byte, or -1.
 func correctHeader(p span, segment uint32) (header, int) {
 	b := slices.Clone(p.b)
 	for at := range recordHead {

@@ -29,6 +29,7 @@ func (l *Log) liveSegments() []*segment {
 
 // verifySegment opens the file again by its name, as the next Open of the log would.
 func (l *Log) verifySegment(live *segment, pace func(n int) error) error {
+	// Read the end first. Records before it are completely written, so a concurrent append doesn't look like damage.
 	end := live.end.Load()
 	seg, err := l.openSegment(live.number)
 	if diskio.IsLost(err) {
@@ -71,7 +72,8 @@ func (l *Log) Rotate() error {
 // A crash during a write leaves such an end, and so does damage to the last records.
 func (l *Log) Torn() bool { return l.torn }
 
-// torn reports whether the zeros after the last valid record are missing.
+// torn reports whether the segment lacks the zeros that normally follow its last valid record. Segments are filled with
+// zeros ahead of their records.
 func (s *scanner) torn() bool {
 	if s.limit-s.off < recordHead {
 		return true

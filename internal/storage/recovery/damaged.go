@@ -34,7 +34,7 @@ func openDamaged(path string, opt Options, cause error) (*stopped, error) {
 	return p, nil
 }
 
-// readRemains is like read, for a damaged directory.
+// readRemains fills p with what can be read of a damaged data directory.
 func (p *stopped) readRemains() error {
 	r, err := salvage.Read(p.dir)
 	if err != nil {
@@ -45,24 +45,26 @@ func (p *stopped) readRemains() error {
 	if self, ok := r.Self(); ok && id.Incarnation.IsZero() {
 		id.Incarnation, id.Name = self.Incarnation, self.Name
 	}
+	// The entry that re-forms the cluster must follow the last entry that this member had. If that index is unknown,
+	// the state machine may already be beyond it.
 	if id.Incarnation.IsZero() || r.OpenEnd || !r.Exact || r.State.Stage == "" {
 		return fmt.Errorf("%w; take another member's directory, or %s", p.cause, salvage.Advice(p.dir.Path()))
 	}
 	p.self = wire.Identity{Incarnation: id.Incarnation, NodeID: id.Incarnation.NodeID(), Name: id.Name}
 	hard := r.HardState()
 	p.held = member.Recovered{
-		State: r.State, Image: member.GenesisIndex,
+		State: r.State, SnapshotIndex: member.GenesisIndex,
 		Term: hard.GetTerm(), Commit: hard.GetCommit(), Last: r.Last, LastTerm: r.LastTerm(),
 		Replayed: replica.Replayed{Membership: r.Membership, Joint: r.Joint},
 		Doubt:    r.Log.Doubt(),
 	}
 	h := &p.held
 	if len(r.Snapshots) > 0 {
-		h.Image = r.Snapshots[0].Index
+		h.SnapshotIndex = r.Snapshots[0].Index
 	}
-	h.First = cmp.Or(r.Log.NextIntact(0), h.Image+1)
+	h.First = cmp.Or(r.Log.NextIntact(0), h.SnapshotIndex+1)
 	p.damage, p.stateErr = firstLine(p.cause), r.StateErr
-	if lost := r.Log.Reach(h.Image, raftlog.Intact) + 1; lost <= r.Last {
+	if lost := r.Log.Reach(h.SnapshotIndex, raftlog.Intact) + 1; lost <= r.Last {
 		p.damage += fmt.Sprintf("; entry %d is in neither the log nor the snapshot, "+
 			"so the member needs an intact state machine that has applied it", lost)
 	}
@@ -82,12 +84,12 @@ func firstLine(err error) string {
 // reformDamaged stores the decision to re-form the cluster in a damaged directory.
 func (p *stopped) reformDamaged(now time.Time) error {
 	if p.stateErr != nil {
-		journal, err := damage.Open(p.dir)
+		repairs, err := damage.Open(p.dir)
 		if err == nil {
-			err = journal.Found(datadir.PartState, p.stateErr)
+			err = repairs.Found(datadir.PartState, p.stateErr)
 		}
 		if err == nil {
-			err = journal.SetAside(datadir.PartState)
+			err = repairs.SetAside(datadir.PartState)
 		}
 		if err != nil {
 			return err

@@ -162,22 +162,21 @@ func (p *stopped) read() error {
 		}
 	}
 	p.held, err = member.Recover(p.self, p.log, snapshots, p.dir)
-	if err == nil && p.held.State.Begun && p.held.Image == 0 {
+	if err == nil && p.held.State.Begun && p.held.SnapshotIndex == 0 {
 		return fmt.Errorf("%w: the snapshot in %s is gone", member.ErrCorrupt, p.dir.SnapshotPath())
 	}
 	return err
 }
 
-// checkLogComplete returns an error if the end of the log is known to be lost. The remaining
-// segments would look like a complete log. It returns the last index of the log if
-// the record of a clean stop has it, and otherwise 0.
+// checkLogComplete returns an error if the end of the log is known to be lost. The remaining segments would look like
+// a complete log. It returns the last index of the log at the last clean shutdown if that is known, and otherwise 0.
 func (p *stopped) checkLogComplete() (last uint64, err error) {
-	journal, err := damage.Open(p.dir)
+	repairs, err := damage.Open(p.dir)
 	if err != nil {
 		return 0, err
 	}
 	newest, err := raftlog.NewestSegment(p.dir.FS(), p.dir.LogPath())
-	r := journal.Record()
+	r := repairs.Record()
 	if err == nil && (newest < r.Segment || r.Repair.LogIncomplete) {
 		return 0, member.ErrLogIncomplete
 	}
@@ -214,7 +213,7 @@ func (p *stopped) report() Report {
 		Dir: p.dir.Path(), Name: p.self.Name, ID: p.self.NodeID, Incarnation: p.self.Incarnation, Epoch: id.Epoch,
 		Cluster: all.Cluster, ClusterID: h.State.ClusterID, Generation: max(all.Generation, h.State.Generation),
 		Stage: string(cmp.Or(h.State.Stage, wire.Blank)), Restored: h.State.Restored != nil,
-		Term: h.Term, LastTerm: h.LastTerm, LastIndex: h.Last, First: h.First, Committed: h.Commit, Snapshot: h.Image,
+		Term: h.Term, LastTerm: h.LastTerm, LastIndex: h.Last, First: h.First, Committed: h.Commit, Snapshot: h.SnapshotIndex,
 		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint, Damage: p.damage,
 		LogInDoubt: h.Doubt != raftlog.Doubt{},
 	}
@@ -254,7 +253,7 @@ func (p *stopped) unfit(r *Report) string {
 		return fmt.Sprintf("it was removed from the cluster at index %d: take another member's", h.State.Tombstone)
 	case h.State.Stage != wire.InCluster:
 		return "it was never a member of a cluster, so there is nothing to keep: start it anew"
-	case h.Image == 0:
+	case h.SnapshotIndex == 0:
 		return "it holds no snapshot and no log, so it knows nothing of what the cluster held: take another member's"
 	case h.Replayed.Removed != nil || r.Role() == 0:
 		return "its log holds its own removal: take another member's"
@@ -281,10 +280,14 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 		return Outcome{Report: r}, fmt.Errorf("%w: it belongs to cluster %q, not %q; check the path of the directory",
 			ErrUnfit, r.Cluster, name)
 	}
+	// The log is opened for writing only after all checks. That drops a torn record, and a refusal must change
+	// nothing.
 	p.writable = true
 	if err := p.reread(); err != nil {
 		return Outcome{Report: r}, err
 	}
+	// A repeated call must not begin another generation. The member would then outrank a second survivor that was
+	// re-formed by mistake, instead of reporting the conflict.
 	out := Outcome{Before: p.held.Reformed() && r.Outdated == "", LostEnd: r.LogInDoubt}
 	if !out.Before {
 		if err := p.reform(opt.Now); err != nil {

@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// RestoreOptions configures [Restore].
-type RestoreOptions struct {
+// Founder describes the node whose data directory [Restore] creates, and its new cluster.
+type Founder struct {
 	FS      fsys.FS  // nil: fsys.OS
 	Name    string   // of the member; it must be started with the same name
 	Cluster string   // name of the new cluster
@@ -49,11 +49,13 @@ type Restored struct {
 //
 // dir must be empty or missing. No node starts on it before Restore has returned, and it is
 // durable then. The errors are those of package datadir and of write.
-func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint64, err error)) (Restored, error) {
+func Restore(dir string, opt Founder, write func(dir string) (index uint64, err error)) (Restored, error) {
 	out := Restored{Dir: dir, Name: opt.Name, Cluster: opt.Cluster}
 	err := datadir.Assemble(dir, datadir.Options{FS: opt.FS, Name: opt.Name}, func(d *datadir.Dir) error {
 		inc := d.Identity().Incarnation
 		self := wire.Identity{Incarnation: inc, NodeID: inc.NodeID(), Name: opt.Name}
+		// Each restore gets a new cluster ID, so no member of the original cluster takes the restored log for its
+		// own.
 		nonce := make([]byte, 16)
 		_, _ = rand.Read(nonce) // never fails
 		raw := wire.Genesis{Protocol: wire.GenesisProtocol, Cluster: opt.Cluster, Founders: []wire.Identity{self}, Nonce: nonce}.Encode()
@@ -78,11 +80,11 @@ func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint6
 	return out, err
 }
 
-// RestoreFrom is like [Restore] for a backup that [snapshot.Snapshot.WriteBackup] has written. It
+// RestoreFrom is like [Restore] for a snapshot file that [snapshot.Snapshot.Save] has written. It
 // takes the required features from the backup, and the name of the cluster too if opt has none.
 // It also returns [snapshot.ErrBadBackup] and the errors of r.
-func RestoreFrom(dir string, opt RestoreOptions, r io.Reader) (Restored, error) {
-	b, err := snapshot.ReadBackup(r)
+func RestoreFrom(dir string, opt Founder, r io.Reader) (Restored, error) {
+	b, err := snapshot.ReadSaved(r)
 	if err != nil {
 		return Restored{}, err
 	}

@@ -27,7 +27,7 @@ func imageOf(fs fsys.FS, content string) func(string) (uint64, error) {
 	}
 }
 
-var restoreOpt = RestoreOptions{Name: "n1", Cluster: "c"}
+var restoreOpt = Founder{Name: "n1", Cluster: "c"}
 
 // restored looks whether the directory is a member's that has the image.
 func restored(t *testing.T, fs *crashfs.FS) Report {

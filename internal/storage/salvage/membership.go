@@ -38,6 +38,7 @@ func (r *Remains) baseFor(index uint64) (base snapshot.Meta, ok bool) {
 // changed the membership. The result is then for the last index before that entry, or zero.
 func (r *Remains) MetaAt(index uint64) (meta snapshot.Meta, exact bool, err error) {
 	base, ok := r.baseFor(index)
+	// Stop before the first entry whose type is unknown. It may have changed the voters.
 	last := min(index, r.Log.Reach(base.Index, raftlog.DataLost))
 	if !ok || last == base.Index {
 		return base, ok && last == index, nil
@@ -51,7 +52,7 @@ func (r *Remains) MetaAt(index uint64) (meta snapshot.Meta, exact bool, err erro
 	return meta, err == nil && last == index, err
 }
 
-// replayAll sets Membership, Joint and Exact.
+// replayAll computes the membership at the end of the readable log, and sets r.Membership, r.Joint and r.Exact.
 func (r *Remains) replayAll() error {
 	meta, exact, err := r.MetaAt(r.Last)
 	r.Membership, r.Joint, r.Exact = meta.Membership, len(meta.ConfState.GetVotersOutgoing()) > 0, exact

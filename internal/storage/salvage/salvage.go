@@ -13,19 +13,19 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strings"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // Remains is what can be read of a data directory.
@@ -41,7 +41,8 @@ type Remains struct {
 	// it may have had more.
 	Last    uint64
 	OpenEnd bool
-	// LostEnd is set if the end of the log is lost, even if the record of the last stop says what was there.
+	// LostEnd is set if the last entries of the log are lost. It is set even if their last index is known, because it
+	// was saved at a clean shutdown.
 	LostEnd bool
 
 	// Membership is the newest one that can be read. If Exact is set, it is the one at Last.
@@ -61,11 +62,11 @@ type Remains struct {
 
 // Read reads the directory. The caller must close the result.
 func Read(dir *datadir.Dir) (*Remains, error) {
-	journal, err := damage.Open(dir)
+	repairs, err := damage.Open(dir)
 	if err != nil {
 		return nil, err
 	}
-	r := &Remains{dir: dir, record: journal.Record()}
+	r := &Remains{dir: dir, record: repairs.Record()}
 	if r.StateErr = dir.Verify(datadir.PartState); r.StateErr == nil {
 		_, r.StateErr = dir.LoadState(&r.State)
 	}
@@ -96,17 +97,13 @@ func IsDamage(err error) bool {
 		errors.Is(err, member.ErrCorrupt)
 }
 
-var plainWord = regexp.MustCompile(`^[\w./:@+-]+$`)
-
 // Advice says how to save what is intact in the data directory at path.
 func Advice(path string) string {
-	if !plainWord.MatchString(path) {
-		path = "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
-	}
-	return fmt.Sprintf("run `muster snapshot save saved.db --data-dir %s`, which saves what is intact and lists what is missing", path)
+	return wording.Sprintf("run `muster snapshot save saved.db --data-dir %s`, which saves what is intact and lists what is missing",
+		shell.Quote(path))
 }
 
-// findEnd sets Last, OpenEnd and LostEnd.
+// findEnd works out where the member's log ended, and whether that end is lost. It sets Last, OpenEnd and LostEnd.
 func (r *Remains) findEnd() {
 	log := r.Log
 	r.Last, r.stop = log.Last, r.record.StopAfter(log.Segment)
@@ -126,7 +123,8 @@ func (r *Remains) findEnd() {
 	}
 }
 
-// findMembers sets the fields that follow from the membership.
+// findMembers works out the membership, and whether this member is the only one. It derives a lost state file from
+// that.
 func (r *Remains) findMembers() error {
 	var metErr error
 	if r.met, metErr = member.MetPeers(r.dir); metErr != nil && !IsDamage(metErr) {
@@ -149,6 +147,8 @@ func (r *Remains) findMembers() error {
 			r.Alone = r.Alone && removed
 		}
 	}
+	// Another leader may have overwritten entries in an unreadable part of the log. The membership must not rest on
+	// them.
 	if !r.Alone {
 		r.Log.DropMaybeReplaced()
 		if err := r.replayAll(); err != nil {
@@ -160,6 +160,7 @@ func (r *Remains) findMembers() error {
 	// found its cluster with the others, which only its state recorded.
 	if r.StateErr != nil && r.Exact && r.HardState().GetTerm() > member.GenesisTerm {
 		r.State = member.JoinedState(new(r.Membership.Clone()))
+		// The lost file may have required approval of new nodes, so assume the stricter setting.
 		r.State.Begun, r.State.ApprovalByDefault = true, true
 	}
 	return nil
@@ -181,6 +182,7 @@ func (r *Remains) HardState() *raftpb.HardState {
 		term, vote = r.stop.Term, r.stop.Vote
 	}
 	base, _ := r.baseFor(r.Last)
+	// A vote belongs to its term, and must not be carried into a later one.
 	if newest := max(r.Log.Term(r.Last), base.Term); newest > term {
 		term, vote = newest, 0
 	}

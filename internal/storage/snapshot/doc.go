@@ -45,5 +45,5 @@
 //
 // # Backup
 //
-// [Snapshot.WriteBackup] writes a snapshot to one stream, and [ReadBackup] reads it.
+// [Snapshot.Save] writes a snapshot to one stream, and [ReadSaved] reads it.
 package snapshot

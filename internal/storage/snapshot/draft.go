@@ -41,9 +41,8 @@ func (d *Draft) Abort() {
 	}
 }
 
-// Commit makes the draft the newest snapshot, which is durable on return. If there
-// is already a snapshot of the same index, Commit returns that one. Empty
-// directories are not part of a snapshot.
+// Commit makes the unfinished snapshot the store's newest snapshot, which is durable on return. If there is already a
+// snapshot of the same index, Commit returns that one. Empty directories are not part of a snapshot.
 //
 // Commit reads all files to compute their checksums, except unchanged files that
 // are hard links to a file of the previous snapshot.
@@ -61,6 +60,7 @@ func (d *Draft) Commit(m Meta) (*Snapshot, error) {
 
 func (d *Draft) commit(meta Meta) (*Snapshot, error) {
 	s := d.store
+	// Hold the previous snapshot, because its files and checksums are compared with the new ones below.
 	previous, release := s.AcquireNewest()
 	defer release()
 	if snap, err := s.existing(meta); snap != nil || err != nil {
@@ -87,8 +87,8 @@ func (d *Draft) commit(meta Meta) (*Snapshot, error) {
 	if err := m.check(); err != nil {
 		return nil, err
 	}
-	// The check follows the checksums, so that they are known to describe intact files. It
-	// precedes the publication, after which the previous snapshot and its log are deleted.
+	// The state machine verifies the files after their checksums were computed, so these describe intact files. It
+	// does so before the snapshot becomes visible, after which the previous snapshot and its log are deleted.
 	if err := s.checkFiles(d.Dir(), meta.Index, fresh, FullSpeed); err != nil {
 		return nil, err
 	}
@@ -115,6 +115,7 @@ func (d *Draft) file(name string, previous *Snapshot) (f File, reused bool, err 
 	if linked && old.Size == f.Size && old.Modified == f.Modified && previous.Damage() == nil {
 		return old, true, nil
 	}
+	// The state machine need not sync its files. That happens here, before the rename makes them a snapshot.
 	size, sum, err := disk.checksum(full, maxTotal, true)
 	f.Size, f.CRC32C = size, sum.Sum32()
 	if err == nil && linked && (f.Size != old.Size || f.CRC32C != old.CRC32C) {

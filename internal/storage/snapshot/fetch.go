@@ -16,6 +16,7 @@ func (s *Store) Fetch(ctx context.Context, conn net.Conn, index uint64, progress
 		return fmt.Errorf("ask for a snapshot: %w", err)
 	}
 	snap, _, err := s.Receive(ctx, conn, progress)
+	// An older snapshot would leave a gap before the first entry of the caller's log.
 	if err == nil && snap.Index < index {
 		return fmt.Errorf("%w: its index is %d, want at least %d", ErrInvalid, snap.Index, index)
 	}

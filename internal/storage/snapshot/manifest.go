@@ -142,6 +142,7 @@ func (m *manifest) check() error {
 	var total int64
 	isFile := make(map[string]bool, len(m.Files))
 	for i, f := range m.Files {
+		// The manifest may come from a peer or a backup. A path with ".." could overwrite the node's own files.
 		if err := checkPath(f.Path); err != nil {
 			return err
 		}

@@ -70,6 +70,7 @@ func (s *Store) openPartial(offer manifest) (*partial, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Resume only if the whole manifest is equal. Two members' snapshots of one index may have different files.
 	if s.partial != nil && bytes.Equal(s.partial.encoded, encoded) {
 		return s.partial, nil
 	}
@@ -123,6 +124,8 @@ func (s *Store) keepPartial(cause error) error {
 	if s.partial == nil {
 		return cause
 	}
+	// After a failed sync, the page cache may show bytes that the disk lacks, so even matching checksums prove
+	// nothing.
 	if errors.Is(cause, ErrStorage) || errors.Is(cause, ErrNoSpace) || errors.Is(cause, ErrStale) {
 		return errors.Join(cause, s.removePartial())
 	}
@@ -216,6 +219,7 @@ func (p *partial) finishFile() error {
 	}
 	p.offset = 0
 	p.sum.Reset()
+	// The checksums of the frames cover only the network. This one also finds damage on the sender's disk.
 	if sum != f.CRC32C {
 		return fmt.Errorf("%w: file %q arrived with checksum %08x, not %08x", ErrDamaged, f.Path, sum, f.CRC32C)
 	}

@@ -44,6 +44,7 @@ func (s *Store) Receive(ctx context.Context, conn net.Conn, progress func(snap M
 		}
 		return nil, message, fmt.Errorf("receive snapshot: %w", err)
 	}
+	// Only now is the snapshot verified and durable. The leader then goes on with the entries after it.
 	_ = r.send(packet{Done: true}) // if it is lost, the sender tries again
 	return snap, message, nil
 }

@@ -38,12 +38,16 @@ func (s *Store) SetMembers(snap *Snapshot, conf *raftpb.ConfState, members clust
 	if err != nil {
 		return err
 	}
-	name := filepath.Join(snap.dir, manifestName)
-	if err := s.disk.writeFile(name+".new", b); err != nil {
-		return err
-	}
-	if err := s.disk.rename(name+".new", name); err != nil {
-		return err
+	// Update the manifest's spare copy too, because a repair uses it if the manifest is damaged. If the copy still
+	// listed this node as the only member, the node would elect itself.
+	for _, file := range []string{manifestCopyName, manifestName} {
+		name := filepath.Join(snap.dir, file)
+		if err := s.disk.writeFile(name+".new", b); err != nil {
+			return err
+		}
+		if err := s.disk.rename(name+".new", name); err != nil {
+			return err
+		}
 	}
 	s.mu.Lock()
 	snap.ConfState, snap.Membership = conf, members

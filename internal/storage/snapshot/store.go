@@ -112,6 +112,7 @@ func (s *Store) load() error {
 			}
 		}
 	}
+	// An unreadable snapshot is deleted only if a newer one can be read. Otherwise its files may be the last copy.
 	if s.unreadable == nil { // a newer snapshot has replaced them
 		for _, dir := range unreadable {
 			if err := s.delete(dir); err != nil {
@@ -196,16 +197,17 @@ func (s *Store) delete(dir string) error {
 	if err := s.disk.rename(dir, trash); err != nil {
 		return err
 	}
+	// The rename must be durable before a file is deleted, or a crash could bring the snapshot back with files
+	// missing.
 	if err := s.disk.syncDir(s.dir); err != nil {
 		return err
 	}
 	return s.disk.remove(trash)
 }
 
-// publish turns dir into a snapshot of the store: it writes the manifest and renames dir.
-// The files in dir must already be durable. If the store has a snapshot with the same
-// index, publish returns that snapshot and leaves dir in place. checked says whether all
-// files have passed the Check.
+// publish turns dir into a snapshot of the store: it writes the manifest and renames dir. The files in dir must
+// already be durable. If the store has a snapshot with the same index, publish returns that snapshot and leaves dir
+// in place. checked says whether all files have been verified by the state machine.
 func (s *Store) publish(dir string, m manifest, checked bool) (*Snapshot, error) {
 	b, err := m.encode()
 	if err != nil {
@@ -216,11 +218,14 @@ func (s *Store) publish(dir string, m manifest, checked bool) (*Snapshot, error)
 			return nil, err
 		}
 	}
+	// The manifest's name must be durable before the rename, or a crash could leave a snapshot without one.
 	if err := s.disk.syncDir(dir); err != nil {
 		return nil, err
 	}
 	s.publishing.Lock()
 	defer s.publishing.Unlock()
+	// Check again under the lock: a received snapshot and a local one may finish together, and the list must stay
+	// sorted.
 	if snap, err := s.existing(m.Meta); snap != nil || err != nil {
 		return snap, err
 	}
@@ -229,6 +234,7 @@ func (s *Store) publish(dir string, m manifest, checked bool) (*Snapshot, error)
 	if err := s.disk.rename(dir, snap.dir); err != nil {
 		return nil, err
 	}
+	// Nobody sees the snapshot before its name is durable. The caller goes on to drop the log that it replaces.
 	if err := s.disk.syncDir(s.dir); err != nil {
 		return nil, err
 	}

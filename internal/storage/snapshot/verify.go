@@ -24,7 +24,7 @@ func Until(ctx context.Context) Pace { return func(int) error { return ctx.Err()
 // Only the content of the listed files has to be read.
 type Check func(dir string, index uint64, files []string, pace Pace) error
 
-// checkFiles calls the store's Check, if it has one.
+// checkFiles lets the state machine verify the files of a snapshot, if the store has a [Check].
 func (s *Store) checkFiles(dir string, index uint64, files []File, pace Pace) error {
 	if s.check == nil {
 		return nil
@@ -53,8 +53,8 @@ func (s *Store) Verify(snap *Snapshot, pace Pace) error {
 	return s.CheckOnce(snap, pace)
 }
 
-// CheckOnce applies the store's [Check] to a snapshot, unless the snapshot has passed it since
-// the store was opened. After that, the checksums in the manifest reveal all damage.
+// CheckOnce lets the state machine verify a snapshot, unless it has done so since the store was opened. After that,
+// the checksums in the manifest reveal all damage.
 func (s *Store) CheckOnce(snap *Snapshot, pace Pace) error {
 	if err := snap.Damage(); err != nil || snap.checked.Load() {
 		return err

@@ -5,7 +5,7 @@ import (
 	"sort"
 )
 
-// extent is a range of bytes in a file. Its data is never changed, so files and images can share it.
+// extent is a range of bytes in a file. Its data is never changed, so files and copies of the disk can share it.
 type extent struct {
 	off  int64
 	data []byte

@@ -33,7 +33,7 @@ func (f *FS) Crash(mode Mode, seed uint64) *FS {
 	c.cut = c.rng.Int64N(f.next + 1)
 	img := New()
 	img.root = c.copy(f.root)
-	img.clock, img.capacity = f.clock, f.capacity
+	img.clock, img.timed, img.capacity = f.clock, f.timed, f.capacity
 	return img
 }
 
@@ -45,7 +45,7 @@ func (f *FS) Kill() *FS {
 	defer f.mu.Unlock()
 	img := New()
 	img.root = clone(f.root, map[*node]*node{})
-	img.clock, img.capacity = f.clock, f.capacity
+	img.clock, img.timed, img.capacity = f.clock, f.timed, f.capacity
 	img.next = f.next
 	return img
 }

@@ -99,7 +99,7 @@ func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	if fits := f.fits(n, off); fits < n {
 		n, fault = fits, pathError("write", f.name, syscall.ENOSPC)
 	}
-	f.fs.clock++
+	f.fs.tick()
 	f.node.mod = f.fs.clock
 	if n > 0 {
 		f.node.writeAt(p[:n], off)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
@@ -22,7 +23,8 @@ type FS struct {
 
 	mu    sync.Mutex
 	root  *node
-	clock int64 // logical time, one tick per change
+	clock int64 // modification time of the last change, in nanoseconds
+	timed bool  // see NewTimed
 	next  int64 // of change.id
 	locks map[*node]bool
 	files map[*file]bool // those that are open
@@ -32,9 +34,26 @@ type FS struct {
 
 var _ fsys.FS = (*FS)(nil)
 
-// New returns an empty file system.
+// New returns an empty file system. Its modification times only count the changes, so that a simulation can be
+// repeated.
 func New() *FS {
 	return &FS{root: &node{dir: true, mode: 0o755}, locks: map[*node]bool{}, files: map[*file]bool{}}
+}
+
+// NewTimed returns an empty file system whose modification times follow [time.Now], for code that uses the age of a
+// file.
+func NewTimed() *FS {
+	f := New()
+	f.timed = true
+	return f
+}
+
+// tick sets the modification time for the next change. No two changes get the same time.
+func (f *FS) tick() {
+	f.clock++
+	if f.timed {
+		f.clock = max(f.clock, time.Now().UnixNano())
+	}
 }
 
 func pathError(op, name string, err error) error { return &os.PathError{Op: op, Path: name, Err: err} }
@@ -85,7 +104,7 @@ func (f *FS) change(op Op, do func() error) error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.clock++
+	f.tick()
 	return do()
 }
 

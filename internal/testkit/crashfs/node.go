@@ -13,7 +13,7 @@ const SectorSize = 512
 type node struct {
 	dir  bool
 	mode fs.FileMode
-	mod  int64 // logical time of the last change
+	mod  int64 // FS.clock at the last change
 
 	// For a file: its contents as a reader sees them, its contents on disk, and the writes
 	// that are not synced yet.

@@ -9,6 +9,8 @@ import (
 	"go/token"
 	"path/filepath"
 	"strconv"
+
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // Message is the definition of a reason or of a piece of advice.
@@ -21,8 +23,8 @@ type Message struct {
 	IsAdvice     bool     // the function returns only the way out
 }
 
-// Read returns all messages, in the order of the source. root is the module's directory.
-func Read(root string) ([]Message, error) {
+// Read returns all messages in the words of program p, in the order of the source. root is the module's directory.
+func Read(root string, p wording.Program) ([]Message, error) {
 	paths, err := filepath.Glob(filepath.Join(root, "internal/diagnose/table*.go"))
 	if err != nil {
 		return nil, err
@@ -52,6 +54,7 @@ func Read(root string) ([]Message, error) {
 						m.Code = code // advice that follows a reason is another way out of that reason
 					}
 					m.File, code = filepath.Base(path), m.Code
+					m.WayOut = p.Expand(m.WayOut)
 					all = append(all, m)
 				}
 			}

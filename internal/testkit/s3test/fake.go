@@ -175,7 +175,7 @@ func (f *Fake) Requests() (requests []string) {
 	return requests
 }
 
-// serve applies the faults to a request.
+// serve handles a request, with the faults that the test has configured.
 func (f *Fake) serve(w http.ResponseWriter, r *http.Request) {
 	if r.UserAgent() == ownAgent {
 		f.handle(w, r)

@@ -87,7 +87,7 @@ func (f *Fake) execute(r *http.Request, body *object) any {
 		return fail(http.StatusBadRequest, "KeyTooLongError")
 	case key == "" && r.Method == http.MethodGet && query.Has("uploads"):
 		return f.listUploads(query)
-	case key == "" && r.Method == http.MethodGet && query.Get("list-type") == "2" && query.Get("delimiter") == "":
+	case key == "" && r.Method == http.MethodGet && query.Get("list-type") == "2":
 		return f.listObjects(query)
 	case key == "":
 	case query.Has("uploadId"):
@@ -190,6 +190,7 @@ type objectPage struct {
 	IsTruncated           bool
 	NextContinuationToken string `xml:",omitempty"`
 	Contents              []objectEntry
+	CommonPrefixes        []struct{ Prefix string }
 }
 
 type objectEntry struct {
@@ -201,7 +202,7 @@ type objectEntry struct {
 // listObjects returns a page of objects. A continuation token is a letter followed by the last key
 // listed so far. The letter is "e" after an empty page (see Settings.EmptyPages), and otherwise "k".
 func (f *Fake) listObjects(query url.Values) objectPage {
-	token := cmp.Or(query.Get("continuation-token"), "k")
+	token := cmp.Or(query.Get("continuation-token"), "k"+query.Get("start-after"))
 	after := token[1:]
 	page := objectPage{EncodingType: query.Get("encoding-type")}
 	if f.settings.EmptyPages && token[0] != 'e' {
@@ -209,16 +210,24 @@ func (f *Fake) listObjects(query url.Values) objectPage {
 		return page
 	}
 	for _, key := range slices.Sorted(maps.Keys(f.objects)) {
-		if key <= after || !strings.HasPrefix(key, query.Get("prefix")) {
+		rest, ok := strings.CutPrefix(key, query.Get("prefix"))
+		child, _, folder := strings.Cut(rest, "/")
+		if folder = folder && query.Get("delimiter") == "/"; folder {
+			key = query.Get("prefix") + child + "/"
+		}
+		if key <= after || !ok {
 			continue
 		}
-		if len(page.Contents) == cmp.Or(f.settings.PageSize, 1000) {
+		if len(page.Contents)+len(page.CommonPrefixes) == cmp.Or(f.settings.PageSize, 1000) {
 			page.IsTruncated, page.NextContinuationToken = true, "k"+after
 			break
 		}
+		if after = key; folder {
+			page.CommonPrefixes = append(page.CommonPrefixes, struct{ Prefix string }{encodeKey(key, query)})
+			continue
+		}
 		o := f.objects[key]
 		page.Contents = append(page.Contents, objectEntry{encodeKey(key, query), o.etag, len(o.data), o.modified.UTC()})
-		after = key
 	}
 	return page
 }

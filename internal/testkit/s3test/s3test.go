@@ -1,5 +1,5 @@
 // Package s3test runs S3 servers on loopback for tests: a fake one in the process, which can fail in
-// many ways, and a real SeaweedFS. Both have one bucket, and check static credentials.
+// many ways, and the real SeaweedFS and rclone. All have one bucket, and check static credentials.
 package s3test
 
 import (
@@ -37,11 +37,14 @@ type Server struct {
 	start, stop func()
 }
 
-// Start starts SeaweedFS if [WeedVariable] is set, and otherwise a [Fake].
+// Start starts SeaweedFS if [WeedVariable] is set, rclone if [RcloneVariable] is set, and otherwise a [Fake].
 func Start(t testing.TB) *Server {
 	t.Helper()
 	if os.Getenv(WeedVariable) != "" {
 		return StartWeed(t)
+	}
+	if os.Getenv(RcloneVariable) != "" {
+		return StartRclone(t)
 	}
 	return StartFake(t).Server
 }
@@ -56,8 +59,9 @@ func (s *Server) Start() { s.start() }
 // credentials, so that the environment of the developer has no effect.
 func (s *Server) Env() []string {
 	env := []string{"AWS_ACCESS_KEY_ID=" + AccessKey, "AWS_SECRET_ACCESS_KEY=" + SecretKey, "AWS_ENDPOINT_URL_S3=" + s.Endpoint}
-	for name := range strings.FieldsSeq(`SESSION_TOKEN PROFILE SHARED_CREDENTIALS_FILE REGION DEFAULT_REGION CA_BUNDLE
-		ENDPOINT_URL ENDPOINT_URL_STS WEB_IDENTITY_TOKEN_FILE ROLE_ARN EC2_METADATA_DISABLED EC2_METADATA_SERVICE_ENDPOINT
+	env = append(env, "AWS_CONFIG_FILE="+os.DevNull)
+	for name := range strings.FieldsSeq(`SESSION_TOKEN PROFILE DEFAULT_PROFILE SHARED_CREDENTIALS_FILE REGION DEFAULT_REGION
+		CA_BUNDLE ENDPOINT_URL ENDPOINT_URL_STS WEB_IDENTITY_TOKEN_FILE ROLE_ARN EC2_METADATA_DISABLED EC2_METADATA_SERVICE_ENDPOINT
 		CONTAINER_CREDENTIALS_RELATIVE_URI CONTAINER_CREDENTIALS_FULL_URI
 		CONTAINER_AUTHORIZATION_TOKEN CONTAINER_AUTHORIZATION_TOKEN_FILE`) {
 		env = append(env, "AWS_"+name+"=")

@@ -45,9 +45,21 @@ func StartWeed(t testing.TB) *Server {
 		// No flag moves these sockets.
 		t.Cleanup(func() { _ = os.Remove("/tmp/seaweedfs-" + name + "-grpc-" + grpcPort + ".sock") })
 	}
-	process := &testproc.Process{Log: filepath.Join(dir, "weed.log"), Env: []string{"AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY="}}
+	if err := os.WriteFile(identities, fmt.Appendf(nil, weedIdentities, AccessKey, SecretKey), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return startProgram(t, addrs[0], program, args...)
+}
+
+// startProgram starts a program that serves S3 at addr, and creates the bucket.
+func startProgram(t testing.TB, addr, program string, args ...string) *Server {
+	t.Helper()
+	process := &testproc.Process{
+		Log: filepath.Join(t.TempDir(), "s3.log"),
+		Env: []string{"AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY="},
+	}
 	s := &Server{
-		Endpoint: "http://" + addrs[0],
+		Endpoint: "http://" + addr,
 		t:        t,
 		client:   &http.Client{Transport: &http.Transport{DisableKeepAlives: true}},
 		stop:     process.Kill,
@@ -60,10 +72,9 @@ func StartWeed(t testing.TB) *Server {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 		defer cancel()
 		if err := testproc.Await(ctx, s.probe, process); err != nil {
-			t.Fatalf("SeaweedFS did not start: %v\n%s", err, process.LastLines(20))
+			t.Fatalf("%s did not start: %v\n%s", program, err, process.LastLines(20))
 		}
 	}
-	s.check(os.WriteFile(identities, fmt.Appendf(nil, weedIdentities, AccessKey, SecretKey), 0o600))
 	t.Cleanup(s.Stop)
 	s.Start()
 	return s

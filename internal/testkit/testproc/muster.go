@@ -53,8 +53,7 @@ func Muster(t testing.TB) string {
 // editing them invalidates go test's cached results. Tests that call Muster import package
 // server to get the same effect for the command's dependencies.
 var buildMuster = sync.OnceValue(func() error {
-	const source = "../../cmd/muster"
-	err := filepath.WalkDir(source, func(path string, _ os.DirEntry, err error) error {
+	err := filepath.WalkDir("../../server", func(path string, _ os.DirEntry, err error) error {
 		if err == nil && filepath.Ext(path) == ".go" {
 			_, err = os.ReadFile(path)
 		}
@@ -63,5 +62,5 @@ var buildMuster = sync.OnceValue(func() error {
 	if err != nil {
 		return err
 	}
-	return Build(context.Background(), ".", filepath.Join(programs, "muster"), source)
+	return Build(context.Background(), ".", filepath.Join(programs, "muster"), "../../cmd/muster")
 })

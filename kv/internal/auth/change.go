@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -23,12 +23,12 @@ import (
 // for this error.
 var ErrNoPasswordUser = status.Error(codes.Unknown, "auth: authentication failed, password was given for no password user")
 
-// Record is a Pebble key and value that a request has changed. It stores a user, a role
+// Write is a Pebble key and value that a request has changed. It stores a user, a role
 // or the auth settings.
-type Record struct{ Key, Value []byte } // Value is nil if the record was deleted
+type Write struct{ Key, Value []byte } // Value is nil if the record was deleted
 
 // Names returns the names of the users and roles that the records store or delete.
-func Names(records []Record) (users, roles []string) {
+func Names(records []Write) (users, roles []string) {
 	for _, r := range records {
 		switch kind, name := mvcc.SplitAuthKey(r.Key); kind {
 		case userKind:
@@ -40,15 +40,14 @@ func Names(records []Record) (users, roles []string) {
 	return users, roles
 }
 
-// Apply executes a request that changes users or roles, enables or disables
-// authentication, or issues a token, with etcd's rules. index is the request's log index,
-// and h the header for the response. Apply returns the new state, which is s if nothing
-// has changed, the changed records, and the response. If the request is refused, it returns
-// a gRPC error.
+// Apply executes a request that changes users or roles, enables or disables authentication, or issues a login token,
+// with etcd's rules. index is the request's log index, and h the header for the response. Apply returns the new state,
+// which is s if nothing has changed, the changed records, and the response. If the request is refused, it returns a
+// gRPC error.
 //
 // Every change of users or roles increases the revision. A request that changes nothing
 // does not.
-func (s *State) Apply(req proto.Message, index uint64, h *pb.ResponseHeader) (*State, []Record, proto.Message, error) {
+func (s *State) Apply(req proto.Message, index uint64, h *pb.ResponseHeader) (*State, []Write, proto.Message, error) {
 	if r, ok := req.(*pb.InternalAuthenticateRequest); ok {
 		token, err := s.authenticate(r, index)
 		return s, nil, &pb.AuthenticateResponse{Header: h, Token: token}, err
@@ -68,7 +67,7 @@ func (s *State) Apply(req proto.Message, index uint64, h *pb.ResponseHeader) (*S
 
 // Replace returns a state with the given users and roles, and the records that must be
 // written or deleted to replace the old state on disk.
-func Replace(old *State, enabled bool, revision uint64, users []*authpb.User, roles []*authpb.Role) (*State, []Record, error) {
+func Replace(old *State, enabled bool, revision uint64, users []*authpb.User, roles []*authpb.Role) (*State, []Write, error) {
 	e := edit{State: *New()}
 	e.enabled, e.revision = enabled, revision
 	for _, name := range old.Users() {
@@ -87,9 +86,8 @@ func Replace(old *State, enabled bool, revision uint64, users []*authpb.User, ro
 	return &e.State, e.records, e.err
 }
 
-// authenticate issues a token for a user whose password was checked. The token consists
-// of the random text in the request and the log index. From the index a member can tell
-// whether the token was issued before the member started.
+// authenticate issues a login token for a user whose password was checked. The token consists of the random text in the
+// request and the log index. From the index a member can tell whether the token was issued before the member started.
 func (s *State) authenticate(r *pb.InternalAuthenticateRequest, index uint64) (token string, err error) {
 	if !s.enabled {
 		return "", rpctypes.ErrGRPCAuthNotEnabled
@@ -104,11 +102,11 @@ func (s *State) authenticate(r *pb.InternalAuthenticateRequest, index uint64) (t
 // edit is a copy of the users and roles that one request modifies.
 type edit struct {
 	State
-	records []Record
+	records []Write
 	err     error // first error of encoding a record
 }
 
-// run executes the request.
+// run executes the request that changes users or roles.
 func (e *edit) run(req proto.Message, h *pb.ResponseHeader) (resp proto.Message, err error) {
 	switch r := req.(type) {
 	case *pb.AuthEnableRequest:
@@ -145,11 +143,11 @@ func (e *edit) set(kind byte, name string, m proto.Message) {
 	if err != nil && e.err == nil {
 		e.err = fmt.Errorf("encode %T %q: %w", m, name, err)
 	}
-	e.records = append(e.records, Record{mvcc.AuthKey(kind, name), value})
+	e.records = append(e.records, Write{mvcc.AuthKey(kind, name), value})
 }
 
 func (e *edit) deleteRecord(kind byte, name string) {
-	e.records = append(e.records, Record{Key: mvcc.AuthKey(kind, name)})
+	e.records = append(e.records, Write{Key: mvcc.AuthKey(kind, name)})
 }
 
 func (e *edit) setUser(u *authpb.User) {

@@ -4,7 +4,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 )
 
 // Caller identifies the user who sent a request. The zero Caller is anonymous.
@@ -39,7 +39,7 @@ func (s *State) MayRead(c Caller, key, end []byte) error {
 	return s.may(c, func(u *account) bool { return u.read.Contains(keyrange.Of(key, end)) })
 }
 
-// MayWrite is like MayRead, for puts and deletes.
+// MayWrite is like MayRead, but checks the permission for puts and deletes.
 func (s *State) MayWrite(c Caller, key, end []byte) error {
 	return s.may(c, func(u *account) bool { return u.write.Contains(keyrange.Of(key, end)) })
 }

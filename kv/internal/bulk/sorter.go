@@ -13,40 +13,40 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// Sorter sorts records by their keys, in bounded memory. It sorts as many as fit into memory, appends
-// them to a file as one run, and merges all runs at the end. In the file, each key and each value
-// follows its length as a uvarint.
+// Sorter sorts key-value pairs by their keys, in bounded memory. It sorts as many as fit into memory, appends them to a
+// file as one run, and merges all runs at the end. In the file, each key and each value follows its length as a
+// uvarint.
 type Sorter struct {
 	Scratch Scratch
 
 	data    []byte // the keys and values of the current run
-	records []record
+	records []offsets
 	file    fsys.File // nil before the first run is written
 	path    string    // of file
 	runEnds []int64   // offsets in file
 }
 
-// record locates a key in Sorter.data, and the value that follows the key.
-type record struct{ start, keyEnd, end int }
+// offsets locates a key in Sorter.data, and the value that follows the key.
+type offsets struct{ start, keyEnd, end int }
 
 const recordBytes = 3 * 8 // memory of a record
 
-// Add adds a copy of a record.
+// Add adds a copy of a key-value pair.
 func (s *Sorter) Add(key, value []byte) error {
 	start := len(s.data)
 	s.data = append(append(s.data, key...), value...)
-	s.records = append(s.records, record{start, start + len(key), len(s.data)})
+	s.records = append(s.records, offsets{start, start + len(key), len(s.data)})
 	if len(s.data)+recordBytes*len(s.records) < s.Scratch.FileBytes {
 		return nil
 	}
 	return s.writeRun()
 }
 
-func (s *Sorter) key(r record) []byte   { return s.data[r.start:r.keyEnd] }
-func (s *Sorter) value(r record) []byte { return s.data[r.keyEnd:r.end] }
+func (s *Sorter) key(r offsets) []byte   { return s.data[r.start:r.keyEnd] }
+func (s *Sorter) value(r offsets) []byte { return s.data[r.keyEnd:r.end] }
 
 func (s *Sorter) sort() {
-	slices.SortFunc(s.records, func(a, b record) int { return bytes.Compare(s.key(a), s.key(b)) })
+	slices.SortFunc(s.records, func(a, b offsets) int { return bytes.Compare(s.key(a), s.key(b)) })
 }
 
 func (s *Sorter) writeRun() error {
@@ -77,8 +77,8 @@ func (s *Sorter) writeRun() error {
 	return nil
 }
 
-// Drain visits all records in the order of their keys, until visit fails, and then empties the sorter.
-// visit must not keep its arguments.
+// Drain visits all key-value pairs in the order of their keys, until visit fails, and then empties the sorter. visit
+// must not keep its arguments.
 func (s *Sorter) Drain(ctx context.Context, visit func(key, value []byte) error) (err error) {
 	defer func() { err = errors.Join(err, s.Close()) }()
 	if s.file != nil {
@@ -93,7 +93,7 @@ func (s *Sorter) Drain(ctx context.Context, visit func(key, value []byte) error)
 	return ctx.Err()
 }
 
-// merge visits the records of all runs.
+// merge merges the sorted runs, and visits their key-value pairs in order.
 func (s *Sorter) merge(ctx context.Context, visit func(key, value []byte) error) (err error) {
 	if err := s.writeRun(); err != nil {
 		return err
@@ -134,7 +134,7 @@ func (s *Sorter) merge(ctx context.Context, visit func(key, value []byte) error)
 	return ctx.Err()
 }
 
-// Close drops all records, and deletes the file. The sorter can be used again.
+// Close drops all key-value pairs, and deletes the file. The sorter can be used again.
 func (s *Sorter) Close() (err error) {
 	if s.file != nil {
 		err = errors.Join(s.file.Close(), s.Scratch.FS.Remove(s.path))
@@ -143,8 +143,8 @@ func (s *Sorter) Close() (err error) {
 	return err
 }
 
-// run reads one sorted sequence of records. It holds only the key of its next record, so that
-// memory use does not depend on the size of values.
+// run reads one sorted sequence of key-value pairs. It holds only the key of its next record, so that memory use does
+// not depend on the size of values.
 type run struct {
 	in  *bufio.Reader
 	key []byte

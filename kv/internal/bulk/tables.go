@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/musterhq/muster/internal/etcd/storefs"
+	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -25,11 +25,11 @@ type Scratch struct {
 	MinFree   int64 // with less free space, writing the next FileBytes fails with ENOSPC
 }
 
-// checkSpace keeps the disk from becoming completely full. Pebble ends the process if it can't write
-// its manifest, and a running member may share the disk.
+// checkSpace returns an error if the disk is nearly full. The disk must not fill up completely: Pebble ends the
+// process if it can't write its manifest, and a running member may share the disk.
 func (s Scratch) checkSpace() error { return fsys.CheckSpace(s.FS, s.Dir, s.MinFree) }
 
-// Tables writes sorted records to tables, and adds these to a database.
+// Tables writes sorted key-value pairs to tables, and adds these to a database.
 type Tables struct {
 	scratch Scratch
 	db      *pebble.DB
@@ -47,7 +47,7 @@ func NewTables(s Scratch, db *pebble.DB, options sstable.WriterOptions) *Tables 
 	return &Tables{scratch: s, db: db, options: options}
 }
 
-// Set adds a record. The keys must ascend until the next call of Ingest.
+// Set adds a key-value pair. The keys must ascend until the next call of Ingest.
 func (t *Tables) Set(key, value []byte) error {
 	// A table ends where one of the previous set starts, and at the end of a keyspace. Otherwise a
 	// small table could overlap the whole database, and one compaction would rewrite all of it.
@@ -81,7 +81,7 @@ func (t *Tables) startTable(first []byte) error {
 	return nil
 }
 
-// Ingest durably moves the records into the database. Set may then start with a new set of tables.
+// Ingest durably moves the key-value pairs into the database. Set may then start with a new set of tables.
 func (t *Tables) Ingest(ctx context.Context) error {
 	if err := t.Close(); err != nil || len(t.paths) == 0 {
 		return err
@@ -91,7 +91,7 @@ func (t *Tables) Ingest(ctx context.Context) error {
 	return t.db.Ingest(ctx, paths)
 }
 
-// Close ends the current table. It leaves the files in the scratch directory.
+// Close closes the SSTable that is being written. It leaves the files in the scratch directory.
 func (t *Tables) Close() error {
 	w := t.writer
 	if t.writer = nil; w == nil {

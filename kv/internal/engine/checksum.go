@@ -67,8 +67,9 @@ type tableFile struct {
 	engine *Engine // may be nil
 }
 
-// maxUnchecked is the size of the largest read that tableFile leaves to Pebble's check. Each of Pebble's reads
-// is one whole block with its checksum, except that of the footer, which is smaller than this.
+// maxUnchecked is the size, in bytes, up to which tableFile doesn't verify the checksum of a read. It exempts the
+// footer of an SSTable, which is smaller than this. Every other read by Pebble is one whole block that ends with its
+// checksum. Pebble itself still checks the small blocks.
 const maxUnchecked = 256
 
 // ReadAt implements vfs.File.

@@ -8,6 +8,7 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -24,23 +25,30 @@ type Database struct {
 	Unflushed atomic.Int64          // approximate number of bytes that are not flushed yet
 	Index     Index
 	Summary   *mvcc.Summary // set before the database becomes the current one; nil if it never does
+	Hot       mvcc.HotRanges
 	Pages     mvcc.PageCounts
 	Unshipped mvcc.ChangeCache
-	writing   chan struct{} // see LockWrites
+	writing   chan struct{}               // see LockWrites
+	content   atomic.Pointer[contentSize] // nil before the first call of Engine.MeasureContent
+	measuring chan struct{}               // has a value during such a call
 	readers   sync.WaitGroup
 	epoch     *sync.WaitGroup // contains new readers; see Engine.nextEpoch
 	purger    *purger         // set before the database becomes the current one; nil if it never does
 	current   context.Context // canceled by retire
 	retire    context.CancelFunc
+
+	load                   load
+	scheduler              *scheduler
+	flushPacer, mergePacer pacer
 }
 
 // AfterRetired calls f in its own goroutine when the engine begins to close, or when Restore has
 // replaced d. Calling stop cancels that.
 func (d *Database) AfterRetired(f func()) (stop func() bool) { return context.AfterFunc(d.current, f) }
 
-// LockWrites must be called before a batch is applied or a flush is started, while the database
-// is in use. It keeps the phase of the index the same while the applier encodes and applies a
-// batch.
+// LockWrites must be called before a batch is applied or a flush is started, while the database is in use. Whether a
+// batch needs entries for the keys-only index depends on how far that index is built. The lock keeps this from
+// changing between encoding a batch and applying it.
 //
 // The lock is a channel for the sake of tests with package synctest. Its holder may wait for the
 // disk, and a goroutine that waits for a mutex meanwhile, also for Pebble's, would stop the clock.
@@ -56,7 +64,7 @@ func (d *Database) Publish(st *State) {
 	}
 }
 
-// apply applies a batch of background work.
+// apply applies a Pebble batch from background work, such as the purge of compacted history.
 func (d *Database) apply(b *pebble.Batch) error {
 	d.LockWrites()
 	defer d.UnlockWrites()
@@ -66,6 +74,8 @@ func (d *Database) apply(b *pebble.Batch) error {
 // openDatabase opens the database in the subdirectory name.
 func (e *Engine) openDatabase(name string) (*Database, error) {
 	d := &Database{name: name, writing: make(chan struct{}, 1), epoch: &sync.WaitGroup{}}
+	d.measuring = make(chan struct{}, 1)
+	d.load.opened, d.load.memTableBytes, d.scheduler = time.Now(), e.MemTableBytes, newScheduler(e, d)
 	d.current, d.retire = context.WithCancel(context.Background())
 	if err := e.verifyBeforeOpen(e.Path(name)); err != nil {
 		return nil, err
@@ -98,6 +108,13 @@ func (d *Database) Durable() (uint64, error) {
 // Flush makes everything durable that was applied before the call. If the disk is
 // full, it returns an error for which [diskio.IsFull] is true.
 func (e *Engine) Flush(d *Database) error {
+	d.load.flushing.Add(1)
+	defer d.load.flushing.Add(-1)
+	return e.FlushPaced(d)
+}
+
+// FlushPaced is like Flush, but the flush gives way to writes, and so takes longer.
+func (e *Engine) FlushPaced(d *Database) error {
 	if err := e.Failure(); err != nil {
 		return err
 	}
@@ -124,6 +141,18 @@ func (e *Engine) Flush(d *Database) error {
 }
 
 func closeQuietly(c io.Closer) { _ = c.Close() }
+
+// Measure calls f with Pebble's metrics. If a flush ends meanwhile, it calls f again: the flushed bytes may have been
+// neither in the metrics nor in d.Unflushed.
+func (d *Database) Measure(f func(*Database, *pebble.Metrics)) {
+	for {
+		flushes := d.load.flushes.Load()
+		f(d, d.DB.Metrics())
+		if d.load.flushes.Load() == flushes {
+			return
+		}
+	}
+}
 
 // subtractFlushed subtracts flushed data from d.Unflushed. A memtable is slightly larger
 // than the batches that were written to it, so the result could be negative, and is

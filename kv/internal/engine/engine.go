@@ -14,7 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/statemachine"
@@ -149,8 +149,8 @@ func (e *Engine) Writable() error {
 	return ErrClosed
 }
 
-// State returns the state of the current database. While the engine is not open, the state has
-// no revisions, no users and no migration.
+// State returns the applied index, the revisions and the other published state of the current database. While the
+// engine is not open, the state has no revisions, no users and no migration.
 func (e *Engine) State() *State {
 	if d := e.Live(); d != nil {
 		return d.State.Load()

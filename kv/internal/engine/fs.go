@@ -17,6 +17,7 @@ type engineFS struct {
 	vfs.FS
 	e   *Engine
 	dir string
+	d   *Database
 }
 
 // Unwrap implements vfs.FS.
@@ -53,7 +54,8 @@ func (fs engineFS) retry(name string, change func() error) error {
 // Create implements vfs.FS.
 func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	compaction := c == "pebble-compaction" || c == "pebble-blob-file-rewrite"
-	if flush := c == "pebble-memtable-flush"; flush || compaction {
+	flush := c == "pebble-memtable-flush"
+	if flush || compaction {
 		fs.e.waitToCreate(flush)
 	}
 	f := engineFile{fs: fs, name: name, failWhenFull: compaction}
@@ -64,8 +66,13 @@ func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 		f.File, err = fs.FS.Create(name, c)
 		return err
 	})
-	if err != nil {
+	switch {
+	case err != nil:
 		return nil, err
+	case flush:
+		return newTableWriter(f, fs.d.paceFlush), nil
+	case compaction:
+		return newTableWriter(f, fs.d.paceMerge), nil
 	}
 	return f, nil
 }

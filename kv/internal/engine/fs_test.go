@@ -58,3 +58,29 @@ func TestFailedReadPausesAfterFailedJob(t *testing.T) {
 		}
 	})
 }
+
+// closeCounter counts the calls of Close on a file whose disk is full.
+type closeCounter struct {
+	vfs.File
+	closed int
+}
+
+func (*closeCounter) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
+
+func (f *closeCounter) Close() error {
+	f.closed++
+	return nil
+}
+
+// Pebble may or may not close a table after its sync has failed.
+func TestTableIsClosedOnceIfItsLastWriteFails(t *testing.T) {
+	f := &closeCounter{}
+	w := newTableWriter(f, func() {})
+	_, err := w.Write([]byte("block"))
+	must(t, err)
+	for _, call := range []func() error{w.SyncData, w.Sync, w.Close} {
+		if err := call(); !errors.Is(err, syscall.ENOSPC) || f.closed != 1 {
+			t.Errorf("got %v, and the file was closed %d times", err, f.closed)
+		}
+	}
+}

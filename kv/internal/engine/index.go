@@ -24,8 +24,8 @@ type Index struct {
 	Phase atomic.Int32 // changed only with Database.LockWrites
 }
 
-// These are the phases of an index. Only IndexUnneeded and IndexComplete are stored: after a
-// crash in another phase, the work starts again.
+// These phases say whether the keys-only index (see [Index]) is needed, and how far it is built. Only IndexUnneeded
+// and IndexComplete are stored: after a crash in another phase, the work starts again.
 const (
 	IndexUnneeded = 1 // all values are small
 	IndexComplete = 2 // every version has an index entry
@@ -40,22 +40,34 @@ const LargeValue = 512
 
 var indexStateKey = mvcc.IndexStateKey()
 
-// Complete reports whether readers can use the index.
+// Complete reports whether readers can use the keys-only index.
 func (x *Index) Complete() bool { return x.Phase.Load() == IndexComplete }
 
-// Maintained reports whether versions and their index entries are written and deleted together.
+// Maintained reports whether writes must keep the keys-only index up to date. If so, whoever writes or deletes a
+// version of a key does the same to its index entry.
 func (x *Index) Maintained() bool { return x.Complete() || x.Phase.Load() == indexBuilding }
 
-// spanPolicy implements [pebble.SpanPolicyFunc]. It ends a table where the index ends, so that no
-// block of the index has a large value in it.
-func (x *Index) spanPolicy(start []byte) (policy pebble.SpanPolicy, end []byte, err error) {
-	if _, upper := mvcc.IndexBounds(); x.Maintained() && bytes.Compare(start, upper) < 0 {
+// spanPolicy implements [pebble.SpanPolicyFunc]. It ends a table where the keys-only index ends, so that no block of
+// the index has a large value in it.
+//
+// It also ends a table where the versions end. Each flush has the state record, which comes after them. A table with
+// both would overlap all others, and would be rewritten again and again even if keys are written in ascending order.
+// After a purge of compacted history, tables are not split there. The overlap then makes Pebble merge them sooner,
+// which frees the space of the deleted versions.
+func (d *Database) spanPolicy(start []byte) (policy pebble.SpanPolicy, end []byte, err error) {
+	if !d.Index.Maintained() {
+		return pebble.SpanPolicy{}, nil, nil
+	}
+	if _, upper := mvcc.IndexBounds(); bytes.Compare(start, upper) < 0 {
 		return pebble.SpanPolicy{ValueStoragePolicy: pebble.ValueStorageLowReadLatency}, upper, nil
+	}
+	if _, upper := mvcc.VersionBounds(); bytes.Compare(start, upper) < 0 && !d.scheduler.expedited() {
+		return pebble.SpanPolicy{}, upper, nil
 	}
 	return pebble.SpanPolicy{}, nil, nil
 }
 
-// load sets the phase from a database that has just been opened.
+// load reads the phase of the keys-only index from a database that has just been opened.
 func (x *Index) load(db pebble.Reader) error {
 	state, written, err := Get(db, StateKey)
 	if err != nil {
@@ -73,8 +85,9 @@ func (x *Index) load(db pebble.Reader) error {
 	return err
 }
 
-// SetState adds the encoded state record of the store to a batch, with the copy that marks the
-// index as up to date. Writes must stay locked until the batch is applied.
+// SetState adds the encoded [State], which has the applied index and the revisions, to a batch. If the keys-only
+// index is complete or not needed, SetState also stores a second copy beside that index. Equal copies show at the
+// next start that the index is up to date. The caller must hold [Database.LockWrites] until the batch is applied.
 func (x *Index) SetState(b *pebble.Batch, state []byte) error {
 	if err := b.Set(StateKey, state, nil); err != nil {
 		return err
@@ -90,8 +103,8 @@ func (x *Index) SetState(b *pebble.Batch, state []byte) error {
 	return op.Finish()
 }
 
-// NoteChanges starts to build the index if the changes that are about to be written make it needed.
-// Writes must be locked.
+// NoteChanges is called with changes that are about to be written. If they contain the store's first large value, it
+// starts the build of the keys-only index (see [Index]). The caller must hold [Database.LockWrites].
 func (d *Database) NoteChanges(changes []mvcc.Change) {
 	phase, large := d.Index.Phase.Load(), func(c mvcc.Change) bool { return len(c.Value) >= LargeValue }
 	if (phase == IndexUnneeded || phase == indexUnknown) && slices.ContainsFunc(changes, large) {
@@ -100,8 +113,8 @@ func (d *Database) NoteChanges(changes []mvcc.Change) {
 	}
 }
 
-// deleteVersion adds the deletion of a version and of its index entry to a batch. key is the
-// Pebble key of either, and is modified.
+// deleteVersion adds the deletion of a key version and of its index entry to a batch. key is the Pebble key of either,
+// and is modified.
 func (d *Database) deleteVersion(b *pebble.Batch, key []byte) error {
 	if d.Index.Maintained() {
 		if err := b.Delete(mvcc.ToIndexKey(key), nil); err != nil {

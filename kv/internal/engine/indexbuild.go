@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// indexBuilder builds the index of a database in steps. The purger runs them between its
-// purges, so that no version is deleted while its index entry is being added.
+// indexBuilder builds the keys-only index of a database in steps. The goroutine that deletes compacted history runs
+// these steps between its deletions, so that no version is deleted while its index entry is being added.
 type indexBuilder struct {
 	p      *purger
 	next   []byte // Pebble key of the version with which the next step starts; nil: the first
@@ -21,7 +21,8 @@ type indexBuilder struct {
 	writer mvcc.Writer
 }
 
-// step does a small part of the search or the build. It returns false if no work is left.
+// step does a small part of the search for a large value, or of building the keys-only index. It returns false if no
+// work is left.
 func (b *indexBuilder) step() (worked bool, err error) {
 	d := b.p.database
 	if phase := d.Index.Phase.Load(); phase != b.phase {
@@ -47,8 +48,8 @@ func (b *indexBuilder) step() (worked bool, err error) {
 	return true, b.p.pause(time.Since(started))
 }
 
-// visit calls f for the versions of one step, starting at b.next. It reports whether it has
-// reached the last version of the database.
+// visit calls f for the key versions that one step of the index build covers, starting at b.next. It reports whether it
+// has reached the last version of the database.
 func (b *indexBuilder) visit(f func(*mvcc.Change)) (done bool, err error) {
 	lower, upper := mvcc.VersionBounds()
 	if b.next != nil {
@@ -72,7 +73,7 @@ func (b *indexBuilder) visit(f func(*mvcc.Change)) (done bool, err error) {
 	return b.next == nil, err
 }
 
-// search looks for a large value.
+// search scans the store for a value of at least LargeValue bytes. A store without one needs no keys-only index.
 func (b *indexBuilder) search() error {
 	found := false
 	done, err := b.visit(func(c *mvcc.Change) { found = found || len(c.Value) >= LargeValue })
@@ -87,7 +88,7 @@ func (b *indexBuilder) search() error {
 	return nil
 }
 
-// build adds the index entries of the next versions.
+// build does one step of building the keys-only index: it adds index entries for the next batch of key versions.
 func (b *indexBuilder) build() error {
 	d := b.p.database
 	batch := d.DB.NewBatch()
@@ -99,7 +100,7 @@ func (b *indexBuilder) build() error {
 	if err != nil || !done {
 		return err
 	}
-	// The applier looks up keys in flushed tables only, so the entries must be there first.
+	// Apply looks up keys only in flushed tables, so the index entries must be flushed before the index is used.
 	for err = b.p.e.Flush(d); diskio.IsFull(err); err = b.p.e.Flush(d) {
 		if err := b.p.sleep(b.p.e.RetryDelay); err != nil {
 			return err
@@ -111,8 +112,8 @@ func (b *indexBuilder) build() error {
 	return b.advance(IndexComplete)
 }
 
-// advance moves the index to the next phase, unless the applier has changed the phase
-// meanwhile. Except at the end of a build, it deletes all entries, which may be outdated.
+// advance moves the keys-only index to the phase next, such as IndexComplete, unless an Apply call has changed the
+// phase meanwhile. Except at the end of a build, it deletes all index entries, which may be outdated.
 func (b *indexBuilder) advance(next int32) error {
 	d := b.p.database
 	batch := d.DB.NewBatch()

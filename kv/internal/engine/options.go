@@ -26,10 +26,14 @@ type Options struct {
 	NoMerging                 bool // don't merge tables in the background
 }
 
+// mergeDepth is the number of overlapping tables in level 0 at which Pebble wants to merge them. Memtables are small,
+// so it is twice the default.
+const mergeDepth = 4
+
 // pebbleOptions returns the options for database d. All databases share the cache.
 func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          engineFS{e.FS, e, e.Path(d.name)},
+		FS:                          engineFS{e.FS, e, e.Path(d.name), d},
 		Cache:                       e.cache,
 		Comparer:                    mvcc.NewComparer(),
 		DisableWAL:                  true, // the raft log is the WAL
@@ -37,7 +41,8 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 		FormatMajorVersion:          engineFormat,
 		MemTableSize:                uint64(e.MemTableBytes),
 		MemTableStopWritesThreshold: 4,
-		L0CompactionThreshold:       8, // memtables are small, so merge more of them at once
+		L0CompactionThreshold:       2 * mergeDepth,
+		L0CompactionFileThreshold:   64, // tables that don't overlap must not pile up in level 0
 		L0StopWritesThreshold:       64,
 		LBaseMaxBytes:               64 << 20,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, max(1, min(4, runtime.GOMAXPROCS(0)/2)) },
@@ -47,20 +52,27 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 			DataCorruption:  e.dataCorruption,
 			FlushEnd: func(i pebble.FlushInfo) {
 				d.Flushed.Store(true)
+				d.load.flushes.Add(1) // first, so that Measure notices the subtraction
 				d.subtractFlushed(i)
 			},
 		},
 	}
 	for i := range o.Levels {
 		o.Levels[i].BlockSize = 16 << 10
+		// MinLZ, or Snappy on arm64. All releases read both. Without cgo, zstd makes reads much slower.
+		o.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.FastestCompression }
 		o.Levels[i].IndexBlockSize = 64 << 10
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 		o.Levels[i].FilterType = pebble.TableFilter
 	}
 	o.Experimental.L0CompactionConcurrency = 4
-	o.Experimental.SpanPolicyFunc = d.Index.spanPolicy
+	o.Experimental.CompactionScheduler = d.scheduler
+	o.Experimental.SpanPolicyFunc = d.spanPolicy
 	return o
 }
+
+// TableBytes is the size, before compression, of the SSTables that the store writes itself and has Pebble ingest.
+const TableBytes = 8 << 20
 
 // TableOptions returns the options for writing a table that d will ingest.
 func (e *Engine) TableOptions(d *Database) sstable.WriterOptions {

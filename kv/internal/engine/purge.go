@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // purger deletes compacted history in the background while its database is in use:
@@ -32,7 +34,8 @@ type purger struct {
 	ctx         context.Context // canceled to stop the purger
 	cancel      context.CancelFunc
 	done        chan struct{} // closed when it has stopped
-	lastApplied uint64        // applied index at the last pause
+	pacer       pacer
+	lastApplied uint64 // applied index at the last pause
 
 	mu         sync.Mutex
 	purgedTo   int64         // the purge up to this compacted revision is complete
@@ -65,15 +68,13 @@ func (e *Engine) startPurge(d *Database) {
 	go d.purger.run()
 }
 
-// notify tells the purger that there may have been a compaction, or that the index is needed.
+// notify wakes the goroutine that deletes compacted history and builds the keys-only index. It is called when there
+// may have been a compaction, or when the index is needed.
 func (p *purger) notify() {
 	if p == nil { // the database is that of a snapshot
 		return
 	}
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(p.wake)
 }
 
 // stop stops the purger after its current batch, and waits for it. The database
@@ -109,8 +110,8 @@ func (p *purger) run() {
 	}
 }
 
-// purgeCompacted deletes the compacted history that the journal does not hold, and reports whether
-// there was any.
+// purgeCompacted deletes compacted history, except what backups still need. It reports whether there was anything to
+// delete.
 func (p *purger) purgeCompacted() (worked bool, err error) {
 	compacted := p.database.State.Load().purgeLimit()
 	if compacted <= p.purgedTo {
@@ -141,6 +142,7 @@ func (p *purger) pause(worked time.Duration) error {
 		if err := p.sleep(wait); err != nil || !p.engineBusy() {
 			return err
 		}
+		p.database.scheduler.expedite()
 		wait = busyPause
 	}
 }
@@ -154,14 +156,15 @@ func (p *purger) sleep(d time.Duration) error {
 	}
 }
 
-// idleWorkRatio is the ratio of work to pauses while no commands are applied. The
-// pauses leave room for reads.
+// idleWorkRatio is how many times longer the deletion of compacted history works than it pauses, while no commands
+// are applied. The pauses leave room for reads.
 const idleWorkRatio = 4
 
 const (
 	busyPause     = 10 * time.Millisecond
 	busyMemTables = 3  // full memtables; Pebble stops writes at four
 	busyReadAmp   = 24 // Pebble stops writes at 64 tables in L0
+	maxReadAmp    = 60 // replaces busyReadAmp while compactions lack space
 )
 
 // engineBusy reports whether the storage engine is behind with flushes and compactions.
@@ -169,11 +172,16 @@ const (
 // accumulates several small memtables before it flushes.
 func (p *purger) engineBusy() bool {
 	m := p.database.DB.Metrics()
-	return m.MemTable.Size >= busyMemTables*uint64(p.e.MemTableBytes) || m.ReadAmp() >= busyReadAmp
+	readAmp := busyReadAmp
+	if p.e.compactionLacksSpace() {
+		// Its output may fit only without the history that the purge deletes, so each would wait for the other.
+		readAmp = maxReadAmp
+	}
+	return m.MemTable.Size >= busyMemTables*uint64(p.e.MemTableBytes) || m.ReadAmp() >= readAmp
 }
 
-// Purged waits until the history that was compacted before the call is durably deleted. It does not
-// wait for history that the journal holds.
+// Purged waits until the history that was compacted before the call is durably deleted. It does not wait for history
+// that backups still need.
 func (e *Engine) Purged(ctx context.Context) error {
 	var d *Database
 	var compacted int64
@@ -182,6 +190,7 @@ func (e *Engine) Purged(ctx context.Context) error {
 			return ErrClosed
 		} else if live != d { // Restore may replace the database during the wait
 			d, compacted = live, live.State.Load().purgeLimit()
+			defer d.Hurry()()
 		}
 		purgedTo, progressed := d.purger.progress()
 		if purgedTo >= compacted {
@@ -199,7 +208,7 @@ func (e *Engine) Purged(ctx context.Context) error {
 	}
 }
 
-// IsPurged reports whether all compacted history is deleted, except what the journal holds.
+// IsPurged reports whether all compacted history is deleted, except what backups still need.
 func (d *Database) IsPurged() bool {
 	purgedTo, _ := d.purger.progress()
 	return purgedTo >= d.State.Load().purgeLimit()

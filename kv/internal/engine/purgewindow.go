@@ -23,6 +23,7 @@ import (
 // versions, so a member that restarts continues with the window that it had
 // reached.
 func (p *purger) purge(compacted int64) error {
+	p.pacer.resume(&p.database.load)
 	for from := mvcc.AppendEventKey(nil, mvcc.Revision{}); from != nil; {
 		w := purgeWindow{p: p, compacted: compacted, keys: map[string]*purgeKey{}}
 		if err := w.read(from); err != nil {
@@ -94,9 +95,17 @@ func (w *purgeWindow) read(from []byte) error {
 		if w.keepFrom == nil && last >= w.compacted {
 			w.keepFrom = bytes.Clone(it.Key())
 		}
+		w.pace()
 		it.Next()
 		return true, nil
 	})
+}
+
+// pace paces the purge, unless the next compaction has been applied already.
+func (w *purgeWindow) pace() {
+	if d := w.p.database; d.State.Load().purgeLimit() == w.compacted {
+		w.started = w.started.Add(w.p.pacer.pace(&d.load, pauseRatio))
+	}
 }
 
 func (w *purgeWindow) addEvent(e mvcc.Event) {
@@ -128,6 +137,7 @@ func (w *purgeWindow) delete() (err error) {
 		if err := w.removeVersions(it, []byte(user), w.keys[user]); err != nil {
 			return fmt.Errorf("key %q: %w", user, err)
 		}
+		w.pace()
 	}
 	if err := w.removeRecords(); err != nil {
 		return err
@@ -135,7 +145,7 @@ func (w *purgeWindow) delete() (err error) {
 	return w.flush()
 }
 
-// removeRecords deletes the event log records that w has read, except those that a later
+// removeRecords deletes the event log records that this step of the purge has read, except those that a later
 // compaction or a watch still needs.
 func (w *purgeWindow) removeRecords() error {
 	end := w.keepFrom
@@ -201,7 +211,7 @@ func (w *purgeWindow) findEarlier(it *pebble.Iterator, first mvcc.Revision) (ear
 	return earlier, it.Error()
 }
 
-// remove deletes a version and its index entry, given the Pebble key of either.
+// remove deletes a key version and its index entry, given the Pebble key of either.
 func (w *purgeWindow) remove(key []byte) error {
 	if err := w.p.database.deleteVersion(w.batch, key); err != nil {
 		return err
@@ -225,6 +235,7 @@ func (w *purgeWindow) flush() error {
 	if err := w.p.e.Failure(); err != nil {
 		return err
 	}
+	w.p.database.scheduler.expedite() // only a merge frees the space
 	if err := w.p.database.apply(w.batch); err != nil {
 		return fmt.Errorf("write: %w", err)
 	}
@@ -232,5 +243,6 @@ func (w *purgeWindow) flush() error {
 	w.batch = w.p.database.DB.NewBatch()
 	err := w.p.pause(time.Since(w.started))
 	w.started = time.Now()
+	w.p.pacer.resume(&w.p.database.load)
 	return err
 }

@@ -124,7 +124,7 @@ func (e *Engine) CopyStopped(path, dir string) error {
 // than damage, such as a missing permission.
 func ReadError(path string, err error) error { return readError(path, err) }
 
-// HasCompleteIndex reports whether each version in db has an entry in the index.
+// HasCompleteIndex reports whether each key version in db has an entry in the keys-only index.
 func HasCompleteIndex(db pebble.Reader) (bool, error) {
 	var x Index
 	err := x.load(db)

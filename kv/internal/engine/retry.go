@@ -1,11 +1,13 @@
 package engine
 
 import (
+	"context"
 	"errors"
 	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // When a background job fails, Pebble retries it immediately, until the database is closed. backgroundError can't
@@ -19,7 +21,7 @@ const (
 	shortRetryDelay = 100 * time.Millisecond
 )
 
-// jobFailure is the failure of a background job.
+// jobFailure is the failure of a background job of Pebble, such as a flush or a compaction.
 type jobFailure struct {
 	at  time.Time
 	err error
@@ -29,22 +31,41 @@ type jobFailure struct {
 func (e *Engine) waitToRetry(delay time.Duration) {
 	last := e.lastJobFailure.Load()
 	for last != nil && e.lastJobFailure.Load() != nil {
-		wait := delay - time.Since(last.at)
-		if wait <= 0 {
+		left := delay - time.Since(last.at)
+		if left <= 0 {
 			return
 		}
 		select {
-		case <-time.After(min(wait, shortRetryDelay)):
+		case <-time.After(min(left, shortRetryDelay)):
 		case <-e.closing:
 			return
 		}
 	}
 }
 
-// RetryNow ends the delay of background work that has failed.
+// RetryNow makes Pebble's failed flushes and compactions retry at once.
 func (e *Engine) RetryNow() { e.lastJobFailure.Store(nil) }
 
-// waitToCreate delays a flush or a compaction that is about to create a table.
+// RetryOften makes Pebble retry the failed flushes and compactions of d after a shorter delay than usual, until ctx
+// ends or d is no longer in use.
+func (e *Engine) RetryOften(ctx context.Context, d *Database) {
+	var flushed int64 // the revision up to which the deletes of the purge are in tables
+	for e.RetryNow(); wait.Sleep(ctx, shortRetryDelay) == nil && e.Live() == d; e.RetryNow() {
+		// A compaction drops purged history only if the deletes are among its inputs. While puts wait for space,
+		// nothing else would flush them.
+		if limit := d.State.Load().purgeLimit(); limit > flushed && e.compactionLacksSpace() && e.Purged(ctx) == nil {
+			flushed = limit
+		}
+	}
+}
+
+// compactionLacksSpace reports whether a compaction has failed on a full disk, and waits for its next attempt.
+func (e *Engine) compactionLacksSpace() bool {
+	last := e.lastJobFailure.Load()
+	return last != nil && diskio.IsFull(last.err) && time.Since(last.at) < e.RetryDelay
+}
+
+// waitToCreate delays a flush or a compaction that is about to create a table, if such a job has failed recently.
 func (e *Engine) waitToCreate(flush bool) {
 	switch last := e.lastJobFailure.Load(); {
 	case last == nil:
@@ -56,8 +77,9 @@ func (e *Engine) waitToCreate(flush bool) {
 	}
 }
 
-// readTable calls read, which opens or reads a table, and delays its error. Reads that succeed are not delayed,
-// because they may be those of a request. A nil engine only calls read.
+// readTable calls read, which opens or reads an SSTable. If read fails, readTable waits before it returns, because
+// Pebble retries at once. Reads that succeed are not delayed, because they may be those of a request. A nil engine only
+// calls read.
 func (e *Engine) readTable(read func() error) error {
 	if e == nil {
 		return read()

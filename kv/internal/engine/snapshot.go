@@ -27,8 +27,8 @@ func (e *Engine) Checkpoint(dir string) error {
 	})
 }
 
-// Backup writes what d has flushed to the new snapshot dir, verifies it, and returns its state.
-func (e *Engine) Backup(d *Database, dir string) (st *State, err error) {
+// VerifiedCheckpoint writes what d has flushed to the new snapshot dir, verifies it, and returns its state.
+func (e *Engine) VerifiedCheckpoint(d *Database, dir string) (st *State, err error) {
 	defer func() {
 		if IsDamage(err) {
 			e.Fail(readError(e.Dir, err)) // the backup shares its tables with the store

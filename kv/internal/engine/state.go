@@ -9,8 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/internal/etcd/journal"
-	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -34,9 +34,9 @@ type State struct {
 	Journal   journal.State
 }
 
-// purgeLimit returns the revision before which history may be deleted. While the journal is on,
-// backups still need the history after its start, even if that is compacted. The limit never
-// decreases, because a journal starts at the current revision.
+// purgeLimit returns the revision before which history may be deleted. While the backup journal is on, backups still
+// need the history after its start, even if that is compacted. The limit never decreases, because a journal starts at
+// the current revision.
 func (s *State) purgeLimit() int64 {
 	if s.Journal.On {
 		return min(s.Compacted, s.Journal.StartRevision)
@@ -112,10 +112,10 @@ func ReadState(db pebble.Reader, opt *pebble.IterOptions) (st *State, err error)
 	return decodeState(b)
 }
 
-// MigrationKey returns the key of the migration record.
+// MigrationKey returns the Pebble key under which the state of a migration from etcd is stored.
 func MigrationKey() []byte { return mvcc.MetaKey("migration") }
 
-// ReadMigration reads the migration record, which is empty if there was no migration.
+// ReadMigration reads the stored state of a migration from etcd, which is empty if there was no migration.
 func ReadMigration(db pebble.Reader) (*migrationstate.Record, error) {
 	r := &migrationstate.Record{}
 	stored, ok, err := Get(db, MigrationKey())
@@ -144,10 +144,10 @@ func (e *Engine) Rewrite(d *Database, st State, deleted ...[]byte) error {
 	return e.Flush(d)
 }
 
-// RemoveUnfinished durably removes the key versions written by an Apply call that a crash
-// has interrupted. It finds the versions through the event log. This needs little memory,
-// and about as much time as the writes took. An interrupted removal is continued by the
-// next call, because the mark in the state is cleared last.
+// RemoveUnfinished durably removes the key versions written by an Apply call that a crash has interrupted. It finds
+// the versions through the event log. This needs little memory, and about as much time as the writes took. An
+// interrupted removal is continued by the next call, because the flag that marks the stored [State] as unfinished is
+// cleared last.
 func (e *Engine) RemoveUnfinished(d *Database) error {
 	st := *d.State.Load()
 	if !st.Unfinished {
@@ -163,7 +163,7 @@ func (e *Engine) RemoveUnfinished(d *Database) error {
 // removeBatchBytes is the approximate size of one batch of deletes.
 const removeBatchBytes = 1 << 20
 
-// RemoveAfter removes the versions and events after revision current.
+// RemoveAfter removes the key versions and events after revision current.
 func (d *Database) RemoveAfter(current int64) error {
 	migration, err := ReadMigration(d.DB)
 	if err != nil {

@@ -69,9 +69,9 @@ func (e *Engine) verifyLiveMetadata(d *Database) error {
 	return e.verifyMetadata(e.Path(d.name))
 }
 
-// verifyBeforeOpen looks for damage that Pebble would overlook when it opens the database in
-// dir. Pebble takes a database without a marker for a new one, and a damaged record for the end
-// of the manifest. In both cases it then deletes the tables that it no longer knows.
+// verifyBeforeOpen looks for damage that Pebble would overlook when it opens the database in dir. Pebble takes a
+// database without the marker file that names its manifest for a new one, and a damaged record for the end of the
+// manifest. In both cases it then deletes the tables that it no longer knows.
 func (e *Engine) verifyBeforeOpen(dir string) error {
 	names, err := e.FS.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -83,7 +83,7 @@ func (e *Engine) verifyBeforeOpen(dir string) error {
 	return e.verifyMetadata(dir)
 }
 
-// verifyMetadata checks the markers, the options and the manifest of the database in dir.
+// verifyMetadata checks Pebble's marker files, options file and manifest for the database in dir.
 func (e *Engine) verifyMetadata(dir string) error {
 	desc, err := pebble.Peek(dir, e.FS)
 	switch {
@@ -139,7 +139,7 @@ func verifyManifest(b []byte) error {
 	return nil
 }
 
-// skipRecord reads the next record, and reports whether it is valid.
+// skipRecord reads the next record of a Pebble manifest, and reports whether it is valid.
 func skipRecord(r *record.Reader) bool {
 	content, err := r.Next()
 	if err == nil {
@@ -152,6 +152,9 @@ func skipRecord(r *record.Reader) bool {
 func (e *Engine) VerifyCheckpoint(dir string, through uint64, files []string, pace func(n int) error) error {
 	if through <= 1 && len(files) == 0 {
 		return nil // the empty state; see Restore
+	}
+	if d := e.Live(); d != nil {
+		pace = d.paceReads(pace)
 	}
 	if err := e.verifyTables(dir, files, pace); err != nil {
 		return err

@@ -37,14 +37,15 @@ type Changes struct {
 	single []byte
 }
 
-// WindowLimits bound the memory of [Changes]. Tests lower them.
+// WindowLimits bound the memory of a [Changes] reader. Tests lower them.
 type WindowLimits struct {
 	Changes    int
 	KeyBytes   int
 	ValueBytes int // further values are read one by one
 }
 
-// windowChange is an event, and the stored value of its version if that was read.
+// windowChange is one key change in the batch that [Changes] has read from the event log. It includes the stored
+// value of the key, if that was read too.
 type windowChange struct {
 	mvcc.Event
 	stored []byte
@@ -56,7 +57,7 @@ func NewChanges(db pebble.Reader, cached mvcc.CachedChanges, current int64) *Cha
 	return &Changes{Limits: limits, db: db, cached: cached, current: current}
 }
 
-// Close releases the reader's iterator.
+// Close releases the reader's Pebble iterator.
 func (r *Changes) Close() error {
 	log := r.log
 	if r.log = nil; log == nil {
@@ -108,7 +109,8 @@ func (r *Changes) visitStored(revision int64, visit func(mvcc.Change) error) err
 	}
 }
 
-// readEvents replaces the window by the next events. It is empty after the last revision.
+// readEvents reads the next batch of key changes, without their values, from the event log into memory. The batch is
+// empty after the last revision.
 func (r *Changes) readEvents() (err error) {
 	r.window, r.keys, r.next = r.window[:0], r.keys[:0], 0
 	if r.log == nil {
@@ -141,7 +143,7 @@ func (r *Changes) readEvents() (err error) {
 	return r.log.Error()
 }
 
-// readValues reads the versions of the window's puts, as far as they fit into memory.
+// readValues reads the values of the puts in the current batch of events, as far as they fit into memory.
 func (r *Changes) readValues() (err error) {
 	r.order, r.values = r.order[:0], r.values[:0]
 	for i := range r.window {
@@ -165,7 +167,7 @@ func (r *Changes) readValues() (err error) {
 	return nil
 }
 
-// appendStored appends the stored value of the version that a put has written.
+// appendStored appends the stored value of the key version that a put has written.
 func (r *Changes) appendStored(dst []byte, e *mvcc.Event) ([]byte, error) {
 	r.seek = mvcc.AppendSuffix(mvcc.AppendPrefix(r.seek[:0], e.Key), e.Revision)
 	stored, closer, err := r.db.Get(r.seek)
@@ -179,7 +181,7 @@ func (r *Changes) appendStored(dst []byte, e *mvcc.Event) ([]byte, error) {
 	return dst, closer.Close()
 }
 
-// decode returns a change of the window. It is valid until the next call.
+// decode returns a key change from the current batch of events. It is valid until the next call.
 func (r *Changes) decode(w *windowChange) (c mvcc.Change, err error) {
 	c = mvcc.Change{Key: w.Key, Revision: w.Revision}
 	if w.Deleted {

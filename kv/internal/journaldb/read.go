@@ -7,20 +7,21 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// The journal's state and the record of the backup service have separate keys, because the state changes with
-// each entry, but the record only with a [journal.Command]. Neither key exists before the first such command.
+// Two Pebble keys hold the metadata of backups: one the state of the backup journal, the other the data that the
+// backup service stores for itself. They are separate because the first changes with each journal entry, and the
+// second only with a [journal.Command]. Neither key exists before the first such command.
 var (
 	stateKey         = mvcc.MetaKey("journal")
 	serviceRecordKey = mvcc.MetaKey("journal-record")
 )
 
-// Journal is the stored state of a journal.
-type Journal struct {
+// StoredState is the state of the backup journal, the list of changes that backups copy, as it is stored in Pebble.
+type StoredState struct {
 	On         bool
 	Start, End Mark
 
@@ -28,14 +29,14 @@ type Journal struct {
 	serviceRecord []byte
 }
 
-// Read reads the state of the journal. It is zero if backups were never set.
-func Read(db pebble.Reader) (j Journal, err error) {
+// Read reads the state of the backup journal. It is zero if backups were never set.
+func Read(db pebble.Reader) (j StoredState, err error) {
 	stored, ok, err := engine.Get(db, stateKey)
 	if err != nil || !ok {
 		return j, err
 	}
 	d := newDecoder(stored)
-	j = Journal{On: d.uint() != 0, version: d.uint(), Start: d.mark(), End: d.mark()}
+	j = StoredState{On: d.uint() != 0, version: d.uint(), Start: d.mark(), End: d.mark()}
 	if d.failed || len(d.rest) > 0 {
 		return j, errors.New("damaged store: can't decode the state of the journal")
 	}
@@ -45,8 +46,8 @@ func Read(db pebble.Reader) (j Journal, err error) {
 	return j, err
 }
 
-// State returns the state in the form that backups use.
-func (j *Journal) State() journal.State {
+// State returns the journal's state in the form that backups use.
+func (j *StoredState) State() journal.State {
 	return journal.State{
 		On:            j.On,
 		Start:         j.Start.Position,
@@ -59,14 +60,15 @@ func (j *Journal) State() journal.State {
 	}
 }
 
-// Entries visits the stored entries with after < Seq <= through, until visit fails. visit also gets
-// the revision of the store before the entry. It must not keep the entry.
+// Entries visits the stored journal entries with after < Seq <= through, until visit fails. visit also gets the
+// revision of the store before the entry. It must not keep the entry.
 func Entries(db pebble.Reader, after, through uint64, visit func(e *journal.Entry, before int64) error) error {
 	_, err := walk(db, after, through, visit)
 	return err
 }
 
-// walk is like [Entries], and returns the mark at through.
+// walk visits the entries of the backup journal as [Entries] does. It also returns a [Mark] with the journal's
+// running totals up to the entry whose sequence number is through.
 func walk(db pebble.Reader, after, through uint64, visit func(*journal.Entry, int64) error) (Mark, error) {
 	if after >= through {
 		return Mark{}, nil
@@ -86,7 +88,7 @@ func walk(db pebble.Reader, after, through uint64, visit func(*journal.Entry, in
 	return w.at, err
 }
 
-// walker visits a range of entries in consecutive records.
+// walker visits a range of journal entries, which may span several Pebble records.
 type walker struct {
 	after, through uint64 // the entries that are left to visit
 	visit          func(*journal.Entry, int64) error
@@ -94,7 +96,7 @@ type walker struct {
 	entry          journal.Entry
 }
 
-// read visits the entries of the next record.
+// read visits the journal entries in the next Pebble record.
 func (w *walker) read(record []byte) error {
 	d := newDecoder(record)
 	if w.at = d.mark(); d.failed || w.at.Seq > w.after {
@@ -120,7 +122,7 @@ func (w *walker) damaged() error {
 	return fmt.Errorf("damaged store: entry %d of the journal is missing or invalid", w.after+1)
 }
 
-// Remove deletes the journal and its state. The caller must flush the database.
+// Remove deletes the backup journal and its state. The caller must flush the database.
 func Remove(db *pebble.DB) (err error) {
 	if _, ok, err := engine.Get(db, stateKey); err != nil || !ok {
 		return err

@@ -19,14 +19,14 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
-	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
 )
 
-// format is the first byte of each record, and of the state.
+// format is the format version: the first byte of each journal record, and of the journal's state.
 const format = 1
 
-// These flags say which parts an entry has. The parts are stored in this order.
+// These flags say which parts a journal entry has. The parts are stored in this order.
 const (
 	hasCompacted = 1 << iota
 	hasLeases    // the granted leases, then the revoked ones
@@ -34,8 +34,8 @@ const (
 	allFlags = 1<<iota - 1
 )
 
-// Mark is a position with running totals. The size of a part of the journal is the difference of
-// two marks, so a trim need not read the entries that it removes.
+// Mark is a position in the backup journal, with running totals. The size of a part of the journal is the difference
+// of two marks, so old entries can be removed without reading them to learn their size.
 type Mark struct {
 	journal.Position
 	Revision int64 // of the store
@@ -43,7 +43,7 @@ type Mark struct {
 	bytes, ownBytes int64 // see journal.State
 }
 
-// advance moves m past an entry whose encoding has the given size.
+// advance moves m past a journal entry whose encoding has the given size.
 func (m *Mark) advance(e *journal.Entry, size int) {
 	m.Position, m.Revision = m.Next(e.Stamp, e.Revision), e.Revision
 	m.bytes += e.Bytes + int64(size)
@@ -62,7 +62,8 @@ func appendInts(b []byte, ints ...int64) []byte {
 	return b
 }
 
-// appendEntry appends an entry without its position. before is the revision before the entry.
+// appendEntry appends the encoding of a backup journal entry to b. The entry's sequence number is not encoded. Its
+// revision is encoded as the increase over before, the store's revision before the entry.
 func appendEntry(b []byte, e *journal.Entry, before int64) ([]byte, error) {
 	flags := len(b)
 	b = binary.LittleEndian.AppendUint64(append(b, 0), uint64(e.Stamp))
@@ -112,7 +113,7 @@ func appendMessages[M proto.Message](b []byte, list []M) ([]byte, error) {
 	return b, nil
 }
 
-// decoder reads a record or the state. After an error it returns zero values.
+// decoder reads a journal record or the journal's state. After an error it returns zero values.
 type decoder struct {
 	rest   []byte
 	failed bool
@@ -179,7 +180,8 @@ func (d *decoder) mark() Mark {
 	return Mark{Position: p, Revision: d.int(), bytes: d.int(), ownBytes: d.int()}
 }
 
-// entry reads the entry after m into e, and advances m.
+// entry decodes the next entry of the backup journal into e. m holds the running totals up to the previous entry, and
+// is updated to include e.
 func (d *decoder) entry(e *journal.Entry, m *Mark) {
 	size := len(d.rest)
 	flags := d.uint()

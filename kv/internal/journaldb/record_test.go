@@ -7,8 +7,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
-	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
 )
 
 // goldenRecord is a record of format 1 with the entries of TestRecordFormat.
@@ -49,7 +49,7 @@ func FuzzRecord(f *testing.F) {
 	f.Fuzz(func(t *testing.T, record []byte) {
 		d := newDecoder(record)
 		start := d.mark()
-		again := Writer{Journal: Journal{End: start}}
+		again := Writer{StoredState: StoredState{End: start}}
 		decode := func(record []byte, add func(*journal.Entry) error) (entries string, err error) {
 			w := walker{after: start.Seq, through: math.MaxUint64, visit: func(e *journal.Entry, _ int64) error {
 				plain := *e

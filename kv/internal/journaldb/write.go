@@ -7,32 +7,33 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// Writer changes the journal during an Apply call. It keeps the changes in memory until
-// [Writer.Write] adds them to the last batch of the call.
+// Writer changes the backup journal during an Apply call. It keeps the changes in memory until [Writer.Write] adds them
+// to the last batch of the call.
 type Writer struct {
-	Journal // including the changes that are not written yet
+	StoredState // including the changes that are not written yet
 
 	db         pebble.Reader
-	stored     Journal // as in db
-	record     []byte  // the entries after recordFrom
+	stored     StoredState // as in db
+	record     []byte      // the entries after recordFrom
 	recordFrom uint64
 	key, state []byte // reused buffers
 }
 
-// maxKeptRecord bounds the buffer that is reused by the next Apply call, in bytes.
+// maxKeptRecord bounds the buffer for journal records that is reused by the next Apply call, in bytes.
 const maxKeptRecord = 1 << 20
 
-// NewWriter returns a writer for the journal in db.
+// NewWriter returns a writer for the backup journal in db.
 func NewWriter(db pebble.Reader) (Writer, error) {
 	j, err := Read(db)
-	return Writer{Journal: j, db: db, stored: j}, err
+	return Writer{StoredState: j, db: db, stored: j}, err
 }
 
-// Add appends an entry at the next position; e.Position is ignored. The journal must be on.
+// Add appends an entry to the backup journal, with the next sequence number; e.Position is ignored. The journal must
+// be enabled.
 func (w *Writer) Add(e *journal.Entry) (err error) {
 	if len(w.record) == 0 {
 		w.record, w.recordFrom = appendMark(append(w.record, format), w.End), w.End.Seq
@@ -45,8 +46,8 @@ func (w *Writer) Add(e *journal.Entry) (err error) {
 	return nil
 }
 
-// Apply executes a command at the given revision of the store. It keeps a reference to c.Record.
-// If it returns [journal.ErrStale], nothing has changed.
+// Apply executes a command that changes the backup journal at the given revision of the store. It keeps a reference to
+// c.Record. If it returns [journal.ErrStale], nothing has changed.
 func (w *Writer) Apply(c *journal.Command, revision int64) error {
 	if c.Version != w.version {
 		return journal.ErrStale
@@ -63,15 +64,15 @@ func (w *Writer) Apply(c *journal.Command, revision int64) error {
 	return w.trim(c.Trim)
 }
 
-// Restart empties the journal and advances its position without writing an entry. A restore therefore finds
-// a gap between the old position and the new one.
+// Restart empties the backup journal, and skips ahead in the numbering of its entries. A restore sees the gap in the
+// numbers, and so can tell that later entries don't continue the earlier ones.
 func (w *Writer) Restart(seed, revision int64) {
 	w.End = Mark{Position: w.End.Next(seed, revision), Revision: revision}
 	w.Start, w.record = w.End, w.record[:0]
 }
 
-// trim removes the entries up to seq. It reads at most one record. If seq is in the middle of that
-// record, the record stays until a later trim removes its last entry.
+// trim removes the journal entries up to seq. One Pebble record holds several entries, and trim reads at most one
+// record. If seq is in the middle of that record, the record stays until a later trim removes its last entry.
 func (w *Writer) trim(seq uint64) (err error) {
 	ignore := func(*journal.Entry, int64) error { return nil }
 	switch {
@@ -88,13 +89,13 @@ func (w *Writer) trim(seq uint64) (err error) {
 	return err
 }
 
-// Write adds the changes since the last call to b, which the caller must apply.
+// Write adds the journal's changes since the last call to b, which the caller must apply.
 func (w *Writer) Write(b *pebble.Batch) error {
 	old := w.stored
 	if w.version == old.version && w.End == old.End {
 		return nil
 	}
-	w.stored = w.Journal
+	w.stored = w.StoredState
 	w.state = binary.AppendUvarint(append(w.state[:0], format), protowire.EncodeBool(w.On))
 	w.state = appendMark(appendMark(binary.AppendUvarint(w.state, w.version), w.Start), w.End)
 	err := b.Set(stateKey, w.state, nil)

@@ -6,18 +6,18 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// scanVersions checks all versions in the database. It adds their events, and the records that attach
-// keys to leases, to the sorter.
-func (l *Loader) scanVersions() error {
+// scanVersions checks all key versions in the database. It passes their events, and the records that attach keys to
+// leases, to add. It returns the size of the versions that are compacted.
+func (l *Loader) scanVersions(add func(key, value []byte) error) (obsolete int64, err error) {
 	var reader mvcc.Reader
 	var last mvcc.Change // the previous version of the scan, without its value; it has no key at first
 	lower, upper := mvcc.VersionBounds()
-	err := mvcc.VisitEntries(l.database.DB, lower, upper, func(it *pebble.Iterator) (bool, error) {
+	err = mvcc.VisitEntries(l.database.DB, lower, upper, func(it *pebble.Iterator) (bool, error) {
 		c, err := reader.Decode(it)
 		if err = cmp.Or(err, l.ctx.Err()); err != nil {
 			return false, err
@@ -25,35 +25,37 @@ func (l *Loader) scanVersions() error {
 		if len(c.Value) >= engine.LargeValue {
 			l.database.NoteChanges([]mvcc.Change{c})
 		}
-		if bytes.Equal(c.Key, last.Key) {
-			err = l.addEvent(&last, &c)
-		} else if err = l.addEvent(&last, nil); err == nil && c.Lease != 0 {
+		sameKey := bytes.Equal(c.Key, last.Key)
+		if c.Main < l.compacted() && (c.Deleted() || sameKey && last.Main <= l.compacted()) {
+			obsolete += int64(len(it.Key()) + len(it.Value()))
+		}
+		if sameKey {
+			err = l.addEvent(&last, &c, add)
+		} else if err = l.addEvent(&last, nil, add); err == nil && c.Lease != 0 {
 			l.key = mvcc.AppendAttachment(l.key[:0], c.Lease, c.Key)
-			err = l.sorter.Add(l.key, nil)
+			err = add(l.key, nil)
 		}
 		last = mvcc.Change{Key: append(last.Key[:0], c.Key...), Revision: c.Revision, Meta: c.Meta}
 		it.Next()
 		return true, err
 	})
 	if err != nil {
-		return err
+		return 0, err
 	}
-	return l.addEvent(&last, nil)
+	return obsolete, l.addEvent(&last, nil, add)
 }
 
-// addEvent checks a version, and adds its event to the sorter. older is the previous version of the
-// same key, or nil. The value of the sorted record is the kind of the event, followed by the user key.
-//
-// The event log starts at the compacted revision of the full backup, even if later entries have compacted
-// further. The store purges the history between the two revisions when it is opened.
-func (l *Loader) addEvent(c, older *mvcc.Change) error {
+// addEvent checks a key version, and calls add with a key-value pair from which the event log, the list of changed
+// keys by revision, is rebuilt. older is the previous version of the same key, or nil. The value of that pair is the
+// kind of the event, followed by the user key. The event log starts at the compacted revision.
+func (l *Loader) addEvent(c, older *mvcc.Change, add func(key, value []byte) error) error {
 	if c.Key == nil {
 		return nil
 	}
 	if !l.follows(c, older) {
 		return etcdsnap.Damaged("the version of key %q at revision %d does not fit the history of that key", c.Key, c.Main)
 	}
-	if c.Main < l.begin.Compacted {
+	if c.Main < l.compacted() {
 		return nil
 	}
 	kind := mvcc.Updated
@@ -64,10 +66,10 @@ func (l *Loader) addEvent(c, older *mvcc.Change) error {
 		kind = mvcc.Created
 	}
 	l.key, l.value = mvcc.AppendEventKey(l.key[:0], c.Revision), append(append(l.value[:0], byte(kind)), c.Key...)
-	return l.sorter.Add(l.key, l.value)
+	return add(l.key, l.value)
 }
 
-// follows reports whether c can be the next version after older, which may be nil.
+// follows reports whether c can be the next key version after older, which may be nil.
 func (l *Loader) follows(c, older *mvcc.Change) bool {
 	switch {
 	case c.Main < l.begin.Compacted: // c gets no event, so no purge would ever remove a tombstone or an older version
@@ -80,7 +82,7 @@ func (l *Loader) follows(c, older *mvcc.Change) bool {
 	return c.Deleted() || c.Version == older.Version+1 && c.Create == older.Create
 }
 
-// writeDerived writes what scanVersions has added to the sorter.
+// writeDerived writes the event log and the lease attachments, which scanVersions has derived from the key versions.
 func (l *Loader) writeDerived() error {
 	var log mvcc.EventWriter
 	var last mvcc.Revision

@@ -7,6 +7,9 @@
 //  2. The changes of the entries are sorted by key.
 //  3. One scan of all versions checks them, and derives the event log and the keys of leases.
 //
+// Compacted history is removed after the scan. If there are many changes, step 2 and the removal also run in between,
+// so that the disk needs room for the data, not for all changes.
+//
 // The index of the keys is not written. A store with large values builds that index in the background when it is opened.
 package load
 
@@ -16,10 +19,8 @@ import (
 	"context"
 	"math"
 
-	"github.com/cockroachdb/pebble/v2/sstable"
-
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
-	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv/internal/bulk"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
@@ -28,15 +29,21 @@ import (
 // Loader implements [journal.Loader]. It returns an [etcdsnap.ErrDamaged] for input that no store can
 // have produced, but the input may omit all versions of a key. After an error, all its methods fail.
 type Loader struct {
+	// NoHistory compacts the store at its last revision. It must be set before Begin.
+	NoHistory bool
+
 	ctx      context.Context
+	engine   *engine.Engine
 	database *engine.Database
 	tables   *bulk.Tables
 	sorter   bulk.Sorter
 	err      error
 
-	begin       engine.State // the revisions of the full backup; zero before Begin
+	begin       engine.State // the revisions of the full backup, or of the last merge; zero before Begin
 	state       engine.State // the revisions after the last entry
 	unversioned unversioned
+
+	stored, sorted int64 // bytes of the versions in the tables and in the sorter, before compression
 
 	position   *journal.Position // of the last entry; nil before the first one
 	nextChange mvcc.Revision     // the lowest revision of the next change; zero if the last entry changes no keys
@@ -45,8 +52,9 @@ type Loader struct {
 }
 
 // New returns a loader that fills the empty database d. The caller must close it.
-func New(ctx context.Context, d *engine.Database, scratch bulk.Scratch, options sstable.WriterOptions) *Loader {
-	return &Loader{ctx: ctx, database: d, tables: bulk.NewTables(scratch, d.DB, options), sorter: bulk.Sorter{Scratch: scratch}}
+func New(ctx context.Context, e *engine.Engine, d *engine.Database, scratch bulk.Scratch) *Loader {
+	tables := bulk.NewTables(scratch, d.DB, e.TableOptions(d))
+	return &Loader{ctx: ctx, engine: e, database: d, tables: tables, sorter: bulk.Sorter{Scratch: scratch}}
 }
 
 // Close closes the temporary files that are still open after an error.
@@ -66,7 +74,7 @@ func (l *Loader) step(f func() error) error {
 	return l.err
 }
 
-// maxRevision leaves room for the revisions that follow.
+// maxRevision is the highest revision that a backup may have. It leaves room for later writes.
 const maxRevision = math.MaxInt64 - 1
 
 // Begin implements [journal.Loader].
@@ -80,6 +88,7 @@ func (l *Loader) Begin(st etcdsnap.State) error {
 	default:
 		l.begin = engine.State{Current: st.Revision, Compacted: st.Compacted}
 		l.state, l.unversioned = l.begin, newUnversioned()
+		l.begin.Compacted = l.compacted()
 		l.err = l.unversioned.apply(&journal.Entry{Leases: st.Leases, Auth: &journal.AuthChange{Auth: st.Auth}})
 	}
 	return l.err
@@ -95,11 +104,16 @@ func (l *Loader) Version(c etcdsnap.Change) error {
 		if l.position != nil || c.ModRevision > l.begin.Current || bytes.Compare(l.key, l.lastKey) <= 0 {
 			return etcdsnap.Damaged("the version of key %q at revision %d is out of order", c.Key, c.ModRevision)
 		}
+		superseded := bytes.HasPrefix(l.lastKey, l.key[:len(l.key)-mvcc.SuffixLen])
+		if l.NoHistory && c.ModRevision < l.begin.Current && (superseded || c.Deleted()) {
+			return nil
+		}
+		l.stored += int64(len(l.key) + len(l.value))
 		return l.tables.Set(l.key, l.value)
 	})
 }
 
-// encode sets l.key and l.value to the stored form of c.
+// encode sets l.key and l.value to the Pebble key and value of the key change c.
 func (l *Loader) encode(c etcdsnap.Change) error {
 	if c.KeyValue == nil || !c.Valid() || c.Sub == mvcc.Newest {
 		return etcdsnap.Damaged("invalid change of key %q at revision %d", c.GetKey(), c.GetModRevision())
@@ -119,6 +133,11 @@ func (l *Loader) Entry(e *journal.Entry) error {
 		if err := l.checkEntry(e); err != nil {
 			return err
 		}
+		if l.mergeIsDue() {
+			if err := l.merge(func(_, _ []byte) error { return nil }); err != nil {
+				return err
+			}
+		}
 		if l.position == nil {
 			l.position = new(journal.Position)
 		}
@@ -134,7 +153,7 @@ func (l *Loader) Entry(e *journal.Entry) error {
 	})
 }
 
-// checkEntry returns an error unless e can follow the last entry.
+// checkEntry returns an error unless e can follow the last journal entry that was loaded.
 func (l *Loader) checkEntry(e *journal.Entry) error {
 	switch st := &l.state; {
 	case e == nil:
@@ -159,19 +178,57 @@ func (l *Loader) Change(c etcdsnap.Change) error {
 			return etcdsnap.Damaged("the change of key %q at revision %d is out of order", c.Key, c.ModRevision)
 		}
 		l.nextChange.Sub = c.Sub + 1
+		l.sorted += int64(len(l.key) + len(l.value))
 		return l.sorter.Add(l.key, l.value)
 	})
+}
+
+// compacted returns the revision before which the loaded store needs no history.
+func (l *Loader) compacted() int64 {
+	if l.NoHistory {
+		return l.state.Current
+	}
+	return l.state.Compacted
+}
+
+// mergeIsDue reports whether the buffered key changes should be merged into the database now. A merge rewrites all
+// tables, so it waits until the changes have half their size. That keeps the total work proportional to the size of the
+// backup.
+func (l *Loader) mergeIsDue() bool {
+	return l.compacted() > l.begin.Compacted && l.sorted >= max(l.stored/2, int64(l.sorter.Scratch.FileBytes)/2)
+}
+
+// merge moves the buffered key changes into the database, checks all key versions, and removes compacted history. It
+// calls derived with the event log entries and lease attachments that follow from the key versions.
+func (l *Loader) merge(derived func(key, value []byte) error) error {
+	if err := l.tables.Ingest(l.ctx); err != nil {
+		return err
+	}
+	if err := l.sorter.Drain(l.ctx, l.tables.Set); err != nil {
+		return err
+	}
+	if err := l.tables.Ingest(l.ctx); err != nil {
+		return err
+	}
+	obsolete, err := l.scanVersions(derived)
+	l.begin = engine.State{Current: l.state.Current, Compacted: l.compacted()}
+	l.stored, l.sorted = l.stored+l.sorted-obsolete, 0
+	if err != nil || obsolete == 0 {
+		return err
+	}
+	return l.engine.Prune(l.ctx, l.database, l.compacted(), l.sorter.Scratch.FileBytes)
 }
 
 // Finish completes the database, except for its record of the revisions: the caller writes the returned state.
 func (l *Loader) Finish() (engine.State, error) {
 	ingest := func() error { return l.tables.Ingest(l.ctx) }
-	writeChanges := func() error { return l.sorter.Drain(l.ctx, l.tables.Set) }
+	merge := func() error { return l.merge(l.sorter.Add) }
 	writeUnversioned := func() error { return l.unversioned.write(l.tables.Set) }
-	for _, f := range []func() error{ingest, writeChanges, ingest, l.scanVersions, l.writeDerived, writeUnversioned, ingest} {
+	for _, f := range []func() error{merge, l.writeDerived, writeUnversioned, ingest} {
 		if err := l.step(f); err != nil {
 			return engine.State{}, err
 		}
 	}
+	l.state.Compacted = l.compacted()
 	return l.state, nil
 }

@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
-	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -84,7 +84,7 @@ func (u *unversioned) write(set func(key, value []byte) error) error {
 	if err != nil {
 		return etcdsnap.Damaged("%v", err)
 	}
-	slices.SortFunc(records, func(a, b auth.Record) int { return bytes.Compare(a.Key, b.Key) })
+	slices.SortFunc(records, func(a, b auth.Write) int { return bytes.Compare(a.Key, b.Key) })
 	for _, r := range records {
 		if err := set(r.Key, r.Value); err != nil {
 			return err

@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// ChangeCache keeps the latest changes in memory, in order, until backups have shipped them. On disk
-// they are scattered among the older versions, where reading them costs many times more.
+// ChangeCache keeps the latest changes in memory, in order, until backups have uploaded them. On disk they are
+// scattered among the older versions, where reading them costs many times more.
 //
 // The cache is empty unless this member is the one that ships changes. It may lack any revision, but
 // has each revision completely or not at all. The zero value is ready, and any goroutine may use it.
@@ -63,8 +63,8 @@ func (c *ChangeCache) Add(changes []Change) {
 	}
 }
 
-// blockFor returns a block to which size bytes of changes from revision first on can be appended, or
-// nil if the cache is full.
+// blockFor returns a cache block with room for size more bytes of key changes, which begin at the revision first. It
+// returns nil if the cache is full.
 func (c *ChangeCache) blockFor(first int64, size int) *changeBlock {
 	if n := len(c.blocks); n > 0 {
 		if b := &c.blocks[n-1]; b.last+1 == first && size <= cap(b.data)-len(b.data) {
@@ -78,8 +78,9 @@ func (c *ChangeCache) blockFor(first int64, size int) *changeBlock {
 	return &c.blocks[len(c.blocks)-1]
 }
 
-// Shipped drops the changes up to a revision. If no reader has asked for that revision, another member
-// ships the changes now. The cache then stays empty until the next call of [ChangeCache.Read].
+// Shipped drops the cached changes up to a revision, because they are backed up. If that revision was never requested
+// from this cache, another member must have uploaded it, so this member doesn't need the cache. Shipped then empties
+// the cache, which stays empty until the next call of [ChangeCache.Read].
 func (c *ChangeCache) Shipped(revision int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

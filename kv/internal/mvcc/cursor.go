@@ -8,12 +8,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 )
 
-// Cursor iterates over the keys of a span that exist at a revision. It reads the span in parts,
-// one for each segment of the reader's [Summary], and leaves out what the summary makes
-// unnecessary. It also adds what it finds to the summary.
+// Cursor iterates over the keys of a span that exist at a revision. It reads the span in parts, one for each segment of
+// the reader's [Summary], and skips the ranges whose keys the summary already knows. It also adds what it finds to the
+// summary.
 type Cursor struct {
 	Change       // valid after Next has returned true, until the next call
 	Err    error // why Next or Skip stopped early
@@ -30,9 +30,11 @@ type Cursor struct {
 	found tally // of the current part, since its start or since the last segment was recorded
 	steps int   // steps of Pebble's internal iterator before that
 	seen  int   // versions, for checks of ctx
+	seeks int   // past the older versions of a key
 }
 
-// partState is the progress of a cursor within a part.
+// partState is the progress of a [Cursor] within the subrange of keys that it is reading. A cursor divides its key
+// range into such parts, and reads one at a time.
 type partState int
 
 const (
@@ -76,8 +78,8 @@ func (c *Cursor) Skip(n int64) (skipped int64) {
 	return skipped
 }
 
-// nextPart chooses the next part to read. It skips up to limit keys that the summary can count.
-// ok is false if there is no part left.
+// nextPart chooses the next part of the key range to read. It skips up to limit keys without reading them, if their
+// number is cached in the [Summary]. ok is false if there is no part left.
 func (c *Cursor) nextPart(limit int64) (skipped int64, ok bool) {
 	if c.last || c.Err != nil {
 		return 0, false
@@ -106,7 +108,7 @@ func (c *Cursor) nextPart(limit int64) (skipped int64, ok bool) {
 	return skipped, true
 }
 
-// step moves to the next existing key of the current part, and reports whether there is one.
+// step moves to the next existing key of the current part of the key range, and reports whether there is one.
 func (c *Cursor) step(counting bool) bool {
 	switch {
 	case c.state == partDone:
@@ -168,14 +170,17 @@ func (c *Cursor) skipKey() {
 	prefix := append(c.r.seek[:0], prefixOf(c.it.Key())...)
 	c.r.seek = prefix
 	if c.it.Next() && len(c.it.Key()) > len(prefix) && bytes.HasPrefix(c.it.Key(), prefix) {
+		c.seeks++
 		c.it.NextPrefix()
 	}
 }
 
-// records reports whether the summary can learn from the current part.
+// records reports whether the cursor should count the keys in the subrange that it is reading, and cache the result
+// in the [Summary] for later scans.
 func (c *Cursor) records() bool { return c.r.Summary != nil && !c.part.Single }
 
-// startTally begins to count keys at from, which must not be modified meanwhile.
+// startTally begins to count keys so that the [Summary] can cache their number for later scans. The count starts at
+// the key from, which must not be modified meanwhile.
 func (c *Cursor) startTally(from []byte) {
 	if c.records() {
 		c.r.listed = c.r.listed[:0]
@@ -183,8 +188,8 @@ func (c *Cursor) startTally(from []byte) {
 	}
 }
 
-// tallyKey counts the key at the iterator's position. Before that, it records the keys counted
-// so far as a segment if they are many, or if this key ends a run of deleted ones.
+// tallyKey counts the key at the iterator's position. Before that, it caches the range counted so far in the
+// [Summary], for later scans, if the range has many keys, or if this key ends a run of deleted ones.
 func (c *Cursor) tallyKey(exists bool) {
 	if !c.records() {
 		return
@@ -211,8 +216,9 @@ func (c *Cursor) tallyKey(exists bool) {
 	}
 }
 
-// tallyPurged counts purged keys as deleted. Until Pebble has merged its tables, its iterator
-// passes them invisibly, in about four steps each.
+// tallyPurged raises the cursor's count of deleted keys to include keys whose versions were already deleted from
+// Pebble. Pebble's iterator doesn't return such keys, but takes about four internal steps over each until its tables
+// are compacted. So their number is estimated from the number of steps.
 func (c *Cursor) tallyPurged() {
 	c.found.deleted = max(c.found.deleted, int64(c.internalSteps()-c.steps)/4-c.found.count)
 }

@@ -53,4 +53,5 @@
 //
 // A [Summary] in memory remembers how many keys there are in ranges that were scanned before,
 // and which ranges have only deleted keys. A [Cursor] uses and extends it.
+// [HotRanges] keeps the newest versions of a few small ranges whose keys have many versions.
 package mvcc

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 )
 
 // Every Pebble key starts with one of these bytes, which gives the type of data that it
@@ -21,7 +21,7 @@ const (
 	authSpace    = 'u'
 )
 
-// SuffixLen is the length of the revision at the end of a version's key, in bytes.
+// SuffixLen is the length of the revision at the end of a key version's Pebble key, in bytes.
 const SuffixLen = 8 + 4
 
 const (
@@ -53,28 +53,28 @@ func AppendPrefix(dst, user []byte) []byte {
 	return append(dst, terminator)
 }
 
-// AppendSuffix appends the revision of a version's key.
+// AppendSuffix appends the revision of a key version's Pebble key.
 func AppendSuffix(dst []byte, r Revision) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, ^uint64(r.Main))
 	return binary.BigEndian.AppendUint32(dst, ^r.Sub)
 }
 
-// VersionBounds returns the Pebble key bounds of all versions.
+// VersionBounds returns the Pebble key bounds of all key versions.
 func VersionBounds() (lower, upper []byte) { return []byte{keySpace}, []byte{keySpace + 1} }
 
-// IndexBounds returns the Pebble key bounds of the index.
+// IndexBounds returns the Pebble key bounds of the keys-only index.
 func IndexBounds() (lower, upper []byte) { return []byte{indexSpace}, []byte{indexSpace + 1} }
 
-// IndexStateKey returns the key of the record that says whether the index can be used.
+// IndexStateKey returns the key of the record that says whether the keys-only index can be used.
 func IndexStateKey() []byte { return append([]byte{localSpace}, "index"...) }
 
-// ToIndexKey changes the Pebble key of a version to that of its index entry, in place.
+// ToIndexKey changes the Pebble key of a key version to that of its index entry, in place.
 func ToIndexKey(key []byte) []byte {
 	key[0] = indexSpace
 	return key
 }
 
-// ToVersionKey changes the Pebble key of an index entry to that of its version, in place.
+// ToVersionKey changes the Pebble key of an index entry to that of its key version, in place.
 func ToVersionKey(key []byte) []byte {
 	key[0] = keySpace
 	return key
@@ -90,8 +90,8 @@ func appendBounds(lower, upper []byte, space byte, s keyrange.Span) ([]byte, []b
 	return lower, appendEscaped(append(upper, space), s.To)
 }
 
-// revisionOf returns the revision in the Pebble key of a version or of an index entry. ok is
-// false if key is neither.
+// revisionOf returns the revision in the Pebble key of a key version or of an index entry. ok is false if key is
+// neither.
 func revisionOf(key []byte) (r Revision, ok bool) {
 	n := len(key) - SuffixLen
 	if n < 2 || key[0] != keySpace && key[0] != indexSpace || key[n-1] != terminator {
@@ -100,9 +100,9 @@ func revisionOf(key []byte) (r Revision, ok bool) {
 	return Revision{Main: int64(^binary.BigEndian.Uint64(key[n:])), Sub: ^binary.BigEndian.Uint32(key[n+8:])}, true
 }
 
-// SplitVersion splits the Pebble key of a version or of an index entry into user key and
-// revision. buf is scratch space for unescaping, and is returned, possibly grown, as newBuf.
-// user aliases either key or newBuf. ok is false if key is neither.
+// SplitVersion splits the Pebble key of a key version or of an index entry into user key and revision. buf is scratch
+// space for unescaping, and is returned, possibly grown, as newBuf. user aliases either key or newBuf. ok is false if
+// key is neither.
 func SplitVersion(key, buf []byte) (user, newBuf []byte, r Revision, ok bool) {
 	if r, ok = revisionOf(key); !ok {
 		return nil, buf, Revision{}, false
@@ -115,7 +115,7 @@ func SplitVersion(key, buf []byte) (user, newBuf []byte, r Revision, ok bool) {
 	return buf, buf, r, ok
 }
 
-// prefixOf returns the key of a version without its revision.
+// prefixOf returns the Pebble key of a key version without its revision.
 func prefixOf(key []byte) []byte { return key[:len(key)-SuffixLen] }
 
 func appendEscaped(dst, user []byte) []byte {

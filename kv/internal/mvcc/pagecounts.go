@@ -4,13 +4,12 @@ import (
 	"bytes"
 	"sync"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 )
 
-// PageCounts remembers how many keys remain of lists that clients read in pages, at a fixed
-// revision. Each page must state that number. The summary of the database can't provide it for
-// ranges in which keys were created or deleted since that revision, and counting these again
-// for each page would take quadratic time.
+// PageCounts caches the number of remaining keys for ranges that clients read in pages at a fixed revision. The
+// response for each page must include that number. [Summary], the general cache of key counts, can't provide it if
+// keys were created or deleted since that revision, and counting again for each page would take quadratic time.
 type PageCounts struct {
 	mu    sync.Mutex
 	lists [256]pageCount
@@ -24,10 +23,11 @@ type pageCount struct {
 	count int64
 }
 
-// maxPageCountKeys bounds the bytes of the two keys in a pageCount.
+// maxPageCountKeys limits the total length of the two range bounds in a cached count, in bytes.
 const maxPageCountKeys = 8 << 10
 
-// find returns the position of the count that is closest before s in the same list, or -1.
+// find returns the position of the cached count that belongs to the same paginated list as s and starts closest before
+// s, or -1.
 func (p *PageCounts) find(s keyrange.Span, rev int64) int {
 	best := -1
 	for i := range p.lists {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 
@@ -17,13 +18,16 @@ type Change struct {
 	Revision
 	Meta
 
+	// Replaced is the revision of the key's previous version, or zero if that is unknown. It is not stored.
+	Replaced Revision
+
 	omitted int // length of the value if it was not read
 }
 
 // ValueLen returns the length of the value, even if the value was not read.
 func (c *Change) ValueLen() int { return len(c.Value) + c.omitted }
 
-// Detail says how much of a version a caller needs.
+// Detail says whether a read returns values, or only keys.
 type Detail bool
 
 // With KeysOnly, a [Reader] may leave out the field Value of a [Change].
@@ -92,7 +96,8 @@ func (r *Reader) Close() (err error) {
 	return err
 }
 
-// spaceFor returns the keyspace in which versions are cheapest to read.
+// spaceFor chooses whether a read uses the full key versions or the keys-only index, whichever is cheaper. It returns
+// the first byte of their Pebble keys.
 func (r *Reader) spaceFor(d Detail) byte {
 	if r.Indexed && d == KeysOnly {
 		return indexSpace
@@ -126,7 +131,38 @@ func (r *Reader) Find(key []byte, at Revision, d Detail) (c Change, ok bool, err
 	return c, !c.Deleted(), nil
 }
 
-// LoadValue reads the value of a version that the reader's cursor has returned without it.
+// Previous returns a copy of c's key as of the main revision before c, or nil if the key did not exist then.
+func (r *Reader) Previous(c *Change) (*mvccpb.KeyValue, error) {
+	if c.Replaced.Main == 0 || c.Replaced.Main == c.Main {
+		prev, ok, err := r.Get(c.Key, Revision{Main: c.Main - 1, Sub: Newest})
+		if !ok {
+			return nil, err
+		}
+		return prev.KeyValue(), nil
+	}
+	// Pebble's Get stops at the level that has the version. An iterator would read a block of each level that has
+	// any version of the key.
+	r.seek = AppendSuffix(AppendPrefix(r.seek[:0], c.Key), c.Replaced)
+	stored, closer, err := r.DB.Get(r.seek)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil, nil // the version is purged
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read key %q: %w", c.Key, err)
+	}
+	defer func() { _ = closer.Close() }()
+	prev := Change{Key: c.Key, Revision: c.Replaced}
+	var ok bool
+	if prev.Meta, prev.Value, ok = SplitValue(stored, prev.Main); !ok {
+		return nil, errInvalidValue(prev.Key, prev.Main)
+	}
+	if prev.Deleted() {
+		return nil, nil
+	}
+	return prev.KeyValue(), nil
+}
+
+// LoadValue reads the value of a key version that the reader's cursor has returned without it.
 func (r *Reader) LoadValue(c *Change) error {
 	if c.omitted == 0 {
 		return nil
@@ -142,7 +178,7 @@ func (r *Reader) LoadValue(c *Change) error {
 	return nil
 }
 
-// Decode decodes the version or the index entry at the iterator's position.
+// Decode decodes the key version or the index entry at the iterator's position.
 func (r *Reader) Decode(it *pebble.Iterator) (c Change, err error) {
 	var ok bool
 	key := it.Key()
@@ -159,9 +195,13 @@ func (r *Reader) Decode(it *pebble.Iterator) (c Change, err error) {
 		c.Value, c.omitted, ok = nil, int(length), n > 0 && length <= math.MaxInt32
 	}
 	if !ok {
-		return Change{}, fmt.Errorf("damaged store: invalid value of key %q at revision %d", c.Key, c.Main)
+		return Change{}, errInvalidValue(c.Key, c.Main)
 	}
 	return c, nil
+}
+
+func errInvalidValue(key []byte, main int64) error {
+	return fmt.Errorf("damaged store: invalid value of key %q at revision %d", key, main)
 }
 
 func errNoVersion(key []byte) error {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 )
 
 // Summary remembers what scans have found out about ranges of keys, so that later scans
@@ -35,13 +35,14 @@ type SummaryLimits struct {
 	Sparse  int // keys are listed if there are this many deleted keys for each of them
 }
 
-// DefaultSummaryLimits returns the limits for production. Segments keep their size up to
-// about five million keys. A seek to a listed key costs as much as passing 16 deleted keys.
+// DefaultSummaryLimits returns the production limits for the cache of key counts. Up to about five million keys, the
+// cache need not merge its key ranges into larger ones. The limits assume that seeking to a known key costs as much
+// as stepping over 16 deleted keys.
 func DefaultSummaryLimits() SummaryLimits {
 	return SummaryLimits{Bytes: 2 << 20, Segment: 256, Least: 32, Listed: 64, Sparse: 16}
 }
 
-// segment is a range of keys. Its byte slices are immutable.
+// segment is a range of keys about which a [Summary] caches facts. Its byte slices are immutable.
 type segment struct {
 	from    []byte
 	since   int64    // no key was created or deleted after this revision
@@ -52,7 +53,8 @@ type segment struct {
 
 const uncounted = -1
 
-// keyList has every key of a segment that exists at revision floor or at a later one.
+// keyList lists the keys that remain in a range of mostly deleted keys, so that a scan can seek straight to them. It
+// has every key of the range that exists at the revision in its field floor, or at a later one.
 type keyList struct {
 	floor int64
 	keys  []listedKey // sorted
@@ -67,30 +69,31 @@ func (l *keyList) search(key []byte) (int, bool) {
 	return slices.BinarySearchFunc(l.keys, key, func(k listedKey, key []byte) int { return bytes.Compare(k.key, key) })
 }
 
-// entryBytes is the approximate memory of a segment or a listed key, without its key.
+// entryBytes is the approximate memory of one segment or list entry of a [Summary], without the bytes of its key.
 const entryBytes = 64
 
-// NewSummary returns an empty summary of a database that has no version above rev.
+// NewSummary returns an empty cache of key counts for a database that has no version above rev.
 func NewSummary(rev int64, limits SummaryLimits) *Summary {
 	s := &Summary{limits: limits}
 	s.Reset(rev)
 	return s
 }
 
-// Reset forgets everything. It replaces Apply for changes whose version numbers don't show
-// whether they created their keys. The database must have no version above rev.
+// Reset drops all cached key counts. Call it instead of [Summary.Apply] if the Version fields of the written changes
+// don't show which of them created a key, so that the counts can't be updated. The database must have no version
+// above rev.
 func (s *Summary) Reset(rev int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.segments, s.bytes, s.untidy = []segment{{since: rev, count: uncounted}}, 0, 0
 }
 
-// settleRevisions is for how many revisions a deleted key stays listed. A reader that has
-// just looked up the current revision can then still use the list.
+// settleRevisions is for how many revisions a deleted key stays in the list of keys that a [Summary] has cached for a
+// range. A reader that has just looked up the current revision can then still use the list.
 const settleRevisions = 32
 
-// Apply must be called with all changes that are written to the database, in order, before
-// readers may read at their revisions.
+// Apply updates the cached key counts and key lists. It must be called with all changes that are written to the
+// database, in order, before readers may read at their revisions.
 func (s *Summary) Apply(changes []Change) {
 	if len(changes) == 0 {
 		return
@@ -116,7 +119,7 @@ func (s *Summary) Apply(changes []Change) {
 	}
 }
 
-// find returns the index of the segment that contains key.
+// find returns the index in s.segments of the key range that contains key.
 func (s *Summary) find(key []byte) int {
 	i, found := slices.BinarySearchFunc(s.segments, key, func(g segment, key []byte) int { return bytes.Compare(g.from, key) })
 	if !found {
@@ -133,7 +136,8 @@ func (s *Summary) end(i int) []byte {
 	return s.segments[i+1].from
 }
 
-// remove notes that a key of the counted segment i was deleted at rev.
+// remove updates the cache after a key was deleted at rev from the key range s.segments[i]. The number of keys in
+// that range must be known.
 func (s *Summary) remove(i int, key []byte, rev int64) {
 	g := &s.segments[i]
 	g.count--
@@ -146,14 +150,15 @@ func (s *Summary) remove(i int, key []byte, rev int64) {
 	g.listIfEmpty()
 }
 
-// listIfEmpty gives a segment without keys an empty list.
+// listIfEmpty caches an empty list of keys for a key range in which no key exists, so that scans can skip the range.
 func (g *segment) listIfEmpty() {
 	if g.count == 0 && g.list == nil {
 		g.list = &keyList{floor: g.since}
 	}
 }
 
-// add notes that a key was created in the counted segment i.
+// add updates the cache after a key was created in the key range s.segments[i]. The number of keys in that range must
+// be known.
 func (s *Summary) add(i int, key []byte) {
 	g := &s.segments[i]
 	g.count++
@@ -177,7 +182,7 @@ func (s *Summary) add(i int, key []byte) {
 	s.halve(i)
 }
 
-// halve splits the listed segment i at its middle key.
+// halve splits the key range s.segments[i] in two at its middle key. The range must have a cached list of its keys.
 func (s *Summary) halve(i int) {
 	g := &s.segments[i]
 	middle := len(g.list.keys) / 2
@@ -195,9 +200,9 @@ func (s *Summary) halve(i int) {
 	s.bytes += entryBytes
 }
 
-// next returns the first part of span that a cursor at revision rev has to read: a listed key,
-// or a range within one segment. Before that part, it skips up to limit existing keys if it
-// can count them without reading. ok is false if nothing is left to read.
+// next returns the first part of span that a cursor at revision rev has to read: a single key from a cached list of
+// keys, or a range that lies within one of the ranges in s.segments. Before that part, it skips up to limit existing
+// keys if it can count them without reading. ok is false if nothing is left to read.
 func (s *Summary) next(span keyrange.Span, rev, limit int64) (part keyrange.Span, skipped int64, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -238,7 +243,8 @@ func (s *Summary) next(span keyrange.Span, rev, limit int64) (part keyrange.Span
 	return keyrange.Span{}, skipped, false
 }
 
-// tally is what a cursor has found in a range within one segment.
+// tally counts the keys that a cursor has found in one key range, so that a [Summary] can cache the result. The range
+// lies within one element of Summary.segments.
 type tally struct {
 	from    []byte
 	count   int64  // existing keys
@@ -258,13 +264,14 @@ func (t *tally) list(floor int64) *keyList {
 	return l
 }
 
-// sparse reports whether t has so few existing keys that they should be listed.
+// sparse reports whether t has so few existing keys that the [Summary] should list them, so that scans can skip the
+// deleted ones.
 func (l SummaryLimits) sparse(t *tally) bool {
 	return t.deleted >= int64(l.Least) && t.deleted >= t.count*int64(l.Sparse) && t.count == t.listed
 }
 
-// record makes the range from t.from to end a segment, with the keys that a cursor has
-// found there at revision rev. It copies all that it keeps.
+// record caches what a cursor has found at revision rev in the key range from t.from to end, so that later scans need
+// not read that range. The range becomes an element of s.segments. record copies all that it keeps.
 func (s *Summary) record(t *tally, end []byte, rev int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -321,8 +328,8 @@ func (g *segment) bytes() int {
 	return n
 }
 
-// tidyIfNeeded merges segments when enough has changed to pay for a visit of all of them, or
-// when the summary is too large.
+// tidyIfNeeded shrinks the cache by merging neighboring key ranges. That takes a pass over all ranges, so it does
+// nothing unless many changes have accumulated or the cache is too large.
 func (s *Summary) tidyIfNeeded() {
 	if s.untidy < s.limits.Listed*entryBytes+s.bytes/8 && s.bytes <= s.limits.Bytes {
 		return
@@ -351,7 +358,7 @@ func (s *Summary) tidyIfNeeded() {
 	}
 }
 
-// dropDeleted removes the keys that were deleted at or before rev.
+// dropDeleted removes from the list the keys that were deleted at or before rev.
 func (l *keyList) dropDeleted(rev int64) {
 	l.keys = slices.DeleteFunc(l.keys, func(k listedKey) bool {
 		if k.deleted == 0 || k.deleted > rev {
@@ -362,8 +369,9 @@ func (l *keyList) dropDeleted(rev int64) {
 	})
 }
 
-// mergeLists appends the list of b to that of a, and reports whether it did. It leaves a list
-// alone that readers at a recent revision could not use afterwards.
+// mergeLists appends the cached keys of the range b to those of its neighbor a, and reports whether it did. Each list
+// is valid from some revision on, and the merged list only from the later of the two. So the lists are not merged if
+// that would take a usable list away from readers at a recent revision.
 func (s *Summary) mergeLists(a, b *segment) bool {
 	if a.list == nil || b.list == nil || len(a.list.keys)+len(b.list.keys) > s.limits.Listed/2 {
 		return false

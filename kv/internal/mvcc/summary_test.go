@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 

@@ -86,6 +86,6 @@ func AppendJournalKey(dst []byte, seq uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(dst, journalSpace), seq)
 }
 
-// JournalBounds returns the Pebble key bounds of the journal's records. They differ between members,
-// so [UnversionedSpaces] leaves them out.
+// JournalBounds returns the Pebble key bounds of the backup journal's records. They differ between members, so
+// [UnversionedSpaces] leaves them out.
 func JournalBounds() (lower, upper []byte) { return []byte{journalSpace}, []byte{journalSpace + 1} }

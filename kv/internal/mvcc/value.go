@@ -2,7 +2,7 @@ package mvcc
 
 import "encoding/binary"
 
-// Meta is the metadata of a version.
+// Meta is the metadata of a key version.
 type Meta struct {
 	Create  int64 // main revision of the put that created the key
 	Version int64 // number of puts since the key was created, starting at 1; 0: the key does not exist
@@ -20,9 +20,8 @@ func PutMeta(dst []byte, main int64, m Meta) int {
 	return n + binary.PutUvarint(dst[n:], uint64(m.Lease))
 }
 
-// SplitValue splits the stored value of a version into metadata and user value,
-// which aliases stored. For a tombstone, m.Version is 0 and value is nil. ok is
-// false if stored is damaged.
+// SplitValue splits the stored value of a key version into metadata and user value, which aliases stored. For a
+// tombstone, m.Version is 0 and value is nil. ok is false if stored is damaged.
 func SplitValue(stored []byte, main int64) (m Meta, value []byte, ok bool) {
 	if len(stored) == 0 {
 		return Meta{}, nil, true

@@ -45,7 +45,7 @@ func (w *Writer) Write(b *pebble.Batch, changes []Change) error {
 	return err
 }
 
-// WriteIndexEntry adds the index entry of a version to a batch.
+// WriteIndexEntry adds the index entry of a key version to a batch.
 func (w *Writer) WriteIndexEntry(b *pebble.Batch, c *Change) {
 	var length [binary.MaxVarintLen64]byte
 	w.write(b, indexSpace, c, binary.AppendUvarint(length[:0], uint64(c.ValueLen())))
@@ -112,7 +112,7 @@ func (w *EventWriter) Add(r Revision, kind EventKind, user []byte, set func(key,
 	return nil
 }
 
-// Flush ends the current record.
+// Flush ends the current record of the event log.
 func (w *EventWriter) Flush(set func(key, record []byte) error) error {
 	if len(w.record) == 0 {
 		return nil

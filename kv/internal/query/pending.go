@@ -5,7 +5,7 @@ import (
 	"slices"
 	"unsafe"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -88,8 +88,8 @@ func (p *Pending) VersionAt(key []byte, rev int64) *mvcc.Change {
 	return nil
 }
 
-// countChange returns by how much the pending changes up to revision rev raise the number of
-// keys in s. No change may be imported.
+// countChange returns by how much the pending changes up to revision rev raise the number of keys in s. It takes
+// Version 1 for the creation of a key, so it must not be used for changes imported from another store.
 func (p *Pending) countChange(s keyrange.Span, rev int64) (n int64) {
 	for _, first := range p.keysIn(s) {
 		oldest := &p.Changes[first]
@@ -152,8 +152,11 @@ const (
 // Clone returns a copy of b, which is never nil.
 func (a *Arena) Clone(b []byte) []byte {
 	if cap(a.block)-len(a.block) < len(b) {
+		if len(b) >= minArenaBlock {
+			return slices.Clip(bytes.Clone(b)) // a new block would have to be zeroed, and may stay half empty
+		}
 		size := min(max(2*cap(a.block), minArenaBlock), maxArenaBlock)
-		a.block = make([]byte, 0, max(size, len(b)))
+		a.block = make([]byte, 0, size)
 	}
 	n := len(a.block)
 	a.block = append(a.block, b...)

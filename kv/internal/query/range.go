@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -131,7 +131,7 @@ func (v *View) collect(ctx context.Context, s keyrange.Span, rev int64, c *colle
 	return count, more, err
 }
 
-// fewKeys is the limit up to which values are looked up one by one.
+// fewKeys is the highest limit of a range request for which values are looked up one by one, instead of scanned.
 const fewKeys = 4
 
 // fetchLimit returns how many keys that pass the filters must be read, or 0 for all.

@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -49,7 +49,7 @@ func selectsByRank(r *pb.RangeRequest) bool {
 	return r.GetLimit() > 0 && sortsAll(r) && r.GetSortTarget() != pb.RangeRequest_VALUE
 }
 
-// rankedKey stands for a key while keys are sorted.
+// rankedKey represents a key by its position and sort value while a range is sorted.
 type rankedKey struct {
 	rank     int64 // the number to sort by
 	position int64 // how many keys of the range come before this one
@@ -96,8 +96,9 @@ func (v *View) collectTop(ctx context.Context, s keyrange.Span, rev int64, c *co
 
 var errKeyVanished = errors.New("damaged store: two scans of one revision found different keys")
 
-// rank returns the keys of s that pass the filters, and the number of all keys. If the request
-// runs out of memory, rank also counts the most that the response may need.
+// rank returns the position and the sort value of each key in s that passes the request's filters, and the number of
+// all keys in s. If the request exceeds its memory limit, rank also adds the largest possible size of the response to
+// the memory that the request is reported to need.
 func (v *View) rank(ctx context.Context, s keyrange.Span, rev int64, c *collector) (keys []rankedKey, count int64, err error) {
 	var passed, total, largest int64
 	err = v.Each(ctx, s, rev, mvcc.KeysOnly, func(found *mvcc.Change) (bool, error) {

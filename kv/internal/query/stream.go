@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -116,8 +116,8 @@ func (st *stream) run() error {
 // Key and Value.
 const KeyOverhead = 32
 
-// sendPart sends a part. The cursor has opened its iterator by then, if it needs one, so a purge
-// need not wait for the receiver.
+// sendPart sends one message of a streamed range. The cursor has opened its iterator by then, if it needs one, so the
+// deletion of compacted history need not wait for the receiver.
 func (st *stream) sendPart(p *pb.RangeResponse) error {
 	if err := st.ctx.Err(); err != nil {
 		return fmt.Errorf("range stopped after %d keys: %w", st.sent, err)

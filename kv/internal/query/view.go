@@ -8,7 +8,7 @@ import (
 	"math"
 	"sync"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -17,6 +17,7 @@ import (
 // uncommitted changes of the current Apply call. Only one goroutine may use a view.
 type View struct {
 	mvcc.Reader
+	database       *engine.Database
 	uncommitted    *Pending      // uncommitted changes of the applier; nil for readers
 	keys           keyCursor     // the current scan
 	Handle         engine.Handle // keeps the database open for a reader; zero for the applier
@@ -24,6 +25,10 @@ type View struct {
 	Compacted      int64         // lower revisions can't be read
 	ReplyBytesLeft int64         // bytes of keys and values that still fit into the reply
 	Memory         Allowance
+
+	// Newest returns the fields Revision and Meta of a key's newest version, and whether the key exists. It is
+	// faster than Lookup. It is nil for readers.
+	Newest func(key []byte) (mvcc.Change, bool, error)
 }
 
 // views is a pool of view objects, which lets reads reuse their buffers.
@@ -31,8 +36,8 @@ var views = sync.Pool{New: func() any { return &View{} }}
 
 // Open returns a view of the current revision for a reader, who must release it.
 func Open(e *engine.Engine) (*View, error) {
-	// The reader registers before it looks up the compacted revision, so that a purge either waits
-	// for it or deletes only what it refuses to read.
+	// Acquire the database before looking up the compacted revision. The deletion of compacted history then either
+	// waits for this reader, or deletes only revisions that the reader already sees as compacted.
 	h, err := e.Acquire()
 	if err != nil {
 		return nil, err
@@ -41,14 +46,18 @@ func Open(e *engine.Engine) (*View, error) {
 	*v = View{
 		Reader: mvcc.Reader{DB: h.DB, Summary: h.Summary, Indexed: h.Index.Complete(), Buffers: v.Buffers},
 		Handle: h, Rev: st.Current, Compacted: st.Compacted, ReplyBytesLeft: MaxReplyBytes,
-		Memory: Allowance{Limit: math.MaxInt64},
+		Memory: Allowance{Limit: math.MaxInt64}, database: h.Database,
 	}
 	return v, nil
 }
 
-// WithPending returns a view for the applier, which sees the changes in p.
+// WithPending returns a [View] for reads by commands that are being applied. It sees the database together with p,
+// the changes that are not written to it yet.
 func WithPending(d *engine.Database, p *Pending) View {
-	return View{Reader: mvcc.Reader{DB: d.DB, Summary: d.Summary}, uncommitted: p, Memory: Allowance{Limit: math.MaxInt64}}
+	return View{
+		Reader:   mvcc.Reader{DB: d.DB, Summary: d.Summary},
+		database: d, uncommitted: p, Memory: Allowance{Limit: math.MaxInt64},
+	}
 }
 
 // Close closes the view's iterators, and ends its scan. The view can be used again afterwards.
@@ -68,6 +77,12 @@ func (v *View) Release() error {
 	return err
 }
 
+func (v *View) noteSearches(n int) {
+	if v.database != nil {
+		v.database.NoteSearches(n)
+	}
+}
+
 // Lookup returns the version of key as of revision rev, and whether the key exists
 // then.
 func (v *View) Lookup(key []byte, rev int64, d mvcc.Detail) (mvcc.Change, bool, error) {
@@ -76,6 +91,7 @@ func (v *View) Lookup(key []byte, rev int64, d mvcc.Detail) (mvcc.Change, bool, 
 			return *c, !c.Deleted(), nil
 		}
 	}
+	v.noteSearches(1)
 	return v.Find(key, mvcc.Revision{Main: rev, Sub: mvcc.Newest}, d)
 }
 
@@ -90,13 +106,32 @@ func (v *View) Each(ctx context.Context, s keyrange.Span, rev int64, d mvcc.Deta
 		}
 		return err
 	}
-	keys := v.cursor(ctx, s, rev, d)
+	db, rest := v.Handle.Database, s // db is nil in the applier, whose uncommitted changes are not in db.Hot
+	var first []*mvcc.Change
+	if db != nil {
+		first, rest = db.Hot.Find(s, rev)
+	}
+	n, size := len(first), 0
+	for _, c := range first {
+		v.keys.Change, size = *c, size+len(c.Key)+len(c.Value)
+		if more, err := visit(&v.keys.Change); err != nil || !more {
+			return err
+		}
+	}
+	if rest.Empty() {
+		return nil
+	}
+	keys := v.cursor(ctx, rest, rev, d)
 	for keys.next() {
+		n, size = n+1, size+len(keys.Key)+keys.ValueLen()
 		if more, err := visit(&keys.Change); err != nil || !more {
 			return err
 		}
 	}
-	return keys.stored.Err
+	if keys.stored.Err != nil || db == nil || d == mvcc.KeysOnly {
+		return keys.stored.Err
+	}
+	return db.Hot.NoteScan(ctx, &v.Reader, s, rev, n, size)
 }
 
 // count returns the number of keys in the span as of revision rev.
@@ -111,6 +146,7 @@ func (v *View) count(ctx context.Context, s keyrange.Span, rev int64) (n int64, 
 	if v.uncommitted != nil && !s.Empty() {
 		n = v.uncommitted.countChange(s, rev)
 	}
+	v.noteSearches(engine.ScanSearches)
 	stored := v.Scan(ctx, s, rev, mvcc.KeysOnly)
 	n += stored.Skip(math.MaxInt64)
 	return n, stored.Err
@@ -131,6 +167,7 @@ type keyCursor struct {
 // cursor returns a cursor before the first key of s, which must not be a single key. It ends the
 // view's previous scan.
 func (v *View) cursor(ctx context.Context, s keyrange.Span, rev int64, d mvcc.Detail) *keyCursor {
+	v.noteSearches(engine.ScanSearches)
 	v.keys = keyCursor{stored: v.Scan(ctx, s, rev, d), uncommitted: v.uncommitted, rev: rev}
 	if v.uncommitted != nil && !s.Empty() {
 		v.keys.changed = v.uncommitted.keysIn(s)

@@ -5,9 +5,9 @@
 // filters of the tables exclude most new keys with one cache line each.
 //
 // The cache consists of two tables. All writes go to the young one. Once the index at
-// which the young table began is durable, the old table is emptied and the two
-// change places. The memory is bounded by that of the memtables, which contain the
-// same keys.
+// which the young table began is durable, and that table has reached [Cache.KeepBytes], the old
+// table is emptied and the two change places. Beyond that size, the memory is bounded by that of
+// the memtables, which contain the same keys.
 //
 // Only the applier uses it. It is created anew when the database is replaced.
 //
@@ -23,23 +23,40 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
+// Entry is the metadata of a key's newest version. Its Version is 0 if the key is deleted.
+type Entry struct {
+	mvcc.Revision
+	mvcc.Meta
+}
+
+// EntryOf returns the metadata of c.
+func EntryOf(c *mvcc.Change) Entry { return Entry{c.Revision, c.Meta} }
+
+// Change returns e as an [mvcc.Change] whose Key and Value are nil.
+func (e Entry) Change() mvcc.Change { return mvcc.Change{Revision: e.Revision, Meta: e.Meta} }
+
 // Cache holds the metadata of recently written keys.
 type Cache struct {
 	young, old table
 	seed       maphash.Seed
 
+	KeepBytes  int  // size of the young table below which no keys are evicted
 	Limit      int  // maximum number of changes cached in one Apply call
 	Added      int  // number of changes cached in the current call
 	Overflowed bool // there were more than Limit: don't use the cache until it is created anew
 }
 
 // New returns an empty cache for a database in which the given index is applied and durable.
-func New(applied uint64) Cache {
-	return Cache{young: newTable(applied), old: newTable(applied), seed: maphash.MakeSeed(), Limit: maxChanges}
+// It evicts keys only after the newer ones take keepBytes.
+func New(applied uint64, keepBytes int) Cache {
+	return Cache{
+		young: newTable(applied), old: newTable(applied), seed: maphash.MakeSeed(),
+		KeepBytes: keepBytes, Limit: maxChanges,
+	}
 }
 
 // maxChanges is the maximum number of changes per Apply call whose key metadata is
-// cached in memory. That many take about 20 MiB.
+// cached in memory. That many take about 24 MiB.
 const maxChanges = 1 << 18
 
 // Add caches the key metadata of changes that were just written to Pebble. If there are
@@ -50,14 +67,14 @@ func (r *Cache) Add(changes []mvcc.Change) {
 		return
 	}
 	for i := range changes {
-		r.put(changes[i].Key, changes[i].Meta)
+		r.put(changes[i].Key, EntryOf(&changes[i]))
 	}
 }
 
-// Flushed evicts the older of the cache's two tables once all its keys are on disk. The
-// arguments are the store's highest durable Raft index and its applied index.
+// Flushed evicts the older of the cache's two hash tables once all its keys are on disk, unless the cache is
+// small. The arguments are the store's highest durable Raft index and its applied index.
 func (r *Cache) Flushed(durable, applied uint64) {
-	if durable < r.young.from {
+	if durable < r.young.from || r.young.bytes() < r.KeepBytes {
 		return
 	}
 	r.old, r.young = r.young, r.old
@@ -65,18 +82,18 @@ func (r *Cache) Flushed(durable, applied uint64) {
 }
 
 // Get returns the metadata of key, if it is cached.
-func (r *Cache) Get(key []byte) (mvcc.Meta, bool) {
+func (r *Cache) Get(key []byte) (Entry, bool) {
 	hash := maphash.Bytes(r.seed, key)
 	for _, t := range []*table{&r.young, &r.old} {
 		if i, _ := t.find(key, hash); i >= 0 {
 			return t.metas[i], true
 		}
 	}
-	return mvcc.Meta{}, false
+	return Entry{}, false
 }
 
 // put stores the metadata of key, which it copies. Version 0 means deleted.
-func (r *Cache) put(key []byte, m mvcc.Meta) { r.young.put(key, maphash.Bytes(r.seed, key), m) }
+func (r *Cache) put(key []byte, m Entry) { r.young.put(key, maphash.Bytes(r.seed, key), m) }
 
 // table maps keys to their metadata. Its elements contain no pointers, so the garbage
 // collector does not have to scan it.
@@ -84,13 +101,19 @@ type table struct {
 	from uint64 // the table has the keys of all commands applied after this index, until the next table begins
 
 	index  map[uint32]int32 // positions in metas, by the hash of the key; a colliding key takes the next free number
-	metas  []mvcc.Meta
+	metas  []Entry
 	keys   []byte // all keys, in the order of metas
 	bounds []int  // key i is keys[bounds[i]:bounds[i+1]]
 }
 
 func newTable(from uint64) table {
 	return table{from: from, index: map[uint32]int32{}, bounds: []int{0}}
+}
+
+// bytes returns the approximate memory use of the table.
+func (t *table) bytes() int {
+	const perKey = 64 // in index, metas and bounds
+	return len(t.keys) + perKey*len(t.metas)
 }
 
 // find returns the position of key in t.metas, or -1 if the key is missing. slot is the
@@ -107,7 +130,7 @@ func (t *table) find(key []byte, hash uint64) (i int32, slot uint32) {
 	}
 }
 
-func (t *table) put(key []byte, hash uint64, m mvcc.Meta) {
+func (t *table) put(key []byte, hash uint64, m Entry) {
 	i, slot := t.find(key, hash)
 	if i >= 0 {
 		t.metas[i] = m

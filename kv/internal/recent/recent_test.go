@@ -12,16 +12,16 @@ import (
 // was written after the durable index, and no outdated metadata of other keys.
 func TestRecent(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 0))
-	c := New(0)
+	c := New(0, 0)
 	type write struct {
 		at   uint64
-		meta mvcc.Meta
+		meta Entry
 	}
 	last := map[string]write{}
 	durable := uint64(0)
 	for index := uint64(1); index < 60_000; index++ {
 		key := fmt.Sprint(r.IntN(5000))
-		m := mvcc.Meta{Create: 1, Version: int64(index)}
+		m := Entry{mvcc.Revision{Main: int64(index)}, mvcc.Meta{Create: 1, Version: int64(index)}}
 		c.put([]byte(key), m)
 		last[key] = write{index, m}
 		if r.IntN(3000) == 0 {
@@ -46,15 +46,29 @@ func TestRecentTableKeepsKeysWithTheSameHashApart(t *testing.T) {
 	keys := []string{"a", "ab", "", "b"}
 	for version := range int64(2) {
 		for i, key := range keys {
-			table.put([]byte(key), hash, mvcc.Meta{Create: int64(i), Version: version})
+			table.put([]byte(key), hash, Entry{Meta: mvcc.Meta{Create: int64(i), Version: version}})
 		}
 	}
 	for want, key := range keys {
-		if i, _ := table.find([]byte(key), hash); i < 0 || table.metas[i] != (mvcc.Meta{Create: int64(want), Version: 1}) {
+		if i, _ := table.find([]byte(key), hash); i < 0 || table.metas[i].Meta != (mvcc.Meta{Create: int64(want), Version: 1}) {
 			t.Errorf("key %q is at position %d of %v", key, i, table.metas)
 		}
 	}
 	if i, _ := table.find([]byte("c"), hash); i >= 0 {
 		t.Errorf("a missing key was found at position %d", i)
+	}
+}
+
+func TestFlushedKeysStayWithinABound(t *testing.T) {
+	c := New(0, 10_000)
+	for i := range uint64(1000) {
+		c.put(fmt.Append(nil, i), Entry{})
+		c.Flushed(i, i)
+		if _, ok := c.Get(fmt.Append(nil, i-min(i, 100))); !ok {
+			t.Fatalf("after %d keys, a recent one is missing", i)
+		}
+		if size := c.young.bytes() + c.old.bytes(); size > 2*c.KeepBytes+100 {
+			t.Fatalf("after %d keys, the cache has %d bytes", i, size)
+		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// Loss says what a store lacks; see kv.Loss.
+// Loss says what data could not be recovered from a damaged store; see kv.Loss.
 type Loss struct {
 	Keys   []LostKey  `json:"keys,omitempty"`
 	Ranges []KeyRange `json:"key_ranges,omitempty"`
@@ -77,19 +77,19 @@ func Copy(ctx context.Context, e *engine.Engine, path string, applied uint64, to
 	return loss, s.damage, err
 }
 
-// lose records that the records in a span may be lost.
+// lose records that damage may have destroyed the Pebble records in a key span.
 func (s *salvager) lose(keys span, cause error) {
 	s.lost, s.damage = append(s.lost, keys), append(s.damage, cause)
 }
 
-// lostIn reports whether a record between lower and upper may be lost. Both bounds are exclusive.
+// lostIn reports whether a Pebble record between lower and upper may be lost to damage. Both bounds are exclusive.
 func (s *salvager) lostIn(lower, upper []byte) bool {
 	return slices.ContainsFunc(s.lost, func(l span) bool {
 		return bytes.Compare(l.from, upper) < 0 && bytes.Compare(lower, l.to) < 0
 	})
 }
 
-// batchBytes is the size at which the batch is written.
+// batchBytes is the size at which a batch of salvaged records is written to the new database.
 const batchBytes = 4 << 20
 
 func (s *salvager) set(key, value []byte) error {
@@ -106,7 +106,8 @@ func (s *salvager) flush() error {
 	return cmp.Or(s.to.DB.Apply(s.batch, pebble.NoSync), s.engine.Flush(s.to))
 }
 
-// finish finds out what is missing, and writes the state. newest is the highest revision of a version.
+// finish finds out which keys the salvaged store lacks, and writes its state record. newest is the highest revision of
+// a version.
 func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 	st, err := engine.ReadState(s.to.DB, nil)
 	if err != nil {
@@ -149,7 +150,8 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 	return loss, s.engine.Rewrite(s.to, *st, mvcc.IndexStateKey())
 }
 
-// findMissing looks up each version that the event log or the index names.
+// findMissing finds key versions that were lost to damage. The event log and the keys-only index both list versions,
+// so it checks that the new database has each version that they list.
 func (s *salvager) findMissing() error {
 	var events []mvcc.Event
 	lower, upper := mvcc.EventBounds(mvcc.Revision{})
@@ -170,7 +172,8 @@ func (s *salvager) findMissing() error {
 	}), s.flush())
 }
 
-// check records a version as missing if the new database lacks it. A delete has no value, so it is written again.
+// check records a key version as missing if the new database lacks it. A missing tombstone is written again instead,
+// because it has no value that could be lost.
 func (s *salvager) check(user []byte, r mvcc.Revision, deleted bool) error {
 	key := mvcc.AppendSuffix(mvcc.AppendPrefix(nil, user), r)
 	if !slices.ContainsFunc(s.lost, func(l span) bool { return l.contains(key) }) {
@@ -211,7 +214,7 @@ func (s *salvager) lostKeys() (keys []LostKey, err error) {
 	return keys, it.Close()
 }
 
-// lostRanges returns the user keys of the lost spans.
+// lostRanges returns the ranges of user keys in which damage may have destroyed data.
 func (s *salvager) lostRanges() (ranges []KeyRange) {
 	lower, upper := mvcc.VersionBounds()
 	slices.SortFunc(s.lost, func(a, b span) int { return bytes.Compare(a.from, b.from) })

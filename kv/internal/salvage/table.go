@@ -19,7 +19,7 @@ import (
 // span is a range of Pebble keys that includes both ends.
 type span struct{ from, to []byte }
 
-// everything includes all keyspaces.
+// everything is the span of all Pebble keys.
 var everything = span{nil, []byte{0xff}}
 
 func (s span) contains(key []byte) bool {
@@ -49,7 +49,7 @@ type cursor struct {
 	valueErr error
 }
 
-// open moves to the first record. It returns false if there is none.
+// open moves to the first record of the table. It returns false if there is none.
 func (c *cursor) open(e *engine.Engine) (ok bool, err error) {
 	if c.table, err = e.OpenTable(c.path); err == nil {
 		if err = errors.Join(c.findDamaged(), c.readDeletions()); err != nil {
@@ -71,7 +71,7 @@ func (c *cursor) loseIfDamage(s span, err error) error {
 	return nil
 }
 
-// findDamaged sets c.damaged, and records these blocks as lost.
+// findDamaged lists the table's damaged blocks in c.damaged, and records their key ranges as lost.
 func (c *cursor) findDamaged() error {
 	layout, err := c.table.Layout()
 	if err != nil {
@@ -112,7 +112,7 @@ func (c *cursor) findDamaged() error {
 	return nil
 }
 
-// readDeletions sets c.deletions.
+// readDeletions reads the table's range deletions into c.deletions.
 func (c *cursor) readDeletions() error {
 	it, err := c.table.NewRawRangeDelIter(context.Background(), sstable.NoFragmentTransforms, sstable.NoReadEnv)
 	if err != nil || it == nil {

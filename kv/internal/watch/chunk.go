@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -142,8 +142,7 @@ func (cs *chunkCache) find(at mvcc.Revision) (r *chunkEntry, mustRead bool) {
 	return r, true
 }
 
-// remove removes an entry that could not be read, so that the next caller tries
-// again.
+// remove removes a cache entry whose part of the event log could not be read, so that the next caller tries again.
 func (cs *chunkCache) remove(r *chunkEntry) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()

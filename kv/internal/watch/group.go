@@ -13,7 +13,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/engine"
 )
 
@@ -76,12 +76,20 @@ type watcher struct {
 	set   *watchSet // the set in hub.index that contains it
 	pos   int       // position in set.watchers
 
-	next    int64   // all events below this revision are delivered
-	due     []int64 // revisions with undelivered events, ascending, all >= next; at most limits.Due
-	behind  bool    // there may be undelivered events that are not in due
-	ready   bool    // in group.ready
-	paused  bool    // not served until Group.Resume is called
-	removed bool    // Group.Remove was called
+	next    int64         // all events below this revision are delivered
+	due     []dueRevision // revisions with undelivered events, ascending, all >= next; at most limits.Due
+	behind  bool          // there may be undelivered events that are not in due
+	ready   bool          // in group.ready, and not removed
+	paused  bool          // not served until Group.Resume is called
+	removed bool          // Group.Remove was called
+}
+
+// dueRevision is a revision with undelivered events for one watch.
+type dueRevision struct {
+	main int64
+	// The positions of the watch's first and last event in the revision's commit. Without them, each watch would have to
+	// search all events of the revision.
+	first, last int32
 }
 
 // NewGroup returns an empty group. The caller must close it.
@@ -139,6 +147,7 @@ func (g *Group) Remove(id int64) bool {
 	h.mu.Lock()
 	defer h.unlock()
 	w.removed = true
+	h.setReady(w, false)
 	h.setBehind(w, false)
 	delete(g.byID, id)
 	h.index.remove(w)
@@ -158,6 +167,7 @@ func (g *Group) Close() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, w := range g.byID {
+		h.setReady(w, false)
 		h.setBehind(w, false)
 		h.index.remove(w)
 	}
@@ -228,20 +238,21 @@ func (g *Group) PollWithin(fits func(bytes int) bool) (batch *Batch, more bool, 
 	return batch, h.delivered(g, ws, r.through), nil
 }
 
-// Resume ends the pause of watches, and lets the next call of PollWithin begin with them. It
-// ignores IDs of watches that are not paused.
+// Resume continues watches that were paused for lack of memory, and lets the next call of PollWithin begin with them.
+// It ignores IDs of watches that are not paused.
 func (g *Group) Resume(ids []int64) {
 	g.hub.mu.Lock()
 	defer g.hub.unlock()
 	for _, id := range slices.Backward(ids) {
 		if w := g.byID[id]; w != nil && w.paused {
-			w.ready, w.paused = true, false
+			w.paused = false
+			g.hub.setReady(w, true)
 			g.ready = slices.Insert(g.ready, 0, w)
 		}
 	}
 }
 
-// batch returns the events of r that fit as a Batch, or nil if r has no events.
+// batch returns the events of r that fit into memory, as a Batch, or nil if r has no events.
 func (g *Group) batch(ws []*watcher, r *result, fits func(bytes int) bool) (*Batch, error) {
 	if r.compacted == 0 && len(r.events) == 0 && r.refused == 0 {
 		return nil, nil

@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -16,8 +16,8 @@ import (
 // Limits bound the memory and the work of watches. Tests lower them.
 type Limits struct {
 	Queue     int // bytes of committed changes that wait to be dispatched; if there are more, every watch reads the event log
-	Tail      int // bytes of dispatched changes kept in memory, not counting the newest commit
-	Inline    int // number of watches up to which Apply itself dispatches its changes
+	Tail      int // bytes of dispatched changes kept in memory, not counting the newest commit; see Hub.tailLimit
+	Inline    int // number of affected watches up to which Apply itself dispatches its changes
 	Due       int // due revisions listed for a watch; if there are more, it searches for its events
 	Shared    int // watches that one batch serves
 	Revisions int // revisions in a batch
@@ -41,6 +41,7 @@ type result struct {
 	splitAt   mvcc.Revision // not 0: events also contains the start of the next revision, up to this change
 	compacted int64         // not 0: the watch needs revisions below this one, which are compacted; events is then empty
 	refused   int           // not 0: the revision after through was left out, because the batch may not grow to this size
+	fromDisk  bool          // the events are not those of the tail
 
 	limits                    *Limits
 	revisions, bytes, scanned int
@@ -67,7 +68,7 @@ func (h *Hub) readHistory(w *watcher, t task, fits func(bytes int) bool) (result
 		return result{}, err
 	}
 	defer db.Release()
-	r := result{limits: &h.Limits}
+	r := result{limits: &h.Limits, fromDisk: t.commits == nil}
 	if t.commits != nil {
 		r.addCommits(w, t)
 	} else {
@@ -209,8 +210,8 @@ func (r *historyReader) addChunk(c *chunk, from mvcc.Revision) (more bool, err e
 	return r.endOfChunk(c, n), nil
 }
 
-// endOfChunk counts the events of c from index n on as scanned, and reports whether the
-// search continues with the next chunk.
+// endOfChunk is called when a watch is done with c, a part of the event log. It adds the events from index n on to
+// the count that limits the work of one search, and reports whether the search should go on with the next part.
 func (r *historyReader) endOfChunk(c *chunk, n int) (more bool) {
 	r.scanned += len(c.events) - n
 	// End the result only at a revision boundary, and only after it covers at least one
@@ -253,7 +254,8 @@ func (r *historyReader) addEvent(c *chunk, e *chunkEvent) (more bool, err error)
 	return r.addIfFits(found), nil
 }
 
-// addIfFits adds e to the result and returns true, or ends the result before e's revision.
+// addIfFits adds the event e to a watch's result and returns true if there is memory for it. Otherwise it ends the
+// result before e's revision.
 func (r *historyReader) addIfFits(e *event) bool {
 	r.add(e)
 	if r.fits(r.bytes) {
@@ -305,6 +307,9 @@ func (h *Hub) withPrevious(r *result, fits func(bytes int) bool, emit func(*mvcc
 			if err = e.loadPrevious(&reader); err != nil {
 				break
 			}
+			if excess := len(e.withPrev.Load().GetPrevKv().GetValue()) - e.size(); excess > 0 && !r.fromDisk {
+				h.previousBytes.Add(int64(excess))
+			}
 		}
 		// Check this after reading, because history that was compacted meanwhile
 		// may have been purged. The check is also needed for cached versions that
@@ -329,12 +334,12 @@ func (h *Hub) withPrevious(r *result, fits func(bytes int) bool, emit func(*mvcc
 func (e *event) loadPrevious(r *mvcc.Reader) error {
 	ev := e.message()
 	if e.Deleted() || e.Create != e.Main {
-		prev, found, err := r.Get(e.Key, mvcc.Revision{Main: e.Main - 1, Sub: mvcc.Newest})
+		prev, err := r.Previous(&e.Change)
 		if err != nil {
 			return err
 		}
-		if found {
-			ev = &mvccpb.Event{Type: ev.Type, Kv: ev.Kv, PrevKv: prev.KeyValue()}
+		if prev != nil {
+			ev = &mvccpb.Event{Type: ev.Type, Kv: ev.Kv, PrevKv: prev}
 		}
 	}
 	e.withPrev.Store(ev)

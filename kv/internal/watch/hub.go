@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
@@ -15,7 +16,7 @@ import (
 // queue is then dispatched: its events move to an in-memory buffer of recent changes (the
 // tail), their revisions are added to the watches that select them, and the groups of
 // these watches are woken. This is done by whichever comes first: a group that is polled,
-// the hub's goroutine, or Apply itself if there are few watches and the lock is free.
+// the hub's goroutine, or Apply itself if that is little work and the lock is free.
 //
 // Each event is delivered exactly once because of watcher.next: only events at or
 // above this revision are delivered, and next then moves past them. So it does not
@@ -27,11 +28,16 @@ type Hub struct {
 	history chunkCache    // recently read parts of the event log
 	queued  chan struct{} // has a value if queue is not empty and the goroutine must dispatch it
 
+	// previousBytes is the memory of large previous values that events in the tail have cached since the last dispatch.
+	// It is counted as part of the next commit, which outlives these events.
+	previousBytes atomic.Int64
+
 	mu      sync.Mutex // guards the fields below, and fields of Group and watcher; never held during I/O
 	tail    tail
 	index   index
 	groups  map[*Group]struct{} // groups that are not closed
 	toWake  []*Group
+	ready   int // number of watches with ready set
 	lagging int // number of watches with behind set
 	closed  bool
 	stop    chan struct{} // closed to stop the goroutine; nil if it does not run
@@ -60,18 +66,32 @@ func (h *Hub) Publish(changes []mvcc.Change, all bool, current int64) {
 }
 
 // tryDispatch passes the queued changes to the watches on Apply's goroutine, if the lock
-// is free and there are few watches, and reports whether it did. This saves waking
+// is free and that is little work, and reports whether it did. This saves waking
 // another goroutine, and gets events under way before the writers have their responses.
 func (h *Hub) tryDispatch() bool {
 	if !h.mu.TryLock() {
 		return false
 	}
 	defer h.unlock()
-	if len(h.index.all) > h.Limits.Inline {
+	if len(h.index.all) > h.Limits.Inline && !h.concernsFewWatches() {
 		return false
 	}
 	h.dispatch()
 	return true
+}
+
+// concernsFewWatches reports whether only a few changes are queued, and at most Limits.Inline watches select them.
+func (h *Hub) concernsFewWatches() bool {
+	const maxEvents = 8 // each is looked up twice, which must cost less than waking a goroutine
+	c := h.queue.only()
+	if c == nil || len(c.events) > maxEvents {
+		return false
+	}
+	watches := 0
+	for i := range c.events {
+		h.index.forKey(c.events[i].Key, func(set *watchSet) { watches += len(set.watchers) })
+	}
+	return watches <= h.Limits.Inline
 }
 
 // Reset tells the hub that the database was replaced. current is the new database's
@@ -115,28 +135,37 @@ func (h *Hub) dispatch() {
 			e := &c.events[i]
 			h.index.forKey(e.Key, func(set *watchSet) {
 				for _, w := range set.watchers {
-					h.addDue(w, e)
+					h.addDue(w, e, int32(i))
 				}
 			})
 		}
-		h.tail.add(c, h.Limits.Tail)
+		c.bytes += int(h.previousBytes.Swap(0))
+		h.tail.add(c, h.tailLimit())
 	}
 	h.tail.last = last
 }
 
+// tailLimit returns how many bytes of recent changes to keep in memory. The limit rises while many watches wait for
+// their readers, because each of them would have to search the disk for a change that was dropped.
+func (h *Hub) tailLimit() int {
+	const watchesPerStep, maxSteps = 64, 16
+	return h.Limits.Tail * min(1+h.ready/watchesPerStep, maxSteps)
+}
+
 // addDue records that w has an undelivered event at the revision of e, unless w filters
-// e out.
-func (h *Hub) addDue(w *watcher, e *event) {
+// e out. position is the index of e in its commit.
+func (h *Hub) addDue(w *watcher, e *event, position int32) {
 	if w.behind || e.Main < w.next || e.Deleted() && w.NoDelete || !e.Deleted() && w.NoPut {
 		return
 	}
 	switch n := len(w.due); {
-	case n > 0 && w.due[n-1] == e.Main:
+	case n > 0 && w.due[n-1].main == e.Main:
+		w.due[n-1].last = position
 		return
 	case n == h.Limits.Due:
 		h.setBehind(w, true)
 	default:
-		w.due = append(w.due, e.Main)
+		w.due = append(w.due, dueRevision{e.Main, position, position})
 	}
 	h.enqueue(w)
 }
@@ -145,7 +174,7 @@ func (h *Hub) enqueue(w *watcher) {
 	if w.ready || w.paused {
 		return
 	}
-	w.ready = true
+	h.setReady(w, true)
 	g := w.group
 	g.ready = append(g.ready, w)
 	if !g.wakeQueued {

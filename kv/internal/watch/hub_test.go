@@ -1,11 +1,14 @@
 package watch
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
 // TestEventsAreNotKeptWithoutWatches checks that changes are kept in memory only
@@ -59,6 +62,64 @@ func TestApplyWakesFewWatches(t *testing.T) {
 	}
 	if got := pollAll(t, g); got != " a=2@3 a=3@4" {
 		t.Errorf("received%s", got)
+	}
+}
+
+// watchPrefixes returns a group that watches the prefixes "0/", "1/" and so on.
+func watchPrefixes(d *testStore, n int) *Group {
+	g := d.NewGroup()
+	for i := range n {
+		_, err := g.Add(int64(i), Spec{Key: fmt.Append(nil, i, "/"), End: fmt.Append(nil, i, "0"), PrevKV: true})
+		must(d, err)
+	}
+	return g
+}
+
+func TestApplyWakesOneOfManyWatches(t *testing.T) {
+	d := newTestStore(t)
+	g := watchPrefixes(d, d.Limits.Inline+1)
+	defer g.Close()
+	d.put("7/a", "1")
+	if len(g.wake) != 1 || len(d.queued) != 0 {
+		t.Errorf("woken %d times by Apply, left to the goroutine %d times", len(g.wake), len(d.queued))
+	}
+}
+
+func TestTailGrowsOnlyWhileManyWatchesWait(t *testing.T) {
+	const watches = 1000
+	d := newTestStore(t)
+	g := watchPrefixes(d, watches)
+	for i := range watches {
+		d.put(fmt.Sprint(i, "/a"), strings.Repeat("v", 2<<10))
+	}
+	g.Remove(0)
+	if got := strings.Count(pollAll(t, g), "@"); got != watches-1 || d.history.reads != 0 {
+		t.Errorf("received %d events, with %d reads of the event log", got, d.history.reads)
+	}
+	if d.put("1/b", "v"); d.tail.bytes > d.Limits.Tail {
+		t.Errorf("the tail still has %d bytes", d.tail.bytes)
+	}
+	if g.Close(); d.ready != 0 {
+		t.Errorf("%d watches still count as ready", d.ready)
+	}
+}
+
+// The event of a delete is small, but caches the deleted value.
+func TestTailCountsLargePreviousValues(t *testing.T) {
+	const keys = 20
+	d := newTestStore(t)
+	d.Limits.Tail = 64 << 10
+	for i := range keys {
+		d.put(fmt.Sprint("0/", i), strings.Repeat("v", d.Limits.Tail/4))
+	}
+	g := watchPrefixes(d, 1)
+	defer g.Close()
+	for i := range keys {
+		d.write(mvcc.Change{Key: fmt.Append(nil, "0/", i)})
+		pollAll(t, g)
+	}
+	if n := len(d.tail.commits); n > 4 {
+		t.Errorf("the tail keeps %d previous values", n)
 	}
 }
 

@@ -36,6 +36,16 @@ func (q *commitQueue) put(changes []mvcc.Change, all bool, current int64, limit 
 	return true
 }
 
+// only returns the queued commit if there is exactly one and none was dropped, and nil otherwise.
+func (q *commitQueue) only() *commit {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.commits) != 1 || q.overflowed {
+		return nil
+	}
+	return q.commits[0]
+}
+
 // take empties the queue, and returns the queued changes, one element per Apply call, and
 // the store's revision. The last result reports whether changes were dropped since the
 // previous call.

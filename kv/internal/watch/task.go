@@ -54,7 +54,7 @@ func (h *Hub) take(g *Group, ws []*watcher) ([]*watcher, task, error) {
 func (g *Group) next() *watcher {
 	w := g.ready[0]
 	g.ready = g.ready[1:]
-	w.ready = false
+	g.hub.setReady(w, false)
 	return w
 }
 
@@ -75,7 +75,7 @@ func (h *Hub) takeSharing(g *Group, ws []*watcher) []*watcher {
 
 func (h *Hub) task(w *watcher) (task, bool) {
 	if len(w.due) > 0 {
-		if w.due[0] > h.tail.dropped {
+		if w.due[0].main > h.tail.dropped {
 			return h.dueTask(w), true
 		}
 		w.due = nil // these events are no longer in memory
@@ -94,20 +94,20 @@ func (h *Hub) task(w *watcher) (task, bool) {
 	return t, true
 }
 
-// dueTask collects from memory the events of the revisions that w has yet to receive
-// (w.due), as many as fit into one batch. The tail must still hold all these revisions.
+// dueTask collects from memory the events of the revisions that w has yet to receive (w.due), as many as fit into one
+// batch. The buffer of recent changes must still hold all these revisions.
 func (h *Hub) dueTask(w *watcher) task {
 	t := task{events: w.group.scratch[:0]}
 	bytes := 0
-	for _, rev := range w.due {
-		c := h.tail.commits[h.tail.indexOf(rev)]
-		for i := c.from(rev); i < len(c.events) && c.events[i].Main == rev; i++ {
+	for _, due := range w.due {
+		c := h.tail.commits[h.tail.indexOf(due.main)]
+		for i := due.first; i <= due.last; i++ {
 			if e := &c.events[i]; w.wants(e.Key, e.Deleted()) {
 				t.events = append(t.events, e)
 				bytes += e.size()
 			}
 		}
-		t.through = rev
+		t.through = due.main
 		t.dueRevisions++
 		if bytes >= h.Limits.Bytes {
 			break
@@ -138,6 +138,17 @@ func (h *Hub) delivered(g *Group, ws []*watcher, through int64) (more bool) {
 	}
 	h.dispatch()
 	return len(g.ready) > 0
+}
+
+// setReady records whether w waits for its group's reader.
+func (h *Hub) setReady(w *watcher, ready bool) {
+	switch {
+	case ready && !w.ready:
+		h.ready++
+	case !ready && w.ready:
+		h.ready--
+	}
+	w.ready = ready
 }
 
 // setBehind records whether w lags, and so must search the history for missed events.
@@ -206,8 +217,8 @@ func (h *Hub) deliveredPart(w *watcher, through int64) {
 	h.setBehind(w, true)
 }
 
-// refuse removes the revision of the n-th event and all later ones, because the batch may not
-// grow to the given size.
+// refuse drops the revision of the n-th event and all later revisions from the result, because there is no memory for a
+// batch of the given size.
 func (r *result) refuse(n, bytes int) {
 	revision := r.events[n].Main
 	for n > 0 && r.events[n-1].Main == revision {
@@ -216,9 +227,9 @@ func (r *result) refuse(n, bytes int) {
 	r.events, r.through, r.splitAt, r.refused = r.events[:n], revision-1, mvcc.Revision{}, bytes
 }
 
-// cutShort records that the watches in ws have received r, from which a revision was refused,
-// and reports whether g has more events to deliver. The watches search the history for the
-// rest. If they have received nothing, they pause.
+// cutShort records that the watches in ws have received the events in r, a batch that was ended early for lack of
+// memory. These watches will read the remaining events from the history. If they have received nothing, they pause
+// until [Group.Resume]. cutShort reports whether g has more events to deliver.
 func (g *Group) cutShort(ws []*watcher, r *result) (more bool) {
 	h := g.hub
 	for _, w := range ws {
@@ -235,7 +246,8 @@ func (g *Group) cutShort(ws []*watcher, r *result) (more bool) {
 	defer h.unlock()
 	g.ready = slices.DeleteFunc(g.ready, func(w *watcher) bool { return slices.Contains(ws, w) })
 	for _, w := range ws {
-		w.ready, w.paused = false, true
+		w.paused = true
+		h.setReady(w, false)
 	}
 	return len(g.ready) > 0
 }

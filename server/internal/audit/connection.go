@@ -15,7 +15,7 @@ func (l *Log) HandshakeFailed(addr net.Addr, err error) {
 		return
 	}
 	e := entry{sender: newSender("tls", addr.String(), nil), action: "Handshake", class: route.Routine, result: unauthenticated, err: err.Error()}
-	l.record(e, func(r *record) {
+	l.record(e, func(r *recordBuilder) {
 		if refused, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(refused.UnverifiedCertificates) > 0 {
 			r.text("target_user", refused.UnverifiedCertificates[0].Subject.CommonName)
 		}
@@ -32,18 +32,19 @@ func (l *Log) NodeEvent(e event.Event) {
 	case event.PeerRefused:
 		if res, ok := credentialRefusals[e.Code]; ok && !e.ByPeer {
 			refusal := entry{sender: newSender("peer", e.Addr, nil), action: "PeerConnect", class: route.Routine, result: res, err: e.Reason}
-			l.record(refusal, func(r *record) { r.id("member", uint64(e.Peer)) })
+			l.record(refusal, func(r *recordBuilder) { r.id("member", uint64(e.Peer)) })
 		}
 	case event.MemberAdded:
 		added := entry{sender: newSender("peer", e.Member.PeerAddr, nil), action: "MemberJoined", class: route.Change, result: succeeded}
-		l.record(added, func(r *record) {
+		l.record(added, func(r *recordBuilder) {
 			r.id("member", uint64(e.Member.ID))
 			r.text("name", e.Member.Name)
 		})
 	}
 }
 
-// credentialRefusals has the codes of [event.PeerRefused] that are the result of a check of credentials.
+// credentialRefusals maps the codes of [event.PeerRefused] that mean a failed check of credentials to the result that
+// the audit log shows.
 var credentialRefusals = map[string]result{
 	"token":                         unauthenticated, // the join token
 	event.CodeTLSToken:              unauthenticated,

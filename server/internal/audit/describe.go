@@ -11,9 +11,9 @@ import (
 
 const observeMethod = v3electionpb.Election_Observe_FullMethodName
 
-// describe adds what a request is about. resp is nil unless the request has succeeded. The fields of the
-// response come first, so that a truncated record has them.
-func (r *record) describe(req, resp any) {
+// describe adds the details of a request, such as its keys, to the audit record. resp is nil unless the request has
+// succeeded. The fields of the response come first, so that a truncated record has them.
+func (r *recordBuilder) describe(req, resp any) {
 	if resp, ok := resp.(interface{ GetHeader() *pb.ResponseHeader }); ok && resp.GetHeader().GetRevision() != 0 {
 		r.number("revision", resp.GetHeader().GetRevision())
 	}
@@ -33,7 +33,7 @@ func (r *record) describe(req, resp any) {
 	}
 }
 
-func (r *record) describeResponse(resp any) {
+func (r *recordBuilder) describeResponse(resp any) {
 	switch resp := resp.(type) {
 	case *pb.RangeResponse:
 		r.number("count", resp.GetCount())
@@ -53,8 +53,8 @@ func (r *record) describeResponse(resp any) {
 	}
 }
 
-// describeKeys describes the requests about keys, leases, locks and elections.
-func (r *record) describeKeys(req any) {
+// describeKeys adds the details of a request about keys, leases, locks or elections to the audit record.
+func (r *recordBuilder) describeKeys(req any) {
 	switch req := req.(type) {
 	case *pb.PutRequest:
 		r.id("lease", uint64(req.GetLease()))
@@ -95,13 +95,13 @@ func (r *record) describeKeys(req any) {
 	}
 }
 
-func (r *record) atRevision(rev int64) {
+func (r *recordBuilder) atRevision(rev int64) {
 	if rev != 0 {
 		r.number("at_revision", rev)
 	}
 }
 
-func (r *record) describeUsers(req any) {
+func (r *recordBuilder) describeUsers(req any) {
 	switch req := req.(type) {
 	case *pb.AuthenticateRequest, *pb.AuthUserAddRequest, *pb.AuthUserGetRequest, *pb.AuthUserDeleteRequest,
 		*pb.AuthUserChangePasswordRequest:
@@ -128,7 +128,7 @@ func (r *record) describeUsers(req any) {
 	}
 }
 
-func (r *record) describeMembers(req any) {
+func (r *recordBuilder) describeMembers(req any) {
 	switch req := req.(type) {
 	case *pb.MemberAddRequest:
 		r.boolean("learner", req.GetIsLearner())
@@ -148,8 +148,8 @@ func (r *record) describeMembers(req any) {
 	}
 }
 
-// peerURLs adds the scheme and the address of each valid URL. Other parts may hold a password.
-func (r *record) peerURLs(urls []string) {
+// peerURLs adds the scheme and the address of each valid URL to the audit record. Other parts may hold a password.
+func (r *recordBuilder) peerURLs(urls []string) {
 	var valid []string
 	for _, s := range urls {
 		if u, err := url.Parse(s); err == nil && u.Host != "" {
@@ -162,7 +162,7 @@ func (r *record) peerURLs(urls []string) {
 // describeTxn adds the comparisons of a transaction and the operations that ran. If resp is nil, it adds the
 // operations of both branches. A nested transaction is followed by its operations in the same flat list,
 // because programs that read JSON refuse deep nesting.
-func (r *record) describeTxn(req *pb.TxnRequest, resp *pb.TxnResponse, depth int) {
+func (r *recordBuilder) describeTxn(req *pb.TxnRequest, resp *pb.TxnResponse, depth int) {
 	for _, c := range req.GetCompare() {
 		r.describeOp("Compare", "", depth, c, nil)
 	}
@@ -174,7 +174,7 @@ func (r *record) describeTxn(req *pb.TxnRequest, resp *pb.TxnResponse, depth int
 	}
 }
 
-func (r *record) describeBranch(branch string, ops []*pb.RequestOp, responses []*pb.ResponseOp, depth int) {
+func (r *recordBuilder) describeBranch(branch string, ops []*pb.RequestOp, responses []*pb.ResponseOp, depth int) {
 	for i, op := range ops {
 		var resp *pb.ResponseOp
 		if i < len(responses) {
@@ -194,7 +194,7 @@ func (r *record) describeBranch(branch string, ops []*pb.RequestOp, responses []
 	}
 }
 
-func (r *record) describeOp(action, branch string, depth int, req, resp any) {
+func (r *recordBuilder) describeOp(action, branch string, depth int, req, resp any) {
 	if r.full() {
 		return
 	}

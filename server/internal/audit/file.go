@@ -17,7 +17,7 @@ const Stdout = "-"
 
 var newline = []byte{'\n'}
 
-// Check returns an error if records can't be appended to the named file. It creates a missing file.
+// Check returns an error if audit records can't be appended to the named file. It creates a missing file.
 func Check(disk fsys.FS, name string) error {
 	if name == "" || name == Stdout {
 		return nil

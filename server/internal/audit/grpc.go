@@ -48,7 +48,7 @@ func (l *Log) newCall(ctx context.Context, method string, req any) call {
 	return c
 }
 
-// record records a request of the call. req and resp may be nil.
+// record writes an audit record for one request of the gRPC call. req and resp may be nil.
 func (c *call) record(res result, req, resp any, err error) {
 	if !c.log.wants(c.class, res) {
 		return
@@ -68,7 +68,7 @@ func (c *call) record(res result, req, resp any, err error) {
 	if err != nil {
 		e.err, resp = status.Convert(err).Message(), nil
 	}
-	c.log.record(e, func(r *record) { r.describe(req, resp) })
+	c.log.record(e, func(r *recordBuilder) { r.describe(req, resp) })
 }
 
 func (l *Log) beforeChecks(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
@@ -85,12 +85,13 @@ func (l *Log) beforeChecks(ctx context.Context, req any, info *grpc.UnaryServerI
 	return resp, err
 }
 
-// programCall records a call to a service of the embedding program, if it has ended with an error that refuses the
-// caller. The record has only the error's code, because the text may be the program's.
+// programCall writes an audit record for a call to a gRPC service that the embedding program has added, but only if
+// the caller was refused access. The record has the error's code and omits its text, which that program may have
+// written.
 func (l *Log) programCall(ctx context.Context, method string, err error) {
 	if res := resultOf(err, false); l.wants(route.Routine, res) {
 		from, _ := l.senderOf(ctx)
-		l.record(entry{sender: from, action: method, class: route.Routine, result: res, err: status.Code(err).String()}, func(*record) {})
+		l.record(entry{sender: from, action: method, class: route.Routine, result: res, err: status.Code(err).String()}, func(*recordBuilder) {})
 	}
 }
 
@@ -193,8 +194,8 @@ func watchError(resp *pb.WatchResponse) error {
 	return errors.New(resp.GetCancelReason())
 }
 
-// setHiddenError stores the error of an internal call that the stream's handler has made, for the record.
-// The handler may hide that error: as in etcd, Observe returns nil if the caller may not read the election.
+// setHiddenError stores the error of an internal call that the stream's handler has made, for the audit record. The
+// handler may hide that error: as in etcd, Observe returns nil if the caller may not read the election.
 func (s *stream) setHiddenError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -73,8 +73,9 @@ func (l *Log) Serve(w http.ResponseWriter, r *http.Request, next http.HandlerFun
 	l.recordHTTP(from, checked, r, resp)
 }
 
-// requestBody has the fields of requests that say where data goes or comes from, and who gets a certificate. Its
-// types and names are those of the handlers, so that both decode any body alike.
+// requestBody holds the fields of an HTTP request's JSON body that go into the audit log: the destination or source
+// of data, and the user who gets a certificate. The fields have the same names and types as in the handlers, so that
+// the audit log decodes the same values as a handler does.
 type requestBody struct {
 	To         string   `json:"to"`
 	S3Endpoint string   `json:"s3_endpoint"`
@@ -83,7 +84,7 @@ type requestBody struct {
 	User       string   `json:"user"`
 }
 
-func (r *record) describeBody(encoded []byte) {
+func (r *recordBuilder) describeBody(encoded []byte) {
 	var body requestBody
 	_ = json.NewDecoder(bytes.NewReader(encoded)).Decode(&body) // the handler refuses an invalid body
 	r.text("target", withoutCredentials(body.To))
@@ -117,7 +118,7 @@ func (l *Log) recordHTTP(from sender, checked *route.Request, r *http.Request, r
 	if e.result != succeeded {
 		e.err, body = cmp.Or(body.Code, http.StatusText(resp.status)), reply{}
 	}
-	l.record(e, func(rec *record) {
+	l.record(e, func(rec *recordBuilder) {
 		rec.id("member", uint64(body.ID))
 		rec.text("done", body.Done)
 		if checked.ProofChecked {
@@ -146,7 +147,7 @@ func (l *Log) ConsoleRead(ctx context.Context, key, end []byte, err error) {
 	e := entry{sender: req.sender, action: "Range", class: route.Read, result: resultOf(err, false), err: status.Convert(err).Message()}
 	if l.wants(route.Read, e.result) {
 		e.user = l.cfg.User(ctx)
-		l.record(e, func(r *record) { r.keys(key, end) })
+		l.record(e, func(r *recordBuilder) { r.keys(key, end) })
 	}
 }
 

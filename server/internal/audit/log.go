@@ -26,8 +26,8 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 const (
@@ -85,19 +85,19 @@ type Log struct {
 	closing  bool
 }
 
-// Stats counts the records since the start.
+// Stats counts the audit records since the start.
 type Stats struct {
 	Written, Lost uint64
 	PendingBytes  int // memory of the records that are not written yet
 }
 
-// batch holds whole lines for one write.
+// batch holds whole lines of the audit log for one write to its file.
 type batch struct {
 	lines       []byte
 	first, last time.Time
 }
 
-// gap describes lost records.
+// gap describes lost audit records.
 type gap struct {
 	count       uint64
 	first, last time.Time
@@ -128,7 +128,7 @@ func start(cfg Config, out io.WriteCloser) *Log {
 	return l
 }
 
-// Service returns the service that reports lost records, and closes the log.
+// Service returns the service that reports lost audit records, and closes the log.
 func (l *Log) Service() service.Service {
 	if l == nil {
 		return service.Service{}
@@ -146,8 +146,8 @@ func (l *Log) Stats() Stats {
 	return l.stats
 }
 
-// add queues a record and releases it. The record is lost if the queue would exceed limit bytes.
-func (l *Log) add(r *record, limit int) {
+// add queues an audit record and releases it. The record is lost if the queue would exceed limit bytes.
+func (l *Log) add(r *recordBuilder, limit int) {
 	defer r.release()
 	line := r.finish()
 	l.mu.Lock()
@@ -174,15 +174,15 @@ func (l *Log) wakeWriter() {
 	}
 }
 
-// lose counts lost records. The caller holds l.mu.
+// lose counts lost audit records. The caller holds l.mu.
 func (l *Log) lose(g gap, cause error) {
 	l.gap.add(g)
 	l.stats.Lost += g.count
 	l.lastLoss, l.cause = time.Now(), cause
 }
 
-// write writes the queue until the log is closed. It also runs once a second without records, to report
-// a gap and to release a file that was rotated.
+// write writes the queued audit records until the log is closed. It also runs once a second without records, to report
+// lost records and to release a file that was rotated.
 func (l *Log) write() {
 	defer close(l.done)
 	defer l.out.Close()
@@ -208,7 +208,7 @@ func (l *Log) write() {
 	}
 }
 
-// writeBatch writes the first batch of the queue. The caller holds l.mu.
+// writeBatch writes the first batch of queued audit records. The caller holds l.mu.
 func (l *Log) writeBatch() {
 	b := l.queue[0]
 	l.queue[0], l.queue = batch{}, l.queue[1:]
@@ -222,7 +222,7 @@ func (l *Log) writeBatch() {
 	}
 }
 
-// writeGap writes a record about the lost records, if there are any. The caller holds l.mu.
+// writeGap writes an audit record about the lost records, if there are any. The caller holds l.mu.
 func (l *Log) writeGap() {
 	g := l.gap
 	if g.count == 0 {
@@ -250,7 +250,7 @@ func (l *Log) writeUnlocked(lines []byte) (int, error) {
 	return n, err
 }
 
-// problem returns why records are lost or delayed now, or nil.
+// problem returns why audit records are lost or delayed now, or nil.
 func (l *Log) problem() (lost uint64, cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -274,8 +274,8 @@ func (l *Log) why() []event.Reason {
 	return []event.Reason{diagnose.AuditFailing(cause.Error(), int(lost))}
 }
 
-// warn logs that records are lost or delayed, at most once a minute, and logs when that has ended. It has its
-// own goroutine, because the writer may hang on the file, and a request must not wait for the logger.
+// warn logs that audit records are lost or delayed, at most once a minute, and logs when that has ended. It has its own
+// goroutine, because the writer may hang on the file, and a request must not wait for the logger.
 func (l *Log) warn(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -298,8 +298,8 @@ func (l *Log) warn(ctx context.Context) {
 	}
 }
 
-// close writes the pending records. If that takes longer than closeTimeout, it returns while the
-// writer still runs, because a write to a file can't be interrupted.
+// close writes the pending audit records. If that takes longer than closeTimeout, it returns while the writer still
+// runs, because a write to a file can't be interrupted.
 func (l *Log) close() {
 	l.add(l.begin("AuditStopped", maxRecordBytes), maxPending)
 	l.mu.Lock()

@@ -79,7 +79,7 @@ func testConfig(logged *target) Config {
 }
 
 func (l *Log) request(action string, c route.Audit, key string) {
-	l.record(entry{action: action, class: c, result: succeeded}, func(r *record) { r.describe(&pb.PutRequest{Key: []byte(key)}, nil) })
+	l.record(entry{action: action, class: c, result: succeeded}, func(r *recordBuilder) { r.describe(&pb.PutRequest{Key: []byte(key)}, nil) })
 }
 
 func TestFullTargetLosesRecordsAndReportsTheGap(t *testing.T) {

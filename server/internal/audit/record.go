@@ -20,8 +20,8 @@ const (
 	maxRefusedBytes = 16 << 10
 )
 
-// record builds one line of JSON.
-type record struct {
+// recordBuilder builds one line of JSON.
+type recordBuilder struct {
 	b         []byte
 	time      time.Time
 	limit     int // texts and lists end when b has this size
@@ -29,20 +29,20 @@ type record struct {
 	secrets   []string // see Config.Secrets
 }
 
-var records = sync.Pool{New: func() any { return new(record) }}
+var records = sync.Pool{New: func() any { return new(recordBuilder) }}
 
-// begin returns a record with the fields that all records have. The caller must release it.
-func (l *Log) begin(action string, limit int) *record {
-	r := records.Get().(*record)
-	*r = record{b: append(r.b[:0], '{'), time: l.cfg.Clock.Now(), limit: limit, secrets: l.cfg.Secrets}
+// begin returns an audit record with the fields that all records have. The caller must release it.
+func (l *Log) begin(action string, limit int) *recordBuilder {
+	r := records.Get().(*recordBuilder)
+	*r = recordBuilder{b: append(r.b[:0], '{'), time: l.cfg.Clock.Now(), limit: limit, secrets: l.cfg.Secrets}
 	r.timestamp("time", r.time)
 	r.verbatim("node", l.cfg.Node)
 	r.text("action", action)
 	return r
 }
 
-// finish returns the line, which is valid until the record is released.
-func (r *record) finish() []byte {
+// finish returns the line, which is valid until the audit record is released.
+func (r *recordBuilder) finish() []byte {
 	if r.truncated {
 		r.boolean("truncated", true)
 	}
@@ -50,59 +50,59 @@ func (r *record) finish() []byte {
 	return r.b
 }
 
-func (r *record) release() {
+func (r *recordBuilder) release() {
 	if cap(r.b) <= 64<<10 {
 		records.Put(r)
 	}
 }
 
-// full reports whether the record has reached its limit, and then marks it as truncated.
-func (r *record) full() bool {
+// full reports whether the audit record has reached its limit, and then marks it as truncated.
+func (r *recordBuilder) full() bool {
 	r.truncated = r.truncated || len(r.b) >= r.limit
 	return r.truncated
 }
 
 // comma separates the next field or element from the previous one.
-func (r *record) comma() {
+func (r *recordBuilder) comma() {
 	if last := r.b[len(r.b)-1]; last != '{' && last != '[' {
 		r.b = append(r.b, ',')
 	}
 }
 
-func (r *record) field(name string) {
+func (r *recordBuilder) field(name string) {
 	r.comma()
 	r.b = append(append(append(r.b, '"'), name...), '"', ':')
 }
 
-func (r *record) boolean(name string, v bool) {
+func (r *recordBuilder) boolean(name string, v bool) {
 	r.field(name)
 	r.b = strconv.AppendBool(r.b, v)
 }
 
-func (r *record) number(name string, v int64) {
+func (r *recordBuilder) number(name string, v int64) {
 	r.field(name)
 	r.b = strconv.AppendInt(r.b, v, 10)
 }
 
-// id adds the ID of a lease or a member in hexadecimal, unless it is 0.
-func (r *record) id(name string, v uint64) {
+// id adds the ID of a lease or a member to the audit record in hexadecimal, unless it is 0.
+func (r *recordBuilder) id(name string, v uint64) {
 	if v != 0 {
 		r.field(name)
 		r.b = fmt.Appendf(r.b, `"%016x"`, v)
 	}
 }
 
-func (r *record) timestamp(name string, t time.Time) {
+func (r *recordBuilder) timestamp(name string, t time.Time) {
 	r.field(name)
 	r.b = append(t.UTC().AppendFormat(append(r.b, '"'), "2006-01-02T15:04:05.000000Z"), '"')
 }
 
-// text adds a name or a message without the secrets in it, unless it is empty.
-func (r *record) text(name, s string) { r.verbatim(name, r.redact(s)) }
+// text adds a name or a message to the audit record, without the secrets in it, unless it is empty.
+func (r *recordBuilder) text(name, s string) { r.verbatim(name, r.redact(s)) }
 
-// verbatim adds s as it is, unless it is empty. If s is not valid UTF-8, which JSON can't hold, verbatim adds
-// it in base64 under another name.
-func (r *record) verbatim(name, s string) {
+// verbatim adds s to the audit record as it is, unless it is empty. If s is not valid UTF-8, which JSON can't hold,
+// verbatim adds it in base64 under another name.
+func (r *recordBuilder) verbatim(name, s string) {
 	if s == "" || r.full() {
 		return
 	}
@@ -137,9 +137,9 @@ func (r *record) verbatim(name, s string) {
 	r.b = append(b, '"')
 }
 
-// keys adds a key or a range of keys, as etcd's requests give them. Keys are never changed, so that no
-// choice of a key hides it from the log.
-func (r *record) keys(key, end []byte) {
+// keys adds a key or a range of keys to the audit record, as etcd's requests give them. Keys are never changed, so that
+// no choice of a key hides it from the log.
+func (r *recordBuilder) keys(key, end []byte) {
 	r.verbatim("key", string(key))
 	r.verbatim("range_end", string(end))
 }

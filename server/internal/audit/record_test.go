@@ -136,7 +136,7 @@ func TestAnyRouteIsRecordedWithoutSecrets(t *testing.T) {
 
 func TestSecretsInNamesAreRedacted(t *testing.T) {
 	token := muster.NewToken(0)
-	r := record{secrets: []string{"a configured join token"}}
+	r := recordBuilder{secrets: []string{"a configured join token"}}
 	for text, want := range map[string]string{
 		token:                                     "REDACTED",
 		strings.ToUpper(token):                    "REDACTED",

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// redacted replaces a secret in a record.
+// redacted replaces a secret in an audit record.
 const redacted = "REDACTED"
 
 // secretPattern matches the secrets that have a known form, also if they are cut short.
@@ -16,11 +16,12 @@ var secretPattern = regexp.MustCompile(strings.Join([]string{
 	`[A-Z2-7]{26}\.\d+`,                        // a simple login token
 }, "|"))
 
-// minSecretBytes is the length of the shortest text that secretPattern matches and that gives a secret away.
+// minSecretBytes is the length below which a text is too short to reveal any of the secrets that secretPattern
+// matches.
 const minSecretBytes = 28
 
 // redact returns s without the tokens and private keys in it. People paste them in the place of a user name or an ID.
-func (r *record) redact(s string) string {
+func (r *recordBuilder) redact(s string) string {
 	for _, secret := range r.secrets {
 		s = strings.ReplaceAll(s, secret, redacted)
 	}

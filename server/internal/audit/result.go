@@ -72,12 +72,12 @@ func resultOf(err error, mayHaveChanged bool) result {
 	return failed
 }
 
-// wants reports whether a request is recorded.
+// wants reports whether a request belongs in the audit log.
 func (l *Log) wants(c route.Audit, res result) bool {
 	return c == route.Change || c == route.Access || c == route.Read && !l.cfg.NoReads || res == denied || res == unauthenticated
 }
 
-// entry holds the fields that the records of all requests have.
+// entry holds the fields that the audit records of all requests have.
 type entry struct {
 	sender
 	action string
@@ -86,8 +86,8 @@ type entry struct {
 	err    string
 }
 
-// record adds the record of a request, to which details adds the fields that depend on the action.
-func (l *Log) record(e entry, details func(*record)) {
+// record adds the audit record of a request, to which details adds the fields that depend on the action.
+func (l *Log) record(e entry, details func(*recordBuilder)) {
 	// Reads and requests without effect get half of the queue, so that a flood of them can't displace changes.
 	size, queue := maxRefusedBytes, maxPending/2
 	if e.result == succeeded || e.result == started || e.result == unknown {

@@ -36,8 +36,9 @@ func newSender(via, addr string, state *tls.ConnectionState) sender {
 	return s
 }
 
-// senderKey is the metadata key for the sender of a call that this process sends to itself. Only its
-// last six values count, which [Log.forward] adds. Earlier values may come from a client's HTTP headers.
+// senderKey is the gRPC metadata key that describes the original client of a call that this process sends to itself.
+// [Log.forward] appends six values under this key, and only those are used. Earlier values are ignored, because a
+// client could have set them through HTTP headers.
 const senderKey = "muster-audit-sender-bin"
 
 // senderOf returns the sender of a gRPC call, without the user. It returns false for the calls that the

@@ -7,8 +7,8 @@ import "slices"
 // share only while the earlier reservations alone keep it from fitting. From then on it waits only for the requests
 // that have already overtaken it.
 
-// place reserves room for r, which is first in its queue, in its own share or in that of large responses. It reports
-// whether there was room.
+// place reserves memory for r, which is first in its queue. The memory comes from r's own share of the budget, or from
+// the share for large responses. place reports whether there was enough.
 func (b *Budget) place(r *Reservation, own *share) bool {
 	switch {
 	case own.used == 0 || own.hasRoom(r.bytes):
@@ -21,7 +21,8 @@ func (b *Budget) place(r *Reservation, own *share) bool {
 	return true
 }
 
-// hasRoomOutOfTurn reports whether s can give n bytes to a request that is not its first waiter.
+// hasRoomOutOfTurn reports whether the budget share s can give n bytes to a request ahead of the first one in its
+// queue.
 func (s *share) hasRoomOutOfTurn(n int64) bool {
 	if !s.hasRoom(n) {
 		return false
@@ -30,13 +31,14 @@ func (s *share) hasRoomOutOfTurn(n int64) bool {
 	return first == nil || s.waitsForEarlier(first)
 }
 
-// waitsForEarlier reports whether the first waiter of s would not fit even without its overtakers.
+// waitsForEarlier reports whether first, the request at the head of the queue of s, would still lack memory if the
+// requests that overtook it released theirs. If so, letting them overtake has not delayed it.
 func (s *share) waitsForEarlier(first *waiter) bool {
 	earlier := s.used - first.overtaken
 	return earlier > 0 && earlier+first.wants.bytes > s.size
 }
 
-// overtake is like place for a reservation that is not first in its queue.
+// overtake tries to reserve memory for a request ahead of the earlier ones in its queue, and reports whether it did.
 func (b *Budget) overtake(r *Reservation, own *share) bool {
 	s := b.roomOutOfTurn(r.bytes, own)
 	if s != nil {
@@ -45,7 +47,8 @@ func (b *Budget) overtake(r *Reservation, own *share) bool {
 	return s != nil
 }
 
-// roomOutOfTurn returns a share that can give n bytes to a request that is not first in its queue, or nil.
+// roomOutOfTurn returns a share of the memory budget that can give n bytes to a request that is not first in its queue,
+// or nil.
 func (b *Budget) roomOutOfTurn(n int64, own *share) *share {
 	for _, s := range []*share{own, &b.large} {
 		if s.hasRoomOutOfTurn(n) {
@@ -62,7 +65,7 @@ func (b *Budget) roomOutOfTurn(n int64, own *share) *share {
 	return nil
 }
 
-// admit wakes the waiters for which there is room.
+// admit wakes the waiting requests for which there is enough memory now.
 func (b *Budget) admit() {
 	for _, s := range b.shares() {
 		for w := s.queue.first(); w != nil && b.place(w.wants, s); w = s.queue.first() {
@@ -77,7 +80,8 @@ func (b *Budget) admit() {
 	}
 }
 
-// admitOutOfTurn wakes those waiters of s that can overtake the first one. Their connections keep their turns.
+// admitOutOfTurn wakes the requests in the queue of s that may get memory ahead of the first one. The round-robin order
+// of their connections doesn't change.
 func (b *Budget) admitOutOfTurn(s *share) {
 	waiters := slices.Collect(s.queue.all())
 	s.queue.least = waiters[0].wants.bytes

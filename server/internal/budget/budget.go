@@ -3,12 +3,13 @@ package budget
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/musterhq/muster/internal/wording"
 )
 
 const (
@@ -19,7 +20,7 @@ const (
 	DefaultLimit = 256 << 20
 )
 
-// ErrClosed is returned to a request that would have to wait for a closed budget.
+// ErrClosed is returned to a request that would have to wait for a closed memory budget.
 var ErrClosed = errors.New("the member is stopping")
 
 // ErrTooLarge is returned for a response that needs more than [Budget.MaxResponse] bytes.
@@ -46,7 +47,7 @@ type Budget struct {
 	waitsLog, stallsLog    rate.Sometimes
 }
 
-// share is a part of the budget with its own queue.
+// share is a part of the memory budget with its own queue.
 type share struct {
 	size, used int64
 	queue      queue
@@ -70,12 +71,12 @@ func (b *Budget) Limit() int64 { return b.limit }
 // Close ends all waits with [ErrClosed], now and later. It may be called more than once.
 func (b *Budget) Close() { b.close() }
 
-// StartUnmeasured reports whether a request may run without finding out the size of its
-// response, which is at most n bytes and usually small. That is so while the unused part of the
-// budget covers the worst case of all such requests. They make no other request wait.
+// StartUnmeasured reports whether a request may skip computing the size of its response in advance. n is the largest
+// possible size in bytes; the actual size is usually small. The result is true while the unused part of the budget
+// covers the largest sizes of all such requests together. These requests make no other request wait.
 //
-// If the result is true, the caller must charge a response that turns out to be large, and then
-// call [Budget.EndUnmeasured].
+// If the result is true, the caller must charge a response that turns out to be large, and then call
+// [Budget.EndUnmeasured].
 func (b *Budget) StartUnmeasured(n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -86,7 +87,8 @@ func (b *Budget) StartUnmeasured(n int64) bool {
 	return true
 }
 
-// EndUnmeasured ends calls of [Budget.StartUnmeasured] for n bytes in all.
+// EndUnmeasured records that requests allowed by [Budget.StartUnmeasured] have finished. n is the sum of the sizes
+// that were passed to StartUnmeasured for them.
 func (b *Budget) EndUnmeasured(n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -111,7 +113,7 @@ type Request struct {
 	Prefix string // of the keys that it reads
 }
 
-// Account makes the reservations of one request or stream.
+// Account reserves memory from a [Budget] for one request or stream.
 type Account struct {
 	budget  *Budget
 	request Request
@@ -124,14 +126,14 @@ type Account struct {
 // Open returns an account for r. It need not be closed.
 func (b *Budget) Open(r Request) *Account { return &Account{budget: b, request: r} }
 
-// SetPrefix changes the prefix that the log names for the account.
+// SetPrefix sets the key prefix that log messages show for the account's request.
 func (a *Account) SetPrefix(prefix string) {
 	a.budget.mu.Lock()
 	defer a.budget.mu.Unlock()
 	a.request.Prefix = prefix
 }
 
-// shareFor returns the share to which a reservation of n bytes belongs.
+// shareFor returns the share of the memory budget to which a reservation of n bytes belongs.
 func (a *Account) shareFor(n int64) *share {
 	switch b := a.budget; {
 	case n > b.medium.size/4 || a.request.Kind == Bulk:
@@ -148,7 +150,7 @@ func (a *Account) shareFor(n int64) *share {
 // until those are sent, so a client that does not read gets no more memory.
 func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
 	if most := a.budget.MaxResponse; most > 0 && n > most && a.request.Kind == Unary {
-		return nil, fmt.Errorf("%w: it needs %d bytes, and --max-response-bytes is %d", ErrTooLarge, n, most)
+		return nil, wording.Errorf("%w: it needs %d bytes, and {--max-response-bytes} is %d", ErrTooLarge, n, most)
 	}
 	if idle := a.whenIdle(); idle != nil {
 		if err := a.budget.wait(ctx, idle); err != nil {
@@ -181,8 +183,7 @@ func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
 	return nil, err
 }
 
-// whenIdle returns a channel that is closed when the account sends nothing, or nil if that is
-// so now.
+// whenIdle returns a channel that is closed when the account has no response in flight, or nil if that is so now.
 func (a *Account) whenIdle() <-chan struct{} {
 	a.budget.mu.Lock()
 	defer a.budget.mu.Unlock()
@@ -204,9 +205,9 @@ func (b *Budget) wait(ctx context.Context, c <-chan struct{}) error {
 	}
 }
 
-// TryReserve reserves n bytes that the caller would like to use, but can do without. It
-// returns nil if there is little room: such reservations fill at most half of a share, so
-// that they seldom make others wait.
+// TryReserve reserves n bytes without waiting, for a caller that can also work without them. It returns nil if memory
+// is scarce. Such optional reservations may fill at most half of their part of the budget, so that they seldom make
+// other requests wait.
 func (a *Account) TryReserve(n int64) *Reservation {
 	b, own := a.budget, a.shareFor(n)
 	b.mu.Lock()
@@ -264,14 +265,14 @@ func Fit(ctx context.Context, open func() *Account, build func(allowed int64) (n
 
 func (b *Budget) shares() [3]*share { return [...]*share{&b.large, &b.medium, &b.watches} }
 
-// Totals are counted from the creation of a budget.
+// Totals are counted from the creation of a memory budget.
 type Totals struct {
 	Waits   uint64        // reservations that had to wait
 	Waited  time.Duration // the sum of the waits that have ended
 	Aborted uint64        // connections that were closed because their clients did not read
 }
 
-// Stats describe a budget.
+// Stats describe a memory budget.
 type Stats struct {
 	Limit, Used int64 // bytes
 	Waiting

@@ -20,8 +20,8 @@ func (b *Budget) scheduleCheck() {
 	}
 }
 
-// check runs at intervals while requests wait. It disconnects the stalled clients that they
-// wait for, and writes to the log.
+// check runs at intervals while requests wait for memory. It disconnects the stalled clients that they wait for, and
+// writes to the log.
 func (b *Budget) check() {
 	b.mu.Lock()
 	now, st := time.Now(), b.stats()
@@ -53,9 +53,9 @@ func (b *Budget) check() {
 	}
 }
 
-// takeStalled releases the reservations of stalled clients that requests wait for, and
-// returns the connections to close. Closing the connection is the only way to make gRPC
-// drop a message that it has queued. Some request must be waiting.
+// takeStalled releases the memory that stalled clients hold and that other requests wait for, and returns the
+// connections to close. Closing the connection is the only way to make gRPC drop a message that it has queued. Some
+// request must be waiting.
 func (b *Budget) takeStalled(now time.Time) map[Conn]*usage {
 	stalled := map[Conn]*usage{}
 	for r := range b.held {
@@ -69,8 +69,8 @@ func (b *Budget) takeStalled(now time.Time) map[Conn]*usage {
 	return stalled
 }
 
-// Holder returns the address of the client that holds the most of the memory for which requests wait, and the number
-// of those bytes. The address is empty for a client inside this process.
+// Holder identifies the client that is most responsible for other requests waiting for memory. It returns the
+// client's address and how many of the awaited bytes it holds. The address is empty for a client inside this process.
 func (b *Budget) Holder() (addr string, bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -78,7 +78,7 @@ func (b *Budget) Holder() (addr string, bytes int64) {
 	return u.Addr, u.bytes
 }
 
-// largestHolder returns the user, host and prefix that hold the most of the bytes for which requests wait.
+// largestHolder returns the user, host and key prefix whose responses hold most of the memory for which requests wait.
 func (b *Budget) largestHolder() *usage {
 	all := map[[3]string]*usage{}
 	for r := range b.held {
@@ -96,7 +96,7 @@ func (b *Budget) largestHolder() *usage {
 	return largest(all)
 }
 
-// usage is the sum of some reservations, with one of their requests.
+// usage is the total memory of a group of reservations, with one of their requests as an example.
 type usage struct {
 	Request
 	responses int
@@ -115,7 +115,7 @@ func largest[K comparable](sums map[K]*usage) *usage {
 	return slices.MaxFunc(slices.Collect(maps.Values(sums)), func(a, b *usage) int { return cmp.Compare(a.bytes, b.bytes) })
 }
 
-// attrs returns attributes for the log. The text of clients goes only into values, which
+// attrs returns log attributes that describe u. Text that a client supplied appears only in attribute values, which
 // the log's handler quotes.
 func (u *usage) attrs() []any {
 	return []any{"user", u.User, "addr", u.Addr, "prefix", u.Prefix, "responses", u.responses, "bytes", u.bytes}

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// waiter is a request in a queue.
+// waiter is a request that waits in a queue for memory or for a slot.
 type waiter struct {
 	since    time.Time
 	admitted chan struct{} // closed when the request may go on
@@ -22,14 +22,14 @@ func newWaiter(wants *Reservation) *waiter {
 	return &waiter{since: time.Now(), admitted: make(chan struct{}), wants: wants}
 }
 
-// line holds the waiters of one connection, oldest first.
+// line holds the waiting requests of one connection, oldest first.
 type line struct {
 	conn    Conn
 	waiters list.List
 	place   *list.Element // in queue.lines
 }
 
-// queue orders waiters so that their connections take turns. The zero value is empty.
+// queue orders waiting requests so that their connections take turns. The zero value is empty.
 type queue struct {
 	lines  list.List // the first has the turn
 	byConn map[Conn]*line
@@ -114,7 +114,7 @@ const noticeable = 300 * time.Millisecond
 // Noticeable reports whether a request has waited long enough to tell operators.
 func (w Waiting) Noticeable() bool { return w.Longest >= noticeable }
 
-// include adds the waiters of q.
+// include adds the requests that wait in q to the statistics.
 func (w *Waiting) include(q *queue) {
 	w.Requests += q.len
 	for waiter := range q.all() {

@@ -6,16 +6,17 @@ import (
 	"time"
 )
 
-// A client must read at minBytesPerSecond while requests wait. It has firstCredit to begin.
-// Reading faster earns credit for pauses, up to maxCredit: the system's buffers take
-// megabytes at a time, so the server sees even a steady reader in bursts.
+// These constants decide when a client reads its response too slowly. While other requests wait for memory, a client
+// must read at minBytesPerSecond. It starts with a grace period of firstCredit, and reading faster extends that
+// period up to maxCredit. Pauses must be allowed because socket buffers take megabytes at a time, so even a steady
+// reader seems to read in bursts.
 const (
 	minBytesPerSecond = 32 << 10
 	firstCredit       = 3 * time.Second
 	maxCredit         = 15 * time.Second
 )
 
-// Reservation is a number of bytes of a budget.
+// Reservation is a number of bytes of a memory budget.
 type Reservation struct {
 	account  *Account
 	share    *share // nil while it is not held
@@ -36,7 +37,7 @@ func (r *Reservation) hold(s *share) {
 	r.account.budget.held[r] = struct{}{}
 }
 
-// count adds n bytes, which may be negative, to the sums that include r.
+// count adds n bytes, which may be negative, to the totals of reserved memory that include r.
 func (r *Reservation) count(n int64) {
 	r.share.used += n
 	if r.overtook != nil {
@@ -44,7 +45,7 @@ func (r *Reservation) count(n int64) {
 	}
 }
 
-// Release gives the bytes back. It does nothing if r is nil or was released before.
+// Release returns the reserved bytes to the budget. It does nothing if r is nil or was released before.
 func (r *Reservation) Release() {
 	if r == nil {
 		return
@@ -167,7 +168,8 @@ func (w trackedWriter) Write(b []byte) (written int, err error) {
 	return written, nil
 }
 
-// isStalled reports whether the response waits for a client that has used up its credit.
+// isStalled reports whether the response waits for a client that has read too slowly for too long; see
+// minBytesPerSecond.
 func (r *Reservation) isStalled(now time.Time) bool {
 	return r.stop != nil && now.After(r.account.deadline)
 }

@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 )
@@ -38,7 +39,7 @@ type API interface {
 	MaxMessageBytes() int
 }
 
-// Node is the member that serves the page. Package muster documents its methods.
+// Node is the member that serves the web console's page. Package muster documents its methods.
 type Node interface {
 	Glance() cluster.Glance
 	ReadIndex(ctx context.Context) (uint64, error)
@@ -51,7 +52,7 @@ type Store interface {
 	Revision() (current, compacted int64)
 }
 
-// Console serves the page and its requests. It has no state and starts no goroutine.
+// Console serves the web console's page and its requests. It has no state and starts no goroutine.
 type Console struct {
 	API    API
 	Conn   grpc.ClientConnInterface // connects to API
@@ -84,7 +85,7 @@ func (c *Console) Register(mux *http.ServeMux) {
 	mux.Handle("POST /console/api/write", handle(c, c.write))
 }
 
-var errNoKeys = status.Error(codes.PermissionDenied, "the key browser is off, because this member runs with --enable-grpc-gateway=false")
+const noKeys = "the key browser is off, because this member runs with {--enable-grpc-gateway=false}"
 
 // handle returns a handler that decodes a request, calls f, and sends f's result as JSON. If
 // the result is large, the handler drops it, waits for memory and calls f again. So only a
@@ -92,7 +93,7 @@ var errNoKeys = status.Error(codes.PermissionDenied, "the key browser is off, be
 func handle[Req, Resp any](c *Console, f func(context.Context, Req) (Resp, error)) http.HandlerFunc {
 	call := func(w http.ResponseWriter, r *http.Request) (encoded []byte, held *budget.Reservation, err error) {
 		if c.NoKeys {
-			return nil, nil, errNoKeys
+			return nil, nil, status.Error(codes.PermissionDenied, wording.Expand(noKeys))
 		}
 		var req Req
 		body := http.MaxBytesReader(w, r.Body, 2*int64(c.API.MaxMessageBytes())) // base64 adds a third

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 )
 
 const (
@@ -54,8 +54,8 @@ func (c *Console) list(ctx context.Context, r listRequest) (listResponse, error)
 	return resp, err
 }
 
-// listPage seeks once for each entry, so its cost does not depend on how many keys a
-// folder has.
+// listPage reads one page of keys and folders from the store. It seeks once for each entry, so its cost does not
+// depend on how many keys a folder has.
 func (c *Console) listPage(ctx context.Context, u user, r listRequest) (listResponse, error) {
 	resp, size := listResponse{Entries: []entry{}}, 0
 	rest := span{r.Prefix, keyrange.Prefix(r.Prefix).To}.intersect(span{From: r.From})

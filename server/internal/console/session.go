@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -93,7 +93,7 @@ type signInRequest struct {
 	Password string `json:"password"`
 }
 
-// signIn returns a token of the etcd API.
+// signIn returns a login token of the etcd API.
 func (c *Console) signIn(ctx context.Context, r signInRequest) (string, error) {
 	resp, err := pb.NewAuthClient(c.Conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: r.Name, Password: r.Password})
 	return resp.GetToken(), err

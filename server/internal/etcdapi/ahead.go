@@ -20,13 +20,14 @@ import (
 // wholeLog is an index after the end of the log.
 const wholeLog = math.MaxUint64
 
-// usersAhead predicts the users after the commands that this member knows to be committed.
+// usersAhead predicts the users and roles after the commands that this member knows to be committed.
 func (s *Server) usersAhead() kv.AuthOutlook {
 	return s.cfg.Store.AuthOutlook(s.cfg.Node.Glance().Previewed)
 }
 
-// awaitChangesOf waits until the committed commands that affect a user are applied. The applied users would otherwise
-// accept a password or a permission whose removal another member has acknowledged. The wait needs no quorum.
+// awaitChangesOf waits until this member has applied the committed commands that affect a user. Without the wait,
+// this member could accept a password or a permission after another member has told a client that it was removed. The
+// wait needs no quorum.
 func (s *Server) awaitChangesOf(ctx context.Context, user string) error {
 	return s.await(ctx, func() bool { return !s.usersAhead().Affects(user) })
 }
@@ -42,9 +43,10 @@ func (s *Server) readUsers(ctx context.Context) (kv.AuthOutlook, error) {
 	return s.usersAt(ctx, index)
 }
 
-// usersAt returns the users at or after an index that was committed since this member was started. It waits for the
-// applier only if the store can't predict them: during a migration, if too many commands are waiting, or if a snapshot
-// is not installed yet.
+// usersAt returns the users and roles as of the log index committed, or a later one. That index must have been
+// committed since this member was started. The store usually predicts the result from commands that are not applied
+// yet. usersAt waits for them to be applied only if prediction fails: during a migration, if too many commands are
+// waiting, or if a snapshot is not installed yet.
 func (s *Server) usersAt(ctx context.Context, committed uint64) (kv.AuthOutlook, error) {
 	o := s.cfg.Store.AuthOutlook(committed)
 	if !o.Certain {
@@ -57,8 +59,9 @@ func (s *Server) usersAt(ctx context.Context, committed uint64) (kv.AuthOutlook,
 	return o, nil
 }
 
-// knownUsers is like usersAhead, and also reports whether the result suffices to check the request of ctx. It doesn't
-// suffice if the rest of the log may change the users, because the leader may have committed any part of that rest.
+// knownUsers predicts the users and roles that will exist once the commands known to be committed are applied. ok
+// reports whether the request of ctx can be checked against that prediction without asking the leader. ok is false if
+// later log entries may change the users, because the leader may have committed those entries already.
 func (s *Server) knownUsers(ctx context.Context) (_ kv.AuthOutlook, ok bool) {
 	through := s.cfg.Node.Glance().Previewed
 	o, later := s.cfg.Store.AuthOutlook(through), s.cfg.Store.AuthOutlook(wholeLog)
@@ -66,7 +69,7 @@ func (s *Server) knownUsers(ctx context.Context) (_ kv.AuthOutlook, ok bool) {
 	return o, o.Certain && later.Certain && same && tokenIndex(ctx) <= max(through, o.Applied)
 }
 
-// tokenIndex returns the log index of the login that has granted the simple token of a request, or 0.
+// tokenIndex returns the log index of the login that has granted the simple login token of a request, or 0.
 func tokenIndex(ctx context.Context) uint64 {
 	if md, _ := metadata.FromIncomingContext(ctx); len(tokenOf(md)) > 0 {
 		if index, simple := indexOf(tokenOf(md)[0]); simple {
@@ -76,7 +79,8 @@ func tokenIndex(ctx context.Context) uint64 {
 	return 0
 }
 
-// usersFor returns the users against which a renewal is checked. It asks the leader unless knownUsers suffices.
+// usersFor returns the users and roles against which a lease renewal is checked. It asks the leader unless knownUsers
+// suffices.
 func (s *Server) usersFor(ctx context.Context) (kv.AuthOutlook, error) {
 	if o, ok := s.knownUsers(ctx); ok {
 		return o, nil
@@ -91,7 +95,7 @@ func (s *Server) usersFor(ctx context.Context) (kv.AuthOutlook, error) {
 	return s.readUsers(ctx)
 }
 
-// callerIn is like caller for the users that o predicts. It doesn't wait.
+// callerIn is like [Server.caller], but looks the user up in the predicted auth state o. It doesn't wait.
 func (s *Server) callerIn(ctx context.Context, o kv.AuthOutlook) (kv.Caller, error) {
 	return s.identify(ctx, o.Auth, func(token string) (kv.Caller, error) {
 		user, ok := s.simpleUserIn(o, token)
@@ -102,7 +106,9 @@ func (s *Server) callerIn(ctx context.Context, o kv.AuthOutlook) (kv.Caller, err
 	})
 }
 
-// admitAhead replaces admit for renewals and logins. It doesn't check the caller, because their handlers do.
+// admitAhead waits until this member can serve a lease renewal or a login, or returns an error. It replaces admit for
+// these requests, which can be served before the committed log is applied. Their handlers check the caller, so
+// admitAhead does not.
 func (s *Server) admitAhead(ctx context.Context, rule route.Rule) error {
 	if err := s.awaitAuthAhead(ctx); err != nil || rule.Permission == route.Login {
 		return err
@@ -133,11 +139,12 @@ func (s *Server) awaitsAuthAhead() bool {
 	return s.cfg.Auth.RootPassword != "" && !s.hasEnabledAuth() && !s.usersAhead().Auth.Enabled()
 }
 
-// maxRenewalDelay is how long a renewal waits for a member that is catching up, while another member leads.
+// maxRenewalDelay is how long a lease renewal waits for a member that is catching up, while another member leads.
 const maxRenewalDelay = time.Second
 
-// withRenewalDelay returns a context that ends when another member has led for maxRenewalDelay. The leases keep
-// running out while a renewal waits, so the client must try another member.
+// withRenewalDelay returns a context that limits how long a lease renewal waits for this member to catch up. The
+// context ends when another member has been the leader for maxRenewalDelay. That leader keeps counting down the
+// lease's TTL, so the renewal must fail in time for the client to try another member.
 func (s *Server) withRenewalDelay(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
@@ -221,7 +228,7 @@ func (u UsersAhead) SyncUsers(ctx context.Context) error {
 	return u.Server.toGRPC(err)
 }
 
-// LoggedIn is like [Server.LoggedIn], but checks the token against the predicted state.
+// LoggedIn is like [Server.LoggedIn], but checks the login token against the predicted state.
 func (u UsersAhead) LoggedIn(ctx context.Context) (bool, error) {
 	s := u.Server
 	if md, _ := metadata.FromIncomingContext(ctx); len(tokenOf(md)) == 0 {

@@ -19,23 +19,23 @@ import (
 type Authentication struct {
 	Tokens *Tokens // simple tokens; nil if JWT is set
 	JWT    *JWT    // signed tokens
-	// MayHashTokens reports whether all members accept a simple token of which the log has
-	// only a hash. If it is nil, they do.
+	// MayHashTokens reports whether all members accept a simple login token of which the log has only a hash. If it is
+	// nil, they do.
 	MayHashTokens func() bool
 	// BcryptCost is the bcrypt cost of new passwords, from 4 to 31. The default
 	// is 10, as in etcd.
 	BcryptCost int
-	// ClientCertAuth accepts the common name of a verified client certificate as
-	// the user name, if the client sends no token.
+	// ClientCertAuth accepts the common name of a verified client certificate as the user name, if the client sends no
+	// login token.
 	ClientCertAuth bool
 	// RootPassword, if not empty, makes requests wait until authentication is enabled.
 	// [New] does not enable authentication; call [Server.EnableAuth] for that.
 	RootPassword string
 }
 
-// caller returns the user who sent the request of ctx. It returns the zero Caller
-// if the request names no user or if authentication is disabled, and an error for
-// an invalid token. If a committed command changes the user, caller waits until it is applied.
+// caller returns the user who sent the request of ctx. It returns the zero Caller if the request names no user or if
+// authentication is disabled, and an error for an invalid login token. If a committed command changes the user, caller
+// waits until it is applied.
 func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
 	o := s.usersAhead() // read first: otherwise a change that is applied between the two calls would be missed
 	c, err := s.appliedCaller(ctx)
@@ -53,7 +53,7 @@ func (s *Server) appliedCaller(ctx context.Context) (kv.Caller, error) {
 	return s.identify(ctx, s.cfg.Store.Auth(), func(token string) (kv.Caller, error) { return s.callerByToken(ctx, token) })
 }
 
-// identify is like caller for the given users. It calls bySimpleToken if the request has a simple token.
+// identify is like caller for the given users. It calls bySimpleToken if the request has a simple login token.
 func (s *Server) identify(ctx context.Context, auth *kv.Auth, bySimpleToken func(string) (kv.Caller, error)) (kv.Caller, error) {
 	if !auth.Enabled() {
 		return kv.Caller{}, nil
@@ -85,8 +85,8 @@ func (s *Server) identify(ctx context.Context, auth *kv.Auth, bySimpleToken func
 	return kv.Caller{Name: name, Revision: auth.Revision()}, nil
 }
 
-// User returns the name of the user who sent the request of ctx, or "" if there is none. It does not
-// wait, so it returns "" for a token that this member does not know yet.
+// User returns the name of the user who sent the request of ctx, or "" if there is none. It does not wait, so it
+// returns "" for a login token that this member does not know yet.
 func (s *Server) User(ctx context.Context) (name string) {
 	if !s.cfg.Store.Auth().Enabled() {
 		return ""
@@ -107,7 +107,7 @@ func tokenOf(md metadata.MD) []string {
 	return md.Get(rpctypes.TokenFieldNameSwagger)
 }
 
-// callerByToken returns the user of a simple token.
+// callerByToken returns the user of a simple login token.
 func (s *Server) callerByToken(ctx context.Context, token string) (kv.Caller, error) {
 	var c kv.Caller
 	lookUp := func() (ok bool) {
@@ -142,8 +142,9 @@ func (s *Server) callerByToken(ctx context.Context, token string) (kv.Caller, er
 	return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
 }
 
-// simpleUser returns the user of a simple token, for a check against the applied users. The command that grants the
-// token need not be applied yet, unless the log changes users or roles.
+// simpleUser returns the user of a simple (not JWT) login token. It also accepts a token whose login is in the log
+// but not applied yet, provided that no unapplied command changes users or roles. So the caller can check the user's
+// permissions against the applied state.
 func (s *Server) simpleUser(token string) (user string, ok bool) {
 	if user, ok = s.cfg.Auth.Tokens.user(token); ok {
 		return user, true
@@ -154,7 +155,7 @@ func (s *Server) simpleUser(token string) (user string, ok bool) {
 	return "", false
 }
 
-// simpleUserIn returns the user of a simple token in the state that o predicts.
+// simpleUserIn returns the user of a simple login token in the state that o predicts.
 func (s *Server) simpleUserIn(o kv.AuthOutlook, token string) (user string, ok bool) {
 	if s.cfg.Auth.Tokens == nil {
 		return "", false
@@ -210,9 +211,8 @@ func (s *Server) delegatedUser(md metadata.MD) (name string, ok bool) {
 	return v[1], true
 }
 
-// HTTPContext returns the context of an HTTP request, with the request's addresses, token
-// and client certificate attached as for a gRPC call. The caller must already have refused
-// cross-origin requests.
+// HTTPContext returns the context of an HTTP request, with the request's addresses, login token and client certificate
+// attached as for a gRPC call. The caller must already have refused cross-origin requests.
 func (*Server) HTTPContext(r *http.Request) context.Context {
 	p := &peer.Peer{Addr: remoteAddr(r.RemoteAddr)}
 	p.LocalAddr, _ = r.Context().Value(http.LocalAddrContextKey).(net.Addr)

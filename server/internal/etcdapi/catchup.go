@@ -29,8 +29,9 @@ const (
 	replayPoll = 5 * time.Millisecond
 )
 
-// replayed reports whether a member that has applied the given index has the state that it
-// had before its start, as far as it can know.
+// replayed reports whether a restarted member, which has applied its log up to the given index, has regained its
+// state from before the restart. The member must have applied the entries that it knew to be committed at its start.
+// It must also have applied the rest of the log that it had then, unless leaderWait has passed.
 func (s startState) replayed(applied uint64) bool {
 	return applied >= s.committed && (applied >= s.last || time.Since(s.at) >= leaderWait)
 }
@@ -63,9 +64,9 @@ func (s *Server) catchUp(ctx context.Context, required route.State) error {
 	return err
 }
 
-// mayUseOwnState reports whether a restarted member may check permissions before it has caught up. Authentication
-// may have been enabled while it was stopped. So it may do that only if it finds no leader, or if the leader has
-// the same users.
+// mayUseOwnState reports whether a restarted member may check permissions against its own store before it has caught
+// up. The risk is that authentication was enabled while the member was stopped. So the result is true only if the
+// member finds no leader to ask, or if the leader confirms that both have the same users.
 func (s *Server) mayUseOwnState(ctx context.Context) (bool, error) {
 	if s.confirmed.Load() {
 		return true, nil
@@ -84,10 +85,10 @@ func (s *Server) mayUseOwnState(ctx context.Context) (bool, error) {
 	return s.confirmed.Load(), nil
 }
 
-// hasLocalState reports whether the store holds a state of the cluster, and at least the one that it held before
-// this member was started. A new member gets its first state from a snapshot that includes its own join. After a
-// crash or a repair, the store begins at an earlier state, or empty. Until the log is applied again, a backup
-// would lack keys, and authentication might seem to be disabled.
+// hasLocalState reports whether the store holds the cluster's data, at least as recent as before this member was
+// started. A new member gets its first state from a snapshot that includes its own join. After a crash or a repair, the
+// store begins at an earlier state, or empty. Until the log is applied again, a backup would lack keys, and
+// authentication might seem to be disabled.
 func (s *Server) hasLocalState() bool {
 	if s.caughtUp.Load() {
 		return true

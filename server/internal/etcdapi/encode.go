@@ -40,9 +40,8 @@ const chunkBytes = 32 << 10
 
 var chunkPool = sync.Pool{New: func() any { return new(make([]byte, 0, chunkBytes)) }}
 
-// largeMessage is an encoded message that holds a reservation. gRPC only queues a message
-// when it is sent, and frees each chunk when it has written it. The reservation shrinks with
-// each chunk that is freed.
+// largeMessage is an encoded message that holds a reservation of the memory budget. gRPC only queues a message when it
+// is sent, and frees each chunk when it has written it. The reservation shrinks with each chunk that is freed.
 type largeMessage struct {
 	mem.NopBufferPool // for Get, which is not called
 
@@ -94,9 +93,10 @@ func streamContext(ctx context.Context) context.Context {
 	return ctx
 }
 
-// firstChunk releases the reservation of a message whose chunks gRPC may never free. gRPC drops a message without
-// freeing it if the stream was reset just before the message was queued. The stream's context has then ended before
-// SendMsg frees its own reference, and so before the first call of Free.
+// firstChunk wraps the first buffer of a large message, and releases the message's memory reservation if gRPC drops
+// the message. gRPC drops a message without freeing its buffers if the stream was reset just before the message was
+// queued. Free can detect that case: SendMsg still calls it for its own reference, and the stream's context has ended
+// by then.
 type firstChunk struct {
 	mem.Buffer
 	stop func() bool // keeps the end of the stream from releasing the reservation
@@ -108,7 +108,7 @@ func (c firstChunk) Free() {
 	c.Buffer.Free()
 }
 
-// free ends the calls of buffers.
+// free releases the message's own references to its chunks. The method buffers must not be called afterwards.
 func (l *largeMessage) free() { l.chunks.Free() }
 
 // Put implements mem.BufferPool. It is called when the last reference to a chunk is freed.
@@ -122,8 +122,9 @@ func (l *largeMessage) Put(chunk *[]byte) {
 	}
 }
 
-// trackedChunk reports the client's progress when gRPC begins to write the chunk. Freeing
-// would be too late a sign: on a connection of package http, gRPC frees all chunks at the end.
+// trackedChunk is one buffer of a large response. When gRPC begins to write the buffer, it tells the memory budget
+// that the client is still reading. Reporting this when the buffer is freed would be too late: on a connection served
+// by net/http, gRPC frees all buffers only at the end.
 type trackedChunk struct {
 	mem.Buffer
 	reservation *budget.Reservation
@@ -144,7 +145,7 @@ type encoder struct {
 	scratch []byte
 }
 
-// room returns the last chunk, after it has added one if that was full.
+// room returns the chunk to write to. It adds a new chunk if the last one is full.
 func (e *encoder) room() *[]byte {
 	if n := len(e.chunks); n == 0 || len(*e.chunks[n-1]) == chunkBytes {
 		e.chunks = append(e.chunks, chunkPool.Get().(*[]byte))

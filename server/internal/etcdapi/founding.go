@@ -68,7 +68,7 @@ func (s *Server) holdUntilMember(ctx context.Context, method string, req any) {
 	_ = s.cfg.Ready(ctx) // for requests that don't wait for the first leader by themselves
 }
 
-// holdStream applies holdUntilMember to a stream.
+// holdStream delays a stream while this node is in no cluster; see holdUntilMember.
 func (s *Server) holdStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if !s.cfg.Exempt(info.FullMethod) {
 		s.holdUntilMember(stream.Context(), info.FullMethod, nil)
@@ -78,8 +78,9 @@ func (s *Server) holdStream(srv any, stream grpc.ServerStream, info *grpc.Stream
 
 func (s *Server) isMember() bool { return !s.cfg.Node.Glance().ClusterID.IsZero() }
 
-// withHoldDeadline returns a context that ends when a held request must continue, so that its response
-// arrives in time. Status is not held for ever, because its response says what the node waits for.
+// withHoldDeadline returns a context that limits how long a request waits for this node to join a cluster. The
+// context ends shortly before the client's deadline, so that the response arrives in time. A Status request without a
+// deadline waits only for the request timeout, because its response explains why the node has not joined.
 func (s *Server) withHoldDeadline(ctx context.Context, method string) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	switch {
@@ -91,8 +92,9 @@ func (s *Server) withHoldDeadline(ctx context.Context, method string) (context.C
 	return context.WithCancel(ctx)
 }
 
-// checkHealthRead returns an error for the read that `etcdctl endpoint health` makes, while another
-// cluster expects this node as a member. All other reads are served, so that the data can be saved.
+// checkHealthRead makes `etcdctl endpoint health` fail while a cluster other than this node's own expects the node as
+// a member. It returns an error only for the read that this command sends. All other reads are served, so that an
+// operator can still save the node's data.
 func (s *Server) checkHealthRead(r *pb.RangeRequest) error {
 	if string(r.GetKey()) != "health" || len(r.GetRangeEnd()) > 0 || r.GetSerializable() {
 		return nil
@@ -103,8 +105,8 @@ func (s *Server) checkHealthRead(r *pb.RangeRequest) error {
 	return nil
 }
 
-// CheckCluster returns an error if one of a node's reasons says that another cluster expects the node as a
-// member. Clients of that cluster would find none of their data there.
+// CheckCluster returns an error if another cluster expects this node as a member. Clients of that cluster would find
+// none of their data on this node. why lists the problems that the node reports about itself.
 func CheckCluster(why []event.Reason) error {
 	for _, r := range why {
 		if r.Code == event.CodeConflictFoundedAgain {

@@ -15,12 +15,12 @@ import (
 
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/kv"
 )
 
-// JWT signs and verifies tokens that contain the user's name and the revision of
-// users and roles. All members need the same keys. A change of users or roles
-// invalidates all tokens. A JWT is immutable.
+// JWT signs and verifies login tokens that contain the user's name and the revision of users and roles. All members
+// need the same keys. A change of users or roles invalidates all tokens. A JWT is immutable.
 type JWT struct {
 	Clock clock.Clock // decides when tokens expire
 
@@ -64,7 +64,7 @@ func ParseTokenSpec(spec string) (*JWT, error) {
 func newJWT(options map[string]string) (*JWT, error) {
 	j := &JWT{ttl: DefaultTokenTTL, method: jwt.GetSigningMethod(options["sign-method"])}
 	if ttl := options["ttl"]; ttl != "" {
-		d, err := time.ParseDuration(ttl)
+		d, err := units.ParseDuration(ttl)
 		if err != nil || d <= 0 {
 			return nil, fmt.Errorf("ttl=%s: want a time such as 10m", ttl)
 		}
@@ -150,7 +150,7 @@ func setKeyPair[Private, Public any](j *JWT, private, public []byte,
 	return nil
 }
 
-// sign returns a token for c.
+// sign returns a login token for c.
 func (j *JWT) sign(c kv.Caller) (string, error) {
 	if j.signing == nil {
 		return "", errVerifyOnly
@@ -160,8 +160,8 @@ func (j *JWT) sign(c kv.Caller) (string, error) {
 	}).SignedString(j.signing)
 }
 
-// caller verifies a token and returns its user. The claims have the same names and
-// checks as in etcd, so that the tokens of other programs are accepted.
+// caller verifies a login token and returns its user. The claims have the same names and checks as in etcd, so that the
+// tokens of other programs are accepted.
 func (j *JWT) caller(text string) (kv.Caller, error) {
 	claims := jwt.MapClaims{}
 	key := func(*jwt.Token) (any, error) { return j.verify, nil }

@@ -113,8 +113,8 @@ func (s *leaseService) keepAliveAtOnce(stream keepAliveStream, id int64) (done b
 	return err == nil, err
 }
 
-// keepAlive renews leases and sends a response for each, except for the undecided ones. The header
-// has the revision from before the renewal, as in etcd: the lease still existed then.
+// keepAlive renews leases and sends a response for each, except for the leases about which the leader can't decide yet.
+// The header has the revision from before the renewal, as in etcd: the lease still existed then.
 func (s *leaseService) keepAlive(ctx context.Context, stream keepAliveStream, batch []renewal) (undecided []renewal, _ error) {
 	header := s.header()
 	users, err := s.usersFor(ctx)

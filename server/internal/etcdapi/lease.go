@@ -136,7 +136,7 @@ func (s *Server) mayRenewAtOnce(ctx context.Context, lease int64) bool {
 	return known && s.mayRenew(ctx, o, lease) == nil
 }
 
-// mayRenew returns an error unless the users that o predicts allow the caller to write all keys of the lease.
+// mayRenew returns an error unless the predicted auth state o allows the caller to write all keys of the lease.
 func (s *Server) mayRenew(ctx context.Context, o kv.AuthOutlook, lease int64) error {
 	c, err := s.callerIn(ctx, o)
 	if err != nil {

@@ -12,8 +12,9 @@ import (
 // AuthEnabled reports whether authentication is enabled in the state that this member has applied.
 func (s *Server) AuthEnabled() bool { return s.cfg.Store.Auth().Enabled() }
 
-// KnowsUsers reports whether this member's users are those of its cluster, now or at an earlier time. While it
-// returns false, the results of [Server.AuthEnabled] and [Server.HasUser] permit nothing.
+// KnowsUsers reports whether this member has its cluster's list of users, though perhaps an outdated one. While it
+// returns false, callers must not grant access based on [Server.AuthEnabled] or [Server.HasUser], because an empty
+// store looks as if authentication were disabled.
 func (s *Server) KnowsUsers() bool {
 	return s.hasLocalState() && (s.cfg.Auth.RootPassword == "" || s.AuthEnabled() || s.hasEnabledAuth())
 }
@@ -43,8 +44,8 @@ func (s *Server) SyncUsers(ctx context.Context) error {
 	return s.toGRPC(s.catchUp(ctx, route.Latest))
 }
 
-// LoggedIn reports whether the request of ctx has the token of an existing user. It returns false if the
-// request has no token or authentication is disabled, and etcd's error for an invalid token.
+// LoggedIn reports whether the request of ctx has the login token of an existing user. It returns false if the request
+// has no token or authentication is disabled, and etcd's error for an invalid token.
 func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
 	if md, _ := metadata.FromIncomingContext(ctx); len(tokenOf(md)) == 0 {
 		return false, nil

@@ -101,10 +101,9 @@ func (s *clusterService) MemberUpdate(ctx context.Context, r *pb.MemberUpdateReq
 	return &pb.MemberUpdateResponse{Header: s.headerWithoutRevision(), Members: s.members()}, nil
 }
 
-// MemberPromote implements etcd's Cluster.MemberPromote. It succeeds when the learner
-// is ready to vote. The roster policy may keep it as a standby until another voter is
-// needed. Clients see a standby as a voter, because there is nothing left for them to
-// do.
+// MemberPromote implements etcd's Cluster.MemberPromote. It succeeds when the learner is ready to vote. The membership
+// policy may keep it as a standby until another voter is needed. Clients see a standby as a voter, because there is
+// nothing left for them to do.
 func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
 	ctx, cancel := s.withClientDeadline(ctx)
 	defer cancel()
@@ -136,8 +135,9 @@ func (s *Server) retryRefused(ctx context.Context, change func() error, temporar
 	}
 }
 
-// pauseBeforeRetry waits for the given time, and reports whether ctx leaves as much again for
-// another attempt. An attempt that ran out of time would turn a refusal into an unknown outcome.
+// pauseBeforeRetry waits for the duration pause, and reports whether the caller should retry. It returns false at
+// once unless the deadline of ctx is more than two pauses away. With less time, a retry might time out, and the
+// client would get an unknown outcome instead of a definite refusal.
 func pauseBeforeRetry(ctx context.Context, pause time.Duration) bool {
 	deadline, _ := ctx.Deadline()
 	return time.Until(deadline) > 2*pause && wait.Sleep(ctx, pause) == nil

@@ -15,8 +15,9 @@ import (
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// Relay is code in this process that makes a gRPC call for a client, and sends it the
-// responses in another format. It gets large messages directly, which saves several copies.
+// Relay is a proxy in this process, such as the JSON gateway, that makes a gRPC call for a client and converts the
+// responses to another format. The server passes large responses to a Relay directly instead of through gRPC, which
+// saves several copies.
 type Relay interface {
 	Client() budget.Client
 	// Deliver takes over m and r, also if it fails. The caller must then send an empty message
@@ -24,7 +25,7 @@ type Relay interface {
 	Deliver(ctx context.Context, m proto.Message, r *budget.Reservation) error
 }
 
-// relay returns the relay that has made the call of ctx, or nil.
+// relay returns the [Relay], such as the JSON gateway, that has made the call of ctx, or nil.
 func (s *Server) relay(ctx context.Context) Relay {
 	if s.cfg.Relay == nil {
 		return nil
@@ -65,8 +66,7 @@ func prefixOf(key, end []byte) []byte {
 	return key[:min(n, 100)]
 }
 
-// unaryCall is the context of a unary call. Its handler leaves the reservation for the
-// response here.
+// unaryCall is the context of a unary call. Its handler leaves the memory reservation for the response here.
 type unaryCall struct {
 	context.Context //nolint:containedctx // it is a context itself
 	reservation     *budget.Reservation
@@ -82,7 +82,7 @@ func (c *unaryCall) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// holdUntilSent keeps r until the response of the unary call of ctx is sent, or the call has
+// holdUntilSent keeps the memory reservation r until the response of the unary call of ctx is sent, or the call has
 // failed. r may be nil. A handler calls it at most once.
 func holdUntilSent(ctx context.Context, r *budget.Reservation) {
 	if r != nil {
@@ -90,8 +90,8 @@ func holdUntilSent(ctx context.Context, r *budget.Reservation) {
 	}
 }
 
-// handleUnary calls the handler of a unary call, and ties the handler's reservation to the
-// response.
+// handleUnary calls the handler of a unary call, and keeps the memory that the handler has reserved until the response
+// is sent.
 func (s *Server) handleUnary(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
 	call := &unaryCall{Context: ctx}
 	resp, err := handler(call, req)
@@ -103,14 +103,16 @@ func (s *Server) handleUnary(ctx context.Context, req any, handler grpc.UnaryHan
 	return s.prepareLarge(ctx, resp.(proto.Message), call.reservation)
 }
 
-// sendUncompressed turns off the compression of responses, which a client gets by compressing
-// its requests. gRPC would queue a compressed copy whose release can't be observed.
+// sendUncompressed turns off the compression of responses for the call of ctx. By default, gRPC compresses responses
+// if the client compresses its requests. It would then queue a compressed copy, and the memory budget could not tell
+// when that copy is freed.
 func sendUncompressed(ctx context.Context) {
 	_ = grpc.SetSendCompressor(ctx, encoding.Identity) // it fails if the call has ended
 }
 
-// prepareLarge returns what to pass to gRPC's SendMsg in place of m. It takes over m and r,
-// also if it fails.
+// prepareLarge returns the value to pass to gRPC's SendMsg for the large response m. That is the encoding of m, or an
+// empty message if m was passed directly to a [Relay]. prepareLarge takes ownership of m and of its memory
+// reservation r, even if it fails.
 func (s *Server) prepareLarge(ctx context.Context, m proto.Message, r *budget.Reservation) (any, error) {
 	if relay := s.relay(ctx); relay != nil {
 		return m.ProtoReflect().New().Interface(), s.toGRPC(relay.Deliver(ctx, m, r))
@@ -136,15 +138,16 @@ func (s *Server) sendCharged(stream grpc.ServerStream, a *budget.Account, m prot
 	return stream.SendMsg(prepared)
 }
 
-// fit runs [budget.Fit] for the response of a unary call that reads the keys from key to end.
+// fit builds the response of a unary call that reads the keys from key to end, and reserves its memory; see
+// [budget.Fit].
 func (s *Server) fit(ctx context.Context, key, end []byte, build func(allowed int64) (needed int64, err error)) error {
 	r, err := budget.Fit(ctx, func() *budget.Account { return s.Account(ctx, budget.Unary, key, end) }, build)
 	holdUntilSent(ctx, r)
 	return err
 }
 
-// neededBy turns the error of a read with a memory limit into the results of a function for
-// [budget.Fit].
+// neededBy returns the number of bytes that a read needs, if err says that the read exceeded its memory limit.
+// Otherwise it returns 0 and err. These are the results that [budget.Fit] expects from its callback.
 func neededBy(err error) (int64, error) {
 	if tooLarge, ok := errors.AsType[*kv.SizeError](err); ok {
 		return tooLarge.Bytes, nil

@@ -105,9 +105,9 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 	return nil
 }
 
-// AdmitHTTP returns an error unless this member has the given state, and the sender of a plain HTTP request may
-// act as root. While authentication is enabled, the sender is identified by name and password (Basic), a token, or
-// the client certificate. The errors are etcd's.
+// AdmitHTTP returns an error unless this member has the given state, and the sender of a plain HTTP request may act as
+// root. While authentication is enabled, the sender is identified by name and password (Basic), a login token, or the
+// client certificate. The errors are etcd's.
 //
 // The caller must already have refused cross-origin requests, because browsers attach passwords and certificates
 // to those too. It must also have read the body, because the result is true only now.

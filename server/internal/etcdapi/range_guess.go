@@ -5,7 +5,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
@@ -16,9 +16,9 @@ const (
 
 // readRange reads a range, and reserves the memory of its response.
 //
-// A large response is usually measured first. That adds a quarter to the CPU time of a page of
-// a list, and doubles that of a list without values. So these first try memory that the budget
-// can spare.
+// A large response usually takes two passes, of which the first measures its size. That adds a quarter to the CPU
+// time of a paginated read, and doubles that of a keys-only read. For these two kinds, readRange first guesses the
+// size, and tries a single pass if the budget has that much memory to spare.
 func (s *Server) readRange(ctx context.Context, r *pb.RangeRequest) (resp *pb.RangeResponse, err error) {
 	if guess := s.guessBytes(r); guess > budget.Small {
 		resp, err = s.readInSpareMemory(ctx, r, guess)

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 )
@@ -45,8 +45,8 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 	})
 }
 
-// reserveForStream reserves the memory in which the store reads the parts of a stream. The
-// stream keeps it to its end, because even between two parts the store holds the next value.
+// reserveForStream reserves the memory that the store needs to read the messages of a RangeStream call. The memory
+// stays reserved until the stream ends, because the store holds the next value even between two messages.
 func (s *Server) reserveForStream(ctx context.Context, r *pb.RangeRequest) (*budget.Reservation, error) {
 	// A part ends with the value that fills it. A range in another order than that of the
 	// keys is read completely before the first part.

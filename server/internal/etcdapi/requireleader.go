@@ -50,8 +50,9 @@ func (s *Server) isDisconnected() bool {
 	return st.Leader == st.Self.ID && !st.Joint && lost > 0 && voters-lost <= voters/2
 }
 
-// awaitConnected delays a call while this member is about to lose its leader. A write that was passed to that leader
-// would have an unknown outcome, whereas "no leader" tells the client that it may try another member.
+// awaitConnected delays a call while this member still knows a leader, but is disconnected and about to lose it. A
+// write forwarded to that leader would have an unknown outcome. After the wait, the call can fail with "no leader"
+// instead, which tells the client that it is safe to retry at another member.
 func (s *Server) awaitConnected(ctx context.Context) {
 	interval := s.leaderCheckInterval() / checksPerTimeout
 	for end := time.Now().Add(3 * s.cfg.ElectionTimeout); s.isDisconnected() && time.Now().Before(end); {
@@ -195,7 +196,7 @@ func (c *ledCalls) begin(ctx context.Context, interval time.Duration, hasLeader 
 	defer c.mu.Unlock()
 	if !c.checking {
 		c.checking, c.open = true, map[context.Context]context.CancelCauseFunc{}
-		time.AfterFunc(interval, func() { c.check(0, interval, hasLeader) })
+		time.AfterFunc(wait.UntilTick(interval), func() { c.check(0, interval, hasLeader) })
 	}
 	c.open[ctx] = cancel
 	return ctx, func() {
@@ -220,6 +221,6 @@ func (c *ledCalls) check(leaderless int, interval time.Duration, hasLeader func(
 		}
 	}
 	if c.checking = len(c.open) > 0; c.checking {
-		time.AfterFunc(interval, func() { c.check(leaderless, interval, hasLeader) })
+		time.AfterFunc(wait.UntilTick(interval), func() { c.check(leaderless, interval, hasLeader) })
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/setting"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 )
@@ -36,8 +37,7 @@ func (s *Server) EnableAuth(ctx context.Context, log *slog.Logger) {
 		if auth := s.cfg.Store.Auth(); auth.Enabled() { // perhaps by another member
 			close(s.authEnabled)
 			if errors.Is(s.checkPassword(ctx, auth, rootName, s.cfg.Auth.RootPassword), kv.ErrAuthFailed) {
-				log.Warn("the configured root password has no effect, because authentication is already enabled with another one; " +
-					"change it with `muster user passwd root`")
+				log.Warn(setting.Overridden, "setting", "root password", "advice", "change it with `muster user passwd root`")
 			}
 			return
 		}

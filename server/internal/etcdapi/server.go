@@ -18,7 +18,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/statemachine"
@@ -127,7 +127,8 @@ type Config struct {
 	MaxTxnOps int
 	// Budget is the memory for responses. The default has [budget.DefaultLimit] bytes.
 	Budget *budget.Budget
-	// Relay returns the relay that has made the call of a handler's context, or nil. Optional.
+	// Relay returns the [Relay], such as the JSON gateway, that has made the call of a handler's context, or nil.
+	// Optional.
 	Relay func(context.Context) Relay
 
 	// RelayedTLS returns the TLS state of the client for which a relay has made a call, if the client's

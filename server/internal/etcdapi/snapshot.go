@@ -13,8 +13,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/etcd/snapshot"
 	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/wording"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 const (
@@ -68,8 +69,8 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStre
 		select {
 		case err := <-done:
 			if diskio.IsFull(err) {
-				return status.Errorf(codes.ResourceExhausted,
-					"muster: the member can't prepare a snapshot: %v; free some space, or start it with --snapshot-temp-dir", err)
+				return status.Error(codes.ResourceExhausted, wording.Sprintf(
+					"muster: the member can't prepare a snapshot: %v; free some space, or start it with {--snapshot-temp-dir}", err))
 			}
 			return s.toGRPC(err)
 		case <-tick.C:

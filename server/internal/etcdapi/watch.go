@@ -40,7 +40,7 @@ const (
 func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]) error {
 	ws := &watchStream{
 		Server: s.Server, stream: stream, source: s.cfg.Store.NewWatches(),
-		watches: map[int64]*watch{}, compacted: map[int64]bool{}, requests: make(chan *pb.WatchRequest), received: make(chan error, 1),
+		watches: map[int64]*watch{}, compacted: map[int64]bool{}, requests: make(chan *pb.WatchRequest),
 	}
 	defer ws.source.Close()
 	sendUncompressed(stream.Context())
@@ -53,18 +53,19 @@ func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb
 }
 
 // watchStream is one open stream. Only the goroutine of serve uses it, except for
-// the two channels.
+// the fields requests and receiveErr.
 type watchStream struct {
 	*Server
-	stream   grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]
-	requests chan *pb.WatchRequest
-	received chan error // the error that ended receive
+	stream     grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]
+	requests   chan *pb.WatchRequest // closed after receiveErr is set
+	receiveErr error
 
 	source    *kv.Watches
 	watches   map[int64]*watch
-	nextID    int64          // the next ID to try for a new watch
-	compacted map[int64]bool // watches that ended because of a compaction; as in etcd, the client has to cancel them to reuse the ID
-	progress  bool           // a progress request has not been answered yet
+	nextID    int64            // the next ID to try for a new watch
+	compacted map[int64]bool   // watches that ended because of a compaction; as in etcd, the client has to cancel them to reuse the ID
+	progress  bool             // a progress request has not been answered yet
+	tick      <-chan time.Time // for progress notifications; nil while no watch wants them
 	response  encodedResponse
 	memory    batchMemory
 }
@@ -88,7 +89,8 @@ func (ws *watchStream) receive(ctx context.Context) {
 			return // as in etcd, the client still gets events after it has closed its side
 		}
 		if err != nil {
-			ws.received <- err
+			ws.receiveErr = err
+			close(ws.requests)
 			return
 		}
 		select {
@@ -101,10 +103,6 @@ func (ws *watchStream) receive(ctx context.Context) {
 
 // serve handles requests and sends events until the stream ends.
 func (ws *watchStream) serve(ctx context.Context) error {
-	// The interval is random, so that clients that reconnected together are not
-	// notified together.
-	tick := time.NewTicker(ws.cfg.ProgressInterval + rand.N(ws.cfg.ProgressInterval/10))
-	defer tick.Stop()
 	ready := ws.source.Ready()
 	for {
 		more, err := ws.sendBatch(ctx)
@@ -116,14 +114,16 @@ func (ws *watchStream) serve(ctx context.Context) error {
 			next = closed
 		}
 		select {
-		case r := <-ws.requests:
+		case r, ok := <-ws.requests:
+			if !ok {
+				return ws.receiveErr
+			}
 			err = ws.handle(ctx, r)
-		case <-tick.C:
+		case <-ws.tick:
 			err = ws.notify()
 		case held := <-ws.memory.granted:
 			ws.resume(ctx, held)
 		case <-next:
-		case err = <-ws.received:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-ws.ending:
@@ -249,11 +249,24 @@ func (ws *watchStream) answerProgress() error {
 	return ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(rev), WatchId: allWatches})
 }
 
+// scheduleNotify starts the timer for the next progress notifications, unless it is running.
+func (ws *watchStream) scheduleNotify() {
+	if ws.tick == nil {
+		// The interval is random, so that clients that reconnected together are not notified together.
+		ws.tick = time.After(ws.cfg.ProgressInterval + rand.N(ws.cfg.ProgressInterval/10))
+	}
+}
+
 // notify sends a progress notification to each watch that wants one and got no events
 // since the last tick.
 func (ws *watchStream) notify() error {
+	ws.tick = nil
 	for id, w := range ws.watches {
-		if w.notify && w.idle {
+		if !w.notify {
+			continue
+		}
+		ws.scheduleNotify()
+		if w.idle {
 			if rev, ok := ws.source.Progress(id); ok {
 				if err := ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(rev), WatchId: id}); err != nil {
 					return err

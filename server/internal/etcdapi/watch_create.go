@@ -39,6 +39,9 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		id: encodeWatchID(id), prefix: prefixOf(spec.Key, spec.End),
 		fragment: r.Fragment, notify: r.ProgressNotify, idle: r.ProgressNotify,
 	}
+	if r.ProgressNotify {
+		ws.scheduleNotify()
+	}
 	return ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(rev), WatchId: id, Created: true})
 }
 

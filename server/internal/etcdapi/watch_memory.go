@@ -14,9 +14,9 @@ import (
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// batchMemory is the memory for the next batch of a watch stream. A batch grows beyond
-// [budget.Small] only while the budget has room to spare. So when many streams lag, they get
-// small batches instead of waiting, and one that is not read holds little.
+// batchMemory tracks the memory reserved for the next batch of events on a watch stream. A batch grows beyond
+// [budget.Small] only while the memory budget has room to spare. So when many streams lag, they get small batches
+// instead of waiting, and a stream whose client doesn't read holds little memory.
 type batchMemory struct {
 	account  *budget.Account     // nil before the first watch
 	held     *budget.Reservation // nil while the batch is small
@@ -51,18 +51,20 @@ func (m *batchMemory) fits(bytes int) bool {
 	return true
 }
 
-// take returns the reservation of the batch, or nil, and prepares for the next batch.
+// take returns the memory reservation of the current batch of watch events, or nil, and prepares for the next batch.
 func (m *batchMemory) take() *budget.Reservation {
 	held := m.held
 	m.held, m.reserved = nil, 0
 	return held
 }
 
-// grantTimeout is how long memory is kept for a stream that is blocked in sending other events.
+// grantTimeout is how long memory that was reserved for paused watches waits for their stream to take it. If the
+// stream is still blocked in sending other events by then, the memory is released.
 const grantTimeout = time.Second
 
-// request waits in a goroutine for the memory of the first paused watches. The channel granted
-// receives nil if the stream did not take the memory in time. The goroutine ends with ctx.
+// request starts a goroutine that reserves memory for the watches that have waited longest for it, and sends the
+// reservation on m.granted. If the stream doesn't receive it within grantTimeout, the goroutine releases the memory
+// and sends nil instead. The goroutine ends with ctx.
 func (m *batchMemory) request(ctx context.Context) {
 	granted, account, bytes := make(chan *budget.Reservation), m.account, m.paused[0].bytes
 	m.granted = granted
@@ -85,8 +87,8 @@ func (m *batchMemory) request(ctx context.Context) {
 	}()
 }
 
-// resume gives the first paused watches their memory, or requests it again if held is nil. The
-// caller must poll next.
+// resume unpauses the watches that have waited longest for memory. held is the memory reserved for them; if it is
+// nil, they stay paused and the memory is requested again. The caller must call poll next.
 func (ws *watchStream) resume(ctx context.Context, held *budget.Reservation) {
 	m := &ws.memory
 	if held != nil {
@@ -99,7 +101,7 @@ func (ws *watchStream) resume(ctx context.Context, held *budget.Reservation) {
 	}
 }
 
-// poll returns the next batch, if there is one, and its reservation, if it has one. Watches
+// poll returns the next batch of watch events, if there is one, and its memory reservation, if it has one. Watches
 // whose next revision does not fit are paused.
 func (ws *watchStream) poll(ctx context.Context) (b *kv.WatchBatch, held *budget.Reservation, more bool, err error) {
 	m := &ws.memory
@@ -137,7 +139,7 @@ func (ws *watchStream) poll(ctx context.Context) (b *kv.WatchBatch, held *budget
 	}
 }
 
-// isSmall reports whether a response with these events needs no reservation once it is encoded.
+// isSmall reports whether a response with these events needs no memory reservation once it is encoded.
 func isSmall(events []*mvccpb.Event) bool {
 	const overhead = 24 // typical for the tags, lengths and numbers of a key
 	n := 0
@@ -150,7 +152,8 @@ func isSmall(events []*mvccpb.Event) bool {
 	return n <= budget.Small
 }
 
-// sendLarge sends a response without a watch ID to each of the watches. It takes over held.
+// sendLarge sends resp, a large response whose watch ID is not set, to each watch in ids. It takes ownership of held,
+// the memory reservation for resp.
 func (ws *watchStream) sendLarge(resp *pb.WatchResponse, ids []int64, held *budget.Reservation) error {
 	limit := ws.MaxMessageBytes()
 	wantsFragments := func(id int64) bool {
@@ -179,7 +182,7 @@ func (ws *watchStream) sendLarge(resp *pb.WatchResponse, ids []int64, held *budg
 	return nil
 }
 
-// sendShared is sendLarge for watches that can share one encoding of the response.
+// sendShared sends one encoding of a large response to several watches.
 func (ws *watchStream) sendShared(resp *pb.WatchResponse, ids []int64, held *budget.Reservation) error {
 	l, err := encodeLarge(resp, held)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 )
@@ -64,8 +64,8 @@ func (s *Server) measureFor(ctx context.Context, c kv.Caller, r *pb.RangeRequest
 	return n
 }
 
-// estimate finds out how much memory the response to a write needs, as far as the present
-// state of the store tells. Its methods return bytes.
+// estimate finds out how much memory the response to a write needs, judging by the store's current content. Its methods
+// return bytes.
 type estimate struct {
 	measure func(*pb.RangeRequest) int64
 
@@ -75,8 +75,8 @@ type estimate struct {
 
 func (e *estimate) txn(t *pb.TxnRequest) int64 { return e.largerBranch(t, nil) }
 
-// largerBranch estimates a transaction. earlier are the puts that the enclosing transactions
-// execute before t.
+// largerBranch estimates the size of a transaction's response by its larger branch. earlier are the puts that the
+// enclosing transactions execute before t.
 func (e *estimate) largerBranch(t *pb.TxnRequest, earlier []*pb.PutRequest) int64 {
 	return max(e.branch(t.GetSuccess(), earlier), e.branch(t.GetFailure(), earlier))
 }

@@ -13,12 +13,14 @@ import (
 // The gate checks a certificate when a request arrives. The request may then wait until the member has caught up,
 // and the member may learn only now that the certificate has ended. So this file checks it again.
 
-// maxStaleness is how long a member may go without a read index, and still pass on writes that come with a
-// certificate. The state machine checks the user of a write, but knows nothing of certificates.
+// maxStaleness is the maximum age of this member's last read index when it accepts a write from a client with a
+// certificate. It limits how long a revoked certificate can still write: the state machine checks the user of a
+// write, but not the certificate.
 const maxStaleness = time.Second
 
-// Confirm returns a gRPC error if the client certificate of a request that was admitted is no longer valid. The
-// caller must have waited for the state that the rule requires. ctx is that of a gRPC call, or has the same peer.
+// Confirm checks the client certificate of an admitted request again, and returns a gRPC error if it is no longer
+// valid. The caller must first wait until this member has caught up as far as rule requires. ctx must carry the
+// client's gRPC peer information.
 func (g *Gate) Confirm(ctx context.Context, rule route.Rule) error {
 	// The changes that only root may make have had a read index already, or need no quorum.
 	isWrite := rule.Audit == route.Change && (rule.Permission == route.ByRequest || rule.Permission == route.User)

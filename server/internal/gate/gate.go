@@ -70,7 +70,8 @@ type Revocations interface {
 	CheckRevoked(ctx context.Context, cert *x509.Certificate) (bool, error)
 }
 
-// Gate checks requests. Its methods are safe for concurrent use. A nil *Gate admits all requests.
+// Gate checks the credentials of requests on the addresses whose certificate the cluster issues. Its methods are safe
+// for concurrent use. A nil *Gate admits all requests.
 type Gate struct {
 	// Trusts reports whether the last certificate of a verified chain is still trusted.
 	Trusts      func(root *x509.Certificate) bool
@@ -97,7 +98,7 @@ type admitted struct {
 // userOf returns the user for whom a verified certificate was issued.
 func userOf(chains [][]*x509.Certificate) string { return chains[0][0].Subject.CommonName }
 
-// suffices reports whether a verified certificate admits requests that have no password.
+// suffices reports whether a verified client certificate is enough to admit a request without a password.
 func suffices(users Users, chains [][]*x509.Certificate) bool {
 	if len(chains) == 0 {
 		return false
@@ -195,7 +196,8 @@ func mayLogIn(ctx context.Context, users Users) (bool, error) {
 	return err == nil && users.AuthEnabled(), err
 }
 
-// track registers a connection for the checks of Run. See [admitted] for the arguments.
+// track registers a connection so that Run closes it when its credentials become invalid. See [admitted] for the
+// arguments.
 func (g *Gate) track(conn budget.Conn, chains [][]*x509.Certificate, asUser bool) {
 	if conn == nil {
 		return
@@ -311,9 +313,9 @@ func (g *Gate) AdmitHTTP(r *http.Request, to route.Route) (done func(), err erro
 	return g.holdOpen(conn), nil
 }
 
-// holdOpen keeps Run from closing conn until release is called. It is for a request that may end the
-// credentials of its own connection: the response waits for the disk and for a quorum, which can take longer
-// than two checks. Further requests on the connection are still refused.
+// holdOpen keeps Run from closing conn until release is called. It is for a request that may revoke the credentials
+// of its own connection. The response waits for the disk and for a quorum, and Run's periodic check could close the
+// connection in the meantime. Further requests on the connection are still refused.
 func (g *Gate) holdOpen(conn budget.Conn) (release func()) {
 	value, ok := g.conns.Load(conn)
 	if !ok {

@@ -17,11 +17,10 @@ import (
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// Call is a request that the gateway is passing on to the gRPC server.
+// Call is an HTTP request that the JSON gateway is passing on to the gRPC server.
 //
-// The gRPC server hands large messages directly to the Call, and sends an empty message in
-// place of each. On the usual way, a message would be in memory four times over: encoded,
-// received, decoded and as JSON.
+// The gRPC server hands each large response directly to the Call, and sends an empty placeholder through gRPC. If the
+// response itself went through gRPC, it would be in memory four times: encoded, received, decoded and as JSON.
 type Call struct {
 	id     string
 	client budget.Client
@@ -63,8 +62,9 @@ func (c *Call) TLS() *tls.ConnectionState { return c.tls }
 // Client returns the sender of the HTTP request.
 func (c *Call) Client() budget.Client { return c.client }
 
-// Deliver queues m for the client, and releases r when m is written or the call has ended. It
-// waits while another message is queued. The caller must then send an empty message.
+// Deliver queues the large response m for the HTTP client, and waits if another one is still queued. The memory
+// reservation r is released when m is written or the call has ended. The caller must then send an empty message
+// through gRPC, which the gateway replaces by m.
 func (c *Call) Deliver(ctx context.Context, m proto.Message, r *budget.Reservation) error {
 	r.StartSending()
 	select {
@@ -96,7 +96,8 @@ func callMetadata(ctx context.Context, _ *http.Request) metadata.MD {
 	return metadata.Pairs(callKey, ctx.Value(callContextKey{}).(*Call).id)
 }
 
-// callWriter writes the responses of a call, with the large messages in place of empty ones.
+// callWriter writes the HTTP response of a [Call]. It replaces each empty placeholder message from the gRPC server by
+// the large message that was passed to [Call.Deliver].
 type callWriter struct {
 	http.ResponseWriter
 	call    *Call

@@ -1,10 +1,11 @@
 package gateway
 
 import (
-	"fmt"
 	"io"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // jsonPerByte is how much longer a message can be in JSON than in protobuf: bytes
@@ -54,5 +55,5 @@ func (r *limitedReader) Read(b []byte) (int, error) {
 type tooLongError struct{ limit int64 }
 
 func (e tooLongError) Error() string {
-	return fmt.Sprintf("the request is longer than %d bytes: see --max-request-bytes", e.limit)
+	return wording.Sprintf("the request is longer than %d bytes: see {--max-request-bytes}", e.limit)
 }

@@ -161,9 +161,8 @@ func receiveMessage(ctx context.Context, conn *websocket.Conn, body io.Writer) b
 	return true
 }
 
-// asPost turns the request that opened a WebSocket into the request for the gateway.
-// As in etcd, the token comes as a subprotocol after the word Bearer, or in a
-// cookie: browsers let pages set no other header.
+// asPost turns the request that opened a WebSocket into the request for the gateway. As in etcd, the login token comes
+// as a subprotocol after the word Bearer, or in a cookie: browsers let pages set no other header.
 func asPost(r *http.Request, body *socketBody) *http.Request {
 	h := http.Header{}
 	if p := r.Header.Get("Sec-WebSocket-Protocol"); p != "" {

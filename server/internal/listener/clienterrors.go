@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/musterhq/muster/internal/wording"
 )
 
 // SpeaksTLS is the start of the error text that a plain HTTP request gets on a TLS port.
@@ -68,8 +70,8 @@ func (e *clientErrors) handshakeFailed(c net.Conn, err error) {
 func (e *clientErrors) check(c net.Conn, read []byte) {
 	if TLSState(c) == nil && strings.HasPrefix(string(read), "\x16\x03") { // a TLS record with a handshake
 		e.tlsToPlain.Do(func() {
-			e.log.Warn("a client connected with TLS, but this port has no TLS: use http:// in the client, "+
-				"or give this server --tls-cert and --tls-key", "from", c.RemoteAddr().String(), "addr", c.LocalAddr().String())
+			e.log.Warn(wording.Expand("a client connected with TLS, but this port has no TLS: use http:// in the client, "+
+				"or give this server {--tls-cert} and {--tls-key}"), "from", c.RemoteAddr().String(), "addr", c.LocalAddr().String())
 		})
 	}
 }

@@ -17,7 +17,8 @@ import (
 
 // This file tells package descriptors which connections are in use, so that it closes only idle ones.
 
-// slotOf returns the slot of a connection, or nil if the connection needs no descriptor.
+// slotOf returns the slot with which a connection counts against the limit on file descriptors, or nil if the
+// connection needs no descriptor.
 func slotOf(c net.Conn) *descriptors.Slot {
 	for {
 		switch outer := c.(type) {
@@ -37,7 +38,7 @@ func slotOf(c net.Conn) *descriptors.Slot {
 	}
 }
 
-// slotOfCall returns the slot of the connection on which a gRPC call has arrived, or nil.
+// slotOfCall returns the file descriptor slot of the connection on which a gRPC call has arrived, or nil.
 func slotOfCall(ctx context.Context) *descriptors.Slot {
 	if p, ok := peer.FromContext(ctx); ok {
 		if local, ok := p.LocalAddr.(localAddr); ok {
@@ -47,8 +48,9 @@ func slotOfCall(ctx context.Context) *descriptors.Slot {
 	return nil
 }
 
-// TrackCalls returns the options with which a gRPC server marks connections as in use. They refuse
-// a stream that would keep one of the last descriptors.
+// TrackCalls returns gRPC server options that mark a connection as in use while it has a call in flight. When the
+// process is short of file descriptors, they refuse long-lived streams such as watches, which would keep a descriptor
+// in use indefinitely.
 func TrackCalls() []grpc.ServerOption {
 	unary := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 		slot := slotOfCall(ctx)
@@ -101,7 +103,7 @@ func isEndless(r *http.Request) bool {
 	return ok && (path == "watch" || path == "election/observe" || renews || webSocket)
 }
 
-// begin marks slot as in use until end is called.
+// begin marks a connection's file descriptor slot as in use until end is called.
 func begin(slot *descriptors.Slot, endless bool) (end func(), err error) {
 	if endless {
 		return slot.EndStream, slot.BeginStream()

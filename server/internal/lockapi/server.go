@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// Server implements both services. Its methods are safe for concurrent use.
+// Server implements etcd's Lock and Election services. Its methods are safe for concurrent use.
 type Server struct {
 	client   *clientv3.Client
 	onBehalf func(context.Context) context.Context

@@ -8,12 +8,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/audit"
 	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/server/internal/listener"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 // Source provides the values that are read at each scrape. All fields are required.
@@ -76,7 +76,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		add(prometheus.CounterValue, name, help, float64(value), labels)
 	}
 
-	gauge("etcd_server_version", "Which version is running. 1 for 'server_version' label with current version.", 1,
+	gauge("etcd_server_version", "The release of etcd whose API muster speaks; see also muster_version.", 1,
 		"server_version", c.from.EtcdVersion)
 	gauge("etcd_cluster_version", "Which version is running. 1 for 'cluster_version' label with current cluster version", 1,
 		"cluster_version", c.from.EtcdClusterVersion)
@@ -86,15 +86,17 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 
 	counter("etcd_server_health_success", "The total number of successful health checks", c.HealthSuccesses.Load())
 	counter("etcd_server_health_failures", "The total number of failed health checks", c.HealthFailures.Load())
-	counter("etcd_server_proposals_failed_total", "The total number of failed proposals seen.", c.FailedProposals.Load())
+	counter("etcd_server_proposals_failed_total",
+		"The total number of failed proposals seen. Includes proposals with an unknown outcome.", c.FailedProposals.Load())
 	counter("etcd_server_read_indexes_failed_total", "The total number of failed read indexes seen.", c.failedReadIndexes.Load())
 	counter("etcd_server_slow_read_indexes_total",
-		"The total number of pending read indexes not in sync with leader's or timed out read index requests.", c.slowReadIndexes.Load())
-	counter("etcd_server_slow_apply_total", "The total number of slow apply requests (likely overloaded from slow disk).",
+		"Requests for a read index that took longer than 0.5 s.", c.slowReadIndexes.Load())
+	counter("etcd_server_slow_apply_total", "Batches of commands that took longer than 0.1 s to apply.",
 		c.slowApplies.Load())
-	counter("etcd_network_client_grpc_received_bytes_total", "The total number of bytes received from grpc clients.",
+	counter("etcd_network_client_grpc_received_bytes_total",
+		"Bytes from gRPC clients, with HTTP/2 overhead unless the client also offers HTTP/1.1.",
 		c.from.GRPCBytes.Received.Load())
-	counter("etcd_network_client_grpc_sent_bytes_total", "The total number of bytes sent to grpc clients.", c.from.GRPCBytes.Sent.Load())
+	counter("etcd_network_client_grpc_sent_bytes_total", "Bytes to gRPC clients, counted like those received.", c.from.GRPCBytes.Sent.Load())
 
 	c.collectStore(gauge, counter)
 
@@ -124,13 +126,13 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 func (c *collector) collectStore(gauge service.Gauge, counter func(name, help string, value uint64, labels ...string)) {
 	s := c.from.Store
 	total, used := s.Size()
-	gauge("etcd_mvcc_db_total_size_in_bytes", "Total size of the underlying database physically allocated in bytes.", float64(total))
+	gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the store's files, without muster_backup_history_bytes.", float64(total))
 	gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Total size of the underlying database logically in use in bytes.", float64(used))
 	quota := float64(c.from.Quota)
 	if quota <= 0 {
 		quota = math.Inf(1) // alerts compare the size of the store with it
 	}
-	gauge("etcd_server_quota_backend_bytes", "Current backend storage quota size in bytes.", quota)
+	gauge("etcd_server_quota_backend_bytes", "The quota of the store; +Inf without one, so that no alert fires.", quota)
 	revision, compacted := s.Revision()
 	gauge("etcd_debugging_mvcc_current_revision", "The current revision of store.", float64(revision))
 	gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction in store.", float64(compacted))
@@ -139,9 +141,9 @@ func (c *collector) collectStore(gauge service.Gauge, counter func(name, help st
 	counter("etcd_mvcc_range_total", "Total number of ranges seen by this member.", counts.Ranges)
 	counter("etcd_mvcc_put_total", "Total number of puts seen by this member.", counts.Puts)
 	counter("etcd_mvcc_delete_total", "Total number of deletes seen by this member.", counts.Deletes)
-	counter("etcd_mvcc_txn_total", "Total number of txns seen by this member.", counts.Txns)
+	counter("etcd_mvcc_txn_total", "Transactions, except those of a single operation.", counts.Txns)
 	watches := s.WatchStats()
 	gauge("etcd_debugging_mvcc_watch_stream_total", "Total number of watch streams.", float64(watches.Groups))
 	gauge("etcd_debugging_mvcc_watcher_total", "Total number of watchers.", float64(watches.Watches))
-	gauge("etcd_debugging_mvcc_slow_watcher_total", "Total number of unsynced slow watchers.", float64(watches.Behind))
+	gauge("etcd_debugging_mvcc_slow_watcher_total", "Watches that lag so far that they read from disk.", float64(watches.Behind))
 }

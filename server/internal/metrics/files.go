@@ -5,8 +5,8 @@ import (
 	"encoding/pem"
 	"time"
 
-	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/server/internal/service"
 )
 
 // filesTimeout is how long a scrape waits for the file system. The other metrics must be
@@ -25,7 +25,8 @@ func (c *collector) collectCertificates(gauge service.Gauge) {
 		return expiries
 	})
 	for flag, t := range expiries {
-		gauge("muster_certificate_expiry_timestamp_seconds", "When the certificate that the flag names expires, as Unix time.",
+		gauge("muster_certificate_expiry_timestamp_seconds",
+			"When the certificate that the flag names expires, as Unix time. Not for authorities or automatic certificates.",
 			float64(t.Unix()), "flag", flag)
 	}
 }

@@ -44,14 +44,14 @@ func New(extensive bool) *Metrics {
 		bounds := prometheus.ExponentialBuckets(first, 2, buckets)
 		return add.NewHistogramVec(prometheus.HistogramOpts{Name: name, Help: help, Buckets: bounds}, labels)
 	}
-	ranges := histogram("etcd_server_range_duration_seconds", "The latency distributions of txn.Range", 0.0001, 20, "success")
-	requests := histogram("etcd_server_request_duration_seconds", "Response latency distribution in seconds for each type.",
+	ranges := histogram("etcd_server_range_duration_seconds", "How long ranges read from the store.", 0.0001, 20, "success")
+	requests := histogram("etcd_server_request_duration_seconds", "Time from the arrival of a write or range to its response.",
 		0.001, 14, "type", "success")
 	return &Metrics{
 		registry: registry,
 		Calls:    newCalls(add, requests, extensive),
 		Ranges:   outcomes(ranges),
-		commit: histogram("etcd_disk_backend_commit_duration_seconds", "The latency distributions of commit called by backend.",
+		commit: histogram("etcd_disk_backend_commit_duration_seconds", "How long it takes to apply a batch of commands.",
 			0.001, 14).WithLabelValues(),
 	}
 }
@@ -84,8 +84,8 @@ func (m *Metrics) Register(r prometheus.Registerer) (unregister func(), err erro
 	return unregister, nil
 }
 
-// removable passes on the metrics of a collector until that is set to nil. A registry can't unregister
-// a collector that describes no metrics.
+// removable is a Prometheus collector that forwards to another one, and can be switched off by setting that one to
+// nil. It is needed because a registry can't unregister a collector that describes no metrics.
 type removable struct{ collector atomic.Pointer[collector] }
 
 // Describe implements prometheus.Collector.

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/gateway"
 	"github.com/musterhq/muster/server/internal/route"
 )
@@ -49,7 +50,7 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	origin := r.Header.Get("Origin")
 	admin := !route.RequestOf(r.Context()).OtherSites
-	protected, advice := a.protected, "see --cors"
+	protected, advice := a.protected, wording.Expand("see {--cors}")
 	if admin {
 		protected = http.NewCrossOriginProtection() // trusts no web site
 		advice = "a proxy in front of this member must pass the Host header on unchanged"
@@ -64,8 +65,8 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		// of any web site must not use the browser's cookies or certificate.
 		r.Header.Del("Cookie")
 		if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
-			http.Error(w, fmt.Sprintf("This WebSocket is opened by a page of another web site (%s), "+
-				"with the browser's client certificate. To allow that, add the site to --cors.", origin), http.StatusForbidden)
+			http.Error(w, wording.Sprintf("This WebSocket is opened by a page of another web site (%s), "+
+				"with the browser's client certificate. To allow that, add the site to {--cors}.", origin), http.StatusForbidden)
 			return
 		}
 	}
@@ -90,7 +91,7 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // [Access.RefuseOtherPages]. If not, Check responds.
 func (a *Access) Check(w http.ResponseWriter, r *http.Request) bool {
 	if host := hostOf(r); r.TLS == nil && len(a.hosts) > 0 && !slices.Contains(a.hosts, "*") && !slices.Contains(a.hosts, host) {
-		http.Error(w, fmt.Sprintf("The Host header names %q, which is not in --host-whitelist. The list protects against\n"+
+		http.Error(w, wording.Sprintf("The Host header names %q, which is not in {--host-whitelist}. The list protects against\n"+
 			"DNS rebinding. Add the name to the list, or use TLS.", host), http.StatusMisdirectedRequest)
 		return false
 	}

@@ -8,10 +8,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/route"
 )
 
-// pageRules are the arguments of [Access.RefuseOtherPages].
+// pageRules holds the host names that [Access.RefuseOtherPages] allows.
 type pageRules struct {
 	names x509.Certificate // only DNSNames is set, so that names match as in the port's certificate
 }
@@ -37,7 +38,7 @@ func (a *Access) WithoutOtherPages(next http.Handler) http.Handler {
 	})
 }
 
-// sameOrigin trusts no other web site.
+// sameOrigin is a cross-origin check that trusts no other web site.
 var sameOrigin = http.NewCrossOriginProtection()
 
 // checkPage reports whether a request passes the rules of [Access.RefuseOtherPages]. If not, it responds.
@@ -47,8 +48,8 @@ func (a *Access) checkPage(w http.ResponseWriter, r *http.Request) bool {
 	}
 	to := route.RequestOf(r.Context())
 	if host := hostOf(r); r.TLS == nil && len(a.hosts) == 0 && fromBrowser(r) && to.Permission != route.Public && !a.pages.knows(host) {
-		http.Error(w, fmt.Sprintf("A browser has sent this request to %q, which is not a name of this member. That is refused\n"+
-			"to protect against DNS rebinding. Add the name to --tls-names, or use TLS.", host), http.StatusMisdirectedRequest)
+		http.Error(w, wording.Sprintf("A browser has sent this request to %q, which is not a name of this member. That is refused\n"+
+			"to protect against DNS rebinding. Add the name to {--tls-names}, or use TLS.", host), http.StatusMisdirectedRequest)
 		return false
 	}
 	asPost := *r // package http checks no other methods
@@ -59,7 +60,7 @@ func (a *Access) checkPage(w http.ResponseWriter, r *http.Request) bool {
 	}
 	origin := r.Header.Get("Origin")
 	hasCertificate := r.TLS != nil && len(r.TLS.PeerCertificates) > 0
-	advice := "To allow that, name the site in --cors."
+	advice := wording.Expand("To allow that, name the site in {--cors}.")
 	if !to.OtherSites {
 		advice = "A proxy in front of this member must pass the Host header on unchanged."
 	} else if origin != "" && slices.Contains(a.origins, origin) || slices.Contains(a.origins, "*") && !hasCertificate {

@@ -7,7 +7,7 @@ type Route struct {
 
 	// OtherSites lets --cors decide whether pages of other web sites may use the route. Otherwise they never may.
 	OtherSites bool
-	// EndsCredentials is set if a request may end the credentials of its own connection.
+	// EndsCredentials is set if a request may revoke the credentials of its own connection.
 	EndsCredentials bool
 	// Via is the name of the protocol in the audit log. Default: http.
 	Via string
@@ -40,7 +40,8 @@ var Program = Route{Rule: overview, OtherSites: true}
 // notFound is the route of a path without a handler.
 var notFound = Route{Rule: overview, OtherSites: true}
 
-// OpenProfiles returns r with the rule for a client port whose certificate doesn't come from the cluster. As in etcd,
+// OpenProfiles returns r without the restriction on who may fetch profiles, if r is a route of /debug/pprof. It
+// returns other routes unchanged. It is for client ports whose certificate the cluster doesn't issue: as in etcd,
 // anyone gets profiles there.
 func OpenProfiles(r Route) Route {
 	if r.Rule == profiles {
@@ -110,8 +111,7 @@ var Sections = []Section{
 		{Pattern: "GET /v1/backup", Rule: overview, Command: "`backup status`",
 			Doc: "what `muster backup status --output json` prints"},
 		{Pattern: "POST /v1/backup", Command: "`backup set`",
-			Doc: "all settings: `to`, and optionally `every`, `keep`, `max_loss`, `max_pending`, `encrypt_to` (a list), " +
-				"`s3_endpoint`, `s3_region`, `s3_path_style` and `s3_ca_file`"},
+			Doc: "`to`, and optionally the settings below"},
 		{Pattern: "POST /v1/backup/off", Command: "`backup off`",
 			Doc: "none"},
 		{Pattern: "POST /v1/backup/now", Command: "`backup now`",
@@ -120,10 +120,17 @@ var Sections = []Section{
 			Doc: "the same, with `verify_job`"},
 		{Pattern: "POST /v1/backup/dismiss", Command: "`backup dismiss`",
 			Doc: "none"},
+		{Pattern: "POST /v1/backup/ship", Command: "`backup log`, `backup diff`",
+			Doc: "none. The cluster tries once to ship its pending changes; `shipped` in the status shows the result."},
+		{Pattern: "POST /v1/backup/hold", Command: "`backup hold`",
+			Doc: "`name`. It holds the newest full backup, or the state at `position`, which `revision` and `time` describe."},
+		{Pattern: "POST /v1/backup/release", Command: "`backup release`",
+			Doc: "`name`"},
 		{Pattern: "GET /v1/backup/list", Rule: Rule{Root, Latest, Read, Keep}, Command: "`backup list`",
 			Doc: "the periods that can be restored, and the full backups"},
 		{Pattern: "GET /v1/backup/files", Rule: rootReads, Command: "`backup undo`, `backup export`",
-			Doc: "`files` of the cluster's series in `?folder=` whose names follow `?after=`, and whether there are `more`"},
+			Doc: "`files` of the cluster's series in `?folder=` whose names follow `?after=`, and whether there are `more`. " +
+				"With `?limit=`, at most that many, and none in folders below."},
 		{Pattern: "GET /v1/backup/file", Rule: rootReads, Command: "the same",
 			Doc: "up to 2 MiB of `data` of the file `?name=` from `?offset=` on, and whether there is `more`"},
 	}},

@@ -15,9 +15,9 @@ type Request struct {
 	PasswordChecked bool
 	// User is the user whose password was accepted.
 	User string
-	// ProofChecked is set when the proof of a token in the request's header was checked.
+	// ProofChecked is set when the proof of a cluster token in the request's header was checked.
 	ProofChecked bool
-	// TokenID is the ID of the token whose proof was accepted.
+	// TokenID is the ID of the cluster token whose proof was accepted.
 	TokenID string
 }
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/timeline"
+	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -35,7 +35,7 @@ type link struct {
 	Index uint64
 }
 
-// write is a traced write that has been committed.
+// write is a traced write request that has been committed.
 type write struct {
 	link
 	local bool      // this member proposed the write
@@ -112,7 +112,7 @@ func (t *Tracer) run(ctx context.Context) {
 	}
 }
 
-// sendLinks sends the unsent writes to each other member, in goroutines of group.
+// sendLinks sends the trace contexts of new traced writes to each other member, in goroutines of group.
 func (t *Tracer) sendLinks(ctx context.Context, group *sync.WaitGroup) {
 	writes := t.unsent.takeAll()
 	if len(writes) == 0 {
@@ -167,8 +167,8 @@ func (t *Tracer) finishWrites() {
 	}
 }
 
-// createSpans creates a span for each step of w that is in the timeline. member is the
-// name of this member.
+// createSpans creates a span for each stage of the write w whose time the node has recorded. member is the name of this
+// member.
 func (t *Tracer) createSpans(w write, member string) {
 	parent := trace.ContextWithSpanContext(context.Background(), trace.NewSpanContext(trace.SpanContextConfig{
 		TraceID: w.Trace, SpanID: w.Span, TraceFlags: trace.FlagsSampled, Remote: !w.local,

@@ -28,6 +28,13 @@ func TestBackupValuesAreRendered(t *testing.T) {
 		`backup: {to: "s3://bucket", maxLoss: "off", s3: {caConfigMap: roots, caKey: all.pem}}`: {
 			`"--backup-max-loss=off"`, `"--backup-s3-ca-file=/etc/muster/backup-ca/all.pem"`, `configMap: {name: "roots", optional: true}`,
 		},
+		`backup: {to: "s3://bucket", grace: 0s, encryptTo: [none], s3: {sse: "aws:kms", sseKeyId: alias/a}}`: {
+			`"--backup-grace=0s"`, `"--backup-encrypt-to=none"`, `"--backup-s3-sse=aws:kms"`, `"--backup-s3-sse-key-id=alias/a"`,
+		},
+		`backup: {to: /backups, existingClaim: shared, s3: {sse: none}}`: {`"--backup-s3-sse=none"`},
+		`backup: {to: "s3://bucket", grace: 1mo, every: 2 hours, maxPendingBytes: 2GiB}`: {
+			`"--backup-grace=1mo"`, `"--backup-every=2 hours"`, `"--backup-max-pending=2GiB"`,
+		},
 		`backup: {to: /backups/, maxLoss: 2s, existingClaim: shared}`: {
 			`"--backup-max-loss=2s"`, `{name: backups, mountPath: "/backups"}`, `persistentVolumeClaim: {claimName: "shared"}`,
 		},

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/testkit/testkube"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -64,7 +65,7 @@ func (c *container) syncVolumes() error {
 			err = c.k.call("GET", c.path("secrets", v.Secret.SecretName), "", &object)
 		case v.Projected != nil:
 			err = c.k.call("POST", c.path("serviceaccounts", c.Spec.ServiceAccountName)+"/token", "{}", &object)
-			object.Data = map[string][]byte{"token": []byte(object.Status.Token), "ca.crt": []byte(c.k.ca), "namespace": []byte(c.Metadata.Namespace)}
+			object.Data = map[string][]byte{"token": []byte(object.Status.Token), "ca.crt": []byte(c.k.plane.Certificate), "namespace": []byte(c.Metadata.Namespace)}
 		}
 		if err != nil {
 			return err
@@ -124,7 +125,7 @@ func (c *container) exec(args ...string) (string, error) {
 
 // command returns a command line that runs args with the container's root, user and environment.
 func (c *container) command(args []string) []string {
-	line := []string{"env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", "MUSTER_CONTAINER=true", "KUBERNETES_SERVICE_HOST=" + apiHost, "KUBERNETES_SERVICE_PORT=6443"}
+	line := []string{"env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", "MUSTER_CONTAINER=true", "KUBERNETES_SERVICE_HOST=" + testkube.Host, "KUBERNETES_SERVICE_PORT=6443"}
 	fields := map[string]string{"metadata.name": c.Metadata.Name, "spec.nodeName": c.Spec.NodeName}
 	references := []string{"$$", "$"}
 	for _, e := range c.spec.Env {

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"golang.org/x/net/dns/dnsmessage"
+
+	"github.com/musterhq/muster/internal/testkit/testkube"
 )
 
 type endpointSlice struct {
@@ -22,7 +24,7 @@ type endpointSlice struct {
 // lookup returns the addresses for the full DNS name of a service or a pod. Like CoreDNS, it
 // uses the ready endpoints of the EndpointSlices. It treats every service as headless.
 func (k *kubernetes) lookup(name string) (addrs []string) {
-	if name == apiHost+".cluster.local" {
+	if name == testkube.Host+".cluster.local" {
 		return []string{gateway}
 	}
 	for _, v := range k.slices.Range {

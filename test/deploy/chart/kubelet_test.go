@@ -9,6 +9,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/testkit/testkube"
 )
 
 // pod has the fields of a Pod that the test's kubelet implements.
@@ -165,7 +167,7 @@ func (c *container) await(p *probe, success bool) bool {
 	client := &http.Client{Timeout: seconds(p.TimeoutSeconds)}
 	for failures := 0; c.wanted.Err() == nil; sleep(c.wanted, seconds(p.PeriodSeconds)) {
 		failures++
-		if body, err := request(c.wanted, client, "GET", url, "", nil); err == nil && decode(body, nil) == nil {
+		if body, err := testkube.Request(c.wanted, client, "GET", url, "", nil); err == nil && testkube.Decode(body, nil) == nil {
 			failures = 0
 		}
 		if success && failures == 0 || !success && failures >= p.FailureThreshold {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/testkube"
 )
 
 // release is an installation named muster in a namespace of its own.
@@ -100,11 +101,11 @@ func (r *release) wipe(names ...string) {
 
 // call sends a request to the client port at the given address.
 func (r *release) call(ip, method, path, body string, out any) error {
-	resp, err := request(r.t.Context(), r.client, method, r.scheme+"://"+ip+":2379"+path, body, nil)
+	resp, err := testkube.Request(r.t.Context(), r.client, method, r.scheme+"://"+ip+":2379"+path, body, nil)
 	if err != nil {
 		return err
 	}
-	return decode(resp, out)
+	return testkube.Decode(resp, out)
 }
 
 // settle waits until the StatefulSet has the given number of pods, all current and ready, and

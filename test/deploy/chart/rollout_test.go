@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/testkube"
 )
 
 // breakPod kills a pod, and keeps it from returning until the returned function is called.
@@ -101,12 +103,12 @@ type asRoot struct{}
 func (asRoot) RoundTrip(req *http.Request) (*http.Response, error) {
 	if strings.HasPrefix(req.URL.Path, "/v3/") {
 		url := "http://" + req.URL.Host + "/v3/auth/authenticate"
-		body, err := request(req.Context(), http.DefaultClient, "POST", url, `{"name": "root", "password": "p"}`, nil)
+		body, err := testkube.Request(req.Context(), http.DefaultClient, "POST", url, `{"name": "root", "password": "p"}`, nil)
 		if err != nil {
 			return nil, err
 		}
 		var login struct{ Token string }
-		if err := decode(body, &login); err != nil {
+		if err := testkube.Decode(body, &login); err != nil {
 			return nil, err
 		}
 		req = req.Clone(req.Context())

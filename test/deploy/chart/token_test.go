@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/testkube"
 )
 
 // followNotes gets a client certificate with the commands in the release's notes. The address of
@@ -75,9 +76,9 @@ func oneValueForTheToken(t *testing.T, r *release) {
 	if err := stranger.call(ip, "POST", "/v3/kv/range", `{"key": "AA=="}`, nil); err == nil || !strings.Contains(err.Error(), "401") {
 		t.Errorf("a client without a certificate got %v, want status 401", err)
 	}
-	metrics, err := request(t.Context(), http.DefaultClient, "GET", "http://"+ip+":2381/metrics", "", nil)
+	metrics, err := testkube.Request(t.Context(), http.DefaultClient, "GET", "http://"+ip+":2381/metrics", "", nil)
 	check(t, err)
-	check(t, decode(metrics, nil))
+	check(t, testkube.Decode(metrics, nil))
 	r.muster("snapshot", "save", "/var/lib/muster/backup.db")
 	r.refused("token.enabled=false", "keep token.enabled=true")
 

@@ -159,7 +159,7 @@ func TestEveryAlertHasTestCases(t *testing.T) {
 }
 
 func TestEveryAlertIsDocumented(t *testing.T) {
-	page := read(t, root+"docs/monitoring.md")
+	page := read(t, root+"docs/alerts.md")
 	for _, r := range load(t, alertsFile).rules {
 		for _, name := range []string{"summary", "description", "runbook"} {
 			if r.Annotations[name] == "" {
@@ -167,7 +167,7 @@ func TestEveryAlertIsDocumented(t *testing.T) {
 			}
 		}
 		if row := "| `" + r.Alert + "` | " + r.Labels["severity"] + " |"; !strings.Contains(page, row) {
-			t.Errorf("docs/monitoring.md lacks the row %s", row)
+			t.Errorf("docs/alerts.md lacks the row %s", row)
 		}
 	}
 }
@@ -181,7 +181,7 @@ func TestAlertsUseKnownReasons(t *testing.T) {
 	page := read(t, root+"docs/why.md")
 	for _, m := range reasonCodes.FindAllStringSubmatch(read(t, alertsFile), -1) {
 		for code := range strings.SplitSeq(m[1], "|") {
-			if !strings.Contains(page, "| `"+code+"` |") {
+			if !strings.Contains(page, "\n- `"+code+"`\n") {
 				t.Errorf("%s is not a code in docs/why.md", code)
 			}
 		}

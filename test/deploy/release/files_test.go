@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"testing"
 )
 
@@ -49,6 +50,15 @@ func TestArchive(t *testing.T) {
 	contains(t, run(t, "zcat", dir+"/man/muster-serve.1.gz"), `\-\-seeds`)
 	contains(t, run(t, "bash", "-ec", `. "$0"; complete -p muster`, dir+"/completions/muster.bash"), "muster")
 	run(t, "grep", "-q", "cockroachdb/pebble", dir+"/licenses.txt")
+}
+
+// The pages link to each other, so a release needs the subfolders of docs too.
+func TestReleaseHasTheWholeManual(t *testing.T) {
+	run(t, "diff", "-r", repository+"/docs", unpack(t)+"/docs")
+	listing := run(t, "dpkg-deb", "--contents", dist(t, "muster_"+version+"_amd64.deb"))
+	for name := range strings.FieldsSeq(run(t, "git", "-C", repository+"/docs", "ls-files")) {
+		contains(t, listing, "/usr/share/doc/muster/"+name)
+	}
 }
 
 // The go command refuses to install a module that has replace directives or invalid file

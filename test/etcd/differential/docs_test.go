@@ -18,6 +18,7 @@ func TestDifferencesAreDocumented(t *testing.T) {
 	}
 	_, section, _ := strings.Cut(string(text), "\n## Differences\n")
 	section, _, _ = strings.Cut(section, "\n## ")
+	section = strings.ReplaceAll(section, "\n  ", " ") // joins the lines of each item
 	documented := map[string]bool{}
 	for line := range strings.Lines(section) {
 		if strings.HasPrefix(line, "- ") {

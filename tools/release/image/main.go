@@ -44,7 +44,7 @@ const (
 )
 
 // links maps symbolic links to their targets. muster selects a command by the name of
-// the link: see cmd/muster/internal/container.
+// the link: see server/cli/internal/container.
 var links = map[string]string{
 	entrypoint:            binMuster,
 	"/usr/local/bin/etcd": binMuster,

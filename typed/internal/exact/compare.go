@@ -20,8 +20,9 @@ import (
 type Level int
 
 const (
-	// NoLoss counts only exported fields that have become empty, entries of maps that are gone, and invalid
-	// UTF-8 that was replaced. A type that has only a decoding method empties its fields on purpose.
+	// NoLoss is the level of comparison that looks only for lost data: exported fields that have become empty,
+	// entries of maps that are gone, and invalid UTF-8 that was replaced. A type with an unmarshaling method but no
+	// marshaling method is assumed to empty its fields on purpose.
 	NoLoss Level = iota
 
 	// Equivalent counts all differences but these, which few encodings avoid: a slice that is nil instead of empty
@@ -64,7 +65,8 @@ func (r Rules) compare(t *typeInfo, a, b reflect.Value) (partial bool, err error
 	return c.partial, err
 }
 
-// ErrUnshared means that two references are equal only in the original. No hash shows that difference.
+// ErrUnshared means that two references share memory in the original value, but not in its copy. No hash shows that
+// difference.
 var ErrUnshared = errors.New("the copy no longer shares this memory with another field; store a clone or a key")
 
 var (
@@ -85,7 +87,7 @@ type comparer struct {
 	partial bool
 }
 
-// changedIf returns errChanged if the values differ and that counts.
+// changedIf returns errChanged if the values differ and the comparison's [Level] includes such a difference.
 func (c *comparer) changedIf(differ bool) error {
 	if differ && c.Level > NoLoss {
 		return errChanged
@@ -170,8 +172,8 @@ func (c *comparer) reference(t *typeInfo, a, b reflect.Value) error {
 	return c.elements(t, a, b)
 }
 
-// enter checks that the copy of the reference s shares memory as s does. It reports whether the content of s has
-// yet to be compared.
+// enter checks that the copy of the pointer, slice or map s shares memory as s does. It reports whether the content of
+// s has yet to be compared.
 func (c *comparer) enter(t *typeInfo, s span, copied uintptr) (bool, error) {
 	whole, mustShare := s, !c.hidden && c.Sample > 0
 	if r := c.Shared[s]; r != nil && (!c.hidden || t.isRecord()) {
@@ -197,7 +199,8 @@ func (c *comparer) enter(t *typeInfo, s span, copied uintptr) (bool, error) {
 	return true, nil
 }
 
-// sampleKeepsParts returns an error if two sampled references overlap, and their copies don't overlap in the same way.
+// sampleKeepsParts returns an error if two of the compared pointers or slices overlap in memory, and their copies don't
+// overlap in the same way.
 func (c *comparer) sampleKeepsParts() error {
 	var last span // of the spans so far, the one that ends last
 	for _, s := range slices.SortedFunc(maps.Keys(c.copies), byStart) {
@@ -211,7 +214,7 @@ func (c *comparer) sampleKeepsParts() error {
 	return nil
 }
 
-// sample returns how many of n elements are compared, and divides the budget among them.
+// sample returns how many of n elements are compared, and divides the remaining sample size among them.
 func (c *comparer) sample(n int) int {
 	if c.Sample > 0 && n > 0 {
 		n = min(n, c.budget)
@@ -283,8 +286,8 @@ func (c *comparer) fields(t *typeInfo, a, b reflect.Value) error {
 	return nil
 }
 
-// holdsData reports whether it is a loss if a value of t becomes empty. It is false for a struct with exported
-// fields, because each field is checked.
+// holdsData reports whether a comparison should report lost data if a value of type t is empty in the copy but not in
+// the original. It is false for a struct with exported fields, because each field is checked.
 func (t *typeInfo) holdsData() bool {
 	return t.kind != reflect.Func && t.kind != reflect.Chan && t.kind != reflect.Interface && len(t.encoded) == 0
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Strictness says which data may be ignored because the target has no field for it.
+// Strictness says which encoded fields a decoder may ignore if the destination type lacks them.
 type Strictness int
 
 const (
@@ -32,7 +32,7 @@ func Decode(r io.Reader, target any, s Strictness) error {
 	return d.whole(target)
 }
 
-// Unmarshal decodes what [Append] or [MarshalCommand] has written. The target doesn't refer to data afterwards.
+// Unmarshal decodes what [Append] or [MarshalCommand] has written. The decoded value doesn't refer to data afterwards.
 func Unmarshal(data []byte, target any, s Strictness) error {
 	d := decoders.Get().(*decoder)
 	d.data, d.strictness = data, s
@@ -68,7 +68,8 @@ func (d *decoder) whole(target any) error {
 func (d *decoder) next(t *typeInfo, v reflect.Value) error { return d.nested(d.tag(), t, v) }
 
 func (d *decoder) nested(tag byte, t *typeInfo, v reflect.Value) error {
-	// The encoder writes up to three tags for each level.
+	// The limit is three times the encoder's, because the encoder writes up to three nested tags for each level of a
+	// value.
 	if d.err != nil || d.depth == 3*maxDepth {
 		return cmp.Or(d.err, errTooDeep)
 	}
@@ -131,8 +132,8 @@ func (d *decoder) sharedValue(t *typeInfo, v reflect.Value) error {
 	return err
 }
 
-// bind records the new pointer, slice or map v if it is shared. That must happen before its content is decoded,
-// which may refer to v.
+// bind remembers the newly allocated pointer, slice or map v if the encoded data refers to it again later, so that
+// those references decode to the same memory. That must happen before its content is decoded, which may refer to v.
 func (d *decoder) bind(v reflect.Value) {
 	if d.unbound {
 		d.shared[len(d.shared)-1], d.unbound = reflect.ValueOf(v.Interface()), false
@@ -180,7 +181,7 @@ func (d *decoder) part(t *typeInfo, v reflect.Value) error {
 	return nil
 }
 
-// plain decodes a value without the methods of its type.
+// plain decodes a value by reflection, without calling the unmarshaling methods of its type.
 func (d *decoder) plain(tag byte, t *typeInfo, v reflect.Value) error {
 	var spare uint64
 	if tag == tagSpare {
@@ -363,7 +364,8 @@ func (d *decoder) field(f *field, parent reflect.Value) error {
 	return nil
 }
 
-// otherField decodes a field that is out of order, has another case, or is unknown.
+// otherField decodes a struct field that is out of order, whose name differs in case, or that the destination type
+// lacks.
 func (d *decoder) otherField(t *typeInfo, name string, parent reflect.Value) error {
 	if f := t.fieldNamed(name); f != nil && (f.name == name || isEmpty(f.of(parent))) {
 		return d.field(f, parent)
@@ -375,7 +377,7 @@ func (d *decoder) otherField(t *typeInfo, name string, parent reflect.Value) err
 	return err
 }
 
-// skip reads a value, and reports whether it holds any data.
+// skip reads and discards an encoded value, and reports whether it holds any data.
 func (d *decoder) skip(tag byte) (hasData bool, err error) {
 	c := jsonConverter{decoder: d, discard: true}
 	err = c.value(tag, nil)

@@ -147,7 +147,8 @@ func (e *encoder) value(t *typeInfo, v reflect.Value) (err error) {
 	return err
 }
 
-// refer writes a reference and returns true if the shared memory has been written. Otherwise the caller must write it.
+// refer writes a back reference and returns true if the shared memory was encoded earlier. Otherwise the caller must
+// write it.
 func (e *encoder) refer(s span) bool {
 	n, written := e.numbers[s]
 	if written {
@@ -159,7 +160,7 @@ func (e *encoder) refer(s span) bool {
 	return written
 }
 
-// part encodes a slice or a pointer that refers to some elements of r.
+// part encodes a slice or a pointer that refers to some elements of the shared memory r.
 func (e *encoder) part(r *region, t *typeInfo, v reflect.Value) error {
 	size := t.elem.typ.Size()
 	offset, total := int((v.Pointer()-r.start)/size), int((r.end-r.start)/size)
@@ -183,7 +184,7 @@ func (e *encoder) part(r *region, t *typeInfo, v reflect.Value) error {
 	return nil
 }
 
-// plain encodes v without the methods of its type.
+// plain encodes v by reflection, without calling the marshaling methods of its type.
 func (e *encoder) plain(t *typeInfo, v reflect.Value) error {
 	if t.kind == reflect.Slice && e.w != nil && v.Cap() > v.Len() {
 		// The capacity decides whether an append moves the elements away from the pointers to them.

@@ -6,14 +6,15 @@ import (
 	"strings"
 )
 
-// Inventory summarizes the exported fields of a value. Stored beside data in another encoding, such as gob, it
-// reveals that decoding has ignored a field.
+// Inventory lists the exported fields that hold data in a value, and counts the values in it. It is stored beside
+// data in an encoding such as gob, which silently skips unknown fields. Comparing it with the decoded value reveals
+// such a loss.
 type Inventory struct {
 	Fields []string // the paths of the fields that are not empty, such as "Pools.Owner"
 	Values int      // the number of elements, and of scalars that are not zero
 }
 
-// TakeInventory returns the inventory of a value.
+// TakeInventory returns a summary of the exported fields that a value uses; see [Inventory].
 func TakeInventory(value any) (Inventory, error) {
 	var inventory Inventory
 	used := map[*field]bool{}
@@ -53,8 +54,9 @@ func (t *typeInfo) innermost() *typeInfo {
 	return t
 }
 
-// Check returns an [ErrUnknownField] if a field of the inventory is missing or empty in the decoded value, and that
-// value also has fewer values. With enough values the field was renamed, and the encoding has kept its data.
+// Check returns an [ErrUnknownField] if decoding has lost data: a field that held data before encoding is missing or
+// empty in the decoded value, and the total number of values has fallen. If the total has not fallen, the field was
+// only renamed.
 func (inventory Inventory) Check(decoded any) error {
 	now, err := TakeInventory(decoded)
 	if err != nil || now.Values >= inventory.Values {
@@ -69,7 +71,7 @@ func (inventory Inventory) Check(decoded any) error {
 	return nil
 }
 
-// drops reports whether the path leads to a dropped field, or through one.
+// drops reports whether a field path leads to or through a field whose data is discarded on purpose; see [Dropped].
 func (t *typeInfo) drops(path string) bool {
 	name, rest, _ := strings.Cut(path, ".")
 	return t.dropped || slices.ContainsFunc(t.innermost().declared, func(f *field) bool { return f.name == name && f.drops(rest) })

@@ -116,7 +116,8 @@ func (t *typeInfo) jsonField(name string, outer []*typeInfo) *field {
 	return found
 }
 
-// unknown reads a value that has no place, and returns lost unless the value is empty.
+// unknown reads a JSON value for which the destination type has no field. It returns the error lost unless the value is
+// empty.
 func (c jsonCheck) unknown(lost error) error {
 	var raw json.RawMessage
 	if err := c.Decode(&raw); err != nil || !c.hasData(parseJSON(raw)) {
@@ -125,7 +126,7 @@ func (c jsonCheck) unknown(lost error) error {
 	return lost
 }
 
-// leaf checks a scalar, or a value that decodes itself.
+// leaf checks that decoding has lost no data of a JSON scalar, or of a value with its own unmarshaling method.
 func (c jsonCheck) leaf(t *typeInfo, raw []byte) error {
 	if c.strictness == TrustMethods || t.dropped {
 		return nil
@@ -147,8 +148,8 @@ func (c jsonCheck) leaf(t *typeInfo, raw []byte) error {
 	if err != nil || bytes.Equal(again, raw) {
 		return nil
 	}
-	// A field that the value no longer writes need not be lost: its method may have moved the data to a new field.
-	// The field is lost if the method gives the same value without it.
+	// A JSON field that is missing after decoding and encoding again need not be lost: the type's unmarshaling method
+	// may have moved its data to a new field. The field is lost if decoding gives the same value without it.
 	before, missing := parseJSON(raw), missingFields{}
 	c.findMissing(missing, t, "", before, parseJSON(again))
 	for _, name := range slices.Sorted(maps.Keys(missing)) {
@@ -169,7 +170,7 @@ func decodeWithMaps(t *typeInfo, data []byte) (reflect.Value, error) {
 	return v, jsonMethod.decode(v, data)
 }
 
-// parseJSON parses a valid document.
+// parseJSON parses a valid JSON document.
 func parseJSON(data []byte) (document any) {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
@@ -190,7 +191,7 @@ func isRounded(number string, bits int) bool {
 	return written != strconv.FormatFloat(exact, 'f', -1, 64)
 }
 
-// missingFields holds, by name, the fields of one document that another document lacks.
+// missingFields holds, by name, the fields of one JSON document that another document lacks.
 type missingFields map[string]*missingField
 
 // maxMissing limits the names in missingFields. Each costs a pass over the document, and they may be keys of a map.
@@ -201,7 +202,7 @@ type missingField struct {
 	objects []map[string]any // all that have the field
 }
 
-// without returns the encoding of the document without this field.
+// without returns the encoding of the JSON document without this field.
 func (f *missingField) without(document any, name string) []byte {
 	for _, object := range f.objects {
 		defer func(value any) { object[name] = value }(object[name])

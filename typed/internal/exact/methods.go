@@ -81,8 +81,9 @@ func (m *method) decode(v reflect.Value, data []byte) (err error) {
 	return m.unmarshal(v.Addr().Interface(), bytes.Clone(data))
 }
 
-// withMethods encodes a value whose type encodes itself. The type's methods come first, because a later version of
-// the program may rely on them to read the data. But only decoding shows whether they give this value back.
+// withMethods encodes a value whose type has marshaling methods. It prefers these methods to encoding the fields,
+// because a later version of the program may rely on them to read the data. The methods may lose data, which only
+// decoding their output again can show.
 func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
 	rules := Rules{Level: identical, Shared: e.shared}
 	if e.command {
@@ -155,7 +156,7 @@ func (e *encoder) rawMessage(v reflect.Value) error {
 	return nil
 }
 
-// withMethods decodes a value that was written by a method, or whose target has methods.
+// withMethods decodes a value that a marshaling method has written, or whose destination type has unmarshaling methods.
 func (d *decoder) withMethods(tag byte, t *typeInfo, v reflect.Value) error {
 	if d.patching {
 		v.SetZero() // a method may add to the value that it finds

@@ -6,7 +6,9 @@ import "reflect"
 // methods change an exported field, the exported fields are written a second time, as a patch. The patch is applied
 // in place, so that pointers from the index stay valid.
 
-// patchFor returns the patch for a value that its methods have decoded, or nil if none is needed or possible.
+// patchFor returns a second encoding of a value's exported fields, if a round trip through the value's own marshaling
+// methods changes them. The decoder uses this patch to correct the fields. It returns nil if no such patch is needed
+// or possible.
 func patchFor(t *typeInfo, original, decoded reflect.Value) []byte {
 	if _, err := (Rules{Level: Same, ExportedOnly: true}).compare(t, original, decoded); err == nil || t.comparison != nil {
 		return nil
@@ -22,13 +24,16 @@ func (d *decoder) patched(t *typeInfo, v reflect.Value) error {
 	if err := d.next(t, v); err != nil {
 		return err
 	}
-	// The patch is for the type that has written it. Fields that it lacks keep what the method has set.
+	// The patch corrects the fields that the type had when the value was encoded. Other fields keep what the
+	// unmarshaling method has set.
 	defer func(before bool) { d.patching = before }(d.patching)
 	d.patching = true
 	return d.plain(d.tag(), t, v)
 }
 
-// keeps reports whether the pointer, slice or map v is patched in place. n is the length that it must have.
+// keeps reports whether the decoder should decode into the existing pointer, slice or map v instead of allocating a
+// new one. It does so only while it corrects a value that an unmarshaling method has filled (see patchFor). A slice
+// or map must also have the length n.
 func (d *decoder) keeps(v reflect.Value, n int) bool {
 	return d.patching && !v.IsNil() && (v.Kind() == reflect.Pointer || v.Len() == n)
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// ErrUnknownField means that the data has a field that is not empty, and that the target lacks.
+// ErrUnknownField means that the encoded data has a field that is not empty, and that the destination type lacks.
 var ErrUnknownField = errors.New("the data has this field, but the type doesn't")
 
 var errTooDeep = errors.New("the value is nested too deeply, or refers to itself")
@@ -30,7 +30,7 @@ func (e *pathError) Error() string {
 	return strings.TrimPrefix(strings.Join(steps, ""), ".") + ": " + e.err.Error()
 }
 
-// within adds a step to the beginning of the path of err, which must not be nil.
+// within prepends a field name or an index to the path in err, which must not be nil.
 func within(step string, err error) error {
 	e, ok := err.(*pathError) //nolint:errorlint // the path of a wrapped error belongs to another value
 	if !ok {

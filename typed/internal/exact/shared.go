@@ -12,7 +12,7 @@ type span struct{ start, end uintptr }
 
 func byStart(a, b span) int { return cmp.Compare(a.start, b.start) }
 
-// spanOf returns the span of v, or false if v is no reference or refers to nothing.
+// spanOf returns the memory that v refers to, or false if v is no pointer, slice or map, or refers to nothing.
 func spanOf(t *typeInfo, v reflect.Value) (span, bool) {
 	if !t.isReference() || v.IsNil() {
 		return span{}, false
@@ -40,7 +40,7 @@ type region struct {
 	hasParts bool      // the references differ, and each covers some elements of one array
 }
 
-// Shared holds the region of each reference that shares memory with another.
+// Shared maps each pointer, slice or map that shares memory with another to that region of memory.
 type Shared map[span]*region
 
 func (shared Shared) find(t *typeInfo, v reflect.Value) (*region, bool) {
@@ -140,7 +140,7 @@ func FindShared(value any) (Shared, error) {
 
 // walker visits the exported parts of a value.
 type walker struct {
-	// visit gets each part, and the field if the part is one. An error ends the walk.
+	// visit is called for each part of the value, with the struct field if the part is a field. An error ends the walk.
 	visit          func(*field, *typeInfo, reflect.Value) error
 	referencesOnly bool // visit the parts that may share memory instead
 
@@ -164,8 +164,8 @@ func (w *walker) value(f *field, t *typeInfo, v reflect.Value) error {
 	if err := w.visit(f, t, v); err != nil || t.isBytes || t.elem != nil && w.leavesOut(t.elem) {
 		return err
 	}
-	// Cycles must end, and a large value with many references to it must not be walked for each.
-	// Remembering the others would only cost memory.
+	// Remember visited references of recursive types, so that a cycle ends, and large slices and maps, so that each
+	// is walked only once. Remembering other references would only cost memory.
 	const large = 16
 	if s, ok := spanOf(t, v); ok && (t.recursive || t.kind != reflect.Pointer && v.Len() > large) {
 		if w.entered[s] {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The kinds of locations.
+// The kinds of time zones in an encoded time.Time.
 const (
 	zoneUTC   = iota
 	zoneLocal // as in package json, it is a fixed zone on a machine whose local offset differs

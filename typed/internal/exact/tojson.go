@@ -41,7 +41,8 @@ func (c *jsonConverter) scalar(v any) error {
 	return err
 }
 
-// unconvertible returns err unless the value is discarded.
+// unconvertible returns err, the error for a value that JSON can't represent, unless the value is being discarded
+// anyway.
 func (c *jsonConverter) unconvertible(err error) error {
 	if c.hasData = true; c.discard {
 		return nil
@@ -121,7 +122,7 @@ func (c *jsonConverter) value(tag byte, t *typeInfo) error {
 	return c.value(c.tag(), t)
 }
 
-// items converts a list or a map.
+// items converts an encoded list or map to JSON.
 func (c *jsonConverter) items(isMap bool, elem *typeInfo) error {
 	brackets := "[]"
 	if isMap {

@@ -12,7 +12,8 @@ import (
 	"unsafe"
 )
 
-// Dropped is the only field of a struct whose data is discarded. Such a struct is never encoded.
+// Dropped marks a struct whose data the decoder discards: it is that struct's only field. Such a struct is never
+// encoded.
 type Dropped struct{}
 
 var (
@@ -125,7 +126,8 @@ func infoOf(typ reflect.Type) *typeInfo {
 	}
 	graph := typeGraph{}
 	result := graph.add(typ)
-	// These properties depend on other types, so they are derived when the graph is whole.
+	// These properties depend on other types, so they are derived only after all types that this one is built from
+	// are known.
 	for _, t := range graph {
 		t.addEncoded(t, nil)
 		t.recursive = t.reaches(always, func(p *typeInfo) bool { return p == t || p.kind == reflect.Interface })

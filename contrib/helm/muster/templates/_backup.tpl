@@ -8,11 +8,14 @@
   "backup-to" $backup.to
   "backup-every" $backup.every
   "backup-keep" $backup.keep
+  "backup-grace" $backup.grace
   "backup-max-loss" $backup.maxLoss
   "backup-max-pending" $backup.maxPendingBytes
   "backup-encrypt-to" $backup.encryptTo
   "backup-s3-endpoint" $s3.endpoint
   "backup-s3-region" $s3.region
+  "backup-s3-sse" $s3.sse
+  "backup-s3-sse-key-id" $s3.sseKeyId
   "backup-s3-path-style" $s3.pathStyle }}
 {{- $allow := list }}
 {{- range $backup.allow | default (list $backup.to | compact) }}
@@ -52,7 +55,8 @@
   {{- else if and $s3.caSecret $s3.caConfigMap }}
     {{- fail "backup.s3: set either caSecret or caConfigMap" }}
   {{- end }}
-{{- else if or $s3.endpoint $s3.region $s3.pathStyle $s3.existingSecret $s3.caSecret $s3.caConfigMap }}
+{{- else if or $s3.endpoint $s3.region $s3.pathStyle $s3.existingSecret $s3.caSecret $s3.caConfigMap $s3.sseKeyId
+  (ne ($s3.sse | default "none") "none") }}
   {{- fail "the values under backup.s3 have no effect, because backup.to is a directory" }}
 {{- else }}
   {{- include "muster.checkBackupDirectory" . }}

@@ -1,0 +1,103 @@
+package compare
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
+)
+
+// ErrWrong is the error with which a wrong member refuses to copy its data.
+var ErrWrong = errors.New("this member's state differs from that of the majority")
+
+// Guard keeps a wrong member from spreading its data. New and lagging members copy the leader's data, so the data of a
+// wrong leader could become the majority's. A wrong member therefore gives up leadership, and the node calls
+// [Guard.Check] before it sends a snapshot or writes a backup.
+type Guard struct {
+	wrong   atomic.Pointer[[]cluster.NodeID]
+	changed chan struct{}
+}
+
+// NewGuard returns a Guard that knows of no wrong member.
+func NewGuard() *Guard {
+	g := &Guard{changed: make(chan struct{}, 1)}
+	g.wrong.Store(new([]cluster.NodeID))
+	return g
+}
+
+// SetWrong replaces the list of the members that are known to be wrong.
+func (g *Guard) SetWrong(ids []cluster.NodeID) {
+	if old := g.wrong.Swap(new(slices.Clone(ids))); !slices.Equal(*old, ids) {
+		wait.Notify(g.changed)
+	}
+}
+
+// IsWrong reports whether a member is known to be wrong.
+func (g *Guard) IsWrong(id cluster.NodeID) bool { return slices.Contains(*g.wrong.Load(), id) }
+
+// Check returns ErrWrong if this member, whose ID is self, is known to be wrong.
+func (g *Guard) Check(self cluster.NodeID) error {
+	if g.IsWrong(self) {
+		return ErrWrong
+	}
+	return nil
+}
+
+// Node has the methods of a node that a Guard uses.
+type Node interface {
+	Status() *cluster.Status
+	Transfer(ctx context.Context, to cluster.NodeID) error
+}
+
+// Run transfers leadership whenever the node leads and is wrong, until ctx ends.
+func (g *Guard) Run(ctx context.Context, node Node, electionTimeout time.Duration, log *slog.Logger) {
+	for attempt := 0; ; attempt++ {
+		var again <-chan time.Time
+		if st := node.Status(); g.Check(st.Self.ID) != nil {
+			if to := g.successors(st); st.Leader == st.Self.ID && len(to) > 0 {
+				transfer, cancel := context.WithTimeout(ctx, 2*electionTimeout)
+				if node.Transfer(transfer, to[attempt%len(to)]) == nil {
+					log.Warn("this member has transferred leadership, because its data differs from that of the others")
+				}
+				cancel()
+			}
+			again = time.After(electionTimeout / 4) // a wrong member can still win an election
+		}
+		select {
+		case <-again:
+		case <-g.changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// successors returns the voters that may lead in place of a wrong leader. If the choice were left to the node, two
+// wrong members could pass leadership back and forth.
+func (g *Guard) successors(st *cluster.Status) (ids []cluster.NodeID) {
+	for _, m := range st.Members {
+		if m.Role == cluster.Voter && m.Active && m.DiskStalled == 0 && m.ApplyStalled == 0 {
+			ids = append(ids, m.ID)
+		}
+	}
+	return without(ids, *g.wrong.Load())
+}
+
+type contextKey struct{}
+
+// NewContext returns a context that carries g. The server, which compares its store itself, passes such a context to
+// muster.Start.
+func NewContext(ctx context.Context, g *Guard) context.Context {
+	return context.WithValue(ctx, contextKey{}, g)
+}
+
+// FromContext returns the Guard that ctx carries, or nil.
+func FromContext(ctx context.Context) *Guard {
+	g, _ := ctx.Value(contextKey{}).(*Guard)
+	return g
+}

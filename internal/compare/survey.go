@@ -1,0 +1,146 @@
+package compare
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// HashFunc asks another member for its hash. It returns false if the member has no comparable hash, doesn't respond,
+// or ctx ends.
+type HashFunc func(ctx context.Context, member cluster.NodeID) (hash uint64, ok bool)
+
+// AskAll asks all other members at once, and judges their hashes together with this member's own. A member that has
+// not responded within the timeout counts as silent.
+func AskAll(ctx context.Context, st *cluster.Status, own uint64, timeout time.Duration, hashOf HashFunc) Verdict {
+	s := newSurvey(ctx, st, hashOf)
+	defer s.Close()
+	s.ask(len(s.unasked))
+	return s.await(own, timeout, func(Verdict) bool { return false })
+}
+
+// Survey finds out whether this member's hash is right. A hash may cost a member a read of its whole store, so a
+// Survey first asks only as many members as a majority needs.
+type Survey struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+	st     *cluster.Status
+	hashOf HashFunc
+
+	unasked   chan cluster.NodeID // filled and closed at the start
+	asking    sync.WaitGroup
+	responses chan response // one for each goroutine of ask
+	inFlight  int
+	hashes    map[cluster.NodeID]uint64
+}
+
+// response is the hash of a member. The zero value means that no member was left to ask.
+type response struct {
+	from cluster.NodeID
+	hash uint64
+}
+
+// StartSurvey begins to ask other members, while the caller computes its own hash. A member to which this one has
+// failed to connect counts as silent. The caller must call Close.
+func StartSurvey(ctx context.Context, st *cluster.Status, hashOf HashFunc) *Survey {
+	s := newSurvey(ctx, st, func(ctx context.Context, id cluster.NodeID) (uint64, bool) {
+		if m, _ := st.Member(id); !m.Connected && m.Err != "" && id != st.Leader {
+			return 0, false
+		}
+		return hashOf(ctx, id)
+	})
+	s.ask(missingVotes(st.Members, st.Self.ID))
+	return s
+}
+
+func newSurvey(ctx context.Context, st *cluster.Status, hashOf HashFunc) *Survey {
+	s := &Survey{
+		st:        st,
+		hashOf:    hashOf,
+		unasked:   make(chan cluster.NodeID, len(st.Members)),
+		responses: make(chan response, 2*len(st.Members)),
+		hashes:    map[cluster.NodeID]uint64{},
+	}
+	s.ctx, s.cancel = context.WithCancel(ctx)
+	for _, id := range askingOrder(st) {
+		s.unasked <- id
+	}
+	close(s.unasked)
+	return s
+}
+
+// askingOrder returns the other members in the order in which they are asked. The leader comes after the other voters,
+// because it should be spared the work.
+func askingOrder(st *cluster.Status) []cluster.NodeID {
+	voters := countingMembers(st.Members)
+	var followers, leader, rest []cluster.NodeID
+	for _, m := range st.Members {
+		switch {
+		case m.ID == st.Self.ID:
+		case m.ID == st.Leader:
+			leader = append(leader, m.ID)
+		case slices.Contains(voters, m.ID) && (m.Connected || m.Err == ""):
+			followers = append(followers, m.ID)
+		default:
+			rest = append(rest, m.ID)
+		}
+	}
+	return slices.Concat(followers, leader, rest)
+}
+
+// Finish judges this member's hash. If the members that were asked first don't confirm it, Finish asks all the others.
+// Each of the two steps waits no longer than the timeout.
+func (s *Survey) Finish(own uint64, timeout time.Duration) Verdict {
+	v := s.await(own, timeout, s.isConfirmed)
+	if len(s.unasked) == 0 || missingVotes(s.st.Members, v.Agreeing()...) == 0 {
+		return v
+	}
+	s.ask(len(s.unasked))
+	return s.await(own, timeout, s.isConfirmed)
+}
+
+// isConfirmed reports whether a majority has this member's hash.
+func (s *Survey) isConfirmed(v Verdict) bool {
+	agreeing := v.Agreeing()
+	return slices.Contains(agreeing, s.st.Self.ID) && missingVotes(s.st.Members, agreeing...) == 0
+}
+
+// Close cancels the requests in flight, and waits until they have ended.
+func (s *Survey) Close() {
+	s.cancel()
+	s.asking.Wait()
+}
+
+// ask requests n more hashes. In place of a member that has none, the next member is asked.
+func (s *Survey) ask(n int) {
+	s.inFlight += n
+	for range n {
+		s.asking.Go(func() {
+			for id := range s.unasked {
+				if hash, ok := s.hashOf(s.ctx, id); ok {
+					s.responses <- response{id, hash}
+					return
+				}
+			}
+			s.responses <- response{}
+		})
+	}
+}
+
+// await waits for the requests in flight or for the timeout, and judges the hashes that have arrived. It returns
+// earlier if a verdict is enough for the caller.
+func (s *Survey) await(own uint64, timeout time.Duration, enough func(Verdict) bool) Verdict {
+	s.hashes[s.st.Self.ID] = own
+	for expired := time.After(timeout); s.inFlight > 0 && !enough(Judge(s.st.Members, s.hashes)); s.inFlight-- {
+		select {
+		case r := <-s.responses:
+			s.hashes[r.from] = r.hash
+		case <-expired:
+			return Judge(s.st.Members, s.hashes)
+		}
+	}
+	return Judge(s.st.Members, s.hashes)
+}

@@ -1,0 +1,143 @@
+// Package journal has the types with which backups read and load a store of package kv.
+//
+// While backups are on, every member's store keeps a journal: one [Entry] for each command that
+// changed keys, leases, users, roles or the compacted revision. An entry holds no keys or values.
+// Backups read those from the store's history, so the store keeps all history after the journal's start.
+// The journal is replicated state, so any member can continue where another has stopped.
+package journal
+
+import (
+	"context"
+	"errors"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+)
+
+// Position identifies the state of a store after an entry of the backup journal.
+type Position struct {
+	Seq uint64 `json:"seq"` // rises by one with each entry
+	// Sum is a checksum of the timestamps and revisions of all entries so far. If a cluster was copied and
+	// the copies have applied different commands since, their sums differ.
+	Sum uint64 `json:"sum,string"`
+}
+
+// Next returns the [Position] of the backup journal entry that follows p. Backups store the result, so the way it is
+// computed is part of their format.
+func (p Position) Next(stamp, revision int64) Position {
+	const prime = 0x9e3779b97f4a7c15
+	sum := (p.Sum ^ uint64(stamp)) * prime
+	sum = (sum ^ sum>>32 ^ uint64(revision)) * prime
+	return Position{Seq: p.Seq + 1, Sum: sum ^ sum>>32}
+}
+
+// Entry describes what one command has changed. An entry without any change represents a
+// compaction at revision 0, which only raises the compacted revision from -1 to 0.
+type Entry struct {
+	Position
+	Stamp     int64 // Unix time in nanoseconds at which a member proposed the command; 0: unknown
+	Revision  int64 // of the store after the command
+	Bytes     int64 // size of the keys and values that the command wrote
+	Compacted int64 // the new compacted revision; 0: unchanged
+
+	Leases  []etcdsnap.Lease // granted, or with a new remaining time
+	Revoked []int64
+	Auth    *AuthChange // nil: unchanged
+}
+
+// AuthChange is a change of users, roles or authentication.
+type AuthChange struct {
+	etcdsnap.Auth // Users and Roles list only those that were added or changed
+	DeletedUsers  []string
+	DeletedRoles  []string
+}
+
+// State is the replicated state of the backup journal. It is immutable.
+type State struct {
+	On         bool
+	Start, End Position // the journal has the entries after Start, up to End
+	// StartRevision is the revision of the store at Start. The store does not purge the history after it.
+	StartRevision int64
+	Bytes         int64 // sum of Entry.Bytes and of the sizes of the entries themselves
+	OwnBytes      int64 // sum of the sizes of the entries themselves
+
+	Version uint64 // number of commands of type [Command] that were applied
+	Record  []byte // state of the backup service; the store does not interpret it
+}
+
+// Holds reports whether the backup journal keeps the store from purging history before the revision compacted.
+func (s *State) Holds(compacted int64) bool { return s.On && s.StartRevision < compacted }
+
+// Command changes the [State]. It is applied regardless of alarms, permissions and migrations.
+type Command struct {
+	Version uint64 `json:"version"` // must equal State.Version, or the command is refused with ErrStale
+	Record  []byte `json:"record"`
+	// On is the new State.On. Switching the journal on or off empties it, and moves it to the position
+	// End.Next(Seed, revision). No entry has that position, so a restore sees a gap there. A step of a
+	// migration that changes data empties the journal in the same way.
+	On   bool  `json:"on"`
+	Seed int64 `json:"seed,omitempty"`
+	// Trim removes the journal entries up to this Seq. A value beyond State.End removes all entries.
+	Trim uint64 `json:"trim,omitempty"`
+}
+
+// ErrStale refuses a [Command] because another was applied since its Version was read.
+var ErrStale = errors.New("the state of backups has changed meanwhile")
+
+// Store is the part of a store that backups use.
+type Store interface {
+	// State returns the current state. It is never nil, and is cheap enough to call for each write.
+	State() *State
+	// Encode encodes c as a command of the store.
+	Encode(c Command) ([]byte, error)
+	// Stamp returns command with the given Unix time in nanoseconds added, or command itself while the
+	// journal is off.
+	Stamp(command []byte, now int64) []byte
+	// View calls read with a view of the store that later commands don't change. The context passed to
+	// read also ends when the store begins to close or is replaced by a snapshot; closing waits for read.
+	View(ctx context.Context, read func(context.Context, View) error) error
+	// ViewForScan is like View, for a caller that reads all versions. It takes longer to open the view,
+	// but the scan does not fill the store's cache.
+	ViewForScan(ctx context.Context, read func(context.Context, View) error) error
+}
+
+// Space measures a store's data separately from the compacted history that is kept only for backups.
+type Space interface {
+	// WasEverOn reports whether the store's files may contain history that was kept for backups.
+	WasEverOn() bool
+	// MeasureContent returns the bytes that the store would use without compacted history and without the journal.
+	// From then on, kv.Store.Size leaves out what was compacted before the call. It may read the whole store.
+	MeasureContent(ctx context.Context) (int64, error)
+	// Held returns about how many bytes on disk are compacted history that the journal holds, as of the last call of
+	// MeasureContent.
+	Held() int64
+}
+
+// View is a store at one moment. The functions that its methods call must not keep or modify their arguments.
+type View interface {
+	// Journal returns the state of the journal.
+	Journal() *State
+	// State returns the revisions, leases, users and roles. It has no alarms.
+	State() (etcdsnap.State, error)
+	// Versions visits all versions that are not compacted, sorted by key, the newest of a key first.
+	// It returns their hash, which equals that of kv.Store.HashKV. progress may be nil.
+	Versions(ctx context.Context, visit func(etcdsnap.Change) error, progress func(percent int)) (hash uint32, err error)
+	// Entries visits the entries with after < Seq <= through, which must be in the journal. If change is
+	// not nil, it is called after each entry with the entry's changes of keys, in order. After such a
+	// call, the store caches up to 48 MiB of new changes until they are trimmed, so the next call need not
+	// read them from disk.
+	Entries(ctx context.Context, after, through uint64, entry func(*Entry) error, change func(etcdsnap.Change) error) error
+}
+
+// Loader builds a store from a backup; see kv.Load. Its methods keep no references to their arguments.
+// If no store can have produced the input, a method or kv.Load returns an [etcdsnap.ErrDamaged].
+// The caller may skip a key by leaving out all its versions and changes. It must pass every entry.
+type Loader interface {
+	// Begin comes first. It sets the state that View.State has returned.
+	Begin(etcdsnap.State) error
+	// Version adds a version, in the order of View.Versions. All versions come before the first entry.
+	Version(etcdsnap.Change) error
+	// Entry applies an entry. Its changes of keys follow.
+	Entry(*Entry) error
+	// Change applies a change of the last entry.
+	Change(etcdsnap.Change) error
+}

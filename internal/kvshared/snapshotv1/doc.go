@@ -1,0 +1,23 @@
+// Package snapshotv1 reads and writes the snapshot files of release 0.1.0. Such a file
+// contains a directory with a snapshot of the state machine. Later releases save
+// snapshots in etcd's format (package etcdsnap), and restore both.
+//
+// Package snapshot verifies the SHA-256 at the end of the file.
+//
+// # Format
+//
+//	+---------------+----------------+------------------+-------------------+
+//	| "MUSTBAK1" 8  | length (4, LE) | crc32c (4, LE)   | header, JSON      |
+//	+---------------+----------------+------------------+-------------------+
+//	| bytes of the first file        | crc32c (4, LE)   | for each file of  |
+//	| ...                            | ...              | the header        |
+//	+--------------------------------+------------------+-------------------+
+//	| zeros up to a multiple of 512                                         |
+//	+-----------------------------------------------------------------------+
+//	| SHA-256 of all that is before it, 32                                  |
+//	+-----------------------------------------------------------------------+
+//
+// The checksum at the end, and that what it covers is a multiple of 512 bytes, are
+// as in etcd's snapshots: etcd's client takes no file for one without them. The
+// checksums of the files say where the damage is.
+package snapshotv1

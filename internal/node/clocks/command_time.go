@@ -1,0 +1,236 @@
+package clocks
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/member"
+)
+
+// Commands carry a time, and the state machine's time follows them but never goes back. So one command from a clock
+// that is years ahead would freeze that time for years. The state machine can't tell such a command from the first one
+// after a long pause, so the proposing node compares its clock with those of the other members.
+const (
+	timeTolerance = time.Minute          // how far one time may be ahead of another, and still agree with it
+	pollExpiry    = 5 * time.Second      // how long the clocks of a poll are used
+	largeJump     = 360 * 24 * time.Hour // smallest jump that is delayed if no other clock can confirm it
+	jumpDelay     = 10 * time.Minute     // how long such a jump is delayed
+)
+
+// isAhead reports whether a is ahead of b by more than timeTolerance.
+func isAhead(a, b time.Time) bool { return a.After(b.Add(timeTolerance)) }
+
+// neverSet reports whether t is so early that its clock can't have been set.
+func neverSet(t time.Time) bool { return t.Year() < 1990 }
+
+// overflows reports whether t is too late for nanoseconds in an int64, which is how commands store it.
+func overflows(t time.Time) bool { return t.Year() > 2261 }
+
+// wallTime returns the time of this node's clock, without the monotonic reading that would hide a jump.
+func (c *Monitor) wallTime() time.Time { return c.Clock.Now().Round(0) }
+
+// clockPoll is a request for the clocks of all other members. Concurrent callers share it.
+type clockPoll struct {
+	members int
+	done    chan struct{} // closed when the other fields are set
+
+	clocks []clock.Reading
+	enough bool // a quorum or the leader has responded
+	ended  time.Time
+}
+
+// expired reports whether the poll has ended, and new callers need another one.
+func (p *clockPoll) expired() bool {
+	select {
+	case <-p.done:
+		return !p.enough || time.Since(p.ended) > pollExpiry
+	default:
+		return false
+	}
+}
+
+// replicatedTime returns the time of the state machine, or the zero time if it has none.
+func (c *Monitor) replicatedTime() time.Time {
+	if c.Machine != nil {
+		return c.Machine.ReplicatedTime().Round(0)
+	}
+	return time.Time{}
+}
+
+// CommandTime returns the time for a command; see muster.Node.CommandTime.
+func (c *Monitor) CommandTime(ctx context.Context) time.Time {
+	t, checked := c.tryCommandTime(ctx)
+	if !checked {
+		// The command would wait for a quorum too. It would then be applied with the time from before the outage.
+		if _, err := c.Cluster.ReadIndex(ctx); err == nil {
+			t, _ = c.tryCommandTime(ctx)
+		}
+	}
+	return t
+}
+
+// tryCommandTime is like CommandTime, but polls at most once. checked is false if too few members have responded.
+func (c *Monitor) tryCommandTime(ctx context.Context) (t time.Time, checked bool) {
+	t, checked = c.wallTime(), true
+	var unused *event.Reason
+	// A clock within the tolerance advances the replicated time by at most that much, so it needs no poll.
+	if isAhead(t, c.replicatedTime()) {
+		p, err := c.awaitPoll(ctx)
+		if err != nil {
+			return c.replicatedTime(), false
+		}
+		t, unused = c.chooseTime(p)
+		checked = p.enough
+	}
+	if c.unused.Load() != unused && c.unused.Swap(unused) == nil && unused != nil {
+		c.Live.Logger.Warn(unused.Text, "reason", unused.Code, "way_out", unused.WayOut)
+	}
+	return t, checked
+}
+
+// chooseTime returns the time for a command, with a reason if that is not the time of this node's clock.
+func (c *Monitor) chooseTime(p *clockPoll) (time.Time, *event.Reason) {
+	own, replicated := c.watchClock(), c.replicatedTime()
+	if !p.enough {
+		// The replicated time is always safe: a later command can advance it, but none can take it back.
+		return replicated, new(diagnose.ClockUnchecked())
+	}
+	clocks := []time.Time{own}
+	for _, r := range p.clocks {
+		clocks = append(clocks, r.Now())
+	}
+	slices.SortFunc(clocks, time.Time.Compare)
+	if len(clocks)%2 == 0 && isAhead(replicated, clocks[0]) && !overflows(own) {
+		clocks = clocks[1:] // a clock that is known to be behind must not win a tie
+	}
+	if len(clocks) == 1 {
+		return c.delayJump(own, replicated)
+	}
+	// A majority of the clocks has reached the lower median.
+	if majority := clocks[(len(clocks)-1)/2]; isAhead(own, majority) {
+		return majority, new(diagnose.ClockOutvoted(formatTime(own), formatTime(majority)))
+	}
+	return own, nil
+}
+
+// delayJump returns the time for a command if no other member's clock is available for comparison. That is normally
+// own, the time of this node's clock. After a large jump forward, the clock is distrusted for jumpDelay: delayJump then
+// returns a time that continues from before the jump, and a reason that says so.
+func (c *Monitor) delayJump(own, replicated time.Time) (time.Time, *event.Reason) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	t := c.fallback.Now()
+	if overflows(t) || !replicated.IsZero() && (t.Before(replicated) || t.Sub(replicated) >= largeJump) {
+		t, c.fallback = replicated, clock.Reading{Wall: replicated, At: time.Now()}
+	}
+	if !overflows(own) && (neverSet(t) || own.Sub(t) < largeJump || time.Since(c.jumped) >= jumpDelay) {
+		return own, nil
+	}
+	return t, new(diagnose.ClockJumped(formatTime(own), formatTime(t)))
+}
+
+// watchClock returns the time of this node's clock, and records a jump since the last call.
+func (c *Monitor) watchClock() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	own := c.wallTime()
+	if own.Sub(c.last.Now()).Abs() > timeTolerance {
+		c.jumped, c.fallback = time.Now(), c.last
+		c.poll = nil // the other clocks may have been set too
+	}
+	c.last = clock.Reading{Wall: own, At: time.Now()}
+	return own
+}
+
+// awaitPoll returns a recent poll of the members' clocks, after waiting for its end.
+func (c *Monitor) awaitPoll(ctx context.Context) (*clockPoll, error) {
+	// After a start the membership is that of the snapshot, in which this node may still be alone.
+	if !c.caughtUp.Load() && len(c.Live.View().Membership.Members) <= 1 {
+		if _, err := c.Cluster.ReadIndex(ctx); err != nil {
+			return nil, err
+		}
+		c.caughtUp.Store(true)
+	}
+	c.watchClock()
+	v := c.Live.View()
+	c.mu.Lock()
+	p := c.poll
+	if p == nil || p.expired() || p.members != len(v.Membership.Members) {
+		p = &clockPoll{members: len(v.Membership.Members), done: make(chan struct{})}
+		c.poll = p
+		c.Go(func() { c.pollClocks(v, p) })
+	}
+	c.mu.Unlock()
+	_, err := live.Receive(ctx, c.Live, p.done)
+	return p, err
+}
+
+// pollClocks reads the members' clocks into p. It leaves out the clocks that can't be right.
+func (c *Monitor) pollClocks(v *member.View, p *clockPoll) {
+	defer func() {
+		p.ended = time.Now()
+		close(p.done)
+	}()
+	// The poll uses the node's context, so that one caller who gives up doesn't end it for the others.
+	ctx, cancel := context.WithTimeout(c.Live.Context(), member.CallTimeout)
+	defer cancel()
+	self, voters := c.Live.Self, v.Membership.Voters()
+	responses := make(chan clockResponse, p.members)
+	for _, m := range v.Membership.Members {
+		c.Live.Go(func() { responses <- clockResponse{m.ID, c.read(ctx, v.Addr(m), m.ID)} })
+	}
+	var grace <-chan time.Time
+	votes, agreeing := 0, 0
+	for range p.members {
+		var r clockResponse
+		select {
+		case r = <-responses:
+		case <-grace:
+			return
+		}
+		if r.Wall.IsZero() {
+			continue
+		}
+		if r.from != self && !neverSet(r.Wall) && !overflows(r.Wall) {
+			p.clocks = append(p.clocks, r.Reading)
+		}
+		if slices.Contains(voters, r.from) {
+			votes++
+		}
+		if !p.enough && (2*votes > len(voters) || r.from != self && r.from == v.Status.Leader) {
+			p.enough, grace = true, time.After(c.Live.ElectionTimeout/2) // the others may be down
+		}
+		if !isAhead(c.wallTime(), r.Wall) && !overflows(r.Wall) {
+			agreeing++
+		}
+		// The remaining clocks can't outvote this node's any more.
+		if p.enough && 2*agreeing > p.members {
+			return
+		}
+	}
+}
+
+// clockResponse is the clock of a member. The reading is zero if the member has not responded.
+type clockResponse struct {
+	from cluster.NodeID
+	clock.Reading
+}
+
+// Why returns the reasons about this node's clock and the replicated time.
+func (c *Monitor) Why() (out []event.Reason) {
+	if r := c.unused.Load(); r != nil {
+		out = append(out, diagnose.About(c.Live.Self, "", *r))
+	}
+	if replicated, own := c.replicatedTime(), c.wallTime(); isAhead(replicated, own) {
+		out = append(out, diagnose.TimeAhead(formatTime(replicated), formatTime(own)))
+	}
+	return out
+}
+
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

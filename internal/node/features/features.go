@@ -1,0 +1,235 @@
+// Package features makes a cluster require a feature, after all members have confirmed and recorded it.
+package features
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
+	"github.com/musterhq/muster/internal/wait"
+)
+
+// Gate checks and requires features on behalf of one node. All fields must be set. Any goroutine may use it.
+type Gate struct {
+	Live         *live.State
+	Cluster      Cluster
+	Transport    Transport
+	Member       Member
+	Supported    cluster.Features // by this node's program
+	InApplier    func() bool      // reports whether the state machine is the caller
+	RefusedError func(code, reason string) error
+}
+
+// Cluster reaches the leader of the node's cluster.
+type Cluster interface {
+	ReadIndex(context.Context) (uint64, error)
+	Change(context.Context, wire.Change) (wire.ChangeReply, error)
+}
+
+// Transport is the part of the node's transport that this package uses.
+type Transport interface {
+	Call(ctx context.Context, addr string, to cluster.NodeID, req wire.Request) (wire.Response, wire.Hello, error)
+	Disconnect(cluster.NodeID)
+}
+
+// Member is this node's member.
+type Member interface {
+	// RecordFeature returns when the data directory durably requires the feature.
+	RecordFeature(context.Context, cluster.Feature) (wire.Response, error)
+}
+
+// Require makes the cluster require a feature; see muster.Node.Require.
+func (g *Gate) Require(ctx context.Context, f cluster.Feature) error {
+	for !g.Live.View().Membership.Features.Has(f) {
+		if g.InApplier() {
+			return outcome.ErrInApplier
+		}
+		// The read index brings the membership up to date, and fails without a quorum.
+		if _, err := g.Cluster.ReadIndex(ctx); err != nil {
+			return err
+		}
+		err := g.tryRequire(ctx, f)
+		var refused interface{ RefusalCode() string }
+		if !errors.As(err, &refused) || refused.RefusalCode() != wire.CodeNotRecorded {
+			return err
+		}
+		if err := wait.Sleep(ctx, g.Live.Heartbeat); err != nil {
+			return outcome.WithContext(ctx, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, err))
+		}
+	}
+	return nil
+}
+
+// tryRequire requires f of the current members. It is refused with wire.CodeNotRecorded if a
+// member is added meanwhile.
+func (g *Gate) tryRequire(ctx context.Context, f cluster.Feature) error {
+	v := g.Live.View()
+	if v.Membership.Features.Has(f) {
+		return nil
+	}
+	// A member that has recorded f refuses members without f. So no member may record it
+	// before all are known to support it.
+	check := func(ctx context.Context, m cluster.Member) error { return g.checkSupport(ctx, m, f) }
+	if err := live.ForEachMember(ctx, v, check); err != nil {
+		return g.unconfirmed(ctx, err)
+	}
+	// All members record f before the log mentions it. In the other order, a member that
+	// lags could be restarted with an earlier release, and apply the log differently.
+	record := func(ctx context.Context, m cluster.Member) error { return g.Record(ctx, m, f) }
+	if err := live.ForEachMember(ctx, v, record); err != nil {
+		return outcome.WithContext(ctx, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, err))
+	}
+	// The change names the members that have recorded f, so that it is refused if another has joined meanwhile.
+	r := wire.Requirement{Feature: f}
+	for _, m := range v.Membership.Members {
+		r.RecordedBy = append(r.RecordedBy, m.ID)
+	}
+	if _, err := g.Cluster.Change(ctx, wire.Change{Require: &r, Why: "asked for"}); err != nil {
+		return err
+	}
+	// The change is committed even if this wait fails.
+	_ = g.Live.Wait(ctx, func(v *member.View) bool { return v.Membership.Features.Has(f) })
+	return nil
+}
+
+// RequireOfRunning makes sure that no member without f takes part in the cluster.
+//
+// Unlike Require, it succeeds while a minority is down. The running members then record f, and from then on refuse a
+// member that returns without f. The log gets the feature only by a later call, when all members are running.
+func (g *Gate) RequireOfRunning(ctx context.Context, f cluster.Feature) error {
+	v := g.Live.View()
+	if v.Membership.Features.Has(f) {
+		return nil
+	}
+	var down sync.Map // has the IDs of the members that don't respond
+	err := live.ForEachMember(ctx, v, func(ctx context.Context, m cluster.Member) error {
+		ctx, cancel := context.WithTimeout(ctx, member.CallTimeout/2) // the caller needs time to use the feature
+		defer cancel()
+		if supported, err := g.SupportedBy(ctx, m); err != nil {
+			down.Store(m.ID, true)
+		} else if !supported.Has(f) {
+			return fmt.Errorf("member %s does not support %s; upgrade it", m.Name, wire.Describe(f))
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	// A majority of the voters must record f, so that the members without f can't form a quorum.
+	allRun, majority := true, 0
+	for _, m := range v.Membership.Members {
+		_, isDown := down.Load(m.ID)
+		allRun = allRun && !isDown
+		if m.Role == cluster.Voter && isDown {
+			majority--
+		} else if m.Role == cluster.Voter {
+			majority++
+		}
+	}
+	// Without a majority, Require names the members that are down.
+	if _, leaderDown := down.Load(v.Status.Leader); allRun || leaderDown || majority <= 0 {
+		return g.Require(ctx, f)
+	}
+	err = live.ForEachMember(ctx, v, func(ctx context.Context, m cluster.Member) error {
+		if _, isDown := down.Load(m.ID); isDown {
+			return nil
+		}
+		return g.Record(ctx, m, f)
+	})
+	if err == nil {
+		// Features are checked when a connection is opened, and a member that has only paused keeps its connections.
+		for id := range down.Range {
+			g.Transport.Disconnect(id.(cluster.NodeID))
+		}
+	}
+	return err
+}
+
+// SupportedVersion returns the highest application version that all members support; see
+// muster.Node.SupportedVersion.
+func (g *Gate) SupportedVersion(ctx context.Context) (int, error) {
+	if _, err := g.Cluster.ReadIndex(ctx); err != nil {
+		return 0, err
+	}
+	// A member that doesn't respond is an error, because it may have the lowest version.
+	var mu sync.Mutex
+	lowest := g.Supported.AppVersion()
+	err := live.ForEachMember(ctx, g.Live.View(), func(ctx context.Context, m cluster.Member) error {
+		supported, err := g.SupportedBy(ctx, m)
+		if err != nil {
+			return fmt.Errorf("member %s must report its application version, but does not respond (%w); start or remove it",
+				m.Name, err)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		lowest = min(lowest, supported.AppVersion())
+		return nil
+	})
+	if err != nil {
+		return 0, g.unconfirmed(ctx, err)
+	}
+	return lowest, nil
+}
+
+// RequiredVersion returns the application version that the cluster requires; see
+// muster.Node.RequiredVersion.
+func (g *Gate) RequiredVersion() int { return g.Live.View().Membership.Features.AppVersion() }
+
+// unconfirmed returns the error for a call that failed with err while it asked the members what
+// they support.
+func (g *Gate) unconfirmed(ctx context.Context, err error) error {
+	if g.Live.Context().Err() != nil {
+		return g.Live.StoppedErr()
+	}
+	return outcome.WithContext(ctx, g.RefusedError(string(wire.RefusedFeature), err.Error()))
+}
+
+// SupportedBy returns the features of the program that member m is running.
+func (g *Gate) SupportedBy(ctx context.Context, m cluster.Member) (cluster.Features, error) {
+	if m.ID == g.Live.Self {
+		return g.Supported, nil
+	}
+	_, hello, err := g.Transport.Call(ctx, m.PeerAddr, m.ID, wire.Request{Probe: &wire.Probe{}})
+	return hello.Features, err
+}
+
+// checkSupport returns an error unless member m is running a program that supports f.
+func (g *Gate) checkSupport(ctx context.Context, m cluster.Member, f cluster.Feature) error {
+	supported, err := g.SupportedBy(ctx, m)
+	switch {
+	case err != nil:
+		return fmt.Errorf("member %s must confirm %s, but does not respond (%w); start or remove it",
+			m.Name, wire.Describe(f), err)
+	case supported.Has(f):
+		return nil
+	case f.AppVersion() > 0:
+		return fmt.Errorf("member %s does not support %s: its program has version %d; upgrade it",
+			m.Name, wire.Describe(f), supported.AppVersion())
+	}
+	return fmt.Errorf("member %s does not support %s; upgrade it", m.Name, wire.Describe(f))
+}
+
+// Record makes member m record f in its data directory.
+func (g *Gate) Record(ctx context.Context, m cluster.Member, f cluster.Feature) (err error) {
+	var resp wire.Response
+	if m.ID == g.Live.Self {
+		resp, err = g.Member.RecordFeature(ctx, f)
+	} else {
+		resp, _, err = g.Transport.Call(ctx, m.PeerAddr, m.ID, wire.Request{Require: &wire.Require{Feature: f}})
+	}
+	switch {
+	case resp.Require != nil:
+		return nil
+	case resp.Nack != nil:
+		err = resp.Nack
+	case err == nil:
+		err = errors.New("it does not understand the request")
+	}
+	return fmt.Errorf("member %s has not recorded %s: %w", m.Name, wire.Describe(f), err)
+}

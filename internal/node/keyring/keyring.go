@@ -1,0 +1,201 @@
+// Package keyring keeps the credentials of a node in step with its cluster.
+//
+// A [Keeper] replicates the trust record of a cluster with a token: the authorities, the tokens and the list of client
+// certificates. Package trust has the format and the cryptography. A [TLSMove] ends the move from plain text to TLS.
+package keyring
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/trust"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
+	"github.com/musterhq/muster/internal/storage/datadir"
+)
+
+// Keeper keeps one node's copy of the trust record (the cluster's tokens and certificate authorities) up to date, and
+// proposes changes to that record. Any goroutine may use it.
+type Keeper struct {
+	Live         *live.State
+	Keyring      *trust.Keyring // nil without a token; then only Why may be called
+	Cluster      Cluster
+	Transport    Transport
+	Features     Features
+	Dir          Dir
+	RefusedError func(code, reason string) error
+
+	// WithCommitted returns the membership with the newest committed trust record, which may not be applied yet.
+	WithCommitted func(cluster.Membership) cluster.Membership
+
+	waits atomic.Pointer[event.Reason] // why the node can't use the cluster's authority yet, or nil
+}
+
+// Cluster reaches the leader of the node's cluster.
+type Cluster interface {
+	ReadIndex(context.Context) (uint64, error)
+	Change(context.Context, wire.Change) (wire.ChangeReply, error)
+}
+
+// Transport is the part of the node's transport that this package uses.
+type Transport interface {
+	Call(ctx context.Context, addr string, to cluster.NodeID, req wire.Request) (wire.Response, wire.Hello, error)
+	CloseOutdated()
+}
+
+// Features checks and requires features; see features.Gate.
+type Features interface {
+	SupportedBy(context.Context, cluster.Member) (cluster.Features, error)
+	Record(context.Context, cluster.Member, cluster.Feature) error
+	Require(context.Context, cluster.Feature) error
+	RequireOfRunning(context.Context, cluster.Feature) error
+}
+
+// Dir keeps the keyring across restarts; see [datadir.Dir].
+type Dir interface {
+	SaveKeyring(any) error
+	ClearKeyring() error
+}
+
+// checkInterval is the time between two checks for tokens that have expired.
+const checkInterval = time.Second
+
+// Start starts the goroutines that keep the keyring up to date until the node stops.
+func (k *Keeper) Start() {
+	k.Live.Go(k.follow)
+	k.Live.Go(k.createAuthority)
+	k.Live.Go(func() { k.Keyring.RunQueue(k.Live.Context(), k.commitCertificates) })
+	k.Live.Go(k.watchRevocations)
+}
+
+// follow adopts each new trust record of the cluster, and closes the connections that are no longer
+// valid, until the node ends.
+func (k *Keeper) follow() {
+	own, warned := k.Keyring.Own().ID(), false
+	for k.Live.Context().Err() == nil {
+		seen := k.Live.View()
+		_ = k.adopt(seen) // Why reports the error
+		// Why doesn't report an invalid token, which is normal for a member that has joined with a short-lived one.
+		if v := k.Keyring.Verdict(own); !warned && seen.InCluster() && (v == trust.Expired || v == trust.Revoked) {
+			warned = true
+			k.Live.Logger.Warn("this member's token is no longer valid; the member keeps running, "+
+				"but needs a valid token to join again after losing its disk", "token_id", own, "state", string(v))
+		}
+		// A handshake checks credentials only once. Without this, a revoked or expired token would keep its
+		// connections.
+		k.Transport.CloseOutdated()
+		ctx, cancel := context.WithTimeout(k.Live.Context(), checkInterval)
+		_ = k.Live.Wait(ctx, func(v *member.View) bool {
+			return v.Membership.KeyringVersion != seen.Membership.KeyringVersion || v.TokenOnly != seen.TokenOnly
+		})
+		cancel()
+	}
+	if errors.Is(context.Cause(k.Live.Context()), member.ErrRemoved) {
+		// A removed member has no use for the cluster key. If this write fails, the next start repeats it.
+		_ = k.Dir.ClearKeyring()
+	}
+}
+
+// adopt updates and saves this node's keyring if the membership in v, or a committed entry, has a newer
+// trust record.
+func (k *Keeper) adopt(v *member.View) error {
+	m := v.Membership
+	if k.Keyring.Version() > 0 { // the first record takes effect together with the feature that it requires
+		m = k.WithCommitted(m)
+	}
+	err := k.Keyring.Adopt(&m, func(s trust.Stored) error { return k.Dir.SaveKeyring(s) })
+	if errors.Is(err, datadir.ErrFailed) {
+		k.Live.Stop(err)
+	}
+	return err
+}
+
+// Update adopts the newest committed trust record that this node knows, if follow has not done so yet.
+func (k *Keeper) Update() {
+	if v := k.Live.View(); k.WithCommitted(v.Membership).KeyringVersion > k.Keyring.Version() {
+		_ = k.adopt(v) // Why reports the error
+	}
+}
+
+// joinErrors returns the text of an error of live.ForEachMember on one line.
+func joinErrors(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
+
+// Why returns the reasons that concern the node's token.
+func (k *Keeper) Why() []event.Reason {
+	keyring := k.Keyring
+	if r := k.waits.Load(); r != nil && (r.Code != event.CodeTokenPending || keyring.Version() == 0) {
+		return []event.Reason{*r}
+	}
+	if keyring != nil && keyring.Verdict(keyring.Own().ID()) == trust.Unknown {
+		return []event.Reason{diagnose.TokenUnknown(keyring.Own().ID())}
+	}
+	return nil
+}
+
+// Sync waits until the cluster has a certificate authority, and this node knows every change to tokens and certificates
+// that was committed before the call.
+func (k *Keeper) Sync(ctx context.Context) error {
+	// A script asks for its first certificate as soon as it has started the nodes. If the cluster is not
+	// founded by then, ReadIndex returns the error.
+	founding, cancel := context.WithTimeout(ctx, 2*k.Live.ElectionTimeout)
+	defer cancel()
+	_ = k.Live.Wait(founding, (*member.View).InCluster)
+	if _, err := k.Cluster.ReadIndex(ctx); err != nil {
+		return err
+	}
+	if why := k.Why(); !k.Keyring.Exclusive() && len(why) > 0 {
+		return k.RefusedError(why[0].Code, why[0].Text+"; "+why[0].WayOut)
+	}
+	if err := k.Live.Wait(ctx, func(v *member.View) bool { return v.Membership.KeyringVersion > 0 }); err != nil {
+		return fmt.Errorf("the cluster has no authority yet: %w", err)
+	}
+	if err := k.adopt(k.Live.View()); err != nil {
+		return k.RefusedError(event.CodeTokenUnknown, err.Error())
+	}
+	return nil
+}
+
+// Edit changes the cluster's trust record with edit, which may be called several times. An error
+// of edit is returned as a refusal. The text why, if any, is logged if the trust record has changed.
+func (k *Keeper) Edit(ctx context.Context, why string, edit func(*trust.Record) (changed bool, err error)) error {
+	var refusal error // of the last attempt
+	var tried uint64  // the version of that attempt
+	for {
+		if err := k.Sync(ctx); err != nil {
+			return err
+		}
+		if k.Keyring.Version() < tried {
+			return refusal // the record is unchanged, so no concurrent change has caused the refusal
+		}
+		// The change replaces the whole trust record, and is accepted only as the successor of the version that was
+		// edited. So it can't undo a concurrent change, such as a revocation.
+		sealed, version, err := k.Keyring.Edit(edit)
+		if err != nil {
+			return k.RefusedError(event.CodeInvalid, err.Error())
+		}
+		if sealed == "" {
+			return nil
+		}
+		_, err = k.Cluster.Change(ctx, wire.Change{Keyring: &wire.KeyringUpdate{Version: version, Sealed: sealed}, Why: why})
+		if errors.Is(err, outcome.ErrRefused) {
+			refusal, tried = err, version
+			continue // another change may have come first
+		}
+		if err == nil {
+			if why != "" {
+				k.Live.Logger.Info(why)
+			}
+			_ = k.Sync(ctx) // the change is committed even if this fails
+		}
+		return err
+	}
+}

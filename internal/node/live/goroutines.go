@@ -1,0 +1,80 @@
+package live
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"strconv"
+
+	"github.com/musterhq/muster/internal/node/outcome"
+)
+
+// ErrClosed is the cause with which a node stops if the program has closed it.
+var ErrClosed = errors.New("closed")
+
+// Context returns a context that ends when the node has to stop. Its cause is the argument of Stop.
+func (s *State) Context() context.Context { return s.ctx }
+
+// Stop makes the node stop because of cause, and doesn't wait. Only the first call has an effect.
+func (s *State) Stop(cause error) { s.cancel(cause) }
+
+// Closed reports whether the node stops because the program has closed it.
+func (s *State) Closed() bool { return errors.Is(context.Cause(s.ctx), ErrClosed) }
+
+// StoppedErr returns the error for the callers of a node that has stopped.
+func (s *State) StoppedErr() error {
+	if cause := context.Cause(s.ctx); cause != nil && !errors.Is(cause, ErrClosed) {
+		return fmt.Errorf("%w: %w", outcome.ErrStopped, cause)
+	}
+	return outcome.ErrStopped
+}
+
+// Go calls f in a new goroutine that the node owns. A goroutine of the program must not call Go, because Join may
+// have returned already.
+func (s *State) Go(f func()) { s.group.Go(func() { s.RunOwned(f) }) }
+
+// Join waits until all goroutines that Go has started have ended.
+func (s *State) Join() { s.group.Wait() }
+
+// RunOwned calls f. While f runs, OwnsCaller returns true on the calling goroutine.
+func (s *State) RunOwned(f func()) {
+	id := GoroutineID()
+	s.owned.Store(id, nil)
+	defer s.owned.Delete(id)
+	f()
+}
+
+// OwnsCaller reports whether the caller runs on a goroutine that a closing node waits for.
+func (s *State) OwnsCaller() bool {
+	_, ok := s.owned.Load(GoroutineID())
+	return ok
+}
+
+// GoroutineID returns the ID of the calling goroutine. It takes several microseconds.
+func GoroutineID() uint64 {
+	var buf [64]byte
+	fields := bytes.Fields(buf[:runtime.Stack(buf[:], false)]) // goroutine 18 [running]:
+	id, _ := strconv.ParseUint(string(fields[1]), 10, 64)
+	return id
+}
+
+// Receive returns the next value from c, or an error if ctx or the node ends first.
+func Receive[T any](ctx context.Context, s *State, c <-chan T) (v T, err error) {
+	select {
+	case v = <-c:
+		return v, nil
+	case <-ctx.Done():
+		err = ctx.Err()
+	case <-s.ctx.Done():
+		err = s.StoppedErr()
+	}
+	// A reply that arrived at the same time is preferred: it tells the caller the outcome.
+	select {
+	case v = <-c:
+		return v, nil
+	default:
+		return v, err
+	}
+}

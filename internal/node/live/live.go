@@ -1,0 +1,105 @@
+// Package live holds the state that all goroutines of one node share: the view that the event loop has published last,
+// and whether the node has to stop. The parts of a node depend on this package, and not on the node.
+package live
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/node/member"
+)
+
+// State is the shared state of one node. Any goroutine may use it.
+type State struct {
+	Config
+
+	// Applied and Committed are the node's applied index and commit index. The event loop updates them more often than
+	// it publishes a [member.View].
+	Applied, Committed atomic.Uint64
+
+	view    atomic.Pointer[member.View]
+	mu      sync.Mutex
+	changed chan struct{} // closed and replaced when the view changes
+
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	group  sync.WaitGroup
+	owned  sync.Map // the keys are goroutine IDs
+}
+
+// Config holds the settings that most parts of a node need.
+type Config struct {
+	Self            cluster.NodeID
+	Logger          *slog.Logger
+	Heartbeat       time.Duration
+	ElectionTimeout time.Duration
+}
+
+// New returns the shared state of a new node. Its View method returns nil until Publish is called.
+func New(cfg Config) *State {
+	s := &State{Config: cfg, changed: make(chan struct{})}
+	s.ctx, s.cancel = context.WithCancelCause(context.Background())
+	return s
+}
+
+// View returns the latest published description of the node's status and membership. It must not be changed.
+func (s *State) View() *member.View { return s.view.Load() }
+
+// Publish makes v the current description of the node's status and membership, and wakes the callers of Wait.
+func (s *State) Publish(v *member.View) {
+	s.view.Store(v)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
+
+// Wait waits until ok returns true for the current view. It returns an error if ctx ends or the node stops first.
+func (s *State) Wait(ctx context.Context, ok func(*member.View) bool) error {
+	for {
+		// Take the channel before the view. In the other order, a view that is published in between would be missed.
+		s.mu.Lock()
+		changed := s.changed
+		s.mu.Unlock()
+		if ok(s.View()) {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-s.ctx.Done():
+			return s.StoppedErr()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// HasLeader reports whether the node is a member of a cluster, and knows the leader.
+func HasLeader(v *member.View) bool { return v.InCluster() && v.Status.Leader != 0 }
+
+// LedTerm returns the term in which the node leads, or 0.
+func LedTerm(v *member.View) uint64 {
+	if v.Status.Leader == 0 || v.Status.Leader != v.Status.Self.ID {
+		return 0
+	}
+	return v.Status.Term
+}
+
+// ForEachMember runs step for all members at the same time, and returns their errors.
+func ForEachMember(ctx context.Context, v *member.View, step func(context.Context, cluster.Member) error) error {
+	ctx, cancel := context.WithTimeout(ctx, member.CallTimeout)
+	defer cancel()
+	errs := make([]error, len(v.Membership.Members))
+	var group sync.WaitGroup
+	for i, m := range v.Membership.Members {
+		m.PeerAddr = v.Addr(m)
+		group.Go(func() { errs[i] = step(ctx, m) })
+	}
+	group.Wait()
+	return errors.Join(errs...)
+}

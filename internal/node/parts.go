@@ -1,0 +1,112 @@
+package node
+
+import (
+	"context"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/clocks"
+	"github.com/musterhq/muster/internal/node/features"
+	"github.com/musterhq/muster/internal/node/keyring"
+	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/scrub"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// connectParts creates the parts of the node. It starts no goroutine.
+func (n *Node) connectParts() {
+	cfg, m := &n.cfg, (*memberOnLoop)(n)
+	n.backlog.live, n.backlog.callbacks = n.live, &n.callbacks
+	n.backlog.limit.Store(minLimit)
+	n.preview = preview{live: n.live, hasKeyring: cfg.Keyring != nil}
+	n.preview.machine, _ = cfg.Disk.Machine.(statemachine.Previewer)
+	n.disk = diskMonitor{live: n.live, space: cfg.DiskSpace, room: cfg.Room, emit: n.emit}
+	n.disk.machine, _ = cfg.Disk.Machine.(statemachine.Waiter)
+	n.captures.live = n.live
+	n.captures.machine, _ = cfg.Disk.Machine.(statemachine.Capturer)
+	n.tracer = tracer{cfg.Timeline}
+
+	n.Features = &features.Gate{
+		Live:         n.live,
+		Cluster:      n,
+		Transport:    n.tr,
+		Member:       m,
+		Supported:    cfg.Features,
+		InApplier:    n.callbacks.inApplier,
+		RefusedError: cfg.RefusedError,
+	}
+	n.Keyring = &keyring.Keeper{
+		Live:          n.live,
+		Keyring:       cfg.Keyring,
+		Cluster:       n,
+		Transport:     n.tr,
+		Features:      n.Features,
+		Dir:           cfg.Dir,
+		RefusedError:  cfg.RefusedError,
+		WithCommitted: n.preview.withCommittedKeyring,
+	}
+	n.TLSMove = &keyring.TLSMove{
+		Live:      n.live,
+		Keyring:   cfg.Keyring,
+		Cluster:   n,
+		Transport: n.tr,
+		Member:    m,
+		UsesTLS:   n.tr.UsesTLS(),
+		Move:      n.tr.Move(),
+	}
+	n.Clocks = &clocks.Monitor{
+		Live:      n.live,
+		Cluster:   n,
+		Transport: n.tr,
+		Clock:     cfg.Clock,
+		Go:        func(f func()) { n.call(func() { n.live.Go(f) }) }, // on the event loop, Go can't race with Close
+	}
+	verifier, _ := cfg.Disk.Machine.(statemachine.Verifier)
+	n.scrubber = scrub.New(scrub.Config{
+		Live:      n.live,
+		Member:    m,
+		Dir:       cfg.Dir,
+		Repairs:   cfg.Repairs,
+		Identity:  datadir.Identity{Incarnation: cfg.Self.Incarnation, Name: cfg.Self.Name, Epoch: cfg.Epoch, Boots: cfg.Boots},
+		Log:       cfg.Disk.Log,
+		Snapshots: cfg.Disk.Snapshots,
+		Machine:   verifier,
+		Interval:  cfg.ScrubInterval,
+		DiskLow:   func() bool { return n.disk.low.Load() != nil },
+		Emit:      n.emit,
+	})
+}
+
+// memberOnLoop lets components on other goroutines, such as the scrubber, call the node's member.Member, which only the
+// event loop may use. Its methods wait for the event loop, so the event loop must not call them.
+type memberOnLoop Node
+
+// RecordFeature implements features.Member.
+func (x *memberOnLoop) RecordFeature(ctx context.Context, f cluster.Feature) (wire.Response, error) {
+	return onLoop(ctx, (*Node)(x), func() wire.Response { return x.m.RecordFeature(f) })
+}
+
+// RecordPeerMode implements keyring.Member.
+func (x *memberOnLoop) RecordPeerMode(mode member.PeerMode) bool {
+	ok, _ := onLoop(x.ctx, (*Node)(x), func() bool { return x.m.RecordPeerMode(mode) }) // fails only if the node stops
+	return ok
+}
+
+// CurrentSnapshot implements scrub.Member, as do the Replace methods.
+func (x *memberOnLoop) CurrentSnapshot() (*snapshot.Snapshot, error) {
+	return onLoop(x.ctx, (*Node)(x), x.m.CurrentSnapshot)
+}
+
+func (x *memberOnLoop) ReplaceDocuments() { x.await(x.m.ReplaceDocuments) }
+func (x *memberOnLoop) ReplaceSnapshot()  { x.await(x.m.ReplaceSnapshot) }
+func (x *memberOnLoop) ReplaceLog()       { x.await(x.m.ReplaceLog) }
+
+// await calls begin on the event loop, and waits until done is called or the node stops.
+func (x *memberOnLoop) await(begin func(done func())) {
+	done := make(chan struct{})
+	(*Node)(x).call(func() { begin(func() { close(done) }) })
+	_, _ = live.Receive(x.ctx, x.live, done) // the caller checks whether the node has stopped
+}

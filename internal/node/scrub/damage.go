@@ -1,0 +1,112 @@
+package scrub
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/damage"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// EmitPending emits the DamageFound event of the pending repair, if there is one.
+func (s *Scrubber) EmitPending() {
+	if r := s.Repairs.Record(); r.Pending() {
+		s.Emit(r.Repair.Damage)
+	}
+}
+
+// found records damage that the running member is about to repair. It returns false if the node
+// has to stop instead.
+func (s *Scrubber) found(part datadir.Part, cause error) bool {
+	if s.Live.Context().Err() != nil {
+		return false
+	}
+	err := s.Repairs.Found(part, cause)
+	s.EmitPending()
+	if err != nil {
+		s.Live.Stop(err)
+	}
+	return err == nil
+}
+
+// repaired finishes the pending repair, unless the node has ended before.
+func (s *Scrubber) repaired() {
+	// The member's Replace methods also return when the node stops. The repair must then stay pending.
+	if s.Live.Context().Err() != nil || !s.Repairs.Record().Pending() {
+		return
+	}
+	e, err := s.Repairs.Repaired()
+	if err != nil {
+		s.Live.Stop(err)
+		return
+	}
+	s.inherited.Store(false)
+	s.Emit(e)
+}
+
+// damagedPart returns the part of the data directory whose damage has caused an error, or "".
+func damagedPart(err error) datadir.Part {
+	_, corrupt := errors.AsType[*raftlog.CorruptError](err)
+	switch {
+	case corrupt || errors.Is(err, member.ErrLogIncomplete):
+		return datadir.PartLog
+	case errors.Is(err, statemachine.ErrDamaged):
+		return datadir.PartMachine
+	}
+	return ""
+}
+
+// RecordStop returns the error of a node that stops because of cause. If cause is damage, it
+// records the damage for the next start, and adds [damage.ErrNeedsRepair].
+func (s *Scrubber) RecordStop(cause error) error {
+	incomplete, part := errors.Is(cause, member.ErrLogIncomplete), damagedPart(cause)
+	if part == "" {
+		return cause
+	}
+	err := s.Repairs.Update(func(r *damage.Record) {
+		r.Repair.LogIncomplete = incomplete
+		if s.inherited.Load() {
+			r.Count() // the repair has failed, and must not be repeated for ever
+		}
+	})
+	return cmp.Or(err, s.Repairs.Found(part, cause), fmt.Errorf("%w; %w", cause, damage.ErrNeedsRepair))
+}
+
+// Why returns the reasons about damage and its repair.
+func (s *Scrubber) Why() []event.Reason {
+	if r := s.waiting.Load(); r != nil {
+		return []event.Reason{*r}
+	}
+	// Closing may take long, and Err returns nil until it has finished.
+	if cause := context.Cause(s.Live.Context()); damagedPart(cause) != "" {
+		return []event.Reason{diagnose.DataDamagedRepairable(cause.Error())}
+	}
+	return s.Repairs.Why()
+}
+
+// SuspectSnapshot reports whether the error of a snapshot's transfer indicates that this member's snapshot is
+// damaged. If so, it makes the scrub verify the snapshot now.
+func (s *Scrubber) SuspectSnapshot(err error) bool {
+	refusal, refused := errors.AsType[*snapshot.Refusal](err)
+	if !errors.Is(err, snapshot.ErrDamaged) && !(refused && refusal.Code == snapshot.RefusedDamaged) {
+		return false
+	}
+	wait.Notify(s.suspect)
+	return true
+}
+
+// ReportWait records why the repair of the data directory has to wait, and logs the reason if its code has changed.
+func (s *Scrubber) ReportWait(r event.Reason) {
+	if was := s.waiting.Swap(&r); was == nil || was.Code != r.Code {
+		s.Live.Logger.Warn(r.Text, "reason", r.Code, "way_out", r.WayOut)
+	}
+}

@@ -1,0 +1,125 @@
+package statehash
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+)
+
+// keptRounds is the number of recent comparisons between members whose state hashes are kept.
+const keptRounds = 8
+
+// rounds holds the members' state hashes from recent rounds, and the differences found. In a round, all members hash
+// their state at the same log index.
+type rounds struct {
+	self  cluster.NodeID
+	guard *compare.Guard
+
+	mu       sync.Mutex
+	byIndex  map[uint64]*round
+	findings compare.Findings
+	// These describe the last rounds that have added to findings.Wrong and findings.Undecided.
+	wrongAt, undecidedAt uint64
+	majority             []string // names of the members that agreed at wrongAt
+}
+
+// round holds the hashes at one index, of the members that have the same features as this one.
+type round struct {
+	sums   map[cluster.NodeID]uint64
+	hashed time.Time // when this member finished its hash; zero if it has none
+}
+
+// add records the hash of a member. It returns this member's hash at the same index, or the zero value.
+func (rs *rounds) add(id cluster.NodeID, x wire.StateHash) wire.StateHash {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	r := rs.byIndex[x.Index]
+	if r == nil {
+		r = &round{sums: map[cluster.NodeID]uint64{}}
+		rs.byIndex[x.Index] = r
+	}
+	r.sums[id] = x.Sum
+	if id == rs.self {
+		r.hashed = time.Now()
+	}
+	if len(rs.byIndex) > keptRounds {
+		delete(rs.byIndex, slices.Min(slices.Collect(maps.Keys(rs.byIndex))))
+	}
+	if r.hashed.IsZero() {
+		return wire.StateHash{}
+	}
+	return wire.StateHash{Index: x.Index, Sum: r.sums[rs.self]}
+}
+
+// judge compares the members' state hashes at one log index, and records which members differ. It uses the newest index
+// at which this member has hashed its state and the others have had time to send their hashes. It returns that index,
+// and whether all members have taken part.
+func (rs *rounds) judge(members []cluster.MemberStatus) (index uint64, complete bool) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	newerBegan := false
+	for _, index := range slices.Backward(slices.Sorted(maps.Keys(rs.byIndex))) {
+		r := rs.byIndex[index]
+		if r.hashed.IsZero() {
+			continue
+		}
+		v := compare.Judge(members, r.sums)
+		complete := len(v.Compared) == len(members)
+		switch {
+		case len(v.Wrong) > 0 && !v.Undecided(): // no further hash can overturn a majority
+			rs.wrongAt = index
+			rs.majority, _ = names(members, v.Agreeing())
+		case !complete && !newerBegan && time.Since(r.hashed) < member.CallTimeout:
+			newerBegan = true
+			continue
+		case v.Undecided():
+			rs.undecidedAt = index
+		}
+		rs.findings.Update(members, v)
+		rs.guard.SetWrong(rs.findings.Wrong)
+		return index, complete
+	}
+	return 0, false
+}
+
+// why returns a reason if the members are known to differ.
+func (rs *rounds) why(members []cluster.MemberStatus) []event.Reason {
+	rs.judge(members)
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	wrong, _ := names(members, rs.findings.Wrong)
+	undecided, missing := names(members, rs.findings.Undecided)
+	switch {
+	case len(undecided) > 1 && len(missing) == 0: // an earlier majority, if there was one, no longer exists
+		return []event.Reason{diagnose.StateDiffersNoMajority(undecided, rs.undecidedAt)}
+	case len(wrong) == 1:
+		return []event.Reason{diagnose.About(rs.findings.Wrong[0], "", diagnose.StateDiffers(wrong, rs.majority, rs.wrongAt))}
+	case len(wrong) > 1:
+		return []event.Reason{diagnose.StateDiffers(wrong, rs.majority, rs.wrongAt)}
+	case len(undecided) > 1:
+		return []event.Reason{diagnose.StateDiffersUndecided(undecided, rs.undecidedAt, missing)}
+	}
+	return nil
+}
+
+// names returns the sorted names of the members with the given IDs, and those of the other members.
+func names(members []cluster.MemberStatus, ids []cluster.NodeID) (listed, others []string) {
+	for _, m := range members {
+		if slices.Contains(ids, m.ID) {
+			listed = append(listed, m.Name)
+		} else {
+			others = append(others, m.Name)
+		}
+	}
+	slices.Sort(listed)
+	slices.Sort(others)
+	return listed, others
+}

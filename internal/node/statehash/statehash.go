@@ -1,0 +1,192 @@
+// Package statehash hashes a node's state machine, to notice a state that differs from that of the other members, or
+// from the node's own state before a restart (replay.go).
+//
+// The members compare their states in rounds. The leader appends a hash point to the log. Each member hashes its state
+// when it has applied that entry, and sends the hash to all others. The response holds the receiver's hash if it has
+// one, so the slower of two members completes their exchange. Package compare decides which member is wrong.
+package statehash
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/statemachine"
+)
+
+const (
+	// hashFactor is the least time between two rounds, as a multiple of the time for a hash.
+	hashFactor = 100
+	// idleRounds is the number of intervals between two rounds while nothing is written.
+	idleRounds = 30
+)
+
+// Node is the node whose state is hashed.
+type Node interface {
+	// Status returns the node's view of the cluster, which the caller must not modify.
+	Status() cluster.Status
+	// Term returns the term of an entry in the node's log.
+	Term(index uint64) (uint64, error)
+	// ProposeHashPoint begins a round.
+	ProposeHashPoint()
+	// SendHash sends a hash to all other members in the background, and passes their responses to [Hashes.Receive].
+	SendHash(own wire.StateHash)
+}
+
+// Captures runs work on point-in-time views of the state machine in the background, one at a time. Only the applier
+// calls its methods.
+type Captures interface {
+	// Busy reports whether a captured state is in use.
+	Busy() bool
+	// Wait waits until no captured state is in use.
+	Wait()
+	// Use calls use in a new goroutine, and then closes state. An error stops the node.
+	Use(state statemachine.Captured, use func() error)
+}
+
+// Config configures [Hashes].
+type Config struct {
+	Self     cluster.NodeID
+	Features cluster.Features
+	Interval time.Duration // between two rounds; 0 or less: nothing is hashed
+	Machine  statemachine.Machine
+	Node     Node
+	Captures Captures
+	Guard    *compare.Guard // is told which members are wrong
+	Dir      *datadir.Dir
+	Log      *slog.Logger
+}
+
+// Hashes computes, exchanges and saves the hashes of one node.
+type Hashes struct {
+	cfg    Config
+	newest atomic.Uint64 // index of the last hash point that was passed to the applier
+	took   atomic.Int64  // time for the last hash, in nanoseconds
+	inline bool          // captured states have no Hash method; owned by the applier
+	rounds rounds
+	replay replay
+}
+
+// New returns the Hashes of a node that has not applied anything yet.
+func New(cfg Config) *Hashes {
+	return &Hashes{
+		cfg:    cfg,
+		rounds: rounds{self: cfg.Self, guard: cfg.Guard, byIndex: map[uint64]*round{}},
+		replay: replay{changed: make(chan struct{}, 1)},
+	}
+}
+
+// Enabled reports whether the state is hashed at all.
+func (h *Hashes) Enabled() bool {
+	_, ok := h.cfg.Machine.(statemachine.Hasher)
+	return ok && h.cfg.Interval > 0
+}
+
+// Run makes all members hash and compare their state at each interval while this node leads, and logs differences. It
+// returns when ctx ends.
+func (h *Hashes) Run(ctx context.Context) {
+	var logged string
+	idle := 0
+	for wait.Sleep(ctx, max(h.cfg.Interval, hashFactor*time.Duration(h.took.Load()))) == nil {
+		if why := h.WhyMembersDiffer(); len(why) == 0 {
+			logged = ""
+		} else if r := why[0]; logged != r.WayOut {
+			logged = r.WayOut
+			h.cfg.Log.Error(r.Text, "reason", r.Code, "way_out", r.WayOut)
+		}
+		st := h.cfg.Node.Status()
+		index, complete := h.rounds.judge(st.Members)
+		idle++
+		if st.Leader == h.cfg.Self && (index != st.Committed || !complete || idle >= idleRounds) {
+			idle = 0
+			h.cfg.Node.ProposeHashPoint()
+		}
+	}
+}
+
+// WhyMembersDiffer returns a reason if the states of the members are known to differ.
+func (h *Hashes) WhyMembersDiffer() []event.Reason { return h.rounds.why(h.cfg.Node.Status().Members) }
+
+// NoteHashPoints records the index of the last hash point (an entry at which all members hash their state) among
+// entries, which are about to be applied.
+func (h *Hashes) NoteHashPoints(entries []*raftpb.Entry) {
+	for _, e := range entries {
+		if member.IsHashPoint(e) {
+			h.newest.Store(e.GetIndex())
+		}
+	}
+}
+
+// AtHashPoint hashes the state, which is at the hash point with the given index. It is called by the applier.
+func (h *Hashes) AtHashPoint(index uint64) error {
+	if !h.Enabled() || h.replay.closedByMachine || index < h.newest.Load() {
+		return nil // a member that is catching up takes part only in the last round
+	}
+	machine := h.cfg.Machine.(statemachine.Hasher)
+	capturer, ok := machine.(statemachine.Capturer)
+	if !ok || h.inline {
+		h.replay.unhashed = false
+		return h.hashAndSend(machine, index)
+	}
+	if h.cfg.Captures.Busy() {
+		return nil // this member misses the round
+	}
+	h.replay.unhashed = false
+	state, err := capturer.Capture()
+	if errors.Is(err, statemachine.ErrUnsavable) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("state machine: capture the state at index %d: %w", index, err)
+	}
+	if captured, ok := state.(statemachine.Hasher); ok {
+		h.cfg.Captures.Use(state, func() error { return h.hashAndSend(captured, index) })
+		return nil
+	}
+	if err := state.Close(); err != nil {
+		return fmt.Errorf("state machine: close a captured state: %w", err)
+	}
+	h.inline = true
+	return h.hashAndSend(machine, index)
+}
+
+// hashAndSend hashes a state, and begins to exchange the result with the other members.
+func (h *Hashes) hashAndSend(state statemachine.Hasher, index uint64) error {
+	began := time.Now()
+	sum, err := state.Hash()
+	h.took.Store(int64(time.Since(began)))
+	if errors.Is(err, statemachine.ErrUnsavable) {
+		return nil // this member misses the round
+	}
+	if err != nil {
+		return fmt.Errorf("state machine: hash the state at index %d: %w", index, err)
+	}
+	own := wire.StateHash{Index: index, Sum: sum}
+	h.Receive(h.cfg.Self, h.cfg.Features, own)
+	h.cfg.Node.SendHash(own)
+	return nil
+}
+
+// Receive records the hash of a member that supports the given features. It returns this member's hash at the same
+// index, or the zero value if there is no comparable one.
+func (h *Hashes) Receive(from cluster.NodeID, features cluster.Features, hash wire.StateHash) wire.StateHash {
+	if len(features.Without(h.cfg.Features)) > 0 || len(h.cfg.Features.Without(features)) > 0 {
+		return wire.StateHash{} // another version of the program may hash the same state differently
+	}
+	own := h.rounds.add(from, hash)
+	h.rounds.judge(h.cfg.Node.Status().Members)
+	wait.Notify(h.replay.changed)
+	return own
+}

@@ -1,0 +1,44 @@
+package setting
+
+import (
+	"maps"
+	"strings"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/units"
+)
+
+// Portable returns a copy of edits to the policy that every release reads: a duration such as 7d becomes 168h.
+// Other values, also invalid ones, stay as they are.
+func Portable(edits map[string]string) map[string]string {
+	edits = maps.Clone(edits)
+	for key, value := range edits {
+		edits[key] = portableValue(key, value)
+	}
+	return edits
+}
+
+// PortableAssumptions is like [Portable] for the hypothetical events that `muster plan` is given, such as "fail n1, set
+// dead-after=1d".
+func PortableAssumptions(text string) string {
+	parts := strings.Split(text, ",")
+	for i, part := range parts {
+		before, value, _ := strings.Cut(part, "=")
+		if key, ok := strings.CutPrefix(strings.TrimSpace(before), "set "); ok && value != "" {
+			parts[i] = before + "=" + portableValue(strings.TrimSpace(key), value)
+		}
+	}
+	return strings.Join(parts, ",")
+}
+
+func portableValue(key, value string) string {
+	d, err := units.ParseDuration(value)
+	if err != nil || units.IsGoDuration(value) {
+		return value
+	}
+	var p cluster.Policy
+	if p.Set(key, value) != nil || p.Get(key) == value { // the setting is no duration: a zone may be named 1d
+		return value
+	}
+	return units.FormatDuration(d)
+}

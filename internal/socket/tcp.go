@@ -1,0 +1,31 @@
+package socket
+
+import (
+	"context"
+	"net"
+	"time"
+)
+
+// TCP is the network of the operating system, as members use it to reach each other.
+type TCP struct{}
+
+// keepAlive holds the TCP keep-alive settings. They detect a vanished peer on
+// connections that carry no keep-alive frames of their own.
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 3 * time.Second, Count: 3}
+
+// Listen listens at addr.
+func (TCP) Listen(addr string) (net.Listener, error) {
+	lc := net.ListenConfig{KeepAliveConfig: keepAlive}
+	l, err := lc.Listen(context.Background(), "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	return WrapListener(l), nil
+}
+
+// Dial connects to addr.
+func (TCP) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	d := net.Dialer{KeepAliveConfig: keepAlive}
+	c, err := d.DialContext(ctx, "tcp", addr)
+	return Wrap(c), err
+}

@@ -1,0 +1,246 @@
+// Package damage records the damage that was found in a data directory, and the progress of its
+// repair. The record lets the next start continue a repair, and shows when a disk keeps failing.
+package damage
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/wording"
+)
+
+var (
+	// ErrNeedsRepair means that a node has stopped because of damage, and that its next start
+	// begins the repair.
+	ErrNeedsRepair = errors.New("the node must be started again to repair its data")
+
+	// ErrRecurring means that damage was found too often to repair it again.
+	ErrRecurring = errors.New("the disk keeps damaging files")
+)
+
+const (
+	day = 24 * time.Hour
+	// reportTime is how long Why reports a finished repair.
+	reportTime = 10 * time.Minute
+	// keepTime is how long damaged files are kept after their repair.
+	keepTime = 7 * day
+)
+
+// limits lists how many repairs are made within a period. No period exceeds a day.
+var limits = []struct {
+	repairs int
+	within  time.Duration
+}{{5, 3 * time.Minute}, {20, day}}
+
+// Repair describes a repair that is not finished.
+type Repair struct {
+	Damage event.DamageFound  `json:"damage"`
+	Method event.RepairMethod `json:"method,omitempty"`
+
+	// DiscardMachine is set if the files of the state machine must not be opened again.
+	DiscardMachine bool `json:"discard_machine,omitempty"`
+	// LogIncomplete is set if the log opens, but lacks entries that the member has acknowledged.
+	LogIncomplete bool `json:"log_incomplete,omitempty"`
+	// OwnsAside is set once the folder "damaged" was emptied for this repair, so that it holds no files of an earlier
+	// one.
+	OwnsAside bool `json:"owns_aside,omitempty"`
+	// NewSegment is the number of a log segment that replaces all earlier ones, once it exists.
+	NewSegment uint32 `json:"new_segment,omitempty"`
+}
+
+// Stop describes the log of a member that has shut down cleanly.
+type Stop struct {
+	Self      cluster.NodeID `json:"self"`
+	Segment   uint32         `json:"segment"` // the newest one
+	LastIndex uint64         `json:"last_index"`
+	Term      uint64         `json:"term"`
+	Vote      uint64         `json:"vote"`
+}
+
+// Record is the repair record of a data directory: the damage that was found, the state of its repair, and facts by
+// which later damage is recognised. A [Tracker] stores it.
+type Record struct {
+	Repair   Repair               `json:"repair,omitzero"`
+	Found    uint64               `json:"found,omitempty"`
+	Repaired uint64               `json:"repaired,omitempty"`
+	Times    []time.Time          `json:"times,omitempty"` // of the recent damage, oldest first
+	Last     event.DamageRepaired `json:"last,omitzero"`
+	LastTime time.Time            `json:"last_time,omitzero"`
+
+	// Segment is the number of a log segment that has existed. If the newest segment is lost,
+	// the remaining ones form a valid log, and only this number shows the loss.
+	Segment uint32 `json:"segment,omitempty"`
+	// Stop describes the end of the log at a clean shutdown. It is set until the log is opened again; see
+	// [Record.StopAfter].
+	Stop *Stop `json:"stop,omitempty"`
+	// Membership is a copy of the membership at some applied index. Otherwise only the snapshot has one.
+	Membership *snapshot.Meta `json:"membership,omitempty"`
+	// MachineDamaged is set if the state machine was found damaged, and nothing could replace it.
+	MachineDamaged bool `json:"machine_damaged,omitempty"`
+}
+
+// StopAfter returns how the log ended at the last clean shutdown, or nil if that is unknown or the log has been
+// opened since. newest is the number of the log's newest segment.
+func (r Record) StopAfter(newest uint32) *Stop {
+	// r.Stop is outdated if the log has a newer segment than it had at the shutdown: each start begins a new segment,
+	// even if it crashes before it has cleared r.Stop.
+	if r.Stop == nil || newest > r.Stop.Segment {
+		return nil
+	}
+	return r.Stop
+}
+
+// Pending reports whether there is damage that is not repaired yet.
+func (r Record) Pending() bool { return r.Repair.Damage.Part != "" }
+
+// Count adds an occurrence of damage to the repair record.
+func (r *Record) Count() {
+	r.Found++
+	old := func(at time.Time) bool { return time.Since(at).Abs() > day }
+	r.Times = append(slices.DeleteFunc(slices.Clone(r.Times), old), time.Now())
+}
+
+// Tracker stores the repair record of a data directory. Its methods may be called concurrently.
+type Tracker struct {
+	dir    *datadir.Dir
+	mu     sync.Mutex // held during Update
+	record atomic.Pointer[Record]
+}
+
+// Open loads the repair record of dir. If that file is damaged too, Open starts an empty one: damage in other files
+// is then found again.
+func Open(dir *datadir.Dir) (*Tracker, error) {
+	var r Record
+	if _, err := dir.LoadRepairs(&r); err != nil && !errors.Is(err, datadir.ErrDamaged) {
+		return nil, err
+	}
+	t := &Tracker{dir: dir}
+	t.record.Store(&r)
+	return t, nil
+}
+
+// Record returns the repair record as last saved. It never waits for the disk.
+func (t *Tracker) Record() Record { return *t.record.Load() }
+
+// Update changes the repair record, which is durable on return.
+func (t *Tracker) Update(change func(*Record)) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := t.Record()
+	change(&r)
+	if err := t.dir.SaveRepairs(r); err != nil {
+		return err
+	}
+	t.record.Store(&r)
+	return nil
+}
+
+// Found records damage in a part of the directory. If a repair is pending, the damage becomes part
+// of that repair and is not counted: one bad block may show in the state machine and in a snapshot.
+// Found returns [ErrRecurring] if the damage must not be repaired.
+func (t *Tracker) Found(part datadir.Part, cause error) error {
+	err := t.Update(func(r *Record) {
+		if !r.Pending() {
+			r.Count()
+		}
+		r.Repair.Damage = event.DamageFound{Part: string(part), Err: cause.Error()}
+		r.Repair.DiscardMachine = r.Repair.DiscardMachine || part == datadir.PartMachine
+	})
+	return cmp.Or(err, t.CheckLimits())
+}
+
+// CheckLimits returns [ErrRecurring] if a repair is pending, and damage was found too often lately.
+func (t *Tracker) CheckLimits() error {
+	r := t.Record()
+	for _, l := range limits {
+		if n := len(r.Times) - l.repairs - 1; r.Pending() && n >= 0 && time.Since(r.Times[n]).Abs() < l.within {
+			return wording.Errorf("%w: more than %d times within %s, and now: %s; replace the disk, and start this node "+
+				"with an empty data directory and {--join-only}; to try this disk again, delete %s",
+				ErrRecurring, l.repairs, event.Span(l.within.Milliseconds()), r.Repair.Damage.Err, t.dir.RepairsPath())
+		}
+	}
+	return nil
+}
+
+// Repaired records that the pending repair is finished, and returns its event.
+func (t *Tracker) Repaired() (e event.DamageRepaired, err error) {
+	err = t.Update(func(r *Record) {
+		found := r.Repair.Damage
+		e = event.DamageRepaired{Part: found.Part, Err: found.Err, Method: cmp.Or(r.Repair.Method, event.RepairRewritten)}
+		r.Repair, r.Last, r.LastTime = Repair{}, e, time.Now()
+		r.Repaired++
+	})
+	return e, err
+}
+
+// Abandon forgets a repair that is impossible, so that the next start judges the files anew. An
+// operator may have put them back by then.
+func (t *Tracker) Abandon() error {
+	return t.Update(func(r *Record) {
+		// Remember a damaged state machine. It may open without an error, and the next start would serve from it.
+		r.MachineDamaged = r.MachineDamaged || r.Repair.DiscardMachine
+		r.Repair = Repair{OwnsAside: r.Repair.OwnsAside}
+		r.Times = r.Times[:max(len(r.Times)-1, 0)]
+	})
+}
+
+// SetAside moves parts of the directory out of the way for the pending repair. It first deletes
+// the files that an earlier, finished repair has set aside, so that they take bounded space.
+func (t *Tracker) SetAside(parts ...datadir.Part) error {
+	// The mark is saved before anything is moved. A repair that continues after a crash must not delete its own
+	// files.
+	if !t.Record().Repair.OwnsAside {
+		if err := t.dir.FS().RemoveAll(t.dir.AsidePath()); err != nil {
+			return err
+		}
+		if err := t.Update(func(r *Record) { r.Repair.OwnsAside = true }); err != nil {
+			return err
+		}
+	}
+	for _, p := range parts {
+		if err := t.dir.SetAside(p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// SetFileAside is like SetAside for the file at path, which gets the given name; see [datadir.Dir.SetFileAside].
+func (t *Tracker) SetFileAside(path, name string) error {
+	if err := t.SetAside(); err != nil {
+		return err
+	}
+	return t.dir.SetFileAside(path, name)
+}
+
+// ExpireAside deletes the files that a finished repair has set aside, if they are old or the disk
+// is almost full.
+func (t *Tracker) ExpireAside(diskLow bool) error {
+	r := t.Record()
+	// Until the repair has finished, these files may be the only copy of some data, however full the disk is.
+	if r.Repair != (Repair{}) || r.Repaired == 0 || !diskLow && time.Since(r.LastTime) < keepTime {
+		return nil
+	}
+	return t.dir.FS().RemoveAll(t.dir.AsidePath())
+}
+
+// Why returns a reason if a repair is pending or has finished lately.
+func (t *Tracker) Why() []event.Reason {
+	r := t.Record()
+	switch age := time.Since(r.LastTime); {
+	case r.Pending():
+		return []event.Reason{diagnose.DamageRepairing(r.Repair.Damage.Err)}
+	case age >= 0 && age < reportTime:
+		return []event.Reason{diagnose.DamageRepaired(r.Last.Text(), age, r.Last.Err)}
+	}
+	return nil
+}

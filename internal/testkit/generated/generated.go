@@ -1,0 +1,72 @@
+// Package generated keeps the parts of the documentation that tests generate from the code up to date.
+package generated
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// Block fails the test unless a page has text between the lines "<!-- generated: NAME -->" and "<!-- end -->".
+// With TEST_WRITE_DOCS=1, which `make docs` sets, it writes the text there instead. The path of the page is
+// relative to the root of the module. `make docs` runs the tests whose names end in IsGenerated.
+func Block(t *testing.T, page, name, text string) {
+	t.Helper()
+	file := filepath.Join(moduleRoot(t), page)
+	have, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	begin, end := "<!-- generated: "+name+" -->", "<!-- end -->"
+	before, rest, _ := strings.Cut(string(have), begin)
+	_, after, ok := strings.Cut(rest, end)
+	want := before + begin + "\n\n" + strings.TrimSpace(text) + "\n\n" + end + after
+	switch {
+	case !ok:
+		t.Errorf("%s lacks the lines %s and %s", page, begin, end)
+	case want == string(have):
+	case os.Getenv("TEST_WRITE_DOCS") == "":
+		t.Errorf("the part %q of %s is out of date: run `make docs`", name, page)
+	default:
+		if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func moduleRoot(t *testing.T) string {
+	dir, err := os.Getwd()
+	for ; err == nil && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+			return dir
+		}
+	}
+	t.Fatalf("found no go.mod: %v", err)
+	return ""
+}
+
+// Header returns the first lines of a table in Markdown.
+func Header(titles ...string) string {
+	return Row(titles...) + strings.Repeat("|---", len(titles)) + "|\n"
+}
+
+// Row returns a line of a table in Markdown.
+func Row(cells ...string) string {
+	row := "|"
+	for _, cell := range cells {
+		row += " " + strings.ReplaceAll(cell, "|", `\|`) + " |"
+	}
+	return strings.Join(strings.Fields(row), " ") + "\n"
+}
+
+// Code formats the texts that are not empty as code, separated by commas.
+func Code(texts ...string) string {
+	var all []string
+	for _, text := range texts {
+		if text != "" {
+			all = append(all, "`"+text+"`")
+		}
+	}
+	return strings.Join(all, ", ")
+}

@@ -1,0 +1,96 @@
+// Package wording names settings and commands in the words of the program that runs the node.
+//
+// A message is written for `muster serve`, with each flag in braces: "set {--seeds}". [Expand] turns that
+// into "set Config.Seeds", "set --seeds" or "set --initial-cluster". Only templates are expanded, before
+// any value is inserted, so a user's key or path is never changed.
+//
+// Members of one cluster may run in different programs. A text that another node shows as part of its own
+// message, such as the cause of a refusal, must therefore name no setting.
+package wording
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+)
+
+// Program is a kind of program that runs nodes.
+type Program int32
+
+// The kinds of programs.
+const (
+	Embedder  Program = iota // a Go program that imports the library or package server; the default
+	Serve                    // the muster command
+	EtcdFlags                // `muster serve --etcd-flags`
+)
+
+var current atomic.Int32
+
+// SetProgram states which program this process is. The muster command calls it before it does anything else.
+func SetProgram(p Program) { current.Store(int32(p)) }
+
+// Expand replaces each setting in template, such as {--seeds}, by the flag or Config field that the running program has
+// for it. The template must not contain a user's text.
+func Expand(template string) string { return Program(current.Load()).Expand(template) }
+
+// Expand replaces each setting in template, such as {--seeds}, by the flag or Config field that program p has for it.
+// Braces that name no setting stay as they are.
+func (p Program) Expand(template string) string { return replacers[p].Replace(template) }
+
+// Sprintf is like [fmt.Sprintf], but expands format first.
+func Sprintf(format string, args ...any) string { return Errorf(format, args...).Error() }
+
+// Errorf is like [fmt.Errorf], but expands format first.
+func Errorf(format string, args ...any) error {
+	if false {
+		_ = fmt.Errorf(format, args...) // makes go vet check the callers' arguments
+	}
+	return fmt.Errorf(Expand(format), args...)
+}
+
+// OwnFlag names a flag of `muster serve` that etcd doesn't have. It is for a name that is known only at run time.
+func OwnFlag(name string) string {
+	return names{flag: "--" + name, etcd: variable}.in(Program(current.Load()))
+}
+
+// Name is a template that names a setting, such as "{--seeds}". It is expanded when it is printed.
+type Name string
+
+// String returns the expanded name.
+func (n Name) String() string { return Expand(string(n)) }
+
+// Error is an error whose text is a template. Use it for package-level variables, which are
+// initialized before [SetProgram] is called.
+type Error string
+
+// Error returns the expanded text.
+func (e Error) Error() string { return Expand(string(e)) }
+
+var replacers = [...]*strings.Replacer{Embedder.replacer(), Serve.replacer(), EtcdFlags.replacer()}
+
+func (p Program) replacer() *strings.Replacer {
+	var pairs []string
+	for _, s := range settings {
+		pairs = append(pairs, "{"+s.flag+"}", s.in(p))
+	}
+	if p == Embedder {
+		for _, c := range calls {
+			pairs = append(pairs, c.command, c.call)
+		}
+	}
+	return strings.NewReplacer(pairs...)
+}
+
+// in returns the name of the setting in program p.
+func (n names) in(p Program) string {
+	flag := n.flag[strings.Index(n.flag, "--"):] // without the command
+	switch {
+	case p == Embedder && n.field != noField:
+		return n.field
+	case p != EtcdFlags || n.etcd == same:
+		return flag
+	case n.etcd == variable:
+		return "MUSTER_" + strings.ToUpper(strings.ReplaceAll(flag[2:], "-", "_"))
+	}
+	return n.etcd
+}

@@ -1,0 +1,112 @@
+package engine
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// All members apply the same commands, so they flush, merge and purge at the same moments. With few cores, requests
+// would wait behind that work on every member. So it is done in short slices with pauses in between, unless nothing is
+// written, a caller waits for the work, or the work falls behind.
+
+const (
+	workSlice  = 300 * time.Microsecond
+	pauseRatio = 10                    // a pause is up to this many times as long as the work before it
+	maxPause   = 10 * time.Millisecond // the work may have waited for a core or for the disk
+	smallJob   = 64 << 10              // bytes that a job reads or writes before its first pause
+
+	restTime  = 300 * time.Millisecond // after this time without a write, a database is idle
+	burstTime = time.Second            // writes that fill a memtable faster leave no time for pauses
+)
+
+// load tracks the recent writes to a database, and the callers that wait for its background work. Its times are
+// nanoseconds since the database was opened.
+type load struct {
+	opened    time.Time
+	busyUntil atomic.Int64 // restTime after the last write
+	burstEnd  atomic.Int64
+	flushes   atomic.Int64 // number of finished flushes
+	hurried   atomic.Int32 // number of callers that wait for a purge or a merge
+	flushing  atomic.Int32 // number of callers that wait for a flush
+
+	memTableBytes int64
+	// The bytes that were written since filledAt. They are guarded by Database.LockWrites.
+	filled, filledAt int64
+}
+
+func (l *load) now() int64 { return int64(time.Since(l.opened)) }
+
+// comesFirst reports whether background work should give way to writes.
+func (l *load) comesFirst() bool { return l.hurried.Load() == 0 && l.now() < l.busyUntil.Load() }
+
+// NoteWrite records that commands write a batch of n bytes. The caller must hold [Database.LockWrites].
+func (d *Database) NoteWrite(n int64) {
+	l, now := &d.load, d.load.now()
+	l.busyUntil.Store(now + int64(restTime))
+	if l.filled += n; l.filled >= l.memTableBytes {
+		if now-l.filledAt < int64(burstTime) {
+			l.burstEnd.Store(now + int64(burstTime))
+		}
+		l.filled, l.filledAt = 0, now
+	}
+}
+
+// Hurry makes all background work run at once and without pauses, until done is called.
+func (d *Database) Hurry() (done func()) {
+	d.load.hurried.Add(1)
+	d.scheduler.notify()
+	return func() { d.load.hurried.Add(-1) }
+}
+
+// pacer divides one kind of background work into slices. Any goroutine may use it.
+type pacer struct{ sliceStart atomic.Int64 }
+
+// pace is called often during the work. At the end of a slice, it sleeps ratio times as long as the slice took. It
+// returns the length of the pause.
+func (p *pacer) pace(l *load, ratio int64) (pause time.Duration) {
+	now := l.now()
+	worked := time.Duration(now - p.sliceStart.Load())
+	if worked < workSlice {
+		return 0
+	}
+	// After a longer time, this call is the first of a new job.
+	if worked < maxPause && ratio > 0 && l.comesFirst() && now >= l.burstEnd.Load() {
+		pause = min(worked*time.Duration(ratio), maxPause)
+		p.sliceStart.Store(now + int64(pause))
+		time.Sleep(pause)
+	}
+	p.resume(l)
+	return pause
+}
+
+// resume begins a new slice.
+func (p *pacer) resume(l *load) { p.sliceStart.Store(l.now()) }
+
+// paceReads returns a function that calls limit, and paces the verification of a snapshot. Both are called before n
+// bytes are read.
+func (d *Database) paceReads(limit func(n int) error) func(n int) error {
+	var p pacer
+	var read int64
+	p.resume(&d.load)
+	return func(n int) error {
+		if read += int64(n); read > smallJob {
+			p.pace(&d.load, pauseRatio/2) // the log grows until the snapshot is verified
+		}
+		before := d.load.now()
+		err := limit(n)
+		p.sliceStart.Add(d.load.now() - before) // waiting for the limit is not work
+		return err
+	}
+}
+
+// paceFlush paces a flush, until the next memtable is half full.
+func (d *Database) paceFlush() {
+	if l := &d.load; l.flushing.Load() == 0 && d.Unflushed.Load() < l.memTableBytes*3/2 {
+		d.flushPacer.pace(l, pauseRatio)
+	}
+}
+
+// paceMerge paces a merge. The pauses get shorter with each flush during a round of merges.
+func (d *Database) paceMerge() {
+	d.mergePacer.pace(&d.load, pauseRatio-(d.load.flushes.Load()-d.scheduler.roundStart.Load()))
+}

@@ -1,0 +1,43 @@
+package engine
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestBackgroundWorkPausesOnlyWhileItKeepsUpWithWrites(t *testing.T) {
+	const memTable, full = 1000, pauseRatio * workSlice
+	for name, c := range map[string]struct {
+		prepare      func(*Database)
+		flush, merge time.Duration
+	}{
+		"steady writes":          {func(*Database) {}, full, full},
+		"no writes":              {func(*Database) { time.Sleep(restTime) }, 0, 0},
+		"a burst":                {func(d *Database) { d.NoteWrite(memTable) }, 0, 0},
+		"a caller waits":         {func(d *Database) { d.Hurry() }, 0, 0},
+		"a caller has waited":    {func(d *Database) { d.Hurry()() }, full, full},
+		"a caller needs a flush": {func(d *Database) { d.load.flushing.Add(1) }, 0, full},
+		"flushes are behind":     {func(d *Database) { d.Unflushed.Store(2 * memTable) }, 0, full},
+		"merges take long":       {func(d *Database) { d.load.flushes.Add(pauseRatio / 2) }, full, full / 2},
+		"merges are behind":      {func(d *Database) { d.load.flushes.Add(2 * pauseRatio) }, full, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			d := &Database{load: load{opened: time.Now(), memTableBytes: memTable}}
+			d.scheduler = newScheduler(nil, d)
+			time.Sleep(burstTime)
+			d.NoteWrite(memTable)
+			c.prepare(d)
+			pause := func(pace func()) time.Duration {
+				began := time.Now()
+				pace()
+				time.Sleep(workSlice)
+				pace()
+				return time.Since(began) - workSlice
+			}
+			if flush, merge := pause(d.paceFlush), pause(d.paceMerge); flush != c.flush || merge != c.merge {
+				t.Errorf("%s: a flush pauses %v and a merge %v, want %v and %v", name, flush, merge, c.flush, c.merge)
+			}
+		})
+	}
+}

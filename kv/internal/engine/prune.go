@@ -1,0 +1,50 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// Prune durably rewrites d without the history before the revision compacted. It replaces one table of about
+// tableBytes at a time, so it needs little free space. d must be flushed and have no journal, and nobody else may use
+// it. After an error, d must be discarded.
+//
+// Without Options.NoMerging, a concurrent merge may leave a file of which only a part is in use.
+func (e *Engine) Prune(ctx context.Context, d *Database, compacted int64, tableBytes int) (err error) {
+	for from := []byte{0}; from != nil; {
+		if from, err = e.prunePart(ctx, d, compacted, from, tableBytes); err != nil {
+			return fmt.Errorf("remove the history before revision %d: %w", compacted, err)
+		}
+	}
+	return nil
+}
+
+// prunePart rewrites the part of d that begins at the Pebble key from without its compacted history, and returns the
+// start of the next part, or nil.
+func (e *Engine) prunePart(ctx context.Context, d *Database, compacted int64, from []byte, limit int) ([]byte, error) {
+	path := e.Path(TempPrefix + "pruned")
+	f, err := e.FS.Create(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = e.FS.Remove(path) }() // the file is gone if it was ingested
+	table := sstable.NewWriter(objstorageprovider.NewFileWritable(f), e.TableOptions(d))
+	next, err := mvcc.VisitRetained(d.DB, compacted, from, limit, table.Set)
+	if err = cmp.Or(err, table.Close(), ctx.Err()); err != nil {
+		return nil, err
+	}
+	part := pebble.KeyRange{Start: from, End: next}
+	if next == nil {
+		part.End = []byte{0xff}
+	}
+	_, err = d.DB.IngestAndExcise(ctx, []string{path}, nil, nil, part)
+	return next, err
+}

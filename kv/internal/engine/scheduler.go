@@ -1,0 +1,192 @@
+package engine
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/internal/descriptors"
+	"github.com/musterhq/muster/internal/wait"
+)
+
+// scheduler decides when Pebble merges the tables of a database. Unlike Pebble's own scheduler, it has no timer
+// while nothing is to be merged.
+//
+// A merge rewrites the older tables that the flushed ones overlap, which are usually all tables of a level. The more
+// flushes it merges at once, the less often a value is rewritten, but the more tables a read has to search meanwhile.
+// So the scheduler postpones merges while the database is written and seldom searched. It then runs a round of
+// merges, until Pebble wants no more.
+type scheduler struct {
+	e *Engine
+	d *Database
+
+	wake       chan struct{} // has a value if something has changed
+	stop, done chan struct{}
+
+	waiting    atomic.Bool  // Pebble may have a merge to run
+	running    atomic.Int32 // number of merges
+	searches   atomic.Int64 // cost of the searches since merges were first postponed; see Database.NoteSearches
+	eagerUntil atomic.Int64 // merges are not postponed before this number of flushes
+	roundStart atomic.Int64 // number of flushes when the current round began
+}
+
+// Merges are postponed within these limits.
+const (
+	postponeDepth    = 32     // overlapping tables in level 0
+	postponeSearches = 50_000 // at that depth, they cost about as much as a round of merges
+	postponeTime     = 5 * time.Minute
+
+	// A larger merge needs more space and more descriptors.
+	postponeFreeBytes  = 4 << 30
+	postponeOpenTables = 8 * postponeDepth
+)
+
+// ScanSearches is the cost of starting a scan, in searches for one key. A scan can't use the tables' bloom filters.
+const ScanSearches = 64
+
+// NoteSearches records that the tables are searched for n keys.
+func (d *Database) NoteSearches(n int) { d.scheduler.searches.Add(int64(n)) }
+
+// Merging reports whether tables are being merged, or wait for it.
+func (d *Database) Merging() bool {
+	return d.scheduler.waiting.Load() || d.scheduler.running.Load() > 0
+}
+
+func newScheduler(e *Engine, d *Database) *scheduler {
+	return &scheduler{e: e, d: d, wake: make(chan struct{}, 1), stop: make(chan struct{}), done: make(chan struct{})}
+}
+
+func (s *scheduler) notify() { wait.Notify(s.wake) }
+
+// expedite lets merges start at once, until the current memtable has been flushed and is due to be merged.
+func (s *scheduler) expedite() {
+	s.eagerUntil.Store(s.d.load.flushes.Load() + mergeDepth + 1)
+	s.notify()
+}
+
+// expedited reports whether the last call of expedite is still in effect.
+func (s *scheduler) expedited() bool { return s.d.load.flushes.Load() < s.eagerUntil.Load() }
+
+func (s *scheduler) run(db pebble.DBForCompaction) {
+	defer close(s.done)
+	for s.await(s.waiting.Load) {
+		s.searches.Store(0)
+		for since := time.Now(); time.Since(since) < postponeTime && s.mayPostpone(); {
+			if !s.sleep(time.After(restTime)) {
+				return
+			}
+		}
+		s.roundStart.Store(s.d.load.flushes.Load())
+		finished := func() bool {
+			s.startMerges(db)
+			return !s.d.Merging()
+		}
+		if !s.await(finished) {
+			return
+		}
+	}
+}
+
+// await waits until ready returns true. It returns false if the database is closing.
+func (s *scheduler) await(ready func() bool) bool {
+	for !ready() {
+		if !s.sleep(nil) {
+			return false
+		}
+	}
+	return true
+}
+
+// sleep waits for notify or for the timer, which may be nil. It returns false if the database is closing.
+func (s *scheduler) sleep(timer <-chan time.Time) bool {
+	select {
+	case <-s.stop:
+		return false
+	case <-s.wake:
+	case <-timer:
+	}
+	return true
+}
+
+// mayPostpone reports whether the next round of merges may wait for more flushes.
+func (s *scheduler) mayPostpone() bool {
+	if !s.d.load.comesFirst() || s.expedited() || s.searches.Load() >= postponeSearches ||
+		descriptors.Process.Tables() < postponeOpenTables {
+		return false
+	}
+	u, err := s.e.FS.GetDiskUsage(s.e.Path(s.d.name))
+	return err == nil && u.AvailBytes >= postponeFreeBytes && s.d.DB.Metrics().Levels[0].Sublevels < postponeDepth
+}
+
+// startMerges starts as many of the waiting merges as Pebble allows at a time.
+func (s *scheduler) startMerges(db pebble.DBForCompaction) {
+	for s.waiting.Load() && int(s.running.Load()) < db.GetAllowedWithoutPermission() {
+		s.running.Add(1)
+		s.waiting.Store(false) // before Schedule, so that no later call of TrySchedule is lost
+		if s.offer(db) {
+			s.waiting.Store(true) // Pebble calls TrySchedule again only after it has declined an offer
+		} else {
+			s.running.Add(-1)
+		}
+	}
+}
+
+// offer lets Pebble start one merge, and reports whether it did.
+//
+// Pebble keeps the merge that it had picked when it called TrySchedule. If that merge belongs to a call of DB.Compact
+// that has been canceled or has failed since, Pebble 2.1 panics. By then it has only forgotten the merge, and it
+// releases its locks, so the offer can be repeated. Only the text identifies this panic.
+func (s *scheduler) offer(db pebble.DBForCompaction) (started bool) {
+	defer func() {
+		if r := recover(); r != nil {
+			if !strings.HasPrefix(fmt.Sprint(r), "did not find manual compaction") {
+				panic(r)
+			}
+			s.waiting.Store(true)
+		}
+	}()
+	return db.Schedule(s)
+}
+
+// Register implements pebble.CompactionScheduler.
+func (s *scheduler) Register(_ int, db pebble.DBForCompaction) { go s.run(db) }
+
+// Unregister implements pebble.CompactionScheduler.
+func (s *scheduler) Unregister() {
+	close(s.stop)
+	<-s.done
+}
+
+// TrySchedule implements pebble.CompactionScheduler. It leaves the decision to the scheduler's goroutine, because the
+// caller holds Pebble's mutex.
+func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
+	s.waiting.Store(true)
+	s.notify()
+	return false, nil
+}
+
+// UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler. Pebble calls it after a flush.
+func (s *scheduler) UpdateGetAllowedWithoutPermission() { s.notify() }
+
+// Started implements pebble.CompactionGrantHandle.
+func (s *scheduler) Started() {}
+
+// MeasureCPU implements pebble.CompactionGrantHandle.
+func (s *scheduler) MeasureCPU(pebble.CompactionGoroutineKind) {}
+
+// CumulativeStats implements pebble.CompactionGrantHandle. Pebble also calls it while a merge collects older
+// versions in memory, and writes nothing.
+func (s *scheduler) CumulativeStats(stats pebble.CompactionGrantHandleStats) {
+	if stats.CumWriteBytes > smallJob {
+		s.d.paceMerge()
+	}
+}
+
+// Done implements pebble.CompactionGrantHandle.
+func (s *scheduler) Done() {
+	s.running.Add(-1)
+	s.notify()
+}

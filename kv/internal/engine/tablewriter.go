@@ -1,0 +1,76 @@
+package engine
+
+import (
+	"bufio"
+	"cmp"
+	"io/fs"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// tableWriter is the file of a table that a flush or a merge writes. It paces that work, and collects blocks into
+// large writes: Pebble would make two system calls for each block.
+type tableWriter struct {
+	vfs.File
+	pace func()
+	size int
+	buf  *bufio.Writer // nil once the file is closed
+	err  error         // why the file is closed
+}
+
+var tableBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 128<<10) }}
+
+func newTableWriter(f vfs.File, pace func()) *tableWriter {
+	w := &tableWriter{File: f, pace: pace, buf: tableBuffers.Get().(*bufio.Writer)}
+	w.buf.Reset(f)
+	return w
+}
+
+// Write implements vfs.File.
+func (w *tableWriter) Write(b []byte) (int, error) {
+	if w.buf == nil {
+		return 0, w.err
+	}
+	if w.size += len(b); w.size > smallJob {
+		w.pace()
+	}
+	return w.buf.Write(b)
+}
+
+// Sync implements vfs.File.
+func (w *tableWriter) Sync() error { return w.flushAnd(w.File.Sync) }
+
+// SyncData implements vfs.File.
+func (w *tableWriter) SyncData() error { return w.flushAnd(w.File.SyncData) }
+
+// SyncTo implements vfs.File. It only starts the writeback, and so need not write the buffer.
+func (w *tableWriter) SyncTo(length int64) (full bool, err error) {
+	_, err = w.File.SyncTo(length)
+	return false, err
+}
+
+// Close implements vfs.File.
+func (w *tableWriter) Close() error {
+	return w.flushAnd(func() error { return w.release(fs.ErrClosed) })
+}
+
+// flushAnd writes the buffer, and then calls next. If the write fails, flushAnd closes the file. Pebble does not close
+// a file whose sync has failed, so the file would keep its space on a full disk.
+func (w *tableWriter) flushAnd(next func() error) error {
+	if w.buf == nil {
+		return w.err
+	}
+	if err := w.buf.Flush(); err != nil {
+		return cmp.Or(err, w.release(err))
+	}
+	return next()
+}
+
+// release closes the file. Later calls of the writer fail with cause.
+func (w *tableWriter) release(cause error) error {
+	w.buf.Reset(nil)
+	tableBuffers.Put(w.buf)
+	w.buf, w.err = nil, cause
+	return w.File.Close()
+}

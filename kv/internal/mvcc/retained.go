@@ -1,0 +1,71 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// VisitRetained visits the records of all keyspaces that remain when the history before the revision compacted is
+// purged. It leaves out the entries of the backup journal. visit must not keep its arguments.
+//
+// One call visits a part of the database. The part begins at the Pebble key from, and ends with its keyspace or after
+// about limit bytes. next is the start of the next part, or nil. It has no suffix, so the versions of a key are
+// always in one part.
+func VisitRetained(
+	db pebble.Reader, compacted int64, from []byte, limit int, visit func(key, value []byte) error,
+) (next []byte, err error) {
+	it, err := db.NewIter(&pebble.IterOptions{LowerBound: from})
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = cmp.Or(err, it.Close()) }()
+	if !seekRetained(it, compacted) {
+		return nil, it.Error()
+	}
+	var prefix []byte
+	var superseded bool // the current key has a version at the compacted revision
+	for space := it.Key()[0]; it.Valid(); {
+		key := it.Key()
+		if p := key[:split(key)]; !bytes.Equal(p, prefix) {
+			if limit < 0 || key[0] != space {
+				return bytes.Clone(p), nil
+			}
+			prefix, superseded = append(prefix[:0], p...), false
+		}
+		value, err := it.ValueAndErr()
+		if err != nil {
+			return nil, err
+		}
+		r, isVersion := revisionOf(key)
+		old := isVersion && r.Main < compacted
+		if !old || !superseded && len(value) > 0 {
+			if err := visit(key, value); err != nil {
+				return nil, err
+			}
+			limit -= len(key) + len(value)
+		}
+		if superseded = r.Main == compacted; old {
+			it.NextPrefix()
+		} else {
+			it.Next()
+		}
+	}
+	return nil, it.Error()
+}
+
+// seekRetained moves the iterator to the first record that a call of [VisitRetained] visits, and reports whether there
+// is one.
+func seekRetained(it *pebble.Iterator, compacted int64) bool {
+	if !it.First() {
+		return false
+	}
+	switch it.Key()[0] {
+	case journalSpace:
+		return it.SeekGE([]byte{journalSpace + 1})
+	case eventSpace: // the last record that begins before the compacted revision may reach beyond it
+		return it.SeekLT(AppendEventKey(nil, Revision{Main: max(compacted, 0)})) || it.Error() == nil && it.First()
+	}
+	return true
+}

@@ -1,0 +1,122 @@
+package kv
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/descriptors"
+	"github.com/musterhq/muster/kv/internal/engine"
+)
+
+// flushPuts puts a key n times, each time into a new table.
+func (d *driver) flushPuts(n int, key, value string) {
+	for range n {
+		d.put(key, value)
+		must(d, d.Prepare())
+		synctest.Wait()
+	}
+}
+
+func TestMergesArePostponedWithinLimits(t *testing.T) {
+	if descriptors.Process.Tables() < 256 {
+		t.Skip("with so few file descriptors, merges are never postponed")
+	}
+	for name, end := range map[string]func(*driver, *vfs.MemFS){
+		"writes stop": func(*driver, *vfs.MemFS) { time.Sleep(time.Second) },
+		"many tables": func(d *driver, _ *vfs.MemFS) { d.flushPuts(22, "a", "") },
+		"reclaim":     func(d *driver, _ *vfs.MemFS) { must(d, d.Reclaim(d.Context())) },
+		"purge":       func(d *driver, _ *vfs.MemFS) { d.do(&pb.CompactionRequest{Revision: 5}) },
+		"little space": func(d *driver, disk *vfs.MemFS) {
+			disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 30, TotalBytes: 1 << 40})
+			d.flushPuts(1, "a", "")
+		},
+		"many lists": func(d *driver, _ *vfs.MemFS) {
+			for range 1000 {
+				d.get(all())
+			}
+			d.flushPuts(1, "a", "")
+		},
+		"a long time": func(d *driver, _ *vfs.MemFS) {
+			for range 1250 {
+				d.put("a", "")
+				time.Sleep(time.Second / 4)
+			}
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			disk := vfs.NewMem()
+			disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 40, TotalBytes: 1 << 40})
+			d := openDriver(t, Options{FS: disk})
+			d.flushPuts(10, "a", "")
+			if _, settled := d.ImageBytes(); settled || d.Stats().ReadAmp != 10 {
+				t.Fatalf("%d of 10 tables are left, settled: %v", d.Stats().ReadAmp, settled)
+			}
+			end(d, disk)
+			synctest.Wait()
+			if n := d.Stats().ReadAmp; n > 2 {
+				t.Errorf("%s: %d tables overlap", name, n)
+			}
+		})
+	}
+}
+
+// A client may cancel a defragmentation after Pebble has picked its merge, and before the scheduler starts it.
+func TestMergesGoOnAfterACanceledOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfs.NewMem()
+		disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 1 << 40, TotalBytes: 1 << 40})
+		d := openDriver(t, Options{FS: disk})
+		d.flushPuts(2, "a", "")
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		// Unlike Reclaim, this call leaves merges postponed, so the cancellation comes first.
+		if err := d.engine.Live().DB.Compact(ctx, []byte{0}, []byte{0xff}, true); !errors.Is(err, context.Canceled) {
+			must(t, err)
+		}
+		time.Sleep(time.Second)
+		must(t, d.Reclaim(t.Context()))
+		if n := d.Stats().ReadAmp; n != 1 {
+			t.Errorf("%d tables overlap", n)
+		}
+	})
+}
+
+func TestOnlyPurgedTablesOfAscendingKeysOverlapLaterOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n, size = 12, 100 << 10
+		d, value, rnd := openDriver(t, Options{FS: vfs.NewMem()}), make([]byte, size), newRand(1)
+		for i := range value {
+			value[i] = byte(rnd.Uint32())
+		}
+		d.put("a", largeText)
+		time.Sleep(time.Second) // the index is built
+		for i := range n {
+			d.flushPuts(1, string(numberedKey(i)), string(value))
+		}
+		levels, err := d.engine.Live().DB.SSTables()
+		must(t, err)
+		for _, table := range slices.Concat(levels...) {
+			if table.Size > size && bytes.Compare(table.Largest.UserKey, engine.StateKey) >= 0 {
+				t.Errorf("a table with values ends at %q", table.Largest.UserKey)
+			}
+		}
+
+		d.do(&pb.DeleteRangeRequest{Key: numberedKey(0), RangeEnd: numberedKey(n)})
+		rev, _ := d.Revision()
+		must(t, d.compactAndPurge(rev))
+		for i := range 4 {
+			d.flushPuts(1, string(numberedKey(n+i)), "")
+		}
+		if used := d.Used(); used > size {
+			t.Errorf("%d bytes are left after the purge", used)
+		}
+	})
+}

@@ -1,0 +1,124 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+)
+
+// putAndBackUp writes a key in a file of changes of its own, and takes a full backup after a pause.
+func (o backupUser) putAndBackUp(value string, pause time.Duration) {
+	o.try(exit.OK, "put /a "+value)
+	time.Sleep(pause)
+	o.try(exit.OK, "backup now")
+}
+
+func TestAShorterRetentionShowsWhatExpiresAndSparesHolds(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		to := t.TempDir()
+		o, stop := backedUp(t, to, "")
+		o.try(exit.OK, "put /a early")
+		o.try(exit.OK, "backup hold early --at "+instant(), "revision 2 is held")
+		o.try(exit.OK, "put /a held")
+		o.try(exit.OK, "backup hold before-upgrade", "revision 3 is held")
+		o.try(exit.Failed, "backup hold before-upgrade", "already holds revision 3")
+		o.try(exit.Usage, "backup hold now", "means a time")
+		for range 5 {
+			o.putAndBackUp("later", 25*time.Second)
+		}
+		o.try(exit.OK, "backup set --keep 1m --dry-run", "nothing was changed", "EXPIRING FULL BACKUP", "write 1mo")
+		o.try(exit.OK, "backup set --keep 1m", "after 24h of running time", "muster backup set --keep ", "24h,7d,4w")
+		time.Sleep(time.Second)
+		for _, from := range []string{"", " --from " + to} {
+			o.try(exit.OK, "backup list"+from, "expired; will be deleted after 24h", "before-upgrade")
+		}
+		o.try(exit.OK, "backup set --grace 0s", "as soon as possible")
+		time.Sleep(time.Second)
+		o.try(exit.Failed, "backup undo --all --yes --at-revision 4", "have expired")
+		o.try(exit.OK, "backup undo --all --yes --at-hold early")
+		o.has("/a early")
+		o.try(exit.OK, "backup release early")
+		o.try(exit.Failed, "backup undo --all --at-hold early", "has no hold")
+		stop()
+		o.try(exit.OK, "backup verify --from "+to)
+		o.try(exit.OK, "restore --at-hold before-upgrade --from "+to+" --data-dir "+t.TempDir(), "3, the state of")
+	})
+}
+
+func TestUndoWaitsForATargetThatIsAway(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		to := filepath.Join(t.TempDir(), "backups")
+		o, _ := backedUp(t, to, "")
+		o.putAndBackUp("1", time.Second)
+		o.try(exit.OK, "del /a")
+		rename := func(from, to string) {
+			if err := os.Rename(from, to); err != nil {
+				t.Error(err)
+			}
+		}
+		rename(to, to+".away")
+		time.AfterFunc(45*time.Second, func() { rename(to+".away", to) })
+		o.try(exit.OK, "backup undo --all --yes --at-revision 2 --timeout 5s", "waiting up to")
+		o.has("/a 1")
+	})
+}
+
+func TestVerifyFromFailsForAGap(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		to := t.TempDir()
+		o, stop := backedUp(t, to, "")
+		o.putAndBackUp("1", time.Second)
+		o.try(exit.OK, "backup off")
+		o.try(exit.OK, "put /a lost")
+		o.try(exit.OK, "backup set")
+		o.putAndBackUp("2", time.Second)
+		o.try(exit.OK, "backup verify", "1 gap")
+		stop()
+		o.try(exit.Failed, "backup verify --from "+to, "have a gap", "was restored on this machine")
+	})
+}
+
+func TestASeriesThatContainsAnotherIsSelectedByItsPath(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		to := t.TempDir()
+		o, _ := backedUp(t, to, "")
+		entries, err := os.ReadDir(to)
+		if err != nil {
+			t.Fatal(err)
+		}
+		outer := filepath.Join(to, entries[0].Name())
+		inner := filepath.Join(outer, entries[0].Name())
+		o.try(exit.OK, "backup set --to "+outer)
+		o.putAndBackUp("1", time.Second)
+		o.try(exit.OK, "backup verify --from "+to, "may be newer", inner)
+		o.try(exit.OK, "backup list --from "+to, inner)
+		o.try(exit.OK, "backup verify --from "+outer, "revision 1 of", inner)
+		o.try(exit.OK, "backup verify --from "+inner, "revision 2 of")
+	})
+}
+
+func TestRestoreWarnsIfTheNewestFilesAreMissing(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		to := t.TempDir()
+		o, stop := backedUp(t, to, "")
+		o.putAndBackUp("1", time.Second)
+		time.Sleep(time.Second) // for the catalog
+		stop()
+		newest, _ := filepath.Glob(to + "/*/*/*_r2_*")
+		for _, path := range newest {
+			if err := os.Remove(path); err != nil {
+				t.Fatal(err)
+			}
+		}
+		o.try(exit.OK, "restore --from "+to+" --data-dir "+t.TempDir(), "had a newer state")
+	})
+}

@@ -1,0 +1,125 @@
+package cli
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/server/cli/internal/backupcmd"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/process"
+)
+
+func TestUndoOfADeleteJustAfterIt(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		o, _ := backedUp(t, t.TempDir(), "")
+		for _, line := range []string{"put /app/a 1", "put /app/b 2", "put /apq 3"} {
+			o.try(exit.OK, line)
+		}
+		lease := o.find(`lease (\w+)`, o.try(exit.OK, "lease grant 1h"))
+		o.try(exit.OK, "put /app/lock held --lease "+lease)
+		undo := "backup undo --prefix /app/ --at " + instant()
+		for _, line := range []string{"del / --prefix", "put /app/b 4", "put /app/new\x1b 5", "lease revoke " + lease, "compact 8"} {
+			o.try(exit.OK, line)
+		}
+		const mistaken = "/app/b 4 /app/new\x1b 5"
+		o.try(exit.OK, undo+" --dry-run --yes", "1 to create, 1 to change, 1 to delete", `delete  "/app/new\x1b"`, "skip    /app/lock")
+		o.try(exit.Usage, undo, "create  /app/a", "add --yes")
+		o.has(mistaken)
+		back := o.find(`To undo this undo: muster (.*)`, o.try(exit.OK, undo+" --yes", "Wrote 3 of 3 keys"))
+		o.has("/app/a 1 /app/b 2")
+		o.try(exit.OK, undo, "nothing to change")
+		o.try(exit.OK, back+" --yes")
+		o.has(mistaken)
+		o.try(exit.OK, undo+" --yes --keep-new --without-lease")
+		o.has("/app/a 1 /app/b 2 /app/lock held /app/new\x1b 5")
+		o.try(exit.OK, "backup undo --all --at-revision 4 --yes")
+		o.has("/app/a 1 /app/b 2 /apq 3")
+		o.try(exit.Failed, "backup undo --all --at-revision 1000 --yes", "1000")
+		o.try(exit.Failed, "backup undo --all --at 2001-01-01 --yes")
+		o.has("/app/a 1 /app/b 2 /apq 3")
+	})
+}
+
+// onWrite calls a function before the first write that contains a text.
+type onWrite struct {
+	bytes.Buffer
+	text string
+	call func()
+}
+
+func (w *onWrite) Write(b []byte) (int, error) {
+	if w.call != nil && bytes.Contains(b, []byte(w.text)) {
+		w.call()
+		w.call = nil
+	}
+	return w.Buffer.Write(b)
+}
+
+func TestUndoReportsAKeyThatChangesAfterThePreview(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		o, _ := backedUp(t, t.TempDir(), "")
+		for i := range listedKeys + 2 {
+			o.try(exit.OK, fmt.Sprintf("put /%02d old", i))
+		}
+		undo := "backup undo --prefix / --at " + instant()
+		o.try(exit.OK, "del / --prefix")
+		o.try(exit.OK, undo+" --dry-run", "and 2 more")
+		var report struct {
+			backupcmd.UndoReport
+			Keys []backupcmd.PlannedKey
+			More bool
+		}
+		o.decode(exit.OK, undo+" --dry-run --show-all", &report)
+		if len(report.Keys) != listedKeys+2 || report.More || report.Applied ||
+			report.Plan.Create != listedKeys+2 || report.Revision != listedKeys+3 {
+			t.Errorf("report %+v", report)
+		}
+
+		out := &onWrite{text: "to create", call: func() { o.try(exit.OK, "put /03 theirs") }}
+		p := &process.Process{Out: out, Err: out, Network: bubble.Network(t)}
+		code := run(p, strings.Fields(undo+" --yes --timeout 1m --endpoint "+o.endpoint))
+		if code != exit.Unknown || !strings.Contains(out.String(), "not written: /03") || !strings.Contains(out.String(), "Wrote 11 of 12") {
+			t.Errorf("exit %d\n%s", code, out)
+		}
+		o.try(exit.OK, "get /03 --raw", "theirs")
+	})
+}
+
+func TestUndoHasThePermissionsOfItsUser(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		to := t.TempDir()
+		o, _ := backedUp(t, to, "")
+		for _, line := range []string{
+			"put /mine/a 1", "put /read/a 1", "put /secret/a 1", "del / --prefix", "user add root:r", "user grant-role root root",
+			"user add u:p", "role add r", "user grant-role u r", "role grant-permission r readwrite /mine/ --prefix",
+			"role grant-permission r read /read/ --prefix", "auth enable",
+		} {
+			o.try(exit.OK, line)
+		}
+		const undo = "backup undo --user u:p --at-revision 4 --yes --prefix "
+		o.try(exit.Failed, undo+"/mine/", "--from")
+		o.try(exit.Failed, undo+"/secret/ --from "+to, "permission denied")
+		o.try(exit.Failed, undo+"/read/ --from "+to, "permission denied")
+		o.try(exit.OK, undo+"/mine/ --from "+to, "Wrote 1 of 1")
+		o.try(exit.OK, "backup undo --user root:r --at-revision 4 --yes --all", "Wrote 2 of 2")
+	})
+}
+
+// A time in whole seconds can select a later full backup, which may already have the mistake.
+func TestUndoWarnsOfAStateThatIsLaterThanTheMoment(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		o, _ := backedUp(t, t.TempDir(), "--max-loss off")
+		second := o.find(`(?m)^(\S+) +\S+ +1 to 1$`, o.try(exit.OK, "backup list"))
+		o.try(exit.OK, "backup undo --all --dry-run --at "+second, "a full backup from later in that second")
+	})
+}
+
+// listedKeys is the number of keys of each kind that an undo lists without --show-all.
+const listedKeys = 10

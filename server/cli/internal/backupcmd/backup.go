@@ -1,0 +1,55 @@
+// Package backupcmd implements `muster backup`.
+package backupcmd
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+)
+
+// Backup returns the command `muster backup`.
+func Backup(p *process.Process) *cobra.Command {
+	cmd := usage.Group("backup", "Let the cluster back itself up, check the backups, or undo a mistake",
+		setCommand(p), offCommand(p), keygenCommand(p), statusCommand(p),
+		nowCommand(p), listCommand(p), verifyCommand(p), dismissCommand(p),
+		holdCommand(p), releaseCommand(p),
+		exportCommand(p), logCommand(p), diffCommand(p), undoCommand(p))
+	cmd.Long = `Backups are a setting of the cluster. One member writes full backups to a target, which is
+a directory or an S3 bucket, verifies them, and ships all changes between them.
+
+  muster backup set --to s3://bucket/prefix        switch backups on
+  muster backup status                             check them
+  muster backup log --prefix /app/                 find out when keys were changed or deleted
+  muster backup undo --prefix /app/ --at 10:04     bring some keys back in the running cluster
+  muster restore --from s3://bucket/prefix         create a new cluster
+
+For a single file with the current state, see ` + "`muster help snapshot`.\n" + usage.WhichCommand
+	return cmd
+}
+
+// longCommand is like session.ServerCommand, but --timeout does not end the context of run.
+func longCommand(p *process.Process, cmd *cobra.Command, run session.Run) *cobra.Command {
+	return session.ServerCommand(p, cmd, func(_ context.Context, s *session.Session, args []string) error {
+		return run(cmd.Context(), s, args)
+	})
+}
+
+func offCommand(p *process.Process) *cobra.Command {
+	return session.ServerCommand(p, &cobra.Command{
+		Use: "off", Short: "Stop taking backups; the files on the target stay", Args: usage.NoArgs,
+	}, func(ctx context.Context, s *session.Session, _ []string) error {
+		return s.PrintDone(s.Backups().Off(ctx))
+	})
+}
+
+func dismissCommand(p *process.Process) *cobra.Command {
+	return session.ServerCommand(p, &cobra.Command{
+		Use: "dismiss", Short: "Stop reporting the files that are now known to be damaged or missing", Args: usage.NoArgs,
+	}, func(ctx context.Context, s *session.Session, _ []string) error {
+		return s.PrintDone(s.Backups().Dismiss(ctx))
+	})
+}

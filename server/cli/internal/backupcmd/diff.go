@@ -1,0 +1,191 @@
+package backupcmd
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/cli/internal/backupsource"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/undo"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/archive"
+)
+
+// diffRun holds the flags and the state of `muster backup diff`.
+type diffRun struct {
+	session *session.Session
+	source  *backupsource.Source
+	prefix  string
+	values  bool
+}
+
+// diffSide is one of the two states that are compared.
+type diffSide struct {
+	Revision int64     `json:"revision"`
+	Time     time.Time `json:"time"`
+	Live     bool      `json:"live,omitempty"` // the state is read from the running cluster
+
+	moment archive.Moment
+	state  undo.State
+}
+
+func diffCommand(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "diff A B",
+		Short: "List the keys that differ between two moments",
+		Long: `List the keys that were created, changed or deleted from moment A to moment B. A moment is a
+time such as 10:04 or '5m ago', a revision, the name of a hold, newest for the newest state in
+the backups, or now for the running cluster. With --from, now means newest.
+
+With --output json, each line is one object. The exit code is 0 also if the states differ.`,
+		Args: usage.Args(2, 2),
+	}
+	d := &diffRun{source: backupsource.New(p, cmd.Flags()).WithKeys().WithScratch()}
+	cmd.Flags().StringVar(&d.prefix, "prefix", "", "compare only the keys that begin with this text")
+	cmd.Flags().BoolVar(&d.values, "values", false, "also print the values")
+	return longCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+		d.session, s.Local = s, d.source.Direct()
+		if err := d.source.Parse(); err != nil {
+			return err
+		}
+		defer d.source.Close()
+		err := process.Interruptible(ctx, func(ctx context.Context) error { return d.run(ctx, args) })
+		if ctx.Err() != nil { // the output has failed
+			// The temporary files are removed, so a closed pipe may now end the process silently, as `| head` expects.
+			fmt.Fprintln(s)
+		}
+		return cmp.Or(ctx.Err(), err)
+	})
+}
+
+func (d *diffRun) run(ctx context.Context, args []string) error {
+	now := time.Now()
+	if _, err := d.source.OpenCurrent(ctx, d.session); err != nil {
+		return err
+	}
+	var a, b diffSide
+	for i, side := range []*diffSide{&a, &b} {
+		moment, err := d.source.Series.ParseMoment(args[i], now)
+		if err != nil {
+			return exit.Usagef("%w", err)
+		}
+		side.moment, side.Live = moment, args[i] == "now" && !d.source.Direct()
+	}
+	first, second := &a, &b
+	if a.Live { // the cluster may compact its revision while a backup is unpacked
+		first, second = second, first
+	}
+	return d.load(ctx, first, func() error {
+		return d.load(ctx, second, func() error { return d.print(ctx, a, b) })
+	})
+}
+
+// load opens one of the two states that are compared, from the running cluster or from the backups. It sets the
+// revision, time and state of side, and calls use. side.state is valid only during that call.
+func (d *diffRun) load(ctx context.Context, side *diffSide, use func() error) (err error) {
+	opt := undo.Options{Prefix: []byte(d.prefix)}
+	if side.Live {
+		conn := d.session.Conn()
+		defer conn.Close()
+		cluster := undo.Cluster{Range: conn.Range, KV: pb.NewKVClient(conn)}
+		if side.Revision, err = undo.Revision(ctx, cluster, opt); err != nil {
+			return err
+		}
+		side.Time, side.state = time.Now().UTC(), cluster.StateAt(side.Revision, opt)
+		return use()
+	}
+	// Wait until the backups cover the requested time. OpenCurrent has waited for the cluster's latest revision, but
+	// the backups may not show yet that no write followed between that revision and the requested time.
+	if d.source.Moment = side.moment; !d.source.Direct() && !side.moment.Time.IsZero() {
+		if err := d.source.AwaitMoment(ctx, d.session); err != nil {
+			return err
+		}
+	}
+	return d.source.InScratch(func(scratch string) error {
+		dir, point, err := d.source.Extract(ctx, scratch, opt.Prefix)
+		if err != nil {
+			return err
+		}
+		return kv.EditSnapshot(vfs.Default, dir, func(store *kv.Store, _ uint64) error {
+			side.Revision, side.Time, side.state = point.Revision, point.Time, undo.StateOf(store, opt)
+			return use()
+		})
+	})
+}
+
+func (s diffSide) describe() string {
+	if s.Live {
+		return fmt.Sprintf("revision %d, the running cluster", s.Revision)
+	}
+	return fmt.Sprintf("revision %d, the state of %s", s.Revision, output.TimeWithUTC(s.Time.Local()))
+}
+
+func (d *diffRun) print(ctx context.Context, a, b diffSide) error {
+	w := bufio.NewWriter(d.session)
+	if !d.session.JSON() {
+		output.Field(w, "from", "%s", a.describe())
+		output.Field(w, "to", "%s", b.describe())
+	}
+	n, err := undo.Diff(ctx, a.state, b.state, func(diff undo.Difference) error {
+		fmt.Fprintln(w, d.format(diff))
+		return w.Flush()
+	})
+	switch {
+	case err != nil:
+	case d.session.JSON():
+		fmt.Fprintf(w, "%s\n", output.CompactJSON(map[string]any{
+			"type": "end", "series": d.source.Name, "a": a, "b": b,
+			"created": n.Create, "changed": n.Change, "deleted": n.Delete, "unchanged": n.Unchanged,
+		}))
+	default:
+		output.Field(w, "keys", "%d created, %d changed, %d deleted, %d unchanged",
+			n.Create, n.Change, n.Delete, n.Unchanged)
+	}
+	return cmp.Or(err, w.Flush())
+}
+
+func (d *diffRun) format(diff undo.Difference) string {
+	if d.session.JSON() {
+		return string(output.CompactJSON(struct {
+			Type undo.Action `json:"type"`
+			jsonKey
+			A *jsonVersion `json:"a,omitempty"`
+			B *jsonVersion `json:"b,omitempty"`
+		}{diff.Action, newJSONKey(diff.Key), d.version(diff.A), d.version(diff.B)}))
+	}
+	describe := func(v *mvccpb.KeyValue) string { return describeValue(v.Value, len(v.Value), v.Lease, d.values) }
+	detail := describe(cmp.Or(diff.A, diff.B))
+	if diff.Action == undo.Change {
+		detail += " -> " + describe(diff.B)
+	}
+	if diff.B != nil {
+		detail += fmt.Sprintf(", written at revision %d", diff.B.ModRevision)
+	}
+	return fmt.Sprintf("  %s  %s  (%s)", diff.Action, shortKey(diff.Key), detail)
+}
+
+// jsonVersion is a key's version in one of the two states.
+type jsonVersion struct {
+	ModRevision int64 `json:"mod_revision"`
+	Lease       int64 `json:"lease,omitempty"`
+	*jsonValue
+}
+
+func (d *diffRun) version(v *mvccpb.KeyValue) *jsonVersion {
+	if v == nil {
+		return nil
+	}
+	return &jsonVersion{v.ModRevision, v.Lease, newJSONValue(v.Value, len(v.Value), d.values)}
+}

@@ -1,0 +1,104 @@
+package backupcmd
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/cli/internal/backupsource"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/snapshotfile"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/snapshot"
+)
+
+func exportCommand(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "export FILE",
+		Short: "Write any moment of the backups as a snapshot file that etcdutl takes",
+		Long: `Write the state at a moment, by default the newest, as a snapshot in etcd's format. The file
+is not encrypted. With --from, the command needs no cluster.
+
+FILE is written as by ` + "`muster snapshot save`" + `: its extension selects a compression, and - is
+standard output. etcdutl reads only the plain file. --temp-dir needs room for up to four
+times the size of all keys and values.`,
+		Args: usage.Args(1, 1),
+	}
+	source := backupsource.New(p, cmd.Flags()).WithKeys().WithMoment().WithScratch()
+	overwrite := cmd.Flags().Bool("overwrite", false,
+		"replace FILE if it exists, once the new snapshot is complete and verified")
+	return longCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+		s.Local = source.Direct()
+		if err := source.Parse(); err != nil {
+			return err
+		}
+		result := exportResult{File: args[0]}
+		if result.File == "-" {
+			if s.Writer = p.Err; process.IsTerminal(process.Unchecked(p.Out)) {
+				return snapshotfile.ErrTerminal
+			}
+		} else if err := snapshotfile.CheckName(result.File, *overwrite); err != nil {
+			return err
+		} else if _, err := os.Stat(filepath.Dir(result.File)); err != nil { // before the long work, not after it
+			return err
+		}
+		snapshotfile.WarnUncompressed(p, result.File)
+		defer source.Close()
+		err := process.Interruptible(ctx, func(ctx context.Context) error {
+			if err := source.Open(ctx, s); err != nil {
+				return err
+			}
+			if !source.Direct() {
+				if err := source.AwaitMoment(ctx, s); err != nil {
+					return err
+				}
+			}
+			return source.InScratch(func(scratch string) error { return export(ctx, p, source, scratch, &result) })
+		})
+		if err != nil {
+			return err
+		}
+		return s.Print(result, func(w io.Writer) {
+			result.Print(w)
+			output.Field(w, "exported", "%s: %s",
+				snapshotfile.Describe(result.File, "to standard output"), event.Bytes(result.Bytes))
+		})
+	})
+}
+
+// exportResult is the result of `muster backup export`.
+type exportResult struct {
+	File  string `json:"file"`
+	Bytes int64  `json:"bytes"`
+	backupsource.RestorePoint
+}
+
+// export writes the restore point that source selects to result.File as a snapshot, and fills in the rest of result.
+func export(
+	ctx context.Context, p *process.Process, source *backupsource.Source, scratch string, result *exportResult,
+) (err error) {
+	var dir string
+	if dir, result.RestorePoint, err = source.Extract(ctx, scratch, nil); err != nil {
+		return err
+	}
+	step := p.NewStepProgress()
+	progress := func(percent int) { step("preparing the snapshot: %d %%", percent) }
+	return kv.EditSnapshot(vfs.Default, dir, func(store *kv.Store, _ uint64) error {
+		if result.File == "-" {
+			prepared := func(size int64) { result.Bytes = size }
+			return snapshot.Save(ctx, p.Out, store, snapshot.SaveOptions{Progress: progress, Prepared: prepared})
+		}
+		return snapshotfile.WriteWhole(result.File, func(part string) (err error) {
+			result.Bytes, err = snapshot.SaveAs(ctx, store, part, result.File, progress)
+			return err
+		})
+	})
+}

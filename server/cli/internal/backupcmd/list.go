@@ -1,0 +1,186 @@
+package backupcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/server/cli/internal/backupsource"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service/backups"
+)
+
+func listCommand(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "list",
+		Short: "Show the periods that can be restored, and the full backups",
+		Long: `Show the periods of which every moment can be restored, the gaps between them, the full
+backups and the holds. Each time can be used with --at. Files that have expired can be
+restored until their grace period ends.
+
+With --from, the command needs no cluster, and shows every series on the target. It goes by
+the names of the files and the catalog; ` + "`muster backup verify`" + ` reads them.`,
+		Args: usage.NoArgs,
+	}
+	source := backupsource.New(p, cmd.Flags())
+	return longCommand(p, cmd, func(ctx context.Context, s *session.Session, _ []string) error {
+		s.Local = source.Direct()
+		if err := source.Parse(); err != nil {
+			return err
+		}
+		listings, err := listBackups(ctx, s, source)
+		if err != nil {
+			return err
+		}
+		return s.Print(map[string]any{"series": listings}, func(w io.Writer) {
+			for i, l := range listings {
+				if i > 0 {
+					fmt.Fprintln(w)
+				}
+				printListing(w, l)
+			}
+		})
+	})
+}
+
+// listBackups describes the backups of the running cluster or, with --from, those of every cluster at that location.
+func listBackups(ctx context.Context, s *session.Session, source *backupsource.Source) (listings []backups.Listing, _ error) {
+	if !source.Direct() {
+		if _, err := s.BackupStatus(ctx); err != nil { // a wrong endpoint fails here, without retries
+			return nil, err
+		}
+		l, err := backups.Client{Admin: s.Reader()}.List(ctx, s.RequestTimeout())
+		return []backups.Listing{l}, err
+	}
+	defer source.Close()
+	all, err := source.FindSeries(ctx)
+	for _, series := range all {
+		l := backups.NewListing(source.Config.Location, series, func(string) bool { return false })
+		l.Series = path.Base(source.Location(series))
+		listings = append(listings, l)
+		nested := source.NestedLocations(series)
+		if series.Name != "" && all[0].Name == "" {
+			nested = append(nested, source.Location(series))
+		}
+		for _, location := range nested {
+			output.Printf(source.Process.Err, "warning: one series is inside of another; select it with --from %s\n", shell.Quote(location))
+		}
+	}
+	return listings, err
+}
+
+func printListing(w io.Writer, l backups.Listing) {
+	output.Field(w, "target", "%s", l.Target)
+	output.Field(w, "series", "%s", l.Series)
+	output.Field(w, "changes", "%s, %s", event.Count(l.ChangeFiles, "file"), event.Bytes(l.ChangesBytes))
+	if l.Expired != (backups.Expiry{}) {
+		output.Field(w, "expired", "%s; %s", describeExpiry(l.Expired), describeGrace("deletion begins", l.Expired.GraceLeft))
+	}
+	fmt.Fprintln(w)
+	printWindows(w, l.Windows)
+	printHolds(w, l.Holds)
+	if len(l.Fulls) == 0 {
+		return
+	}
+	var rows [][]string
+	for _, f := range l.Fulls {
+		rows = append(rows, []string{output.LocalTime(f.Time), fmt.Sprint(f.Revision), event.Bytes(f.Bytes), describeState(f)})
+	}
+	fmt.Fprintln(w)
+	output.Table(w, []string{"FULL BACKUP", "#REVISION", "#SIZE", ""}, rows)
+}
+
+// describeState returns what is unusual about a full backup, or "".
+func describeState(f backups.Listed) string {
+	var notes []string
+	if f.Damaged {
+		notes = append(notes, "damaged")
+	}
+	if f.Archived {
+		notes = append(notes, "archived")
+	}
+	if f.Locked {
+		notes = append(notes, "expired; the target refuses to delete it")
+	} else if f.Expired {
+		notes = append(notes, describeGrace("expired; will be deleted", f.GraceLeft))
+	}
+	return strings.Join(notes, ", ")
+}
+
+// describeGrace returns a text that says that the event what happens after the time left. left is the rest of the
+// grace period, for which expired backup files are kept.
+func describeGrace(what string, left time.Duration) string {
+	if left > time.Hour {
+		left = left.Round(time.Minute)
+	}
+	if left = left.Round(time.Second); left == 0 {
+		return what + " as soon as possible"
+	}
+	return fmt.Sprintf("%s after %s of running time", what, units.FormatDuration(left))
+}
+
+func describeExpiry(e backups.Expiry) string {
+	return fmt.Sprintf("%s and %s of changes (%s) from %s to %s", event.Count(e.Fulls, "full backup"),
+		event.Count(e.ChangeFiles, "file"), event.Bytes(e.Bytes), output.LocalTime(e.Oldest), output.LocalTime(e.Newest))
+}
+
+func printHolds(w io.Writer, holds []backups.ListedHold) {
+	if len(holds) == 0 {
+		return
+	}
+	var rows [][]string
+	for _, h := range holds {
+		note := ""
+		if h.Damaged {
+			note = "its files are damaged or missing"
+		}
+		rows = append(rows, []string{h.Name, output.LocalTime(h.Time), fmt.Sprint(h.Revision), note})
+	}
+	fmt.Fprintln(w)
+	output.Table(w, []string{"HOLD", "TIME", "#REVISION", ""}, rows)
+}
+
+// printWindows prints the periods that can be restored, and the gaps between them.
+func printWindows(w io.Writer, windows []archive.Window) {
+	if len(windows) == 0 {
+		fmt.Fprintln(w, "Nothing can be restored: there is no intact full backup.")
+		return
+	}
+	var rows [][]string
+	for i, window := range windows {
+		if i > 0 && !windows[i-1].OnlyFull {
+			length := window.First.Time.Sub(windows[i-1].Last.Time)
+			rows = append(rows, []string{fmt.Sprintf("  (gap of %v)", roundGap(length))})
+		}
+		rows = append(rows, []string{
+			output.LocalTime(window.First.Time), output.LocalTime(window.Last.Time),
+			fmt.Sprintf("%d to %d", window.First.Revision, window.Last.Revision),
+		})
+	}
+	output.Table(w, []string{"RESTORABLE FROM", "UNTIL", "REVISIONS"}, rows)
+	if i := slices.IndexFunc(windows, func(w archive.Window) bool { return !w.OnlyFull }); i > 0 {
+		output.Printf(w, "Before %s, only full backups can be restored: the changes have expired or were not shipped.\n",
+			output.LocalTime(windows[i].First.Time))
+	}
+}
+
+// roundGap rounds the length of a gap to seconds, or a short one to milliseconds.
+func roundGap(d time.Duration) time.Duration {
+	if d < time.Second {
+		return d.Round(time.Millisecond)
+	}
+	return d.Round(time.Second)
+}

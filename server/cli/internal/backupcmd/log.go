@@ -1,0 +1,269 @@
+package backupcmd
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/server/cli/internal/backupsource"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/undo"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/archive"
+)
+
+// logRun holds the flags and the state of `muster backup log`.
+type logRun struct {
+	session *session.Session
+	source  *backupsource.Source
+
+	prefix, since, until string
+	all, showAll         bool
+	options              archive.LogOptions
+
+	suggester  undo.Suggester
+	changes    int64           // number of changes that were listed
+	lines      int64           // number of lines of the table
+	unreadable map[string]bool // names of files
+	incomplete error           // why changes that the backups should have are not listed
+}
+
+func logCommand(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "log KEY|--prefix PREFIX",
+		Short: "Show when keys were changed or deleted, and how to undo that",
+		Long: `List the changes of a key, or of the keys with a prefix, oldest first. A large delete is one
+line. The list ends with the commands that undo the largest delete and the last change.
+
+A period whose changes can't be listed has a line too. The exit code is 1 if the reason is a
+gap or an unreadable file. With --output json, each line is one object.`,
+		Args: usage.Args(0, 1),
+	}
+	flags := cmd.Flags()
+	l := &logRun{source: backupsource.New(p, flags).WithKeys(), unreadable: map[string]bool{}}
+	flags.StringVar(&l.prefix, "prefix", "", "list the changes of the keys that begin with this text")
+	flags.BoolVar(&l.all, "all", false, "list the changes of all keys")
+	flags.StringVar(&l.since, "since", "", "begin at this time (such as 10:04 or '1h ago'), revision or hold")
+	flags.StringVar(&l.until, "until", "", "end with this time, revision or hold")
+	flags.BoolVar(&l.options.Values, "values", false, "also print the values")
+	flags.BoolVar(&l.showAll, "show-all", false,
+		fmt.Sprintf("list each key also if a revision deletes more than %d", shownKeys))
+	return longCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+		l.session, s.Local = s, l.source.Direct()
+		if err := cmp.Or(l.selectKeys(args), l.source.Parse()); err != nil {
+			return err
+		}
+		defer l.source.Close()
+		return l.run(ctx)
+	})
+}
+
+func (l *logRun) selectKeys(args []string) error {
+	hasPrefix := l.source.Flags.Changed("prefix")
+	switch prefix := []byte(l.prefix); {
+	case len(args) == 1 && args[0] != "" && !hasPrefix && !l.all:
+		l.options.Match = func(key []byte) bool { return string(key) == args[0] }
+	case len(args) == 0 && hasPrefix != l.all:
+		l.options.Match = func(key []byte) bool { return bytes.HasPrefix(key, prefix) }
+	default:
+		return exit.Usagef("give one of KEY, --prefix PREFIX and --all")
+	}
+	if !l.showAll {
+		l.options.MaxDeletes = shownKeys
+	}
+	return nil
+}
+
+func (l *logRun) parseLimits(now time.Time) (err error) {
+	opt, series := &l.options, l.source.Series
+	if l.source.Flags.Changed("since") {
+		if opt.Since, err = series.ParseMoment(l.since, now); err != nil {
+			return exit.Usagef("--since: %w", err)
+		}
+		if opt.Since == (archive.Moment{}) {
+			return exit.Usagef("--since: no changes follow %s", l.since)
+		}
+		if opt.Since.Seq != 0 { // a hold is a state, so the change that led to it is earlier
+			opt.Since.Seq++
+		}
+	}
+	if l.source.Flags.Changed("until") {
+		if opt.Until, err = series.ParseMoment(l.until, now); err != nil {
+			return exit.Usagef("--until: %w", err)
+		}
+	}
+	if u := opt.Until; u.Revision != 0 && u.Revision < opt.Since.Revision || !u.Time.IsZero() && u.Time.Before(opt.Since.Time) {
+		return exit.Usagef("--until is before --since")
+	}
+	return nil
+}
+
+func (l *logRun) run(ctx context.Context) error {
+	now := time.Now()
+	current, err := l.source.OpenCurrent(ctx, l.session)
+	if err != nil {
+		return err
+	}
+	if err := l.parseLimits(now); err != nil {
+		return err
+	}
+	opt := l.options
+	opt.Keys, opt.Event, opt.Unlisted = l.source.Keys, l.printEvent, l.printUnlisted
+	opt.Current = archive.Point{Revision: current, Time: now.UTC()}
+	if err := archive.Log(ctx, l.source.Target, l.source.Series, opt); err != nil {
+		return err
+	}
+	return cmp.Or(l.printEnd(), l.incomplete)
+}
+
+// printLine prints a line of the table, or object in JSON.
+func (l *logRun) printLine(p archive.Point, kind, text string, object any) (err error) {
+	if l.session.JSON() {
+		_, err = fmt.Fprintf(l.session, "%s\n", output.CompactJSON(object))
+		return err
+	}
+	const columns = "%-*s  %8v  %-6s  %s\n"
+	when := logTime(p.Time)
+	width := len(when)
+	if p.Time.IsZero() {
+		when = "-"
+	}
+	if l.lines++; l.lines == 1 {
+		fmt.Fprintf(l.session, columns, width, "TIME", "REVISION", "CHANGE", "KEY")
+	}
+	_, err = fmt.Fprintf(l.session, columns, width, when, p.Revision, kind, text)
+	return err
+}
+
+func logTime(t time.Time) string { return t.Local().Format("2006-01-02T15:04:05.000Z07:00") }
+
+// loggedChange is a put or a delete in JSON.
+type loggedChange struct {
+	Type string `json:"type"`
+	archive.Point
+	jsonKey
+	Prefix  bool  `json:"prefix,omitempty"` // the key is the common prefix of Count keys
+	Count   int64 `json:"count"`
+	Created bool  `json:"created,omitempty"`
+	*jsonValue
+	Lease      int64 `json:"lease,omitempty"`
+	LeaseEnded bool  `json:"lease_ended,omitempty"`
+}
+
+func (l *logRun) printEvent(e archive.Event) error {
+	l.suggester.Add(e)
+	l.changes += e.Count
+	c := loggedChange{
+		Type: "delete", Point: e.Point, jsonKey: newJSONKey(e.Key), Prefix: e.Count > 1, Count: e.Count,
+		Created: e.Created, Lease: e.Lease, LeaseEnded: e.LeaseEnded,
+	}
+	text := shortKey(e.Key)
+	if c.Prefix && len(e.Key) == 0 {
+		text = fmt.Sprintf("%d keys", e.Count)
+	} else if c.Prefix {
+		text = fmt.Sprintf("%d keys that begin with %s", e.Count, text)
+	}
+	switch {
+	case !e.Deleted:
+		c.Type, c.jsonValue = "put", newJSONValue(e.Value, e.Bytes, l.options.Values)
+		detail := describeValue(e.Value, e.Bytes, e.Lease, l.options.Values)
+		if e.Created {
+			detail = "new, " + detail
+		}
+		text += "  (" + detail + ")"
+	case e.Lease != 0:
+		text += fmt.Sprintf("  (lease %016x ended)", e.Lease)
+	case e.LeaseEnded:
+		text += "  (a lease ended)"
+	}
+	return l.printLine(e.Point, c.Type, text, c)
+}
+
+func (l *logRun) printUnlisted(u archive.Unlisted) error {
+	kind, reason := "gap", "the backups have a gap"
+	incomplete := errors.New("the list is incomplete: some changes are missing or can't be read")
+	switch {
+	case u.Pending:
+		kind, reason = "not_shipped", "they are not on the target; `muster backup diff newest now` shows their result"
+	case u.OnlyFull:
+		kind, reason = "only_full", "there are only full backups; `muster backup diff` compares them"
+	case errors.Is(u.Err, archive.ErrNoKey):
+		kind, reason = "unreadable", u.Err.Error()
+		l.incomplete = exit.WithHint(incomplete,
+			"Give the file with the private key: --identity FILE, or "+backupsource.IdentityVariable+".")
+	case u.Err != nil:
+		kind, reason = "unreadable", u.Err.Error()
+		l.unreadable[archive.FailedFile(u.Err)] = true
+		fallthrough
+	default:
+		l.incomplete = cmp.Or(l.incomplete, incomplete)
+	}
+	text := fmt.Sprintf("the changes up to revision %d (%s) are not listed: %s",
+		u.To.Revision, logTime(u.To.Time), output.Escape(reason))
+	first := archive.Point{Revision: u.From.Revision + 1, Time: u.From.Time}
+	return l.printLine(first, "?", text, map[string]any{"type": kind, "from": u.From, "to": u.To, "reason": reason})
+}
+
+// suggestedUndo is a command that undoes a listed change.
+type suggestedUndo struct {
+	What     string `json:"what"`
+	Revision int64  `json:"revision"`
+	Command  string `json:"command,omitempty"` // empty: the backups lack the state before the change
+}
+
+func (l *logRun) suggestions() []suggestedUndo {
+	list := []suggestedUndo{}
+	readable := l.source.Series.Without(func(name string) bool { return l.unreadable[name] })
+	for _, s := range l.suggester.Suggestions() {
+		args := l.source.Arguments()
+		if s.KeepNew {
+			args = append(args, "--keep-new")
+		}
+		if s.WithoutLease {
+			args = append(args, "--without-lease")
+		}
+		u := suggestedUndo{What: s.What, Revision: s.Revision}
+		if readable.Restores(s.Revision - 1) {
+			u.Command = undoCommandLine(s.Options, s.Revision-1, args)
+		}
+		list = append(list, u)
+	}
+	return list
+}
+
+func (l *logRun) printEnd() error {
+	w, suggestions := l.session, l.suggestions()
+	if w.JSON() {
+		return l.printLine(archive.Point{}, "", "", map[string]any{
+			"type": "end", "series": l.source.Name, "changes": l.changes, "undo": suggestions,
+		})
+	}
+	switch {
+	case l.lines > 0:
+		fmt.Fprintln(w)
+	case l.since != "" || l.until != "":
+		fmt.Fprintln(w, "No changes were found in that period.")
+	case l.all || l.prefix != "":
+		fmt.Fprintln(w, "No changes were found.")
+	default:
+		fmt.Fprintln(w, "No changes were found. KEY must be a whole key; --prefix takes the start of keys.")
+	}
+	if windows := l.source.Series.Windows(); len(windows) > 0 {
+		first, last := windows[0].First, windows[len(windows)-1].Last
+		output.Printf(w, "The restore points reach from %s (revision %d) to %s (revision %d).\n",
+			output.LocalTime(first.Time), first.Revision, output.LocalTime(last.Time), last.Revision)
+	}
+	for _, s := range suggestions {
+		output.Printf(w, "To undo %s (revision %d): %s\n", s.What, s.Revision,
+			cmp.Or(s.Command, "the state just before it can't be restored; choose an earlier one in `muster backup list`"))
+	}
+	return nil
+}

@@ -1,0 +1,100 @@
+package backupcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"regexp"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service/backups"
+)
+
+// setResult is the result of `muster backup set`.
+type setResult struct {
+	backups.Changed
+	DryRun  bool             `json:"dry_run,omitempty"`
+	Expires *backups.Preview `json:"expires,omitempty"` // nil: the retention stays as it is
+
+	previous backups.Settings
+}
+
+// previewExpiry returns which of the cluster's backups would be deleted under the new settings, next. It returns nil
+// if they don't change the retention.
+func previewExpiry(
+	ctx context.Context, s *session.Session, st backups.Status, next backups.Settings,
+) (*backups.Preview, error) {
+	old := st.Settings
+	same := old.Keep == next.Keep && cmp.Or(old.Grace, backups.DefaultGrace) == cmp.Or(next.Grace, backups.DefaultGrace)
+	if same || st.LastFull == nil || !next.HasAddressOf(old) {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*s.RequestTimeout())
+	defer cancel()
+	series, err := archive.ReadSeries(ctx, backups.Client{Admin: s.Reader()}.Target(s.RequestTimeout()), "")
+	if err != nil {
+		return nil, err
+	}
+	p, err := backups.NewPreview(series, st, next)
+	return &p, err
+}
+
+// firstRelease returns the oldest muster release that members may run once the cluster has these backup settings, or
+// "" if backups were never configured.
+func firstRelease(s backups.Settings) string {
+	switch {
+	case s.Location == "":
+		return ""
+	case s.SSE != "" || cmp.Or(s.Grace, backups.DefaultGrace) != backups.DefaultGrace:
+		return "0.4.0" // for backups.Feature2
+	}
+	return "0.3.0"
+}
+
+// maxPreviewRows is the number of expiring full backups that the text shows.
+const maxPreviewRows = 20
+
+// monthsAsMinutes matches a value of --keep that ends in 0m to 24m. That means minutes, but the user probably meant
+// months ("mo").
+var monthsAsMinutes = regexp.MustCompile(`(^|,)\s*(1?[0-9]|2[0-4])m$`)
+
+func (r setResult) print(w io.Writer) {
+	output.Printf(w, "%s\n\n", r.Done)
+	printSettings(w, r.Settings, r.Series)
+	if release := firstRelease(r.Settings); release > firstRelease(r.previous) {
+		output.Printf(w, "\nUsing these settings %s.\n", usage.EndsWayBack(release))
+	}
+	if keep := r.Settings.Keep; keep != r.previous.Keep && monthsAsMinutes.MatchString(keep) {
+		output.Printf(w, "\nIn --keep, m means minutes. For months, write %so.\n", keep)
+	}
+	p := r.Expires
+	if p == nil {
+		return
+	}
+	fmt.Fprintln(w)
+	if p.Expiry == (backups.Expiry{}) {
+		fmt.Fprintln(w, "No backup expires now because of this change. The retention applies again after each full backup.")
+		return
+	}
+	output.Field(w, "expiring", "%s; %s", describeExpiry(p.Expiry), describeGrace("deletion begins", p.GraceLeft))
+	if len(p.Listed) > 0 {
+		var rows [][]string
+		for _, f := range p.Listed[:min(len(p.Listed), maxPreviewRows)] {
+			rows = append(rows, []string{output.LocalTime(f.Time), fmt.Sprint(f.Revision), event.Bytes(f.Bytes)})
+		}
+		if more := len(p.Listed) - len(rows); more > 0 {
+			rows = append(rows, []string{fmt.Sprintf("  (and %d more)", more)})
+		}
+		fmt.Fprintln(w)
+		output.Table(w, []string{"EXPIRING FULL BACKUP", "#REVISION", "#SIZE"}, rows)
+	}
+	if !r.DryRun && p.GraceLeft > 0 && r.previous.Keep != r.Settings.Keep {
+		output.Printf(w, "\nTo keep them, run before then: muster backup set --keep %s\n", shell.Quote(r.previous.Keep))
+	}
+}

@@ -1,0 +1,197 @@
+package backupcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/spf13/cobra"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/cli/internal/backupsource"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/undo"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/service/backups"
+)
+
+// undoRun holds the flags and the state of `muster backup undo`.
+type undoRun struct {
+	proc    *process.Process
+	session *session.Session
+	source  *backupsource.Source
+
+	prefix, key               string
+	all, yes, dryRun, showAll bool
+	options                   undo.Options
+
+	status backups.Status // of the cluster's own backups
+	plan   *undo.Plan
+	report UndoReport
+}
+
+func undoCommand(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "undo KEY|--prefix PREFIX --at TIME",
+		Short: "Bring the keys with a prefix back to an earlier moment, in the running cluster",
+		Long: `Bring one key, or the keys with a prefix, back to an earlier moment.
+
+The command compares the backup with the running cluster, shows what would change, and asks.
+It then makes ordinary writes with your permissions, in several transactions. Keys that were
+created since are deleted.
+
+A key that somebody changes after the comparison is left alone, and reported. A key whose
+lease has ended is skipped, so that a lock does not come back for ever. If the command is
+interrupted, repeat it with the same moment. The exit code is 4 if only a part was written.
+
+Reading backups through the cluster needs the role root. Other users need --from.`,
+		Args: usage.Args(0, 1),
+	}
+	flags := cmd.Flags()
+	u := &undoRun{proc: p, source: backupsource.New(p, flags).WithKeys().WithMoment().WithScratch()}
+	flags.StringVar(&u.prefix, "prefix", "", "bring back the keys that begin with this text")
+	flags.BoolVar(&u.all, "all", false, "bring back all keys, instead of --prefix")
+	flags.BoolVar(&u.options.KeepNew, "keep-new", false, "keep the keys that were created since")
+	flags.BoolVar(&u.options.WithoutLease, "without-lease", false, "restore keys whose lease has ended, without a lease")
+	flags.BoolVar(&u.dryRun, "dry-run", false, "only show what would change")
+	flags.BoolVar(&u.yes, "yes", false, "don't ask")
+	flags.BoolVar(&u.showAll, "show-all", false,
+		fmt.Sprintf("list all keys, not only the first %d of each kind", shownKeys))
+	return longCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) (err error) {
+		if len(args) == 1 {
+			u.key, u.options.OneKey = args[0], true
+		}
+		if err := cmp.Or(u.checkFlags(), u.source.Parse()); err != nil {
+			return err
+		}
+		u.session, u.options.Prefix = s, []byte(cmp.Or(u.key, u.prefix))
+		defer u.source.Close()
+		interrupted := process.Interruptible(ctx, func(ctx context.Context) error {
+			err = u.source.InScratch(func(scratch string) error { return u.run(ctx, scratch) })
+			return err
+		})
+		// Keys were written, but the error of Interruptible says that nothing was changed.
+		if exit.CodeOf(err) == exit.Unknown {
+			return err
+		}
+		return interrupted
+	})
+}
+
+func (u *undoRun) checkFlags() error {
+	switch {
+	case u.options.OneKey && (u.key == "" || u.prefix != "" || u.all):
+		return exit.Usagef("unexpected argument %q: give one of KEY, --prefix PREFIX and --all", u.key)
+	case u.prefix == "" && u.key == "" && !u.all: // often a variable of the shell that is not set
+		return exit.Usagef("--prefix is missing or empty; to bring back all keys, use --all")
+	case u.prefix != "" && u.all:
+		return exit.Usagef("--prefix and --all can't be used together")
+	case len(u.source.MomentFlags()) == 0:
+		return exit.Usagef("give the moment to go back to, with --at TIME or --at-revision N; `muster backup log` finds it")
+	}
+	return nil
+}
+
+func (u *undoRun) run(ctx context.Context, scratch string) error {
+	// Leases are looked up while the keys are read, and a connection serves one request at a time.
+	reader, conn := u.session.Conn(), u.session.Conn()
+	defer reader.Close()
+	defer conn.Close()
+	cluster := undo.Cluster{Range: reader.Range, KV: pb.NewKVClient(conn), Leases: pb.NewLeaseClient(conn)}
+	if err := u.compare(ctx, cluster, scratch); err != nil {
+		return err
+	}
+	asks := !u.yes && !u.dryRun && process.IsTerminal(u.proc.In)
+	var err error
+	if !u.session.JSON() {
+		err = u.printPlan(u.session)
+	} else if asks {
+		err = u.printPlan(u.proc.Err)
+	}
+	switch {
+	case err != nil:
+		return err
+	case u.dryRun, u.plan.Counts.Writes() == 0:
+	case u.yes, asks && u.proc.Confirm(ctx, "Make these changes?"):
+		err = u.apply(ctx)
+	case asks:
+		err = errors.New("nothing was changed")
+	default:
+		err = exit.WithHint(exit.Usagef("nothing was changed, because there is no terminal on which to ask"),
+			"To make these changes, add --yes.")
+	}
+	return errors.Join(err, u.printResult())
+}
+
+// compare compares the backed-up state with the cluster, and stores the result in u.plan.
+func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch string) error {
+	// This request also fails early if the user may not read the keys.
+	now, err := undo.Revision(ctx, cluster, u.options)
+	if err != nil {
+		return err
+	}
+	if u.status, err = u.session.BackupStatus(ctx); err != nil {
+		return err
+	}
+	if err := u.source.Open(ctx, u.session); err != nil {
+		return err
+	}
+	if u.source.Moment.Revision <= now {
+		if err := u.source.AwaitMoment(ctx, u.session); err != nil {
+			return err
+		}
+	}
+	var dir string
+	if dir, u.report.RestorePoint, err = u.source.Extract(ctx, scratch, u.options.Prefix); err != nil {
+		return err
+	}
+	progress := u.proc.NewStepProgress()
+	u.options.Progress = func(keys int64) { progress("comparing: %d keys", keys) }
+	return kv.EditSnapshot(vfs.Default, dir, func(earlier *kv.Store, _ uint64) (err error) {
+		u.plan, err = undo.Compare(ctx, cluster, earlier, filepath.Join(scratch, "plan"), u.options)
+		return err
+	})
+}
+
+// apply carries out the plan, and records the result in u.report.
+func (u *undoRun) apply(ctx context.Context) error {
+	progress, total := u.proc.NewStepProgress(), u.plan.Counts.Writes()
+	var missed int64 // number of keys that were not written, and that a repeated command would offer to write
+	result, err := u.plan.Apply(ctx, undo.ApplyOptions{
+		// The process may be killed before it prints the result.
+		Begin:    func(revision int64) { output.Printf(u.proc.Err, "writing; the cluster is at revision %d\n", revision) },
+		Progress: func(written int64) { progress("writing: %d of %d keys", written, total) },
+		Omitted: func(s *undo.Step, reason undo.Reason) {
+			if reason != undo.LeaseEnded {
+				missed++
+			}
+			if u.report.OmittedCount++; u.showAll || len(u.report.Omitted) < shownKeys {
+				u.report.Omitted = append(u.report.Omitted, omittedKey{newJSONKey(s.Key), reason})
+			}
+		},
+	})
+	u.report.Applied, u.report.Before = true, result.Before
+	u.report.Written, u.report.Unknown = result.Written, result.Unknown
+	hint := fmt.Sprintf("To write the rest, repeat the command with --at-revision %d.", u.report.Revision)
+	if errors.Is(err, rpctypes.ErrGRPCNoSpace) {
+		hint = "The cluster is out of space and refuses puts; `muster why` says how to make room.\n" + hint
+	}
+	if ctx.Err() != nil && err != nil {
+		err = errors.New("interrupted")
+	} else if err == nil && missed > 0 {
+		err = fmt.Errorf("%d of %d keys were not written", missed, total)
+		hint = "Look at these keys. If you repeat the command, it compares them anew and offers to overwrite them."
+	}
+	if err == nil || result.Written == 0 && !result.Unknown {
+		return err
+	}
+	return &exit.Error{Err: fmt.Errorf("only a part was undone: %w", err), Code: exit.Unknown, Hint: hint}
+}

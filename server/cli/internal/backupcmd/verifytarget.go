@@ -1,0 +1,134 @@
+package backupcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/cli/internal/backupsource"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/internal/archive"
+)
+
+// checkTarget runs `muster backup verify --from`. It reads every backup file of the selected cluster, looks for
+// periods that can't be restored, and restores the newest state.
+func (v *verification) checkTarget(ctx context.Context, b *backupsource.Source) error {
+	if err := b.Open(ctx, nil); err != nil {
+		return err
+	}
+	if err := v.checkFiles(ctx, b); err != nil {
+		return err
+	}
+	v.Series, v.Windows = b.Name, b.Series.Windows()
+	for _, f := range b.Series.Missing {
+		v.failed("%s is missing", f.Name)
+	}
+	if len(v.Windows) == 0 {
+		v.failed("nothing can be restored: there is no intact full backup")
+		return nil
+	}
+	for _, g := range archive.Gaps(v.Windows) {
+		v.failed("the backups have a gap: no moment between %s (revision %d) and %s (revision %d) can be restored",
+			output.LocalTime(g.After.Time), g.After.Revision, output.LocalTime(g.Before.Time), g.Before.Revision)
+	}
+	for _, h := range b.Series.Catalog.Holds {
+		if err := b.Series.CheckHold(h); err != nil {
+			v.failed("the hold %s can't be restored: %v", h.Name, err)
+		}
+	}
+	restored, err := b.Verify(ctx, archive.Moment{})
+	switch {
+	case errors.Is(err, archive.ErrNoKey) && b.Keys == nil:
+		v.passed("only checksums, because the backups are encrypted; with --identity FILE, they are restored too")
+	case isUnrestorable(err):
+		v.failed("%v", err)
+	case err != nil:
+		return err
+	default:
+		v.noteRestored(restored)
+	}
+	return nil
+}
+
+// checkFiles reads all backup files, and drops the damaged and unreadable ones from the listing in b.Series. A
+// running cluster adds and deletes files meanwhile, so if files seem to be missing, checkFiles lists them once more.
+func (v *verification) checkFiles(ctx context.Context, b *backupsource.Source) error {
+	health := map[string]archive.Health{}
+	for again := false; ; again = true {
+		if err := b.ListAll(ctx); err != nil {
+			return err
+		}
+		vanished, err := v.readFiles(ctx, b, health)
+		if err != nil {
+			return err
+		}
+		// A full backup may reach the target just before the changes that precede it.
+		recentGap := slices.ContainsFunc(archive.Gaps(b.Series.Windows()), func(g archive.Gap) bool {
+			return time.Since(g.Before.Time).Abs() < time.Minute
+		})
+		if again || !vanished && !recentGap && len(b.Series.Missing) == 0 {
+			break
+		}
+		if err := cmp.Or(wait.Sleep(ctx, time.Second), b.Relist(ctx)); err != nil {
+			return err
+		}
+	}
+	intact := 0
+	for f := range b.Series.All {
+		f.Health = health[f.Name]
+		if f.Health == archive.Intact {
+			intact++
+		}
+	}
+	v.passed("%s with the right checksum", event.Count(intact, "file"))
+	b.Series = b.Series.Usable()
+	return nil
+}
+
+// readFiles checks each backup file that has no entry in the map health yet, and stores the result there. It reports
+// whether a file with data has vanished since the listing. A bad file is no error; a failure of the backup storage as
+// a whole is.
+func (v *verification) readFiles(
+	ctx context.Context, b *backupsource.Source, health map[string]archive.Health,
+) (vanished bool, _ error) {
+	files := slices.DeleteFunc(slices.Concat(b.Series.Fulls, b.Series.Changes), func(f archive.File) bool {
+		return health[f.Name] != archive.Unchecked
+	})
+	causes, progress := make([]error, len(files)), b.Process.NewStepProgress()
+	group, reading := errgroup.WithContext(ctx)
+	group.SetLimit(8)
+	for i := 0; i < len(files) && reading.Err() == nil; i++ {
+		progress("checking file %d of %d", i+1, len(files))
+		group.Go(func() error {
+			f := &files[i]
+			f.Health, causes[i] = archive.CheckHealth(reading, b.Target, b.Series.Name, *f)
+			if f.Health == archive.Unchecked {
+				return causes[i]
+			}
+			return nil
+		})
+	}
+	if err := cmp.Or(group.Wait(), ctx.Err()); err != nil {
+		return false, err
+	}
+	for i, f := range files {
+		health[f.Name] = f.Health
+		switch {
+		case f.Health == archive.Missing && f.Empty(): // a later file has replaced it
+			delete(health, f.Name)
+		case f.Health == archive.Missing:
+			vanished = true
+		case f.Health == archive.Archived:
+			v.Archived = append(v.Archived, f.Name)
+		case f.Health.Bad():
+			v.failed("%v", causes[i])
+		}
+	}
+	return vanished, nil
+}

@@ -1,0 +1,142 @@
+package backupsource
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/undo"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service/backups"
+)
+
+// OpenCurrent is like Open, but also lets the cluster upload the changes that are not backed up yet. It returns the
+// cluster's revision at the time of the call, or 0 with --from. The backups may still end before that revision.
+func (b *Source) OpenCurrent(ctx context.Context, s *session.Session) (revision int64, err error) {
+	if b.Direct() {
+		return 0, b.Open(ctx, s)
+	}
+	conn := s.Conn()
+	defer conn.Close()
+	anyKey := undo.Options{Prefix: []byte{0}, OneKey: true}
+	revision, err = undo.Revision(ctx, undo.Cluster{KV: pb.NewKVClient(conn)}, anyKey)
+	if err != nil {
+		return 0, cmp.Or(b.Open(ctx, s), err) // Open explains a lack of permissions
+	}
+	b.Moment = archive.Moment{Revision: revision}
+	if err := b.Open(ctx, s); err != nil || b.shipped() {
+		return revision, err
+	}
+	if st, err := s.BackupStatus(ctx); err != nil || len(st.Problems) > 0 { // the next shipment may never come
+		return revision, b.requestShipment(ctx, s)
+	}
+	return revision, b.AwaitMoment(ctx, s)
+}
+
+// shipped reports whether the uploaded backups cover the time or revision in b.Moment, or have changes after it. A
+// later full backup is not enough, because a full backup can be uploaded before the changes that precede it.
+func (b *Source) shipped() bool {
+	at := b.Moment
+	if at.Time.IsZero() && at.Revision == 0 {
+		return true
+	}
+	reaches := func(t time.Time, revision int64) bool {
+		wrong := !at.Time.IsZero() && time.Until(t)+b.clockLead > maxClockDifference // from a clock that was ahead
+		return !t.Before(at.Time) && revision >= at.Revision && !wrong
+	}
+	contains := func(w archive.Window) bool {
+		begun := !w.First.Time.After(at.Time) || w.First.Revision <= at.Revision
+		return begun && reaches(w.Last.Time, w.Last.Revision)
+	}
+	return slices.ContainsFunc(b.Series.Changes, func(f archive.File) bool { return reaches(f.Time, f.Revision) }) ||
+		slices.ContainsFunc(b.Series.Windows(), contains)
+}
+
+// shipmentMargin is how long a command waits for the cluster's next upload of changes, in addition to the time within
+// which that upload is due (--max-loss).
+const shipmentMargin = 20 * time.Second
+
+// AwaitMoment waits until the backups cover the time or revision in b.Moment, if the cluster is about to upload those
+// changes. It returns at once if neither is set. If the changes don't arrive, that is no error here; reading the
+// backups fails later, with the details.
+func (b *Source) AwaitMoment(ctx context.Context, s *session.Session) error {
+	at := b.Moment.Time
+	if at.IsZero() && b.shipped() || time.Until(at) > time.Second {
+		return nil
+	}
+	asked := time.Now()
+	st, err := s.BackupStatus(ctx)
+	if err != nil || !st.On || st.Series != b.Name {
+		return err
+	}
+	if !at.IsZero() && !st.Time.IsZero() {
+		b.compareClock(st.Time, asked, time.Now())
+	}
+	maxLoss, err := units.ParseDuration(st.Settings.MaxLoss)
+	if err != nil || b.shipped() || time.Until(at.Add(b.clockLead)) > shipmentMargin { // err: changes are not shipped
+		return nil
+	}
+	if err := b.requestShipment(ctx, s); err != nil || b.shipped() {
+		return err
+	}
+	output.Printf(b.Process.Err, "That moment is not on the target yet; waiting for the next shipment, at most %v.\n", maxLoss+shipmentMargin)
+	pause := min(max(maxLoss/10, 100*time.Millisecond), 5*time.Second)
+	for deadline := time.Now().Add(maxLoss + shipmentMargin); !b.shipped() && time.Now().Before(deadline); {
+		if err := wait.Sleep(ctx, pause); err != nil {
+			return err
+		}
+		if err := b.followIdleCluster(ctx, s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// requestShipment asks the cluster to back up its pending changes now, and lists the backup files again.
+func (b *Source) requestShipment(ctx context.Context, s *session.Session) error {
+	shipping, cancel := s.Timeout(ctx)
+	defer cancel()
+	_ = s.Backups().Ship(shipping) // only root may ask, and release 0.3.0 lacks the route
+	return b.followIdleCluster(ctx, s)
+}
+
+// followIdleCluster lists the backup files again. If the cluster reports no change between its last upload and the
+// requested time, it moves b.Moment back to the time of that upload. The state is the same, and an idle cluster may
+// not upload again for minutes.
+func (b *Source) followIdleCluster(ctx context.Context, s *session.Session) error {
+	st, statusErr := s.BackupStatus(ctx)
+	if statusErr == nil && st.Time.IsZero() && b.Direct() {
+		// A member of release 0.3.0 doesn't report idle time, but a listing through it makes the uploader write a file.
+		_, _ = s.Backups().Target(s.RequestTimeout()).List(ctx, "full")
+	}
+	if err := b.Relist(ctx); err != nil || statusErr != nil || st.Series != b.Name || st.Shipped == nil || b.shipped() {
+		return err
+	}
+	if at := b.Moment.Time; at.After(st.Shipped.Time) && !at.After(st.IdleUntil) {
+		b.Moment.Time = st.Shipped.Time.In(at.Location())
+		output.Printf(b.Process.Err, "Nothing has changed between %s and %s.\n", output.TimeWithUTC(b.Moment.Time), output.TimeWithUTC(at))
+	}
+	return nil
+}
+
+// maxClockDifference is how far this machine's clock may differ from the cluster's without a warning.
+const maxClockDifference = 2 * archive.ClockTolerance
+
+// compareClock warns, and stores the difference in b.clockLead, if this machine's clock is more than
+// maxClockDifference off the cluster's. before and after are the local times around the request that returned the
+// cluster's time.
+func (b *Source) compareClock(cluster, before, after time.Time) {
+	lead := max(before.Sub(cluster), 0) + min(after.Sub(cluster), 0)
+	if lead.Abs() > maxClockDifference && b.clockLead == 0 {
+		b.clockLead = lead
+		output.Printf(b.Process.Err, "warning: this machine's clock is %s the cluster's, by which backups record times\n",
+			backups.DescribeLead(lead))
+	}
+}

@@ -1,0 +1,190 @@
+package backupsource
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/internal/archive"
+)
+
+// Relist lists the backup files again, and updates b.Series.
+func (b *Source) Relist(ctx context.Context) error {
+	series, err := archive.ReadSeries(ctx, b.Target, b.Series.Name)
+	if err == nil {
+		b.Series = series
+	}
+	return err
+}
+
+// Newest returns the newest restore point, or the zero value if there is none.
+func (b *Source) Newest() archive.Point {
+	if windows := b.Series.Windows(); len(windows) > 0 {
+		return windows[len(windows)-1].Last
+	}
+	return archive.Point{}
+}
+
+// Read calls restore, which reads the backup files. If a running cluster deletes a listed file meanwhile, Read lists
+// the files again, and repeats the call.
+func (b *Source) Read(ctx context.Context, restore func(archive.ReadOptions) error) error {
+	progress := b.Process.NewStepProgress()
+	opt := archive.ReadOptions{Keys: b.Keys, Progress: func(percent int) { progress("reading the backup: %d %%", percent) }}
+	opt.ReaderAhead = b.clockLead
+	err := restore(opt)
+	for attempt := 1; attempt < 3 && errors.Is(err, fs.ErrNotExist) && b.Relist(ctx) == nil; attempt++ {
+		err = restore(opt)
+	}
+	if quick := b.Series; errors.Is(err, archive.ErrNoRestorePoint) && b.ListAll(ctx) == nil && b.Series != quick {
+		err = restore(opt) // the catalog may be out of date, and omits the files that were merged
+	}
+	if errors.Is(err, archive.ErrNoKey) {
+		return exit.WithHint(err, "Give the file with its private key: --identity FILE, or "+IdentityVariable+".")
+	}
+	if errors.Is(err, archive.ErrClocks) {
+		return exit.WithHint(err, "Revisions don't depend on clocks. Find the right one with `muster backup log`, and use "+
+			b.revisionArgument("N")+".")
+	}
+	if errors.Is(err, archive.ErrNoRestorePoint) {
+		return exit.WithHint(err, b.hintForMissingMoment())
+	}
+	return err
+}
+
+// hintForMissingMoment says what to try if the backups don't cover the requested time or revision.
+func (b *Source) hintForMissingMoment() string {
+	at, windows := b.Moment, b.Series.Windows()
+	if len(windows) == 0 {
+		return "This series has no full backup that can be restored."
+	}
+	first, last := windows[0].First, windows[len(windows)-1].Last
+	lastRevision := b.revisionArgument(last.Revision)
+	tooEarly := !at.Time.IsZero() && at.Time.Before(first.Time) || at.Revision > 0 && at.Revision < first.Revision
+	switch {
+	case time.Until(at.Time) > time.Second:
+		return "That time is in the future. Check its zone and date: a time without a date is today, unless you add 'yesterday'."
+	case at.Time.After(last.Time) && b.Direct() && !b.Config.IsDirectory():
+		return fmt.Sprintf("For the last restore point, use %s.\n"+
+			"An idle cluster writes to a bucket only every few minutes, so nothing may have changed since, but the files can't\n"+
+			"show that. If the cluster still runs, `muster backup now` brings them up to date.", lastRevision)
+	case at.Time.After(last.Time) || at.Revision > last.Revision:
+		return fmt.Sprintf("For the last restore point, use %s.", lastRevision)
+	case tooEarly && !b.Direct():
+		return "Only the cluster's current series was read, as the uploading member sees it. For the backups from before a restore or\n" +
+			"`muster recover force-new`, or those in another member's directory, add --from TARGET."
+	}
+	return "For a restore point that is named above, use " + b.revisionArgument("N") + "."
+}
+
+// revisionArgument returns the command-line text that selects a revision, for use in hints. That is a flag, except
+// for `muster backup diff`, which has no such flag.
+func (b *Source) revisionArgument(revision any) string {
+	if b.Flags.Lookup("at-revision") == nil {
+		return fmt.Sprint("the revision ", revision)
+	}
+	return fmt.Sprint("--at-revision ", revision)
+}
+
+// InScratch calls use with a new directory below --temp-dir, and removes the directory.
+func (b *Source) InScratch(use func(dir string) error) error {
+	const hint = "--temp-dir names another place for temporary files."
+	dir, err := os.MkdirTemp(b.tempDir, "muster-backup-")
+	if err != nil {
+		return exit.WithHint(err, hint)
+	}
+	err = use(dir)
+	if err := os.RemoveAll(dir); err != nil {
+		output.Printf(b.Process.Err, "warning: a copy of the data is left in %s: %v\n", dir, err)
+	}
+	return err
+}
+
+// Extract writes the keys with a prefix, as they were at the selected restore point, to a new directory below
+// scratch. If prefix is nil, it writes all keys with their history.
+func (b *Source) Extract(ctx context.Context, scratch string, prefix []byte) (dir string, point RestorePoint, err error) {
+	var x archive.Extracted
+	err = b.Read(ctx, func(opt archive.ReadOptions) (err error) {
+		if dir, err = os.MkdirTemp(scratch, "store-"); err == nil {
+			opt.Prefix, opt.NoHistory = prefix, prefix != nil
+			x, err = archive.Extract(ctx, b.Target, b.Series, b.Moment, dir, opt)
+		}
+		return err
+	})
+	return dir, b.RestorePoint(x), err
+}
+
+// RestorePoint describes the state that a command has read from the backups.
+type RestorePoint struct {
+	archive.Extracted
+	At time.Time `json:"at,omitzero"` // as --at was understood
+}
+
+// RestorePoint describes x, a state that was read from the backups, and adds the name of the backup folder and the
+// requested time. It prints warnings if files were damaged, or if x may differ from the requested state.
+func (b *Source) RestorePoint(x archive.Extracted) RestorePoint {
+	for _, damage := range x.Skipped {
+		output.Printf(b.Process.Err, "warning: %s; the state was restored from other files\n", damage)
+	}
+	if at := b.Moment.Time; !at.IsZero() && x.Time.After(at) {
+		output.Printf(b.Process.Err,
+			"warning: the backups don't cover %s exactly; this is a full backup from later in that second\n",
+			output.TimeWithUTC(at))
+	}
+	if i := slices.IndexFunc(b.Series.Missing, func(f archive.File) bool {
+		return f.To.Seq > x.Position.Seq
+	}); i >= 0 && b.Moment == (archive.Moment{}) {
+		output.Printf(b.Process.Err, "warning: the backups had a newer state, but its file is missing: %s\n",
+			b.Series.Missing[i].Name)
+	}
+	if x.Incomplete {
+		output.Printf(b.Process.Err,
+			"warning: the changes after %s are not on the target; the keys are those of revision %d, "+
+				"but later changes of leases, users and roles at that revision are missing, if there were any\n",
+			output.TimeWithUTC(x.Time.Local()), x.Revision)
+	}
+	x.Series = b.Name
+	return RestorePoint{x, b.Moment.Time}
+}
+
+// Print prints which backups the state was read from, and its time and revision.
+func (p RestorePoint) Print(w io.Writer) {
+	output.Field(w, "series", "%s", p.Series)
+	if !p.At.IsZero() {
+		output.Field(w, "time", "%s", output.TimeWithUTC(p.At))
+	}
+	output.Field(w, "revision", "%d, the state of %s", p.Revision, output.TimeWithUTC(p.Time.Local()))
+}
+
+// Verify checks that the backups can restore the state that at selects, by restoring it in a temporary directory.
+func (b *Source) Verify(ctx context.Context, at archive.Moment) (v archive.Verified, err error) {
+	err = b.InScratch(func(scratch string) error {
+		return b.Read(ctx, func(opt archive.ReadOptions) (err error) {
+			v, err = archive.Verify(ctx, b.Target, b.Series, at, scratch, opt)
+			return err
+		})
+	})
+	return v, err
+}
+
+// Locate restores the selected restore point on this machine, to find its exact position, revision and time, and
+// stores them in h. The members can't do that for encrypted backups, because they lack the private key.
+func (b *Source) Locate(ctx context.Context, s *session.Session, h *archive.Hold) error {
+	if err := b.Open(ctx, s); err != nil {
+		return err
+	}
+	if err := b.AwaitMoment(ctx, s); err != nil {
+		return err
+	}
+	restored, err := b.Verify(ctx, b.Moment)
+	point := b.RestorePoint(restored.Extracted)
+	h.Position, h.Revision, h.Time = point.Position.Seq, point.Revision, point.Time
+	return err
+}

@@ -1,0 +1,336 @@
+// Package backupsource reads a backed-up state for a command. The command's flags select a series, which is the
+// folder with the backups of one cluster, and a moment, which is the time or revision to restore.
+package backupsource
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/storage/filekind"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service/backups"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// IdentityVariable names a file with private keys, unless --identity is given.
+const IdentityVariable = "MUSTER_BACKUP_IDENTITY"
+
+// Source gives a command access to the backups of one cluster (a series). It also holds the flags that select these
+// backups, and the time or revision to restore (the moment).
+type Source struct {
+	Process *process.Process
+	Flags   *pflag.FlagSet
+
+	Config     target.Config // without a location, the backups are read through the cluster
+	identities []string
+	at         string
+	hold       string
+	tempDir    string
+
+	// These are set by Parse, except that flags write directly to Moment.Revision and Moment.Seq.
+	Moment archive.Moment
+	Keys   *archive.Keys
+
+	// These are set by Open.
+	Target target.Target
+	Series *archive.Series
+	Name   string // of the series, also if the target is the folder of the series
+
+	clockLead time.Duration // see archive.ReadOptions.ReaderAhead; set by AwaitMoment
+}
+
+// New registers --from and the flags for S3.
+func New(p *process.Process, flags *pflag.FlagSet) *Source {
+	b := &Source{Process: p, Flags: flags}
+	flags.StringVar(&b.Config.Location, "from", "", "read this directory or s3://BUCKET/PREFIX directly, instead of through the cluster")
+	AddS3Flags(flags, &b.Config)
+	return b
+}
+
+// WithKeys registers --identity.
+func (b *Source) WithKeys() *Source {
+	b.Flags.StringArrayVar(&b.identities, "identity", nil,
+		"file with the private key of encrypted backups; may be repeated (env "+IdentityVariable+")")
+	return b
+}
+
+// WithMoment registers the flags that select a restore point, such as --at.
+func (b *Source) WithMoment() *Source {
+	b.Flags.StringVar(&b.at, "at", "", "time of the state, such as '2026-12-01 10:04', 10:04 or '5m ago'; local unless it has a zone")
+	b.Flags.Int64Var(&b.Moment.Revision, "at-revision", 0, "revision of the state, instead of --at")
+	b.Flags.StringVar(&b.hold, "at-hold", "", "name under which the state is held, instead of --at")
+	b.Flags.Uint64Var(&b.Moment.Seq, "at-position", 0, "position of the state in the backups, as a restore prints it for other machines")
+	return b
+}
+
+// WithScratch registers --temp-dir.
+func (b *Source) WithScratch() *Source {
+	b.Flags.StringVar(&b.tempDir, "temp-dir", "", "directory in which the backup is unpacked while the command runs (default: TMPDIR)")
+	return b
+}
+
+// Changed returns those of the named flags that are on the command line.
+func (b *Source) Changed(names ...string) []string {
+	return slices.DeleteFunc(names, func(name string) bool { return !b.Flags.Changed(name) })
+}
+
+// MomentFlags returns the names of the flags on the command line that select a restore point.
+func (b *Source) MomentFlags() []string {
+	return b.Changed("at", "at-revision", "at-hold", "at-position")
+}
+
+func (b *Source) s3Flags() []string {
+	return b.Changed("s3-endpoint", "s3-region", "s3-path-style", "s3-ca-file")
+}
+
+// GivenFlag returns the name of a flag on the command line that applies only to backups, or "".
+func (b *Source) GivenFlag() string {
+	return append(slices.Concat(b.MomentFlags(), b.s3Flags(), b.Changed("identity")), "")[0]
+}
+
+// Direct reports whether the command reads the backup storage directly (--from), rather than through a running
+// cluster.
+func (b *Source) Direct() bool { return b.Config.Location != "" }
+
+// Parse checks the flags, and reads the private keys.
+func (b *Source) Parse() (err error) {
+	switch moment := b.MomentFlags(); {
+	case b.Flags.Changed("from") && !b.Direct():
+		return exit.Usagef("--from is empty")
+	case !b.Direct() && len(b.s3Flags()) > 0:
+		return exit.Usagef("--%s needs --from", b.s3Flags()[0])
+	case len(moment) > 1:
+		return exit.Usagef("--%s and --%s can't be used together", moment[0], moment[1])
+	case b.Flags.Changed("at"):
+		if b.Moment.Time, err = units.ParseTime(b.at, time.Now()); err != nil {
+			return exit.WithHint(exit.Usagef("--at: %w", err), "For a revision, use --at-revision; for a hold, use --at-hold.")
+		}
+	case b.Flags.Changed("at-hold"):
+		if b.hold == "" {
+			return exit.Usagef("--at-hold is empty")
+		}
+	case len(moment) == 1 && b.Moment.Revision <= 0 && b.Moment.Seq == 0:
+		return exit.Usagef("--%s must be greater than zero", moment[0])
+	}
+	if b.Direct() {
+		if err := b.Config.Check(); err != nil {
+			return exit.Usagef("--from: %w", err)
+		}
+	}
+	if file := b.Process.Env[IdentityVariable]; file != "" && len(b.identities) == 0 && b.Flags.Lookup("identity") != nil {
+		b.identities = []string{file}
+	}
+	if slices.ContainsFunc(b.identities, IsPrivateKey) {
+		return exit.Usagef("--identity and %s take the name of a file, not the key itself", IdentityVariable)
+	}
+	if len(b.identities) > 0 {
+		if b.Keys, err = archive.ReadKeys(b.identities...); err != nil {
+			return exit.Usagef("--identity: %w", err)
+		}
+	}
+	return nil
+}
+
+// Open lists the backup files, and looks up the restore point that --at-hold names. s is used only without --from.
+// The caller calls Close, also after an error.
+func (b *Source) Open(ctx context.Context, s *session.Session) (err error) {
+	if b.Direct() {
+		err = b.openTarget(ctx)
+	} else {
+		err = b.openCluster(ctx, s)
+	}
+	if err != nil || b.hold == "" {
+		return err
+	}
+	h, ok := b.Series.Hold(b.hold)
+	if !ok {
+		return exit.WithHint(fmt.Errorf("the series %s has no hold %q", b.Name, b.hold), "`muster backup list` shows the holds.")
+	}
+	b.Moment = h.Moment()
+	return nil
+}
+
+// openCluster lists the backup files through a member of the running cluster.
+func (b *Source) openCluster(ctx context.Context, s *session.Session) error {
+	st, err := s.BackupStatus(ctx)
+	if err != nil {
+		return err
+	}
+	if st.Series == "" {
+		return exit.WithHint(errors.New("this cluster has taken no backups"), "To read those of another cluster, add --from TARGET.")
+	}
+	remote := backups.Client{Admin: s.Reader()}.Target(s.RequestTimeout())
+	b.Name, b.Target = st.Series, target.Waiting(remote, readOptions(b.Process).Wait)
+	b.Series, err = archive.ReadSeries(ctx, b.Target, "")
+	if refused, ok := errors.AsType[*admin.Error](err); ok && refused.Code == admin.CodePermissionDenied {
+		return exit.WithHint(err, "Only the role root reads backups through the cluster. With --from TARGET, the command reads them itself.")
+	}
+	if err == nil {
+		b.Series.Catalog.Holds = st.Holds
+	}
+	return err
+}
+
+// openTarget opens the location that --from names, chooses one cluster's backups there, and lists their files.
+func (b *Source) openTarget(ctx context.Context) error {
+	all, err := b.FindSeries(ctx)
+	if err != nil {
+		return err
+	}
+	// A series without files, such as that of a cluster whose first backup has failed, is not a choice.
+	isEmpty := func(s *archive.Series) bool { return len(s.Fulls)+len(s.Changes) == 0 }
+	if filled := slices.DeleteFunc(slices.Clone(all), isEmpty); len(filled) > 0 {
+		all = filled
+	}
+	if len(all) > 1 && all[0].Name != "" {
+		return b.errSeveralSeries(all)
+	}
+	if len(all) > 1 { // no other path selects the outer series
+		output.Printf(b.Process.Err, "warning: this reads the series in %s itself. Its folder contains other series, which may be newer:",
+			b.Config.Location)
+		fmt.Fprintln(b.Process.Err, b.describeChoices(all[1:]))
+	}
+	for _, nested := range b.NestedLocations(all[0]) {
+		output.Printf(b.Process.Err, "warning: this series contains another, which may be newer; select that with --from %s\n", shell.Quote(nested))
+	}
+	b.Series, b.Name = all[0], path.Base(b.Location(all[0]))
+	return nil
+}
+
+// ListAll makes b.Series match the files that really are in the backup storage. It adds the files that the catalog,
+// the stored index of the backups, doesn't list, and removes the listed files that are gone.
+func (b *Source) ListAll(ctx context.Context) error {
+	series, err := b.Series.Complete(ctx, b.Target)
+	if err == nil {
+		b.Series = series
+	}
+	return err
+}
+
+// Close closes the target, if it was opened.
+func (b *Source) Close() {
+	if b.Target != nil {
+		b.Target.Close()
+	}
+}
+
+// FindSeries opens the location that --from names, and returns the series there: the folders that each hold one
+// cluster's backups. There is at least one.
+func (b *Source) FindSeries(ctx context.Context) (all []*archive.Series, err error) {
+	defer func() { err = explainTarget(ctx, b.Config, err) }()
+	if b.Target, err = target.Open(ctx, b.Config, readOptions(b.Process)); err != nil {
+		return nil, err
+	}
+	switch all, err = archive.FindSeries(ctx, b.Target); {
+	case err == nil && len(all) == 0:
+		err = fmt.Errorf("there are no backups in %s", b.Config.Location)
+	case err != nil && len(all) > 0 && (all[0].Name == "" || errors.Is(err, fs.ErrPermission)):
+		output.Printf(b.Process.Err, "warning: a folder that may hold another series can't be read: %v\n", err)
+		err = nil
+	}
+	return all, err
+}
+
+// Location returns the value of --from that selects s.
+func (b *Source) Location(s *archive.Series) string {
+	if s.Name == "" {
+		return b.Config.Location
+	}
+	return strings.TrimSuffix(b.Config.Location, "/") + "/" + s.Name
+}
+
+// NestedLocations returns the values of --from that select the backup folders that are nested in the folder of s.
+func (b *Source) NestedLocations(s *archive.Series) (locations []string) {
+	for _, name := range s.Nested {
+		locations = append(locations, b.Location(&archive.Series{Name: name}))
+	}
+	return locations
+}
+
+// Arguments returns the flags with which another command reads the same backups, quoted for a shell.
+func (b *Source) Arguments() (args []string) {
+	if b.Direct() {
+		from := b.Location(b.Series)
+		if abs, err := filepath.Abs(target.Config{Location: from}.Directory()); err == nil && b.Config.IsDirectory() {
+			from = abs
+		}
+		args = append([]string{"--from", shell.Quote(from)}, S3Arguments(b.Config)...)
+	}
+	for _, file := range b.identities {
+		args = append(args, "--identity", shell.Quote(file))
+	}
+	return args
+}
+
+// describeChoices returns the flag that selects each of the backup folders in all, and what its backups cover.
+func (b *Source) describeChoices(all []*archive.Series) (text string) {
+	for _, s := range all {
+		period := "nothing can be restored"
+		if windows := s.Windows(); len(windows) > 0 {
+			first, last := windows[0], windows[len(windows)-1]
+			period = fmt.Sprintf("%s to %s, revisions %d to %d", output.LocalTime(first.First.Time), output.LocalTime(last.Last.Time),
+				first.First.Revision, last.Last.Revision)
+		}
+		text += fmt.Sprintf("\n  --from %s\n      %s", output.Escape(shell.Quote(b.Location(s))), period)
+		for _, nested := range b.NestedLocations(s) {
+			text += fmt.Sprintf("\n  --from %s\n      a series inside of the previous one", output.Escape(shell.Quote(nested)))
+		}
+	}
+	return text
+}
+
+func (b *Source) errSeveralSeries(all []*archive.Series) error {
+	n := len(all)
+	for _, s := range all {
+		n += len(s.Nested)
+	}
+	return exit.WithHint(exit.Usagef("%s has %d series of backups, and muster does not guess which one you mean",
+		b.Config.Location, n), "Choose one:"+b.describeChoices(all))
+}
+
+// readOptions returns the options for reading the backup storage directly. With them, the command waits and retries
+// while the storage is unavailable.
+func readOptions(p *process.Process) target.Options {
+	var mu sync.Mutex // several files may be read at a time
+	var last time.Time
+	return target.Options{Wait: func(message string) {
+		mu.Lock()
+		defer mu.Unlock()
+		if time.Since(last) >= time.Second/2 {
+			last = time.Now()
+			output.Printf(p.Err, "%s\n", message)
+		}
+	}}
+}
+
+// IsPrivateKey reports whether text contains a private key of age, which must not appear in a message.
+func IsPrivateKey(text string) bool {
+	return strings.Contains(strings.ToUpper(text), "AGE-SECRET-KEY-")
+}
+
+// explainTarget returns err, the error of looking for backups in c. If c has another of muster's formats, the result
+// names that format.
+func explainTarget(ctx context.Context, c target.Config, err error) error {
+	if err == nil || ctx.Err() != nil || !c.IsDirectory() { // after a timeout, the directory may hang
+		return err
+	}
+	return filekind.Explain(err, fsys.OS, c.Directory(), filekind.Series, filekind.Target)
+}

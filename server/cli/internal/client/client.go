@@ -1,0 +1,255 @@
+// Package client connects the commands to a running member: over HTTP for requests
+// about the cluster, over gRPC for keys and snapshots.
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/internal/listener"
+)
+
+// maxResponseBytes limits the size of a response over HTTP.
+const maxResponseBytes = 64 << 20
+
+// Client sends requests to one of several members. [New] returns one, and
+// [Client.Complete] must be called before the first request.
+type Client struct {
+	admin.Client // its Addr is the endpoint that was tried last
+
+	// Endpoints are the members' client addresses. The first one that has a quorum is used.
+	// Once a request over HTTP has reached a member, only that member's address is left.
+	Endpoints []string
+	// ExplicitTLS restricts TLS to endpoints that begin with https://. If it is false, setting
+	// a certificate flag also enables TLS for endpoints without a scheme.
+	ExplicitTLS bool
+
+	given        []string // the initial value of Endpoints
+	etcdctl      etcdctlFlags
+	routePrefix  string // empty, or a path without a slash at its end
+	timeout      time.Duration
+	certificates certificates
+	token        clusterToken
+	tls          *tls.Config
+	tlsVariables []string // the environment variables that have set a flag for TLS
+}
+
+// New returns a Client and registers its command-line flags in flags.
+func New(flags *pflag.FlagSet) *Client {
+	c := &Client{}
+	c.Do = c.do
+	flags.StringSliceVar(&c.Endpoints, "endpoint", []string{"127.0.0.1:2379"},
+		"client address of a member; of several, the first that has a quorum is used (also --endpoints; env MUSTER_ENDPOINT)")
+	flags.StringVar(&c.routePrefix, "route-prefix", "", "path below which a program that embeds muster serves /v1/, such as /shards/7")
+	flags.StringVar(&c.User, "user", "", "NAME[:PASSWORD] to log in with, if authentication is enabled (env MUSTER_USER)")
+	flags.StringVar(&c.Password, "password", "", "password of --user; other users of this machine can see it, so prefer MUSTER_USER")
+	config.DurationVar(flags, &c.timeout, "timeout", 5*time.Second, "how long to wait for a response (also --command-timeout)")
+	c.certificates.register(flags)
+	c.token.register(flags)
+	c.etcdctl.register(flags)
+	return c
+}
+
+// Complete reads the environment and the certificates, and checks the settings. If --user
+// has no password and the reader is a terminal, Complete prompts for the password. Warnings go to
+// prompt too.
+func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Reader, prompt io.Writer) error {
+	if err := config.LoadClient(flags, env); err != nil {
+		return exit.Usagef("%w", err)
+	}
+	err := c.etcdctl.load(flags, env)
+	if err != nil {
+		return err
+	}
+	forMuster := !c.ExplicitTLS || strings.Contains(strings.Join(c.Endpoints, ","), "https://")
+	if err := c.token.load(flags, env, c.certificates.given() && forMuster); err != nil {
+		return err
+	}
+	if c.token.warning != "" {
+		fmt.Fprintln(prompt, "warning:", c.token.warning)
+	}
+	c.tlsVariables = c.findTLSVariables(flags, env)
+	secure := (c.certificates.given() || !c.etcdctl.insecureTransport) && !c.ExplicitTLS || c.token.tls != nil
+	if c.Endpoints, err = parseEndpoints(c.Endpoints, "--endpoint, MUSTER_ENDPOINT or ETCDCTL_ENDPOINTS", secure); err != nil {
+		return err
+	}
+	c.given = slices.Clone(c.Endpoints)
+	if strings.ContainsAny(c.routePrefix, "?#:") {
+		return exit.Usagef("--route-prefix %q: want only a path, such as /shards/7", c.routePrefix)
+	}
+	c.routePrefix = strings.TrimSuffix(path.Join("/", c.routePrefix), "/")
+	if c.timeout <= 0 {
+		return exit.Usagef("--timeout %v: must be greater than zero", c.timeout)
+	}
+	c.timeout += max(c.etcdctl.dialTimeout, 0)
+	if c.tls = c.token.tls; c.tls == nil {
+		if c.tls, err = c.certificates.config(); err != nil {
+			return c.nameTLSVariables(err)
+		}
+	}
+	c.Addr = c.Endpoints[0]
+	return c.login(in, prompt)
+}
+
+// parseEndpoints returns each endpoint as host:port or https://host:port. If secure is
+// true, endpoints without a scheme get https. The setting argument is the flag name to use
+// in errors.
+func parseEndpoints(list []string, setting string, secure bool) ([]string, error) {
+	endpoints := address.List(strings.Join(list, ","))
+	if len(endpoints) == 0 {
+		return nil, exit.Usagef("no endpoint is given; set %s to the host:port of a member", setting)
+	}
+	for i, e := range endpoints {
+		addr, err := address.Parse(e)
+		if err != nil {
+			return nil, exit.Usagef("endpoint %q %v; correct %s", e, err, setting)
+		}
+		endpoints[i] = addr.Lower().String()
+		if addr.Scheme == "https" || addr.Scheme == "" && secure {
+			endpoints[i] = "https://" + endpoints[i]
+		}
+	}
+	return endpoints, nil
+}
+
+// Timeout returns a context that ends after --timeout.
+func (c *Client) Timeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, c.timeout)
+}
+
+// RequestTimeout returns the value of --timeout.
+func (c *Client) RequestTimeout() time.Duration { return c.timeout }
+
+// do sends a request to the best endpoint. After a failure it tries the other endpoints, unless the request may have
+// changed something.
+func (c *Client) do(req *http.Request) (*http.Response, error) {
+	for left := slices.Clone(c.Endpoints); ; {
+		endpoint, err := c.choose(req.Context(), left)
+		if err != nil {
+			return nil, withConnectHint(err)
+		}
+		resp, err := c.send(endpoint, req)
+		left = slices.DeleteFunc(left, func(e string) bool { return e == endpoint })
+		unsent := errors.As(err, new(*unreachableError))
+		if len(left) > 0 && req.Context().Err() == nil && (unsent || err != nil && changesNothing(req)) {
+			continue
+		}
+		if c.Addr = endpoint; !unsent {
+			c.Endpoints = []string{endpoint}
+		}
+		return resp, withConnectHint(err)
+	}
+}
+
+// send sends a copy of req to endpoint, below --route-prefix.
+func (c *Client) send(endpoint string, req *http.Request) (_ *http.Response, err error) {
+	out := req.Clone(req.Context())
+	out.Host = ""
+	if out.URL, err = url.Parse(cluster.URL(endpoint) + c.routePrefix + req.URL.RequestURI()); err != nil {
+		return nil, exit.Usagef("endpoint %q: %v", endpoint, err)
+	}
+	if req.GetBody != nil {
+		if out.Body, err = req.GetBody(); err != nil {
+			return nil, err
+		}
+	}
+	if err := c.token.prove(out); err != nil {
+		return nil, err
+	}
+	return c.request(endpoint, out)
+}
+
+// request sends a request, and explains why it has failed.
+func (c *Client) request(endpoint string, req *http.Request) (*http.Response, error) {
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls, DialContext: address.NetworkOf(req.Context()).Dial}
+	resp, err := (&http.Client{Transport: transport}).Do(req)
+	if err != nil {
+		failure := requestError(req, endpoint, err)
+		if req.URL.Scheme == "https" {
+			failure = c.nameTLSVariables(failure)
+		}
+		return nil, cmp.Or(c.token.explain(endpoint, err), failure)
+	}
+	// The body is read here, because an interrupted response also leaves the outcome unknown.
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
+	if err != nil {
+		return nil, requestError(req, endpoint, err)
+	}
+	if resp.StatusCode == http.StatusBadRequest && bytes.HasPrefix(body, []byte(listener.SpeaksTLS)) {
+		return nil, exit.WithHint(fmt.Errorf("the member at %s accepts only TLS connections", endpoint),
+			"Use --endpoint https://"+endpoint+" and --cacert FILE with the certificate of the authority that signed the member's.\n"+
+				"With a cluster token, --token-file FILE is enough.")
+	}
+	resp.Body = io.NopCloser(bytes.NewReader(body))
+	return resp, nil
+}
+
+// unreachableError reports that connecting to an endpoint failed, so the request was not
+// sent.
+type unreachableError struct {
+	endpoint string
+	err      error
+}
+
+func (e *unreachableError) Error() string {
+	err := e.err
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		err = op.Err // without the address
+	}
+	return fmt.Sprintf("can't connect to a member at %s: %v", e.endpoint, err)
+}
+
+func (e *unreachableError) Unwrap() error { return e.err }
+
+// errNoResponse means that a read was sent, and the connection broke or the time ran out.
+var errNoResponse = errors.New("no response")
+
+// changesNothing reports whether a request leaves the cluster unchanged. Requests for a certificate count as such: if
+// the response is lost, the cluster may have recorded a new certificate, but nobody has received it, so a retry is
+// harmless.
+func changesNothing(req *http.Request) bool {
+	return req.Method == http.MethodGet || strings.HasSuffix(req.URL.Path, "/v1/trust/certificates") ||
+		strings.HasSuffix(req.URL.Path, "/v1/trust/renew")
+}
+
+// requestError converts the error of an HTTP request that got no response into an error for
+// the user. If a request for a change may have reached the member, the error says that
+// the outcome is unknown.
+func requestError(req *http.Request, endpoint string, err error) error {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
+		return &unreachableError{endpoint, op}
+	}
+	if err := explainTLS(endpoint, err); err != nil {
+		return err
+	}
+	if inURL, ok := errors.AsType[*url.Error](err); ok {
+		err = inURL.Err // without the URL
+	}
+	if changesNothing(req) {
+		return fmt.Errorf("%w from %s: %w", errNoResponse, endpoint, err)
+	}
+	return &exit.Error{
+		Err:  fmt.Errorf("no response from %s, so it is unknown whether the change was made: %w", endpoint, err),
+		Code: exit.Unknown, Hint: "Check with `muster status` before you repeat the command.",
+	}
+}

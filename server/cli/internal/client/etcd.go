@@ -1,0 +1,71 @@
+package client
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+)
+
+// Etcd holds the flags for connecting to the etcd cluster in a migration. Certificates and
+// credentials that are not set are taken from the [Client].
+type Etcd struct {
+	flag         string
+	endpoints    []string
+	certificates certificates
+	user         string
+}
+
+// NewEtcd returns an Etcd and registers its command-line flags. The second argument names
+// the flag that takes etcd's endpoints.
+func NewEtcd(flags *pflag.FlagSet, flag string) *Etcd {
+	e := &Etcd{flag: flag}
+	flags.StringSliceVar(&e.endpoints, flag, nil, "client addresses of all members of etcd")
+	flags.StringVar(&e.certificates.ca, "etcd-cacert", "", "--cacert for etcd, if it differs from muster's")
+	flags.StringVar(&e.certificates.cert, "etcd-cert", "", "--cert for etcd, if it differs from muster's")
+	flags.StringVar(&e.certificates.key, "etcd-key", "", "--key for etcd, if it differs from muster's")
+	flags.StringVar(&e.user, "etcd-user", "", "NAME:PASSWORD for etcd, if they differ from those for muster")
+	return e
+}
+
+// Cluster returns the settings for connecting to etcd. Certificates and credentials that
+// are not set in e are taken from c.
+func (e *Etcd) Cluster(c *Client) (migrationstate.Cluster, error) {
+	other := *c
+	other.certificates.ca = cmp.Or(e.certificates.ca, c.certificates.ca)
+	if e.certificates.cert != "" || e.certificates.key != "" {
+		other.certificates.cert, other.certificates.key = e.certificates.cert, e.certificates.key
+	}
+	if e.user != "" {
+		other.User, other.Password, _ = strings.Cut(e.user, ":")
+	}
+	var err error
+	if other.Endpoints, err = parseEndpoints(e.endpoints, "--"+e.flag, other.certificates.given()); err != nil {
+		return migrationstate.Cluster{}, err
+	}
+	if _, err := other.certificates.config(); err != nil {
+		return migrationstate.Cluster{}, err
+	}
+	return other.Cluster()
+}
+
+// Cluster returns the client's settings, with the content of its certificate files.
+func (c *Client) Cluster() (migrationstate.Cluster, error) {
+	out := migrationstate.Cluster{Endpoints: c.Endpoints}
+	out.User, out.Password, out.Insecure = c.User, c.Password, c.certificates.insecure
+	files := c.certificates
+	for content, path := range map[*string]string{&out.CA: files.ca, &out.Cert: files.cert, &out.Key: files.key} {
+		if path != "" {
+			b, err := certs.ReadFile(path)
+			if err != nil {
+				return out, exit.Usagef("%w", err)
+			}
+			*content = string(b)
+		}
+	}
+	return out, nil
+}

@@ -1,0 +1,112 @@
+package client
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+)
+
+// etcdctlFlags are the global flags of etcdctl that are not just other names for flags of muster.
+type etcdctlFlags struct {
+	dialTimeout       time.Duration
+	insecureTransport bool
+	loginToken        string
+	discoverySRV      string
+}
+
+// ownNames maps flags of etcdctl to the flags of muster that have the same meaning.
+var ownNames = map[string]string{"endpoints": "endpoint", "command-timeout": "timeout"}
+
+func (e *etcdctlFlags) register(flags *pflag.FlagSet) {
+	flags.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		return pflag.NormalizedName(cmp.Or(ownNames[name], name))
+	})
+	hidden := pflag.NewFlagSet("", pflag.ContinueOnError)
+	config.DurationVar(hidden, &e.dialTimeout, "dial-timeout", 0, "is added to --timeout")
+	hidden.BoolVar(&e.insecureTransport, "insecure-transport", true, "if false, use TLS for endpoints without a scheme")
+	hidden.StringVar(&e.loginToken, "auth-jwt-token", "", "login token for etcd's API, instead of --user")
+	hidden.StringVarP(&e.discoverySRV, "discovery-srv", "d", "", "is not supported")
+	hidden.String("discovery-srv-name", "", "has no effect")
+	hidden.Bool("insecure-discovery", true, "has no effect")
+	hidden.Bool("debug", false, "has no effect")
+	config.Duration(hidden, "keepalive-time", 0, "has no effect")
+	config.Duration(hidden, "keepalive-timeout", 0, "has no effect")
+	config.SizeVar(hidden, new(int), "max-request-bytes", 0, "has no effect")
+	config.SizeVar(hidden, new(int), "max-recv-bytes", 0, "has no effect")
+	hidden.VisitAll(func(f *pflag.Flag) { f.Hidden = true })
+	flags.AddFlagSet(hidden)
+}
+
+// etcdctlVariables are the flags of etcdctl whose variables muster reads. The user comes before the password.
+var etcdctlVariables = []string{
+	"endpoints", "cacert", "cert", "key", "insecure-skip-tls-verify", "insecure-transport", "user", "password",
+	"auth-jwt-token", "command-timeout", "dial-timeout", "discovery-srv", "write-out", "hex",
+}
+
+// etcdctlVariable returns the name of the environment variable for a flag of etcdctl.
+func etcdctlVariable(flag string) string {
+	return "ETCDCTL_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+}
+
+// Variables returns the environment variables for a flag of a client. The first has priority.
+func Variables(flag string) (names []string) {
+	if slices.Contains(config.ClientFlags, flag) || flag == "token-file" {
+		names = append(names, config.Variable(flag))
+	}
+	for _, name := range etcdctlVariables {
+		if cmp.Or(ownNames[name], name) == flag {
+			names = append(names, etcdctlVariable(name))
+		}
+	}
+	return names
+}
+
+// load sets flags from the variables of etcdctl. The command line and muster's own variables have priority.
+func (e *etcdctlFlags) load(flags *pflag.FlagSet, env map[string]string) error {
+	given := func(f *pflag.Flag) bool {
+		return f.Changed || slices.Contains(config.ClientFlags, f.Name) && env[config.Variable(f.Name)] != ""
+	}
+	user := flags.Lookup("user")
+	for _, name := range etcdctlVariables {
+		variable := etcdctlVariable(name)
+		f, value := flags.Lookup(name), env[variable]
+		switch {
+		case f == nil || value == "" || given(f):
+		case name == "password" && given(user) && strings.Contains(user.Value.String(), ":"): // --user has its own password
+		case name == "write-out" && flags.Changed("output"):
+		default:
+			if err := config.SetFromVariable(f, variable, value); err != nil {
+				return exit.Usagef("%w", err)
+			}
+		}
+	}
+	// If the flag were ignored, the command would go to the default endpoint, which may belong to another cluster.
+	if e.discoverySRV != "" && !given(flags.Lookup("endpoint")) && env["ETCDCTL_ENDPOINTS"] == "" {
+		return exit.Usagef("--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported; name the members with --endpoints")
+	}
+	return nil
+}
+
+// etcdctlSwitches are the global flags of etcdctl that take no value.
+var etcdctlSwitches = []string{"--insecure-skip-tls-verify", "--insecure-transport", "--insecure-discovery", "--debug", "--hex"}
+
+// WithSwitchValues returns args with "=true" after each global flag of etcdctl that takes no value. Scripts put
+// such flags before the command, where package cobra would take the command for their value.
+func WithSwitchValues(args []string) []string {
+	if len(args) == 0 || !strings.HasPrefix(args[0], "-") {
+		return args
+	}
+	args = slices.Clone(args)
+	for i := 0; i < len(args) && args[i] != "--"; i++ {
+		if slices.Contains(etcdctlSwitches, args[i]) {
+			args[i] += "=true"
+		}
+	}
+	return args
+}

@@ -1,0 +1,127 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+)
+
+// Dial connects to the best member, and logs in. Until the timeout, it waits for a member that has
+// just been started. The caller closes the connection. Unlike a [Conn], it stays with its member.
+func (c *Client) Dial(ctx context.Context) (*grpc.ClientConn, error) {
+	ctx, cancel := c.Timeout(ctx)
+	defer cancel()
+	conn := c.Conn()
+	err := conn.retry(ctx, false, func(context.Context) error { return nil })
+	return conn.member, err
+}
+
+// connect returns a connection that is ready for requests.
+func (c *Client) connect(ctx context.Context, endpoint string, token *loginToken) (*grpc.ClientConn, error) {
+	addr, secure := strings.CutPrefix(endpoint, "https://")
+	security := insecure.NewCredentials()
+	if secure {
+		security = transportCredentials(c.tls)
+	}
+	options := []grpc.DialOption{
+		grpc.WithNoProxy(), grpc.WithTransportCredentials(security), grpc.WithPerRPCCredentials(token),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<31 - 1)),
+	}
+	if dial := address.NetworkOf(ctx).Dial; dial != nil {
+		options = append(options, grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+			return dial(ctx, "tcp", addr)
+		}))
+	}
+	conn, err := grpc.NewClient("passthrough:///"+addr, options...)
+	if err != nil {
+		return nil, err
+	}
+	conn.Connect()
+	for state := conn.GetState(); state != connectivity.Ready; state = conn.GetState() {
+		if state == connectivity.TransientFailure || !conn.WaitForStateChange(ctx, state) {
+			_ = conn.Close()
+			if ctx.Err() != nil {
+				return nil, &unreachableError{endpoint, errSilent}
+			}
+			return nil, c.whyUnconnected(ctx, endpoint)
+		}
+	}
+	return conn, nil
+}
+
+// errOnlyHTTP means that a gRPC connection failed and an HTTP request then succeeded. That
+// also happens if a starting member opens its port between the two.
+var errOnlyHTTP = errors.New("HTTP works, but gRPC does not")
+
+// whyUnconnected returns why no gRPC connection could be made. gRPC doesn't report the
+// reason, so whyUnconnected sends a request over HTTP.
+func (c *Client) whyUnconnected(ctx context.Context, endpoint string) error {
+	one := &admin.Client{Addr: endpoint, Do: func(req *http.Request) (*http.Response, error) { return c.request(endpoint, req) }}
+	if _, err := admin.Get[server.Versions](ctx, one, "/version"); err != nil {
+		return err
+	}
+	return &unreachableError{endpoint, errOnlyHTTP}
+}
+
+// statusError is a gRPC error, with only its message as the text.
+type statusError struct{ error }
+
+func (e statusError) Error() string {
+	return strings.TrimPrefix(status.Convert(e.error).Message(), "muster: ") // printed before every error
+}
+
+func (e statusError) Unwrap() error { return e.error }
+
+// ReadError converts the gRPC error of a request that has changed nothing into an error to show to the user.
+func ReadError(err error) error {
+	if errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
+		return exit.WithHint(errors.New("authentication is enabled, and no user was given"), "Use --user NAME, or set MUSTER_USER.")
+	}
+	return statusError{err}
+}
+
+// unknownOutcome returns the error for a write that may have been applied.
+func unknownOutcome(cause error) error {
+	return &exit.Error{
+		Err:  fmt.Errorf("it is unknown whether the write was made: %w", cause),
+		Code: exit.Unknown, Hint: "Check whether it was made before you repeat the command.",
+	}
+}
+
+// Cause removes the "outcome is unknown" wrapper from the error of a write, and returns other errors
+// unchanged. Use it if the user doesn't need to know whether the write was applied.
+func Cause(err error) error {
+	if e, ok := errors.AsType[*exit.Error](err); ok && e.Code == exit.Unknown {
+		return errors.Unwrap(e.Err)
+	}
+	return err
+}
+
+// failed reports whether the status s proves that a write was not applied. For the code
+// Unavailable the message decides: a refusal such as "no leader" is proof, but a timeout or
+// a broken connection is not.
+func failed(s *status.Status) bool {
+	switch s.Code() {
+	case codes.DeadlineExceeded, codes.Canceled, codes.Unknown, codes.Internal:
+		return false
+	case codes.Unavailable:
+		text := s.Message()
+		return strings.HasPrefix(text, "muster: ") || text == "etcdserver: no leader" || text == "etcdserver: server stopped"
+	}
+	return true
+}

@@ -1,0 +1,54 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+)
+
+// probeTimeout is how long ExplainLibrary waits for all of its requests.
+const probeTimeout = time.Second
+
+// ExplainLibrary takes the error of a command that needs muster's server. If the endpoint is a program that
+// embeds only the library, it returns an error that says so. Otherwise it returns err.
+func (c *Client) ExplainLibrary(ctx context.Context, err error) error {
+	if _, refused := errors.AsType[*admin.Error](err); refused || exit.CodeOf(err) != exit.Failed {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(c.timeout, probeTimeout))
+	defer cancel()
+	if !c.embedsLibrary(ctx) {
+		return err
+	}
+	return exit.WithHint(fmt.Errorf("this command needs a muster server; the program at %s embeds only the library, and has no etcd API", c.Addr),
+		"The commands about the cluster work with it, such as `muster status`, `muster why` and `muster members`.")
+}
+
+// embedsLibrary reports whether the endpoint is a program that embeds muster's Raft library, rather than the muster
+// server. Such a program serves the routes of package admin, but neither /version nor the route for migrations. Both
+// are tried, because a proxy may hide /version, and an earlier server may have no migrations.
+func (c *Client) embedsLibrary(ctx context.Context) bool {
+	if v, _ := admin.Get[server.Versions](ctx, &c.Client, "/version"); v.Muster != "" {
+		return false
+	}
+	if st, err := c.Status(ctx); err != nil || st.Stage == "" {
+		return false
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, cluster.URL(c.Addr)+"/v1/migration", nil)
+	if err != nil {
+		return false
+	}
+	resp, err := c.do(req)
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	return resp.StatusCode == http.StatusNotFound
+}

@@ -1,0 +1,63 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/process"
+)
+
+// login splits the flag --user into name and password. If the password is missing and the
+// reader is a terminal, login prompts for the password.
+func (c *Client) login(in io.Reader, prompt io.Writer) (err error) {
+	if c.Password != "" { // as in etcdctl, the name may then contain a colon
+		return nil
+	}
+	var complete bool
+	c.User, c.Password, complete = strings.Cut(c.User, ":")
+	if complete || c.User == "" {
+		return nil
+	}
+	if !process.IsTerminal(in) {
+		return exit.Usagef("--user %s: the password is missing, and there is no terminal to ask for it; "+
+			"set MUSTER_USER=NAME:PASSWORD", c.User)
+	}
+	c.Password, err = process.AskPassword(in, prompt, fmt.Sprintf("Password of %s: ", c.User))
+	return err
+}
+
+// authenticate returns a token for --user, or "" if authentication is not enabled.
+func (c *Client) authenticate(ctx context.Context, conn *grpc.ClientConn) (string, error) {
+	resp, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: c.User, Password: c.Password})
+	if errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) {
+		return "", nil
+	}
+	return resp.GetToken(), err
+}
+
+// needsLogin reports whether err refuses a request that may succeed with a new token.
+func needsLogin(err error) bool {
+	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) || errors.Is(err, rpctypes.ErrGRPCAuthOldRevision)
+}
+
+// loginToken is sent with every request after the user has logged in.
+type loginToken struct{ value string }
+
+// GetRequestMetadata implements credentials.PerRPCCredentials.
+func (t *loginToken) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	if t.value == "" {
+		return nil, nil
+	}
+	return map[string]string{rpctypes.TokenFieldNameGRPC: t.value}, nil
+}
+
+// RequireTransportSecurity implements credentials.PerRPCCredentials.
+func (t *loginToken) RequireTransportSecurity() bool { return false }

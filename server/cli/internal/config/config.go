@@ -1,0 +1,277 @@
+// Package config sets flags from environment variables and from a configuration file.
+package config
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/musterhq/muster/internal/textfile"
+)
+
+const prefix = "MUSTER_"
+
+// ClientFlags are the flags of the client commands that can also be set in the
+// environment.
+var ClientFlags = []string{"endpoint", "cacert", "cert", "key", "user"}
+
+// Variable returns the name of the environment variable for a flag.
+func Variable(flag string) string {
+	return prefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+}
+
+// Environment returns the variables in environ, which is in the form of os.Environ.
+// It removes the "\r" that ends values from files with Windows line endings.
+func Environment(environ []string) map[string]string {
+	env := map[string]string{}
+	for _, kv := range environ {
+		name, value, _ := strings.Cut(kv, "=")
+		env[name] = strings.TrimRight(value, "\r")
+	}
+	return env
+}
+
+// LoadClient sets [ClientFlags] from the environment. The command line has priority.
+func LoadClient(flags *pflag.FlagSet, env map[string]string) error {
+	for _, name := range ClientFlags {
+		f, value := flags.Lookup(name), env[Variable(name)]
+		if value != "" && !f.Changed {
+			if err := SetFromVariable(f, Variable(name), value); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// SetFromVariable sets a flag to the value of an environment variable, without marking it as changed.
+func SetFromVariable(f *pflag.Flag, variable, value string) error {
+	if err := f.Value.Set(oneLine(f, value)); err != nil {
+		return fmt.Errorf("%s=%q: %w", variable, value, ValueError(err))
+	}
+	return nil
+}
+
+// Load sets the flags that are not on the command line: first from the environment,
+// then from the file that the flag "config" names. It reports all errors at once.
+// The warnings are for the log.
+func Load(flags *pflag.FlagSet, env map[string]string) (warnings []string, err error) {
+	warnings, err = loadEnvironment(flags, env)
+	if path := flags.Lookup("config").Value.String(); err == nil && path != "" {
+		err = loadFile(flags, path)
+	}
+	return warnings, err
+}
+
+// sourceAnnotation is the key of a flag's annotation that holds the result of [Source].
+const sourceAnnotation = "source"
+
+// Source returns where the value of a flag came from, for messages. Call it after [Load].
+func Source(flags *pflag.FlagSet, name string) string {
+	if source := flags.Lookup(name).Annotations[sourceAnnotation]; len(source) > 0 {
+		return source[0]
+	}
+	return "the flag --" + name
+}
+
+func setSource(f *pflag.Flag, source string) {
+	if f.Annotations == nil {
+		f.Annotations = map[string][]string{}
+	}
+	f.Annotations[sourceAnnotation] = []string{source}
+}
+
+func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []string, err error) {
+	known := slices.Clone(ClientFlags)
+	flags.VisitAll(func(f *pflag.Flag) { known = append(known, f.Name) })
+	var errs []error
+	for _, variable := range slices.Sorted(maps.Keys(env)) {
+		name, ours := strings.CutPrefix(variable, prefix)
+		if !ours {
+			continue
+		}
+		name = strings.ToLower(strings.ReplaceAll(name, "_", "-"))
+		f := flags.Lookup(name)
+		switch {
+		case slices.Contains(known, name) && Variable(name) == variable:
+			if f == nil || f.Changed || env[variable] == "" {
+				continue
+			}
+			setSource(f, "the environment variable "+variable)
+			if err := flags.Set(name, oneLine(f, env[variable])); err != nil {
+				errs = append(errs, fmt.Errorf("environment variable %s=%q: %w", variable, env[variable], ValueError(err)))
+			}
+		default:
+			// Unknown variables are not errors: Kubernetes sets MUSTER_PORT and others
+			// if there is a service named muster.
+			if similar := Closest(name, known); similar != "" {
+				warnings = append(warnings, fmt.Sprintf("environment variable %s is unknown and was ignored; did you mean %s?",
+					variable, Variable(similar)))
+			}
+		}
+	}
+	return warnings, errors.Join(errs...)
+}
+
+func loadFile(flags *pflag.FlagSet, path string) error {
+	top, err := ReadYAML(path)
+	if err != nil {
+		return fmt.Errorf("configuration file: %w", err)
+	}
+	if top == nil {
+		return nil
+	}
+	if top.Kind != yaml.MappingNode {
+		return fmt.Errorf("configuration file %s: want lines of `flag: value`", path)
+	}
+	var known []string
+	flags.VisitAll(func(f *pflag.Flag) {
+		if f.Name != "config" && f.Name != "help" {
+			known = append(known, f.Name)
+		}
+	})
+	var errs []error
+	seen := map[string]bool{}
+	for i := 0; i+1 < len(top.Content); i += 2 {
+		key, node := top.Content[i], top.Content[i+1]
+		if err := setKey(flags, known, seen, key.Value, node); err != nil {
+			errs = append(errs, fmt.Errorf("configuration file %s:%d: %w", path, key.Line, err))
+		}
+		seen[key.Value] = true
+	}
+	return errors.Join(errs...)
+}
+
+// setKey sets the flag for a key of the configuration file.
+func setKey(flags *pflag.FlagSet, known []string, seen map[string]bool, key string, node *yaml.Node) error {
+	value, ok := Scalar(node)
+	switch {
+	case !slices.Contains(known, key):
+		if similar := Closest(key, known); similar != "" {
+			return fmt.Errorf("unknown key %q; did you mean %q?", key, similar)
+		}
+		return fmt.Errorf("unknown key %q; the keys are the flags that `muster serve --help-all` lists", key)
+	case seen[key]:
+		return fmt.Errorf("key %q is given twice", key)
+	case !ok:
+		return fmt.Errorf("%s: want a value or a list of values", key)
+	case flags.Changed(key):
+		return nil // the command line and the environment have priority
+	}
+	setSource(flags.Lookup(key), "the key "+key+" of the configuration file")
+	if flags.Lookup(key).Value.Type() == "bool" {
+		value = NormalizeBool(value)
+	}
+	err := flags.Set(key, oneLine(flags.Lookup(key), value))
+	switch {
+	case err != nil && node.Tag == "!!null":
+		return fmt.Errorf("%s: the value is missing", key)
+	case err != nil:
+		return fmt.Errorf("%s: %w", key, ValueError(err))
+	}
+	return nil
+}
+
+// ReadYAML returns the top node of a YAML file, or nil if the file is empty. Errors
+// name the file and the line.
+func ReadYAML(path string) (*yaml.Node, error) {
+	text, err := textfile.ReadSettings(path)
+	if err != nil {
+		return nil, err
+	}
+	var doc yaml.Node
+	if err := yaml.Unmarshal([]byte(text), &doc); err != nil {
+		n := 0
+		for line := range strings.Lines(text) {
+			n++
+			if indent := line[:len(line)-len(strings.TrimLeft(line, " \t"))]; strings.Contains(indent, "\t") {
+				return nil, fmt.Errorf("%s:%d: the line is indented with a tab; YAML requires spaces", path, n)
+			}
+			if strings.HasPrefix(line, "```") {
+				return nil, fmt.Errorf("%s:%d: ``` is not YAML; delete the line", path, n)
+			}
+		}
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	if len(doc.Content) == 0 {
+		return nil, nil
+	}
+	return doc.Content[0], nil
+}
+
+// Scalar returns a YAML scalar or list as the value of a flag, with commas between the
+// items of a list. It returns false for any other kind of node.
+func Scalar(n *yaml.Node) (string, bool) {
+	items := []*yaml.Node{n}
+	if n.Kind == yaml.SequenceNode {
+		items = n.Content
+	}
+	values := make([]string, len(items))
+	for i, item := range items {
+		if item.Kind != yaml.ScalarNode {
+			return "", false
+		}
+		values[i] = item.Value
+	}
+	return strings.Join(values, ","), true
+}
+
+// NormalizeBool converts the booleans of YAML 1.1, such as yes and off, to "true" or
+// "false". It returns other values unchanged.
+func NormalizeBool(value string) string {
+	switch strings.ToLower(value) {
+	case "y", "yes", "on":
+		return "true"
+	case "n", "no", "off":
+		return "false"
+	}
+	return value
+}
+
+// oneLine replaces line endings by commas if the flag takes a list: pflag ignores all
+// lines but the first.
+func oneLine(f *pflag.Flag, value string) string {
+	if f.Value.Type() != "stringSlice" {
+		return value
+	}
+	return strings.Join(strings.FieldsFunc(value, func(r rune) bool { return r == '\n' || r == '\r' }), ",")
+}
+
+// Closest returns the candidate that a mistyped name probably means, or "".
+func Closest(name string, candidates []string) string {
+	best, limit := "", 3
+	if len(name) < 5 {
+		limit = 2
+	}
+	for _, c := range candidates {
+		if d := levenshtein(name, c); d < limit {
+			best, limit = c, d
+		}
+	}
+	return best
+}
+
+func levenshtein(a, b string) int {
+	row := make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+	for i := range len(a) {
+		diagonal := row[0]
+		row[0] = i + 1
+		for j := range len(b) {
+			cost := diagonal
+			if a[i] != b[j] {
+				cost++
+			}
+			diagonal = row[j+1]
+			row[j+1] = min(cost, row[j]+1, row[j+1]+1)
+		}
+	}
+	return row[len(b)]
+}

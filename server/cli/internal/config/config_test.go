@@ -1,0 +1,161 @@
+package config_test
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/serveflags"
+)
+
+// load sets the flags of `muster serve` from all sources, and returns the configuration.
+func load(t testing.TB, env []string, file string, args ...string) (server.Config, []string, error) {
+	t.Helper()
+	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
+	f := serveflags.New(set)
+	if file != "" {
+		args = append(args, "--config", write(t, file))
+	}
+	if err := set.Parse(args); err != nil {
+		t.Fatal(err)
+	}
+	warnings, err := config.Load(set, config.Environment(env))
+	if err != nil {
+		return server.Config{}, warnings, err
+	}
+	cfg, err := f.ServerConfig(nil)
+	return cfg, warnings, err
+}
+
+func write(t testing.TB, text string) (path string) {
+	t.Helper()
+	path = filepath.Join(t.TempDir(), "muster.yaml")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestFlagOverEnvironmentOverFileOverDefault(t *testing.T) {
+	env := []string{"MUSTER_NAME=env", "MUSTER_ZONE=env", "MUSTER_SEEDS=e:1,f:2", "HOME=/", "MUSTER_ELECTION_TIMEOUT=3s", "MUSTER_CLUSTER="}
+	file := "name: file\nzone: file\nlisten: file:1\nseeds: [a:1, b:2]\nheartbeat-interval: 200ms\nsingle: true\ncluster: file\n"
+	f, warnings, err := load(t, env, file, "--name", "flag")
+	if err != nil || len(warnings) != 0 {
+		t.Fatalf("%v, %v", err, warnings)
+	}
+	if f.Node.Name != "flag" || f.Node.Zone != "env" || f.Listen != "file:1" || f.Node.PeerListen != "127.0.0.1:2380" ||
+		f.Node.Cluster != "file" ||
+		!slices.Equal(f.Node.Seeds, []string{"e:1", "f:2"}) || f.Node.HeartbeatInterval != 200*time.Millisecond ||
+		f.Node.ElectionTimeout != 3*time.Second || !f.Node.Single {
+		t.Errorf("%+v", f)
+	}
+	f, _, err = load(t, nil, "seeds:\n  - a:1\n  - b:2\n")
+	if err != nil || !slices.Equal(f.Node.Seeds, []string{"a:1", "b:2"}) {
+		t.Errorf("seeds as a list: %v, %v", f.Node.Seeds, err)
+	}
+	f, _, err = load(t, nil, "seeds: [a:1]\n", "--seeds", "x:1", "--seeds", "y:2")
+	if err != nil || !slices.Equal(f.Node.Seeds, []string{"x:1", "y:2"}) {
+		t.Errorf("seeds by flags: %v, %v", f.Node.Seeds, err)
+	}
+}
+
+func TestConfigFileFaultsAreNamed(t *testing.T) {
+	for _, tt := range []struct{ file, says string }{
+		{"name: a\nelecton-timeout: 1s\n", `:2: unknown key "electon-timeout"; did you mean "election-timeout"?`},
+		{"colour: red\n", `:1: unknown key "colour"; the keys are the flags that`},
+		{"config: x\n", `unknown key "config"`},
+		{"single: perhaps\n", `:1: single: `},
+		{"single:\n", `:1: single: the value is missing`},
+		{"election-timeout: soon\n", `election-timeout: `},
+		{"name: a\nname: b\n", `:2: key "name" is given twice`},
+		{"name: {a: b}\n", `name: want a value or a list`},
+		{"- a\n", "want lines of `flag: value`"},
+		{"name: [\n", "yaml"},
+	} {
+		_, _, err := load(t, nil, tt.file)
+		if err == nil || !strings.Contains(err.Error(), tt.says) || !strings.Contains(err.Error(), "muster.yaml") {
+			t.Errorf("%q: %v, want %q", tt.file, err, tt.says)
+		}
+	}
+	if _, _, err := load(t, nil, "# nothing\n"); err != nil {
+		t.Errorf("empty file: %v", err)
+	}
+	_, _, err := load(t, nil, "a: 1\nb: 2\n")
+	if n := len(strings.Split(err.Error(), "\n")); n != 2 {
+		t.Errorf("%d faults told, want both: %v", n, err)
+	}
+}
+
+func TestEnvironmentFaultsAreNamed(t *testing.T) {
+	_, _, err := load(t, []string{"MUSTER_SINGLE=perhaps"}, "")
+	if err == nil || !strings.Contains(err.Error(), `MUSTER_SINGLE="perhaps"`) {
+		t.Errorf("%v", err)
+	}
+	_, warnings, err := load(t, []string{"MUSTER_PEER_LISTN=x", "MUSTER_PORT_2379_TCP=tcp://1.2.3.4",
+		"MUSTER_PORT=x", "MUSTER_ENDPOINT=a:1"}, "")
+	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "did you mean MUSTER_PEER_LISTEN?") {
+		t.Errorf("%v, %q", err, warnings)
+	}
+}
+
+// TestConfigFileFromOtherPrograms: the settings are the same whatever the file was
+// saved with.
+func TestConfigFileFromOtherPrograms(t *testing.T) {
+	const text = "name: n1\nzone: Zürich\nseeds: [a:1, b:2]\n"
+	utf16 := "\xff\xfe"
+	for _, r := range text {
+		utf16 += string([]byte{byte(r), byte(r >> 8)})
+	}
+	for name, file := range map[string]string{
+		"UTF-16":               utf16,
+		"byte order mark":      "\ufeff" + text,
+		"Windows line endings": strings.ReplaceAll(text, "\n", "\r\n"),
+		"old Mac line endings": strings.ReplaceAll(text, "\n", "\r"),
+		"no-break spaces":      strings.ReplaceAll(text, " ", "\u00a0"),
+		"a list line by line":  "name: n1\nzone: Zürich\nseeds: |\n  a:1\n  b:2\n",
+	} {
+		f, _, err := load(t, nil, file)
+		if err != nil {
+			t.Errorf("%s: %v", name, err)
+			continue
+		}
+		if n := f.Node; n.Name != "n1" || n.Zone != "Zürich" || !slices.Equal(n.Seeds, []string{"a:1", "b:2"}) {
+			t.Errorf("%s: name %q, zone %q, seeds %q", name, n.Name, n.Zone, n.Seeds)
+		}
+	}
+}
+
+func TestUnreadableFileNamesLineAndRemedy(t *testing.T) {
+	for file, says := range map[string]string{
+		"name: n1\nzone: Z\xfcrich\n": "muster.yaml:2: byte 0xfc is not UTF-8; save the file as UTF-8",
+		"name: n1\nseeds:\n\t- a:1\n": "muster.yaml:3: the line is indented with a tab; YAML requires spaces",
+		"```yaml\nname: n1\n```\n":    "muster.yaml:1: ``` is not YAML; delete the line",
+		strings.Repeat("#", 1<<20+1):  "muster.yaml has more than 1024 KiB",
+	} {
+		if _, err := config.ReadYAML(write(t, file)); err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("%.20q: %v; want %s", file, err, says)
+		}
+	}
+}
+
+// TestVariablesFromFiles: the lines of the file may have ended with "\r\n".
+func TestVariablesFromFiles(t *testing.T) {
+	cfg, _, err := load(t, []string{"MUSTER_NAME=n1\r", "MUSTER_SEEDS=a:1\nb:2\r"}, "")
+	if n := cfg.Node; err != nil || n.Name != "n1" || !slices.Equal(n.Seeds, []string{"a:1", "b:2"}) {
+		t.Errorf("name %q, seeds %q, %v", n.Name, n.Seeds, err)
+	}
+}
+
+func TestYesAndNoAreBooleansOnlyForBooleanFlags(t *testing.T) {
+	cfg, _, err := load(t, nil, "single: yes\nenable-grpc-gateway: Off\nzone: no\n")
+	if err != nil || !cfg.Node.Single || !cfg.HTTP.NoGateway || cfg.Node.Zone != "no" {
+		t.Errorf("%+v, %v", cfg, err)
+	}
+}

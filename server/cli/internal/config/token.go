@@ -1,0 +1,77 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"runtime"
+	"strings"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/textfile"
+)
+
+// tokenPattern matches a token, also if it is cut short or mistyped.
+var tokenPattern = regexp.MustCompile(`(?i)muster1-[a-z0-9]{24,}`)
+
+// HideTokens returns text without the tokens in it. A token that was given in the wrong place, for example as
+// a file name, would otherwise appear in the error message.
+func HideTokens(text string) string { return tokenPattern.ReplaceAllString(text, "muster1-...") }
+
+// ReadToken returns the token in a file. It returns an error if the file holds anything else.
+func ReadToken(path string) (string, error) {
+	f, err := os.Open(path)
+	if err != nil && tokenPattern.MatchString(path) {
+		return "", errors.New("this is a cluster token, not the name of a file; save it in a file, or set MUSTER_TOKEN")
+	} else if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	token, err := DecodeToken(f)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	return token, nil
+}
+
+// TokenFileWarning returns a warning if all users of this machine may read the cluster token file at path, and
+// otherwise "". Access for a group is normal: that is how a service or a pod gets the file.
+func TokenFileWarning(path string) string {
+	info, err := os.Stat(path)
+	if err != nil || !info.Mode().IsRegular() || info.Mode()&0o004 == 0 || runtime.GOOS == "windows" {
+		return ""
+	}
+	return fmt.Sprintf("other users can read the cluster token file %s (mode %04o), and whoever has the token is root of the cluster; "+
+		"run `chmod o-rwx %[1]s`", path, info.Mode().Perm())
+}
+
+// DecodeToken is like [ReadToken] for an open file.
+func DecodeToken(r io.Reader) (string, error) {
+	b, err := io.ReadAll(io.LimitReader(r, textfile.MaxSettings))
+	if err != nil {
+		return "", err
+	}
+	text, err := textfile.Decode(b)
+	if err != nil {
+		return "", err
+	}
+	if strings.Contains(text, "\x00") {
+		return "", textfile.CheckLine(text)
+	}
+	return CheckToken(text)
+}
+
+// CheckToken returns a token without the white space around it, or an error that says what is wrong with it.
+func CheckToken(token string) (string, error) {
+	if _, err := muster.ParseToken(token); err != nil {
+		if found := tokenPattern.FindAllString(token, 2); len(found) == 1 {
+			if _, err := muster.ParseToken(found[0]); err == nil {
+				return "", errors.New("there is other text around the cluster token, such as quotes, a comment or MUSTER_TOKEN=; remove it")
+			}
+		}
+		return "", errors.New(strings.TrimPrefix(err.Error(), muster.ErrConfig.Error()+": "))
+	}
+	return strings.TrimSpace(token), nil
+}

@@ -1,0 +1,125 @@
+// Package container lets muster's container image replace the images of etcd and of
+// Bitnami. It translates their command lines and environment variables, and finds the
+// member that runs in a container.
+package container
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/etcdflags"
+)
+
+const (
+	// home is the working directory and the volume of the image.
+	home = "/var/lib/muster"
+	// DataDir is the default data directory of `muster serve` in the image.
+	DataDir = home + "/data"
+)
+
+// Inside reports whether env is the environment of a container of the image.
+func Inside(env map[string]string) bool { return env["MUSTER_CONTAINER"] == "true" }
+
+// Command translates a command line. The image has several symbolic links to muster, and
+// each name selects a command. Command returns the arguments for muster. If external is
+// true, it returns the command line of another program instead.
+func Command(program string, args []string, env map[string]string) (_ []string, external bool) {
+	onlyFlags := len(args) == 0 || strings.HasPrefix(args[0], "-")
+	switch strings.TrimSuffix(filepath.Base(program), ".exe") {
+	case "etcd", "run.sh":
+		if onlyFlags {
+			return slices.Concat([]string{"serve", "--etcd-flags"}, args), false
+		}
+	case "healthcheck.sh":
+		return []string{"healthcheck"}, false
+	case "entrypoint", "entrypoint.sh":
+		switch {
+		case len(args) == 1 && (args[0] == "--help" || args[0] == "-h"):
+		case len(args) == 0 && selectsCluster(env) && len(EtcdVariables(env)) == 0:
+			return []string{"serve"}, false
+		case onlyFlags:
+			return Command("etcd", args, env)
+		case strings.Contains(args[0], "/") || slices.Contains([]string{"muster", "etcd", "etcdctl", "sh", "bash"}, args[0]):
+			return args, true
+		}
+	}
+	return args, false
+}
+
+// selectsCluster reports whether muster's own variables say how to find the cluster.
+func selectsCluster(env map[string]string) bool {
+	return slices.ContainsFunc([]string{"config", "single", "seeds", "expect", "discover", "join-only"},
+		func(flag string) bool { return env[config.Variable(flag)] != "" })
+}
+
+// EtcdVariables returns the sorted names of the variables in env that configure etcd.
+func EtcdVariables(env map[string]string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(env)), func(name string) bool {
+		known := isSetting(name) || isSetting(strings.TrimSuffix(name, "_FILE")) || strings.HasPrefix(name, cfgPrefix)
+		return !known || env[name] == ""
+	})
+}
+
+// isSetting reports whether a variable sets a flag of etcd or Bitnami's authentication.
+func isSetting(variable string) bool {
+	name, ok := strings.CutPrefix(variable, "ETCD_")
+	return variable == allowNone || variable == rootPassword || variable == configFile ||
+		ok && slices.Contains(etcdflags.Names(), flagOf(name))
+}
+
+// flagOf returns the flag that etcd's variable ETCD_name sets.
+func flagOf(name string) string {
+	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(name, "EXPERIMENTAL_"), "_", "-"))
+}
+
+// Mounted reports whether a volume is mounted at dir.
+func Mounted(dir string) bool {
+	mounts, _ := os.ReadFile("/proc/self/mounts") // without the file, no mount is known
+	for line := range strings.Lines(string(mounts)) {
+		if fields := strings.Fields(line); len(fields) > 1 && fields[1] == dir {
+			return true
+		}
+	}
+	return false
+}
+
+// Member describes how the process of a member was started.
+type Member struct {
+	Args []string // the arguments that follow "serve"
+	Env  map[string]string
+	Dir  string // the working directory
+}
+
+// FindMembers returns the members that have the same root directory as this process.
+// It needs the /proc of Linux.
+func FindMembers() []Member {
+	var members []Member
+	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
+	for _, proc := range processes {
+		if !sameFile(proc+"/exe", "/proc/self/exe") || !sameFile(proc+"/root", "/") {
+			continue
+		}
+		line, env := readStrings(proc+"/cmdline"), config.Environment(readStrings(proc+"/environ"))
+		if args, _ := Command(line[0], line[1:], env); len(args) > 0 && args[0] == "serve" {
+			members = append(members, Member{Args: args[1:], Env: env, Dir: proc + "/cwd"})
+		}
+	}
+	return members
+}
+
+func sameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
+
+// readStrings returns the NUL-terminated strings in a file. It returns one empty string if
+// the file can't be read.
+func readStrings(file string) []string {
+	b, _ := os.ReadFile(file)
+	return strings.Split(strings.TrimSuffix(string(b), "\x00"), "\x00")
+}

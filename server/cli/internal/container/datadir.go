@@ -1,0 +1,109 @@
+package container
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+)
+
+// The data belongs where Bitnami's image keeps it, because that is where users mount their
+// volume. But earlier releases obeyed ETCD_DATA_DIR, and ignored ETCD_CFG_... if there was a
+// configuration file. A member that they started must keep its directory: in another one, it
+// would serve an empty store.
+
+// bitnamiDataDir returns the data directory for the given value of ETCD_DATA_DIR, which
+// Bitnami's image ignores. The result "" selects etcd's default.
+func (s *Settings) bitnamiDataDir(given string) string {
+	hasVolume, usual := s.inVolume(bitnamiData), bitnamiData
+	if !hasVolume && s.mounted(home) {
+		usual = "" // etcd's default is in that volume
+	}
+	switch {
+	case given == "":
+		return usual
+	case path.Clean(given) == bitnamiVolume, path.Clean(given) == bitnamiData:
+		return bitnamiData
+	case s.cfg["data-dir"] != "", !hasVolume && s.inVolume(given):
+		return given
+	case s.hasData(given):
+		s.noteKept(given, bitnamiData)
+		return given
+	}
+	s.note("ETCD_DATA_DIR=%s has no effect, as in Bitnami's image: remove it, or use ETCD_CFG_DATA_DIR", given)
+	return usual
+}
+
+// mergeInto adds the variables ETCD_CFG_... to the settings of a configuration file, and
+// chooses the data directory. Outside muster's image, it changes nothing.
+func (s *Settings) mergeInto(file map[string]string) {
+	if !Inside(s.Env) {
+		return
+	}
+	dataDir := func() string { return cmp.Or(file["data-dir"], cmp.Or(file["name"], "default")+".etcd") }
+	unmerged, previous := maps.Clone(file), dataDir()
+	maps.Copy(file, s.cfg)
+	if file["data-dir"] == "" && s.inVolume(bitnamiData) {
+		file["data-dir"] = bitnamiData
+	}
+	if !s.hasData(previous) {
+		return
+	}
+	if s.abs(dataDir()) != s.abs(previous) {
+		s.noteKept(previous, dataDir())
+		file["data-dir"] = previous
+	}
+	if s.StoredNames == nil || s.cfg["name"] == "" && s.cfg["initial-cluster-token"] == "" {
+		return
+	}
+	// A data directory opens only with the names with which it was created.
+	keep := func(flag, byDefault, stored string) {
+		if v := s.cfg[flag]; v != "" && v != stored && stored == cmp.Or(unmerged[flag], byDefault) {
+			s.note("the %s %q from %s... has no effect, because this member was created with %q", flag, v, cfgPrefix, stored)
+			file[flag] = stored
+		}
+	}
+	member, cluster := s.StoredNames(s.abs(previous))
+	keep("name", "default", member)
+	keep("initial-cluster-token", "etcd-cluster", cluster)
+}
+
+// noteKept adds a note for the log that the member keeps using the data directory dir, because its data is there.
+// wanted is the directory that a new member would use.
+func (s *Settings) noteKept(dir, wanted string) {
+	s.note("using %s instead of %s, because it has this member's data", s.abs(dir), s.abs(wanted))
+	if !s.inVolume(dir) {
+		s.note("%s is not in a volume, and will be lost with this container: stop the member, and move the data to a volume at %s",
+			s.abs(dir), s.abs(wanted))
+	}
+}
+
+// hasData reports whether dir may be a data directory of muster or of etcd.
+func (s *Settings) hasData(dir string) bool {
+	return slices.ContainsFunc([]string{"identity", "state", "machine", "member"}, func(name string) bool {
+		_, err := os.Lstat(filepath.Join(s.abs(dir), name))
+		return !errors.Is(err, os.ErrNotExist)
+	})
+}
+
+// inVolume reports whether a volume is mounted at dir or at a parent other than the root.
+func (s *Settings) inVolume(dir string) bool {
+	for dir = s.abs(dir); dir != path.Dir(dir); dir = path.Dir(dir) {
+		if s.mounted(dir) {
+			return true
+		}
+	}
+	return false
+}
+
+// abs returns the absolute path that dir has for the member.
+func (s *Settings) abs(dir string) string {
+	if path.IsAbs(dir) {
+		return path.Clean(dir)
+	}
+	current, _ := os.Getwd() // after an error, the relative path still works
+	return path.Join(cmp.Or(s.WorkDir, current), dir)
+}

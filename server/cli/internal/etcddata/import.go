@@ -1,0 +1,176 @@
+package etcddata
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/server/internal/etcddir"
+	"github.com/musterhq/muster/server/internal/restore"
+)
+
+// IsDirectory reports whether path is a data directory of etcd, or looks like one because muster has put a stub file
+// at the path of etcd's database.
+func IsDirectory(path string) bool {
+	_, err := os.Stat(etcddir.Database(path))
+	return err == nil
+}
+
+// Import creates a node in dir from the data directory of a stopped etcd, whose cluster may have
+// had other members. from and dir may be the same directory; the files of a node there are then
+// moved away. walDir is etcd's flag --wal-dir.
+func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, log *slog.Logger) (restore.Result, error) {
+	s := Start{Node: &muster.Config{DataDir: from, Name: opt.Name, Cluster: opt.Cluster}, WALDir: walDir}
+	source, err := inspectMember(from)
+	if err == nil && source.hasStub() {
+		return restore.Result{}, s.refuseStub()
+	}
+	etcd, err := etcddir.Open(from, walDir)
+	if err != nil {
+		return restore.Result{}, s.explain(err)
+	}
+	defer etcd.Close()
+	if _, err := resumeRecord(dir, log); err != nil {
+		return restore.Result{}, err
+	}
+	if err := checkTarget(from, dir); err != nil {
+		return restore.Result{}, err
+	}
+	if source.mark.ID != "" {
+		log.Warn("etcd's files lack the writes that muster has taken since it first imported them",
+			"muster_data_dir", source.mark.DataDir)
+	}
+	if etcd.HasV2Keys {
+		log.Warn("the keys of etcd's v2 API are not imported")
+	}
+	out, err := importDir(ctx, etcd, dir, opt, true, log)
+	if err != nil {
+		return out, s.explain(err)
+	}
+	log.Info("imported etcd's data", "revision", out.StartRevision, "last_term", etcd.LastTerm, "last_index", etcd.LastIndex)
+	return out, nil
+}
+
+// checkTarget returns an error if dir has a node that an import of from must not replace.
+func checkTarget(from, dir string) error {
+	if !hasNode(dir) {
+		return nil
+	}
+	source, sourceErr := os.Stat(from)
+	target, targetErr := os.Stat(dir)
+	r, now, err := load(dir)
+	switch err := cmp.Or(sourceErr, targetErr, err); {
+	case err != nil:
+		return err
+	case !os.SameFile(source, target) && !r.wasRemoved(dir):
+		return refuse(fmt.Errorf("%s already has the data of a node", dir), "Choose another --data-dir.")
+	case r.describes(now) && hasServed(dir):
+		return refuse(fmt.Errorf("%s has been imported already, and the node may have received writes since", dir),
+			"To go back to etcd's data all the same, remove "+filepath.Join(dir, recordFile)+" and repeat the command.")
+	}
+	return nil
+}
+
+// importDir creates a node in dir. It replaces the previous node only when etcd's data has been converted, so that a
+// failure leaves that node as it is. If fixedFounders is set, etcd's list of members has priority over the configured
+// seeds.
+func importDir(
+	ctx context.Context, etcd *etcddir.Dir, dir string, opt restore.Options, fixedFounders bool, log *slog.Logger,
+) (restore.Result, error) {
+	var r memberRecord
+	var now memberDir
+	opt.BeforeWrite = func() (err error) {
+		if r, now, err = load(dir); err != nil {
+			return err
+		}
+		return replaceNode(dir, &r, memberRecord{Member: now, Importing: true, FixedFounders: fixedFounders}, log)
+	}
+	out, err := restore.Run(ctx, restore.Etcd{Extract: etcd.Extract}, dir, opt)
+	if err != nil {
+		return out, err
+	}
+	return out, r.confirm(dir, now)
+}
+
+// Restore is like [restore.Run] for a data directory that scripts for etcd may manage. A new directory gets a
+// subdirectory "member" only if likeEtcdutl is set.
+func Restore(
+	ctx context.Context, from restore.Source, dir string, opt restore.Options, likeEtcdutl bool, log *slog.Logger,
+) (restore.Result, error) {
+	opt.BeforeWrite = func() error { return beforeRestore(dir, log) }
+	out, err := restore.Run(ctx, from, dir, opt)
+	if err != nil {
+		return out, err
+	}
+	return out, supersede(dir, likeEtcdutl)
+}
+
+// supersede records that the node in dir, which was just restored, takes the place of etcd's files or of an
+// earlier node there.
+func supersede(dir string, likeEtcdutl bool) error {
+	now, err := inspectMember(dir)
+	_, noRecord := os.Stat(filepath.Join(dir, recordFile))
+	if err != nil || now.Content == nothing && noRecord != nil && !likeEtcdutl {
+		return err
+	}
+	old, _ := loadRecord(dir) // a damaged record is replaced
+	if err := (&memberRecord{Retired: old.Retired}).adopt(dir, now); err != nil {
+		return err
+	}
+	if now.hasEtcdFiles() {
+		_ = renewMark(dir) // etcd's files may be read-only; each start tries again, and warns
+		return nil
+	}
+	if err := renewMark(dir); err != nil {
+		return err
+	}
+	return writeStub(dir)
+}
+
+// checkStopped returns an error if a node runs on a data directory.
+func checkStopped(dir string) error {
+	path, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return err
+	}
+	lock, err := fsys.OS.Lock(filepath.Join(path, "LOCK"))
+	if errors.Is(err, fsys.ErrLocked) {
+		return refuse(fmt.Errorf("%s is in use by another node", dir), "Stop that node first.")
+	}
+	if err != nil {
+		return err
+	}
+	return lock.Close()
+}
+
+// seeds returns a peer address of each member of etcd, separated by commas, or "" if there is
+// only one member.
+func seeds(etcd *etcddir.Dir) string {
+	if len(etcd.Members) < 2 {
+		return ""
+	}
+	var addrs []string
+	for _, m := range etcd.Members {
+		if u, err := url.Parse(first(m.PeerURLs)); err == nil {
+			addrs = append(addrs, strings.ToLower(u.Host))
+		}
+	}
+	slices.Sort(addrs)
+	return strings.Join(addrs, ",")
+}
+
+func first(list []string) string {
+	if len(list) == 0 {
+		return ""
+	}
+	return list[0]
+}

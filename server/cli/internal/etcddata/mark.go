@@ -1,0 +1,168 @@
+package etcddata
+
+import (
+	"cmp"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/server/internal/etcddir"
+)
+
+// These are the files that muster writes in etcd's subdirectory "member". muster also writes a stub file at the path
+// of etcd's database; see stubText.
+const (
+	placeholderFile = "member/muster.txt"
+	markFile        = "member/muster.json"
+)
+
+const placeholderText = `muster keeps this member's data beside this directory, not in it. A copy of this directory is no backup.
+If this directory is removed, the member starts without data, as a member of etcd does.
+etcdutl refuses to restore a snapshot beside muster's files: use "muster snapshot restore" with the same arguments.
+`
+
+// stubText is the content of the stub, a file that muster puts at the path of etcd's database. k0s tests for
+// member/snap/db, and OpenShift for member/snap, to see whether a member exists. The stub is deliberately no valid
+// database, so that neither etcd nor etcdutl takes it for an empty store. It is recognized by its checksum: don't
+// change the text.
+const stubText = `This is not a database. It shows that this data directory belongs to a member of a cluster.
+muster keeps the data beside the directory "member". To save a snapshot, run "muster snapshot save".
+`
+
+var stubSum = func() string {
+	sum := sha256.Sum256([]byte(stubText))
+	return hex.EncodeToString(sum[:])
+}()
+
+const markNote = "muster keeps this member's current data beside this directory. Copy the whole data directory, not only this one."
+
+// mark is the content of markFile, which muster writes in etcd's subdirectory "member". muster's data is outside that
+// subdirectory. If a script copies only "member", the mark is copied too, and a node that starts on the copy can tell
+// that its data is missing.
+type mark struct {
+	Note    string `json:"note"`
+	DataDir string `json:"data_dir"`
+	// ID is random, and changes at each start. A copy that overwrites files keeps their creation
+	// times, so only the ID shows that the files are now those of another member or an earlier start.
+	ID string `json:"id"`
+	// Sum is the checksum that etcd's database had when this mark was written; see [memberDir]. If etcd's database
+	// has another sum now, etcd has run on it or it was replaced, and the mark doesn't apply to it.
+	Sum string `json:"sum,omitempty"`
+}
+
+// loadMark reads markFile, which shows that muster has used the subdirectory "member". now describes that
+// subdirectory. loadMark returns the zero mark if the file is missing, or etcd's database has changed since it was
+// written.
+func loadMark(dir string, now memberDir) (m mark, err error) {
+	b, err := os.ReadFile(filepath.Join(dir, markFile))
+	switch {
+	case isMissing(err):
+		return mark{}, nil
+	case err != nil:
+		return mark{}, err
+	case json.Unmarshal(b, &m) != nil || m.ID == "":
+		return mark{ID: "damaged"}, nil //nolint:nilerr // the file still shows that muster has used the subdirectory
+	case now.hasEtcdFiles() && m.Sum != now.Sum:
+		return mark{}, nil
+	}
+	return m, nil
+}
+
+// renewMark writes markFile with a new random ID, so that older copies of the subdirectory "member" can be
+// recognized. It does nothing unless that subdirectory is the one that recordFile describes.
+func renewMark(dir string) error {
+	r, now, err := load(dir)
+	if err != nil || now.Content == nothing || !r.describes(now) {
+		return err
+	}
+	next := mark{Note: markNote, DataDir: absolute(dir), ID: rand.Text(), Sum: now.Sum}
+	b, err := json.MarshalIndent(next, "", "  ")
+	if err != nil {
+		return err
+	}
+	// The record accepts both marks while the file is replaced, because a crash may leave either.
+	r.Member, r.Marks = now, []string{now.mark.ID, next.ID}
+	if err := r.save(dir); err != nil {
+		return err
+	}
+	if err := writeText(filepath.Join(dir, markFile), string(b)+"\n"); err != nil {
+		return err
+	}
+	r.Marks = []string{next.ID}
+	return r.save(dir)
+}
+
+// writeStub creates a stub file at the path of etcd's database, so that installers of etcd see that the member
+// exists. It does so only if the subdirectory "member" has no database, and is the one that recordFile describes.
+func writeStub(dir string) error {
+	r, now, err := load(dir)
+	if err != nil || now.Content != placeholder || !r.describes(now) {
+		return err
+	}
+	if err := writeText(etcddir.Database(dir), stubText); err != nil {
+		return err
+	}
+	// Update recordFile. Release 0.3.0 mistakes the stub file for etcd's database, and starts only if recordFile
+	// describes that file.
+	if r.Member, err = inspectMember(dir); err != nil {
+		return err
+	}
+	return r.save(dir)
+}
+
+// maintainMember updates muster's files in the subdirectory "member". It rewrites markFile, and creates the stub for
+// etcd's database as soon as the node belongs to a cluster. It only logs errors: a member must be able to start on a
+// full disk, or beside files that it may only read.
+func (s Start) maintainMember(r memberRecord) {
+	dir := s.Node.DataDir
+	if r.Member.Content == nothing || checkStopped(dir) != nil {
+		return
+	}
+	if err := renewMark(dir); err != nil {
+		s.Log.Warn("can't mark the subdirectory member, so a start on a copy of it may serve outdated data", "err", err)
+	}
+	if IsDirectory(dir) {
+		return
+	}
+	createStub := sync.OnceFunc(func() {
+		if err := writeStub(dir); err != nil {
+			s.Log.Warn("can't create the file that shows installers of etcd that this member exists; the next start tries again",
+				"file", etcddir.Database(dir), "err", err)
+		}
+	})
+	if stored, _ := muster.Inspect(dir); stored.Restored || !stored.ClusterID.IsZero() {
+		createStub()
+		return
+	}
+	next := s.Node.OnEvent
+	s.Node.OnEvent = func(e event.Event) {
+		switch e.(type) {
+		case event.Founded, event.Joined, event.LeaderChanged: // a member that has repaired its files only finds its leader
+			createStub()
+		}
+		if next != nil {
+			next(e)
+		}
+	}
+}
+
+// writeText durably replaces a file. It creates the file's directory if necessary.
+func writeText(path, text string) error {
+	dir := filepath.Dir(path)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	err := fsys.ReplaceFile(fsys.OS, path, path+".tmp", func(w fsys.File) error {
+		_, err := io.WriteString(w, text)
+		return err
+	})
+	return cmp.Or(err, fsys.SyncDir(fsys.OS, filepath.Dir(dir)))
+}

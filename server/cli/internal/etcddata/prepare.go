@@ -1,0 +1,282 @@
+// Package etcddata lets a node start on a data directory that etcd has used, or that scripts for
+// etcd manage.
+//
+// etcd keeps everything in the subdirectory "member". Scripts replace that subdirectory to restore a
+// snapshot, and remove it to wipe a member. muster keeps its files beside it. So a record describes the
+// subdirectory that the node's files belong to, and each start checks whether it is still the same. If a
+// node is started with etcd's flags and has no subdirectory "member", muster creates one with a
+// placeholder file, so that it can notice a removal there too.
+//
+// Other scripts copy or move only that subdirectory, which doesn't have the node's data. So muster leaves
+// a mark in it, and refuses to start where the mark is without the node's files. Installers of etcd test
+// for its database to see whether a member exists. So a stub takes the database's place as soon as the
+// node has founded or joined a cluster, or was restored.
+//
+// etcd's files are only read. A node's files are never deleted, only moved to a subdirectory.
+package etcddata
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/server/internal/etcddir"
+	"github.com/musterhq/muster/server/internal/restore"
+)
+
+// Start describes the start of a node.
+type Start struct {
+	Node      *muster.Config
+	EtcdFlags bool   // the node is started with etcd's flags
+	WALDir    string // etcd's flag --wal-dir
+	Log       *slog.Logger
+}
+
+// Prepare imports the subdirectory "member" if it has new files of etcd, and moves the node's files away
+// if that subdirectory was replaced or removed. If neither is safe, it returns an error that says what
+// the operator can do. Prepare may change how s.Node finds its cluster, and wrap its OnEvent. After a
+// crash, the next call continues.
+func Prepare(ctx context.Context, s Start) error {
+	dir := s.Node.DataDir
+	r, err := resumeRecord(dir, s.Log)
+	if err != nil {
+		return err
+	}
+	now, err := inspectMember(dir)
+	if err != nil {
+		return err
+	}
+	switch earlier := r.earlierData(dir, now); {
+	case earlier != "":
+		err = s.refusePutBack(earlier, now)
+	case !hasNode(dir) && r.isSeparated(now):
+		err = s.refuseSeparated(now)
+	case now.hasEtcdFiles():
+		err = s.withEtcdFiles(ctx, &r, now)
+	default:
+		err = s.withoutEtcdFiles(&r, now)
+	}
+	if err != nil {
+		return err
+	}
+	s.maintainMember(r)
+	if r.FixedFounders && s.EtcdFlags && !s.Node.JoinOnly && !hasServed(dir) {
+		s.Node.Seeds, s.Node.Single = nil, true // the seeds that the import has stored, if any, then apply
+	}
+	if r.JoinOnly && len(s.Node.Seeds) > 0 {
+		s.Node.JoinOnly, s.Node.Expect = true, 0
+	}
+	return nil
+}
+
+// KeepsNode reports whether dir has a node, and [Prepare] would let that node start with its data.
+func KeepsNode(dir string) bool {
+	r, now, err := load(dir)
+	return err == nil && r.Retiring == "" && r.earlierData(dir, now) == "" &&
+		(r.describes(now) || r.Member.Content == nothing && !now.hasEtcdFiles()) && hasNode(dir)
+}
+
+// LacksNode reports whether dir has the subdirectory "member" of a node, but not that node's files.
+// [Prepare] refuses such a directory.
+func LacksNode(dir string) bool {
+	r, now, err := load(dir)
+	return err == nil && !hasNode(dir) && r.isSeparated(now)
+}
+
+// withEtcdFiles prepares a start when the subdirectory "member" has etcd's files. If it imports them, it
+// updates r.
+func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir) error {
+	dir := s.Node.DataDir
+	switch {
+	case r.describes(now) && hasNode(dir):
+		return r.confirm(dir, now)
+	case r.describes(now) && !r.Importing:
+		return s.refuseOutdated()
+	}
+	etcd, err := etcddir.Open(dir, s.WALDir)
+	if err != nil {
+		return s.explain(err)
+	}
+	defer etcd.Close()
+	// etcd's files replace the node's data only if etcdutl has restored them after the node's last start.
+	// Files with a mark are a copy of files that a node has imported before.
+	isNew := !r.Member.hasEtcdFiles() || r.copied || r.isReplacedBy(now)
+	if r.Member.Content == nothing {
+		isNew = now.Created.After(muster.LastStart(dir))
+	}
+	switch _, isMember := etcd.Members[etcd.Self]; {
+	case hasNode(dir) && !(etcd.Restored && isNew && now.mark.ID == ""):
+		return s.refuseTwoHistories(etcd)
+	case !etcd.Restored && (len(etcd.Members) > 1 || !isMember):
+		return s.refuseCluster(etcd)
+	case etcd.HasV2Keys:
+		return s.refuseV2()
+	}
+	opt := restore.Options{Name: s.Node.Name, Cluster: s.Node.Cluster, Seeds: seeds(etcd)}
+	// Without --name and --initial-cluster, etcdutl lists only a member named "default". If each node took
+	// that list, each would found its own cluster, so the flags of this start decide instead.
+	fixedFounders := !etcd.Restored || len(etcd.Members) > 1 || etcd.Members[etcd.Self].Name == s.Node.Name
+	s.Log.Info("importing etcd's data", "data_dir", dir, "restored_from_snapshot", etcd.Restored)
+	out, err := importDir(ctx, etcd, dir, opt, fixedFounders, s.Log)
+	if err != nil {
+		return s.explain(err)
+	}
+	s.Log.Info("imported etcd's data; etcd's files are unchanged, and don't receive later writes",
+		"revision", out.StartRevision, "alarms", out.Alarms, "etcd_files", filepath.Join(dir, "member"))
+	*r, err = loadRecord(dir)
+	return err
+}
+
+// withoutEtcdFiles prepares a start when the subdirectory "member" is missing, or muster has created it.
+// It updates r.
+func (s Start) withoutEtcdFiles(r *memberRecord, now memberDir) error {
+	dir := s.Node.DataDir
+	switch {
+	case r.Member.Content == nothing || !hasNode(dir):
+		r.FixedFounders, r.Importing = false, false
+	case r.describes(now):
+		return r.confirm(dir, now)
+	case now.isMusters():
+		return s.refuseCopy()
+	default:
+		if err := s.wipe(r); err != nil {
+			return err
+		}
+	}
+	if !s.EtcdFlags && r.Created.IsZero() && now.Content == nothing {
+		return nil
+	}
+	return r.adopt(dir, now)
+}
+
+// adopt notes in recordFile that the node's files belong to the current subdirectory "member", which now describes.
+// If that subdirectory is missing or empty, adopt first creates placeholderFile in it, so that a later removal can be
+// noticed.
+func (r *memberRecord) adopt(dir string, now memberDir) (err error) {
+	member, statErr := os.Stat(filepath.Join(dir, "member"))
+	if isFile := statErr == nil && !member.IsDir(); now.Content == nothing && !isFile {
+		// A record must exist first: a placeholder without one is taken for a copy.
+		r.Member = now
+		if err := cmp.Or(r.save(dir), os.RemoveAll(filepath.Join(dir, markFile))); err != nil {
+			return err
+		}
+		// The placeholder must be durable before the record describes it. If a crash lost it, the next
+		// start would take that for a wipe.
+		if err := writeText(filepath.Join(dir, placeholderFile), placeholderText); err != nil {
+			return err
+		}
+	}
+	r.Marks = nil
+	if r.Member, err = inspectMember(dir); err != nil {
+		return err
+	}
+	return r.save(dir)
+}
+
+// wipe moves the node's files away, because the subdirectory "member" was removed.
+func (s Start) wipe(r *memberRecord) error {
+	dir := s.Node.DataDir
+	// An operator may have removed etcd's imported files just to free their space. That must not lead to
+	// an empty cluster, even if it was done on all members.
+	joinOnly := r.Member.hasEtcdFiles()
+	if joinOnly && (len(s.Node.Seeds) == 0 || isAlone(dir)) {
+		return s.refuseWipe()
+	}
+	if err := replaceNode(dir, r, memberRecord{JoinOnly: joinOnly}, s.Log); err != nil {
+		return err
+	}
+	s.Log.Warn("this member starts without data, as a member of etcd would, because the subdirectory member was removed",
+		"removed", filepath.Join(dir, "member"))
+	s.Log.Warn("if `etcdutl snapshot restore` has failed because the data directory was not empty: stop this member, " +
+		"remove the subdirectory member again, and run `muster snapshot restore` with the same arguments")
+	if joinOnly {
+		s.Log.Warn("this member only joins a cluster; to let it found an empty one, stop it and remove the subdirectory member again")
+	}
+	return nil
+}
+
+// beforeRestore moves the files of the node in dir away if the subdirectory "member" was removed, as
+// scripts for etcd do before they restore a snapshot. Otherwise it does nothing.
+func beforeRestore(dir string, log *slog.Logger) error {
+	r, err := loadRecord(dir)
+	switch {
+	case err != nil:
+		return nil //nolint:nilerr // the restore refuses a directory that has a node, and otherwise replaces the record
+	case r.wasRemoved(dir):
+		return replaceNode(dir, &r, memberRecord{JoinOnly: r.Member.hasEtcdFiles()}, log)
+	}
+	_, err = resumeRecord(dir, log)
+	return err
+}
+
+// confirm saves now in recordFile as the current state of the subdirectory "member". It does so only after an import
+// of etcd's data, which it marks as finished, or if the data directory was copied.
+func (r *memberRecord) confirm(dir string, now memberDir) error {
+	if !r.Importing && !r.copied {
+		return nil
+	}
+	r.Member, r.Importing = now, false
+	return r.save(dir)
+}
+
+// replaceNode makes room for a new node in dir. It saves next in recordFile and in *r, and moves the files of the
+// existing node, if any, to a subdirectory.
+func replaceNode(dir string, r *memberRecord, next memberRecord, log *slog.Logger) error {
+	next.Retired = r.Retired
+	if hasNode(dir) {
+		// The record of a running node must stay as it is.
+		if err := checkStopped(dir); err != nil {
+			return err
+		}
+		next.Retiring = retiredPrefix + time.Now().UTC().Format("20060102T150405.000Z")
+		next.Retired = append(next.Retired, retiredNode{Dir: next.Retiring, Member: r.Member})
+	}
+	if err := next.save(dir); err != nil {
+		return err
+	}
+	var err error
+	*r, err = resumeRecord(dir, log)
+	return err
+}
+
+// resumeRecord returns the content of a data directory's recordFile. If that file says that the files of the previous
+// node have yet to be moved away, resumeRecord first moves them.
+func resumeRecord(dir string, log *slog.Logger) (memberRecord, error) {
+	r, err := loadRecord(dir)
+	if err != nil || r.Retiring == "" {
+		return r, err
+	}
+	moved, err := muster.Retire(dir, r.Retiring)
+	if err != nil {
+		return r, err
+	}
+	if moved {
+		log.Warn("moved this member's previous data away; delete it when you no longer need it",
+			"moved_to", filepath.Join(dir, r.Retiring))
+	}
+	r.Retiring = ""
+	return r, r.save(dir)
+}
+
+// hasNode reports whether a data directory has the files of a node.
+func hasNode(dir string) bool { return !muster.LastStart(dir).IsZero() }
+
+// hasServed returns false only if the node in dir was restored, and has not been a member of a cluster
+// since. A node that is running or damaged counts as one that has served. hasServed reads the whole log.
+func hasServed(dir string) bool {
+	stored, _ := muster.Inspect(dir)
+	return !stored.Restored
+}
+
+// isAlone reports whether the node in dir is known to be the only member of a cluster. It reads the whole log.
+func isAlone(dir string) bool {
+	stored, err := muster.Inspect(dir)
+	hasOthers := slices.ContainsFunc(stored.Members, func(m cluster.Member) bool { return m.ID != stored.ID })
+	return err == nil && !stored.Restored && !hasOthers
+}

@@ -1,0 +1,7 @@
+package etcdflags
+
+// These are the default names of a member and of a cluster in etcd and etcdutl.
+const (
+	DefaultMemberName  = "default"
+	DefaultClusterName = "etcd-cluster"
+)

@@ -1,0 +1,158 @@
+package etcdflags
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/bcrypt"
+
+	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/config"
+)
+
+// This file translates values that etcd accepts and `muster serve` doesn't.
+
+// copy sets muster's equivalent of an etcd flag to the value that the user gave.
+func (t *translator) copy(name string) {
+	flag, _ := equivalent(name)
+	v := t.given[name]
+	switch t.serve.Lookup(flag).Value.Type() {
+	case "duration":
+		v = withUnit(name, v)
+	case "stringSlice":
+		v = strings.Join(split(v), ",")
+	}
+	if used, why := t.replacement(name, v); why != "" {
+		t.note("--%s %s %s; %s is used instead", name, t.given[name], why, used)
+		v = used
+	}
+	if err := t.serve.Set(flag, v); err != nil {
+		t.refuse(name, err)
+	}
+}
+
+// refuse records that the value of an etcd flag is invalid.
+func (t *translator) refuse(name string, cause error) {
+	err := fmt.Errorf("--%s %q: %w", name, t.given[name], config.ValueError(cause))
+	if source := t.sources[name]; source != "" {
+		err = fmt.Errorf("%w (from %s)", err, source)
+	}
+	t.errorf("%w", err)
+}
+
+// withUnit adds the unit to a duration that etcd takes as a plain number.
+func withUnit(name, v string) string {
+	n, err := strconv.ParseInt(v, 0, 64)
+	if err != nil || name == "auto-compaction-retention" { // muster's flag takes plain numbers too
+		return v
+	}
+	unit := "ns" // in configuration files
+	switch name {
+	case "heartbeat-interval", "election-timeout":
+		unit = "ms"
+	case "auth-token-ttl":
+		n, unit = min(n, int64(math.MaxInt64/time.Second)), "s"
+	}
+	return strconv.FormatInt(n, 10) + unit
+}
+
+// replacement returns the value to use in place of v, and why. The reason is "" if v needs no replacement.
+func (t *translator) replacement(name, v string) (used, why string) {
+	n, err := strconv.ParseUint(v, 0, 64)
+	isUint := err == nil
+	if size, err := units.ParseSize(v); name == "max-request-bytes" && err == nil && size >= 0 {
+		n, isUint = uint64(size), true
+	}
+	d, err := units.ParseDuration(v)
+	isDuration := err == nil && !isUint
+	switch {
+	case name == "max-request-bytes" && isUint && n > server.MaxRequestBytes:
+		return strconv.Itoa(server.MaxRequestBytes), "is above the limit of 32 MiB, and larger requests will be refused"
+	case name == "max-txn-ops" && isUint && n > math.MaxInt32:
+		return strconv.Itoa(math.MaxInt32), "is above the limit"
+	case (name == "max-request-bytes" || name == "max-txn-ops") && isUint && n == 0:
+		return t.serve.Lookup(name).DefValue, "would refuse every request"
+	case name == "bcrypt-cost" && isUint && (n < uint64(bcrypt.MinCost) || n > uint64(bcrypt.MaxCost)):
+		return t.serve.Lookup(name).DefValue, "is out of range"
+	case name == "metrics" && v != "basic" && v != "extensive":
+		return "basic", "is neither basic nor extensive"
+	case (name == "watch-progress-notify-interval" || name == "auto-compaction-retention") && isDuration && d < 0:
+		return t.serve.Lookup(name).DefValue, "is negative"
+	case name == "auto-compaction-retention" && isDuration && units.IsGoDuration(v) &&
+		t.given["auto-compaction-mode"] == "revision":
+		return strconv.FormatInt(int64(d), 10), "is not a number of revisions, and etcd takes its nanoseconds for one"
+	case name == "auth-token" && knownTokenOptions(v) != v:
+		return knownTokenOptions(v), "has options without effect"
+	}
+	return "", ""
+}
+
+// knownTokenOptions returns a value of --auth-token without the options that etcd ignores.
+func knownTokenOptions(v string) string {
+	parts := strings.Split(v, ",")
+	known := parts[:1]
+	for _, option := range parts[1:] {
+		key, _, ok := strings.Cut(option, "=")
+		if !ok || parts[0] == "jwt" && (key == "sign-method" || key == "pub-key" || key == "priv-key" || key == "ttl") {
+			known = append(known, option)
+		}
+	}
+	return strings.Join(known, ",")
+}
+
+// split returns the items of a list that is separated by commas, without spaces and empty items.
+func split(list string) (items []string) {
+	for item := range strings.SplitSeq(list, ",") {
+		if item = strings.TrimSpace(item); item != "" {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+// featureGates reads a list such as InitialCorruptCheck=true,OtherGate=false.
+func (t *translator) featureGates() {
+	var noEffect []string
+	for _, gate := range split(t.given["feature-gates"]) {
+		name, v, _ := strings.Cut(gate, "=")
+		on, err := strconv.ParseBool(strings.TrimSpace(v))
+		switch name = strings.TrimSpace(name); {
+		case err != nil:
+			t.errorf("--feature-gates %q: want NAME=true or NAME=false, separated by commas", gate)
+		case name != "InitialCorruptCheck":
+			noEffect = append(noEffect, name)
+		case t.given["initial-corrupt-check"] == "":
+			t.set("initial-corrupt-check", strconv.FormatBool(on))
+		}
+	}
+	if len(noEffect) > 0 {
+		t.Ignored = append(t.Ignored, "--feature-gates "+strings.Join(noEffect, ","))
+	}
+}
+
+func (t *translator) logging() {
+	switch strings.ToLower(t.given["log-level"]) {
+	case "dpanic", "panic", "fatal":
+		t.set("log-level", "error")
+	case "warning":
+		t.set("log-level", "warn")
+	default:
+		t.copyGiven("log-level")
+	}
+	outputs := split(t.given["log-outputs"])
+	for i, o := range outputs {
+		if outputs[i] = strings.TrimPrefix(o, "file://"); o == "default" || o == "systemd/journal" {
+			outputs[i] = "stderr"
+		}
+	}
+	if len(outputs) > 0 {
+		t.set("log-outputs", strings.Join(outputs, ","))
+	}
+	if t.given["log-format"] != "console" {
+		t.copyGiven("log-format")
+	}
+}

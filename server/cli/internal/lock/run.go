@@ -1,0 +1,88 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"syscall"
+	"time"
+
+	"github.com/musterhq/muster/server/cli/internal/exit"
+)
+
+// Hold waits for a signal. It returns an error if the lock is lost before.
+func (l *Lock) Hold() error {
+	if _, err := l.await(nil); err != nil {
+		return fmt.Errorf("the lock was lost: %w", err)
+	}
+	return nil
+}
+
+// await returns the next signal, or nil when done is closed. It returns an error if the lock is lost or
+// about to be lost.
+func (l *Lock) await(done <-chan struct{}) (os.Signal, error) {
+	for l.held.Err() == nil {
+		left := l.timeLeft() - l.grace
+		if left <= 0 {
+			l.lose(errNotRenewed)
+			break
+		}
+		select {
+		case s := <-l.signals:
+			return s, nil
+		case <-done:
+			return nil, nil
+		case <-l.held.Done():
+		case <-time.After(left):
+		}
+	}
+	return nil, context.Cause(l.held)
+}
+
+// Run runs cmd, passes signals on to it, and returns an error with its exit code if that is not 0. If the lock
+// is lost, Run ends the command and its children.
+func (l *Lock) Run(cmd *exec.Cmd) error {
+	// Linux kills the command when the thread that has started it ends.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	isolate(cmd)
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	var result error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		result = cmd.Wait()
+	}()
+	s, lost := l.await(done)
+	for ; s != nil; s, lost = l.await(done) {
+		signalGroup(cmd.Process, s)
+	}
+	if lost != nil {
+		// A lease that is about to expire leaves the command time to clean up. In all other cases, another
+		// client may hold the lock already.
+		if left := l.timeLeft() - l.grace/4; errors.Is(lost, errNotRenewed) && left > 0 {
+			signalGroup(cmd.Process, syscall.SIGTERM)
+			select {
+			case <-done:
+			case <-time.After(left):
+			}
+		}
+		signalGroup(cmd.Process, syscall.SIGKILL)
+		<-done
+		return &exit.Error{Code: exit.Unknown, Err: fmt.Errorf("%s was stopped, because the lock was lost: %w", cmd.Args[0], lost)}
+	}
+	failure, ok := errors.AsType[*exec.ExitError](result)
+	if !ok {
+		return result
+	}
+	code := failure.ExitCode()
+	if status, ok := failure.Sys().(syscall.WaitStatus); ok && status.Signaled() {
+		code = 128 + int(status.Signal()) // as in a shell
+	}
+	return &exit.Error{Code: exit.Code(code), Err: fmt.Errorf("%s: %w", cmd.Args[0], result)}
+}

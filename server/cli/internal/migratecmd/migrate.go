@@ -1,0 +1,234 @@
+// Package migratecmd implements `muster migrate`.
+package migratecmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/service/migration"
+)
+
+func migrationClient(s *session.Session) migration.Client {
+	return migration.Client{Admin: &s.Client.Client}
+}
+
+// Migrate returns the command `muster migrate`.
+func Migrate(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "migrate --from ENDPOINTS",
+		Short: "Move the data of a running etcd to a new cluster, with the same revisions",
+		Long: `Make a new, empty cluster follow a running etcd. The cluster copies a snapshot and then
+every change, at the same revision. It serves reads and refuses writes until you run
+` + "`muster migrate finish`" + `. The leader does the work, so you may interrupt this command.
+
+--cacert, --cert, --key, --user and --password apply to both clusters; the user needs the
+role root. If muster uses TLS, write https:// before --endpoint. The members store the
+credentials for etcd in encrypted form. Repeat the command to replace them.
+
+A migration ` + usage.EndsWayBack("0.3.0") + `.
+
+` + usage.WhichCommand,
+		Args: usage.NoArgs,
+	}
+	etcd := client.NewEtcd(cmd.Flags(), "from")
+	noWait := cmd.Flags().Bool("no-wait", false, "return at once, instead of when the snapshot is copied")
+	cmd.AddCommand(statusCommand(p), finishCommand(p), abortCommand(p), backCommand(p))
+	return migrationCommand(p, cmd, func(ctx context.Context, s *session.Session, _ []string) error {
+		source, err := etcd.Cluster(s.Client)
+		if err != nil {
+			return err
+		}
+		if (source.Key != "" || source.Password != "") && slices.ContainsFunc(s.Endpoints, session.IsPlainRemote) {
+			fmt.Fprintln(p.Err, "warning: the credentials for etcd are sent to muster without TLS")
+		}
+		copied := func(st migration.Status) bool { return *noWait || st.Phase != migration.Copying }
+		st, err := changeMigration(ctx, p, s, migrationChange{
+			send: func(ctx context.Context) error { return migrationClient(s).Start(ctx, source) },
+			done: copied,
+			hint: "The cluster goes on copying, and etcd is unchanged. Check with `muster migrate status`,\n" +
+				"or give up with `muster migrate abort`.",
+		})
+		if err := printMigration(s, st, err); err != nil {
+			return err
+		}
+		if st.Phase == migrationstate.Aborted || st.Difference != "" {
+			return errors.New(cmp.Or(st.Difference, "another command has aborted the migration"))
+		}
+		return nil
+	})
+}
+
+// migrationCommand is like session.Command, but connects to muster over TLS only if the
+// endpoint begins with https://, because the certificate flags may be meant for etcd.
+func migrationCommand(p *process.Process, cmd *cobra.Command, run session.Run) *cobra.Command {
+	c := client.New(cmd.Flags())
+	c.ExplicitTLS = true
+	return session.CommandWith(p, c, cmd, session.NeedsServer(run))
+}
+
+// switchFlags registers the flags that control the final switchover of a migration. source
+// names the old cluster in the help text, and timeout is the default of --wait.
+func switchFlags(flags *pflag.FlagSet, source string, timeout time.Duration) *migrationstate.Switch {
+	o := &migrationstate.Switch{}
+	flags.BoolVar(&o.StopWrites, "stop-writes", false,
+		"make "+source+" refuse all writes, by raising its alarm CORRUPT, instead of waiting until they end")
+	config.DurationVar(flags, &o.Quiet, "quiet-period", migration.DefaultQuiet,
+		"time without a write after which the writes count as ended")
+	config.DurationVar(flags, &o.Timeout, "wait", timeout, "how long to try before giving up")
+	return o
+}
+
+func checkSwitch(o *migrationstate.Switch) error {
+	if o.Quiet <= 0 || o.Timeout <= 0 {
+		return exit.Usagef("--quiet-period and --wait must be greater than zero")
+	}
+	return nil
+}
+
+func finishCommand(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "finish",
+		Short: "Wait for etcd's last write, compare both sides, and open muster for writes",
+		Long: `Wait until etcd's writes have ended, copy the remaining time of all leases, check that
+both sides hold the same data, and open muster for writes. Then point the clients at
+muster, and stop etcd.
+
+With --stop-writes, etcd refuses all writes of keys from then on. Without it, stop the
+clients first: a later write to etcd does not reach muster. In both cases etcd still renews
+leases, so move the clients within --lease-grace.
+
+If the migration can't be finished within --wait, etcd takes writes again and muster keeps
+following. Until then the leader continues, even if you interrupt this command.`,
+		Args: usage.NoArgs,
+	}
+	options := switchFlags(cmd.Flags(), "etcd", migration.DefaultTimeout)
+	config.DurationVar(cmd.Flags(), &options.LeaseGrace, "lease-grace", migration.DefaultLeaseGrace,
+		"time after the switch in which no lease expires, so that clients can move")
+	return migrationCommand(p, cmd, func(ctx context.Context, s *session.Session, _ []string) error {
+		if err := checkSwitch(options); err != nil {
+			return err
+		}
+		deadline := time.Now().Add(options.Timeout)
+		hint := fmt.Sprintf("The cluster may make the switch until %s. After that the attempt lapses, also if muster\n"+
+			"is restarted. `muster migrate status` shows the outcome, and `muster migrate abort` cancels the attempt.",
+			deadline.Format("15:04:05 MST"))
+		if options.StopWrites {
+			hint += "\n" + disarmHint
+		} else {
+			hint += "\nThis command does not stop etcd's writes."
+		}
+		finish := func(ctx context.Context) error { return migrationClient(s).Finish(ctx, *options) }
+		st, err := changeMigration(ctx, p, s, migrationChange{send: finish, done: settled, deadline: deadline, hint: hint})
+		return cmp.Or(printMigration(s, st, err), finishError(st))
+	})
+}
+
+const disarmHint = "etcd may refuse writes until muster's leader resumes them. If muster stays down and no client\n" +
+	"has written to it, resume them yourself: run `etcdctl alarm disarm` against etcd."
+
+// finishError returns an error unless the status allows moving the clients to muster.
+func finishError(st migration.Status) error {
+	switch {
+	case st.Phase == migration.MovedBack, st.Phase == migration.Stopped:
+		return errors.New("a later migration has moved the data to another cluster; a new migration needs a new cluster")
+	case st.Difference != "":
+		return errors.New(st.Difference)
+	case st.Phase != migrationstate.Finished:
+		return fmt.Errorf("the migration is not finished: %s",
+			cmp.Or(st.Failure, "another command has aborted or restarted it"))
+	}
+	return nil
+}
+
+func abortCommand(p *process.Process) *cobra.Command {
+	return migrationCommand(p, &cobra.Command{
+		Use:   "abort",
+		Short: "Stop following etcd",
+		Long: `Stop following etcd, and let etcd take writes again if the migration has stopped them.
+muster keeps its copy and stays read-only. ` + "`muster migrate --from`" + ` continues from there.
+To use the members for something else, start them with empty data directories.`,
+		Args: usage.NoArgs,
+	}, func(ctx context.Context, s *session.Session, _ []string) error {
+		hint := "Check with `muster migrate status`.\n" + disarmHint
+		st, err := changeMigration(ctx, p, s, migrationChange{send: migrationClient(s).Abort, done: settled, hint: hint})
+		return printMigration(s, st, err)
+	})
+}
+
+// settled reports whether a command can stop waiting for a migration's switchover: either
+// etcd or muster accepts writes, or a problem prevents etcd's writes from being re-enabled.
+func settled(st migration.Status) bool {
+	if st.Phase == migrationstate.Finished {
+		return st.Activity == "" // the leader may be comparing again
+	}
+	return st.Phase != migrationstate.Finishing && (!st.Stopped || st.Problem != "")
+}
+
+// migrationChange is a request that changes a migration, and says how to wait for its effect.
+type migrationChange struct {
+	send     func(context.Context) error
+	done     func(migration.Status) bool
+	deadline time.Time // after which the cluster gives up; zero: never
+	hint     string    // the state that the command leaves if it stops waiting
+}
+
+// changeMigration sends a request, and then prints the progress until c.done returns true.
+// It gives up on a signal, and soon after the deadline. Without a deadline, it gives up
+// after a minute in which no member responds or the leader only fails.
+func changeMigration(
+	ctx context.Context, p *process.Process, s *session.Session, c migrationChange,
+) (migration.Status, error) {
+	waiting, stop := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
+	unknown := func(err error) (migration.Status, error) {
+		return migration.Status{}, &exit.Error{Err: cmp.Or(context.Cause(waiting), err), Code: exit.Unknown, Hint: c.hint}
+	}
+	endpoints := slices.Clone(s.Endpoints)
+	ctx, cancel := s.Timeout(waiting)
+	defer cancel()
+	if err := c.send(ctx); waiting.Err() != nil || exit.CodeOf(err) == exit.Unknown {
+		return unknown(err)
+	} else if err != nil {
+		return migration.Status{}, err
+	}
+	progress := p.NewProgress()
+	for working := time.Now(); ; time.Sleep(50 * time.Millisecond) {
+		ctx, cancel := s.Timeout(waiting)
+		st, err := migrationClient(s).Status(ctx)
+		cancel()
+		switch {
+		case err != nil:
+			endpoints = append(endpoints[1:], endpoints[0])
+			s.Endpoints, st.Problem = endpoints, err.Error()
+		case c.done(st):
+			return st, nil
+		case st.Problem == "":
+			working = time.Now()
+		}
+		state, late := cmp.Or(st.Problem, st.Activity, string(st.Phase)), time.Since(working) > time.Minute
+		if !c.deadline.IsZero() { // a cluster that responds gets time to resume etcd's writes
+			late = time.Since(c.deadline) > time.Minute || err != nil && time.Now().After(c.deadline)
+		}
+		if late || waiting.Err() != nil {
+			return unknown(fmt.Errorf("gave up waiting: %s", state))
+		}
+		progress("%s", state)
+	}
+}

@@ -1,0 +1,36 @@
+package output
+
+import (
+	"fmt"
+	"time"
+)
+
+// TimeWithAge returns a time in the local zone, and how far it is from now.
+func TimeWithAge(t time.Time) string {
+	text, ago := LocalTime(t), time.Since(t).Round(time.Second)
+	if ago < 0 {
+		return fmt.Sprintf("%s (in %v)", text, -ago)
+	}
+	return fmt.Sprintf("%s (%v ago)", text, ago)
+}
+
+// LocalTime formats a time in whole seconds. The time of a full backup in this format can be passed to --at to select
+// that backup.
+func LocalTime(t time.Time) string { return t.Local().Format(time.RFC3339) }
+
+// TimeWithUTC returns a time in its own zone, and in UTC.
+func TimeWithUTC(t time.Time) string {
+	const layout = "2006-01-02 15:04:05.999 MST"
+	if _, offset := t.Zone(); offset == 0 {
+		return t.UTC().Format(layout)
+	}
+	return fmt.Sprintf("%s (%s)", t.Format(layout), t.UTC().Format(layout))
+}
+
+// TimeOr formats t, or returns none for the zero time.
+func TimeOr(t time.Time, none string) string {
+	if t.IsZero() {
+		return none
+	}
+	return t.UTC().Format(time.RFC3339)
+}

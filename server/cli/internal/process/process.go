@@ -1,0 +1,68 @@
+// Package process gives a command its input, output, environment and signals.
+package process
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+)
+
+// Process is the input, output and environment of a command. Tests replace them.
+type Process struct {
+	In       io.Reader
+	Out, Err io.Writer
+	Env      map[string]string
+	Exit     func(code int)
+	Signals  chan os.Signal // if not nil, replaces the signals of the operating system
+	Network  muster.Network // if not nil, replaces the network of the operating system
+}
+
+// PrintError prints an error, and the hint that belongs to it.
+func (p *Process) PrintError(err error) {
+	text := config.HideTokens(strings.TrimSpace(err.Error()))
+	fmt.Fprintf(p.Err, "muster: %s\n", output.EscapeLines(text, "        "))
+	if e, ok := errors.AsType[*exit.Error](err); ok && e.Hint != "" {
+		fmt.Fprintln(p.Err, output.EscapeLines(e.Hint, ""))
+	}
+}
+
+// Subprocess returns a command with this program's output, no input, and additional variables.
+func (p *Process) Subprocess(command []string, env ...string) *exec.Cmd {
+	c := exec.Command(command[0], command[1:]...)
+	c.Stdout, c.Stderr, c.Env = Unchecked(p.Out), p.Err, append(os.Environ(), env...)
+	return c
+}
+
+// Interruptible calls run with a context that a signal ends, so that run can remove its temporary
+// files. A second signal ends the process at once.
+func Interruptible(ctx context.Context, run func(context.Context) error) error {
+	signals := []os.Signal{syscall.SIGTERM}
+	for _, s := range []os.Signal{os.Interrupt, syscall.SIGHUP} {
+		if !signal.Ignored(s) { // as under nohup
+			signals = append(signals, s)
+		}
+	}
+	ctx, stop := signal.NotifyContext(ctx, signals...)
+	defer stop()
+	defer context.AfterFunc(ctx, stop)()
+	// Progress that is printed to a closed pipe must not end the process.
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	defer signal.Stop(brokenPipe)
+	err := run(ctx)
+	if err != nil && ctx.Err() != nil {
+		return errors.New("interrupted; nothing was changed")
+	}
+	return err
+}

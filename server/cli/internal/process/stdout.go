@@ -1,0 +1,57 @@
+package process
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/musterhq/muster/server/cli/internal/exit"
+)
+
+// CheckedOutput is the standard output of a command. The first write that fails ends the command's
+// context and decides its exit code, so commands need not check their writes.
+type CheckedOutput struct {
+	w      io.Writer
+	ctx    context.Context //nolint:containedctx // its cause is the error of the first failed write
+	cancel context.CancelCauseFunc
+}
+
+// NewCheckedOutput wraps w. The returned context ends when a write fails.
+func NewCheckedOutput(ctx context.Context, w io.Writer) (*CheckedOutput, context.Context) {
+	o := &CheckedOutput{w: w}
+	o.ctx, o.cancel = context.WithCancelCause(ctx)
+	return o, o.ctx
+}
+
+// Write implements io.Writer.
+func (o *CheckedOutput) Write(b []byte) (int, error) {
+	n, err := o.w.Write(b)
+	if err != nil {
+		o.cancel(err)
+		return n, context.Cause(o.ctx) // the first failure, so that Check reports it only once
+	}
+	return n, nil
+}
+
+// Check returns err, the error of a command, combined with the error of a failed write if there was one.
+func (o *CheckedOutput) Check(err error) error {
+	failure := context.Cause(o.ctx)
+	if failure == nil {
+		return err
+	}
+	out := &exit.Error{Code: exit.Output, Err: fmt.Errorf("the output is incomplete: %w", failure)}
+	if err != nil && !errors.Is(err, failure) && !errors.Is(err, context.Canceled) {
+		return errors.Join(err, out) // the code of err has priority, if it has one
+	}
+	return out
+}
+
+// Unchecked returns the writer below a [CheckedOutput]. It is for a log, whose failure must not stop a
+// member, and for code that needs the file itself.
+func Unchecked(w io.Writer) io.Writer {
+	if o, ok := w.(*CheckedOutput); ok {
+		return o.w
+	}
+	return w
+}

@@ -1,0 +1,50 @@
+package recovercmd
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+)
+
+// AbandonGenesis returns the command `muster abandon-genesis`.
+func AbandonGenesis(p *process.Process) *cobra.Command {
+	var gone []string
+	cmd := session.Command(p, &cobra.Command{
+		Use:   "abandon-genesis --gone NAME|INCARNATION[,...]",
+		Short: "Give up founding a cluster with nodes that are lost for good",
+		Long: `Give up founding a cluster with nodes that were lost before it was complete. The
+other founders wait for them, since they may have founded the cluster already.
+` + "`muster why`" + ` shows this as accepted_genesis_blocks, co_founder_missing or
+conflict_accepted_genesis, and names the nodes.
+
+Run the command for every founder that is left, with one --endpoint for each of
+them. They found a new cluster when all of them have given up the old one. A
+founder refuses if a node in --gone still responds, or if a silent node is not in
+--gone. That includes founders of an earlier attempt, because their disks may have
+been moved to other machines.
+
+Use the command only if you are sure that no cluster was founded that continues
+without these nodes: otherwise there will be two clusters. If a lost node returns
+after all, start it with an empty data directory.`,
+		Args: usage.NoArgs,
+	}, func(ctx context.Context, s *session.Session, _ []string) error {
+		if len(gone) == 0 {
+			return exit.Usagef("--gone is missing: name the nodes that are lost for good")
+		}
+		for _, e := range s.Endpoints {
+			s.Endpoints = []string{e}
+			if err := s.PrintDone(s.AbandonGenesis(ctx, gone)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	cmd.Flags().StringSliceVar(&gone, "gone", nil,
+		"names or incarnations of all founders that are lost for good, separated by commas")
+	return cmd
+}

@@ -1,0 +1,62 @@
+package recovercmd
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/serveflags"
+	"github.com/musterhq/muster/server/cli/internal/survivor"
+)
+
+// backupCheckHelp is part of the help of each command that has a [backupCheck].
+const backupCheckHelp = `If the cluster takes backups, the command first reads their target, and says whether it has a
+newer state than this member. Give it the member's credentials for S3, and the member's
+--backup-allow, MUSTER_BACKUP_ALLOW or --config: without a list, it uses any target that the
+cluster has set. The command goes on if it can't read the target.`
+
+// backupCheck holds the flags with which a command compares a stopped member with the backups.
+type backupCheck struct {
+	env     map[string]string
+	serve   *pflag.FlagSet // all flags of `muster serve`, so that its configuration file can be read
+	flags   *serveflags.Flags
+	timeout time.Duration
+}
+
+// newBackupCheck registers --backup-timeout, and the flags of `muster serve` that say which targets are allowed.
+func newBackupCheck(p *process.Process, flags *pflag.FlagSet) *backupCheck {
+	c := &backupCheck{env: p.Env, serve: pflag.NewFlagSet("serve", pflag.ContinueOnError)}
+	c.flags = serveflags.New(c.serve)
+	for _, name := range []string{"config", "backup-allow", "backup-s3-endpoint", "backup-s3-region", "backup-s3-ca-file"} {
+		flag := c.serve.Lookup(name)
+		flag.Usage = "as for muster serve; decides which targets of backups may be read"
+		flags.AddFlag(flag)
+	}
+	config.DurationVar(flags, &c.timeout, "backup-timeout", survivor.DefaultTimeout,
+		"time limit for reading this member's store, and again for reading the backups; 0 skips the comparison")
+	return c
+}
+
+// run compares the member with the backups. It fails only if a signal interrupts it.
+func (c *backupCheck) run(ctx context.Context, member *muster.Inspection) (result survivor.BackupReport, err error) {
+	err = process.Interruptible(ctx, func(ctx context.Context) error {
+		result = c.compare(ctx, member)
+		return ctx.Err()
+	})
+	return result, err
+}
+
+func (c *backupCheck) compare(ctx context.Context, member *muster.Inspection) survivor.BackupReport {
+	if c.timeout <= 0 {
+		return survivor.NotCompared(errors.New("--backup-timeout is 0"))
+	}
+	if _, err := config.Load(c.serve, c.env); err != nil {
+		return survivor.NotCompared(err)
+	}
+	return survivor.ReportBackups(ctx, member, c.flags, c.timeout)
+}

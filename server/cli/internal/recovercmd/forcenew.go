@@ -1,0 +1,146 @@
+package recovercmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/survivor"
+)
+
+func forceNewCommand(p *process.Process) *cobra.Command {
+	var opt muster.ForceNewOptions
+	var yes bool
+	var check *backupCheck
+	cmd := offlineCommand(p, &cobra.Command{
+		Use:   "force-new --data-dir DIR (--cluster NAME | --yes)",
+		Short: "Re-form the cluster from one stopped member; all other members are given up",
+		Long: `Re-form the cluster from the stopped member with this data directory, after the
+majority of the voters was lost for good. The member keeps everything in its log
+and becomes the only voter. All other members are given up, even if they still
+work: writes that are not in this member's log are lost.
+
+Make sure that no other member runs before this one is started: they could still
+be a majority of the old cluster and accept writes. When they later meet the new
+cluster, they are refused, stop with exit code 5, and can't start again with their
+data directories.
+
+The command does not ask for confirmation: confirm with --cluster or --yes. Without
+them it only shows what it would do. If it is interrupted, for example by a power
+failure, run it again or start the member: both complete the change.
+
+` + backupCheckHelp,
+	}, func(ctx context.Context, dir string, out *output.Printer) error {
+		if opt.Cluster == "" && !yes {
+			return proposeForceNew(ctx, p, dir, check)
+		}
+		var backups survivor.BackupReport
+		r, err := survivor.ForceNew(ctx, dir, opt, func(member *muster.Inspection) (err error) {
+			if backups, err = check.run(ctx, member); err == nil && backups.IsWarning() {
+				backups.Print(p.Err)
+			}
+			return err
+		})
+		if err != nil && r.NeedsOutdated() {
+			return exit.WithHint(err, "To use this member all the same, add --outdated.")
+		}
+		if err != nil {
+			return err
+		}
+		result := struct {
+			muster.Reformation
+			Backups survivor.BackupReport `json:"backups"`
+		}{r, backups}
+		return out.Print(result, func(w io.Writer) { printReformation(w, &r, &backups) })
+	})
+	check = newBackupCheck(p, cmd.Flags())
+	cmd.Flags().BoolVar(&opt.Outdated, "outdated", false,
+		"use this member although its disk was put back, or the cluster was re-formed from another one; that one is given up")
+	cmd.Flags().StringVar(&opt.Cluster, "cluster", "", "name of the cluster, to confirm the change and the directory")
+	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the change without the name of the cluster")
+	return cmd
+}
+
+// proposeForceNew shows what force-new would do, and how to confirm it.
+func proposeForceNew(ctx context.Context, p *process.Process, dir string, check *backupCheck) error {
+	r, err := survivor.Inspect(ctx, dir)
+	if err != nil {
+		return err
+	}
+	backups, err := check.run(ctx, &r)
+	if err != nil {
+		return err
+	}
+	printInspection(p.Err, &r, &backups)
+	if r.Unfit != "" && !r.NeedsOutdated() {
+		return survivor.UnfitError(&r)
+	}
+	return exit.WithHint(exit.Usagef("nothing was changed, because the change was not confirmed"),
+		fmt.Sprintf("It would give up %s, and all writes after index %d of the log. Compare this member\n"+
+			"with the other survivors first. To confirm, add %s",
+			event.Count(len(r.Members)-1, "other member"), r.LastIndex, forceNewFlags(&r)))
+}
+
+// forceNewFlags returns the flags with which force-new accepts the inspected member.
+func forceNewFlags(r *muster.Inspection) string {
+	flags := "--cluster " + shell.Quote(r.Cluster)
+	if r.NeedsOutdated() {
+		flags += " --outdated"
+	}
+	return flags
+}
+
+func printReformation(w io.Writer, r *muster.Reformation, backups *survivor.BackupReport) {
+	if r.Before {
+		fmt.Fprintln(w, "The cluster was re-formed earlier; nothing was changed.")
+	}
+	output.Printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n", r.Cluster, r.ClusterID, r.Name, r.Generation)
+	output.Printf(w, "Kept: the log up to index %d", r.Kept)
+	if r.Unknown > 0 {
+		output.Printf(w, "; it was known to be committed up to index %d", r.Kept-r.Unknown)
+	}
+	fmt.Fprintln(w, ".")
+	if backups.Verdict == survivor.Newer {
+		output.Printf(w,
+			"Not kept: the newer state in the backups, at revision %d. You can still restore it instead:\n  %s\n",
+			backups.Newest.Revision, backups.Command)
+	}
+	if r.LostEnd {
+		fmt.Fprintln(w, "Possibly lost: later writes at the end of this log, which was incomplete or damaged.")
+	}
+	if r.Damage != "" {
+		output.Printf(w, "Damaged: %s.\n", r.Damage)
+		output.Printf(w,
+			"If %s then doesn't start, keep all data directories, and run: muster snapshot save saved.db --data-dir %s\n",
+			r.Name, shell.Quote(r.Dir))
+	}
+	if len(r.Lost) == 0 {
+		output.Printf(w, "\nNext: start %s with the same flags as before.\n", r.Name)
+		return
+	}
+	output.Printf(w, "Lost: writes that only other members had. These members are given up for good:\n\n")
+	var rows [][]string
+	for _, t := range r.Lost {
+		rows = append(rows, []string{t.ID.String(), t.Name})
+	}
+	output.Table(w, []string{"ID", "NAME"}, rows)
+	output.Printf(w, `
+Next:
+  1. Start %s with the same flags as before, and check that it serves clients.
+  2. Move the data directories of the other members away, if you may need them.
+  3. Start the other members with empty data directories, and with --join-only and
+     --seeds with the peer address of %[1]s. They join, and vote when they are up to date.
+     With --etcd-flags, list %[1]s in --initial-cluster instead of --seeds.
+  4. With --etcd-flags, or if the cluster needs approval for new nodes, run
+     "muster approve PEER-ADDRESS" for each of the other members.
+  5. Restart clients that watch or cache keys. The revisions of lost writes are used again.
+`, r.Name)
+}

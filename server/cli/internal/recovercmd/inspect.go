@@ -1,0 +1,113 @@
+package recovercmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/survivor"
+)
+
+func inspectCommand(p *process.Process) *cobra.Command {
+	var check *backupCheck
+	cmd := offlineCommand(p, &cobra.Command{
+		Use:   "inspect --data-dir DIR",
+		Short: "Show what the data directory of a stopped member contains; changes nothing",
+		Long:  "Show what the data directory of a stopped member contains. The command changes nothing.\n\n" + backupCheckHelp,
+	}, func(ctx context.Context, dir string, out *output.Printer) error {
+		r, err := survivor.Inspect(ctx, dir)
+		if err != nil {
+			return err
+		}
+		backups, err := check.run(ctx, &r)
+		if err != nil {
+			return err
+		}
+		result := struct {
+			muster.Inspection
+			Backups survivor.BackupReport `json:"backups"`
+		}{r, backups}
+		return out.Print(result, func(w io.Writer) { printInspection(w, &r, &backups) })
+	})
+	check = newBackupCheck(p, cmd.Flags())
+	return cmd
+}
+
+func printInspection(w io.Writer, r *muster.Inspection, backups *survivor.BackupReport) {
+	line := func(name, format string, args ...any) {
+		output.Printf(w, "%-13s %s\n", name, fmt.Sprintf(format, args...))
+	}
+	line("member", "%s (%s), incarnation %s, starts: %d", r.Name, r.ID, r.Incarnation, r.Epoch)
+	if r.ClusterID.IsZero() {
+		line("cluster", "none; stage %s", r.Stage)
+	} else {
+		line("cluster", "%s (%s), generation %d; stage %s",
+			cmp.Or(r.Cluster, "name unknown"), r.ClusterID, r.Generation, r.Stage)
+	}
+	if r.Outdated != "" {
+		line("outdated", "%s", r.Outdated)
+	}
+	if r.Damage != "" {
+		line("damaged", "%s", r.Damage)
+	}
+	line("last entry", "term %d, index %d", r.LastTerm, r.LastIndex)
+	if r.LogInDoubt {
+		line("in doubt", "the end of the log was incomplete or damaged, and may have held later acknowledged writes")
+	}
+	line("term", "%d", r.Term)
+	line("committed", "at least to index %d; %d later entries may be committed or not",
+		r.Committed, r.LastIndex-r.Committed)
+	line("snapshot", "index %d; the log begins at index %d", r.Snapshot, r.First)
+	if len(r.Members) > 0 {
+		output.Printf(w, "\nMembers at the last entry%s:\n\n",
+			map[bool]string{true: ", during a change of the voters"}[r.Joint])
+		var rows [][]string
+		for _, m := range r.Members {
+			rows = append(rows, []string{m.ID.String(), m.Name, m.Role.String(), m.PeerAddr, output.Dash(m.Zone)})
+		}
+		output.Table(w, []string{"ID", "NAME", "ROLE", "PEERS", "ZONE"}, rows)
+	}
+	fmt.Fprintln(w)
+	backups.Print(w)
+	switch {
+	case r.LacksWrites():
+		output.Printf(w, "\nDon't re-form the cluster from this member: %s.\n", r.Outdated)
+		fmt.Fprintln(w, "Only if that directory is lost, or its writes are not wanted, run force-new here with --outdated.")
+		return
+	case r.NeedsOutdated():
+		output.Printf(w, "\nThis member is outdated: %s.\n", r.Unfit)
+	case r.Unfit != "":
+		output.Printf(w, "\nThe cluster can't be re-formed from this member: %s.\n", r.Unfit)
+		return
+	}
+	if r.BestCopy {
+		fmt.Fprintln(w,
+			"\nKeep this member, whatever the last terms of the others are: it holds acknowledged writes that they have lost.")
+		output.Printf(w, "Run: muster recover force-new --data-dir %s %s\n", shell.Quote(r.Dir), forceNewFlags(r))
+		return
+	}
+	output.Printf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\n",
+		r.Generation, r.LastTerm, r.LastIndex)
+	fmt.Fprintln(w, "The first number that differs decides: the member with the higher one has more data.")
+	if r.Damage != "" {
+		fmt.Fprintln(w,
+			"This member repairs its damage when it starts after force-new. Prefer an intact member with the same numbers.")
+	}
+	if r.Role() == cluster.Learner {
+		fmt.Fprintln(w, "This member is a learner: it may lack the newest committed entries.")
+	}
+	condition := "If no other member has more"
+	if backups.Verdict == survivor.Newer {
+		condition += ", and you don't need the newer state in the backups"
+	}
+	output.Printf(w, "%s, run: muster recover force-new --data-dir %s %s\n",
+		condition, shell.Quote(r.Dir), forceNewFlags(r))
+}

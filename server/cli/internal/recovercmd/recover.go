@@ -1,0 +1,54 @@
+// Package recovercmd implements `muster recover` and `muster abandon-genesis`.
+package recovercmd
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+)
+
+// Recover returns the command `muster recover`.
+func Recover(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Re-form a cluster that lost the majority of its voters for good",
+		Long: `Re-form a cluster that lost the majority of its voters for good, from one surviving
+member. If the majority still runs, use ` + "`muster remove`" + ` to remove lost members instead.
+The same steps apply if members refuse each other because their data directories
+were put back from copies that were taken at different times.
+
+  1. Stop all survivors, and run on each one:
+       muster recover inspect --data-dir DIR
+  2. Choose the survivor with the highest generation, then last term, then last
+     index, unless inspect or ` + "`muster why`" + ` names the member to keep. Run the
+     command that inspect has printed for it:
+       muster recover force-new --data-dir DIR --cluster NAME
+  3. Start this member. Start all others with empty data directories: they join.
+
+` + usage.WhichCommand,
+	}
+	cmd.AddCommand(inspectCommand(p), forceNewCommand(p))
+	return cmd
+}
+
+// offlineCommand sets up a command that works on the data directory of a stopped member.
+// It adds the flags --data-dir and --output to cmd, and makes cmd call run.
+func offlineCommand(
+	p *process.Process, cmd *cobra.Command, run func(ctx context.Context, dir string, out *output.Printer) error,
+) *cobra.Command {
+	cmd.Args = usage.NoArgs
+	dir := cmd.Flags().String("data-dir", "", "data directory of the stopped member")
+	out := output.NewPrinter(p.Out, cmd.Flags())
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if *dir == "" {
+			return exit.Usagef("--data-dir is missing: it names the data directory of the stopped member")
+		}
+		return run(cmd.Context(), *dir, out)
+	}
+	return cmd
+}

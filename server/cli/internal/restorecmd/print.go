@@ -1,0 +1,70 @@
+package restorecmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/internal/restore"
+)
+
+// printRestore describes a restore from any source, and the next steps. command restores the same state on another
+// machine; only a restore from backups has one.
+func printRestore(w io.Writer, r *restore.Result, seeds, command string) {
+	printRevisions(w, r)
+	if len(r.Alarms) > 0 {
+		output.Field(w, "alarms", "%s, as in the old cluster; `muster alarm disarm` clears them",
+			strings.Join(r.Alarms, ", "))
+	} else {
+		output.Field(w, "alarms", "none")
+	}
+	output.Field(w, "backups", "%s, unless the new cluster's configuration sets them: run `muster backup set`", r.Backups)
+	output.Field(w, "", "the earlier settings, such as --encrypt-to and --keep, are not restored")
+	output.Field(w, "", "existing backups stay as they are; the new cluster writes a series of its own")
+
+	output.Printf(w, "\nRestored into %s: member %s (%s) of the new cluster %q, from snapshot %s.\n\n",
+		r.Dir, r.Name, r.ID, r.Cluster, r.Backup)
+	switch r.Source {
+	case restore.KindEtcd:
+		fmt.Fprintln(w, "Imported etcd's data; etcd's files are unchanged. Start muster on this directory as usual.")
+		return
+	case restore.KindBackups:
+		output.Printf(w, "Leave the data directories of the other machines empty, or run this command on them:\n  %s\n",
+			command)
+	case restore.KindMember:
+		fmt.Fprintln(w, "Leave the data directories of the other machines empty.")
+	case restore.KindSnapshot:
+		fmt.Fprintln(w, "Restore the same file on the other machines, or leave their data directories empty.")
+	}
+	output.Printf(w, `All nodes need the same seeds. Start this member:
+  muster serve --name %s --cluster %s --data-dir %s --seeds %s
+`, shell.Quote(r.Name), shell.Quote(r.Cluster), shell.Quote(r.Dir), cmp.Or(seeds, "PEER-ADDRESSES"))
+	if seeds == "" {
+		output.Printf(w, `Or start this node without --seeds, as the only member of cluster %s, and the others with:
+  muster serve --join-only --cluster %s --seeds PEER-ADDRESS-OF-%s
+`, r.ClusterID, shell.Quote(r.Cluster), strings.ToUpper(r.Name))
+	}
+	fmt.Fprint(w, `
+No TLS settings are restored. If the old cluster had a cluster token, add --token-file FILE
+on every node, or the data is served in plain text. Its clients then need new certificates.
+`)
+}
+
+// printRevisions prints where the revisions continue, and what that means for the clients of the old cluster.
+func printRevisions(w io.Writer, r *restore.Result) {
+	history := "with history"
+	if r.MarkCompacted {
+		history = "without history"
+	}
+	if r.BumpRevision > 0 && r.MarkCompacted {
+		output.Field(w, "continues", "from revision %d %s, so that clients read everything again", r.StartRevision, history)
+		output.Field(w, "", "if clients use this cluster and you then restore again, add --bump-revision %d", r.NextBump)
+		return
+	}
+	output.Field(w, "continues", "from revision %d %s; clients that saw later revisions may not notice",
+		r.StartRevision, history)
+	output.Field(w, "", "if there are such clients, restore with --bump-revision %d --mark-compacted instead", r.NextBump)
+}

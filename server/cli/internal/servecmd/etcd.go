@@ -1,0 +1,144 @@
+package servecmd
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/wording"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/container"
+	"github.com/musterhq/muster/server/cli/internal/etcdflags"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/serveflags"
+)
+
+// etcdCommand is the hidden command that runs `muster serve --etcd-flags`. It is separate
+// from serve because it parses flags in another way: etcd's flags may have one dash, and
+// some have the same name as a flag of muster, but other values.
+const etcdCommand = "serve-etcd-flags"
+
+// EtcdArgs replaces `serve --etcd-flags` by the hidden command.
+func EtcdArgs(args []string) []string {
+	i := slices.Index(args, "--etcd-flags")
+	if i < 1 || args[0] != "serve" {
+		return args
+	}
+	return slices.Concat([]string{etcdCommand}, args[1:i], args[i+1:])
+}
+
+// Program returns the kind of program that a command line starts, which decides how messages name settings.
+func Program(args []string) wording.Program {
+	if slices.Index(EtcdArgs(args), etcdCommand) == 0 {
+		return wording.EtcdFlags
+	}
+	return wording.Serve
+}
+
+// parseServe parses the arguments of `muster serve` without package cobra, and applies the
+// environment and the configuration file. The arguments are etcd's flags unless etcd is nil.
+// The notes in the result are all warnings for the log.
+func parseServe(args []string, env map[string]string, etcd *container.Settings) (*serveflags.Flags, *etcdflags.Result, error) {
+	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
+	set.ParseErrorsAllowlist.UnknownFlags = true // serve has flags that don't configure the server
+	flags, result := serveflags.New(set), &etcdflags.Result{}
+	var err error
+	if etcd == nil {
+		err = config.FlagError(set.Parse(args))
+	} else if result, err = etcd.Parse(args, set); err == nil {
+		flags.SetRootPassword(etcd.RootPassword)
+		result.Configure(flags.NodeConfig())
+		flags.NodeConfig().Policy.AllVote = true
+		// A container of Bitnami's image adds itself to the cluster, so its users don't run `member add`.
+		flags.NodeConfig().Policy.ListedOnly = !etcd.Bitnami
+		result.Notes = slices.Concat(etcd.Notes, result.Notes)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	warnings, err := config.Load(set, env) // with etcd's flags, for those that etcd doesn't have
+	result.Notes = slices.Concat(warnings, result.Notes)
+	return flags, result, err
+}
+
+// isNewWithoutCluster reports whether the data directory doesn't exist, and no setting says how to find a cluster.
+func isNewWithoutCluster(flags *serveflags.Flags) bool {
+	cfg, err := flags.ServerConfig(nil) // serve reports the error
+	_, statErr := os.Stat(cfg.Node.DataDir)
+	return err == nil && errors.Is(statErr, os.ErrNotExist) && errors.Is(cfg.Node.Validate(), muster.ErrNoWay)
+}
+
+// forbidFounding changes the configuration of a node with --initial-cluster-state=existing, so that the
+// node can only join. A restored node still founds a cluster, because it has that cluster's data.
+func forbidFounding(node *muster.Config) {
+	if node.Single || node.Expect > 0 { // a restored node ignores JoinOnly, but needs these two
+		if stored, _ := muster.Inspect(node.DataDir); stored.Restored { // the start reports the error
+			return
+		}
+	}
+	node.Single, node.Expect = false, 0
+	node.JoinOnly = node.JoinOnly || len(node.Seeds)+len(node.Discovery) > 0
+}
+
+// ServeEtcd returns the command `muster serve --etcd-flags`.
+func ServeEtcd(p *process.Process) *cobra.Command {
+	return &cobra.Command{
+		Use: etcdCommand, Hidden: true, DisableFlagParsing: true,
+		Short: "serve --etcd-flags",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			settings, err := container.EtcdSettings(p.Env, container.Mounted)
+			if err != nil {
+				return exit.Usagef("%w", err)
+			}
+			if settings.WorkDir != "" {
+				if err := os.Chdir(settings.WorkDir); err != nil {
+					return err
+				}
+			}
+			settings.StoredNames = func(dir string) (member, cluster string) {
+				stored, _ := muster.Inspect(dir) // serve reports the error
+				return stored.Name, stored.Cluster
+			}
+			flags, result, err := parseServe(args, p.Env, settings)
+			switch {
+			case errors.Is(err, etcdflags.ErrHelp):
+				return etcdflags.PrintHelp(p.Out)
+			case errors.Is(err, etcdflags.ErrVersion):
+				fmt.Fprintf(p.Out, "etcd Version: %s\nmuster Version: %s\n", server.EtcdVersion, muster.Version)
+				return nil
+			case err != nil:
+				return exit.Usagef("%w", err)
+			}
+			flags.EtcdFlags, flags.EtcdWALDir, flags.EtcdExisting = true, result.WALDir, result.Existing
+			if result.Discover != nil {
+				if err := result.Discover(cmd.Context(), func(text string) { fmt.Fprintln(p.Err, text) }); err != nil {
+					return err
+				}
+			}
+			if result.NoCluster != nil && isNewWithoutCluster(flags) {
+				return exit.Usagef("%w", result.NoCluster) // before anything creates the data directory
+			}
+			warnings := result.Notes
+			if warning, err := forceNewCluster(cmd.Context(), p, flags, result.ForceNew); err != nil {
+				return explainVolume(p, err)
+			} else if warning != "" {
+				warnings = append(warnings, warning)
+			}
+			if len(result.Ignored) > 0 {
+				warnings = append(warnings, "these flags of etcd have no effect: "+strings.Join(result.Ignored, " "))
+			}
+			if err = serve(cmd.Context(), p, flags, warnings); result.NoCluster != nil && errors.Is(err, muster.ErrNoWay) {
+				return exit.Usagef("%w", result.NoCluster)
+			}
+			return explainVolume(p, err)
+		},
+	}
+}

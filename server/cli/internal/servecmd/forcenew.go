@@ -1,0 +1,96 @@
+package servecmd
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/server/cli/internal/etcddata"
+	"github.com/musterhq/muster/server/cli/internal/etcdflags"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/serveflags"
+	"github.com/musterhq/muster/server/cli/internal/survivor"
+)
+
+// forcedFile exists in the data directory if the last start had --force-new-cluster.
+const forcedFile = "force-new-cluster"
+
+// forceNewCluster carries out etcd's flag --force-new-cluster before the node starts, and returns a
+// warning for the log, or "". force is the value of the flag.
+//
+// The flag acts only if the previous start didn't have it. etcd drops the other members at each start,
+// so a flag that is left in a unit file splits the cluster after members have been added again.
+func forceNewCluster(
+	ctx context.Context, p *process.Process, flags *serveflags.Flags, force bool,
+) (warning string, err error) {
+	node := flags.NodeConfig()
+	dir := node.DataDir
+	marker := filepath.Join(dir, forcedFile)
+	switch _, err := os.Lstat(marker); {
+	case err != nil && !force:
+		return "", nil
+	case !force:
+		return "", os.Remove(marker)
+	case err == nil:
+		return fmt.Sprintf("--force-new-cluster has no effect, because the previous start had it too: remove the flag. "+
+			"To give up the other members again, stop this one and run `muster recover force-new --data-dir %s`", dir), nil
+	}
+	if etcddata.LacksNode(dir) {
+		return "", nil // the start is refused, and the flag must still act when the node's files have been added
+	}
+	if etcddata.KeepsNode(dir) { // otherwise there is no cluster yet, or its data is about to be moved away
+		stored, err := muster.Inspect(dir)
+		switch {
+		case err != nil:
+			return "", err
+		case stored.Name != node.Name && stored.Name != etcdflags.DefaultMemberName:
+			return "", nil // the start refuses the directory of another member
+		case !stored.ClusterID.IsZero():
+			if warning, err = reform(ctx, p, flags, &stored); err != nil {
+				return "", err
+			}
+		}
+	}
+	// After a crash before this point, the flag acts again. No member can have been added by then.
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return "", err
+	}
+	return warning, writeDurably(marker)
+}
+
+// writeDurably creates an empty file that survives a power loss.
+func writeDurably(path string) error {
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
+		return err
+	}
+	return fsys.SyncDir(fsys.OS, filepath.Dir(path))
+}
+
+// reform makes a stopped member the only member of its cluster, unless the other members could go on serving as a
+// second cluster.
+func reform(
+	ctx context.Context, p *process.Process, flags *serveflags.Flags, stored *muster.Inspection,
+) (warning string, err error) {
+	if cause := survivor.WhySplit(ctx, stored); cause != "" {
+		return "", exit.WithHint(exit.Usagef("--force-new-cluster would split the cluster, because %s", cause),
+			"Start this member without the flag, or stop the others first. `muster why` explains what the cluster waits for.")
+	}
+	r, err := survivor.ForceNew(ctx, stored.Dir, muster.ForceNewOptions{}, func(member *muster.Inspection) error {
+		if c := survivor.ReportBackups(ctx, member, flags, survivor.DefaultTimeout); c.IsWarning() {
+			c.Print(p.Err)
+		}
+		return nil
+	})
+	if err != nil {
+		return "", exit.WithHint(fmt.Errorf("--force-new-cluster: %w", err),
+			fmt.Sprintf("`muster recover force-new --data-dir %s` shows what this member holds, and has more options.",
+				stored.Dir))
+	}
+	return fmt.Sprintf("--force-new-cluster has made this member the only one, and given up %s; remove the flag",
+		event.Count(len(r.Lost), "other member")), nil
+}

@@ -1,0 +1,172 @@
+package servecmd
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/container"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+)
+
+// Healthcheck returns the command `muster healthcheck`.
+func Healthcheck(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "healthcheck",
+		Short: "Check whether the member in this container is ready for clients",
+		Long: `Check whether the member in this container is ready for clients. The exit code is 0 if
+it is ready, and 1 otherwise. A member is not ready without a quorum, so use --live where
+a failed check restarts the container or hides it from the other members.
+
+The command finds the member's process, and takes the address and the certificates from
+the flags, variables and configuration file of that process. If it finds no process, it
+uses its own environment variables.`,
+		Args: usage.NoArgs,
+	}
+	timeout := config.Duration(cmd.Flags(), "timeout", 4*time.Second, "how long to wait for a response")
+	live := cmd.Flags().Bool("live", false, "check only that the member runs and responds, which needs no quorum")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		want := readiness
+		if *live {
+			want = liveness
+		}
+		ctx, cancel := context.WithTimeout(cmd.Context(), *timeout)
+		defer cancel()
+		members := container.FindMembers()
+		if len(members) == 0 {
+			args, _ := container.Command("entrypoint", nil, p.Env)
+			members = []container.Member{{Args: args[1:], Env: p.Env, Dir: "."}}
+		}
+		for _, m := range members {
+			cfg, err := memberConfig(m)
+			if err != nil {
+				return fmt.Errorf("read the configuration of the member: %w", err)
+			}
+			if err := want.check(ctx, cfg); err != nil {
+				return err
+			}
+		}
+		fmt.Fprintln(p.Out, want.state)
+		return nil
+	}
+	return cmd
+}
+
+// memberConfig returns the configuration of a running member. It changes to the member's
+// working directory, because file names may be relative.
+func memberConfig(m container.Member) (server.Config, error) {
+	if err := os.Chdir(m.Dir); err != nil {
+		return server.Config{}, err
+	}
+	var etcd *container.Settings
+	var err error
+	args := EtcdArgs(slices.Concat([]string{"serve"}, m.Args))
+	if args[0] == etcdCommand {
+		if etcd, err = container.EtcdSettings(m.Env, container.Mounted); err != nil {
+			return server.Config{}, err
+		}
+	}
+	flags, _, err := parseServe(args[1:], m.Env, etcd)
+	if err != nil {
+		return server.Config{}, err
+	}
+	cfg, err := flags.ServerConfig(nil)
+	if flags.StatefulSetTokenFile() != "" {
+		cfg.Node.Token = "in the Secret" // the check needs to know only that there is a token
+	}
+	return cfg, err
+}
+
+// healthAddress returns an address at which a member serves /readyz. It prefers an address
+// without TLS, which needs no client certificate.
+func healthAddress(cfg server.Config) (network, addr string, secure bool) {
+	for _, listen := range address.List(cfg.Listen + "," + cfg.ListenMetrics) {
+		scheme, rest, ok := strings.Cut(listen, "://")
+		if scheme = strings.ToLower(scheme); !ok {
+			scheme, rest = "", listen
+		}
+		network, addr = "tcp", strings.TrimSuffix(rest, "/")
+		if scheme == "unix" || scheme == "unixs" {
+			network = "unix"
+		}
+		secure = scheme != "http" && scheme != "unix" && (cfg.TLS.CertFile != "" || cfg.TLS.Auto || cfg.Node.Token != "")
+		if !secure {
+			break
+		}
+	}
+	return network, addr, secure
+}
+
+// healthProbe is a health endpoint, and the state of the member that it confirms.
+type healthProbe struct{ path, state string }
+
+var (
+	readiness = healthProbe{"/readyz", "ready"}
+	liveness  = healthProbe{"/livez", "alive"}
+)
+
+// check returns an error unless the local member with this configuration passes the probe.
+func (p healthProbe) check(ctx context.Context, cfg server.Config) error {
+	network, addr, secure := healthAddress(cfg)
+	transport := &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return address.Dial(ctx, network, addr) // 0.0.0.0 means this machine
+		},
+		// The certificate need not name the local address, and the request has no secret.
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+	}
+	url := "http://localhost" + p.path
+	if secure {
+		url = "https://localhost" + p.path
+	}
+	needsCert := secure && cfg.TLS.ClientAuth
+	if c := cfg.TLS; needsCert && c.CertFile != "" {
+		files := certs.Files{Cert: c.CertFile, Key: c.KeyFile, ClientCert: c.ClientCertFile, ClientKey: c.ClientKeyFile}
+		own, err := files.Load(x509.ExtKeyUsageClientAuth)
+		if err != nil {
+			return err
+		}
+		transport.TLSClientConfig.Certificates = []tls.Certificate{own.Certificate}
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return err
+	}
+	if hosts := cfg.HTTP.HostWhitelist; len(hosts) > 0 && hosts[0] != "*" {
+		req.Host = hosts[0]
+	}
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		err = fmt.Errorf("no response from %s: %w", addr, err)
+		if needsCert {
+			return exit.WithHint(err,
+				"If the member does not accept its own certificate from a client, give it a metrics address\n"+
+					"without TLS: MUSTER_LISTEN_METRICS=http://127.0.0.1:2381.")
+		}
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		reason, err := io.ReadAll(io.LimitReader(resp.Body, 4096))
+		return errors.Join(fmt.Errorf("the member at %s is not %s:\n%s", addr, p.state, reason), err)
+	}
+	return nil
+}

@@ -1,0 +1,51 @@
+package servecmd
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/container"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/process"
+)
+
+// AdaptToImage adapts the commands serve and restore to the container image. Their usual
+// defaults contain the host name, which changes with each new container.
+func AdaptToImage(p *process.Process, serve, restore *cobra.Command) {
+	name, dir := serve.Flag("name").Value, serve.Flag("data-dir").Value
+	_ = dir.Set(container.DataDir) // every string is valid
+	_ = restore.Flag("data-dir").Value.Set(container.DataDir)
+	run := serve.RunE
+	serve.RunE = func(cmd *cobra.Command, args []string) error {
+		if names := container.EtcdVariables(p.Env); len(names) > 0 {
+			return exit.Usagef("`muster serve` does not read %s: remove these variables, or use the command etcd",
+				strings.Join(names, ", "))
+		}
+		if _, err := config.Load(cmd.Flags(), p.Env); err != nil {
+			return exit.Usagef("%w", err)
+		}
+		if name.String() == "" {
+			if stored, err := muster.Inspect(dir.String()); err == nil { // otherwise the node is new, or serve reports the error
+				_ = name.Set(stored.Name)
+			}
+		}
+		return explainVolume(p, run(cmd, args))
+	}
+}
+
+// explainVolume adds a hint to err if a member in a container was denied access to a file.
+func explainVolume(p *process.Process, err error) error {
+	if !container.Inside(p.Env) || !errors.Is(err, os.ErrPermission) && !errors.Is(err, syscall.EROFS) {
+		return err
+	}
+	return exit.WithHint(err,
+		fmt.Sprintf("This container runs as user %d. Mount a volume for the data, and give that user access to the\n"+
+			"mounted files with chown. Or run the container as their owner, with --user.", os.Getuid()))
+}

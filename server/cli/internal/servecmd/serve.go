@@ -1,0 +1,123 @@
+// Package servecmd implements the commands that run members: `muster serve` in all its modes, and `muster demo`.
+// It also has `muster healthcheck`, which reads the command line of a running `muster serve`.
+package servecmd
+
+import (
+	"context"
+	"os/signal"
+	"runtime/debug"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/logging"
+	"github.com/musterhq/muster/server/cli/internal/memory"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/serveflags"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+)
+
+// Serve returns the command `muster serve`.
+func Serve(p *process.Process) *cobra.Command {
+	var helpAll bool
+	cmd := &cobra.Command{
+		Use:   "serve",
+		Short: "Run one member of a cluster",
+		Long: `Run one member of a cluster.
+
+  # One member on this machine, to try things out:
+  muster serve --single
+
+  # Three members with TLS. Create a cluster token, copy the file to all three machines,
+  # and start each one with its own addresses and the same --seeds:
+  (umask 077; muster token new > token)
+  muster serve --token-file token --listen 10.0.0.1:2379 --peer-listen 10.0.0.1:2380 \
+      --seeds 10.0.0.1:2380,10.0.0.2:2380,10.0.0.3:2380
+
+  # One more member:
+  muster serve --token-file token --listen 10.0.0.4:2379 --peer-listen 10.0.0.4:2380 \
+      --join-only --seeds 10.0.0.1:2380
+
+SIGINT or SIGTERM stops the member, which stays in its cluster and finds it again at the next start.
+Each flag is also a variable (MUSTER_PEER_LISTEN) and a key in the file of --config (peer-listen).
+A flag overrides a variable, and a variable overrides the file.`,
+		Args: usage.NoArgs,
+	}
+	flags := serveflags.New(cmd.Flags())
+	cmd.Flags().BoolVar(&helpAll, "help-all", false, "list all flags, by topic")
+	cmd.SetUsageFunc(func(c *cobra.Command) error { return serveflags.PrintUsage(c.OutOrStderr(), c.UseLine(), helpAll) })
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if helpAll {
+			return cmd.Help()
+		}
+		warnings, err := config.Load(cmd.Flags(), p.Env)
+		if err != nil {
+			return exit.Usagef("%w", err)
+		}
+		if flags.EtcdFlags {
+			return exit.Usagef("--etcd-flags works only on the command line: muster serve --etcd-flags, followed by etcd's flags")
+		}
+		return serve(cmd.Context(), p, flags, warnings)
+	}
+	return cmd
+}
+
+// serve runs a server until it ends or receives a signal.
+func serve(ctx context.Context, p *process.Process, flags *serveflags.Flags, warnings []string) error {
+	out, closeLog, err := logging.Open(flags.LogOutputs, process.Unchecked(p.Out), p.Err)
+	if err != nil {
+		return exit.Usagef("%w", err)
+	}
+	defer closeLog()
+	log, err := logging.New(out, flags.LogLevel, flags.LogFormat)
+	if err != nil {
+		return exit.Usagef("%w", err)
+	}
+	log.Info("starting muster", "version", muster.Version,
+		"peer_listen", flags.NodeConfig().PeerListen, "client_listen", flags.ClientListen())
+	for _, w := range warnings {
+		log.Warn(w)
+	}
+	cfg, err := flags.ServerConfig(log)
+	if err != nil {
+		return exit.Usagef("%w", err)
+	}
+	if p.Network != nil {
+		cfg.Node.Network = p.Network
+	}
+	log = log.With("node", cfg.Node.Name)
+	ignoreAuditSignals(cfg.Audit)
+	raiseTimerSlack()
+	if p.Env["GOMEMLIMIT"] == "" {
+		debug.SetMemoryLimit(memory.CgroupLimit().GoLimit(cfg.CacheBytes, cfg.Limits.ResponseBytes))
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if p.Env["GOGC"] == "" {
+		memory.TuneGC(ctx)
+	}
+	cfg.Fatal = func(err error) {
+		log.Error("the store failed", "err", err)
+		p.Exit(int(exit.Disk))
+	}
+	if flags.StatefulSet {
+		return serveStatefulSet(ctx, p, cfg, flags, log)
+	}
+	return serveStandalone(ctx, p, cfg, flags, log)
+}
+
+// ignoreAuditSignals ignores the signals that an audit log can cause, which would end the member. A write to
+// standard output raises SIGPIPE when the reader has ended. Scripts that rotate a file often send SIGHUP.
+func ignoreAuditSignals(audit server.Audit) {
+	switch audit.File {
+	case "":
+	case "-":
+		signal.Ignore(syscall.SIGPIPE)
+	default:
+		signal.Ignore(syscall.SIGHUP)
+	}
+}

@@ -1,0 +1,112 @@
+package servecmd
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/etcddata"
+	"github.com/musterhq/muster/server/cli/internal/etcdflags"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/serveflags"
+	"github.com/musterhq/muster/server/cli/internal/systemd"
+)
+
+// standalone is the [mode] of a member outside a StatefulSet, with muster's flags or with etcd's.
+type standalone struct {
+	flags   *serveflags.Flags
+	log     *slog.Logger
+	signals <-chan struct{}
+	systemd *systemd.Notifier
+	running atomic.Pointer[server.Server] // nil while the node starts
+}
+
+// serveStandalone imports etcd's files if the data directory has new ones, and runs the member.
+func serveStandalone(
+	ctx context.Context, p *process.Process, cfg server.Config, flags *serveflags.Flags, log *slog.Logger,
+) error {
+	notifier, err := systemd.FromEnvironment()
+	if err != nil {
+		log.Warn("can't send all notifications to systemd", "err", err)
+	}
+	m := &standalone{flags: flags, log: log, systemd: notifier}
+	signals, ignoreSignals := stopSignals(p, func() { exitLate(p, m.running.Load()) })
+	defer ignoreSignals()
+	m.signals = signals
+	go notifier.KeepAlive(ctx, aliveness(m.responds, func() { tryWrite(cfg.Node.DataDir) }))
+
+	start := etcddata.Start{Node: &cfg.Node, EtcdFlags: flags.EtcdFlags, WALDir: flags.EtcdWALDir, Log: log}
+	err = cancelOnSignal(ctx, signals, func(ctx context.Context) error { return etcddata.Prepare(ctx, start) })
+	if errors.Is(err, errSignal) {
+		log.Info("stopped before the node has started; the next start repeats an unfinished import")
+		_ = notifier.Stopping("stopped before the node has started")
+		return nil
+	}
+	if err != nil {
+		_ = notifier.Stopping(err.Error())
+		return err
+	}
+	if flags.EtcdExisting {
+		forbidFounding(&cfg.Node) // after the import, which may turn an empty node into a restored one
+	}
+	err = runMember(ctx, m, cfg, log)
+	if err != nil {
+		_ = notifier.Stopping(config.HideTokens(err.Error()))
+	}
+	return err
+}
+
+// responds returns an error if the node's event loop hangs.
+func (m *standalone) responds(ctx context.Context) error {
+	if srv := m.running.Load(); srv != nil {
+		return srv.Alive(ctx)
+	}
+	return nil // the node is opening or repairing its files, which a restart would not speed up
+}
+
+func (m *standalone) prepare(*muster.Config) error {
+	m.running.Store(nil)
+	return nil
+}
+
+// supervise keeps systemd informed, and stops srv when a signal arrives.
+func (m *standalone) supervise(ctx context.Context, srv *server.Server) (final bool, err error) {
+	m.running.Store(srv)
+	reporting, endReports := context.WithCancel(ctx)
+	defer endReports()
+	go report(reporting, m.systemd, srv, m.log)
+	select {
+	case <-srv.Done():
+		return false, endError(srv)
+	case <-m.signals:
+	}
+	endReports()
+	m.log.Info("stopping; send the signal again to stop at once")
+	_ = m.systemd.Stopping("stopping: transferring leadership and finishing requests")
+	return true, stop(ctx, srv, m.signals)
+}
+
+func (m *standalone) retries(err error, node *muster.Config) bool {
+	if !keepsDefaultName(err, m.flags, *node) {
+		return false
+	}
+	node.Name = etcdflags.DefaultMemberName
+	m.log.Warn("this member keeps the name in its data directory; to choose a name, restore with --name",
+		"name", node.Name)
+	return true
+}
+
+// keepsDefaultName reports whether a node whose start has failed with err must be started as
+// [etcdflags.DefaultMemberName] instead. Scripts for etcdutl often restore without --name, and then start the member
+// under its usual name. etcd renames the member in that case, but the name of a muster node is fixed.
+func keepsDefaultName(err error, flags *serveflags.Flags, node muster.Config) bool {
+	if !errors.Is(err, muster.ErrData) || node.Name == etcdflags.DefaultMemberName || flags.HasName() && !flags.EtcdFlags {
+		return false
+	}
+	stored, err := muster.Inspect(node.DataDir)
+	return err == nil && stored.Name == etcdflags.DefaultMemberName
+}

@@ -1,0 +1,19 @@
+package serveflags
+
+import (
+	"github.com/musterhq/muster/internal/wording"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// AllowedTargets returns the list of --backup-allow, for reading backups before a server runs.
+func (f *Flags) AllowedTargets() (*target.Allowlist, error) {
+	b := f.server.Backup
+	if f.set.Changed("backup-allow") && len(b.Allow) == 0 {
+		return nil, wording.Errorf("{--backup-allow}: the list is empty")
+	}
+	list, err := target.ParseAllowlist(b.Allow, target.Config{Endpoint: b.S3Endpoint, Region: b.S3Region, CAFile: b.S3CAFile})
+	if err != nil {
+		return nil, wording.Errorf("{--backup-allow}: %w", err)
+	}
+	return list, nil
+}

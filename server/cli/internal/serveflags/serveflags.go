@@ -1,0 +1,361 @@
+// Package serveflags defines the flags of `muster serve`, and turns them into the
+// configuration of a server.
+package serveflags
+
+import (
+	"errors"
+	"log/slog"
+	"math"
+	"os"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/discovery/spec"
+	"github.com/musterhq/muster/internal/textfile"
+	"github.com/musterhq/muster/internal/wording"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/memory"
+)
+
+// Flags holds the values of the flags. Each flag can also be set by an environment
+// variable and by a key of the configuration file.
+type Flags struct {
+	LogLevel, LogFormat string
+	LogOutputs          []string
+	EtcdFlags           bool
+	EtcdWALDir          string // where etcd has left its log; set only with EtcdFlags
+	EtcdExisting        bool   // etcd's --initial-cluster-state is existing; set only with EtcdFlags
+	StatefulSet         bool
+	ZoneLabel           string
+
+	set           *pflag.FlagSet
+	server        server.Config // complete except for the following fields
+	discover      []string
+	joinTokenFile string
+	tokenFile     string
+	token         string
+	podToken      bool
+	gateway       bool
+	auditReads    bool
+	compaction    struct{ mode, retention string }
+}
+
+// groups are the sections of the help.
+var groups = []struct {
+	title    string
+	register func(*Flags, *pflag.FlagSet)
+}{
+	{"This node", (*Flags).registerIdentity},
+	{"How it finds its cluster", (*Flags).registerForming},
+	{"TLS with a cluster token, the recommended way (docs/security.md)", (*Flags).registerToken},
+	{"Connections between members", (*Flags).registerPeers},
+	{"Connections from clients", (*Flags).registerClients},
+	{"TLS for clients with your own certificates", (*Flags).registerTLS},
+	{"Authentication (docs/security.md)", (*Flags).registerAuth},
+	{"Limits and history of keys", (*Flags).registerStore},
+	{"Backups (docs/backup.md)", (*Flags).registerBackup},
+	{"Timing, snapshots and checks", (*Flags).registerTiming},
+	{"Traces (docs/monitoring.md)", (*Flags).registerTracing},
+	{"Log and configuration", (*Flags).registerLog},
+}
+
+// New registers the flags.
+func New(set *pflag.FlagSet) *Flags {
+	f := &Flags{set: set}
+	for _, g := range groups {
+		g.register(f, set)
+	}
+	return f
+}
+
+func (f *Flags) registerIdentity(set *pflag.FlagSet) {
+	n := &f.server.Node
+	set.StringVar(&n.Name, "name", "", "name of this node, unique in the cluster (default: the host name)")
+	set.StringVar(&n.DataDir, "data-dir", "",
+		"directory for this node's data and identity; not to be shared or copied (default: NAME.muster)")
+	set.StringVar(&n.Cluster, "cluster", "muster", "name of the cluster; nodes of a cluster with another name are refused")
+	set.StringVar(&n.Zone, "zone", "", "failure domain of this node, such as its rack or data center")
+	set.StringVar(&n.PinFile, "pin-file", "",
+		"file outside --data-dir that stores the ID of the cluster, "+
+			"so that a node that lost its disk can't join or found another one (default: none)")
+}
+
+func (f *Flags) registerForming(set *pflag.FlagSet) {
+	n := &f.server.Node
+	set.BoolVar(&n.Single, "single", false, "found a cluster of this node alone; other nodes can join it later")
+	set.StringSliceVar(&n.Seeds, "seeds", nil,
+		"peer addresses of all founding members, the same list on each of them; with --expect or --join-only, addresses of any other nodes")
+	set.IntVar(&n.Expect, "expect", 0,
+		"number of nodes that found the cluster together, if the founders are not listed in advance; "+
+			"must be more than half of all nodes that will be started")
+	set.StringSliceVar(&f.discover, "discover", nil, "how to find other nodes, with --expect or --join-only; one or more of:\n"+spec.Forms)
+	set.BoolVar(&n.JoinOnly, "join-only", false, "join a cluster that exists; never found one")
+	set.BoolVar(&f.StatefulSet, "statefulset", false,
+		"run as a pod of a Kubernetes StatefulSet, whose number of replicas decides who is a member (docs/helm.md)")
+	set.StringVar(&f.ZoneLabel, "zone-label", "",
+		"with --statefulset, the label of the Kubernetes node whose value is the default of --zone")
+	set.StringVar(&f.joinTokenFile, "join-token-file", "",
+		"file with the join token, a secret that only admits nodes; prefer --token-file; if it has several lines, "+
+			"the node sends the first and accepts all, so that the join token can be changed")
+}
+
+func (f *Flags) registerPeers(set *pflag.FlagSet) {
+	n, c := &f.server.Node, &f.server.Node.PeerTLS
+	set.StringVar(&n.PeerListen, "peer-listen", "127.0.0.1:2380", "address to listen on for other members; separate several by commas")
+	set.StringVar(&n.PeerAdvertise, "peer-advertise", "",
+		"address at which other members can reach this one (default: the first of --peer-listen)")
+	set.StringVar(&c.CertFile, "peer-tls-cert", "", "file with the certificate (PEM) of this member; turns on TLS between members")
+	set.StringVar(&c.KeyFile, "peer-tls-key", "", "file with the private key (PEM) of --peer-tls-cert")
+	set.StringVar(&c.CAFile, "peer-tls-ca", "",
+		"file with the certificate (PEM) of the authority that signs the members' certificates; it must not sign any others")
+	set.BoolVar(&c.SystemRoots, "peer-tls-system-roots", false,
+		"instead of --peer-tls-ca, trust the authorities that this system trusts; "+
+			"this verifies the host that a member connects to, but not who connects; set it on all members or on none")
+	set.StringVar(&c.ClientCertFile, "peer-tls-client-cert", "",
+		"file with the certificate (PEM) for connections that this member opens to others (default: --peer-tls-cert)")
+	set.StringVar(&c.ClientKeyFile, "peer-tls-client-key", "", "file with the private key (PEM) of --peer-tls-client-cert")
+	set.StringVar(&c.CRLFile, "peer-crl-file", "", "file with the list (PEM or DER) of revoked member certificates")
+	set.StringSliceVar(&c.AllowedCNs, "peer-cert-allowed-cn", nil, "accept only member certificates with one of these common names")
+	set.StringSliceVar(&c.AllowedHostnames, "peer-cert-allowed-hostname", nil,
+		"accept only member certificates for one of these host names or IP addresses")
+	set.BoolVar(&c.Auto, "peer-auto-tls", false,
+		"use TLS between members with self-signed certificates, which encrypts but doesn't verify who connects; "+
+			"set it on all members or on none")
+}
+
+func (f *Flags) registerClients(set *pflag.FlagSet) {
+	c, g, h := &f.server, &f.server.GRPC, &f.server.HTTP
+	set.StringVar(&c.Listen, "listen", "127.0.0.1:2379",
+		"address to listen on for clients; separate several by commas; http://HOST:PORT accepts plain text even if TLS is on; "+
+			"unix://FILE, or unixs://FILE with TLS, is a Unix socket")
+	set.StringVar(&c.Advertise, "advertise", "",
+		"address at which clients can reach this member; separate several by commas; other members use the first (default: --listen)")
+	set.StringVar(&c.ListenMetrics, "listen-metrics", "",
+		"more addresses for /metrics, /health, /livez and /readyz, in the form of --listen (default: none)")
+	set.StringVar(&c.Metrics, "metrics", "basic", "basic, or extensive for additional histograms of gRPC latencies")
+	set.BoolVar(&f.gateway, "enable-grpc-gateway", true, "serve the etcd v3 API as JSON over HTTP, too, under /v3/")
+	set.BoolVar(&h.Profiles, "enable-pprof", false, "serve Go profiles of this process under /debug/pprof/")
+	set.StringSliceVar(&h.CORS, "cors", []string{"*"},
+		"web sites (origins) whose pages may read and write keys over HTTP; * allows all; no page may use /v1/; "+
+			"with a cluster token, the default is none")
+	set.StringSliceVar(&h.HostWhitelist, "host-whitelist", []string{"*"},
+		"host names that plain HTTP requests may be addressed to, as a protection against DNS rebinding; * allows all; "+
+			"with a cluster token, browsers may by default use only the names of this member")
+	config.DurationVar(set, &g.KeepaliveMinTime, "grpc-keepalive-min-time", 5*time.Second,
+		"shortest interval between a client's pings; clients that ping more often are disconnected")
+	config.DurationVar(set, &g.KeepaliveInterval, "grpc-keepalive-interval", 2*time.Hour,
+		"how long a client may be silent before the server pings it")
+	config.DurationVar(set, &g.KeepaliveTimeout, "grpc-keepalive-timeout", 20*time.Second,
+		"how long the server waits for the response to a ping before it disconnects the client")
+	set.Uint32Var(&g.MaxConcurrentStreams, "max-concurrent-streams", math.MaxUint32,
+		"maximum number of simultaneous requests and streams on one client connection")
+	set.BoolVar(&g.Reflection, "grpc-reflection", false, "let clients query which gRPC services and messages there are")
+}
+
+func (f *Flags) registerTLS(set *pflag.FlagSet) {
+	c := &f.server.TLS
+	set.StringVar(&c.CertFile, "tls-cert", "", "file with the certificate (PEM) that clients see; turns on TLS for clients")
+	set.StringVar(&c.KeyFile, "tls-key", "", "file with the private key (PEM) of --tls-cert")
+	set.StringVar(&c.CAFile, "tls-ca", "",
+		"file with the certificate (PEM) of the authority that signs the certificates of clients and of the members' client ports")
+	set.BoolVar(&c.ClientAuth, "tls-client-auth", false, "accept only clients with a certificate that --tls-ca has signed")
+	set.StringVar(&c.ClientCertFile, "tls-client-cert", "",
+		"file with the certificate (PEM) for requests to members of earlier releases (default: --tls-cert)")
+	set.StringVar(&c.ClientKeyFile, "tls-client-key", "", "file with the private key (PEM) of --tls-client-cert")
+	set.BoolVar(&c.Auto, "auto-tls", false,
+		"use TLS for clients with a self-signed certificate, which is kept in --data-dir; clients can't verify it")
+	set.StringVar(&c.CRLFile, "client-crl-file", "", "file with the list (PEM or DER) of revoked client certificates")
+	set.StringSliceVar(&c.AllowedHostnames, "client-cert-allowed-hostname", nil,
+		"accept only client certificates for one of these host names")
+	set.StringSliceVar(&c.AllowedCNs, "client-cert-allowed-cn", nil, "accept only client certificates with one of these common names")
+	set.StringVar(&c.MinVersion, "tls-min-version", "TLS1.2", "oldest TLS version for clients: TLS1.2 or TLS1.3")
+	set.StringVar(&c.MaxVersion, "tls-max-version", "", "newest TLS version for clients (default: the newest)")
+	set.StringSliceVar(&c.CipherSuites, "cipher-suites", nil,
+		"cipher suites for clients with TLS 1.2, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 (default: Go's choice)")
+}
+
+func (f *Flags) registerAuth(set *pflag.FlagSet) {
+	c := &f.server.Auth
+	set.StringVar(&c.Token, "auth-token", "simple",
+		"type of the login tokens that users get when they log in: simple, "+
+			"or jwt,sign-method=METHOD,pub-key=FILE,priv-key=FILE,ttl=TIME with the same keys on every member")
+	config.DurationVar(set, &c.TokenTTL, "auth-token-ttl", 5*time.Minute, "how long a simple login token stays valid if it is not used")
+	set.IntVar(&c.BcryptCost, "bcrypt-cost", 10,
+		"cost of password hashes, from 4 to 31; each step doubles the time to check or guess a password")
+	set.StringVar(&f.server.Audit.File, "audit-log", "",
+		"file to which a line of JSON is appended for each request: who did what, and the result; "+
+			"- is standard output (docs/audit.md; default: none)")
+	set.BoolVar(&f.auditReads, "audit-reads", true, "with --audit-log, record reads too; refused reads are always recorded")
+}
+
+// registerStore registers the flags for the key-value store. Those that etcd has too have
+// the same meaning.
+func (f *Flags) registerStore(set *pflag.FlagSet) {
+	l := &f.server.Limits
+	config.SizeVar(set, &l.QuotaBytes, "quota-backend-bytes", 0,
+		"maximum size of the store; above it, puts are refused and the alarm NOSPACE is raised (default: no limit)")
+	set.IntVar(&l.TxnOps, "max-txn-ops", 128, "maximum number of operations in a transaction")
+	config.SizeVar(set, &l.RequestBytes, "max-request-bytes", 3<<19, "maximum size of a write; at most 32 MiB")
+	set.StringVar(&f.compaction.mode, "auto-compaction-mode", "periodic",
+		"what --auto-compaction-retention counts: periodic for time, or revision for revisions")
+	f.compaction.retention = "0"
+	config.Text("duration", parseRetention).Var(set, &f.compaction.retention, "auto-compaction-retention",
+		"how much history to keep: a duration such as 30m or 7d (without a unit: hours) or a number of revisions; "+
+			"0 keeps everything until a client compacts it")
+	set.StringVar(&f.server.SnapshotTempDir, "snapshot-temp-dir", "",
+		"directory in which snapshots for clients are prepared; needs up to three times the size of the data "+
+			"(default: inside the data directory)")
+	config.SizeVar(set, &f.server.CacheBytes, "cache-bytes", memory.CgroupLimit().CacheBytes(128<<20),
+		"how many bytes of the store to cache in memory; the default is at most an eighth of the container's or service's memory limit")
+	config.SizeVar(set, &l.ResponseBytes, "response-memory-bytes", memory.ProcessLimit().ResponseBytes(),
+		"how many bytes large responses may use together until they are sent; further requests for large responses wait; "+
+			"the default is a quarter of the memory limit or of GOMEMLIMIT, if there is one")
+	config.SizeVar(set, &l.MaxResponseBytes, "max-response-bytes", int64(memory.CgroupLimit())/2,
+		"refuse a request whose response needs more memory than this; 0 refuses none; "+
+			"the default is half of the container's or service's memory limit, if there is one")
+}
+
+// parseRetention reads a value of --auto-compaction-retention before the mode is known. Each number of revisions
+// is valid as a number of hours too.
+func parseRetention(text string) (server.AutoCompaction, error) {
+	c, err := server.ParseAutoCompaction("periodic", text)
+	if err != nil {
+		return c, errors.New("want a duration, such as 30m or 7d, or a number of hours or revisions")
+	}
+	return c, nil
+}
+
+func (f *Flags) registerTiming(set *pflag.FlagSet) {
+	n := &f.server.Node
+	config.DurationVar(set, &n.HeartbeatInterval, "heartbeat-interval", 100*time.Millisecond, "time between the leader's heartbeats")
+	config.DurationVar(set, &n.ElectionTimeout, "election-timeout", time.Second,
+		"time without a leader before an election starts; at least five heartbeats")
+	config.SizeVar(set, &n.SnapshotLogBytes, "snapshot-log-bytes", 64<<20,
+		"how many bytes the log grows between snapshots; after a snapshot, older log is deleted")
+	config.SizeVar(set, &n.SnapshotSendBytesPerSecond, "snapshot-send-rate", 0,
+		"how many bytes of a snapshot to send per second (default: no limit)")
+	config.DurationVar(set, &n.ScrubInterval, "scrub-interval", time.Minute,
+		"pause between two checks of all files for damage, which read up to 8 MiB per second; a negative value checks none")
+	config.DurationVar(set, &f.server.SlowRequest, "warning-unary-request-duration", 300*time.Millisecond,
+		"log requests that take longer than this, at most one per second; a negative value logs none")
+	config.DurationVar(set, &f.server.WatchProgressInterval, "watch-progress-notify-interval", 10*time.Minute,
+		"how often to send progress notifications to watches that ask for them")
+	config.DurationVar(set, &f.server.CorruptCheck.Every, "corrupt-check-time", 0,
+		"how often the leader compares the members' data; it raises the alarm CORRUPT for a member that differs (default: never)")
+	set.BoolVar(&f.server.NoDataComparison, "no-data-comparison", false,
+		"don't start the background comparisons that report members whose data differs")
+	set.BoolVar(&f.server.CorruptCheck.AtStart, "initial-corrupt-check", false,
+		"compare this member's data with the others' after the start")
+}
+
+func (f *Flags) registerTracing(set *pflag.FlagSet) {
+	c := &f.server.Tracing
+	set.BoolVar(&c.Enabled, "enable-distributed-tracing", false, "send OpenTelemetry traces of requests to a collector")
+	set.StringVar(&c.Address, "distributed-tracing-address", "localhost:4317",
+		"address of a collector that accepts OTLP over gRPC; https://HOST:PORT uses TLS")
+	set.IntVar(&c.SamplingRate, "distributed-tracing-sampling-rate", 0,
+		"how many of a million requests without a trace context to trace (default: only requests that their callers trace)")
+	set.StringVar(&c.ServiceName, "distributed-tracing-service-name", "muster", "name of the service in traces, the same on all members")
+	set.StringVar(&c.InstanceID, "distributed-tracing-instance-id", "", "name of this member in traces (default: --name)")
+}
+
+func (f *Flags) registerLog(set *pflag.FlagSet) {
+	set.StringVar(&f.LogLevel, "log-level", "info", "debug, info, warn or error")
+	set.StringVar(&f.LogFormat, "log-format", "text", "text or json")
+	set.StringSliceVar(&f.LogOutputs, "log-outputs", []string{"stderr"},
+		"where to write the log: stderr, stdout, or names of files, to which lines are appended; separate several by commas")
+	set.String("config", "", "YAML file with these flags as keys, without the dashes in front")
+	set.BoolVar(&f.EtcdFlags, "etcd-flags", false,
+		"accept etcd's flags, ETCD_... environment variables and configuration file instead of muster's flags")
+}
+
+// ServerConfig returns the configuration that the flags describe.
+func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
+	cfg := f.server
+	n := &cfg.Node
+	n.Logger = log
+	cfg.HTTP.NoGateway = !f.gateway
+	cfg.Audit.NoReads = !f.auditReads
+	switch { // package server takes zero for the default
+	case cfg.Limits.TxnOps < 1:
+		return cfg, wording.Errorf("{--max-txn-ops} %d: must be at least 1", cfg.Limits.TxnOps)
+	case cfg.Limits.RequestBytes < 1:
+		return cfg, wording.Errorf("{--max-request-bytes} %d: must be at least 1", cfg.Limits.RequestBytes)
+	case f.ZoneLabel != "" && !f.StatefulSet:
+		return cfg, wording.Errorf("{--zone-label} works only with {--statefulset}")
+	case cfg.CacheBytes < 1<<20:
+		return cfg, wording.Errorf("{--cache-bytes} %d: must be at least 1048576 (1 MiB)", cfg.CacheBytes)
+	case cfg.Limits.ResponseBytes < 1<<20:
+		return cfg, wording.Errorf("{--response-memory-bytes} %d: must be at least 1048576 (1 MiB)", cfg.Limits.ResponseBytes)
+	}
+	err := f.checkBackup()
+	if err != nil {
+		return cfg, err
+	}
+	if n.Name, n.DataDir, err = Defaults(n.Name, n.DataDir); err != nil {
+		return cfg, err
+	}
+	for _, s := range f.discover {
+		p, err := spec.Parse(s, n.Cluster)
+		if err != nil {
+			return cfg, wording.Errorf("{--discover}: %w", err)
+		}
+		n.Discovery = append(n.Discovery, p)
+	}
+	if err := f.applyToken(&cfg); err != nil {
+		return cfg, err
+	}
+	if n.JoinToken, err = f.joinToken(); err != nil {
+		return cfg, err
+	}
+	cfg.AutoCompaction, err = server.ParseAutoCompaction(f.compaction.mode, f.compaction.retention)
+	return cfg, err
+}
+
+// NodeConfig returns the configuration of the node, for the fields that have no flag.
+func (f *Flags) NodeConfig() *muster.Config { return &f.server.Node }
+
+// ClientListen returns the value of --listen.
+func (f *Flags) ClientListen() string { return f.server.Listen }
+
+// SetRootPassword sets [server.Auth.RootPassword], which has no flag.
+func (f *Flags) SetRootPassword(password string) { f.server.Auth.RootPassword = password }
+
+// HasName reports whether the node's name was set.
+func (f *Flags) HasName() bool { return f.server.Node.Name != "" }
+
+// Defaults replaces an empty name by the host name, and an empty dataDir by NAME.muster.
+func Defaults(name, dataDir string) (string, string, error) {
+	if name == "" {
+		host, err := os.Hostname()
+		if err != nil || host == "" {
+			return "", "", wording.Errorf("this machine has no host name; set {--name}")
+		}
+		name = host
+	}
+	if dataDir == "" {
+		dataDir = name + ".muster"
+	}
+	return name, dataDir, nil
+}
+
+// joinToken returns the contents of the token file, which may be any bytes.
+func (f *Flags) joinToken() (string, error) {
+	if f.joinTokenFile == "" {
+		return "", nil
+	}
+	b, err := textfile.ReadLimited(f.joinTokenFile, textfile.MaxSettings)
+	if err != nil {
+		return "", wording.Errorf("{--join-token-file}: %w", err)
+	}
+	if b, err = textfile.Unmark(b); err != nil {
+		return "", wording.Errorf("{--join-token-file} %s: %w", f.joinTokenFile, err)
+	}
+	if len(b) == 0 {
+		return "", wording.Errorf("{--join-token-file}: %s is empty", f.joinTokenFile)
+	}
+	return string(b), nil
+}

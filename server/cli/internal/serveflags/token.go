@@ -1,0 +1,79 @@
+package serveflags
+
+import (
+	"cmp"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/internal/wording"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+)
+
+func (f *Flags) registerToken(set *pflag.FlagSet) {
+	set.StringVar(&f.tokenFile, "token-file", "",
+		"file with the cluster token from muster token new, the same on all nodes; the recommended way to TLS: "+
+			"the cluster issues its own certificates for both ports; "+usage.EndsWayBack("0.3.0"))
+	set.StringVar(&f.token, "token", "",
+		"the cluster token itself; other users of this machine can see a command line, so set it as MUSTER_TOKEN; "+
+			usage.EndsWayBack("0.3.0"))
+	set.BoolVar(&f.podToken, "statefulset-token", false,
+		"with --statefulset, take the cluster token from the Secret NAME-cluster, where the first pod creates it, "+
+			"and copy it to --token-file; "+usage.EndsWayBack("0.3.0"))
+	set.StringSliceVar(&f.server.TLS.Names, "tls-names", nil,
+		"more host names and IP addresses by which clients reach this member, such as those of a load balancer; "+
+			"for the certificate of --token-file or --auto-tls")
+	config.DurationVar(set, &f.server.Node.CertificateTTL, "cert-ttl", 0,
+		"how long the certificates of this member are valid; they are renewed after a third of that time (default 7d)")
+}
+
+// StatefulSetTokenFile returns the file to which a pod copies the token of its Secret, or "" without --statefulset-token.
+func (f *Flags) StatefulSetTokenFile() string {
+	if !f.podToken {
+		return ""
+	}
+	return f.tokenFile
+}
+
+// applyToken sets the token in cfg, and the defaults that depend on it.
+func (f *Flags) applyToken(cfg *server.Config) (err error) {
+	var fromFile, direct string
+	if f.podToken { // the pod sets the token when it has read its Secret
+		if !f.StatefulSet || f.tokenFile == "" || f.set.Changed("token") {
+			return wording.Errorf("{--statefulset-token} needs {--statefulset} and {--token-file}, and can't be used with {--token (MUSTER_TOKEN)}")
+		}
+	} else if f.tokenFile != "" {
+		if fromFile, err = config.ReadToken(f.tokenFile); err != nil {
+			return wording.Errorf("{--token-file}: %w", err)
+		}
+	} else if f.set.Changed("token-file") { // perhaps an unset variable of a script, which must not turn TLS off
+		return wording.Errorf("{--token-file}: the file name is empty")
+	}
+	if f.set.Changed("token") {
+		if direct, err = config.CheckToken(f.token); err != nil {
+			return wording.Errorf("{--token (MUSTER_TOKEN)}: %w", err)
+		}
+	}
+	if fromFile != "" && direct != "" && fromFile != direct {
+		return wording.Errorf("{--token-file} and {--token (MUSTER_TOKEN)} hold different cluster tokens; give only one")
+	}
+	if cfg.Node.Token = cmp.Or(fromFile, direct); cfg.Node.Token == "" && !f.podToken {
+		return nil
+	}
+	cfg.Node.TokenSource = config.Source(f.set, "token-file")
+	if direct != "" && fromFile == "" {
+		cfg.Node.TokenSource = config.Source(f.set, "token")
+	}
+	if w := config.TokenFileWarning(f.tokenFile); w != "" && cfg.Node.Logger != nil {
+		cfg.Node.Logger.Warn(w)
+	}
+	// The defaults of these flags are etcd's, which allow all web pages.
+	if !f.set.Changed("cors") {
+		cfg.HTTP.CORS = nil
+	}
+	if !f.set.Changed("host-whitelist") {
+		cfg.HTTP.HostWhitelist = nil
+	}
+	return nil
+}

@@ -1,0 +1,78 @@
+package snapshotcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/snapshotfile"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/snapshot"
+)
+
+func statusCommand(p *process.Process) *cobra.Command {
+	var opt snapshot.Options
+	var writeOut string
+	cmd := &cobra.Command{
+		Use:   "status FILE",
+		Short: "Verify a snapshot, and show what it contains",
+		Long: `Verify a snapshot, and show what it contains. The command unpacks the snapshot into a
+temporary directory (TMPDIR), which needs as much free space as the plain snapshot has,
+or twice as much unless FILE is the plain snapshot.
+
+` + snapshotfile.Help,
+		Args: usage.Args(1, 1),
+	}
+	out := output.NewPrinter(p.Out, cmd.Flags())
+	snapshotfile.AddReadFlags(cmd.Flags(), &opt)
+	cmd.Flags().StringVarP(&writeOut, "write-out", "w", "table",
+		"format of the output, as for etcdutl: table, simple, json or fields")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		printText := statusFormats[writeOut]
+		if printText == nil {
+			return exit.Usagef("--write-out %q: want table, simple, json or fields", writeOut)
+		}
+		var info snapshot.Info
+		err := snapshotfile.Read(cmd.Context(), p, args[0], func(ctx context.Context, r io.Reader) (err error) {
+			info, err = snapshot.Describe(ctx, r, opt)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		s := server.SnapshotStatus{
+			Hash: info.Hash.Sum, Revision: info.Revision, Compacted: info.Compacted,
+			Keys: info.Keys, Versions: info.Versions, Bytes: info.Bytes,
+		}
+		return out.Print(s, func(w io.Writer) { printText(w, s) })
+	}
+	return cmd
+}
+
+// statusFormats maps the values of --write-out to the functions that print them. Except in the table,
+// the fields have the names and the order that scripts for etcdutl expect.
+var statusFormats = map[string]func(io.Writer, server.SnapshotStatus){
+	"table": func(w io.Writer, s server.SnapshotStatus) {
+		output.Table(w, []string{"HASH", "#REVISION", "#COMPACTED", "#KEYS", "#VERSIONS", "#SIZE"}, [][]string{{
+			fmt.Sprintf("%08x", s.Hash), fmt.Sprint(s.Revision), fmt.Sprint(max(s.Compacted, 0)),
+			fmt.Sprint(s.Keys), fmt.Sprint(s.Versions), event.Bytes(s.Bytes),
+		}})
+	},
+	"simple": func(w io.Writer, s server.SnapshotStatus) {
+		fmt.Fprintf(w, "%x, %d, %d, %s\n", s.Hash, s.Revision, s.Keys, event.Bytes(s.Bytes))
+	},
+	"json": func(w io.Writer, s server.SnapshotStatus) {
+		fmt.Fprintf(w, `{"hash":%d,"revision":%d,"totalKey":%d,"totalSize":%d}`+"\n", s.Hash, s.Revision, s.Keys, s.Bytes)
+	},
+	"fields": func(w io.Writer, s server.SnapshotStatus) {
+		fmt.Fprintf(w, "\"Hash\" : %d\n\"Revision\" : %d\n\"Keys\" : %d\n\"Size\" : %d\n",
+			s.Hash, s.Revision, s.Keys, s.Bytes)
+	},
+}

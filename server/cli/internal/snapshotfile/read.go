@@ -1,0 +1,93 @@
+// Package snapshotfile opens and creates the snapshot files that a command line names.
+package snapshotfile
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/snapshot"
+)
+
+// Help is part of the help of each command that reads a snapshot.
+const Help = `FILE is a snapshot of muster or of etcd 3.4 to 3.7, or - for standard input. It may be
+compressed with gzip, zstd or bzip2, and be in a tar or zip archive. With --skip-hash-check,
+it may also be the file member/snap/db in the data directory of a stopped etcd.`
+
+// AddReadFlags registers the flags of each command that reads a snapshot.
+func AddReadFlags(flags *pflag.FlagSet, opt *snapshot.Options) {
+	flags.BoolVar(&opt.SkipHashCheck, "skip-hash-check", false,
+		"don't verify the checksum; needed for a file from etcd's data directory, which has none")
+	flags.StringVar(&opt.Entry, "entry", "", "name of the snapshot in an archive that holds several")
+	// Command lines for etcdutl, and for the etcdctl of etcd 3.4, have these flags.
+	usage.IgnoreFlags(flags, "timeout", "endpoints", "cacert", "cert", "key")
+}
+
+// Read calls read with the file, or with standard input if file is "-". A signal ends the
+// context of read, and makes the reader fail.
+func Read(ctx context.Context, p *process.Process, file string, read func(context.Context, io.Reader) error) error {
+	if strings.HasPrefix(file, "s3://") {
+		return NotAFileError(file)
+	}
+	in := p.In
+	if file != "-" {
+		f, err := os.Open(file)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		in = f
+	}
+	if process.IsTerminal(in) {
+		return exit.Usagef("a snapshot can't be read from a terminal; give a file, or redirect the input")
+	}
+	return process.Interruptible(ctx, func(ctx context.Context) error {
+		if !mayBlock(in) {
+			return read(ctx, in)
+		}
+		// A read from a pipe can't be interrupted, so a goroutine does it.
+		r, w := io.Pipe()
+		defer r.Close()
+		defer context.AfterFunc(ctx, func() { w.CloseWithError(ctx.Err()) })()
+		go func() {
+			_, err := io.Copy(w, in)
+			w.CloseWithError(err)
+		}()
+		if err := read(ctx, r); err != nil {
+			return fmt.Errorf("%s: %w", Describe(file, "standard input"), err)
+		}
+		return nil
+	})
+}
+
+// NotAFileError returns the error for a directory or a bucket that was given as a snapshot.
+func NotAFileError(path string) error {
+	return exit.Usagef("%s is not a snapshot file; to restore the backups in it, run `muster restore --from %s`",
+		path, shell.Quote(path))
+}
+
+// Describe returns the name of a file for a message, or stream if the name is "-".
+func Describe(file, stream string) string {
+	if file == "-" {
+		return stream
+	}
+	return file
+}
+
+// mayBlock reports whether r is neither a regular file nor a directory.
+func mayBlock(r io.Reader) bool {
+	f, ok := r.(*os.File)
+	if !ok {
+		return true
+	}
+	info, err := f.Stat()
+	return err != nil || !info.Mode().IsRegular() && !info.IsDir()
+}

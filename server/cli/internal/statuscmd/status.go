@@ -1,0 +1,130 @@
+// Package statuscmd implements the commands that inspect a cluster: status, members, why and plan.
+package statuscmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+)
+
+// Status returns the command `muster status`.
+func Status(p *process.Process) *cobra.Command {
+	return session.Command(p, &cobra.Command{
+		Use:   "status",
+		Short: "Show the members of the cluster, the leader, and how up to date each member is",
+		Args:  usage.NoArgs,
+	}, func(ctx context.Context, s *session.Session, _ []string) error {
+		st, err := s.ClusterStatus(ctx)
+		if err != nil {
+			return err
+		}
+		if st.ClusterID.IsZero() && !s.JSON() {
+			return explainNode(ctx, s)
+		}
+		return s.Print(st, func(w io.Writer) { printStatus(w, st) })
+	})
+}
+
+func printStatus(w io.Writer, st admin.ClusterStatus) {
+	leader := "none"
+	if st.Leader != 0 {
+		leader = fmt.Sprintf("%s (%s)", st.LeaderName, st.Leader)
+	}
+	output.Printf(w, "cluster  %s  %s\nleader   %s\nterm     %d\n", st.Cluster, st.ClusterID, leader, st.Term)
+	if p := st.Protection.Clients; p.Text != "" {
+		output.Printf(w, "clients  %s\n", p.Text)
+	}
+	if p := st.Protection.Peers; p.Text != "" {
+		output.Printf(w, "peers    %s\n", p.Text)
+	}
+	if st.Generation > 0 {
+		output.Printf(w, "generation %d: the cluster was formed again after it lost a majority\n", st.Generation)
+	}
+	if st.Joint {
+		fmt.Fprintln(w, "the voters are being changed")
+	}
+	if st.Paused != "" {
+		output.Printf(w, "automatic changes of the members are paused: %s\n", st.Paused)
+	}
+	fmt.Fprintln(w)
+	slices.SortStableFunc(st.Members, func(a, b admin.MemberLine) int {
+		return cmp.Or(strings.Compare(a.Name, b.Name), cmp.Compare(a.Replaces, b.Replaces))
+	})
+	byID := map[cluster.NodeID]cluster.Member{}
+	for _, m := range st.Members {
+		byID[m.ID] = cluster.Member{PeerAddr: m.PeerAddr, Replaces: m.Replaces}
+	}
+	known := func(n uint64) string {
+		if n == 0 {
+			return "-"
+		}
+		return fmt.Sprint(n)
+	}
+	var rows [][]string
+	for _, m := range st.Members {
+		role := m.Role.String()
+		if m.Leader {
+			role = "leader"
+		}
+		rows = append(rows, []string{
+			m.ID.String(), m.Name, role, output.Dash(m.ClientAddr), m.PeerAddr,
+			known(m.Match), known(m.Committed), known(m.Applied), memberNotes(m, replacementNote(m.ID, byID)),
+		})
+	}
+	output.Table(w, []string{"ID", "NAME", "ROLE", "CLIENTS", "PEERS", "#MATCH", "#COMMITTED", "#APPLIED", ""}, rows)
+}
+
+// memberNotes returns the last column of the table: what is unusual about a member.
+func memberNotes(m admin.MemberLine, replacement string) string {
+	var notes []string
+	if replacement != "" {
+		notes = append(notes, replacement)
+	}
+	if m.DiskStalled > 0 {
+		notes = append(notes, "its disk has not responded for "+event.Span(m.DiskStalled))
+	}
+	if m.ApplyStalled > 0 {
+		notes = append(notes, "its store has not responded for "+event.Span(m.ApplyStalled))
+	}
+	if m.Total > 0 {
+		notes = append(notes, fmt.Sprintf("receives a snapshot: %s of %s", event.Bytes(m.Sent), event.Bytes(m.Total)))
+	} else if m.Inactive > 0 && m.DiskStalled == 0 {
+		notes = append(notes, "has not followed the leader for "+event.Span(m.Inactive))
+	}
+	if m.Total == 0 && m.Err != "" {
+		notes = append(notes, m.Err)
+	}
+	return strings.Join(notes, "; ")
+}
+
+// replacementNote returns a note that marks the member id as replaced or as a replacement,
+// or "" if it is neither. The note is needed because a member that lost its disk has the
+// same name as its replacement. Only a replacement at the same address shows that a disk is lost.
+func replacementNote(id cluster.NodeID, byID map[cluster.NodeID]cluster.Member) string {
+	m := byID[id]
+	for otherID, other := range byID {
+		switch {
+		case other.Replaces != id && m.Replaces != otherID:
+		case other.PeerAddr != m.PeerAddr:
+			return fmt.Sprintf("shares its name with %s", otherID)
+		case other.Replaces == id:
+			return fmt.Sprintf("lost its disk; %s replaces it", otherID)
+		default:
+			return fmt.Sprintf("new disk; replaces %s", otherID)
+		}
+	}
+	return ""
+}

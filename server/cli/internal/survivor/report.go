@@ -1,0 +1,78 @@
+package survivor
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/server/cli/internal/backupsource"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/serveflags"
+)
+
+// BackupReport is the field "backups" in the output of `muster recover`.
+type BackupReport struct {
+	Comparison
+	Command string `json:"command,omitempty"` // restores the newer state, or lists the backups that were not compared
+}
+
+// NotCompared returns the report for backups that could not be compared with the member.
+func NotCompared(cause error) BackupReport {
+	return BackupReport{Comparison: Comparison{Verdict: Unchecked, Error: config.HideTokens(cause.Error())}}
+}
+
+// ReportBackups compares a member with the backups, if its flags allow their target.
+func ReportBackups(ctx context.Context, member *muster.Inspection, flags *serveflags.Flags, timeout time.Duration) BackupReport {
+	allowed, err := flags.AllowedTargets()
+	if err != nil {
+		return NotCompared(err)
+	}
+	c := BackupReport{Comparison: CompareBackups(ctx, member, allowed, timeout)}
+	from := strings.Join(append([]string{"--from", shell.Quote(c.Series.Location)}, backupsource.S3Arguments(c.Series)...), " ")
+	switch {
+	case c.Verdict == Newer:
+		if c.Encrypted {
+			from += " --identity KEY-FILE"
+		}
+		c.Command = fmt.Sprintf("muster restore %s --name %s --cluster %s --data-dir NEW-DIR",
+			from, shell.Quote(member.Name), shell.Quote(member.Cluster))
+	case c.Verdict == Unchecked && c.Series.Location != "":
+		c.Command = "muster backup list " + from
+	}
+	return c
+}
+
+// IsWarning reports whether force-new may lose writes that the backups have.
+func (c *BackupReport) IsWarning() bool {
+	return c.Verdict == Newer || c.Verdict == Unchecked
+}
+
+// Print prints the verdict, and what the operator can do.
+func (c *BackupReport) Print(w io.Writer) {
+	switch c.Verdict {
+	case NoBackups:
+		fmt.Fprintln(w, "This member knows of no backups.")
+	case NotNewer:
+		output.Printf(w, "The backups have nothing that this member lacks: they end at revision %d, and this member at revision %d.\n",
+			c.Newest.Revision, c.MemberRevision)
+	case Newer:
+		output.Printf(w, "The backups have a newer state than this member: revision %d of %s. This member ends at revision %d.\n",
+			c.Newest.Revision, output.TimeWithUTC(c.Newest.Time.Local()), c.MemberRevision)
+		if c.Newest.Revision <= c.MemberRevision {
+			fmt.Fprintln(w, "It lacks changes without a revision, as of leases or users, or its last writes were never committed.")
+		}
+		output.Printf(w, "force-new loses the changes that only the backups have. To keep them, restore instead:\n  %s\n", c.Command)
+	case Unchecked:
+		output.Printf(w, "Can't check whether the backups have writes that this member lacks: %s.\n", c.Error)
+		if c.MemberRevision > 0 {
+			output.Printf(w, "This member ends at revision %d. Compare that with:\n  %s\n",
+				c.MemberRevision, cmp.Or(c.Command, "muster backup list --from TARGET"))
+		}
+	}
+}

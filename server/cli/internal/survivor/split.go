@@ -1,0 +1,96 @@
+package survivor
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/address"
+)
+
+// peerProbeTimeout limits each step of a request to the peer port of another member. It is long, because
+// a busy member that is taken for dead would let --force-new-cluster split the cluster.
+const peerProbeTimeout = 5 * time.Second
+
+// WhySplit checks whether forcing a new cluster from a stopped member would leave two clusters running. It asks the
+// other members, and returns why they could go on serving, or "" if nothing shows that.
+func WhySplit(ctx context.Context, stored *muster.Inspection) string {
+	responds, lists := make([]bool, len(stored.Members)), make([][]string, len(stored.Members))
+	var wg sync.WaitGroup
+	for i, m := range stored.Members {
+		if m.ID != stored.ID {
+			wg.Go(func() { responds[i] = peerPortResponds(ctx, m.PeerAddr) })
+			wg.Go(func() { lists[i] = memberNames(ctx, m.PeerAddr) })
+		}
+	}
+	wg.Wait()
+	var running []string
+	voters := 0
+	for i, m := range stored.Members {
+		if slices.Contains(lists[i], m.Name) && !slices.Contains(lists[i], stored.Name) {
+			return m.Name + " runs without this member: it has re-formed the cluster already, or this member was removed"
+		}
+		if m.Role != cluster.Voter {
+			continue
+		}
+		if voters++; responds[i] {
+			running = append(running, m.Name)
+		}
+	}
+	if len(running) > voters/2 {
+		return "a majority of its voters is running: " + strings.Join(running, ", ")
+	}
+	return ""
+}
+
+// memberNames returns the names of the members that the node at the peer address addr lists, or nil.
+// A node lists none if its peer port has TLS or a token.
+func memberNames(ctx context.Context, addr string) (names []string) {
+	ctx, cancel := context.WithTimeout(ctx, peerProbeTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/members", nil)
+	if err != nil {
+		return nil
+	}
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: address.NetworkOf(ctx).Dial}
+	resp, err := transport.RoundTrip(req) // without a proxy or redirects
+	if err != nil {
+		return nil
+	}
+	defer resp.Body.Close()
+	var members []struct{ Name string }
+	if json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&members) != nil {
+		return nil
+	}
+	for _, m := range members {
+		names = append(names, m.Name)
+	}
+	return names
+}
+
+// peerPortResponds reports whether a node listens at addr. An accepted connection doesn't show that,
+// because a proxy may accept it. A node responds to plain HTTP even if it uses TLS, with a refusal.
+func peerPortResponds(ctx context.Context, addr string) bool {
+	const proxyError = "HTTP/1.1 5"
+	ctx, cancel := context.WithTimeout(ctx, peerProbeTimeout)
+	defer cancel()
+	conn, err := address.Dial(ctx, "tcp", addr)
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	err = conn.SetDeadline(time.Now().Add(peerProbeTimeout))
+	_, writeErr := fmt.Fprintf(conn, "GET /version HTTP/1.1\r\nHost: %s\r\n\r\n", addr)
+	head := make([]byte, len(proxyError))
+	_, readErr := io.ReadFull(conn, head)
+	return errors.Join(err, writeErr, readErr) == nil && string(head) != proxyError
+}

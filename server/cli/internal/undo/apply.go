@@ -1,0 +1,239 @@
+package undo
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+)
+
+// Reason says why [Plan.Apply] has not written a key.
+type Reason string
+
+// These are the values of [Reason].
+const (
+	Modified   Reason = "changed since the comparison"
+	LeaseEnded Reason = "its lease has ended"
+	TooLarge   Reason = "too large for a transaction"
+)
+
+// ApplyOptions configures [Plan.Apply]. All functions must be set.
+type ApplyOptions struct {
+	Begin    func(revision int64) // called with Result.Before, before the first write
+	Progress func(written int64)
+	Omitted  func(*Step, Reason) // called for each key that was to be written and is not
+}
+
+// Result describes what [Plan.Apply] has done, also if it has failed.
+type Result struct {
+	Before  int64 // a revision of the cluster just before the first write
+	Written int64 // number of keys that were created, changed or deleted
+	Unknown bool  // the last transaction may have been applied too
+}
+
+const (
+	// maxBatchBytes limits the keys and values in a transaction of several keys.
+	maxBatchBytes = 256 << 10
+	// retryTimeout is how long a transaction is retried while the cluster can't serve it.
+	retryTimeout = 30 * time.Second
+	// retryPause is the time between two such attempts.
+	retryPause = 100 * time.Millisecond
+)
+
+// applier holds the state of [Plan.Apply].
+type applier struct {
+	*Plan
+	report ApplyOptions
+	result Result
+	// These limits of a transaction are lowered when the cluster refuses one as too large.
+	maxSteps, maxBytes int
+}
+
+// Apply writes the keys in several transactions. It never overwrites a key that was changed since the
+// comparison. After an error, a new comparison finds the keys that are left.
+func (p *Plan) Apply(ctx context.Context, opt ApplyOptions) (Result, error) {
+	before, err := Revision(ctx, p.cluster, p.opt)
+	if err != nil {
+		return Result{}, err
+	}
+	a := &applier{Plan: p, report: opt, result: Result{Before: before}, maxSteps: kv.MaxTxnOps, maxBytes: maxBatchBytes}
+	opt.Begin(before)
+	var batch []*Step
+	var size int
+	err = p.Steps(func(s *Step) error {
+		if s.Action == Skip {
+			return nil
+		}
+		if len(batch) >= a.maxSteps || size+s.size() > a.maxBytes {
+			if err := a.write(ctx, batch); err != nil {
+				return err
+			}
+			batch, size = nil, 0
+		}
+		batch, size = append(batch, s), size+s.size()
+		return nil
+	})
+	if err == nil {
+		err = a.write(ctx, batch)
+	}
+	return a.result, err
+}
+
+// size returns the bytes of keys and values that s adds to a transaction.
+func (s *Step) size() int { return 3*len(s.Key) + len(s.Value) }
+
+// write writes the steps in one transaction if it can. If the cluster refuses it, write leaves out the steps
+// whose key has changed or whose lease has ended, or splits a transaction that is too large, and tries again.
+func (a *applier) write(ctx context.Context, steps []*Step) error {
+	for deadline := time.Now().Add(retryTimeout); len(steps) > 0; {
+		if err := context.Cause(ctx); err != nil {
+			return err
+		}
+		resp, err := a.cluster.KV.Txn(ctx, transaction(steps))
+		unknown := exit.CodeOf(err) == exit.Unknown
+		switch {
+		case err == nil && resp.GetSucceeded():
+			a.result.Written += int64(len(steps))
+			steps = nil
+		case err == nil:
+			steps, err = a.omitModified(ctx, steps, resp)
+		case errors.Is(err, rpctypes.ErrGRPCLeaseNotFound):
+			steps, err = a.omitEndedLeases(ctx, steps, err)
+		case isTooLarge(err):
+			return a.split(ctx, steps, err)
+		case unknown, client.Temporary(err), errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests):
+			// A retry is safe: if the first attempt is applied, the guards of the second fail.
+			if a.result.Unknown = a.result.Unknown || unknown; time.Now().Before(deadline) {
+				err = wait.Sleep(ctx, retryPause)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	a.result.Unknown = false
+	a.report.Progress(a.result.Written)
+	return nil
+}
+
+// transaction returns a request that writes all steps if none of their keys has changed. Otherwise the
+// request reads their mod revisions. A request for a single key omits that read, to leave room for a large value.
+func transaction(steps []*Step) *pb.TxnRequest {
+	txn := &pb.TxnRequest{}
+	for _, s := range steps {
+		txn.Compare = append(txn.Compare, &pb.Compare{
+			Key:         s.Key,
+			Target:      pb.Compare_MOD,
+			Result:      pb.Compare_EQUAL,
+			TargetUnion: &pb.Compare_ModRevision{ModRevision: s.ModRevision},
+		})
+		write := &pb.RequestOp{}
+		if s.Action == Delete {
+			write.Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: s.Key}}
+		} else {
+			write.Request = &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: s.Key, Value: s.Value, Lease: s.Lease}}
+		}
+		txn.Success = append(txn.Success, write)
+		if len(steps) > 1 {
+			read := &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: s.Key, KeysOnly: true}}
+			txn.Failure = append(txn.Failure, &pb.RequestOp{Request: read})
+		}
+	}
+	return txn
+}
+
+// omitModified takes the response of a transaction whose comparisons of mod revisions have failed, and returns the
+// planned writes whose keys have not changed.
+func (a *applier) omitModified(ctx context.Context, steps []*Step, resp *pb.TxnResponse) (rest []*Step, _ error) {
+	reads := resp.GetResponses()
+	for i, s := range steps {
+		if i < len(reads) && firstKey(reads[i].GetResponseRange()).GetModRevision() == s.ModRevision {
+			rest = append(rest, s)
+			continue
+		}
+		if a.result.Unknown { // an earlier attempt of this transaction may have changed the key
+			current, err := a.cluster.KV.Range(ctx, &pb.RangeRequest{Key: s.Key})
+			if err != nil {
+				return nil, err
+			}
+			if s.isDone(firstKey(current)) {
+				a.result.Written++
+				continue
+			}
+		}
+		a.report.Omitted(s, Modified)
+	}
+	return rest, nil
+}
+
+// firstKey returns the first key of a response, or nil.
+func firstKey(resp *pb.RangeResponse) *mvccpb.KeyValue {
+	if kvs := resp.GetKvs(); len(kvs) > 0 {
+		return kvs[0]
+	}
+	return nil
+}
+
+// omitEndedLeases checks the leases of the steps again, and returns the steps that can still be written.
+// If all leases still exist, it returns refusal, the error of the transaction.
+func (a *applier) omitEndedLeases(ctx context.Context, steps []*Step, refusal error) (rest []*Step, _ error) {
+	clear(a.leases)
+	for _, s := range steps {
+		lease := s.Lease
+		skip, err := a.checkLease(ctx, s)
+		if err != nil {
+			return nil, err
+		}
+		if skip || s.Lease != lease {
+			refusal = nil
+		}
+		if skip {
+			a.report.Omitted(s, LeaseEnded)
+		} else {
+			rest = append(rest, s)
+		}
+	}
+	return rest, refusal
+}
+
+// isTooLarge reports whether the cluster has refused a transaction for its size or its number of operations.
+func isTooLarge(err error) bool {
+	switch {
+	case errors.Is(err, rpctypes.ErrGRPCTooManyOps), errors.Is(err, rpctypes.ErrGRPCRequestTooLarge):
+		return true
+	case errors.Is(err, rpctypes.ErrGRPCNoSpace), errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests):
+		return false
+	}
+	return status.Code(err) == codes.ResourceExhausted // gRPC's own limit for a message
+}
+
+// split writes each half of the steps of a transaction that was too large, and lowers the limit for later ones.
+func (a *applier) split(ctx context.Context, steps []*Step, refusal error) error {
+	if len(steps) == 1 {
+		a.report.Omitted(steps[0], TooLarge)
+		return nil
+	}
+	half, size := len(steps)/2, 0
+	for _, s := range steps {
+		size += s.size()
+	}
+	if errors.Is(refusal, rpctypes.ErrGRPCTooManyOps) {
+		a.maxSteps = min(a.maxSteps, half)
+	} else {
+		a.maxBytes = min(a.maxBytes, size/2)
+	}
+	if err := a.write(ctx, steps[:half]); err != nil {
+		return err
+	}
+	return a.write(ctx, steps[half:])
+}

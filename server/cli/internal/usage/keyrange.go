@@ -1,0 +1,43 @@
+package usage
+
+import (
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+)
+
+// RangeFlags are the flags that extend a key to a range.
+type RangeFlags struct{ Prefix, FromKey bool }
+
+// NewRangeFlags registers the flags. The verb is for their help.
+func NewRangeFlags(flags *pflag.FlagSet, verb string) *RangeFlags {
+	r := &RangeFlags{}
+	flags.BoolVar(&r.Prefix, "prefix", false, verb+" all keys that begin with KEY")
+	flags.BoolVar(&r.FromKey, "from-key", false, verb+" KEY and all keys after it")
+	return r
+}
+
+// Parse returns the key and the range_end of a request for the arguments KEY [END].
+func (r *RangeFlags) Parse(args []string) (key, end []byte, err error) {
+	key = []byte(args[0])
+	switch {
+	case r.Prefix && r.FromKey:
+		return nil, nil, exit.Usagef("--prefix and --from-key can't be used together")
+	case len(args) > 1 && (r.Prefix || r.FromKey):
+		return nil, nil, exit.Usagef("unexpected argument %q: with --prefix or --from-key, a range has no END", args[1])
+	case len(args) > 1:
+		end = []byte(args[1])
+	case r.Prefix:
+		end = keyrange.Prefix(key).End()
+	case r.FromKey:
+		end = []byte{0}
+	}
+	if len(key) == 0 && !r.Prefix && !r.FromKey {
+		return nil, nil, exit.Usagef("the key is empty; for all keys, add --from-key")
+	}
+	if len(key) == 0 {
+		key = []byte{0} // the smallest key
+	}
+	return key, end, nil
+}

@@ -1,0 +1,50 @@
+// Package usage has the checks of arguments, the flags and the texts of help that several commands share.
+package usage
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// NoArgs refuses arguments.
+var NoArgs = Args(0, 0)
+
+// Args returns a validator that requires the number of positional arguments to be in
+// the range [least, most].
+func Args(least, most int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) > most {
+			return fmt.Errorf("unexpected argument %q; the usage is: %s", args[most], cmd.UseLine())
+		}
+		if len(args) < least {
+			return fmt.Errorf("an argument is missing; the usage is: %s", cmd.UseLine())
+		}
+		return nil
+	}
+}
+
+// Group returns a command that only holds other commands.
+func Group(name, short string, commands ...*cobra.Command) *cobra.Command {
+	cmd := &cobra.Command{Use: name, Short: short}
+	cmd.AddCommand(commands...)
+	return cmd
+}
+
+// IgnoreFlags registers hidden flags that take a value and have no effect.
+func IgnoreFlags(flags *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		flags.String(name, "", "has no effect")
+		flags.Lookup(name).Hidden = true
+	}
+}
+
+// WhichCommand ends the help of the commands that are easily confused.
+const WhichCommand = "docs/which-command.md tells backup, snapshot, restore, recover and migrate apart."
+
+// EndsWayBack returns a phrase for help texts, which says that using a command or flag rules out a downgrade to
+// releases before the given one. The caller puts the subject of the sentence in front.
+func EndsWayBack(release string) string {
+	return "ends the way back to releases before " + release + " (docs/upgrading.md)"
+}

@@ -1,0 +1,82 @@
+// Package cli implements the program muster. It has the root command, the help and the version.
+//
+// Each group of commands is a package below internal whose name ends in cmd; root.go lists the commands. They share
+// these packages: process (input, output and signals), output (printing), usage (checks of arguments) and session
+// (the connection to a member). The tests in this directory run whole command lines.
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/grpclog"
+
+	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/wording"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/container"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/servecmd"
+)
+
+// Main runs the command line of the process, and exits.
+func Main() {
+	if os.Getenv("GRPC_GO_LOG_SEVERITY_LEVEL") == "" {
+		// gRPC's own log has a line for each client that disconnects.
+		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
+	}
+	p := &process.Process{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: config.Environment(os.Environ()), Exit: os.Exit}
+	args, _ := container.Command(os.Args[0], os.Args[1:], p.Env)
+	wording.SetProgram(servecmd.Program(args))
+	os.Exit(int(runAs(p, os.Args[0], os.Args[1:])))
+}
+
+// run executes a command line.
+func run(p *process.Process, args []string) exit.Code {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	out, ctx := process.NewCheckedOutput(ctx, process.Unchecked(p.Out))
+	p.Out, args = out, client.WithSwitchValues(servecmd.EtcdArgs(args))
+	root := rootCommand(p)
+	parsed := false // flags and arguments are correct
+	root.PersistentPreRun = func(*cobra.Command, []string) { parsed = true }
+	root.SetArgs(args)
+	root.SetIn(p.In)
+	root.SetOut(p.Out)
+	root.SetErr(p.Err)
+	cmd, err := checkCommand(root, args)
+	if err == nil {
+		cmd, err = root.ExecuteContextC(address.WithHost(ctx, p.Network))
+	}
+	if err = out.Check(err); err == nil {
+		return exit.OK
+	}
+	p.PrintError(err)
+	if parsed || exit.CodeOf(err) == exit.Output {
+		return exit.CodeOf(err)
+	}
+	fmt.Fprintf(p.Err, "Run `%s --help` for the usage.\n", cmd.CommandPath())
+	return exit.Usage
+}
+
+// runAs executes a command line whose meaning depends on the name of the program. For
+// example, a link named etcd runs `muster serve --etcd-flags`.
+func runAs(p *process.Process, program string, args []string) exit.Code {
+	args, external := container.Command(program, args, p.Env)
+	if !external {
+		return run(p, args)
+	}
+	path, err := exec.LookPath(args[0])
+	if err == nil {
+		err = syscall.Exec(path, args, os.Environ())
+	}
+	p.PrintError(exit.WithHint(err, "The image contains muster, etcd and etcdctl, but no shell."))
+	return exit.Usage
+}

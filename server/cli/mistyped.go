@@ -1,0 +1,120 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/server/cli/internal/config"
+)
+
+// harmless lists the names of commands, at any level, that change nothing in a cluster. Only they
+// are suggested for a mistyped command, because users run a suggestion without reading its help.
+var harmless = []string{
+	"completion", "demo", "get", "healthcheck", "help", "inspect", "list", "members", "plan", "policy",
+	"save", "serve", "status", "timetolive", "verify", "version", "watch", "why",
+}
+
+// etcdctlCommands says what to use in place of each command of etcdctl that muster lacks. Like a
+// suggestion, it names only harmless commands.
+var etcdctlCommands = map[string]string{
+	"check":       "etcdctl's command works with muster",
+	"defrag":      "muster frees the space after a compaction by itself",
+	"downgrade":   "to go back to etcd, run `muster snapshot save`, and restore the file with etcdutl",
+	"elect":       "etcdctl's command works with muster",
+	"endpoint":    "`muster status` shows all members, and `muster healthcheck` checks the local one",
+	"make-mirror": "etcdctl's command works with muster; to keep the revisions, see `muster help migrate`",
+	"member":      "`muster members` lists the members; to add one, see `muster help serve`",
+	"move-leader": "see `muster help transfer`",
+}
+
+// checkCommand returns an error if args name an unknown command or help topic, or a group of
+// commands without one of them. Package cobra would print the help in these cases, and report
+// success. checkCommand also returns the last command that it has recognised.
+func checkCommand(root *cobra.Command, args []string) (*cobra.Command, error) {
+	root.InitDefaultHelpCmd()
+	root.InitDefaultCompletionCmd()
+	eachCommand(root, (*cobra.Command).InitDefaultHelpFlag) // so that Find knows that the flag has no value
+	root.InitDefaultVersionFlag()
+	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
+		return root, nil
+	}
+	cmd, rest, _ := root.Find(args) // an unknown command stays in rest
+	topic := cmd.Name() == "help"
+	if topic {
+		cmd, rest, _ = root.Find(rest)
+	}
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.SetOutput(io.Discard)
+	flags.ParseErrorsAllowlist.UnknownFlags = true
+	help := flags.BoolP("help", "h", false, "")
+	flags.BoolP("version", "v", false, "")
+	if flags.Parse(rest) != nil {
+		return cmd, nil // cobra reports the flag
+	}
+	words := flags.Args()
+	switch {
+	case len(words) == 0 && isGroup(cmd) && cmd != root && !topic && !*help:
+		return cmd, fmt.Errorf("a command is missing after %q", cmd.CommandPath())
+	case len(words) == 0:
+	case topic, !cmd.Runnable(), cmd.HasSubCommands() && cmd.ValidateArgs(words) != nil:
+		return cmd, unknownCommand(cmd, words[0])
+	}
+	return cmd, nil
+}
+
+// eachCommand calls f for cmd and all commands below it.
+func eachCommand(cmd *cobra.Command, f func(*cobra.Command)) {
+	f(cmd)
+	for _, sub := range cmd.Commands() {
+		eachCommand(sub, f)
+	}
+}
+
+// isGroup reports whether cmd only holds other commands.
+func isGroup(cmd *cobra.Command) bool { return cmd.HasSubCommands() && !cmd.Runnable() }
+
+// unknownCommand returns the error for a name that is no command of parent.
+func unknownCommand(parent *cobra.Command, name string) error {
+	err := fmt.Errorf("unknown command %q for %q", name, parent.CommandPath())
+	if instead, ok := etcdctlCommands[name]; ok && !parent.HasParent() {
+		return fmt.Errorf("%w; %s", err, instead)
+	}
+	var all, candidates []string
+	for _, sub := range parent.Commands() {
+		if sub.Hidden {
+			continue
+		}
+		all = append(all, sub.Name())
+		if isGroup(sub) || slices.Contains(harmless, sub.Name()) {
+			candidates = append(candidates, sub.Name())
+		}
+	}
+	similar := config.Closest(strings.ToLower(name), all)
+	if i := slices.IndexFunc(candidates, func(c string) bool { return name != "" && strings.HasPrefix(c, name) }); i >= 0 {
+		similar = candidates[i]
+	}
+	if slices.Contains(candidates, similar) {
+		return fmt.Errorf("%w; did you mean `%s %s`?", err, parent.CommandPath(), similar)
+	}
+	return err
+}
+
+// suggestFlag adds the most similar flag to the error about an unknown one.
+func suggestFlag(cmd *cobra.Command, err error) error {
+	unknown, ok := errors.AsType[*pflag.NotExistError](err)
+	if !ok {
+		return config.FlagError(err)
+	}
+	var known []string
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { known = append(known, f.Name) })
+	if similar := config.Closest(unknown.GetSpecifiedName(), known); similar != "" {
+		return fmt.Errorf("%w; did you mean --%s?", err, similar)
+	}
+	return err
+}

@@ -1,0 +1,155 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/restorecmd"
+	"github.com/musterhq/muster/server/internal/restore"
+)
+
+const releasedFiles = "../../test/process/testdata/released/"
+
+// restoreInputs holds one path for each kind of input.
+type restoreInputs struct{ snapshot, member, target, etcd string }
+
+// newRestoreInputs returns inputs at revision 2, except that etcd's directory is empty.
+func newRestoreInputs(t testing.TB) (backupUser, restoreInputs) {
+	etcd := newEtcdMember(t, "a")
+	etcd.restore()
+	in := restoreInputs{filepath.Join(t.TempDir(), "a.db"), t.TempDir(), t.TempDir(), etcd.dir}
+	addr, stop := alone(t, "n1", in.member)
+	defer stop()
+	o := backupUser{t, addr}
+	for _, line := range []string{"put /a 1", "backup set --to " + in.target, "backup now", "snapshot save " + in.snapshot} {
+		o.try(exit.OK, line)
+	}
+	return o, in
+}
+
+func TestEveryRestoreReportsRevisionsAndBackups(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		o, in := newRestoreInputs(t)
+		for _, c := range []struct {
+			command        string
+			kind           restore.Kind
+			revision, bump int64
+		}{
+			{"restore " + in.snapshot, restore.KindSnapshot, 2, 0},
+			{"snapshot restore " + in.snapshot, restore.KindSnapshot, 2, 0},
+			{"restore " + in.member, restore.KindMember, 2, 0},
+			{"restore " + in.etcd, restore.KindEtcd, 1, 0},
+			{"restore --from " + in.target, restore.KindBackups, 2, 1e9},
+		} {
+			o.try(exit.OK, c.command+" --data-dir "+t.TempDir(),
+				fmt.Sprintf("from revision %d with", c.revision+c.bump), "muster backup set", "alarms")
+			var r restore.Result
+			o.decode(exit.OK, c.command+" --bump-revision 7 --data-dir "+t.TempDir(), &r)
+			if r.Source != c.kind || r.Revision != c.revision || r.StartRevision != c.revision+7 ||
+				r.MarkCompacted != (c.bump > 0) || r.Backups != "off" {
+				t.Errorf("%s: %+v", c.command, r)
+			}
+		}
+	})
+}
+
+// Restored nodes found a cluster together only if their IDs are equal. An earlier release has printed these.
+func TestRestoredNodesAgreeWithThoseOfEarlierReleases(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		etcd := newEtcdMember(t, "a")
+		etcd.restore()
+		for source, want := range map[string]string{
+			releasedFiles + "cfc75f0/store.snapshot":               "042b143b3e424cf5dba016ff",
+			releasedFiles + "a3e23442/store.snapshot":              "d94d7fa514cc4163b99eb078",
+			"../../server/internal/archive/testdata/format1/plain": "a2d68516b6a3a007afffeef3",
+			etcd.dir: "fae42d3e6dcd67d3bec3426b",
+		} {
+			var r restore.Result
+			backupUser{TB: t}.decode(exit.OK, "restore "+source+" --bump-revision 7 --mark-compacted --data-dir "+t.TempDir(), &r)
+			if r.Backup != want {
+				t.Errorf("%s has the ID %s, want %s", source, r.Backup, want)
+			}
+		}
+	})
+}
+
+func TestEveryReaderNamesEveryFormat(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		o, in := newRestoreInputs(t)
+		fulls, _ := filepath.Glob(filepath.Join(in.target, "*", "full", "*.full"))
+		series := filepath.Dir(filepath.Dir(fulls[0]))
+		full, _ := os.ReadFile(fulls[0])
+		key, dir := filepath.Join(t.TempDir(), "key"), filepath.Join(t.TempDir(), "new")
+		o.try(exit.OK, "backup keygen "+key)
+		readers := map[string]string{
+			"status":  "snapshot status",
+			"etcdutl": "snapshot restore --data-dir " + dir,
+			"restore": "restore --data-dir " + dir,
+			"from":    "restore --data-dir " + dir + " --from",
+			"list":    "backup list --from",
+			"inspect": "recover inspect --data-dir",
+			"save":    "snapshot save " + dir + " --data-dir",
+		}
+		for _, c := range []struct{ path, says, readBy string }{
+			{in.snapshot, "muster restore " + in.snapshot, "status etcdutl restore"},
+			{releasedFiles + "cfc75f0/store.snapshot", "muster 0.1.0", "status etcdutl restore"},
+			{releasedFiles + "a3e23442/typed.backup", "muster.RestoreFrom", "library"},
+			{fulls[0], "restore --from " + series + "`", ""},
+			{filepath.Dir(fulls[0]), "restore --from " + series + "`", ""},
+			{fileWith(t, string(full)), "one file of a series", ""},
+			{series, "a series of backups", "restore from list"},
+			{in.target, "a target with backups", "restore from list"},
+			{in.member, "directory of a muster member", "etcdutl restore inspect save"},
+			{filepath.Join(in.member, "log", "00000001.log"), "--data-dir " + in.member + "`", ""},
+			{in.etcd, "directory of etcd", "etcdutl restore"},
+			{key, "--identity " + key, ""},
+		} {
+			for name, command := range readers {
+				if strings.Contains(c.readBy, name) {
+					continue
+				}
+				code, _, stderr := o.run(command + " " + c.path)
+				if code == exit.OK || !strings.Contains(stderr, c.says) || strings.Contains(stderr, "damaged") {
+					t.Errorf("%s %s: exit %d, want %q: %s", command, c.path, code, c.says, stderr)
+				}
+			}
+			f, err := os.Open(c.path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = muster.RestoreFrom(t.TempDir(), muster.RestoreOptions{}, f)
+			f.Close()
+			if c.readBy != "library" && (!errors.Is(err, muster.ErrBadBackup) || !strings.Contains(err.Error(), c.says)) {
+				t.Errorf("RestoreFrom %s: %v, want %q", c.path, err, c.says)
+			}
+		}
+	})
+}
+
+func TestASecondRestoreSeesASeriesInsideTheOriginal(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		o, in := newRestoreInputs(t)
+		var first restorecmd.BackupResult
+		o.decode(exit.OK, "restore --name a --from "+in.target+" --data-dir "+t.TempDir(), &first)
+		original := filepath.Join(in.target, first.Series)
+		var stop func()
+		o.endpoint, stop = alone(t, "a", first.Dir)
+		o.try(exit.OK, "backup set --to "+original)
+		o.try(exit.OK, "backup now")
+		stop()
+		for _, from := range []string{original, in.target} {
+			o.try(exit.OK, "restore --from "+from+" --data-dir "+t.TempDir(), "restored to the same state")
+		}
+	})
+}

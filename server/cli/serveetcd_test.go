@@ -1,0 +1,86 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+)
+
+// Three members with etcd's flags, as in a manifest with TLS, form a cluster. One can
+// restart with the same flags, and a fourth one can join.
+func TestClusterByEtcdsFlags(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		dir, ca, peers := t.TempDir(), testcert.New(t, "ca"), testcert.New(t, "peers")
+		const members = 4
+		var client, peer [members]string
+		var list []string
+		for i := range members {
+			client[i], peer[i] = nobody(t), nobody(t)
+			list = append(list, fmt.Sprintf("m%d=https://%s", i, peer[i]))
+		}
+		member := func(i int, more ...string) *serving {
+			own, pair := ca.Issue("own", -time.Hour, time.Hour), peers.Issue("peer", -time.Hour, time.Hour)
+			return start(t, append([]string{
+				"serve", "--etcd-flags",
+				"--name", fmt.Sprint("m", i), "--data-dir", filepath.Join(dir, fmt.Sprint(i)),
+				"--listen-client-urls", "https://" + client[i], "--advertise-client-urls=https://" + client[i],
+				"--listen-peer-urls=https://" + peer[i], "--initial-advertise-peer-urls=https://" + peer[i],
+				"--cert-file", own.Cert, "--key-file", own.Key, "--trusted-ca-file", ca.File, "--client-cert-auth=true",
+				"--peer-cert-file", pair.Cert, "--peer-key-file", pair.Key, "--peer-trusted-ca-file", peers.File, "--peer-client-cert-auth",
+				"--snapshot-count=10000", "--initial-cluster-token=t",
+			}, more...)...)
+		}
+		founders := "--initial-cluster=" + strings.Join(list[:3], ",")
+		first := member(0, founders)
+		member(1, founders)
+		member(2, founders)
+		app := ca.Issue("app", -time.Hour, time.Hour)
+		ask := func(i int, args ...string) []string {
+			return append(args, "--endpoint", client[i], "--cacert", ca.File, "--cert", app.Cert, "--key", app.Key)
+		}
+		awaitOutput(t, "written", ask(0, "put", "a", "b")...)
+		first.signals <- os.Interrupt
+		if code := first.wait(); code != exit.OK || !strings.Contains(first.stderr.String(), "no effect: --peer-client-cert-auth --snapshot-count") {
+			t.Fatalf("exit %d, %s", code, first.stderr.String())
+		}
+		member(0, founders)
+		awaitOutput(t, "b", ask(0, "get", "a")...)
+		awaitOutput(t, peer[3], ask(0, "approve", peer[3])...)
+		fourth := member(3, "--initial-cluster="+strings.Join(list, ","), "--initial-cluster-state=existing")
+		awaitOutput(t, "b", ask(3, "get", "a")...)
+		fourth.signals <- os.Interrupt
+		if code := fourth.wait(); code != exit.OK || !strings.Contains(fourth.stderr.String(), "never founds one") {
+			t.Fatalf("exit %d, %s", code, fourth.stderr.String())
+		}
+	})
+}
+
+func TestEtcdHelpAndVersion(t *testing.T) {
+	if code, out, _ := runMuster(nil, "serve", "--etcd-flags", "-h"); code != exit.OK || !strings.Contains(out, "--initial-cluster-state") {
+		t.Errorf("help: exit %d, %s", code, out)
+	}
+	if code, out, _ := runMuster(nil, "serve", "--etcd-flags", "--version"); code != exit.OK || out != "etcd Version: 3.7.3\nmuster Version: "+muster.Version+"\n" {
+		t.Errorf("version: exit %d, %s", code, out)
+	}
+	if code, _, stderr := runMuster([]string{"MUSTER_ETCD_FLAGS=true"}, "serve", "--single"); code != exit.Usage || !strings.Contains(stderr, "command line") {
+		t.Errorf("by the environment: exit %d, %s", code, stderr)
+	}
+}
+
+func TestProgramNamedEtcd(t *testing.T) {
+	cmd := exec.Command("sh", "../../contrib/etcd/etcd", "--name", "a b")
+	cmd.Env = append(os.Environ(), "MUSTER=echo")
+	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "serve --etcd-flags --name a b\n" {
+		t.Errorf("%s, %v", out, err)
+	}
+}

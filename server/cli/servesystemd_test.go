@@ -1,0 +1,80 @@
+package cli
+
+import (
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// managerSocket listens for what a service tells systemd.
+func managerSocket(t *testing.T) *net.UnixConn {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "notify")
+	c, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	t.Setenv("NOTIFY_SOCKET", path)
+	t.Setenv("WATCHDOG_USEC", "200000")
+	t.Setenv("WATCHDOG_PID", "")
+	return c
+}
+
+// heard reads messages until one contains want, and returns them.
+func heard(t *testing.T, c *net.UnixConn, want string) []string {
+	t.Helper()
+	var got []string
+	buf := make([]byte, 4096)
+	if err := c.SetReadDeadline(time.Now().Add(30 * time.Second)); err != nil {
+		t.Fatal(err)
+	}
+	for {
+		n, err := c.Read(buf)
+		if err != nil {
+			t.Fatalf("never heard %q: %q", want, got)
+		}
+		got = append(got, string(buf[:n]))
+		if strings.Contains(got[len(got)-1], want) {
+			return got
+		}
+	}
+}
+
+// A member that waits for another one reports that to systemd. It answers the watchdog,
+// and is ready when the other one has started.
+func TestServeReportsToSystemd(t *testing.T) {
+	c := managerSocket(t)
+	dir, peers := t.TempDir(), []string{nobody(t), nobody(t)}
+	member := func(i int) *serving {
+		return startServe(t, nobody(t), "--name", []string{"n1", "n2"}[i], "--data-dir", filepath.Join(dir, peers[i]), "--peer-listen", peers[i], "--seeds", strings.Join(peers, ","))
+	}
+	first := member(0)
+	for _, want := range []string{peers[1], "WATCHDOG=1"} {
+		if got := strings.Join(heard(t, c, want), "\n"); strings.Contains(got, "READY=1") {
+			t.Errorf("ready without the other member: %q", got)
+		}
+	}
+	member(1) // without NOTIFY_SOCKET: the first one has removed it
+	heard(t, c, "READY=1\nSTATUS=serving clients at "+first.client)
+	heard(t, c, "WATCHDOG=1")
+	first.signals <- os.Interrupt
+	heard(t, c, "STOPPING=1\nSTATUS=stopping")
+	first.wait()
+}
+
+func TestServeTellsSystemdWhyItDoesNotStart(t *testing.T) {
+	c := managerSocket(t)
+	client := nobody(t)
+	l, err := net.Listen("tcp", client)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	s := startServe(t, client, "--single", "--data-dir", t.TempDir(), "--peer-listen", nobody(t))
+	heard(t, c, "STOPPING=1\nSTATUS=listen for clients on "+client)
+	s.wait()
+}

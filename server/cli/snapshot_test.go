@@ -1,0 +1,182 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/process"
+)
+
+// alone is a cluster of one on a directory, and where it serves.
+func alone(t testing.TB, name, dir string) (addr string, stop func()) {
+	t.Helper()
+	s, err := server.Start(t.Context(), server.Config{
+		Listen: "127.0.0.1:0",
+		Node:   muster.Config{Name: name, DataDir: dir, PeerListen: "127.0.0.1:0", Single: true, Network: bubble.Network(t)},
+		Auth:   server.Auth{BcryptCost: 4}, // under the race detector, the default takes seconds for each password
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), eventually.Timeout)
+	defer cancel()
+	if err := s.Ready(ctx); err != nil {
+		t.Fatal(err)
+	}
+	stopped := false
+	stop = func() {
+		if !stopped {
+			stopped = true
+			if err := s.Close(); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+	t.Cleanup(stop)
+	return s.ClientAddr(), stop
+}
+
+// TestSnapshotAndRestore: a new cluster starts with the contents of a snapshot. Commands
+// that fail leave no files behind.
+func TestSnapshotAndRestore(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		tmp := t.TempDir()
+		file := filepath.Join(tmp, "backup")
+		try := func(want exit.Code, says, line string) string {
+			t.Helper()
+			code, out, errs := runCommand(t, nil, strings.Fields(line)...)
+			if code != want || !strings.Contains(out+errs, says) {
+				t.Errorf("muster %s: code %d, want %d and %q\n%s%s", line, code, want, says, out, errs)
+			}
+			return out
+		}
+		addr, stop := alone(t, "n1", filepath.Join(tmp, "n1"))
+		try(exit.OK, "", "put a 1 --endpoint "+addr)
+		try(exit.OK, "", "put a 2 --endpoint "+addr)
+		try(exit.OK, "checksum verified", "snapshot save "+file+" --endpoint "+addr)
+		try(exit.Usage, "exists already", "snapshot save "+file+" --endpoint "+addr)
+		try(exit.Failed, "can't connect to a member", "snapshot save "+file+"2 --endpoint "+nobody(t))
+		if left, err := filepath.Glob(file + "2*"); err != nil || len(left) != 0 {
+			t.Errorf("a snapshot that could not be saved left %v, %v", left, err)
+		}
+		try(exit.OK, "", "put b 3 --endpoint "+addr) // is not in it
+		stop()
+
+		try(exit.OK, "REVISION", "snapshot status "+file)
+		var st server.SnapshotStatus
+		if err := json.Unmarshal([]byte(try(exit.OK, "", "snapshot status -o json "+file)), &st); err != nil || st.Revision != 3 || st.Keys != 1 || st.Versions != 2 {
+			t.Errorf("%+v, %v", st, err)
+		}
+		r1 := filepath.Join(tmp, "r1")
+		try(exit.Usage, `no member named "c"`, "restore "+file+" --data-dir "+r1+" --name c --initial-cluster a=http://a:1,b=http://b:1")
+		try(exit.Usage, "can't decrease", "restore "+file+" --data-dir "+r1+" --bump-revision -1")
+		try(exit.Failed, "no such file", "restore "+file+"9 --data-dir "+r1)
+		damagedFile(t, file, file+"3")
+		try(exit.Failed, "damaged snapshot", "snapshot status "+file+"3")
+		try(exit.Failed, "damaged snapshot", "restore "+file+"3 --data-dir "+r1)
+		try(exit.OK, "add --token-file FILE", "restore "+file+" --data-dir "+r1+" --name r1")
+		try(exit.Data, "not empty", "restore "+file+" --data-dir "+r1+" --name r1")
+
+		addr, _ = alone(t, "r1", r1)
+		try(exit.OK, `"value": "2"`, "get a --output json --endpoint "+addr)
+		try(exit.OK, `"revision": 4`, "put b 1 --output json --endpoint "+addr)
+	})
+}
+
+func TestSnapshotOfAStoppedMember(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		tmp := t.TempDir()
+		dir, file := filepath.Join(tmp, "n1"), filepath.Join(tmp, "saved.db")
+		try := func(want exit.Code, says, line string) {
+			t.Helper()
+			if code, out, errs := runCommand(t, nil, strings.Fields(line)...); code != want || !strings.Contains(out+errs, says) {
+				t.Errorf("muster %s: code %d, want %d and %q\n%s%s", line, code, want, says, out, errs)
+			}
+		}
+		save := "snapshot save " + file + " --data-dir " + dir
+		addr, stop := alone(t, "n1", dir)
+		try(exit.OK, "", "put a 1 --endpoint "+addr)
+		try(exit.Usage, "can't be used together", save+" --endpoint "+addr)
+		try(exit.Usage, "needs --data-dir", "snapshot save "+file+" --skip-lost-entries")
+		try(exit.Usage, "--data-dir is empty", "snapshot save "+file+" --data-dir=")
+		try(exit.Data, "in use", save)
+		stop()
+		try(exit.OK, "Nothing is missing", save)
+		try(exit.Usage, "exists already", save)
+		try(exit.OK, `"complete": true`, save+" --overwrite --skip-lost-entries -o json")
+		try(exit.OK, `"keys": 1`, "snapshot status -o json "+file)
+		if left, err := filepath.Glob(file + "?*"); err != nil || len(left) != 0 {
+			t.Errorf("the commands have left %v, %v", left, err)
+		}
+	})
+}
+
+func damagedFile(t testing.TB, from, to string) {
+	t.Helper()
+	b, err := os.ReadFile(from)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b[len(b)/2] ^= 1
+	if err := os.WriteFile(to, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestSnapshotFormatsAndPipes(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		tmp := t.TempDir()
+		addr, _ := alone(t, "n1", filepath.Join(tmp, "n1"))
+		env := map[string]string{"ETCDCTL_COMMAND_TIMEOUT": "1m"}
+		output := func(stdin string, args ...string) string {
+			t.Helper()
+			var out, stderr strings.Builder
+			p := &process.Process{In: strings.NewReader(stdin), Out: &out, Err: &stderr, Env: env, Network: bubble.Network(t)}
+			if code := run(p, args); code != exit.OK {
+				t.Fatalf("muster %s: exit %d, %s", args, code, &stderr)
+			}
+			return out.String()
+		}
+		output("", "put", "a", "1", "--endpoint", addr)
+		plain := output("", "snapshot", "save", "-", "--endpoint", addr)
+		want := output(plain, "snapshot", "status", "-", "-w", "json")
+		if !strings.Contains(want, fmt.Sprintf(`"revision":2,"totalKey":1,"totalSize":%d}`, len(plain))) {
+			t.Errorf("status of a snapshot of %d bytes: %s", len(plain), want)
+		}
+		for name, magic := range map[string]string{"a.db.gz": "\x1f\x8b", "a.zip": "PK", "a.db.tar": "a.db\x00", "a.tar.zst": "\x28\xb5"} {
+			file := filepath.Join(tmp, name)
+			output("", "snapshot", "save", file, "--endpoint", addr)
+			content, err := os.ReadFile(file)
+			if err != nil || !strings.HasPrefix(string(content), magic) {
+				t.Errorf("%s begins with %.8q, %v", name, content, err)
+			}
+			if got := output(string(content), "--write-out=json", "snapshot", "status", "-"); got != want {
+				t.Errorf("%s: %s, want %s", name, got, want)
+			}
+		}
+		var stderr strings.Builder
+		full := &process.Process{Out: fullDisk{}, Err: &stderr, Env: env, Network: bubble.Network(t)}
+		if code := run(full, []string{"snapshot", "save", "-", "--endpoint", addr}); code != exit.Output {
+			t.Errorf("saved to a full disk: exit %d, %s", code, &stderr)
+		}
+		out := output(plain, "snapshot", "restore", "-", "--data-dir", filepath.Join(tmp, "r"), "--name", "m1", "--wal-dir", "w",
+			"--initial-cluster", "m1=http://a:2380,m2=http://b:2380", "--initial-cluster-token", "blue",
+			"--initial-advertise-peer-urls", "http://a:2380", "--initial-memory-map-size", "0", "--bump-revision", "9", "--mark-compacted")
+		if !strings.Contains(out, "--name m1 --cluster blue") || !strings.Contains(out, "--seeds a:2380,b:2380") {
+			t.Errorf("restored with the flags of etcdutl:\n%s", out)
+		}
+	})
+}

@@ -1,0 +1,223 @@
+package archive
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// Health is the result of the last attempt to read a backup file.
+type Health string
+
+// These are the values of [Health].
+const (
+	Unchecked  Health = ""
+	Intact     Health = "intact"
+	Damaged    Health = "damaged"
+	Missing    Health = "missing"
+	Unreadable Health = "unreadable" // the target responds, but doesn't return this file
+	Archived   Health = "archived"   // see target.ErrArchived
+)
+
+// Bad reports whether the backup file may be lost. An archived file is not lost.
+func (h Health) Bad() bool { return h == Damaged || h == Missing || h == Unreadable }
+
+// State is what the [Catalog], the list of all backup files, records about one file. Its durations are points in time,
+// measured as the total time for which backups have run (Catalog.Uptime); 0 means never.
+type State struct {
+	Health  Health        `json:"health,omitempty"`
+	Added   time.Duration `json:"added_ns,omitempty"`   // when a merged file was first found intact
+	Checked time.Duration `json:"checked_ns,omitempty"` // when the file was last read back
+	Expired time.Duration `json:"expired_ns,omitempty"` // when its grace period began
+	Locked  bool          `json:"locked,omitempty"`     // the target has refused to delete the file
+	// OnlyFull is set for a full backup if the changes around it have expired, or were not meant to be uploaded.
+	OnlyFull bool `json:"only_full,omitempty"`
+}
+
+// Hold is a named restore point that does not expire.
+type Hold struct {
+	Name     string    `json:"name"`
+	Position uint64    `json:"position"` // see Moment.Seq
+	Revision int64     `json:"revision"`
+	Time     time.Time `json:"time"`
+}
+
+// Moment returns the [Moment] that selects the restore point that h names.
+func (h Hold) Moment() Moment { return Moment{Seq: h.Position} }
+
+// Hold returns the named restore point with this name from the catalog of s.
+func (s *Series) Hold(name string) (Hold, bool) {
+	if i := slices.IndexFunc(s.Catalog.Holds, func(h Hold) bool { return h.Name == name }); i >= 0 {
+		return s.Catalog.Holds[i], true
+	}
+	return Hold{}, false
+}
+
+// Catalog lists the files of a backup series with their states. It saves readers from listing large folders, and tells
+// the next uploading member which files must exist. A restore doesn't depend on it. The zero value means that there is
+// none.
+type Catalog struct {
+	Format int       `json:"format"`
+	Time   time.Time `json:"time"` // when the listing began
+	// Uptime is the total running time for which members have written backups to this series. Setting a clock doesn't
+	// change it.
+	Uptime time.Duration `json:"uptime_ns"`
+	Grace  time.Duration `json:"grace_ns"`
+	Holds  []Hold        `json:"holds,omitempty"`
+	// Files lists the backup files, by names relative to the folder of the series. It omits the files that an intact
+	// merged file contains.
+	Files []CatalogEntry `json:"files"`
+}
+
+// CatalogEntry is a backup file in a [Catalog].
+type CatalogEntry struct {
+	target.File
+	State
+}
+
+const (
+	catalogVersion  = 1
+	catalogFolder   = "catalog"
+	maxCatalogBytes = 256 << 20 // about a million files
+)
+
+// Exists reports whether c is a catalog, and not the zero value.
+func (c Catalog) Exists() bool { return c.Format != 0 }
+
+// files returns the files of c, with names that are relative to the target.
+func (c Catalog) files(series string) (files []File) {
+	for _, e := range c.Files {
+		if f, in, ok := ParseName(path.Join(series, e.Name)); ok && in == series {
+			f.Size, f.Tag, f.State = e.Size, e.Tag, e.State
+			files = append(files, f)
+		}
+	}
+	return files
+}
+
+// NewCatalog returns a backup catalog with the files of s and their states. The caller sets the other fields.
+func (s *Series) NewCatalog() Catalog {
+	c, redundant := Catalog{Format: catalogVersion}, s.Redundant()
+	for _, f := range slices.Concat(s.Fulls, s.Changes, s.Missing) {
+		if !redundant[f.Name] {
+			f.Name = strings.TrimPrefix(f.Name, s.Name+"/")
+			c.Files = append(c.Files, CatalogEntry{f.File, f.State})
+		}
+	}
+	return c
+}
+
+// SetCatalog copies the recorded state of each backup file from the catalog c to s. It sets s.Missing to the files that
+// should exist according to c, but that s lacks. If a file was rewritten or has reappeared since c was made, its health
+// is reset to Unchecked.
+func (s *Series) SetCatalog(c Catalog) {
+	listed := make(map[string]*File, len(s.Fulls)+len(s.Changes))
+	for f := range s.All {
+		listed[f.Name] = f
+	}
+	s.Catalog, s.Missing = c, nil
+	for _, known := range c.files(s.Name) {
+		switch f := listed[known.Name]; {
+		case f != nil:
+			f.State = known.State
+			if known.Health == Missing || known.Size != f.Size || known.Tag != "" && known.Tag != f.Tag {
+				f.Health = Unchecked
+			}
+		case !known.Empty() && known.Expired == 0:
+			s.Missing = append(s.Missing, known)
+		}
+	}
+	if len(s.Missing) > 0 { // the files may have been merged and deleted since c was made
+		copies := s.withMissing().Copies(func(f File) bool { return !f.Health.Bad() })
+		s.Missing = slices.DeleteFunc(s.Missing, func(f File) bool { return copies[f.Name].Merged })
+	}
+}
+
+// CatalogID identifies a stored backup catalog. Each has a name of its own, because a bucket may refuse to replace a
+// file.
+type CatalogID struct {
+	Generation uint64
+	Writer     string // see NewWriter
+}
+
+// NewWriter returns a random ID for a process that writes backup catalogs.
+func NewWriter() string { return randomHex(8) }
+
+// NameIn returns the name of the backup catalog's file. The newest generation sorts first, so one page of a listing
+// finds it.
+func (id CatalogID) NameIn(series string) string {
+	return path.Join(series, catalogFolder, fmt.Sprintf("%016x-%s.json.zst", ^id.Generation, id.Writer))
+}
+
+var catalogName = regexp.MustCompile(`^([0-9a-f]{16})-([0-9a-f]{16})\.json\.zst$`)
+
+// catalogsIn returns the IDs of the backup catalogs among sorted files, the newest first.
+func catalogsIn(series string, files []target.File) (ids []CatalogID) {
+	prefix := path.Join(series, catalogFolder) + "/"
+	for _, f := range files {
+		if base, ok := strings.CutPrefix(f.Name, prefix); ok {
+			if fields := catalogName.FindStringSubmatch(base); fields != nil {
+				inverted, _ := strconv.ParseUint(fields[1], 16, 64) // can't fail: it has 16 digits
+				ids = append(ids, CatalogID{^inverted, fields[2]})
+			}
+		}
+	}
+	return ids
+}
+
+// WriteCatalog writes the catalog c to the backup target.
+func WriteCatalog(ctx context.Context, t target.Target, series string, id CatalogID, c Catalog) error {
+	z, err := newCompressor(true)
+	if err != nil {
+		return err
+	}
+	defer z.release()
+	var file bytes.Buffer
+	z.zstd.Reset(&file)
+	if err := cmp.Or(json.NewEncoder(z.zstd).Encode(c), z.zstd.Close()); err != nil {
+		return err
+	}
+	return t.Put(ctx, id.NameIn(series), &file, int64(file.Len()))
+}
+
+// KeptCatalogs is the number of catalogs that a backup series keeps, in case the newest is damaged or is being read.
+const KeptCatalogs = 2
+
+// ReadCatalog returns the first of the backup catalogs that can be read, or the zero value. It fails only if the target
+// does.
+func ReadCatalog(ctx context.Context, t target.Target, series string, ids []CatalogID) (Catalog, error) {
+	for _, id := range ids[:min(len(ids), KeptCatalogs)] {
+		file, err := readStart(ctx, t, id.NameIn(series), maxCatalogBytes)
+		if err != nil && !ConcernsOneFile(ctx, t, series, err) {
+			return Catalog{}, err
+		}
+		if c, ok := decodeCatalog(file); ok {
+			return c, nil
+		}
+	}
+	return Catalog{}, nil
+}
+
+func decodeCatalog(file []byte) (c Catalog, ok bool) {
+	z, err := zstd.NewReader(bytes.NewReader(file), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8*window))
+	if err != nil {
+		return c, false
+	}
+	defer z.Close()
+	text, err := io.ReadAll(io.LimitReader(z, maxCatalogBytes)) // this verifies zstd's checksum
+	ok = err == nil && json.Unmarshal(text, &c) == nil && c.Format == catalogVersion
+	return c, ok
+}

@@ -1,0 +1,232 @@
+package archive
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/musterhq/muster/internal/kvshared/journal"
+)
+
+// Point identifies a state of a cluster that backups can restore.
+type Point struct {
+	Position journal.Position `json:"-"`
+	Revision int64            `json:"revision"`
+	Time     time.Time        `json:"time"`
+}
+
+// Window is a period in which backups can restore every moment. It begins with a full backup.
+type Window struct {
+	First Point `json:"first"`
+	Last  Point `json:"last"`
+	// OnlyFull reports that only full backups exist between this restorable period and the next, because the
+	// incremental ones have expired or were never uploaded. If it is false, the changes in between are missing; see
+	// [Gap].
+	OnlyFull bool `json:"only_full,omitempty"`
+}
+
+// Windows returns the periods that the backup files cover, oldest first. No moment between two windows can be restored.
+func (s *Series) Windows() []Window { return newChains(s).windows() }
+
+// Gap is a period between two restore points whose changes should be on the target, but are not.
+type Gap struct{ After, Before Point }
+
+// Gaps returns the periods between the given windows that can't be restored because changes are missing.
+func Gaps(windows []Window) (gaps []Gap) {
+	for i := 1; i < len(windows); i++ {
+		if !windows[i-1].OnlyFull {
+			gaps = append(gaps, Gap{windows[i-1].Last, windows[i].First})
+		}
+	}
+	return gaps
+}
+
+// chains finds the chains in a backup series. A chain is a full backup, followed by files of changes that continue each
+// other. Chains are built from the names of the files, and corrected when a file has been read.
+type chains struct {
+	series  *Series
+	times   timeline
+	changes []*File // the files that have entries, sorted by To.Seq
+	// until maps a position in the store's history to the latest time at which the store was still in that state. The
+	// empty backup files of an idle cluster contribute only to this map, through their names. They are never opened,
+	// because the cluster may delete them while a restore runs.
+	until map[journal.Position]time.Time
+
+	unusable map[string]bool // names of damaged and missing files
+	// contains records whether a backup file that was read has an entry at a journal position. The name of a file shows
+	// only the range of Seq, and another copy of the cluster may have written different entries in that range.
+	contains map[junction]bool
+}
+
+// junction is a file of changes (an incremental backup), together with the position in the store's history from which a
+// restore applies that file. The position may be in the middle of the file, because files can overlap.
+type junction struct {
+	file *File
+	at   journal.Position
+}
+
+func newChains(s *Series) *chains {
+	c := &chains{
+		series:   s,
+		times:    newTimeline(s, time.Now()),
+		until:    make(map[journal.Position]time.Time, len(s.Changes)),
+		unusable: map[string]bool{},
+		contains: map[junction]bool{},
+	}
+	for f := range s.All {
+		if t := c.times.earliest(f); t.After(c.until[f.To]) {
+			c.until[f.To] = t
+		}
+		if f.From != f.To {
+			c.changes = append(c.changes, f)
+		}
+	}
+	slices.SortStableFunc(c.changes, func(a, b *File) int { return cmp.Compare(a.To.Seq, b.To.Seq) })
+	return c
+}
+
+// link is a node in a list of backup files, from the newest file of changes back to its full backup.
+type link struct {
+	file     *File
+	previous *link // nil: file is the full backup
+	full     int   // index of the full backup in the series
+}
+
+// end returns the state that a chain of backup files restores, with the latest time at which the cluster was in that
+// state.
+func (c *chains) end(l *link) Point {
+	return Point{Position: l.file.To, Revision: l.file.Revision, Time: c.until[l.file.To]}
+}
+
+// search holds the criteria by which [chains.follow] builds chains of backup files.
+type search struct {
+	begins func(full *File) bool // whether a chain may begin with this backup
+	stops  func(Point) bool      // whether a chain that has reached this point is long enough
+	oldest bool                  // prefer chains from older full backups to those from newer ones
+}
+
+// prefers reports whether the chain of backup files a begins with a better full backup than the chain b, or b is nil.
+func (s search) prefers(a, b *link) bool {
+	return b == nil || a.full != b.full && (a.full < b.full) == s.oldest
+}
+
+// follow builds chains of backup files, each a full backup followed by consecutive files of changes. It returns the
+// best chain for each position in the store's history at which a chain ends, sorted by sequence number. It visits the
+// files in the order of their last entries, so it already knows all chains that the next file could extend.
+func (c *chains) follow(s search) []*link {
+	var links, open []*link // all chains, and those that may be extended
+	byEnd := map[journal.Position]*link{}
+	add := func(l *link) {
+		switch known := byEnd[l.file.To]; {
+		case known == nil:
+			byEnd[l.file.To], links = l, append(links, l)
+			if !s.stops(c.end(l)) {
+				open = append(open, l)
+			}
+		case s.prefers(l, known):
+			*known = *l // safe, because no chain extends known yet
+		}
+	}
+	fulls, next := c.series.Fulls, 0
+	addFulls := func(through uint64) {
+		for ; next < len(fulls) && fulls[next].To.Seq <= through; next++ {
+			if f := &fulls[next]; !c.unusable[f.Name] && s.begins(f) {
+				add(&link{file: f, full: next})
+			}
+		}
+	}
+	for _, f := range c.changes {
+		addFulls(f.To.Seq - 1)
+		if c.unusable[f.Name] {
+			continue
+		}
+		previous := byEnd[f.From]
+		if previous != nil && s.stops(c.end(previous)) {
+			previous = nil
+		}
+		if inside := c.endingInside(f, open, s); inside != nil && s.prefers(inside, previous) {
+			previous = inside
+		}
+		if previous != nil {
+			add(&link{file: f, previous: previous, full: previous.full})
+		}
+	}
+	addFulls(math.MaxUint64)
+	return links
+}
+
+// endingInside looks for a chain of backup files that overlaps the file f: the chain's last entry lies in the middle of
+// f, so the rest of f may continue the chain. It returns nil if there is none. Of several such chains, it takes the
+// first if s prefers old full backups, and otherwise the last. Files at the end of the chain are dropped if f has their
+// entries too.
+func (c *chains) endingInside(f *File, links []*link, s search) *link {
+	inside := func(l *link) bool {
+		at := l.file.To
+		contained, known := c.contains[junction{f, at}]
+		return f.From.Seq < at.Seq && at.Seq < f.To.Seq && (contained || !known)
+	}
+	first := sort.Search(len(links), func(i int) bool { return links[i].file.To.Seq > f.From.Seq })
+	candidates := slices.Backward(links[first:])
+	if s.oldest {
+		candidates = slices.All(links[first:])
+	}
+	for _, l := range candidates {
+		if inside(l) {
+			for l.previous != nil && inside(l.previous) {
+				l = l.previous
+			}
+			return l
+		}
+	}
+	return nil
+}
+
+func (c *chains) windows() []Window {
+	fulls := c.series.Fulls
+	last := make([]*link, len(fulls))
+	all := search{begins: func(*File) bool { return true }, stops: func(Point) bool { return false }, oldest: true}
+	for _, l := range c.follow(all) {
+		last[l.full] = l
+	}
+	var windows []Window
+	for i, l := range last {
+		if l == nil {
+			continue
+		}
+		w := Window{First: fulls[i].point(), Last: c.end(l)}
+		w.First.Time = c.times.latest(&fulls[i])
+		if w.Last.Time.Before(w.First.Time) {
+			w.Last.Time = w.First.Time
+		}
+		// A full backup in the middle of a file of changes belongs to the window of that file.
+		if n := len(windows); n == 0 || w.First.Position.Seq >= windows[n-1].Last.Position.Seq {
+			windows = append(windows, w)
+		} else if w.Last.Position.Seq > windows[n-1].Last.Position.Seq {
+			windows[n-1].Last = w.Last
+		}
+	}
+	// Retention deletes the oldest changes first, so only changes before the oldest remaining file can have expired.
+	// An intact file is counted from its end, because it may begin before the full backup that it continues.
+	// A damaged file is counted from its start, because its changes are a gap.
+	oldest := uint64(math.MaxUint64)
+	for _, f := range c.series.Changes {
+		if c.unusable[f.Name] {
+			oldest = min(oldest, f.From.Seq)
+		}
+		oldest = min(oldest, f.To.Seq)
+	}
+	for _, f := range slices.Concat(c.series.omitted, c.series.Missing) {
+		if !f.Full {
+			oldest = min(oldest, f.From.Seq)
+		}
+	}
+	// A hold or a locked file outlives the changes after it. The catalog then shows that these have expired.
+	for i := 1; i < len(windows); i++ {
+		seq := windows[i].First.Position.Seq
+		next := sort.Search(len(fulls), func(i int) bool { return fulls[i].To.Seq >= seq })
+		windows[i-1].OnlyFull = seq <= oldest || fulls[next].OnlyFull || next > 0 && fulls[next-1].OnlyFull
+	}
+	return windows
+}

@@ -1,0 +1,231 @@
+package archive
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/units"
+)
+
+// Keep is a retention policy for backups.
+type Keep struct {
+	Window  time.Duration // every moment of this period is kept
+	periods []period      // longer periods, of which only full backups are kept
+}
+
+// period is one rule of a retention policy: keep one full backup for each of the last count hours, days or other units.
+type period struct {
+	count int64
+	unit  *units.Unit
+}
+
+func (p period) length() time.Duration { return time.Duration(p.count) * p.unit.Length }
+
+// bucket returns the start of the hour, day or other unit of p that contains t, in UTC. Weeks begin on Monday.
+func (p period) bucket(t time.Time) time.Time {
+	year, m, _ := t.UTC().Date()
+	switch p.unit.Name {
+	case "month":
+		return time.Date(year, m, 1, 0, 0, 0, 0, time.UTC)
+	case "year":
+		return time.Date(year, time.January, 1, 0, 0, 0, 0, time.UTC)
+	}
+	return t.UTC().Truncate(p.unit.Length) // the zero time is a Monday
+}
+
+// ParseKeep reads a policy such as 24h,7d,4w. Every moment of the first period is kept. Each further period
+// keeps one full backup for each unit in which it is written: 48h is hourly, and 2d is daily.
+func ParseKeep(text string) (Keep, error) {
+	fail := func(format string, args ...any) (Keep, error) {
+		return Keep{}, fmt.Errorf("can't keep backups for %q: %s", text, fmt.Sprintf(format, args...))
+	}
+	parts := strings.Split(text, ",")
+	window, err := units.ParseDuration(parts[0])
+	if err != nil || window <= 0 {
+		return fail("write one or more periods, as in 24h,7d,4w")
+	}
+	k, previous := Keep{Window: window}, window
+	for _, part := range parts[1:] {
+		part = strings.TrimSpace(part)
+		name := strings.TrimLeft(part, "0123456789")
+		count, _ := strconv.ParseInt(strings.TrimSuffix(part, name), 10, 64) // 0 after an error
+		p := period{count, units.FindUnit(strings.TrimSpace(name))}
+		length, err := units.ParseDuration(part)
+		switch {
+		case err != nil || count == 0 || p.unit == nil || p.unit.Length < time.Second:
+			return fail("%q must be a whole number and one of the units s, m, h, d, w, mo and y", part)
+		case length < previous && p.unit.Name == "minute":
+			return fail("%s is shorter than the period before it; m means minutes, and mo means months", part)
+		case length < previous:
+			return fail("%s is shorter than the period before it; begin with the shortest, as in 24h,7d,4w", part)
+		}
+		k.periods, previous = append(k.periods, p), length
+	}
+	return k, nil
+}
+
+// Covers reports whether the retention policy k keeps the backups of each period of other for at least as long, and at
+// least as densely.
+func (k Keep) Covers(other Keep) bool {
+	for _, o := range other.periods {
+		covers := func(p period) bool { return p.length() >= o.length() && p.unit.Length <= o.unit.Length }
+		if k.Window < o.length() && !slices.ContainsFunc(k.periods, covers) {
+			return false
+		}
+	}
+	return k.Window >= other.Window
+}
+
+// String describes the policy in words.
+func (k Keep) String() string {
+	text := "every moment for " + units.DurationInWords(k.Window)
+	for i, p := range k.periods {
+		what := "one"
+		if i == 0 {
+			what = "one backup"
+		}
+		text += fmt.Sprintf(", %s per %s for %s", what, p.unit.Name, p.unit.Times(p.count))
+	}
+	return text
+}
+
+// Expired returns the backup files that no kept restore point needs, in an order in which they can be deleted. Periods
+// are counted back from verified, the name of the newest full backup that was verified. Files for which damaged returns
+// true count as absent, and expire with their period. damaged may be nil.
+//
+// Nothing expires unless verified names an undamaged full backup of s. That backup, the undamaged backup before it, and
+// all changes since the older of the two are kept whatever their times are, because a clock can be wrong.
+func (s *Series) Expired(k Keep, verified string, damaged func(name string) bool) []File {
+	intact := func(f File) bool { return damaged == nil || !damaged(f.Name) }
+	newest := slices.IndexFunc(s.Fulls, func(f File) bool { return f.Name == verified && intact(f) })
+	if newest < 0 {
+		return nil
+	}
+	now := s.Fulls[newest].Time
+	start := now.Add(-max(k.Window, 1))
+	base := baseOfWindow(s.Fulls[:newest+1], start, intact)
+	seq := s.Fulls[base].To.Seq
+
+	var expired []File
+	superseded := s.superseded(intact)
+	for _, f := range s.Changes {
+		if old := f.To.Seq < seq && f.Time.Before(start); old || superseded(f) && f.Time.Before(now) {
+			expired = append(expired, f)
+		}
+	}
+	kept := k.keptFulls(s.Fulls[:base], now, intact)
+	for i, f := range s.Fulls[:base] {
+		if !kept[i] && f.Time.Before(start) {
+			expired = append(expired, f)
+		}
+	}
+	return expired
+}
+
+// superseded returns a function that reports whether a backup file is empty and no longer needed. An empty file of
+// changes exists only to record that the store was unchanged until the file's Time. A later file that starts from the
+// same state of the store proves that too.
+func (s *Series) superseded(intact func(File) bool) func(File) bool {
+	latest := map[journal.Position]time.Time{}
+	for _, f := range s.Changes {
+		if intact(f) && f.Time.After(latest[f.From]) {
+			latest[f.From] = f.Time
+		}
+	}
+	return func(f File) bool { return f.Empty() && f.Time.Before(latest[f.From]) }
+}
+
+// Redundant returns the names of the backup files that add nothing to the others: superseded empty files, and the files
+// that an intact merged file contains.
+func (s *Series) Redundant() map[string]bool {
+	names, superseded := map[string]bool{}, s.superseded(func(f File) bool { return !f.Health.Bad() })
+	for name := range s.Copies(func(f File) bool { return f.Health == Intact || f.Health == Archived && f.Added > 0 }) {
+		names[name] = true
+	}
+	for _, f := range s.Changes {
+		if superseded(f) {
+			names[f.Name] = true
+		}
+	}
+	return names
+}
+
+// Unwanted is like [Series.Expired], but takes the health of the files from the catalog, and leaves out the files that
+// named restore points (holds) need. The result includes missing files, but no redundant ones.
+func (s *Series) Unwanted(k Keep, verified string, holds []Hold) []File {
+	redundant, held := s.Redundant(), map[string]bool{}
+	s = s.withMissing().Without(func(name string) bool { return redundant[name] })
+	bad := s.bad()
+	// A hold keeps the files that restore it now, and those that will if the damaged files are put back.
+	c := newChains(s)
+	for _, unusable := range []map[string]bool{nil, bad} {
+		c.unusable = unusable
+		for _, h := range holds {
+			if p := c.plan(h.Moment()); p != nil {
+				held[p.full.Name] = true
+				for _, j := range p.changes {
+					held[j.file.Name] = true
+				}
+			}
+		}
+	}
+	expired := s.Expired(k, verified, func(name string) bool { return bad[name] })
+	return slices.DeleteFunc(expired, func(f File) bool { return held[f.Name] })
+}
+
+// MarkOnlyFull sets State.OnlyFull on the full backups whose journal sequence number is below seq. The flag tells
+// readers that the incremental backups between them have expired, and were not lost.
+func (s *Series) MarkOnlyFull(seq uint64) {
+	for i := 0; i < len(s.Fulls) && s.Fulls[i].To.Seq < seq; i++ {
+		s.Fulls[i].OnlyFull = true
+	}
+}
+
+// CheckHold returns an error unless the restore point h can be restored from backup files that are not known to be
+// damaged.
+func (s *Series) CheckHold(h Hold) error {
+	c := newChains(s.Usable())
+	if c.plan(h.Moment()) == nil {
+		return c.explain(h.Moment())
+	}
+	return nil
+}
+
+// baseOfWindow returns the index in fulls of the full backup that must be kept so that every moment after start can be
+// restored. The last element of fulls must be the newest verified backup. If any earlier backup is intact, the result
+// is such a backup.
+func baseOfWindow(fulls []File, start time.Time, intact func(File) bool) int {
+	now := fulls[len(fulls)-1].Time
+	base := slices.IndexFunc(fulls, func(f File) bool { return f.Time.After(start) && !f.Time.After(now) })
+	for i, f := range slices.Backward(fulls[:base]) {
+		if intact(f) {
+			base = i
+			if !f.Time.After(start) {
+				break
+			}
+		}
+	}
+	return base
+}
+
+// keptFulls reports for each full backup whether a rule of the retention policy, such as "daily for 7 days", keeps it.
+//
+// Each rule keeps the oldest backup of each hour, day or other unit. New backups never change which one is the oldest,
+// so a backup that a weekly rule will need is not deleted earlier under a daily rule.
+func (k Keep) keptFulls(fulls []File, now time.Time, intact func(File) bool) []bool {
+	kept := make([]bool, len(fulls))
+	for _, p := range k.periods {
+		first := p.bucket(now.Add(-p.length()))
+		filled := map[int64]bool{}
+		for i, f := range fulls {
+			if bucket := p.bucket(f.Time); !bucket.Before(first) && !filled[bucket.Unix()] {
+				kept[i], filled[bucket.Unix()] = true, intact(f)
+			}
+		}
+	}
+	return kept
+}

@@ -1,0 +1,182 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"path"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// pageFiles is the number of files that S3 lists in one response.
+const pageFiles = 1000
+
+// folders are the subfolders of a cluster's backups, in the order in which they must be listed while files are being
+// written. Full backups come first, because the changes that precede a full backup may be uploaded after it. Merged
+// files come last: a merged file is written before its source files are deleted, so a listing that misses the source
+// files finds the merged one.
+var folders = []string{"full", "changes", "merged"}
+
+// ReadSeries returns the files of a backup series, and ignores those that muster has not named. It needs only a few
+// requests however many files there are: for a large folder it trusts the catalog, and lists only the newer files. See
+// [Series.Complete].
+func ReadSeries(ctx context.Context, t target.Target, name string) (*Series, error) {
+	return ReadSeriesWith(ctx, t, name, Catalog{})
+}
+
+// ReadSeriesWith is like [ReadSeries], but uses c instead of the stored catalog, if c exists.
+func ReadSeriesWith(ctx context.Context, t target.Target, name string, c Catalog) (*Series, error) {
+	// Ignore other errors of the marker file, which a restore doesn't need. The listing below reports an outage.
+	if _, err := readMarker(ctx, t, name); errors.Is(err, errNewerFormat) {
+		return nil, err
+	}
+	var ids []CatalogID
+	if !c.Exists() {
+		page, err := t.ReadDir(ctx, path.Join(name, catalogFolder), "", pageFiles)
+		if err != nil && !ConcernsOneFile(ctx, t, name, err) {
+			return nil, err
+		}
+		ids = catalogsIn(name, page.Files)
+		if c, err = ReadCatalog(ctx, t, name, ids); err != nil {
+			return nil, err
+		}
+	}
+	var files []target.File
+	partial := false
+	for _, folder := range folders {
+		page, err := t.ReadDir(ctx, path.Join(name, folder), "", pageFiles)
+		if err == nil && page.More {
+			older, after := c.olderFiles(name, folder)
+			files, partial = append(files, older...), partial || after != ""
+			page, err = t.ReadDir(ctx, path.Join(name, folder), after, 0)
+		}
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, page.Files...)
+	}
+	s := newSeries(name, files)
+	s.Catalogs, s.partial = ids, partial
+	s.SetCatalog(c)
+	return s, nil
+}
+
+// olderFiles saves listing a whole folder of backups. It returns the older files as the catalog c records them, and the
+// file name after which the caller must list the folder to find the rest. This works because names begin with a
+// timestamp, so new files sort last. Files dated later than c itself come from a wrong clock, and are ignored when that
+// name is chosen.
+func (c Catalog) olderFiles(series, folder string) (older []target.File, after string) {
+	var last time.Time
+	files := c.files(series)
+	for _, f := range files {
+		if f.Full == (folder == "full") && f.Time.After(last) && !f.Time.After(c.Time) {
+			last = f.Time
+		}
+	}
+	if last.IsZero() {
+		return nil, ""
+	}
+	folder = path.Join(series, folder)
+	for _, f := range files {
+		if path.Dir(f.Name) == folder && f.Time.Before(last) && f.Health != Missing {
+			older = append(older, f.File)
+		}
+	}
+	return older, path.Join(folder, last.UTC().Format(nameTime))
+}
+
+// Complete returns s with every file that is on the target. If [ReadSeries] has listed them all, that is s itself.
+func (s *Series) Complete(ctx context.Context, t target.Target) (*Series, error) {
+	if !s.partial {
+		return s, nil
+	}
+	var files []target.File
+	for _, folder := range folders {
+		page, err := t.ReadDir(ctx, path.Join(s.Name, folder), "", 0)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, page.Files...)
+	}
+	complete := newSeries(s.Name, files)
+	complete.SetCatalog(s.Catalog)
+	return complete, nil
+}
+
+// ListSeries lists every file of a backup series, and takes their states from c. A small series needs one request.
+func ListSeries(ctx context.Context, t target.Target, name string, c Catalog) (*Series, error) {
+	files, err := t.List(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	s := newSeries(name, files)
+	s.Catalogs = catalogsIn(name, files)
+	s.SetCatalog(c)
+	return s, nil
+}
+
+// FindFull returns the full backup with this name, with its size and tag. It doesn't list the whole folder.
+func FindFull(ctx context.Context, t target.Target, name string) (_ File, found bool, _ error) {
+	page, err := t.ReadDir(ctx, path.Dir(name), name[:len(name)-1], 1)
+	f, _, ok := ParseName(name)
+	found = err == nil && ok && len(page.Files) > 0 && page.Files[0].Name == name
+	if found {
+		f.File = page.Files[0]
+	}
+	return f, found, err
+}
+
+// FindSeries reads all backup series on a target, which may itself be the folder of one. They are sorted by name. If
+// some folders can't be read, it returns the other series together with an error.
+func FindSeries(ctx context.Context, t target.Target) ([]*Series, error) {
+	top, err := t.ReadDir(ctx, "", "", 0)
+	if err != nil {
+		return nil, err
+	}
+	names := slices.DeleteFunc(append([]string{""}, top.Folders...), func(name string) bool { return !mayBeSeries(name) })
+	slices.Sort(names)
+	found, errs := make([]*Series, len(names)), make([]error, len(names))
+	var group errgroup.Group
+	group.SetLimit(8)
+	for i, name := range names {
+		group.Go(func() error {
+			page := top
+			if name != "" {
+				page, errs[i] = t.ReadDir(ctx, name, "", pageFiles)
+			}
+			if errs[i] == nil {
+				found[i], errs[i] = readIfSeries(ctx, t, name, page)
+			}
+			return nil
+		})
+	}
+	_ = group.Wait() // the errors are in errs
+	return slices.DeleteFunc(found, func(s *Series) bool { return s == nil }), errors.Join(errs...)
+}
+
+// readIfSeries returns the backup series in a folder with the given content, or nil if the folder has none.
+func readIfSeries(ctx context.Context, t target.Target, name string, content target.Page) (*Series, error) {
+	marked := slices.ContainsFunc(content.Files, func(f target.File) bool { return path.Base(f.Name) == markerName })
+	if !marked && !slices.ContainsFunc(content.Folders, func(f string) bool { return slices.Contains(folders, path.Base(f)) }) {
+		return nil, nil
+	}
+	s, err := ReadSeries(ctx, t, name)
+	if err != nil || !marked && len(s.Fulls)+len(s.Changes) == 0 {
+		return nil, err
+	}
+	for _, folder := range content.Folders {
+		if name != "" && mayBeSeries(path.Base(folder)) && IsSeries(ctx, t, folder) {
+			s.Nested = append(s.Nested, folder)
+		}
+	}
+	return s, nil
+}
+
+// mayBeSeries reports whether a folder with this name can hold a backup series.
+func mayBeSeries(name string) bool {
+	return name != "lost+found" && name != catalogFolder && !slices.Contains(folders, name)
+}

@@ -1,0 +1,326 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// LogOptions configures [Log].
+type LogOptions struct {
+	Keys  *Keys
+	Match func(key []byte) bool
+	// Since and Until limit the changes, and are included. The zero Moment is no limit.
+	Since, Until Moment
+	Values       bool // set Event.Value
+	// MaxDeletes is the number of deletes in one revision above which they become one event. 0: no limit.
+	MaxDeletes int
+	// Current is the revision and the time of the running cluster, if they are known.
+	Current Point
+
+	// Event and Unlisted are called in the order of the revisions. Their errors end Log.
+	Event    func(Event) error
+	Unlisted func(Unlisted) error
+}
+
+// Unlisted is a period whose changes [Log] can't list.
+type Unlisted struct {
+	From, To Point // the states before and after these changes; the times are approximate
+	OnlyFull bool  // see Window.OnlyFull
+	Pending  bool  // the changes follow the last file; see LogOptions.Current
+	Err      error // of the first file in the period that can't be read; nil: there are no files
+}
+
+// Log reports the changes of keys in a backup series, oldest first. It reports each change once, and only after the
+// checksum of its file was verified. It continues after gaps and unreadable files.
+func Log(ctx context.Context, t target.Target, s *Series, opt LogOptions) error {
+	l := &logReader{target: t, opt: opt, free: make(freeList[decompressor], 1), failed: map[string]bool{}}
+	l.list(s)
+	l.seek()
+	for {
+		route := l.route()
+		if l.passed() || len(route) == 0 {
+			break
+		}
+		if err := l.follow(ctx, route); err != nil {
+			return err
+		}
+	}
+	if l.passed() {
+		return nil
+	}
+	newest := l.chains.newest()
+	if err := l.skipTo(newest); err != nil {
+		return err
+	}
+	opt.Current.Position.Seq = math.MaxUint64 // the position is unknown, but after all files
+	if !l.wants(newest, opt.Current) {
+		return nil
+	}
+	return opt.Unlisted(Unlisted{From: newest, To: opt.Current, Pending: true})
+}
+
+// logReader holds the state of one call of [Log].
+type logReader struct {
+	target target.Target
+	opt    LogOptions
+	free   freeList[decompressor]
+
+	chains  *chains
+	windows []Window
+	horizon func(*link) uint64
+	files   []File // the files that may have further entries, sorted by From.Seq
+
+	at       Point           // all changes up to this state were reported
+	failed   map[string]bool // names of the files that could not be read to their end
+	cause    error           // the first error since at has changed
+	relisted bool            // the series was listed again since at has changed
+}
+
+func (l *logReader) list(s *Series) {
+	l.chains = newChains(s)
+	l.windows, l.horizon = l.chains.windows(), l.chains.horizons()
+	l.files = slices.DeleteFunc(slices.Clone(s.Changes), File.Empty)
+}
+
+// seek sets l.at to the start of the backup series, or to the end of a file shortly before opt.Since.
+func (l *logReader) seek() {
+	fulls := l.chains.series.Fulls
+	if len(fulls) > 0 {
+		l.at = fulls[0].point()
+	}
+	if len(l.files) > 0 && (len(fulls) == 0 || l.files[0].From.Seq < l.at.Position.Seq) {
+		l.at = Point{Position: l.files[0].From} // a name doesn't show the revision and the time at its start
+	}
+	// A file can have entries that are later than its Time, so the last file before the moment is read too.
+	for f := l.next(l.at.Position); f != nil && l.endsEarly(f); {
+		following := l.next(f.To)
+		if following == nil || !l.endsEarly(following) {
+			break
+		}
+		l.at, f = f.point(), following
+		l.dropFinished()
+	}
+}
+
+func (l *logReader) early(p Point) bool { return l.opt.Since != Moment{} && l.opt.Since.compare(p) > 0 }
+
+func (l *logReader) endsEarly(f *File) bool {
+	return l.early(Point{Position: f.To, Revision: f.Revision, Time: l.chains.times.latest(f)})
+}
+
+// pointAfter returns the restore point just after a journal entry. If the uploading member's clock was wrong, the point
+// has the entry's own timestamp.
+func (l *logReader) pointAfter(part *reader, en *journal.Entry) Point {
+	s := shipment{header: part.header, wrong: l.chains.times.wrong[part.file.Name]}
+	p := s.pointAfter(en)
+	if s.hasRightStamp(en.Stamp) {
+		p.Time = time.Unix(0, en.Stamp).UTC()
+	}
+	return p
+}
+
+// passed reports whether all further changes are after opt.Until.
+func (l *logReader) passed() bool {
+	order := l.opt.Until.compare(l.at)
+	return order < 0 || order == 0 && l.opt.Until.Time.IsZero()
+}
+
+func (l *logReader) dropFinished() {
+	for len(l.files) > 0 && (l.files[0].To.Seq <= l.at.Position.Seq || l.failed[l.files[0].Name]) {
+		l.files = l.files[1:]
+	}
+}
+
+// next returns the backup file that [Log] should read to get the earliest entries after the journal position at, or
+// nil. If several files qualify, it prefers the one from which consecutive files lead furthest, as a restore does, and
+// then the one that ends last.
+func (l *logReader) next(at journal.Position) (best *File) {
+	reach := func(f *File) uint64 { return l.horizon(&link{file: f}) }
+	for i := range l.files {
+		switch f := &l.files[i]; {
+		case best != nil && f.From.Seq > max(at.Seq, best.From.Seq):
+			return best
+		case f.To.Seq <= at.Seq || l.failed[f.Name]:
+		case best == nil || cmp.Or(cmp.Compare(reach(f), reach(best)), cmp.Compare(f.To.Seq, best.To.Seq)) > 0:
+			best = f
+		}
+	}
+	return best
+}
+
+// route returns the next backup files to read, provided that all are readable.
+func (l *logReader) route() (route []junction) {
+	const maxFiles = 16 * aheadFiles
+	l.dropFinished()
+	for f := l.next(l.at.Position); f != nil && len(route) < maxFiles; f = l.next(f.To) {
+		route = append(route, junction{file: f})
+	}
+	return route
+}
+
+// follow reads the given backup files in order, and stops early if another file continues the history better.
+func (l *logReader) follow(ctx context.Context, route []junction) error {
+	ahead := startReadAhead(ctx, l.target, route)
+	defer ahead.stop()
+	for _, j := range route {
+		f, name := j.file, l.chains.series.Name
+		if l.passed() || f != l.next(l.at.Position) {
+			break
+		}
+		err := l.read(ctx, ahead, f)
+		if err != nil && (FailedFile(err) == "" || !ConcernsOneFile(ctx, l.target, name, err)) {
+			return err
+		}
+		if l.cause = cmp.Or(l.cause, err); l.at.Position != f.To {
+			l.failed[f.Name] = true
+		}
+		if errors.Is(err, fs.ErrNotExist) && !l.relisted { // the cluster may have merged the file into another
+			if s, err := ReadSeries(ctx, l.target, name); err == nil {
+				l.list(s)
+			}
+			l.relisted = true
+		}
+	}
+	return nil
+}
+
+// read reports the key changes in a backup file that come after the position l.at.
+func (l *logReader) read(ctx context.Context, from opener, f *File) error {
+	verified := false
+	verify := func() (err error) {
+		if !verified {
+			_, err = Check(ctx, l.target, *f)
+		}
+		verified = err == nil
+		return err
+	}
+	return readFile(ctx, from, f, func(part *reader) error {
+		if l.passed() {
+			return errStop
+		}
+		if part.file.To.Seq <= l.at.Position.Seq {
+			return nil
+		}
+		err := l.readPart(part, verify)
+		if !errors.Is(err, ErrNoKey) && !errors.Is(err, ErrDamaged) {
+			return err
+		}
+		l.cause, l.failed[f.Name] = cmp.Or(l.cause, readError(f, err)), true
+		other := l.next(l.at.Position)
+		if errors.Is(err, ErrDamaged) && other != nil && other.From.Seq <= l.at.Position.Seq {
+			return err
+		}
+		return nil // later parts of a merged file may be intact, or have another key
+	})
+}
+
+// maxHeldBytes limits the memory for events that [Log] buffers. Log reports the events of a backup file only after it
+// has verified the checksum, which is at the end of the file.
+const maxHeldBytes = 8 << 20
+
+// readPart reports the changes of a file that is not merged, or of one part of a merged file. If there are too many
+// to hold, it calls verify, which reads the file separately.
+func (l *logReader) readPart(part *reader, verify func() error) error {
+	var (
+		held   = eventList{values: l.opt.Values, maxDeletes: l.opt.MaxDeletes}
+		start  = Point{Position: part.file.From} // is completed by the first entry
+		at     = l.at                            // the state after the current entry
+		wanted bool                              // whether the current entry is reported
+	)
+	if at.Position.Seq < start.Position.Seq {
+		at.Position = start.Position
+	}
+	report := func() error {
+		if err := l.skipTo(start); err != nil {
+			return err
+		}
+		l.at, l.cause, l.relisted = at, nil, false
+		return held.drain(l.opt.Event)
+	}
+	entry := func(en *journal.Entry) error {
+		if wanted = false; en.Seq <= at.Position.Seq || l.opt.Until.compare(at) < 0 {
+			return nil
+		}
+		if at.Position.Next(en.Stamp, en.Revision) != en.Position {
+			return damaged(part.file.Name, "entry %d is from another copy of the cluster than those before it", en.Seq)
+		}
+		if at = l.pointAfter(part, en); start.Revision == 0 {
+			start.Revision, start.Time = at.Revision, at.Time
+		}
+		wanted = !l.early(at) && l.opt.Until.compare(at) >= 0
+		held.begin(at, en.Revoked)
+		return nil
+	}
+	streaming := false
+	change := func(c etcdsnap.Change) error {
+		if start.Revision != 0 {
+			start.Revision = min(start.Revision, c.ModRevision-1)
+		}
+		if !wanted || !l.opt.Match(c.Key) {
+			return nil
+		}
+		if held.add(c); held.bytes < maxHeldBytes {
+			return nil
+		}
+		if err := verify(); err != nil {
+			return err
+		}
+		streaming = true
+		return report()
+	}
+	_, err := part.decode(l.opt.Keys, l.free, func(d *decoder) error { return d.changes(part.file, entry, change) })
+	switch {
+	case err != nil && streaming: // no other file can continue in the middle of an entry, so err is not wrapped
+		return fmt.Errorf("the list ends within revision %d: %s", l.at.Revision, err.Error())
+	case err != nil:
+		return err
+	}
+	held.end()
+	return report()
+}
+
+// skipTo moves the reader over a gap in the backups, from its position l.at to a later restore point. If the gap may
+// overlap the requested period, skipTo tells the caller of [Log] that those changes can't be listed.
+func (l *logReader) skipTo(to Point) error {
+	from := l.at
+	if until := l.chains.until[from.Position]; until.After(from.Time) {
+		from.Time = until
+	}
+	if to.Position.Seq <= from.Position.Seq || !l.wants(from, to) {
+		return nil
+	}
+	onlyFull := l.cause == nil && l.hasOnlyFull(from.Position.Seq, to.Position.Seq)
+	return l.opt.Unlisted(Unlisted{From: from, To: to, OnlyFull: onlyFull, Err: l.cause})
+}
+
+// wants reports whether changes of keys between two restore points may be within opt.Since and opt.Until.
+func (l *logReader) wants(from, to Point) bool {
+	return from.Revision < to.Revision && !l.early(to) && l.opt.Until.compare(from) > 0
+}
+
+// hasOnlyFull reports whether the changes between two journal positions have expired or were never uploaded.
+func (l *logReader) hasOnlyFull(from, to uint64) (only bool) {
+	s := l.chains.series
+	later := func(f File) bool { return !f.Full && f.To.Seq > from }
+	if !slices.ContainsFunc(s.Changes, later) && !slices.ContainsFunc(s.Missing, later) {
+		return true
+	}
+	for _, w := range l.windows {
+		if seq := w.Last.Position.Seq; from <= seq && seq < to {
+			if only = w.OnlyFull; !only {
+				break
+			}
+		}
+	}
+	return only
+}

@@ -1,0 +1,201 @@
+package archive
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"io"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// A merged file contains consecutive files of changes, its parts. They are copied byte for byte, because the members
+// can't decrypt them.
+
+// These limits decide which backup files are merged.
+const (
+	maxMergedBytes = 32 << 20
+	maxMergedFiles = 1000
+	// minRecentFiles is the number of files after the newest full backup that are merged at once.
+	minRecentFiles = 100
+	// minOlderFiles is the number of files between two full backups below which merging is not worth its requests.
+	minOlderFiles = 16
+)
+
+// Mergeable returns groups of small backup files that [Merge] should combine, the newest group first. It uses only
+// files for which usable returns true. A new group begins at each full backup, so that a merged file expires with one
+// backup.
+//
+// A change is copied at most twice in the usual case: soon after it was shipped, and after the next full backup.
+func (s *Series) Mergeable(usable func(File) bool) (groups [][]File) {
+	type group struct {
+		files []File
+		bytes int64
+	}
+	fullsBefore := func(f File) int {
+		return sort.Search(len(s.Fulls), func(i int) bool { return s.Fulls[i].To.Seq >= f.To.Seq })
+	}
+	var all []*group
+	byEnd, copies := map[journal.Position]*group{}, s.Copies(usable)
+	edges := newTimeline(s, time.Now()).edges
+	exists := map[string]bool{} // a damaged merged file is not written again, because files are never replaced
+	for i, f := range s.Changes {
+		if f.Merged {
+			exists[f.Name] = true
+		}
+		if rest := s.Changes[i+1:]; len(rest) > 0 && rest[0].From == f.From && usable(rest[0]) {
+			continue // the upload was repeated, and the next file has these changes too
+		}
+		small := f.Size <= aheadBytes
+		if f.Merged {
+			small = f.Size <= maxMergedBytes/4 && fullsBefore(f) < len(s.Fulls)
+		}
+		if _, copied := copies[f.Name]; copied || !small || f.Empty() || !usable(f) || edges[f.Name] {
+			continue
+		}
+		g := byEnd[f.From]
+		delete(byEnd, f.From)
+		if g != nil {
+			// The name of a merged file has only the last time, so it must not hide a clock that went back.
+			last := g.files[len(g.files)-1]
+			if len(g.files) == maxMergedFiles || g.bytes+f.Size > maxMergedBytes ||
+				fullsBefore(last) != fullsBefore(f) || f.Time.Before(last.Time) {
+				g = nil
+			}
+		}
+		if g == nil {
+			g = new(group)
+			all = append(all, g)
+		}
+		g.files, g.bytes = append(g.files, f), g.bytes+f.Size
+		byEnd[f.To] = cmp.Or(byEnd[f.To], g)
+	}
+	for _, g := range slices.Backward(all) {
+		least := minOlderFiles
+		if slices.ContainsFunc(g.files, func(f File) bool { return f.Merged }) {
+			least = 2
+		} else if fullsBefore(g.files[0]) == len(s.Fulls) && g.bytes < maxMergedBytes/2 {
+			least = minRecentFiles
+		}
+		if len(g.files) >= least && !exists[mergedFile(s.Name, g.files).Name] {
+			groups = append(groups, g.files)
+		}
+	}
+	return groups
+}
+
+// Copies maps the name of each backup file whose changes are all in a larger merged file to that merged file. Only
+// merged files for which intact returns true count.
+func (s *Series) Copies(intact func(File) bool) map[string]File {
+	merged := slices.DeleteFunc(slices.Clone(s.Changes), func(f File) bool { return !f.Merged || !intact(f) })
+	copies := map[string]File{}
+	var longest File // of the merged files that begin at or before f, the one that ends last
+	for _, f := range s.Changes {
+		for ; len(merged) > 0 && merged[0].From.Seq <= f.From.Seq; merged = merged[1:] {
+			if merged[0].To.Seq > longest.To.Seq {
+				longest = merged[0]
+			}
+		}
+		if f.Name != longest.Name && (f.To.Seq < longest.To.Seq || f.To == longest.To && !f.Empty()) {
+			copies[f.Name] = longest
+		}
+	}
+	return copies
+}
+
+// mergedFile describes the file that results from merging a group of backup files. The size is not set.
+func mergedFile(series string, group []File) File {
+	last := group[len(group)-1]
+	f := File{Merged: true, From: group[0].From, To: last.To, Revision: last.Revision, Time: last.Time}
+	f.Name = f.nameIn(series)
+	return f
+}
+
+// Merge combines a group of backup files from [Series.Mergeable] into one file. It verifies each file that it reads;
+// see [FailedFile]. It deletes nothing. The result has no Tag.
+func Merge(ctx context.Context, t target.Target, series string, group []File) (File, error) {
+	f := mergedFile(series, group)
+	files, size := make([]junction, len(group)), int64(headerLen+trailerLen)
+	for i := range group {
+		files[i].file, size = &group[i], size+8+group[i].Size
+	}
+	ahead := startReadAhead(ctx, t, files)
+	defer ahead.stop()
+
+	h := headerOf(f)
+	h.CRC = h.checksum(nil)
+	out := bytes.NewBuffer(append(make([]byte, 0, size+bytes.MinRead), h.encode()...))
+	for _, j := range files {
+		if err := readFile(ctx, ahead, j.file, func(part *reader) error { return part.copyAsPart(out) }); err != nil {
+			return File{}, err
+		}
+	}
+	out.Write(Summary{}.encode())
+	sum := sha256.Sum256(out.Bytes())
+	out.Write(sum[:])
+	f.Size = int64(out.Len())
+	return f, t.Put(ctx, f.Name, out, f.Size)
+}
+
+// copyAsPart verifies the file that r has just opened, and appends its length and all its bytes to out.
+func (r *reader) copyAsPart(out *bytes.Buffer) error {
+	out.Write(binary.BigEndian.AppendUint64(nil, uint64(r.file.Size)))
+	start := out.Len()
+	out.Write(r.header.encode())
+	out.Write(r.ageHeader)
+	if _, err := out.ReadFrom(io.LimitReader(r, r.file.Size)); err != nil {
+		return err
+	}
+	if _, err := r.finish(); err != nil {
+		return err
+	}
+	trailer, _ := r.src.Peek(trailerLen) // finish has found it in the buffer
+	out.Write(trailer)
+	if int64(out.Len()-start) != r.file.Size {
+		return damaged(r.file.Name, "its size has changed")
+	}
+	return nil
+}
+
+// errStop is returned by the callback of [readFile] if it needs no further parts.
+var errStop = errors.New("no further parts are needed")
+
+// eachPart calls read with a reader of each part of a merged file, or with r itself for any other file.
+// A part has the name of the merged file. Each part has its own checksum, so damage affects no earlier part.
+func (r *reader) eachPart(read func(*reader) error) error {
+	if !r.file.Merged {
+		return read(r)
+	}
+	for at := r.file.From; at != r.file.To; {
+		var start struct {
+			Size   int64
+			Header header
+		}
+		h := &start.Header
+		if err := binary.Read(r, binary.BigEndian, &start); err != nil || h.From != at || h.To.Seq <= at.Seq {
+			return cmp.Or(r.failed, damaged(r.file.Name, "the part after entry %d is missing", at.Seq))
+		}
+		f := File{From: h.From, To: h.To, Revision: h.Revision, Time: time.Unix(0, h.Time).UTC()}
+		f.Name, f.Size, at = r.file.Name, start.Size, h.To
+		rest := io.LimitReader(r, start.Size-headerLen)
+		part, err := newReader(r.ctx, io.MultiReader(bytes.NewReader(h.encode()), rest), f)
+		if err == nil {
+			err = read(part)
+		}
+		if err == nil {
+			_, err = io.Copy(io.Discard, rest)
+		}
+		if err != nil {
+			return cmp.Or(r.failed, err)
+		}
+	}
+	_, err := r.finish()
+	return err
+}

@@ -1,0 +1,174 @@
+package archive
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/internal/kvshared/journal"
+)
+
+// Moment selects a restore point by one of its fields. The zero value selects the newest.
+type Moment struct {
+	Time     time.Time // the state that has all changes up to this time
+	Revision int64     // the last state with this revision
+	Seq      uint64    // the state at this position of the journal
+}
+
+func (m Moment) check() error {
+	switch byTime, byRevision, bySeq := !m.Time.IsZero(), m.Revision != 0, m.Seq != 0; {
+	case m.Revision < 0:
+		return fmt.Errorf("can't restore revision %d: revisions begin at 1", m.Revision)
+	case byTime && byRevision, byTime && bySeq, byRevision && bySeq:
+		return errors.New("a restore point is selected by a time or by a revision, not by both")
+	}
+	return nil
+}
+
+// compare returns -1 if m is before p, and +1 if it is after p. The zero Moment is after all points.
+func (m Moment) compare(p Point) int {
+	switch {
+	case !m.Time.IsZero():
+		return m.Time.Compare(p.Time)
+	case m.Revision != 0:
+		return cmp.Compare(m.Revision, p.Revision)
+	case m.Seq != 0:
+		return cmp.Compare(m.Seq, p.Position.Seq)
+	}
+	return +1
+}
+
+// plan lists the backup files that restore a moment. The last file may have entries after the moment.
+type plan struct {
+	at      Moment
+	full    *File
+	changes []junction
+	located bool // at is the position that was found for a time
+}
+
+// last returns the last backup file that the restore reads.
+func (p *plan) last() *File {
+	if len(p.changes) == 0 {
+		return p.full
+	}
+	return p.changes[len(p.changes)-1].file
+}
+
+// bytes returns the total size of the backup files that the restore reads.
+func (p *plan) bytes() int64 {
+	size := p.full.Size
+	for _, j := range p.changes {
+		size += j.file.Size
+	}
+	return size
+}
+
+// plan returns the backup files that restore a moment, or nil if there are none.
+func (c *chains) plan(at Moment) *plan {
+	s, reached := c.searchFor(at)
+	horizon := c.horizons()
+	var best *link
+	for _, l := range c.follow(s) {
+		// If several chains begin with the same full backup, take the one that later files continue furthest.
+		// The other chains end with the last upload of a killed member, or belong to a copy of the cluster.
+		if reached(c.end(l)) && (s.prefers(l, best) || l.full == best.full && horizon(l) >= horizon(best)) {
+			best = l
+		}
+	}
+	if best == nil {
+		return nil
+	}
+	p := &plan{at: at, full: &c.series.Fulls[best.full]}
+	for l := best; l.previous != nil; l = l.previous {
+		p.changes = append(p.changes, junction{l.file, l.previous.file.To})
+	}
+	slices.Reverse(p.changes)
+	return p
+}
+
+// planFullAtSecond returns a plan to restore a full backup that was taken in the second that begins at at.Time, or nil.
+// Listings show times in whole seconds, and a user must be able to restore a listed backup.
+func (c *chains) planFullAtSecond(at Moment) *plan {
+	for i := range c.series.Fulls {
+		f := &c.series.Fulls[i]
+		if !c.unusable[f.Name] && c.times.wrong[f.Name] == nil && f.Time.Truncate(time.Second).Equal(at.Time) {
+			return &plan{at: Moment{Seq: f.To.Seq}, full: f}
+		}
+	}
+	return nil
+}
+
+// lastFileBefore returns the last file of the chain of backup files that gets closest to the requested restore point.
+// It returns nil if there is no chain, or if the chain has only a full backup.
+func (c *chains) lastFileBefore(at Moment) *File {
+	s, _ := c.searchFor(at)
+	if links := c.follow(s); len(links) > 0 && !links[len(links)-1].file.Full {
+		return links[len(links)-1].file
+	}
+	return nil
+}
+
+// searchFor returns the criteria with which [chains.follow] looks for backup files that restore the requested time or
+// revision. It also returns a function that reports whether a sequence of files with a given end goes far enough for
+// that restore.
+func (c *chains) searchFor(at Moment) (s search, reached func(Point) bool) {
+	s.begins = func(full *File) bool { return at.compare(full.point()) >= 0 }
+	reached = func(p Point) bool { return at.compare(p) <= 0 }
+	switch {
+	case !at.Time.IsZero():
+		// The last files before the moment give its approximate position. Comparing positions as well as
+		// times keeps a file with a wrong time from beginning or ending the chain.
+		seq := max(c.lastSeqBefore(c.series.Fulls, at.Time), c.lastSeqBefore(c.series.Changes, at.Time))
+		s.begins = func(full *File) bool {
+			if p := c.times.wrong[full.Name]; p != nil { // the entries then show whether the backup is before the moment
+				return p.from.Time.IsZero() && full == &c.series.Fulls[0] || !c.times.latest(full).After(at.Time)
+			}
+			return !full.Time.After(at.Time) && full.To.Seq <= seq
+		}
+		reached = func(p Point) bool { return !p.Time.Before(at.Time) && p.Position.Seq >= seq }
+	case at.Revision != 0:
+		// Leases and users may change after the revision is reached, so go on until it is passed.
+		s.stops = func(p Point) bool { return p.Revision > at.Revision }
+		return s, reached
+	case at.Seq == 0:
+		newest := c.newest().Position
+		reached = func(p Point) bool { return p.Position == newest }
+	}
+	s.stops = reached
+	return s, reached
+}
+
+// lastSeqBefore returns the last journal sequence number of the newest backup file whose time is not after t, or 0.
+func (c *chains) lastSeqBefore(files []File, t time.Time) (seq uint64) {
+	var latest time.Time
+	for i := range files {
+		if f := &files[i]; !f.Time.After(t) && !f.Time.Before(latest) && c.times.wrong[f.Name] == nil {
+			seq, latest = f.To.Seq, f.Time
+		}
+	}
+	return seq
+}
+
+// newest returns the newest restore point that any backup file names, even one that is damaged or follows a gap.
+func (c *chains) newest() (p Point) {
+	for f := range c.series.All {
+		if cmp.Or(cmp.Compare(f.To.Seq, p.Position.Seq), f.Time.Compare(p.Time)) > 0 {
+			p = f.point()
+		}
+	}
+	return p
+}
+
+// horizons returns a function that tells how far a chain of backup files can be continued: the highest Seq that is
+// reached by appending files that each begin where the previous one ends.
+func (c *chains) horizons() func(*link) uint64 {
+	horizon := make(map[journal.Position]uint64, len(c.changes))
+	for _, f := range slices.Backward(c.changes) {
+		if !c.unusable[f.Name] {
+			horizon[f.From] = max(horizon[f.From], horizon[f.To], f.To.Seq)
+		}
+	}
+	return func(l *link) uint64 { return max(horizon[l.file.To], l.file.To.Seq) }
+}

@@ -1,0 +1,198 @@
+package archive
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"io/fs"
+	"syscall"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// Check reads a backup file back, verifies its checksum, and compares its header with its name. It needs no private
+// key. It returns the summary of a full backup. For a file of changes, only the field Encrypted is set.
+func Check(ctx context.Context, t target.Target, f File) (summary Summary, err error) {
+	err = readFile(ctx, t, &f, func(part *reader) (err error) {
+		summary, err = part.finish()
+		return err
+	})
+	return summary, err
+}
+
+// IsEncrypted reports whether f is encrypted. It reads only the header.
+func IsEncrypted(ctx context.Context, t target.Target, f File) (encrypted bool, err error) {
+	err = readFile(ctx, t, &f, func(r *reader) error {
+		encrypted = r.header.AgeBytes > 0
+		return errStop
+	})
+	return encrypted, err
+}
+
+// CheckHealth is like [Check], but classifies the error. The result is Unchecked if the whole target fails.
+func CheckHealth(ctx context.Context, t target.Target, series string, f File) (_ Health, err error) {
+	for range 2 { // the first error may be from an outage that has just ended
+		switch _, err = Check(ctx, t, f); {
+		case err == nil:
+			return Intact, nil
+		case errors.Is(err, ErrDamaged):
+			return Damaged, err
+		case errors.Is(err, fs.ErrNotExist):
+			return Missing, err
+		case errors.Is(err, target.ErrArchived):
+			return Archived, err
+		case !ConcernsOneFile(ctx, t, series, err):
+			return Unchecked, err
+		}
+	}
+	return Unreadable, err
+}
+
+// reader reads one backup file. Its Read method returns the bytes before the trailer.
+type reader struct {
+	ctx  context.Context
+	file File
+	src  *bufio.Reader
+	hash hash.Hash
+	// failed is the error of the target or of ctx. It is kept here because, after it has passed through
+	// age and zstd, it can't be told from damage.
+	failed error
+	ended  bool // src has reached the end of the file
+
+	header    header
+	ageHeader []byte
+	progress  func(bytes int) // may be nil
+}
+
+// newReader reads and checks the header of f.
+func newReader(ctx context.Context, src io.Reader, f File) (*reader, error) {
+	r := &reader{ctx: ctx, file: f, hash: sha256.New()}
+	r.src = bufio.NewReaderSize(src, int(min(max(f.Size, 4<<10), 256<<10)))
+	h := &r.header
+	if err := binary.Read(r, binary.BigEndian, h); err != nil {
+		return nil, cmp.Or(r.failed, damaged(f.Name, "it is too short"))
+	}
+	switch {
+	case h.Magic != magic:
+		return nil, damaged(f.Name, "it does not begin like a backup")
+	case h.Version > formatVersion:
+		// Files of all versions end with the checksum, which tells a new version from a damaged one.
+		_, err := r.finish()
+		return nil, cmp.Or(err, newerFormat(f.Name, int(h.Version)))
+	}
+	r.ageHeader = make([]byte, min(h.AgeBytes, maxAgeBytes))
+	if _, err := io.ReadFull(r, r.ageHeader); err != nil || h.CRC != h.checksum(r.ageHeader) {
+		return nil, cmp.Or(r.failed, damaged(f.Name, "the checksum of its header is wrong"))
+	}
+	if !h.describes(f) {
+		return nil, damaged(f.Name, "it has the content of another file")
+	}
+	return r, nil
+}
+
+func (r *reader) Read(p []byte) (int, error) {
+	if r.failed = cmp.Or(r.failed, r.ctx.Err()); r.failed != nil {
+		return 0, r.failed
+	}
+	if !r.ended {
+		_, err := r.src.Peek(trailerLen + 1)
+		if r.ended = err == io.EOF; err != nil && !r.ended {
+			r.failed = &fileError{r.file.Name, fmt.Errorf("read %s: %w", r.file.Name, err)}
+			return 0, r.failed
+		}
+	}
+	n := r.src.Buffered() - trailerLen
+	if n <= 0 {
+		return 0, io.EOF
+	}
+	n, _ = r.src.Read(p[:min(n, len(p))]) // can't fail: the bytes are buffered
+	r.hash.Write(p[:n])
+	if r.progress != nil {
+		r.progress(n)
+	}
+	return n, nil
+}
+
+// finish reads the rest of the file and verifies its checksum.
+func (r *reader) finish() (Summary, error) {
+	if _, err := io.Copy(io.Discard, r); err != nil {
+		return Summary{}, err
+	}
+	trailer, _ := r.src.Peek(r.src.Buffered())
+	if len(trailer) == trailerLen {
+		r.hash.Write(trailer[:summaryLen])
+		if bytes.Equal(r.hash.Sum(nil), trailer[summaryLen:]) {
+			return decodeSummary(r.header, trailer), nil
+		}
+	}
+	return Summary{}, damaged(r.file.Name, "its checksum is wrong; it was changed or cut short")
+}
+
+// payload returns the body of the backup file, decrypted but still compressed.
+func (r *reader) payload(keys *Keys) (io.Reader, error) {
+	if len(r.ageHeader) == 0 {
+		return r, nil
+	}
+	plain, err := keys.decrypt(r.file.Name, io.MultiReader(bytes.NewReader(r.ageHeader), r))
+	return plain, cmp.Or(r.failed, err)
+}
+
+// decode calls read with a decoder of the backup file's records, and verifies the file. read sees data before it is
+// verified, so the caller must discard the effects of read if decode fails. free may be nil.
+func (r *reader) decode(keys *Keys, free freeList[decompressor], read func(*decoder) error) (Summary, error) {
+	payload, err := r.payload(keys)
+	if err != nil {
+		return Summary{}, err
+	}
+	z, err := newDecompressor(free)
+	if err != nil {
+		return Summary{}, err
+	}
+	defer z.release(free)
+	d := &decoder{r: z.records, err: z.zstd.Reset(payload)}
+	readErr := read(d)
+	if errors.Is(readErr, syscall.ENOSPC) {
+		return Summary{}, readErr
+	}
+	// The checksum is examined first, because damage can cause any other error.
+	summary, err := r.finish()
+	switch {
+	case err != nil:
+		return Summary{}, err
+	case readErr != nil:
+		return Summary{}, fmt.Errorf("%s: %w", r.file.Name, readErr)
+	case d.err != nil:
+		return Summary{}, damaged(r.file.Name, "%v", d.err)
+	}
+	return summary, nil
+}
+
+// decompressor holds the buffers with which the body of one backup file is read. There is no global free list of
+// decompressors, because each contains a channel, and tests in virtual time must not share channels.
+type decompressor struct {
+	zstd    *zstd.Decoder
+	records *bufio.Reader
+}
+
+func newDecompressor(free freeList[decompressor]) (*decompressor, error) {
+	if z := free.get(); z != nil {
+		return z, nil
+	}
+	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8*window))
+	return &decompressor{zstd: z, records: bufio.NewReaderSize(z, 32<<10)}, err
+}
+
+func (z *decompressor) release(free freeList[decompressor]) {
+	_ = z.zstd.Reset(nil) // fails only after Close
+	z.records.Reset(z.zstd)
+	free.put(z)
+}

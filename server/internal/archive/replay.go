@@ -1,0 +1,212 @@
+package archive
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// replay is one attempt to load the backup files of a plan into a store.
+type replay struct {
+	*extraction
+	disk   fsys.FS // the file system of dir
+	dir    string
+	loader journal.Loader // nil: only point is updated
+
+	point     Point // the state that has been loaded so far
+	passed    bool  // an entry after the moment was seen
+	files     int   // number of files of changes that were read
+	unchecked int   // bytes loaded since the free space was checked
+}
+
+// fill passes the store's content as of the restore point to l.
+func (r *replay) fill(ctx context.Context, l journal.Loader) error {
+	r.loader = l
+	ahead := startReadAhead(ctx, r.target, r.plan.changes)
+	defer ahead.stop()
+	progress := r.newProgress()
+
+	full := r.plan.full
+	err := readFile(ctx, r.target, full, func(src *reader) (err error) {
+		src.progress = progress
+		r.summary, err = src.decode(r.opt.Keys, r.free, func(d *decoder) error {
+			return d.full(*full, l.Begin, func(c etcdsnap.Change) error { return r.load(c, l.Version) })
+		})
+		return err
+	})
+	r.point = full.point()
+	for ; err == nil && !r.passed && r.files < len(r.plan.changes); r.files++ {
+		err = readFile(ctx, ahead, r.plan.changes[r.files].file, func(src *reader) error {
+			src.progress = progress
+			return r.applyChanges(src)
+		})
+	}
+	if want := r.plan.at.Revision; err == nil && want != 0 && r.point.Revision != want {
+		return fmt.Errorf("%w: the cluster has skipped revision %d; the revision before it is %d",
+			ErrNoRestorePoint, want, r.point.Revision)
+	}
+	return err
+}
+
+// applyChanges applies the journal entries of a backup file, from the store's current position up to the restore point.
+// It reads the other entries too, because only the end of the file shows whether the file is intact.
+func (r *replay) applyChanges(src *reader) error {
+	if src.file.To.Seq <= r.point.Position.Seq { // an earlier part of a merged file
+		return nil
+	}
+	var apply bool // whether the current entry is applied
+	entry := func(en *journal.Entry) error {
+		if apply = false; r.passed || en.Seq <= r.point.Position.Seq {
+			return nil
+		}
+		if r.point.Position.Next(en.Stamp, en.Revision) != en.Position {
+			return damaged(src.file.Name, "entry %d does not follow the state before it", en.Seq)
+		}
+		next := src.header.pointAfter(en)
+		if r.passed = r.plan.at.compare(next) < 0; r.passed {
+			return nil
+		}
+		// Stamps from different members may be out of order. The time of a state is the latest stamp so far,
+		// unless a clock has gone back.
+		if lag := r.point.Time.Sub(next.Time); lag > 0 && lag <= maxCommitDelay {
+			next.Time = r.point.Time
+		}
+		if apply, r.point = r.loader != nil, next; !apply {
+			return nil
+		}
+		return r.loader.Entry(en)
+	}
+	change := func(c etcdsnap.Change) error {
+		if !apply {
+			return nil
+		}
+		return r.load(c, r.loader.Change)
+	}
+	_, err := src.decode(r.opt.Keys, r.free, func(d *decoder) error { return d.changes(src.file, entry, change) })
+	if err == nil && (r.passed || r.plan.at.Seq == r.point.Position.Seq) {
+		return errStop
+	}
+	return err
+}
+
+// load passes c to add if its key has the prefix that is being restored. From time to time load checks the free space,
+// because the store can be much larger than the files.
+func (r *replay) load(c etcdsnap.Change, add func(etcdsnap.Change) error) error {
+	const checkBytes = 16 << 20
+	if !bytes.HasPrefix(c.Key, r.opt.Prefix) {
+		return nil
+	}
+	if r.unchecked += len(c.Key) + len(c.Value); r.unchecked >= checkBytes {
+		r.unchecked = 0
+		if err := fsys.CheckSpace(r.disk, r.dir, r.reserve+2*checkBytes); err != nil {
+			return err
+		}
+	}
+	return add(c)
+}
+
+// newProgress returns a function that is called with the number of bytes of each read, or nil.
+func (r *replay) newProgress() func(bytes int) {
+	if r.opt.Progress == nil {
+		return nil
+	}
+	total, done, shown := max(r.plan.bytes(), 1), int64(0), -1
+	return func(bytes int) {
+		done += int64(bytes)
+		if percent := int(min(100*done/total, 99)); percent > shown {
+			shown = percent
+			r.opt.Progress(percent)
+		}
+	}
+}
+
+// opener is the part of a target that reads backup files.
+type opener interface {
+	Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error)
+}
+
+// readFile calls read with a reader of f. If f is a merged file, it calls read for each part, until read returns
+// errStop. If f is damaged, missing or unreadable, the error is a *fileError.
+func readFile(ctx context.Context, from opener, f *File, read func(*reader) error) error {
+	src, err := from.Open(ctx, f.Name, 0)
+	if err != nil {
+		return openError(f, err)
+	}
+	defer src.Close()
+	r, err := newReader(ctx, src, *f)
+	if err == nil {
+		err = r.eachPart(read)
+	}
+	if errors.Is(err, errStop) {
+		return nil
+	}
+	return readError(f, err)
+}
+
+// These limit the memory for backup files that are read ahead.
+const (
+	aheadFiles = 16
+	aheadBytes = 1 << 20 // of each file
+)
+
+// readAhead downloads small backup files before they are needed, because each costs a round trip. The files must be
+// opened in their order.
+type readAhead struct {
+	target  target.Target
+	pending chan chan []byte // one channel for each file, with the result of readSmall
+	cancel  func()
+	running sync.WaitGroup
+}
+
+func startReadAhead(ctx context.Context, t target.Target, files []junction) *readAhead {
+	ctx, cancel := context.WithCancel(ctx)
+	a := &readAhead{target: t, pending: make(chan chan []byte, aheadFiles), cancel: cancel}
+	a.running.Go(func() {
+		defer close(a.pending)
+		for _, j := range files {
+			content := make(chan []byte, 1)
+			select {
+			case a.pending <- content:
+				a.running.Go(func() { content <- readSmall(ctx, t, j.file) })
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	return a
+}
+
+// readSmall returns the content of f, or nil if f is large or can't be read.
+func readSmall(ctx context.Context, t target.Target, f *File) []byte {
+	if f.Size > aheadBytes {
+		return nil
+	}
+	b, err := readStart(ctx, t, f.Name, aheadBytes+1)
+	if err != nil || len(b) > aheadBytes {
+		return nil
+	}
+	return b
+}
+
+// Open returns the next backup file, which must have this name.
+func (a *readAhead) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
+	if content, ok := <-a.pending; ok {
+		if b := <-content; b != nil {
+			return io.NopCloser(bytes.NewReader(b[offset:])), nil
+		}
+	}
+	return a.target.Open(ctx, name, offset)
+}
+
+func (a *readAhead) stop() {
+	a.cancel()
+	a.running.Wait()
+}

@@ -1,0 +1,90 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// Predict returns the restore point at which [Extract] will probably end. It writes nothing.
+func Predict(ctx context.Context, t target.Target, s *Series, at Moment, opt ReadOptions) (Point, error) {
+	x, err := prepare(ctx, t, s, at, opt)
+	if err != nil {
+		return Point{}, err
+	}
+	return x.predict(ctx)
+}
+
+// predict returns the restore point at which [Extract] will probably end, because a restore must identify that point in
+// advance. To be quick, it reads only the last two backup files. The prediction is wrong if an earlier file already has
+// an entry after the requested time, or if a file turns out to be damaged. The restore then starts again.
+func (x *extraction) predict(ctx context.Context) (Point, error) {
+	for {
+		r, last := &replay{extraction: x, point: x.plan.full.point()}, x.plan.changes
+		if n := len(last); n > 2 {
+			r.point, last = last[n-3].file.point(), last[n-2:]
+		}
+		var err error
+		for i := 0; i < len(last) && err == nil && !r.passed; i++ {
+			err = readFile(ctx, x.target, last[i].file, r.applyChanges)
+		}
+		if !x.skip(ctx, err) {
+			return r.point, err
+		}
+		if err := x.choose(ctx); err != nil {
+			return Point{}, err
+		}
+	}
+}
+
+// ScratchPrefix begins the names of the directories that [Verify] creates. A process that is killed
+// leaves its directory behind.
+const ScratchPrefix = "verify-backup-"
+
+// Verified is the result of [Verify].
+type Verified struct {
+	Extracted
+	Hash kv.KeysHash `json:"-"`    // of the restored store
+	Keys int64       `json:"keys"` // number of keys at the revision
+}
+
+// Verify restores the backups as of a moment in a new directory below scratch, reads the restored store, and removes
+// it. If the moment is that of a full backup, the hash must be the one in its summary. Verify leaves a tenth of the
+// disk free, or 1 GiB if that is less. If scratch has too little free space, the error wraps ENOSPC.
+//
+// As with [Extract], a damaged file is not an error if other files lead to the moment; see Extracted.Skipped.
+func Verify(
+	ctx context.Context, t target.Target, s *Series, at Moment, scratch string, opt ReadOptions,
+) (out Verified, err error) {
+	x, err := prepare(ctx, t, s, at, opt)
+	if err != nil {
+		return Verified{}, err
+	}
+	fs := fsys.FromContext(ctx)
+	dir, err := fsys.MkdirTemp(fs, scratch, ScratchPrefix)
+	if err != nil {
+		return Verified{}, fmt.Errorf("create a scratch directory: %w", err)
+	}
+	defer func() { err = errors.Join(err, fs.RemoveAll(dir)) }()
+	if usage, err := fs.Usage(dir); err == nil {
+		x.reserve = int64(min(usage.Total/10, 1<<30))
+	}
+	if out.Extracted, err = x.run(ctx, dir); err != nil {
+		return Verified{}, err
+	}
+	info, err := kv.InspectSnapshot(ctx, storefs.For(fs), dir)
+	if err != nil {
+		return Verified{}, err
+	}
+	if full := x.plan.full; out.Position == full.To && len(opt.Prefix) == 0 && info.Hash.Sum != x.summary.Hash {
+		return Verified{}, damaged(full.Name, "the restored keys have the hash %d, but the cluster's was %d",
+			info.Hash.Sum, x.summary.Hash)
+	}
+	out.Hash, out.Keys = info.Hash, info.Keys
+	return out, nil
+}

@@ -1,0 +1,274 @@
+package archive
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"filippo.io/age"
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// WriteOptions configures [WriteFull] and [WriteChanges].
+type WriteOptions struct {
+	Series     string
+	Recipients []string // age public keys; none: no encryption
+}
+
+// FullOptions configures [WriteFull].
+type FullOptions struct {
+	WriteOptions
+	Time     time.Time           // a time just after the view was taken
+	SizeHint int64               // size of the store
+	Progress func(percent int)   // may be nil
+	Confirm  func(Summary) error // called last; if it fails, no file appears. It may be nil.
+}
+
+// WriteFull streams a full backup of v to t. The result has no Tag.
+func WriteFull(ctx context.Context, t target.Target, v journal.View, opt FullOptions) (File, Summary, error) {
+	st, err := v.State()
+	if err != nil {
+		return File{}, Summary{}, err
+	}
+	at := v.Journal().End
+	f := File{Full: true, From: at, To: at, Revision: st.Revision, Time: opt.Time}
+	sum := Summary{Revision: st.Revision, Compacted: st.Compacted, Encrypted: len(opt.Recipients) > 0}
+	f, err = upload(ctx, t, f, headerOf(f), opt.WriteOptions, opt.SizeHint, func(e *encoder) (_ trailer, err error) {
+		if err := e.state(st); err != nil {
+			return sum, err
+		}
+		sum.Hash, err = v.Versions(ctx, func(c etcdsnap.Change) error {
+			sum.PlainBytes += int64(len(c.Key) + len(c.Value))
+			return e.change(c)
+		}, opt.Progress)
+		if err == nil && opt.Confirm != nil {
+			err = opt.Confirm(sum)
+		}
+		return sum, err
+	})
+	if err != nil {
+		return File{}, Summary{}, err
+	}
+	return f, sum, nil
+}
+
+// ChangesOptions configures [WriteChanges].
+type ChangesOptions struct {
+	WriteOptions
+	// Since is the Time of the previous backup file, or zero. The view of the store that is backed up must have all
+	// changes that were acknowledged before Until. Now is a time after that view was opened. To limit the effect of a
+	// wrong clock, each entry's timestamp is raised to just after Since if it is earlier, and then lowered to Now if it
+	// is later.
+	Since, Until, Now time.Time
+	Clocks            Clocks
+	// MaxBytes ends the file of changes early, after the entry with which it reaches this size. The Time of such a file
+	// is just before the time of the next entry, but no later than Until. 0: no limit.
+	MaxBytes int64
+}
+
+// WriteChanges uploads an incremental backup to t, with the entries of v's journal (the store's list of changes that
+// await backup), oldest first. If there are none, the file has From equal to To, and records that nothing has changed
+// until its Time. The field Tag of the result is not set.
+func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt ChangesOptions) (File, error) {
+	if opt.Now.IsZero() {
+		return File{}, errors.New("a file of changes needs the current time")
+	}
+	times := header{Since: unixNano(opt.Since), Now: opt.Now.UnixNano()}
+	f, size, err := nextChanges(ctx, v, times, opt)
+	if err != nil {
+		return File{}, err
+	}
+	h := headerOf(f)
+	h.Since, h.Now = times.Since, times.Now
+	return upload(ctx, t, f, h, opt.WriteOptions, size, func(e *encoder) (trailer, error) {
+		if f.Empty() {
+			return opt.Clocks, nil
+		}
+		// The journal is trimmed after the upload, so this is the last chance to notice a wrong entry.
+		at := f.From
+		err := v.Entries(ctx, f.From.Seq, f.To.Seq, func(en *journal.Entry) error {
+			if at = at.Next(en.Stamp, en.Revision); at != en.Position {
+				return fmt.Errorf("entry %d of the journal does not follow the one before it", en.Seq)
+			}
+			return e.entry(en)
+		}, e.change)
+		return opt.Clocks, err
+	})
+}
+
+// nextChanges returns the description from which the next file of changes gets its name, and that file's size before
+// compression.
+func nextChanges(ctx context.Context, v journal.View, times header, opt ChangesOptions) (f File, size int64, err error) {
+	j := v.Journal()
+	f = File{From: j.Start, To: j.Start, Revision: j.StartRevision, Time: opt.Until}
+	if j.Start == j.End {
+		return f, 0, nil
+	}
+	const bytesPerEntry = 32 // an estimate, so that entries without keys count too
+	errLimit := errors.New("the file has reached its limit")
+	var latest int64
+	err = v.Entries(ctx, j.Start.Seq, j.End.Seq, func(en *journal.Entry) error {
+		latest = max(latest, times.entryTime(en.Stamp))
+		if opt.MaxBytes > 0 && size >= opt.MaxBytes {
+			f.Time = time.Unix(0, min(latest-1, opt.Until.UnixNano()))
+			return errLimit
+		}
+		f.To, f.Revision, size = en.Position, en.Revision, size+max(en.Bytes, bytesPerEntry)
+		return nil
+	}, nil)
+	if errors.Is(err, errLimit) {
+		err = nil
+	}
+	return f, size, err
+}
+
+// trailer is the fields before the checksum of a backup file: a [Summary], or [Clocks].
+type trailer interface{ encode() []byte }
+
+// upload writes the backup file f to the target, and returns f with its name and size. The function body writes the
+// file's records.
+//
+// body runs in the caller's goroutine, so it has ended when upload returns, even if the target hangs.
+func upload(
+	ctx context.Context, t target.Target, f File, h header, opt WriteOptions, sizeHint int64,
+	body func(*encoder) (trailer, error),
+) (File, error) {
+	f.Name, f.Time = f.nameIn(opt.Series), f.Time.UTC()
+	if _, _, ok := ParseName(f.Name); !ok {
+		return File{}, fmt.Errorf("%s is not a valid name for a file of a backup", f.Name)
+	}
+	recipients, err := parseRecipients(opt.Recipients)
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return File{}, err
+	}
+	r, w := io.Pipe()
+	defer context.AfterFunc(ctx, func() { w.CloseWithError(ctx.Err()) })()
+	stored := make(chan error, 1)
+	go func(name string) {
+		err := t.Put(ctx, name, r, sizeHint)
+		r.CloseWithError(err) // the writer gets this error
+		stored <- err
+	}(f.Name)
+
+	out := &countingWriter{w: w}
+	err = writeFile(out, h, recipients, body)
+	w.CloseWithError(err)
+	select {
+	case putErr := <-stored:
+		err = cmp.Or(err, putErr)
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		return File{}, cmp.Or(ctx.Err(), err)
+	}
+	f.Size = out.n
+	return f, nil
+}
+
+type countingWriter struct {
+	w io.Writer
+	n int64
+}
+
+func (c *countingWriter) Write(p []byte) (int, error) {
+	n, err := c.w.Write(p)
+	c.n += int64(n)
+	return n, err
+}
+
+// window is the size of zstd's window, and so bounds the memory of writers and readers.
+const window = 1 << 20
+
+// compressor holds the buffers with which one backup file is written.
+type compressor struct {
+	records, file *bufio.Writer
+	zstd          *zstd.Encoder
+	full          bool
+}
+
+// compressors holds an idle compressor for full backups (true), and one for files of changes.
+var compressors = map[bool]freeList[compressor]{true: make(freeList[compressor], 1), false: make(freeList[compressor], 1)}
+
+// newCompressor returns a compressor for a full backup or for a file of changes. Full backups get a more expensive
+// setting, which also shrinks data without repeated strings, such as base64. Changes don't, because the extra CPU time
+// would slow down the cluster's writes.
+func newCompressor(full bool) (*compressor, error) {
+	if c := compressors[full].get(); c != nil {
+		return c, nil
+	}
+	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
+		zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true),
+		zstd.WithAllLitEntropyCompression(full))
+	return &compressor{records: bufio.NewWriterSize(z, 32<<10), file: bufio.NewWriterSize(nil, 128<<10), zstd: z, full: full}, err
+}
+
+func (c *compressor) release() {
+	c.zstd.Reset(nil)
+	c.records.Reset(c.zstd)
+	c.file.Reset(nil)
+	compressors[c.full].put(c)
+}
+
+// writeFile writes the header, the body and the trailer of a backup file to w.
+func writeFile(w io.Writer, h header, recipients []age.Recipient, body func(*encoder) (trailer, error)) error {
+	c, err := newCompressor(h.Kind == kindFull)
+	if err != nil {
+		return err
+	}
+	defer c.release()
+	hash := sha256.New()
+	c.file.Reset(w)
+	out := io.MultiWriter(hash, c.file)
+	payload, err := writeHeader(out, h, recipients)
+	if err != nil {
+		return err
+	}
+	c.zstd.Reset(payload)
+	e := &encoder{w: c.records}
+	summary, err := body(e)
+	if err != nil {
+		return err
+	}
+	e.ints(tagEnd)
+	if err := cmp.Or(e.err, c.records.Flush(), c.zstd.Close(), payload.Close()); err != nil {
+		return err
+	}
+	_, _ = out.Write(summary.encode()) // Flush returns the error
+	_, _ = c.file.Write(hash.Sum(nil))
+	return c.file.Flush()
+}
+
+// writeHeader writes h to w, and returns the writer of the compressed records.
+func writeHeader(w io.Writer, h header, recipients []age.Recipient) (payload io.WriteCloser, err error) {
+	// age.Encrypt writes its header immediately. That header is buffered, because h precedes it in the file
+	// and contains its checksum.
+	var ageHeader bytes.Buffer
+	body := &redirect{&ageHeader}
+	payload = body
+	if len(recipients) > 0 {
+		if payload, err = age.Encrypt(body, recipients...); err != nil {
+			return nil, err
+		}
+	}
+	body.Writer = w
+	h.AgeBytes = uint32(ageHeader.Len())
+	h.CRC = h.checksum(ageHeader.Bytes())
+	_, err = w.Write(append(h.encode(), ageHeader.Bytes()...))
+	return payload, err
+}
+
+// redirect is a writer whose destination can be changed. Close does nothing.
+type redirect struct{ io.Writer }
+
+func (*redirect) Close() error { return nil }

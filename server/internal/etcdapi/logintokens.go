@@ -1,0 +1,114 @@
+package etcdapi
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"maps"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/kv"
+)
+
+// DefaultTokenTTL is the time after which an unused login token expires, as in etcd.
+const DefaultTokenTTL = 5 * time.Minute
+
+var _ kv.Tokens = (*Tokens)(nil)
+
+// Tokens holds etcd's simple login tokens: random texts that identify a user. Tokens are granted and revoked through
+// the log, so all members know them. Each member expires a token by itself if no request to this member uses it. After
+// a restart, a member knows no tokens, and clients authenticate again. All methods may be called concurrently.
+//
+// A client's token is a random secret, a dot and a log index. In the log, and in
+// Grant, the secret is replaced by its hash, unless a member of an earlier release
+// must accept the token.
+type Tokens struct {
+	ttl time.Duration
+
+	mu     sync.Mutex
+	byText map[string]token
+	sweep  time.Time // when expired tokens are deleted next
+}
+
+type token struct {
+	user    string
+	expires time.Time
+}
+
+// NewTokens returns an empty set of login tokens that expire after ttl. The default is [DefaultTokenTTL].
+func NewTokens(ttl time.Duration) *Tokens {
+	if ttl <= 0 {
+		ttl = DefaultTokenTTL
+	}
+	return &Tokens{ttl: ttl, byText: map[string]token{}}
+}
+
+// Grant stores text as a valid login token of user.
+func (t *Tokens) Grant(text, user string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	t.byText[text] = token{user, now.Add(t.ttl)}
+	if now.Before(t.sweep) {
+		return
+	}
+	t.sweep = now.Add(t.ttl)
+	maps.DeleteFunc(t.byText, func(_ string, tok token) bool { return now.After(tok.expires) })
+}
+
+// Forget invalidates all login tokens of user.
+func (t *Tokens) Forget(user string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.byText, func(_ string, tok token) bool { return tok.user == user })
+}
+
+// ForgetAll invalidates all login tokens.
+func (t *Tokens) ForgetAll() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	clear(t.byText)
+}
+
+// user returns the user of a login token, and extends the token's lifetime.
+func (t *Tokens) user(text string) (string, bool) {
+	secret, index, _ := strings.Cut(text, ".")
+	if strings.HasPrefix(secret, hashPrefix) { // whoever reads the log knows this text
+		return "", false
+	}
+	hashed := hashSecret(secret) + "." + index
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	tok, ok := t.byText[hashed]
+	if ok {
+		text = hashed
+	} else {
+		tok, ok = t.byText[text]
+	}
+	now := time.Now()
+	if !ok || now.After(tok.expires) {
+		return "", false
+	}
+	tok.expires = now.Add(t.ttl)
+	t.byText[text] = tok
+	return tok.user, true
+}
+
+// indexOf returns the index of the log entry that granted a login token. The index is the part of the token after the
+// dot.
+func indexOf(text string) (index uint64, ok bool) {
+	_, after, found := strings.Cut(text, ".")
+	index, err := strconv.ParseUint(after, 10, 64)
+	return index, found && err == nil
+}
+
+// hashPrefix marks the hash of a secret. No secret begins with it.
+const hashPrefix = "sha256:"
+
+// hashSecret returns the text that stands for the secret of a login token in the log.
+func hashSecret(secret string) string {
+	sum := sha256.Sum256([]byte(secret))
+	return hashPrefix + hex.EncodeToString(sum[:])
+}

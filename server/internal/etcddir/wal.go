@@ -1,0 +1,114 @@
+package etcddir
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
+)
+
+// findSegments returns the paths of the files of the log, in order.
+func findSegments(dir, walDir string) ([]string, error) {
+	usual := filepath.Join(dir, "member", "wal")
+	inUsual, err := listSegments(usual)
+	if err != nil {
+		return nil, err
+	}
+	inGiven, err := listSegments(walDir)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(inUsual) == 0 && len(inGiven) == 0 && walDir == "":
+		return nil, fmt.Errorf("it is not in %s; if it is elsewhere, set --wal-dir", usual)
+	case len(inUsual) == 0 && len(inGiven) == 0:
+		return nil, fmt.Errorf("it is neither in %s nor in %s", walDir, usual)
+	case len(inGiven) == 0:
+		return inUsual, nil
+	case len(inUsual) > 0 && !sameFile(usual, walDir):
+		return nil, fmt.Errorf("there is one in %s and another in %s; move away the one that doesn't belong to the database", walDir, usual)
+	}
+	return inGiven, nil
+}
+
+func listSegments(dir string) (paths []string, err error) {
+	files, err := os.ReadDir(dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	}
+	for _, f := range files {
+		var sequence, index uint64
+		if _, err := fmt.Sscanf(f.Name(), "%016x-%016x", &sequence, &index); err == nil && strings.HasSuffix(f.Name(), ".wal") {
+			paths = append(paths, filepath.Join(dir, f.Name()))
+		}
+	}
+	return paths, err
+}
+
+func sameFile(a, b string) bool {
+	x, errX := os.Stat(a)
+	y, errY := os.Stat(b)
+	return errX == nil && errY == nil && os.SameFile(x, y)
+}
+
+// readSegments calls visit for each record of the files. Like etcd, it ignores a record at the
+// end of the last file that was written only in part, because etcd can't have acknowledged it.
+func readSegments(paths []string, visit func(*walpb.Record) error) (err error) {
+	var crc uint32
+	for i, path := range paths {
+		crc, err = readSegment(path, crc, visit)
+		if err != nil && (i < len(paths)-1 || !errors.Is(err, io.ErrUnexpectedEOF)) {
+			return fmt.Errorf("%s: %w", path, err)
+		}
+	}
+	return nil
+}
+
+// readSegment reads one file. crc is the checksum at the end of the previous file, or 0 for the
+// first. readSegment returns the checksum at the end of this file.
+func readSegment(path string, crc uint32, visit func(*walpb.Record) error) (uint32, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return 0, err
+	}
+	decoder := wal.NewDecoder(segment{f, info})
+	for {
+		var record walpb.Record
+		switch err := decoder.Decode(&record); {
+		case err == io.EOF && decoder.LastOffset() == 0:
+			return 0, errors.New("the file has no records") // etcd gives a file its final name only after it has records
+		case err == io.EOF:
+			return decoder.LastCRC(), nil
+		case err != nil:
+			return 0, err
+		case record.GetType() != wal.CrcType:
+			if err := visit(&record); err != nil {
+				return 0, err
+			}
+		case crc != 0 && record.GetCrc() != crc:
+			return 0, errors.New("the file does not continue the previous one")
+		default:
+			decoder.UpdateCRC(record.GetCrc())
+		}
+	}
+}
+
+// segment is an open file in the form that etcd's decoder takes. The decoder asks for the size
+// at each record.
+type segment struct {
+	io.Reader
+	info fs.FileInfo
+}
+
+// FileInfo describes the WAL file.
+func (s segment) FileInfo() (fs.FileInfo, error) { return s.info, nil }

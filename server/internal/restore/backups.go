@@ -1,0 +1,69 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// Backups is a [Source] that restores a point in time from a cluster's backups.
+type Backups struct {
+	Target target.Target
+	Series *archive.Series
+	At     archive.Moment
+	Read   archive.ReadOptions
+
+	// Config is the configuration of Target. If it is set, the restore looks for an [EarlierRestoreError].
+	Config target.Config
+	// Warn must be set with Config. It receives an *EarlierRestoreError that doesn't stop the restore, or the
+	// error of the search for one.
+	Warn func(error)
+}
+
+var errMispredicted = errors.New("the restore has ended at another position than expected")
+
+func (b Backups) restore(ctx context.Context, j *job) error {
+	if len(b.Read.Prefix) > 0 {
+		return errors.New("a cluster can't be restored from only a prefix")
+	}
+	j.chooseRevisions(b.Series.Bump())
+	b.Read.NoHistory = j.result.MarkCompacted
+	expected, err := archive.Predict(ctx, b.Target, b.Series, b.At, b.Read)
+	if err != nil {
+		return err
+	}
+	if err := b.checkNeighbors(ctx, j, expected); err != nil {
+		return err
+	}
+	if err := j.beforeWrite(); err != nil {
+		return err
+	}
+	r, got := &j.result, &archive.Extracted{}
+	r.Source, r.FromBackups = KindBackups, got
+	for {
+		// These values determine the state, regardless of which files were read.
+		at := expected.Position
+		id := fmt.Sprintf("position %d-%016x %d %t", at.Seq, at.Sum, r.BumpRevision, r.MarkCompacted)
+		err := j.create(ctx, id, func(files string) (_ uint64, err error) {
+			if *got, err = archive.Extract(ctx, b.Target, b.Series, b.At, files, b.Read); err != nil {
+				return 0, err
+			}
+			if got.Position != at {
+				return 0, errMispredicted
+			}
+			return j.prepare(files)
+		})
+		switch {
+		case errors.Is(err, errMispredicted):
+			expected = got.Point
+		case errors.Is(err, muster.ErrData):
+			return b.explainOccupied(j, expected, err)
+		default:
+			return err
+		}
+	}
+}

@@ -1,0 +1,134 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// EarlierRestoreError reports that another cluster was probably restored from the same backups before. If the new
+// cluster reused that cluster's revisions, watchers would miss changes without an error.
+//
+// A restore adds a number, the bump, to the revision. It can't just choose a higher bump here: all machines of the new
+// cluster must compute the same one whenever they restore, so the default depends only on the restored backups. The
+// restore fails instead, and the user repeats it with SafeBump.
+type EarlierRestoreError struct {
+	Err      error         // a [muster.ErrData] if a member of that cluster is in the data directory
+	Point    archive.Point // at which this restore will probably end
+	SafeBump int64
+}
+
+// Error implements error.
+func (e *EarlierRestoreError) Error() string { return e.Err.Error() }
+
+// Unwrap returns e.Err.
+func (e *EarlierRestoreError) Unwrap() error { return e.Err }
+
+// neighborTimeout limits the search for other backup series, because a series may have been copied to a huge bucket.
+const neighborTimeout = 30 * time.Second
+
+// checkNeighbors returns an error if backups stored near the restored ones show that another cluster has already used
+// the revisions that the restored cluster would use. In two cases it only warns: if the user has chosen how far to
+// raise the revision, and if the other cluster began with the same state. In the second case, this machine may just be
+// a late member of that cluster.
+func (b Backups) checkNeighbors(ctx context.Context, j *job, at archive.Point) error {
+	bump := j.result.BumpRevision
+	if b.Config.Location == "" || bump == 0 {
+		return nil
+	}
+	same, different, err := b.findNeighbors(ctx, at.Revision, bump)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err != nil { // a restore needs access only to its own series
+		b.Warn(fmt.Errorf("can't check whether these backups were restored before: %w", err))
+	}
+	earlier := &EarlierRestoreError{Point: at, SafeBump: b.Series.Bump(slices.Concat(same, different)...)}
+	switch {
+	case len(different) > 0:
+		earlier.Err = fmt.Errorf("the cluster of the series %s has used the revisions at which this restore would begin, "+
+			"or higher ones; it was probably restored from the same backups, and its clients would miss changes "+
+			"without an error", different[0].Name)
+		if j.opt.BumpRevision == nil {
+			return earlier
+		}
+		b.Warn(earlier)
+	case len(same) > 0:
+		earlier.Err = fmt.Errorf("the cluster of the series %s seems to have been restored to the same state. "+
+			"That is fine if this machine joins it", same[0].Name)
+		b.Warn(earlier)
+	}
+	return nil
+}
+
+// findNeighbors searches beside and inside the folder of b.Series for backups of other clusters whose revisions the
+// restored cluster could reuse. same has the backups of clusters that may have begun at revision+bump, as the restored
+// one will, and different has the rest. After an error, the lists may be incomplete.
+func (b Backups) findNeighbors(ctx context.Context, revision, bump int64) (same, different []*archive.Series, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, neighborTimeout)
+	defer cancel()
+	search := func(folder string) error {
+		c := b.Config
+		c.Location = folder
+		t, err := target.Open(ctx, c, target.Options{Wait: func(text string) { b.Warn(errors.New(text)) }})
+		if err != nil {
+			return err
+		}
+		defer t.Close()
+		all, err := archive.FindSeries(ctx, t)
+		for _, s := range all {
+			if !s.Overtakes(b.Series, bump) {
+				continue
+			}
+			// If the file can't be read, s counts as another restore.
+			if begins, _ := s.MayBeginAt(ctx, t, revision+bump); begins {
+				same = append(same, s)
+			} else {
+				different = append(different, s)
+			}
+		}
+		return err
+	}
+	var err error
+	for _, folder := range b.neighborFolders() {
+		err = errors.Join(err, search(folder))
+	}
+	return same, different, err
+}
+
+// neighborFolders returns the locations near the restored backups that may hold backups of other clusters.
+func (b Backups) neighborFolders() []string {
+	named := strings.TrimRight(b.Config.Location, "/")
+	switch scheme, folder, _ := strings.Cut(named, "://"); {
+	case b.Series.Name != "": // the user has named the whole target, so it has only this series
+		return []string{named + "/" + b.Series.Name}
+	case b.Config.IsDirectory():
+		return []string{filepath.Join(b.Config.Directory(), ".."), b.Config.Location}
+	case strings.Contains(folder, "/"):
+		return []string{scheme + "://" + path.Dir(folder), named}
+	}
+	return []string{named} // a whole bucket
+}
+
+// explainOccupied wraps the error for a data directory that is not empty, if the directory belongs to another
+// cluster than the one that wrote the series. The user is probably about to delete an earlier restore.
+func (b Backups) explainOccupied(j *job, at archive.Point, occupied error) error {
+	if b.Config.Location == "" || j.opt.BumpRevision != nil {
+		return occupied
+	}
+	old, err := muster.Inspect(j.dir)
+	name := path.Base(path.Join(b.Config.Location, b.Series.Name))
+	if err != nil || strings.Contains(name, old.ClusterID.String()) {
+		return occupied
+	}
+	return &EarlierRestoreError{Err: occupied, Point: at, SafeBump: j.result.NextBump}
+}

@@ -1,0 +1,144 @@
+// Package restore creates the data directory of a new cluster from a [Snapshot], from [Backups], or from the data
+// directory of an [Etcd]. The directory of a stopped [Member] is restored through a snapshot.
+//
+// A source only verifies its data, writes it as the files of a store, and identifies it. Revisions, alarms and the
+// settings for backups are then treated alike for all sources.
+//
+// Paths refer to the file system that the context carries; see package fsys.
+package restore
+
+import (
+	"context"
+	"slices"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/salvage"
+)
+
+// Source is the data that [Run] restores.
+type Source interface {
+	restore(ctx context.Context, j *job) error
+}
+
+// Kind names a type of [Source].
+type Kind string
+
+// These are the kinds of sources.
+const (
+	KindSnapshot Kind = "snapshot"
+	KindBackups  Kind = "backups"
+	KindEtcd     Kind = "etcd"
+	KindMember   Kind = "member"
+)
+
+// Options configures [Run]. The zero value is valid.
+type Options struct {
+	Name, Cluster, Seeds string // see muster.RestoreOptions
+
+	// BumpRevision and MarkCompacted are those of kv.FoundingOptions. If they are nil, [Backups] raises the
+	// revision and compacts, and the other sources do neither, like etcdutl.
+	BumpRevision  *int64
+	MarkCompacted *bool
+
+	// BeforeWrite, if not nil, is called after the source has been checked, and before the node's files are written.
+	BeforeWrite func() error
+}
+
+// Result describes a restore.
+type Result struct {
+	muster.Restoration
+	Source Kind `json:"source"`
+
+	Revision      int64 `json:"revision"` // of the state in the source
+	BumpRevision  int64 `json:"bump_revision"`
+	MarkCompacted bool  `json:"mark_compacted"`
+	StartRevision int64 `json:"start_revision"` // of the new cluster
+	// NextBump is the number that another restore from this source must add to the revision after clients have used the
+	// new cluster.
+	NextBump int64 `json:"next_bump_revision"`
+
+	Alarms []string `json:"alarms"` // the kinds of alarms that are raised in the new cluster
+	// Backups is always "off": a restored cluster doesn't inherit the backup settings. If it did, a cluster that is
+	// restored for a test would write to the backup storage of the original cluster.
+	Backups string `json:"backups"`
+
+	FromBackups *archive.Extracted `json:"-"` // set for [Backups]
+	FromMember  *salvage.Report    `json:"-"` // set for [Member]
+}
+
+// Run creates dir as the data directory of a founder of a new cluster. After an error it can be called again;
+// see [muster.Restore].
+func Run(ctx context.Context, from Source, dir string, opt Options) (Result, error) {
+	j := &job{dir: dir, opt: opt, fs: fsys.FromContext(ctx), result: Result{Backups: "off"}}
+	j.chooseRevisions(0)
+	if err := from.restore(ctx, j); err != nil {
+		return Result{}, err
+	}
+	return j.result, nil
+}
+
+// job is the state of one call of [Run]. Its methods are the steps that all sources share.
+type job struct {
+	dir    string
+	opt    Options
+	fs     fsys.FS
+	result Result
+}
+
+// chooseRevisions decides how far the restore raises the revision, and whether it compacts the history, given the
+// source's default.
+func (j *job) chooseRevisions(defaultBump int64) {
+	r := &j.result
+	r.BumpRevision = valueOr(j.opt.BumpRevision, defaultBump)
+	r.MarkCompacted = valueOr(j.opt.MarkCompacted, defaultBump > 0 && r.BumpRevision > 0)
+	r.NextBump = r.BumpRevision + max(defaultBump, archive.BumpUnit)
+}
+
+func valueOr[T any](p *T, otherwise T) T {
+	if p == nil {
+		return otherwise
+	}
+	return *p
+}
+
+func (j *job) beforeWrite() error {
+	if j.opt.BeforeWrite == nil {
+		return nil
+	}
+	return j.opt.BeforeWrite()
+}
+
+// prepare turns the store in the directory files into the first state of the new cluster, and returns its log index.
+// It keeps the source's alarms, as etcdutl does. Backups record no alarms.
+func (j *job) prepare(files string) (index uint64, err error) {
+	r, fs := &j.result, storefs.For(j.fs)
+	opt := kv.FoundingOptions{BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted, KeepAlarms: true}
+	if index, err = kv.PrepareFounding(fs, files, opt); err != nil {
+		return 0, err
+	}
+	return index, kv.ReadSnapshot(fs, files, func(s *kv.Store) error {
+		r.StartRevision, _ = s.Revision()
+		r.Revision, r.Alarms = r.StartRevision-r.BumpRevision, []string{}
+		for _, a := range s.Alarms() {
+			if kind := a.GetAlarm().String(); !slices.Contains(r.Alarms, kind) {
+				r.Alarms = append(r.Alarms, kind)
+			}
+		}
+		return nil
+	})
+}
+
+// create creates the data directory of the restored node. The callback write puts the restored store into an empty
+// directory, and returns its log index.
+//
+// Restored nodes form one cluster only if they all have the same log index and the same id. They may be restored by
+// different releases, so the way in which a [Source] computes these two values must never change.
+func (j *job) create(ctx context.Context, id string, write func(files string) (uint64, error)) (err error) {
+	node := muster.RestoreOptions{Name: j.opt.Name, Cluster: j.opt.Cluster, Seeds: j.opt.Seeds, Source: id}
+	j.result.Restoration, err = muster.RestoreContext(ctx, j.dir, node, write)
+	return err
+}

@@ -1,0 +1,253 @@
+// Package salvage saves the newest intact state in the data directory of a stopped member as a snapshot file, and
+// reports what is missing. It changes nothing in the directory.
+//
+// The store, each snapshot and the empty state are starting points, from which the log is applied as far as it is
+// intact. If the log can be applied to its end from an intact starting point, nothing is missing. Otherwise Save also
+// tries the intact blocks of the damaged starting points, and saves the state with the highest revision.
+//
+// Paths refer to the file system that the context carries; see package fsys.
+package salvage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/storage/filekind"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// Options configures [Save]. The zero value is valid.
+type Options struct {
+	// Name selects the format of the file by its extension; see [snapshot.SaveAs]. Default: the path.
+	Name string
+	// SkipLost also applies the log entries that follow a lost one. The result is a state that the cluster never
+	// had: revisions may differ, and transactions may take another branch.
+	SkipLost bool
+	// Progress is called from time to time while the file is written. It may be nil.
+	Progress func(percent int)
+}
+
+// ErrNothingLeft is returned if no part of the directory gives a state with any data. It is a [muster.ErrData].
+var ErrNothingLeft = fmt.Errorf("%w: neither the store, nor a snapshot, nor the beginning of the log can be read", muster.ErrData)
+
+// Save writes a snapshot of the stopped member with the data directory dir to a file at path, which is complete
+// and synced on return. Meanwhile it keeps temporary files in the directory path + ".work", and it removes those
+// that an interrupted call has left there. The errors include those of [muster.OpenRemains].
+func Save(ctx context.Context, dir, path string, opt Options) (_ Report, err error) {
+	remains, err := muster.OpenRemains(ctx, dir)
+	if err != nil {
+		return Report{}, ExplainDirectory(ctx, dir, err)
+	}
+	defer remains.Close()
+	s := &saver{opt: opt, fs: fsys.FromContext(ctx), remains: remains, work: path + ".work"}
+	if err := s.fs.RemoveAll(s.work); err != nil {
+		return Report{}, err
+	}
+	if err := fsys.Mkdir(s.fs, s.work, 0o700); err != nil {
+		return Report{}, err
+	}
+	defer func() { err = errors.Join(err, s.fs.RemoveAll(s.work)) }()
+	sources, err := s.findSources(ctx)
+	if err != nil {
+		return Report{}, err
+	}
+	best, err := s.choose(ctx, sources)
+	if err != nil {
+		return Report{}, s.explainNoStore(dir, err)
+	}
+	defer best.store.Close()
+	r := best.report
+	r.Damage, r.OtherMembers, r.BetterCopy = s.describeDamage(sources), !remains.Alone, remains.BetterCopy
+	if r.Complete = r.isComplete(); !r.Complete && r.Revision <= 1 && r.Index <= 1 {
+		return Report{}, s.explainNoStore(dir, ErrNothingLeft)
+	}
+	r.Bytes, err = snapshot.SaveAs(ctx, best.store, path, cmp.Or(opt.Name, path), opt.Progress)
+	return r, err
+}
+
+// Stream is like [Save], but calls use with a temporary file, which it creates below the directory temp.
+// An empty temp stands for the system's default.
+func Stream(ctx context.Context, dir, temp string, opt Options, use func(io.Reader) error) (r Report, err error) {
+	fs := fsys.FromContext(ctx)
+	if temp, err = fsys.MkdirTemp(fs, temp, "muster-snapshot-"); err != nil {
+		return r, err
+	}
+	defer func() { err = errors.Join(err, fs.RemoveAll(temp)) }()
+	path := filepath.Join(temp, "db")
+	if r, err = Save(ctx, dir, path, opt); err != nil {
+		return r, err
+	}
+	f, err := fs.Open(path)
+	if err != nil {
+		return r, err
+	}
+	defer f.Close()
+	return r, use(f)
+}
+
+// ExplainDirectory returns err, the error of opening dir as a data directory. If dir has another of muster's formats,
+// the result names that format.
+func ExplainDirectory(ctx context.Context, dir string, err error) error {
+	return filekind.Explain(err, fsys.FromContext(ctx), dir, filekind.DataDir, filekind.LibraryDir)
+}
+
+// saver is the state of one call of Save.
+type saver struct {
+	opt     Options
+	fs      fsys.FS
+	remains *muster.Remains
+	work    string // directory for temporary files
+}
+
+// explainNoStore adds to err that dir may belong to another state machine, if it has no files of a store.
+// It keeps the text of err, because a server's directory that has lost those files looks the same.
+func (s *saver) explainNoStore(dir string, err error) error {
+	if kind := filekind.OfPath(s.fs, dir); kind == filekind.LibraryDir {
+		return fmt.Errorf("%s is %s\nIf it does belong to a server: %w", dir, kind.Describe(dir), err)
+	}
+	return err
+}
+
+// source is a starting point to which the log can be applied: the member's store, a snapshot or the empty state.
+type source struct {
+	*kv.Stopped
+	name string
+}
+
+// findSources returns all stores and snapshots to which the log can be applied, best first: intact ones before damaged
+// ones, and then by how far the log can be applied to them.
+func (s *saver) findSources(ctx context.Context) ([]source, error) {
+	var all []source
+	add := func(name, dir string, index uint64) error {
+		stopped, err := kv.InspectStopped(ctx, storefs.For(s.fs), dir)
+		if err == nil && len(stopped.Damage) > 0 {
+			stopped.Applied = index
+		}
+		all = append(all, source{stopped, name})
+		return err
+	}
+	err := add("the store", s.remains.MachineDir, 0)
+	for _, snap := range s.remains.Snapshots {
+		err = cmp.Or(err, add("the snapshot", snap.Dir, snap.Index))
+	}
+	if err = cmp.Or(err, add("the empty state", s.work, 0)); err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(all, func(a, b source) int {
+		return cmp.Or(cmp.Compare(len(a.Damage), len(b.Damage)), cmp.Compare(s.reach(b.Applied), s.reach(a.Applied)),
+			cmp.Compare(b.Applied, a.Applied))
+	})
+	return all, nil
+}
+
+// reach returns the index up to which the log can be applied to a state at the given index.
+func (s *saver) reach(applied uint64) uint64 {
+	if lost := s.remains.Lost(applied); len(lost) > 0 {
+		return lost[0].First - 1
+	}
+	return max(applied, s.remains.LastIndex)
+}
+
+// state is a salvaged store that is open, and to which the log has been applied.
+type state struct {
+	store  *kv.Store
+	report Report
+}
+
+// choose returns the newest and most complete store that can be rebuilt from the member's files.
+func (s *saver) choose(ctx context.Context, sources []source) (best state, err error) {
+	for i, from := range sources {
+		if i > 0 && (len(from.Damage) == 0 || best.report.isComplete()) {
+			continue // the first source is the best of the intact ones
+		}
+		next, err := s.build(ctx, from, filepath.Join(s.work, fmt.Sprint(i)))
+		switch {
+		case err != nil && i == 0:
+			return state{}, err
+		case err != nil:
+			return state{}, errors.Join(err, best.store.Close())
+		case i == 0 || next.report.isBetterThan(&best.report):
+			best, next = next, best
+		}
+		if next.store != nil {
+			_ = next.store.Close() // its content is not used
+		}
+	}
+	return best, nil
+}
+
+// build copies a store or a snapshot to dir, and applies the log to the copy.
+func (s *saver) build(ctx context.Context, from source, dir string) (_ state, err error) {
+	r := Report{From: from.name}
+	if r.Store, err = from.Copy(ctx, dir); err != nil {
+		return state{}, fmt.Errorf("copy %s: %w", from.name, err)
+	}
+	store := kv.New(kv.Options{FS: storefs.For(s.fs), CacheBytes: 32 << 20})
+	if r.FromIndex, err = store.Open(dir); err != nil {
+		return state{}, err
+	}
+	store.Interrupt() // a full disk is an error
+	if err := s.replay(ctx, store, &r); err != nil {
+		_ = store.Close() // it repeats the error of Apply
+		return state{}, err
+	}
+	r.Revision, _ = store.Revision()
+	return state{store, r}, nil
+}
+
+// replay applies the log to a store at r.FromIndex, and records the result in r.
+func (s *saver) replay(ctx context.Context, store *kv.Store, r *Report) error {
+	last := s.remains.LastIndex
+	r.Index, r.OpenEnd = r.FromIndex, s.remains.OpenEnd || r.FromIndex > last
+	if r.Store.Applied {
+		return nil
+	}
+	r.Index, r.LostEntries = s.reach(r.FromIndex), s.remains.Lost(r.FromIndex)
+	if s.opt.SkipLost {
+		r.Index = max(r.Index, last)
+	}
+	if r.Index < last {
+		r.Unapplied = last - r.Index
+		for _, lost := range r.LostEntries {
+			r.Unapplied -= lost.Last - lost.First + 1
+		}
+	}
+	err := s.remains.Replay(ctx, r.FromIndex, min(r.Index, last), func(through uint64, entries []statemachine.Entry) error {
+		_, err := store.Apply(through, entries)
+		return err
+	})
+	// The log may have written a lost key again.
+	r.Store.Keys = slices.DeleteFunc(r.Store.Keys, func(lost kv.LostKey) bool {
+		resp, rangeErr := store.Range(ctx, &pb.RangeRequest{Key: lost.Key, KeysOnly: true})
+		err = cmp.Or(err, rangeErr)
+		if len(resp.GetKvs()) == 0 {
+			return lost.Kept != 0 // the log has deleted it
+		}
+		return resp.Kvs[0].ModRevision > lost.Revision
+	})
+	return err
+}
+
+// describeDamage lists all damage that was found.
+func (s *saver) describeDamage(sources []source) (texts []string) {
+	all := slices.Clone(s.remains.Damage)
+	for _, from := range sources {
+		all = append(all, from.Damage...)
+	}
+	for _, err := range all {
+		texts = append(texts, err.Error())
+	}
+	return texts
+}

@@ -1,0 +1,138 @@
+// Package alarm raises, logs and explains etcd's alarms, which the store replicates.
+package alarm
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// Service returns the service that logs and explains the alarms that any member has raised.
+func Service(m *service.Member) service.Service {
+	return service.Service{
+		Run: func(ctx context.Context) {
+			var logged []*pb.AlarmMember
+			for wait.Tick(ctx, time.Second) == nil {
+				logged = logChanges(m, logged)
+			}
+		},
+		Why: func() []event.Reason {
+			reasons := Why(m.Node.Status(), m.Store.Alarms())
+			if m.Node.Glance().Leader == 0 {
+				diagnose.AfterElection(reasons)
+			}
+			return reasons
+		},
+	}
+}
+
+// Why returns a reason for each alarm: what the alarm prevents, and how to
+// clear it.
+func Why(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
+	voters := 0
+	for _, m := range st.Members {
+		if m.Role == cluster.Voter {
+			voters++
+		}
+	}
+	corrupt := slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.GetAlarm() == pb.AlarmType_CORRUPT })
+	var out []event.Reason
+	for _, a := range alarms {
+		id := cluster.NodeID(a.GetMemberID())
+		who := "member " + id.String()
+		m, known := st.Known(id)
+		if known {
+			who = m.Name
+		}
+		var r event.Reason
+		switch {
+		case a.GetAlarm() == pb.AlarmType_NOSPACE && corrupt:
+			r = diagnose.AlarmNoSpaceCorrupt(who)
+		case a.GetAlarm() == pb.AlarmType_NOSPACE && !known:
+			r = diagnose.AlarmNoSpaceGone(who)
+		case a.GetAlarm() == pb.AlarmType_NOSPACE:
+			r = diagnose.AlarmNoSpace(who)
+		case a.GetAlarm() != pb.AlarmType_CORRUPT:
+			r = diagnose.AlarmUnknown(who, a.GetAlarm().String())
+		case id == etcdsnap.MigrationAlarm:
+			r = diagnose.MigratedAway()
+		case id == 0:
+			r = diagnose.AlarmCorruptUnknown(st.Cluster)
+		case !known:
+			r = diagnose.AlarmCorruptGone(who)
+		case m.Role == cluster.Voter && voters == 1: // wiping it could destroy the last copy
+			r = diagnose.AlarmCorruptLast(who)
+		case m.Role == cluster.Voter && voters == 2: // wiping it would cost the quorum for good
+			r = diagnose.AlarmCorruptNeeded(who, m.ID)
+		default:
+			r = diagnose.AlarmCorrupt(who)
+		}
+		if known {
+			r.Peer, r.Addr = m.ID, m.PeerAddr
+		}
+		out = append(out, r)
+	}
+	return out
+}
+
+// IsRaised reports whether an alarm about the member id is raised in m's store.
+func IsRaised(m *service.Member, kind pb.AlarmType, id cluster.NodeID) bool {
+	return contains(m.Store.Alarms(), &pb.AlarmMember{Alarm: kind, MemberID: uint64(id)})
+}
+
+// Raise raises an alarm about the member id, unless it is raised already.
+func Raise(ctx context.Context, m *service.Member, kind pb.AlarmType, id cluster.NodeID) {
+	if IsRaised(m, kind, id) || m.Node.Status().ClusterID.IsZero() {
+		return
+	}
+	if err := propose(ctx, m, pb.AlarmRequest_ACTIVATE, kind, id); err != nil {
+		m.Log.Warn("an alarm could not be raised and will be retried", "alarm", kind.String(), "err", err)
+	}
+}
+
+// Clear clears an alarm about the member id, and reports whether it is cleared now.
+func Clear(ctx context.Context, m *service.Member, kind pb.AlarmType, id cluster.NodeID) bool {
+	return !IsRaised(m, kind, id) || propose(ctx, m, pb.AlarmRequest_DEACTIVATE, kind, id) == nil
+}
+
+func propose(ctx context.Context, m *service.Member, action pb.AlarmRequest_AlarmAction, kind pb.AlarmType, id cluster.NodeID) error {
+	cmd, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: action, Alarm: kind, MemberID: uint64(id)})
+	if err != nil {
+		return err
+	}
+	return service.Propose(ctx, m.Node, m.RequestTimeout, cmd)
+}
+
+// logChanges logs the alarms that were raised or cleared since the last call, by any
+// member. It takes the alarms of the last call and returns the current ones.
+func logChanges(m *service.Member, last []*pb.AlarmMember) []*pb.AlarmMember {
+	now := m.Store.Alarms()
+	for _, a := range now {
+		if !contains(last, a) {
+			r := Why(m.Node.Status(), []*pb.AlarmMember{a})[0]
+			m.Log.Warn(r.Text, "event", "alarm_raised", "way_out", r.WayOut)
+		}
+	}
+	for _, a := range last {
+		if !contains(now, a) {
+			m.Log.Info("the alarm "+a.GetAlarm().String()+" was cleared", "event", "alarm_cleared")
+		}
+	}
+	return now
+}
+
+func contains(list []*pb.AlarmMember, a *pb.AlarmMember) bool {
+	return slices.ContainsFunc(list, func(b *pb.AlarmMember) bool {
+		return a.GetAlarm() == b.GetAlarm() && a.GetMemberID() == b.GetMemberID()
+	})
+}

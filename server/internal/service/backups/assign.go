@@ -1,0 +1,139 @@
+package backups
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// assigner chooses the member that uploads the backups, during one term of this leader.
+type assigner struct {
+	*backups
+	uploader cluster.NodeID
+	lastSeen time.Time // when the uploader was last usable, or when this leader first saw it in the record
+	search   backoff   // delays the next attempt to replace an active uploader
+}
+
+// assign runs on the leader. It replaces the member that uploads the backups if that member is gone, fails, or is the
+// leader itself.
+func (s *backups) assign(ctx context.Context, _ uint64) {
+	a := assigner{backups: s}
+	for ctx.Err() == nil {
+		st, timeout := s.current(), service.NoTimeout
+		if st.On {
+			if err := a.step(ctx, st); err != nil {
+				s.Log.Debug("the uploading member could not be chosen", "err", err) // the next step tries again
+			}
+			timeout = s.ElectionTimeout / 2 // an uploader that falls silent doesn't change the record
+		}
+		s.awaitChange(ctx, st, timeout)
+	}
+}
+
+// These bound the pause between two attempts to replace an active uploader. The pause is needed because a
+// replacement may interrupt a full backup, and the next member may fail too.
+const (
+	minSearchPause = 2 * time.Second
+	maxSearchPause = 5 * time.Minute
+)
+
+// step starts a new backup series or replaces the uploader, if either is needed.
+func (a *assigner) step(ctx context.Context, st *state) error {
+	members := a.Node.Status()
+	if st.Owner != ownerOf(members) {
+		return a.update(ctx, func(e *edit) error {
+			if e.Epoch == st.Epoch {
+				e.startSeries(newSeriesName(members), members, a.Clock.Now())
+				e.Automatic = true
+			}
+			return nil
+		})
+	}
+	current, exists := members.Member(st.Uploader)
+	if st.Uploader != a.uploader || exists && isUsable(current, members) {
+		a.uploader, a.lastSeen = st.Uploader, time.Now()
+	}
+	gone := !exists || time.Since(a.lastSeen) >= a.ElectionTimeout
+	failing := st.uploaderFails()
+	local := a.backups.uploader.Load()
+	idleLeader := st.Uploader == members.Self.ID && (local == nil || local.currentWork() == nil)
+	if !gone && !failing && !idleLeader {
+		if st.Uploader != members.Self.ID && st.Verified != nil && len(st.Failures) == 0 && a.search.over() {
+			a.search = backoff{}
+		}
+		return nil
+	}
+	candidates := candidates(members, st.Uploader)
+	if len(candidates) == 0 || !gone && !a.search.over() {
+		return nil
+	}
+	if failing && !gone && st.NowJob.pending() {
+		return nil // the uploader hands the job over or ends it; each replacement would begin it again
+	}
+	next := a.firstThatWrites(ctx, st, candidates)
+	switch {
+	case next == 0 && !gone:
+		a.search.failed(minSearchPause, 10*minSearchPause)
+		return nil
+	case next == 0: // no member can write, but an uploader is needed to report the cause
+		next = candidates[0].ID
+	case failing:
+		a.search.failed(minSearchPause, maxSearchPause)
+	}
+	return a.update(ctx, func(e *edit) error {
+		if e.Epoch == st.Epoch {
+			e.Uploader = next
+			e.Epoch++
+		}
+		return nil
+	})
+}
+
+// isUsable reports whether the leader considers m able to take backups.
+func isUsable(m cluster.MemberStatus, members *cluster.Status) bool {
+	stalled := m.DiskStalled != 0 || m.ApplyStalled != 0
+	return m.ID == members.Self.ID || m.Active && m.Connected && m.Progress != "snapshot" && !stalled
+}
+
+// candidates returns the members that could upload the backups in place of the current uploader. The list begins with
+// the next higher ID, so that the followers take turns, and ends with the leader.
+func candidates(members *cluster.Status, current cluster.NodeID) (list []cluster.MemberStatus) {
+	var before, leader []cluster.MemberStatus
+	for _, m := range members.Members {
+		switch {
+		case m.ID == current || !isUsable(m, members):
+		case m.ID == members.Self.ID:
+			leader = append(leader, m)
+		case m.ID < current:
+			before = append(before, m)
+		default:
+			list = append(list, m)
+		}
+	}
+	return slices.Concat(list, before, leader)
+}
+
+// firstThatWrites returns the first candidate that can write to the backup target, or 0.
+func (a *assigner) firstThatWrites(ctx context.Context, st *state, candidates []cluster.MemberStatus) cluster.NodeID {
+	for i, m := range candidates {
+		if a.probeAll(ctx, st.backupRecord, candidates[i:i+1])[0].ok() {
+			return m.ID
+		}
+	}
+	return 0
+}
+
+// reachableOthers returns the other members, except those to which this member has failed to connect.
+// The leader comes last, because it should be spared the work.
+func reachableOthers(members *cluster.Status) []cluster.MemberStatus {
+	others := slices.DeleteFunc(slices.Clone(members.Members), func(m cluster.MemberStatus) bool {
+		return m.ID == members.Self.ID || !m.Connected && m.ID != members.Leader && m.Err != ""
+	})
+	if i := slices.IndexFunc(others, func(m cluster.MemberStatus) bool { return m.ID == members.Leader }); i >= 0 {
+		others[i], others[len(others)-1] = others[len(others)-1], others[i]
+	}
+	return others
+}

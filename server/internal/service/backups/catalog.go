@@ -1,0 +1,132 @@
+package backups
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/server/internal/archive"
+)
+
+// catalog is the uploading member's list of the backup files and their states. The copy on the target may be older.
+type catalog struct {
+	writer string    // identifies this uploader; see record.Writers
+	start  time.Time // when the uptime was 0, on the monotonic clock
+
+	mu     sync.Mutex
+	latest archive.Catalog
+
+	// exclusive is locked while the catalog is stored, files are deleted, or a hold is changed. It guards the
+	// fields below.
+	exclusive mutex
+	stored    archive.Catalog // the last catalog that this uploader has stored
+	newest    uint64          // the highest generation that may be on the target
+}
+
+// newCatalog returns the uploading member's list of backup files, starting from the catalog that is stored in the
+// series s. uptime is the total time for which backups have run, according to the cluster's replicated state.
+func newCatalog(s *archive.Series, uptime time.Duration) *catalog {
+	c := &catalog{writer: archive.NewWriter(), latest: s.Catalog, exclusive: newMutex()}
+	c.start = time.Now().Add(-max(uptime, s.Catalog.Uptime, 1))
+	if len(s.Catalogs) > 0 {
+		c.newest = s.Catalogs[0].Generation
+	}
+	return c
+}
+
+// uptime returns the current value of archive.Catalog.Uptime, which is never 0.
+func (c *catalog) uptime() time.Duration { return time.Since(c.start) }
+
+// current returns the backup catalog with the latest state of each file. The caller must not modify its slices.
+func (c *catalog) current() archive.Catalog {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.latest.Uptime = c.uptime()
+	return c.latest
+}
+
+// setFiles replaces the catalog's files with those of s, which was listed at the given time.
+func (c *catalog) setFiles(s *archive.Series, listed time.Time) {
+	latest := s.NewCatalog()
+	latest.Time = listed
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.latest = latest
+}
+
+// updateCatalog copies the file states that the current maintenance pass has found into the backup catalog, and tries
+// to store it.
+func (m *maintainer) updateCatalog(ctx context.Context) {
+	m.catalog.setFiles(m.files, m.listed)
+	_ = m.step(ctx, taskCatalog, m.storeCatalog) // the record has the error
+}
+
+func (m *maintainer) storeCatalog(ctx context.Context) error {
+	c := m.catalog
+	return c.exclusive.do(ctx, func() error {
+		// The newest catalog is another one if this uploader's was deleted, or if its predecessor wrote late.
+		if ids := m.files.Catalogs; len(ids) == 0 || ids[0].Writer != c.writer || ids[0].Generation < c.newest {
+			c.stored = archive.Catalog{}
+			for _, id := range ids {
+				c.newest = max(c.newest, id.Generation)
+			}
+		}
+		id, err := m.writeCatalog(ctx)
+		if id != (archive.CatalogID{}) {
+			m.files.Catalogs = slices.Insert(m.files.Catalogs, 0, id)
+		}
+		return err
+	})
+}
+
+// repairCatalog stores the backup catalog again if the newest one on the target can't be read.
+func (m *maintainer) repairCatalog(ctx context.Context) error {
+	ids := m.files.Catalogs
+	stored, err := archive.ReadCatalog(ctx, m.target, m.series, ids[:min(len(ids), 1)])
+	if err != nil || stored.Exists() {
+		return err
+	}
+	err = m.catalog.exclusive.do(ctx, func() error {
+		m.catalog.stored = archive.Catalog{}
+		return nil
+	})
+	m.updateCatalog(ctx)
+	return err
+}
+
+// writeCatalog writes the backup catalog if it has changed, and returns its ID then. catalog.exclusive must be locked.
+func (u *uploader) writeCatalog(ctx context.Context) (archive.CatalogID, error) {
+	c := u.catalog
+	next := c.current()
+	next.Holds, next.Grace = u.current().Holds, u.policy.grace
+	if !next.Exists() || c.stored.Exists() && slices.EqualFunc(next.Holds, c.stored.Holds, sameHold) &&
+		slices.Equal(essentials(next), essentials(c.stored)) {
+		return archive.CatalogID{}, nil
+	}
+	c.newest++ // the file may appear even after an error
+	id := archive.CatalogID{Generation: c.newest, Writer: c.writer}
+	if err := archive.WriteCatalog(ctx, u.target, u.series, id, next); err != nil {
+		return archive.CatalogID{}, err
+	}
+	c.stored = next
+	return id, nil
+}
+
+// essentials returns the entries of the backup catalog c, reduced to what decides whether c must be uploaded again. It
+// leaves out empty backup files and the time at which each file was last checked, because both change even in an idle
+// cluster.
+func essentials(c archive.Catalog) (files []archive.CatalogEntry) {
+	for _, e := range c.Files {
+		if f, _, _ := archive.ParseName(e.Name); !f.Empty() {
+			e.Checked = 0
+			files = append(files, e)
+		}
+	}
+	return files
+}
+
+// readSeries is like archive.ReadSeries, with this uploader's catalog.
+func (u *uploader) readSeries(ctx context.Context) (*archive.Series, error) {
+	return archive.ReadSeriesWith(ctx, u.target, u.series, u.catalog.current())
+}

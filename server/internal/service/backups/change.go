@@ -1,0 +1,141 @@
+package backups
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/internal/wording"
+)
+
+// None is the value of Settings.SSE, or the only element of Settings.Recipients, that ends encryption.
+// As Settings.SSEKeyID, it selects the server's default key.
+const None = "none"
+
+// These are groups of settings, by their names in JSON.
+var (
+	// serverOptions say how the server of a bucket is reached.
+	serverOptions = []string{"s3_endpoint", "s3_region", "s3_path_style", "s3_ca_file"}
+	// safeguards protect the backups. Leaving one out must not weaken it.
+	safeguards = []string{"keep", "grace", "encrypt_to", "s3_sse", "s3_sse_key_id"}
+)
+
+// values maps the names of settings to their values, both as in JSON. Empty settings are left out.
+type values map[string]string
+
+func (s Settings) values() values {
+	var raw map[string]json.RawMessage
+	encoded, _ := json.Marshal(s) // can't fail for these types
+	_ = json.Unmarshal(encoded, &raw)
+	v := values{}
+	for name, value := range raw {
+		if string(value) != `""` {
+			v[name] = string(value)
+		}
+	}
+	return v
+}
+
+func (v values) settings() (s Settings) {
+	for name, value := range v {
+		if value != "" {
+			_ = json.Unmarshal(fmt.Appendf(nil, "{%q:%s}", name, value), &s) // the value comes from Settings
+		}
+	}
+	return s
+}
+
+// text returns the value of a setting for a message.
+func (v values) text(name string) string {
+	return cmp.Or(strings.ReplaceAll(strings.Trim(v[name], "[]"), `"`, ""), None)
+}
+
+// differences returns the sorted names of the settings in which s and o differ.
+func (s Settings) differences(o Settings) []string {
+	a, b := s.values(), o.values()
+	all := maps.Clone(a)
+	maps.Copy(all, b)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return a[name] == b[name] })
+}
+
+// with returns s with the named settings of o.
+func (s Settings) with(o Settings, names ...string) Settings {
+	to, from := s.values(), o.values()
+	for _, name := range names {
+		to[name] = from[name]
+	}
+	return to.settings()
+}
+
+// Change is a request to change the backup settings.
+type Change struct {
+	Settings
+	// Only names the settings that change, as in JSON. An empty one gets its default, which for encryption is none.
+	// If Only is nil, all settings change, except that empty settings of retention and encryption keep their values.
+	//
+	// Members without [Feature2] ignore Only, so Settings should also have the values that don't change.
+	Only []string `json:"only,omitzero"`
+}
+
+// Apply returns the backup settings that result if c is applied to current, with defaults. It fails if they are
+// invalid.
+func (c Change) Apply(current Settings) (Settings, error) {
+	p, err := c.apply(current)
+	return p.withDefaults(), err
+}
+
+func (c Change) apply(current Settings) (policy, error) {
+	names, given := c.Only, c.values()
+	if names == nil {
+		names = slices.DeleteFunc(c.differences(current), func(name string) bool {
+			return given[name] == "" && slices.Contains(safeguards, name)
+		})
+	}
+	s := current.with(c.Settings, names...)
+
+	// Clear the options that applied only to the previous target or kind of encryption.
+	var obsolete []string
+	if s.IsDirectory() {
+		obsolete = append(obsolete, serverOptions...)
+	}
+	if s.SSE != current.SSE {
+		obsolete = append(obsolete, "s3_sse_key_id")
+	}
+	s = s.with(Settings{}, slices.DeleteFunc(obsolete, func(name string) bool { return slices.Contains(names, name) })...)
+
+	if s.Location != "" && s.IsDirectory() && s.SSE != "" && s.SSE == current.SSE {
+		return policy{}, wording.Errorf("a directory has no server-side encryption; to end it, add --s3-sse %s "+
+			"(in a member's configuration: {--backup-s3-sse} %[1]s)", None)
+	}
+	return s.parse()
+}
+
+// omitsKeys reports whether c replaces all backup settings and names no public keys for encryption, although the
+// current settings have some. Earlier releases took such a request as an order to stop encrypting.
+func (c Change) omitsKeys(current Settings) bool {
+	return c.Only == nil && len(c.Recipients) == 0 && len(current.Recipients) > 0
+}
+
+// hasAllLimits reports whether c sets Every, Keep, MaxLoss and MaxPending. `muster backup set` has sent these four
+// settings in every release.
+func (c Change) hasAllLimits() bool {
+	return c.Every != "" && c.Keep != "" && c.MaxLoss != "" && c.MaxPending != 0
+}
+
+// logChanges logs each difference between the settings of two records. by names the origin of the change.
+func (s *backups) logChanges(by string, before, after *backupRecord) {
+	old, current := before.Settings, after.Settings.withDefaults()
+	if old.Location != "" {
+		old = old.withDefaults()
+	}
+	for _, name := range old.differences(current) {
+		s.Log.Info("backup setting changed",
+			"setting", name, "old", old.values().text(name), "new", current.values().text(name), "by", by)
+	}
+	if before.On != after.On {
+		s.Log.Info("backup setting changed", "setting", "on", "old", before.On, "new", after.On, "by", by)
+	}
+}

@@ -1,0 +1,253 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// Client calls the routes under /v1/backup of any member.
+type Client struct{ Admin *admin.Client }
+
+// Status returns the state of the backups.
+func (c Client) Status(ctx context.Context) (Status, error) {
+	return admin.Get[Status](ctx, c.Admin, "/v1/backup")
+}
+
+// Set is like [Client.Change] without Change.Only.
+func (c Client) Set(ctx context.Context, s Settings) (Changed, error) {
+	return c.Change(ctx, Change{Settings: s})
+}
+
+// Change changes the backup settings, and switches backups on. It fails if no member can write to a new target.
+func (c Client) Change(ctx context.Context, change Change) (Changed, error) {
+	return admin.Post[Changed](ctx, c.Admin, "/v1/backup", change)
+}
+
+// Off switches backups off. It deletes no files.
+func (c Client) Off(ctx context.Context) (admin.Done, error) {
+	return c.Admin.Post(ctx, "/v1/backup/off", nil)
+}
+
+// Dismiss stops reporting the backup files that are currently known to be damaged or missing.
+func (c Client) Dismiss(ctx context.Context) (admin.Done, error) {
+	return c.Admin.Post(ctx, "/v1/backup/dismiss", nil)
+}
+
+// Ship makes the cluster try once to upload its pending changes to the backup target. Status.Shipped shows the result.
+func (c Client) Ship(ctx context.Context) error {
+	_, err := c.Admin.Post(ctx, "/v1/backup/ship", nil)
+	return err
+}
+
+// Hold names a restore point, and keeps it until it is released. Without a position, that is the newest full backup.
+func (c Client) Hold(ctx context.Context, h archive.Hold) (Held, error) {
+	return admin.Post[Held](ctx, c.Admin, "/v1/backup/hold", h)
+}
+
+// Release removes a named restore point (a hold), so that its files can expire.
+func (c Client) Release(ctx context.Context, name string) (admin.Done, error) {
+	return c.Admin.Post(ctx, "/v1/backup/release", map[string]string{"name": name})
+}
+
+// Now requests a full backup, and returns the number of the request. The backup is verified, or has failed,
+// when Status.NowJob.Done reaches that number.
+func (c Client) Now(ctx context.Context) (uint64, error) { return c.request(ctx, "/v1/backup/now") }
+
+// Verify requests that all backup files are read back, and that the newest restore point is restored and compared with
+// the cluster. It returns the number of the request, which has ended when Status.VerifyJob.Done reaches it.
+func (c Client) Verify(ctx context.Context) (uint64, error) {
+	return c.request(ctx, "/v1/backup/verify")
+}
+
+func (c Client) request(ctx context.Context, path string) (uint64, error) {
+	response, err := admin.Post[requested](ctx, c.Admin, path, nil)
+	return response.Request, err
+}
+
+// requested is the response to a request for a [Job].
+type requested struct {
+	Done    string `json:"done"`
+	Request uint64 `json:"request"`
+}
+
+// List describes the files of the cluster's backup series. The timeout is that of [Client.Target].
+func (c Client) List(ctx context.Context, timeout time.Duration) (Listing, error) {
+	r := remote{c.Admin, timeout}
+	l, err := getWithin[Listing](ctx, r, "/v1/backup/list", nil)
+	switch {
+	case err == nil || isRefusal(err):
+		return l, err
+	case errors.Is(err, context.DeadlineExceeded):
+		return r.listInPages(ctx)
+	}
+	return getRetrying[Listing](ctx, r, "/v1/backup/list", nil)
+}
+
+// listInPages is like [Client.List], but sends a request for each page. A series that has no catalog yet may have too
+// many pages for one request.
+func (r remote) listInPages(ctx context.Context) (Listing, error) {
+	st, err := getRetrying[Status](ctx, r, "/v1/backup", nil)
+	if err != nil {
+		return Listing{}, err
+	}
+	series, err := archive.ReadSeries(ctx, r, "")
+	if err != nil {
+		return Listing{}, err
+	}
+	series.Catalog.Holds = st.Holds
+	l := NewListing(st.Settings.Location, series, func(string) bool { return false })
+	l.Series = st.Series
+	for i, f := range l.Fulls {
+		l.Fulls[i].Name = st.Series + "/" + f.Name
+	}
+	return l, nil
+}
+
+// Target returns the folder of the cluster's series as the uploading member sees it. It can only be read.
+// Each request to the cluster ends after timeout. A request that fails because a member is gone is repeated
+// for another timeout, in which the cluster can choose a new uploader.
+func (c Client) Target(timeout time.Duration) target.Target { return remote{c.Admin, timeout} }
+
+// page is a part of the list of backup files.
+type page struct {
+	Files []target.File `json:"files"`
+	More  bool          `json:"more"`
+}
+
+// chunk is a part of a backup file.
+type chunk struct {
+	Data    []byte `json:"data"`
+	More    bool   `json:"more"`
+	Missing bool   `json:"missing,omitempty"`
+}
+
+// remote implements [target.Target] with requests to a member.
+type remote struct {
+	admin   *admin.Client
+	timeout time.Duration
+}
+
+var errReadOnly = errors.New("backups can only be read through the cluster")
+
+func (remote) Put(context.Context, string, io.Reader, int64) error { return errReadOnly }
+func (remote) Delete(context.Context, string) error                { return errReadOnly }
+func (remote) Clean(context.Context, string, time.Duration) error  { return errReadOnly }
+func (remote) Close()                                              {}
+func (remote) String() string                                      { return "the cluster's target" }
+
+// readRetryPause is the time between two attempts to read through the cluster.
+const readRetryPause = 100 * time.Millisecond
+
+// getRetrying repeats a request until it succeeds or is refused, or until r.timeout has passed since its first failure.
+func getRetrying[Response any](ctx context.Context, r remote, path string, query url.Values) (Response, error) {
+	response, err := getWithin[Response](ctx, r, path, query)
+	for deadline := time.Now().Add(r.timeout); err != nil && !isRefusal(err); {
+		if err := wait.Sleep(ctx, readRetryPause); err != nil {
+			return response, err
+		}
+		if time.Now().After(deadline) {
+			return response, readFailure(err)
+		}
+		response, err = getWithin[Response](ctx, r, path, query)
+	}
+	return response, err
+}
+
+// isRefusal reports whether a member has refused a request, or has reported a lasting error of the target.
+func isRefusal(err error) bool {
+	e, ok := errors.AsType[*admin.Error](err)
+	codes := []string{admin.CodeRefused, admin.CodeInvalid, admin.CodePermissionDenied, admin.CodeUnauthenticated}
+	return ok && slices.Contains(codes, e.Code)
+}
+
+// readFailure explains the last error of a read. A read changes nothing, so its outcome is never unknown.
+func readFailure(err error) error {
+	if e, ok := errors.AsType[*admin.Error](err); ok {
+		err = &admin.Error{Code: admin.CodeFailed, Message: e.Message, Outcome: admin.DidNotHappen}
+	}
+	return fmt.Errorf("%w through the uploading member (--timeout limits each request): %w", target.ErrUnavailable, err)
+}
+
+func getWithin[Response any](ctx context.Context, r remote, path string, query url.Values) (Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	return admin.Get[Response](ctx, r.admin, path+"?"+query.Encode())
+}
+
+func (r remote) List(ctx context.Context, folder string) (files []target.File, err error) {
+	for after := ""; ; after = files[len(files)-1].Name {
+		p, err := getRetrying[page](ctx, r, "/v1/backup/files", url.Values{"folder": {folder}, "after": {after}})
+		if files = append(files, p.Files...); err != nil || !p.More || len(p.Files) == 0 {
+			return files, err
+		}
+	}
+}
+
+// ReadDir returns no folders. Each request asks for one page of S3, so the timeout applies to each page.
+func (r remote) ReadDir(ctx context.Context, folder, after string, limit int) (out target.Page, _ error) {
+	for {
+		query := url.Values{"folder": {folder}, "after": {after}, "limit": {strconv.Itoa(cmp.Or(limit, 1000))}}
+		p, err := getRetrying[page](ctx, r, "/v1/backup/files", query)
+		if out.Files, out.More = append(out.Files, p.Files...), p.More; err != nil || limit > 0 || !p.More || len(p.Files) == 0 {
+			return out, err
+		}
+		after = p.Files[len(p.Files)-1].Name
+	}
+}
+
+func (r remote) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
+	f := &remoteFile{ctx: ctx, remote: r, name: name, offset: offset}
+	if err := f.fetch(); err != nil {
+		return nil, err
+	}
+	return io.NopCloser(f), nil
+}
+
+// remoteFile reads a backup file one chunk at a time.
+type remoteFile struct {
+	ctx    context.Context
+	remote remote
+	name   string
+	offset int64 // of the next chunk
+	chunk  chunk // Data is what has not been read yet
+}
+
+func (f *remoteFile) fetch() error {
+	query := url.Values{"name": {f.name}, "offset": {strconv.FormatInt(f.offset, 10)}}
+	c, err := getRetrying[chunk](f.ctx, f.remote, "/v1/backup/file", query)
+	switch {
+	case err != nil:
+		return err
+	case c.Missing:
+		return &fs.PathError{Op: "open", Path: f.name, Err: fs.ErrNotExist}
+	}
+	f.chunk, f.offset = c, f.offset+int64(len(c.Data))
+	return nil
+}
+
+func (f *remoteFile) Read(b []byte) (int, error) {
+	for len(f.chunk.Data) == 0 {
+		if !f.chunk.More {
+			return 0, io.EOF
+		}
+		if err := f.fetch(); err != nil {
+			return 0, err
+		}
+	}
+	n := copy(b, f.chunk.Data)
+	f.chunk.Data = f.chunk.Data[n:]
+	return n, nil
+}

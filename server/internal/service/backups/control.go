@@ -1,0 +1,267 @@
+package backups
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+)
+
+// refusal is an error with the code "refused" of the operator API.
+type refusal string
+
+func (r refusal) Error() string { return string(r) }
+func (refusal) Unwrap() error   { return muster.ErrRefused }
+
+const errOff = refusal("backups are off: run `muster backup set --to TARGET`")
+
+// errSettingsChanged means that another request has changed the backup settings on which a change was based.
+var errSettingsChanged = errors.New("the settings have changed meanwhile")
+
+const howToEndEncryption = "to end encryption, run `muster backup set --encrypt-to none` with the program of " +
+	`the members' release, or send "encrypt_to": ["none"]`
+
+// readChange reads the body of a request, in which max_pending may be a number, or a string with a unit.
+func readChange(r *http.Request) (Change, error) {
+	var body struct {
+		Change
+		Size json.RawMessage `json:"max_pending"`
+	}
+	err := admin.ReadJSON(r, &body)
+	if err != nil || body.Size == nil || json.Unmarshal(body.Size, &body.MaxPending) == nil {
+		return body.Change, err
+	}
+	if body.MaxPending, err = ParseMaxPending(strings.Trim(string(body.Size), `"`)); err != nil {
+		return Change{}, fmt.Errorf("%w: max_pending: %w", muster.ErrConfig, err)
+	}
+	return body.Change, nil
+}
+
+func (s *backups) serveSet(ctx context.Context, r *http.Request) (any, error) {
+	change, err := readChange(r)
+	if err != nil {
+		return nil, err
+	}
+	for {
+		if response, err := s.trySet(ctx, change); !errors.Is(err, errSettingsChanged) {
+			return response, err
+		}
+	}
+}
+
+// trySet changes the backup settings, after the members have tried to write to the target.
+func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
+	if _, err := s.Node.ReadIndex(ctx); err != nil {
+		return nil, err
+	}
+	members, old := s.Node.Status(), s.current()
+	p, err := change.apply(old.Settings)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
+	}
+	if err := s.allowed.CheckOnDisk(p.Config); err != nil {
+		return nil, refusal("nothing was changed: " + err.Error())
+	}
+	if err := s.checkRetention(ctx, old.Settings, p); err != nil {
+		return nil, err
+	}
+	series := old.seriesFor(members)
+	changed := Changed{Done: "backups are set", Series: series, Settings: p.withDefaults()}
+	if change.omitsKeys(old.Settings) {
+		if change.hasAllLimits() { // an older program sends this for --encrypt-to none, and would report success
+			return nil, refusal("nothing was changed, because the request lacks the public keys; " + howToEndEncryption)
+		}
+		changed.Warnings = append(changed.Warnings, "the backups stay encrypted; "+howToEndEncryption)
+	}
+	if len(old.Holds) > 0 && !p.HasAddressOf(old.Settings) {
+		changed.Warnings = append(changed.Warnings, "the held restore points are not copied; they stay in "+old.Settings.Location)
+	}
+	sameTarget := old.On && old.Settings.Config == p.Config // other settings can be changed while the target is down
+	if !sameTarget && slices.ContainsFunc(p.features(), func(f cluster.Feature) bool { return !members.Features.Has(f) }) {
+		// Requiring a feature can't be undone, so the target is probed first. This probe names no series,
+		// so that it leaves no folder behind if Require fails.
+		if err := refuseUnlessOneWrites(s.exerciseAll(ctx, &backupRecord{Settings: p.Settings}, members.Members)); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.require(ctx, p); err != nil {
+		return nil, err
+	}
+	probed := &backupRecord{Settings: p.Settings, Series: series}
+	if sameTarget && series == old.Series {
+		probed.Markers = old.Markers // so that the probes don't create the folder on the disk below a mount point
+	}
+	probes := s.exerciseAll(ctx, probed, members.Members)
+	if err := refuseUnlessOneWrites(probes); err != nil && !sameTarget {
+		return nil, err
+	}
+	markers := map[cluster.NodeID]string{}
+	for _, probe := range probes {
+		if !probe.ok() {
+			changed.Warnings = append(changed.Warnings, fmt.Sprintf("%s can't take backups: %v", probe.member.Name, probe.err))
+			continue
+		}
+		markers[probe.member.ID] = probe.Marker
+		if probe.Warning != "" && !slices.Contains(changed.Warnings, probe.Warning) {
+			changed.Warnings = append(changed.Warnings, probe.Warning)
+		}
+	}
+	if !isShared(markers) {
+		changed.Warnings = append(changed.Warnings, notShared)
+	}
+	err = s.update(ctx, func(e *edit) error {
+		if e.On != old.On || e.Series != old.Series || !e.Settings.Equal(old.Settings) {
+			return errSettingsChanged
+		}
+		e.set(p.Settings, series, members, s.Clock.Now())
+		e.Configured = false
+		if len(change.Recipients) > 0 || slices.Contains(change.Only, "encrypt_to") {
+			e.Automatic = false
+		}
+		for id, marker := range markers {
+			e.setMarker(id, marker)
+		}
+		return nil
+	})
+	if err == nil {
+		s.logChanges("request", old.backupRecord, &backupRecord{On: true, Settings: p.Settings})
+	}
+	return changed, err
+}
+
+// seriesFor returns the name of the backup series that the cluster continues or begins.
+func (r *backupRecord) seriesFor(members *cluster.Status) string {
+	if r.Owner != ownerOf(members) {
+		return newSeriesName(members)
+	}
+	return r.Series
+}
+
+// require makes the cluster require the features that p needs.
+func (s *backups) require(ctx context.Context, p policy) error {
+	for _, feature := range p.features() {
+		if err := s.Node.Require(ctx, feature); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// refuseUnlessOneWrites returns an error if no member has succeeded in writing to the backup target.
+func refuseUnlessOneWrites(probes []probe) error {
+	if slices.ContainsFunc(probes, probe.ok) {
+		return nil
+	}
+	return refusal(fmt.Sprintf("nothing was changed, because no member can write to the target: %v", probes[0].err))
+}
+
+// set switches backups on with the given settings.
+func (r *backupRecord) set(settings Settings, series string, members *cluster.Status, now time.Time) {
+	if series != r.Series {
+		r.startSeries(series, members, now)
+	} else if !settings.HasAddressOf(r.Settings) {
+		// The new address may lead to the same files, so everything that protects them stays.
+		old := r.progress
+		r.startSeries(series, members, now)
+		r.Holds, r.Disks, r.Writers = old.Holds, old.Disks, old.Writers
+	}
+	if !r.On || r.Settings.MaxLoss == MaxLossOff && settings.MaxLoss != MaxLossOff {
+		r.Since = now
+	}
+	// After a change of the keys, a full backup makes the new keys sufficient for a restore.
+	r.FullDue = r.FullDue || !r.On || !slices.Equal(settings.Recipients, r.Settings.Recipients)
+	if !r.On || settings.Config != r.Settings.Config {
+		r.Failures = nil
+	}
+	if !r.On || !settings.Equal(r.Settings) {
+		r.Epoch++
+	}
+	if settings.MaxLoss == MaxLossOff {
+		r.Shipped, r.Gap, r.ChainStart = nil, nil, 0
+		delete(r.Failures, taskShip)
+	}
+	r.On, r.Settings = true, settings
+}
+
+// updateWhileOn is like update, but fails if backups are off. It therefore proposes nothing before the cluster
+// requires [Feature].
+func (s *backups) updateWhileOn(ctx context.Context, change func(*edit)) error {
+	if _, err := s.Node.ReadIndex(ctx); err != nil {
+		return err
+	}
+	return s.update(ctx, func(e *edit) error {
+		if !e.On {
+			return errOff
+		}
+		change(e)
+		return nil
+	})
+}
+
+func (s *backups) serveOff(ctx context.Context, _ *http.Request) (any, error) {
+	if uploader := s.current().Uploader; uploader != 0 {
+		flushing, cancel := context.WithTimeout(ctx, flushTimeout)
+		defer cancel()
+		_, _ = ask[any](flushing, s, uploader, request{Flush: true}) // backups can be switched off even if the target is broken
+	}
+	err := s.updateWhileOn(ctx, func(e *edit) {
+		e.On, e.Configured, e.Uploader, e.Failures = false, false, 0, nil
+		e.Epoch++
+		e.failJobs(errOff)
+	})
+	if errors.Is(err, errOff) {
+		return admin.Done{Done: "backups were off already"}, nil
+	}
+	if err == nil {
+		s.Log.Info("backup setting changed", "setting", "on", "old", true, "new", false, "by", "request")
+	}
+	return admin.Done{Done: "backups are off; the files on the target remain"}, err
+}
+
+// serveShip makes the uploading member write its pending changes to the target now, and waits for one attempt.
+func (s *backups) serveShip(ctx context.Context, _ *http.Request) (any, error) {
+	uploader := s.current().Uploader
+	if uploader == 0 {
+		return nil, refusal("no member uploads backups now")
+	}
+	_, err := ask[any](ctx, s, uploader, request{Flush: true})
+	return admin.Done{Done: "a shipment was attempted"}, err
+}
+
+// failJobs ends all requested backups and verifications with an error.
+func (r *backupRecord) failJobs(err error) {
+	r.NowJob.end(r.NowJob.Requested, "", err)
+	r.VerifyJob.end(r.VerifyJob.Requested, "", err)
+}
+
+func (s *backups) serveDismiss(ctx context.Context, _ *http.Request) (any, error) {
+	done := admin.Done{Done: "no damaged or missing files are reported"}
+	err := s.updateWhileOn(ctx, func(e *edit) {
+		for i := range e.Damage {
+			e.Damage[i].Dismissed = true
+			done.Done = "the damaged and missing files are no longer reported"
+		}
+	})
+	return done, err
+}
+
+// serveJob returns a handler that requests a job. job selects that job in the replicated backup record.
+func (s *backups) serveJob(what string, job func(*backupRecord) *Job) admin.Func {
+	return func(ctx context.Context, _ *http.Request) (any, error) {
+		response := requested{Done: what + " is requested"}
+		err := s.updateWhileOn(ctx, func(e *edit) {
+			j := job(e.backupRecord)
+			j.Requested++
+			response.Request = j.Requested
+		})
+		return response, err
+	}
+}

@@ -1,0 +1,189 @@
+package backups
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/server/internal/archive"
+)
+
+// A cluster that runs on copies of the members' disks has the same record as the original. It must neither write to
+// the original's series nor delete from it. Each of these findings makes a cluster start a new series:
+//
+//   - Its data directories are copies in another place. A copy then never touches the series.
+//   - A catalog is from an uploader that its record doesn't have. This finds clones of whole disks, also idle ones.
+//   - A file has a state that it never had. This finds copies that run a release without catalogs.
+
+// diskID identifies the data directory of a member.
+type diskID struct {
+	Place uint32 `json:"place"` // checksum of the host name and the path
+	Inode uint64 `json:"inode"` // 0: unknown
+}
+
+// isCopyOf reports whether the data directory d seems to be a copy of old: both its location (host name and path) and
+// its inode differ. One difference is not enough, because a container gets a new host name with each start, and a
+// replaced disk has new inodes.
+func (d diskID) isCopyOf(old diskID) bool { return d.Place != old.Place && d.Inode != old.Inode }
+
+// ownDisk returns the ID of this member's data directory.
+func (s *backups) ownDisk() diskID {
+	host, _ := os.Hostname() // the path alone is still useful
+	dir, _ := filepath.Abs(s.DataDir)
+	d := diskID{Place: crc32.ChecksumIEEE([]byte(host + ":" + dir))}
+	if info, err := s.Files().Stat(s.DataDir); err == nil {
+		d.Inode = inode(info)
+	}
+	return d
+}
+
+// askForDisks returns the IDs of the data directories of the members that respond, and the errors of the others.
+func (s *backups) askForDisks(ctx context.Context) (disks map[cluster.NodeID]diskID, errs []error) {
+	disks = map[cluster.NodeID]diskID{}
+	for _, m := range s.Node.Status().Members {
+		asking, cancel := context.WithTimeout(ctx, s.ElectionTimeout/2)
+		if d, err := ask[diskID](asking, s, m.ID, request{Disk: true}); err != nil {
+			errs = append(errs, err)
+		} else {
+			disks[m.ID] = d
+		}
+		cancel()
+	}
+	return disks, errs
+}
+
+// checkDisks detects a cluster that was cloned by copying its disks. It records the identity of each member's data
+// directory. If all recorded directories have been replaced by copies, it starts a new backup series, so that the clone
+// doesn't write into the backups of the original.
+func (u *uploader) checkDisks(ctx context.Context) error {
+	known, members := u.current().Disks, u.Node.Status()
+	disks, _ := u.askForDisks(ctx)
+	copies, originals := 0, 0
+	for id, d := range disks {
+		if old, ok := known[id]; ok && d.isCopyOf(old) {
+			copies++
+		} else if ok {
+			originals++
+		}
+	}
+	if copies > 0 && originals == 0 {
+		return u.leaveSeries(ctx, "this cluster runs on copies of the data directories that wrote it")
+	}
+	for _, m := range members.Members {
+		if old, ok := known[m.ID]; ok && disks[m.ID] == (diskID{}) {
+			disks[m.ID] = old
+		}
+	}
+	return u.update(ctx, func(e *edit) { e.Disks = disks })
+}
+
+// checkWriters starts a new backup series if another copy of the cluster has written to s.
+func (u *uploader) checkWriters(ctx context.Context, s *archive.Series, marker string) error {
+	foreign, err := u.findForeign(ctx, s) // the record is current afterwards
+	if err != nil {
+		return err
+	}
+	known := u.current().Writers[marker] // empty if a member of an earlier release has changed the record
+	for _, id := range s.Catalogs {
+		if id.Generation == s.Catalogs[0].Generation && len(known) > 0 && !slices.Contains(known, id.Writer) {
+			foreign = id.NameIn(s.Name)
+		}
+	}
+	if foreign == "" {
+		return nil
+	}
+	if u.isOpen() && len(s.Catalogs) > 0 && u.current().Epoch == u.epoch {
+		// Both copies run, and this one was first. A catalog from an unknown writer makes the other leave too,
+		// so that nobody deletes from the series.
+		c := s.NewCatalog()
+		c.Time, c.Holds = u.Clock.Now(), u.current().Holds
+		id := archive.CatalogID{Generation: s.Catalogs[0].Generation + finalLead, Writer: archive.NewWriter()}
+		if err := archive.WriteCatalog(ctx, u.target, u.series, id, c); err != nil {
+			return err
+		}
+	}
+	return u.leaveSeries(ctx, "another copy of this cluster has written "+foreign)
+}
+
+// finalLead is added to the generation number of the last catalog (list of backup files) that a cluster writes before
+// it moves to a new backup series. A clone of the cluster may still write catalogs to the old series. The higher number
+// makes this catalog still sort as the newest when the clone next lists them.
+const finalLead = 1000
+
+// leaveSeries starts a new backup series, and returns errReplaced.
+func (u *uploader) leaveSeries(ctx context.Context, cause string) error {
+	members := u.Node.Status()
+	err := u.update(ctx, func(e *edit) {
+		e.startSeries(newSeriesName(members), members, u.Clock.Now())
+		e.Left = fmt.Sprintf("the earlier backups and holds are in the series %s, which --from reads; "+
+			"this cluster no longer changes that series, because %s", u.series, cause)
+	})
+	if err != nil {
+		return err
+	}
+	u.Log.Warn("this cluster starts a new series of backups, and deletes nothing from the old one",
+		"old", u.series, "cause", cause)
+	return errReplaced
+}
+
+// maxWriters is the number of recent uploading processes whose IDs the cluster remembers, in order to recognize its own
+// backup catalogs. The writers of the catalogs that are still stored are remembered in addition.
+const maxWriters = 4
+
+// addWriter records the ID of the process that is about to write catalogs (lists of backup files) to the current backup
+// folder, so that the cluster can tell its own catalogs from those of a clone. catalogs lists those that the folder
+// already has.
+func (r *backupRecord) addWriter(writer string, catalogs []archive.CatalogID) {
+	known := r.Writers[r.Marker]
+	if slices.Contains(known, writer) {
+		return
+	}
+	known = append([]string{writer}, known[:min(len(known), maxWriters-1)]...)
+	for _, id := range catalogs[:min(len(catalogs), 2*archive.KeptCatalogs)] {
+		if !slices.Contains(known, id.Writer) {
+			known = append(known, id.Writer)
+		}
+	}
+	writers := map[string][]string{}
+	for marker := range maps.Values(r.Markers) {
+		writers[marker] = r.Writers[marker]
+	}
+	writers[r.Marker], r.Writers = known, writers
+}
+
+// findForeign returns the name of a file with a state that this cluster never had, or "". Such files exist if the
+// members' disks were copied or rolled back, and the other copy of the cluster has continued the series.
+func (u *uploader) findForeign(ctx context.Context, series *archive.Series) (name string, err error) {
+	if err := u.readIndex(ctx); err != nil { // so that no file of this cluster is newer than the local journal
+		return "", err
+	}
+	err = u.journal.View(ctx, func(ctx context.Context, v journal.View) error {
+		j := v.Journal()
+		unmatched, last := map[journal.Position]string{}, j.Start.Seq
+		for _, files := range [][]archive.File{series.Fulls, series.Changes} {
+			for _, f := range files {
+				if f.To.Seq >= j.Start.Seq && f.To != j.Start {
+					unmatched[f.To], last = f.Name, max(last, f.To.Seq)
+				}
+			}
+		}
+		if len(unmatched) == 0 {
+			return nil
+		}
+		err := v.Entries(ctx, j.Start.Seq, min(last, j.End.Seq), func(e *journal.Entry) error {
+			delete(unmatched, e.Position)
+			return nil
+		}, nil)
+		for _, name = range unmatched {
+			break
+		}
+		return err
+	})
+	return name, err
+}

@@ -1,0 +1,156 @@
+package backups
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// maxHolds is the maximum number of named restore points. They are stored in the backup service's state, which must
+// stay small because it is replicated after each upload.
+const maxHolds = 64
+
+var holdName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9._-]{0,62}$`)
+
+// CheckHoldName returns an error unless name is valid for a named restore point (a hold).
+func CheckHoldName(name string) error {
+	if !holdName.MatchString(name) {
+		return fmt.Errorf("%q is not a valid name for a hold: want a letter, and up to 62 letters, digits, '.', '_' or '-'", name)
+	}
+	if _, err := units.ParseTime(name, time.Now()); err == nil || slices.Contains([]string{"now", "newest", "latest"}, name) {
+		return fmt.Errorf("%q is not a valid name for a hold, because it also means a time", name)
+	}
+	return nil
+}
+
+func sameHold(a, b archive.Hold) bool { return a.Name == b.Name && a.Position == b.Position }
+
+// serveHold names a restore point and keeps it. The uploader does that, because it also deletes files.
+func (s *backups) serveHold(ctx context.Context, r *http.Request) (any, error) {
+	var h archive.Hold
+	if err := admin.ReadJSON(r, &h); err != nil {
+		return nil, err
+	}
+	if err := CheckHoldName(h.Name); err != nil {
+		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
+	}
+	if h.Position == 0 && (h.Revision != 0 || !h.Time.IsZero()) {
+		return nil, fmt.Errorf("%w: revision and time only describe a hold; its position selects the state", muster.ErrConfig)
+	}
+	if err := s.readIndex(ctx); err != nil {
+		return nil, err
+	}
+	switch st := s.current(); {
+	case !st.On:
+		return nil, errOff
+	case st.Verified == nil:
+		return nil, refusal("no full backup has been verified yet: run `muster backup now`")
+	case h.Position == 0:
+		h.Position, h.Revision, h.Time = st.Verified.Position.Seq, st.Verified.Revision, st.Verified.Time
+	}
+	if err := s.Node.Require(ctx, Feature2); err != nil { // an older uploader would delete the files
+		return nil, err
+	}
+	return ask[Held](ctx, s, s.current().Uploader, request{Hold: &h})
+}
+
+// awaitUploader waits until this member's uploader, which may be restarting, has opened the target. It returns nil if
+// that fails, or if ctx ends.
+func (s *backups) awaitUploader(ctx context.Context) *uploader {
+	for {
+		st := s.current()
+		isReady := func(u *uploader) bool { return u != nil && u.isOpen() && u.epoch == st.Epoch }
+		if u := s.uploader.Load(); isReady(u) {
+			return u
+		}
+		changed := func() bool { return isReady(s.uploader.Load()) || s.changedSince(st) }
+		if st.hasFailed(taskOpen) || !s.Changes.Await(ctx, service.NoTimeout, changed) {
+			return nil
+		}
+	}
+}
+
+// hold adds h to the replicated backup record and to the catalog, if the target has its files.
+func (s *backups) hold(ctx context.Context, h archive.Hold) (Held, error) {
+	u := s.awaitUploader(ctx)
+	if u == nil {
+		return Held{}, refusal("nothing is held, because the target is not open: see `muster backup status`")
+	}
+	held := Held{Done: fmt.Sprintf("revision %d is held as %s", h.Revision, h.Name), Hold: h}
+	err := u.catalog.exclusive.do(ctx, func() error {
+		series, err := u.readSeries(ctx)
+		if err == nil {
+			err = series.CheckHold(h)
+		}
+		if err == nil {
+			err = s.update(ctx, func(e *edit) error {
+				if e.Epoch != u.epoch {
+					return errReplaced
+				}
+				return e.addHold(h)
+			})
+		}
+		if err != nil {
+			return err
+		}
+		if _, err := u.writeCatalog(ctx); err != nil {
+			held.Warning = fmt.Sprintf("the name is not on the target yet, so --from doesn't know it: %v", err)
+		}
+		return nil
+	})
+	return held, err
+}
+
+func (r *backupRecord) addHold(h archive.Hold) error {
+	switch i := slices.IndexFunc(r.Holds, func(other archive.Hold) bool { return other.Name == h.Name }); {
+	case i >= 0 && !sameHold(r.Holds[i], h):
+		return fmt.Errorf("%s already holds revision %d: choose another name, or run `muster backup release %[1]s`",
+			h.Name, r.Holds[i].Revision)
+	case i >= 0:
+	case len(r.Holds) >= maxHolds:
+		return fmt.Errorf("there are %d holds, which is the limit: run `muster backup release NAME`", maxHolds)
+	default:
+		r.Holds = append(r.Holds, h)
+	}
+	return nil
+}
+
+// adoptHolds updates the named restore points (holds) after a change of the backup target, which has the series s. A
+// hold stays if s has its files. The holds in the catalog are added, because the cluster may have returned to an
+// earlier target.
+func (r *backupRecord) adoptHolds(s *archive.Series) {
+	r.Holds = slices.DeleteFunc(r.Holds, func(h archive.Hold) bool { return s.CheckHold(h) != nil })
+	for _, h := range s.Catalog.Holds {
+		if !slices.ContainsFunc(r.Holds, func(other archive.Hold) bool { return other.Name == h.Name }) {
+			r.Holds = append(r.Holds, h)
+		}
+	}
+}
+
+// serveRelease removes a named restore point (a hold). The grace period of its files begins with the uploader's next
+// maintenance pass.
+func (s *backups) serveRelease(ctx context.Context, r *http.Request) (any, error) {
+	var h archive.Hold
+	if err := admin.ReadJSON(r, &h); err != nil {
+		return nil, err
+	}
+	found := false
+	err := s.updateWhileOn(ctx, func(e *edit) {
+		before := len(e.Holds)
+		e.Holds = slices.DeleteFunc(e.Holds, func(other archive.Hold) bool { return other.Name == h.Name })
+		found = len(e.Holds) < before
+	})
+	if err == nil && !found {
+		err = refusal(fmt.Sprintf("there is no hold %q; `muster backup list` shows the holds", h.Name))
+	}
+	return admin.Done{Done: h.Name + " is released; its files now expire like all others"}, err
+}

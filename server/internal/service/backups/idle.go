@@ -1,0 +1,103 @@
+package backups
+
+import (
+	"context"
+	"time"
+
+	"github.com/musterhq/muster/server/internal/archive"
+)
+
+// A bucket charges ten times as much for a write as for a read. So an idle cluster writes few empty files there. In
+// between, the shipper reads the marker to see that the target works, and advances only the time in the backup record.
+
+const (
+	// maxCheckInterval is the longest time between two reads of the marker.
+	maxCheckInterval = 20 * time.Second
+	// checkTimeout limits such a read.
+	checkTimeout = 4 * time.Second
+)
+
+// idleInterval returns how often an idle cluster writes an empty file of changes to a bucket, to record that nothing
+// has changed.
+func idleInterval(maxLoss time.Duration) time.Duration {
+	return max(maxLoss/2, min(12*maxLoss, 2*time.Minute))
+}
+
+// isIdle reports whether the backup target is a bucket, and nothing has changed since this shipper wrote an empty file.
+func (s *shipper) isIdle() bool {
+	return !s.policy.IsDirectory() && s.last.Name != "" && s.last.Empty() && s.journal.State().End == s.last.To
+}
+
+// shipUnlessIdle uploads the pending changes, as ship does. It writes no file if a recent empty file already records
+// the current state.
+func (s *shipper) shipUnlessIdle(ctx context.Context) error {
+	if !s.isIdle() || time.Since(s.wrote) >= idleInterval(s.policy.maxLoss) || !s.targetResponds(ctx) {
+		return s.ship(ctx)
+	}
+	until := s.Clock.Now()
+	if err := s.readIndex(ctx); err != nil {
+		return err
+	}
+	if !s.isIdle() {
+		return s.ship(ctx)
+	}
+	previous := s.idleUntil
+	s.idleUntil = until
+	return s.update(ctx, func(e *edit) {
+		if e.Shipped != nil && e.Shipped.Position == s.last.To && until.After(e.Shipped.Time) {
+			switch {
+			case !e.LastFile.IsZero():
+			case e.Shipped.Time.Equal(previous): // an older member has dropped the field
+				e.LastFile = s.last.Time
+			default:
+				e.LastFile = e.Shipped.Time
+			}
+			e.Shipped.Time = until
+		}
+	})
+}
+
+// targetResponds reports whether the backup target works. Unless the target was used recently, it tests that by reading
+// a small file. The timeout is short, because new writes can't be uploaded while the test runs.
+func (s *shipper) targetResponds(ctx context.Context) bool {
+	if time.Since(s.checked) < min(2*s.policy.maxLoss, maxCheckInterval)-minPause {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(s.policy.maxLoss/2, checkTimeout))
+	defer cancel()
+	s.checked = time.Now()
+	return archive.IsSeries(ctx, s.target, s.series)
+}
+
+// deleteSuperseded deletes the empty files of changes that later files have replaced. It runs beside the shipper,
+// because a deletion may hang. A file that it fails to delete expires later.
+func (s *shipper) deleteSuperseded(ctx context.Context) {
+	for {
+		select {
+		case name := <-s.superseded:
+			_ = s.target.Delete(ctx, name)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// restorable returns the newest point that the files on the target can restore, or nil.
+func (r *backupRecord) restorable() *archive.Point {
+	if r.Shipped == nil {
+		return nil
+	}
+	p := archive.Point(*r.Shipped)
+	if !r.LastFile.IsZero() {
+		p.Time = r.LastFile
+	}
+	return &p
+}
+
+// shipIfIdle asks the uploading member to write an empty backup file soon, which records that the store has not changed
+// until now. An idle cluster writes such files only rarely; shipIfIdle does nothing unless one was skipped.
+func (s *backups) shipIfIdle() {
+	if u := s.uploader.Load(); u != nil && !s.current().LastFile.IsZero() {
+		u.requestShipping()
+	}
+}

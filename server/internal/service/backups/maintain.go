@@ -1,0 +1,154 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/musterhq/muster/server/internal/archive"
+)
+
+// maintainer looks after the backup files that are on the target, in passes. A pass lists the files, scrubs them, marks
+// those that have expired, merges small ones, stores the catalog, and deletes what is due. Each step goes file by file,
+// and a step that fails doesn't stop the later ones.
+type maintainer struct {
+	*uploader
+	files *archive.Series // as the current pass has listed them, with their states
+	// listed is the wall time at which the current maintenance pass began.
+	listed time.Time
+	next   time.Time // when the next pass is due
+
+	scrubbed     time.Time // when the last scrub chose its files
+	rereadBudget float64   // bytes of unchanged files that the next scrub may read
+
+	holds   []archive.Hold // the holds at the time when the expired files were marked
+	retries map[task]*backoff
+	refused map[string]backoff // by the names of the files that the target has refused to delete
+}
+
+// maintain runs maintenance passes, and the job of `muster backup verify`, until ctx ends.
+func (u *uploader) maintain(ctx context.Context) {
+	m := &maintainer{uploader: u, retries: map[task]*backoff{}}
+	for last := u.current(); ctx.Err() == nil; {
+		st := u.current()
+		switch {
+		case st.Epoch != u.epoch:
+		case st.VerifyJob.pending() && st.endsGap(st.Verified) && !st.FullDue && st.Uploaded == nil:
+			m.verifyOnRequest(ctx, st)
+			m.next = time.Now()
+		case !time.Now().Before(m.next) || st.affectsFilesSince(last):
+			m.pass(ctx)
+		}
+		last = st
+		u.awaitChange(ctx, st, time.Until(m.next))
+	}
+}
+
+// affectsFilesSince reports whether the backup state has changed since last in a way that requires checking the backup
+// files at once. That is so if a new full backup was verified, the named restore points have changed, or fewer damage
+// reports are open. It is also so if the clock has gone back, because the names of new files then sort before the known
+// ones.
+func (st *state) affectsFilesSince(last *state) bool {
+	return st.Verified != nil && (last.Verified == nil || st.Verified.Name != last.Verified.Name) ||
+		!slices.EqualFunc(st.Holds, last.Holds, sameHold) || len(st.openDamage()) < len(last.openDamage()) ||
+		st.Shipped != nil && last.Shipped != nil && st.Shipped.Time.Before(last.Shipped.Time)
+}
+
+func (m *maintainer) pass(ctx context.Context) {
+	m.next = time.Now().Add(m.interval())
+	if m.step(ctx, taskScrub, func(ctx context.Context) error { return m.scrub(ctx, false) }) != nil {
+		return // the target is down, or the cluster has no quorum
+	}
+	if errors.Is(m.checkDisks(ctx), errReplaced) { // members may have joined or moved
+		return
+	}
+	mayExpire, expireErr := m.markExpired(ctx)
+	_ = m.step(ctx, taskMerge, m.merge)
+	// Store the catalog first, so that readers know which files will go. Delete even if that fails: the target
+	// may be full.
+	m.updateCatalog(ctx)
+	_ = m.step(ctx, taskExpire, func(ctx context.Context) error {
+		return cmp.Or(m.deleteDue(ctx, mayExpire), expireErr)
+	})
+	m.updateCatalog(ctx)
+}
+
+// step runs a step of a maintenance pass, unless it has failed only a short time ago. A failure brings the next pass
+// forward.
+func (m *maintainer) step(ctx context.Context, t task, do func(context.Context) error) error {
+	retry := cmp.Or(m.retries[t], new(backoff))
+	m.retries[t] = retry
+	err := errPaused
+	if retry.over() {
+		err = m.attempt(ctx, t, retry, do)
+	}
+	if err != nil {
+		m.passWithin(time.Until(retry.until))
+	}
+	return err
+}
+
+var errPaused = errors.New("the step waits for its next attempt")
+
+// passWithin makes the next maintenance pass begin no later than after d.
+func (m *maintainer) passWithin(d time.Duration) {
+	if at := time.Now().Add(d); at.Before(m.next) {
+		m.next = at
+	}
+}
+
+// These bound the time between two maintenance passes over up to 1000 files. A bucket charges for each listing.
+const (
+	minPassInterval = 15 * time.Second
+	maxPassInterval = 3 * time.Minute
+)
+
+// interval returns the time between two maintenance passes. It grows with the number of files, because S3 lists 1000
+// per request.
+func (m *maintainer) interval() time.Duration {
+	d := minPassInterval
+	if !m.policy.IsDirectory() && m.current().openDamage() == nil {
+		d = min(max(18*cmp.Or(m.policy.maxLoss, maxPassInterval), d), maxPassInterval) // about 36 new files
+	}
+	if m.files != nil {
+		d *= time.Duration(1 + (len(m.files.Fulls)+len(m.files.Changes))/1000)
+	}
+	return min(d, m.policy.every)
+}
+
+const (
+	// stepTime is the time after which a step leaves its remaining files to the next pass.
+	stepTime = 30 * time.Second
+	// parallelFiles is the number of files that a step reads or deletes at a time.
+	parallelFiles = 8
+)
+
+// forEach calls do with the numbers from 0 to n-1, several at a time. It stops at the first error. If limited is set,
+// it also stops after stepTime, and the next pass then follows at once.
+func (m *maintainer) forEach(ctx context.Context, n int, limited bool, do func(context.Context, int) error) error {
+	group, ctx := errgroup.WithContext(ctx)
+	began := time.Now()
+	var taken atomic.Int64
+	for range min(n, parallelFiles) {
+		group.Go(func() (err error) {
+			for err == nil && (!limited || time.Since(began) < stepTime) {
+				i := int(taken.Add(1)) - 1
+				if i >= n {
+					break
+				}
+				err = cmp.Or(do(ctx, i), ctx.Err())
+			}
+			return err
+		})
+	}
+	err := group.Wait()
+	if err == nil && int(taken.Load()) < n {
+		m.passWithin(0)
+	}
+	return err
+}

@@ -1,0 +1,71 @@
+package backups
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/server/internal/archive"
+)
+
+// merge combines small files of changes, and reads each result back. deleteDue removes the small files later.
+func (m *maintainer) merge(ctx context.Context) error {
+	groups := m.files.Mergeable(func(f archive.File) bool { return f.Health == archive.Intact && f.Expired == 0 })
+	if len(groups) == 0 || !m.allReadMergedFiles(ctx) {
+		return nil
+	}
+	var merged []archive.File
+	defer func() { m.files.Add(merged...) }()
+	began := time.Now()
+	for _, group := range groups {
+		if time.Since(began) > stepTime {
+			m.passWithin(0)
+			break
+		}
+		f, err := archive.Merge(ctx, m.target, m.series, group)
+		if err == nil {
+			_, err = archive.Check(ctx, m.target, f)
+		}
+		switch failed := archive.FailedFile(err); {
+		case err == nil:
+			now := m.catalog.uptime()
+			f.State = archive.State{Health: archive.Intact, Added: now, Checked: now}
+			merged = append(merged, f)
+		case failed == "" || !archive.ConcernsOneFile(ctx, m.target, m.series, err):
+			return err
+		default: // the next scrub reads the files of the group, and the next groups then leave out the bad ones
+			m.forgetHealth(group)
+			m.passWithin(minPassInterval)
+		}
+	}
+	return nil
+}
+
+// forgetHealth marks backup files as unchecked, so that the next check for damage reads them again.
+func (m *maintainer) forgetHealth(files []archive.File) {
+	names := namesOf(files)
+	for f := range m.files.All {
+		if names[f.Name] {
+			f.Health = archive.Unchecked
+		}
+	}
+}
+
+func namesOf(files []archive.File) map[string]bool {
+	names := make(map[string]bool, len(files))
+	for _, f := range files {
+		names[f.Name] = true
+	}
+	return names
+}
+
+// allReadMergedFiles reports whether all members run a release that can read merged backup files. A member that doesn't
+// respond is assumed to be too old, unless the backups already include a merged file.
+func (m *maintainer) allReadMergedFiles(ctx context.Context) bool {
+	if m.Node.Status().Features.Has(Feature2) {
+		return true
+	}
+	begun := slices.ContainsFunc(m.files.Changes, func(f archive.File) bool { return f.Merged })
+	_, errs := m.askForDisks(ctx)
+	return !slices.ContainsFunc(errs, func(err error) bool { return !begun || isFromEarlierRelease(err) })
+}

@@ -1,0 +1,98 @@
+package backups
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// lowDiskWait is how long uploads may make no progress while the disk is low on space and keeps compacted history for
+// backups.
+const lowDiskWait = 3 * time.Second
+
+// limitPending limits the size of the journal, the store's list of changes that await backup. If the journal keeps
+// compacted history on the disk, limitPending requests an upload at once. If keeping the journal could harm the
+// cluster, it drops the journal. It runs on every member, because each has its own disk.
+//
+// The journal is dropped before the free disk space falls to the member's reserve, because from then on writes would
+// have to wait.
+func (s *backups) limitPending(ctx context.Context) {
+	var start journal.Position
+	var heldSince time.Time // since when the journal has held compacted history without a change of its start
+	isOn := func() bool { return s.journal.State().On }
+	for s.Changes.Await(ctx, service.NoTimeout, isOn) && wait.Sleep(ctx, diskCheckInterval) == nil {
+		j := s.journal.State()
+		_, compacted := s.Store.Revision()
+		if !j.Holds(compacted) || j.Start != start {
+			start, heldSince = j.Start, time.Now()
+		}
+		if u := s.uploader.Load(); u != nil && j.Holds(compacted) {
+			u.requestShipping()
+		}
+		s.dropPending(ctx, func() bool {
+			if time.Since(heldSince) < lowDiskWait || s.journal.State().Start != start {
+				return false
+			}
+			d := s.disk()
+			return diskIsLow(d) && s.Store.JournalSpace().Held() > d.Free // freeing less space is not worth a gap
+		})
+	}
+}
+
+// dropPending drops the changes that are not backed up yet, if keeping them could harm the cluster. needsSpace reports
+// whether the disk needs the space of the compacted history.
+func (s *backups) dropPending(ctx context.Context, needsSpace func() bool) {
+	// A member that is catching up may see a journal that has already been trimmed.
+	if s.whyDrop(s.current(), s.journal.State(), needsSpace()) == "" || s.readIndex(ctx) != nil {
+		return
+	}
+	st, j := s.current(), s.journal.State()
+	why := s.whyDrop(st, j, needsSpace())
+	if why == "" {
+		return
+	}
+	err := s.update(ctx, func(e *edit) error {
+		if e.journal.Start != j.Start || e.Epoch != st.Epoch { // shipped meanwhile, or the settings have changed
+			return journal.ErrStale
+		}
+		e.trim = e.journal.End.Seq
+		return nil
+	})
+	if err == nil && st.policy.maxLoss > 0 {
+		s.Log.Error("pending changes were dropped; unless an upload in flight ships them, "+
+			"the backups have a gap until the next full backup", "why", why)
+	}
+}
+
+// whyDrop returns the reason to drop the backup journal j, or "" if it should be kept.
+func (s *backups) whyDrop(st *state, j *journal.State, needsSpace bool) string {
+	if !st.On || st.err != nil || j.Start == j.End {
+		return ""
+	}
+	if st.policy.maxLoss == 0 {
+		return "changes are not shipped"
+	}
+	// The store keeps uncompacted history anyway. Until a compaction, the journal therefore costs only the space
+	// of its own entries.
+	_, compacted := s.Store.Revision()
+	holdsHistory := j.Holds(compacted)
+	if limit := st.policy.MaxPending; j.OwnBytes > limit || holdsHistory && j.Bytes > limit {
+		return fmt.Sprintf("more than %d bytes were waiting for the target", limit)
+	}
+	if holdsHistory && needsSpace {
+		return "the disk is almost full"
+	}
+	return ""
+}
+
+// readIndex waits until this member has applied every command that was committed before the call.
+func (s *backups) readIndex(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, s.RequestTimeout)
+	defer cancel()
+	_, err := s.Node.ReadIndex(ctx)
+	return err
+}

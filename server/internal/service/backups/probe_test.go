@@ -1,0 +1,142 @@
+package backups_test
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/server/internal/service/backups"
+)
+
+// interceptedFS calls a function before it opens, renames or removes a file of the target.
+type interceptedFS struct {
+	fsys.FS
+	intercept func(operation, name string) error
+}
+
+func (f interceptedFS) before(operation, name string) error {
+	if !strings.Contains(filepath.ToSlash(name), "/backups/") {
+		return nil
+	}
+	return f.intercept(operation, name)
+}
+
+func (f interceptedFS) Open(name string) (fsys.File, error) {
+	if err := f.before("open", name); err != nil {
+		return nil, err
+	}
+	return f.FS.Open(name)
+}
+
+func (f interceptedFS) Rename(from, to string) error {
+	if err := f.before("write", to); err != nil {
+		return err
+	}
+	return f.FS.Rename(from, to)
+}
+
+func (f interceptedFS) Remove(name string) error {
+	if err := f.before("remove", name); err != nil {
+		return err
+	}
+	return f.FS.Remove(name)
+}
+
+// interceptedTest gives the servers of a test an interceptedFS.
+type interceptedTest struct {
+	testing.TB
+	intercept func(operation, name string) error
+}
+
+func (t interceptedTest) Context() context.Context {
+	return fsys.NewContext(t.TB.Context(), &interceptedFS{fsys.OS, t.intercept})
+}
+
+func TestJobsEndIfTheTargetHangs(t *testing.T) {
+	for _, tc := range []struct {
+		members int
+		hangs   string // the operation; empty: all
+		suffix  string // of the files
+		limit   time.Duration
+	}{
+		{1, "", "", 80 * time.Second},
+		{3, "", "", 80 * time.Second},
+		{3, "open", ".full", 4 * time.Minute},
+	} {
+		bubble.Loopback(t, func(t testing.TB) {
+			var hung atomic.Bool
+			c := newCluster(interceptedTest{t, func(operation, name string) error {
+				if hung.Load() && strings.HasPrefix(operation, tc.hangs) && strings.HasSuffix(name, tc.suffix) {
+					<-t.Context().Done()
+					return t.Context().Err()
+				}
+				return nil
+			}}, tc.members, nil)
+			c.set(backups.Settings{Config: c.settings().Config, MaxLoss: "1m"})
+			hung.Store(true)
+			c.put("k", "v")
+			for _, request := range []func(context.Context) (uint64, error){c.client().Verify, c.client().Now} {
+				_, err := request(c.context())
+				c.check(err)
+				time.Sleep(tc.limit)
+				st, err := c.client().Status(c.context())
+				c.check(err)
+				for _, job := range []backups.Job{st.VerifyJob, st.NowJob} {
+					if job.Done < job.Requested || job.Done > 0 && !strings.Contains(job.Error, "no response") {
+						t.Fatalf("%+v: the status is %+v", tc, st)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestTargetThatLocksItsFilesPassesEveryProbe(t *testing.T) {
+	bubble.Loopback(t, func(t testing.TB) {
+		c := newCluster(interceptedTest{t, func(operation, name string) error {
+			if _, err := fsys.OS.Stat(name); err == nil && operation != "open" {
+				return fs.ErrPermission
+			}
+			return nil
+		}}, 1, nil)
+		for range 2 {
+			changed, err := c.client().Set(c.context(), c.settings())
+			if err != nil || len(changed.Warnings) != 1 || !strings.Contains(changed.Warnings[0], "can't be deleted") {
+				t.Errorf("got %q, %v", changed.Warnings, err)
+			}
+		}
+	})
+}
+
+func TestSetRefusesATargetThatCannotBeRead(t *testing.T) {
+	bubble.Loopback(t, func(t testing.TB) {
+		c := newCluster(interceptedTest{t, func(operation, name string) error {
+			if operation == "open" && !strings.HasSuffix(name, ".txt") {
+				return fs.ErrPermission
+			}
+			return nil
+		}}, 1, nil)
+		if _, err := c.client().Set(c.context(), c.settings()); !strings.Contains(fmt.Sprint(err), "reading fails") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestSetWarnsOfATargetThatIsASeries(t *testing.T) {
+	bubble.Loopback(t, func(t testing.TB) {
+		c := newCluster(t, 1, nil)
+		settings := c.settings()
+		settings.Location = filepath.Join(c.dir, c.set(settings).Series)
+		changed, err := c.client().Set(c.context(), settings)
+		if err != nil || !strings.Contains(fmt.Sprint(changed.Warnings), "folder of a series") {
+			t.Errorf("got %q, %v", changed.Warnings, err)
+		}
+	})
+}

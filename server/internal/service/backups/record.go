@@ -1,0 +1,241 @@
+package backups
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// Feature is required before a cluster's backups are first set. It covers the journal and the replicated backup record.
+const Feature cluster.Feature = "backup"
+
+// Feature2 is the cluster feature for the newer fields of the replicated backup state. A member that supports only
+// [Feature] would drop those fields, so the cluster requires Feature2 of all members before it first sets one that must
+// not be lost. The default settings don't need it.
+const Feature2 cluster.Feature = "backup-2"
+
+// backupRecord is the replicated state of the service. It is stored as JSON in [journal.State]. A member of an older
+// release drops unknown fields when it updates the record, so a new field that must be kept needs a new feature.
+type backupRecord struct {
+	On       bool      `json:"on"`
+	Settings Settings  `json:"settings"`
+	Since    time.Time `json:"since"` // when backups to this target began
+	// Configuration is the checksum of the backup settings that a member has last applied from its configuration.
+	Configuration string `json:"configuration,omitempty"`
+	Configured    bool   `json:"configured,omitempty"` // the settings are still those from that configuration
+	// Configurations has the backup settings in each member's configuration. A member of an older release may drop this
+	// field. That is tolerated, because the settings are then reconstructed from the checksum in Configuration.
+	Configurations *configurations `json:"configurations,omitempty"`
+
+	Series string `json:"series"`
+	Owner  string `json:"owner"` // ID and generation of the cluster that began the series
+
+	Uploader cluster.NodeID `json:"uploader"`
+	Epoch    uint64         `json:"epoch"` // increases with each change of the uploader, settings or series
+
+	progress
+
+	NowJob    Job `json:"now_job"`
+	VerifyJob Job `json:"verify_job"`
+}
+
+// progress is the part of the replicated backup record that belongs to one series on one target.
+type progress struct {
+	// Markers has the ID that each member has read from the series' marker file. The IDs differ if the
+	// members don't share the target. Marker is the ID that the last uploader has read.
+	Markers map[cluster.NodeID]string `json:"markers,omitempty"`
+	Marker  string                    `json:"marker,omitempty"`
+
+	Shipped *point `json:"shipped,omitempty"` // the end of the last file of changes
+	Gap     *gap   `json:"gap,omitempty"`     // the last gap between two files of changes
+	// LastFile is the time of the last uploaded file of changes. It is set only if Shipped.Time has advanced since then
+	// without an upload, as in an idle cluster. If a member of an older release drops this field, the uploader sets it
+	// again.
+	LastFile time.Time `json:"last_file,omitzero"`
+	// ChainStart is the position from which the changes up to Shipped have no gap. A restore can apply these
+	// changes only to a full backup that was taken at or after ChainStart.
+	ChainStart uint64 `json:"chain_start,omitempty"`
+
+	Uploaded *full `json:"uploaded,omitempty"` // a full backup that is not verified yet
+	Verified *full `json:"verified,omitempty"` // the newest verified full backup
+	FullDue  bool  `json:"full_due,omitempty"` // a full backup is needed at once
+
+	// Automatic is set if no operator has said whether this series is to be encrypted; see checkPlainText.
+	Automatic bool `json:"automatic,omitempty"`
+
+	Holds []archive.Hold `json:"holds,omitempty"` // they need Feature2
+	// Uptime is the latest value of archive.Catalog.Uptime. The catalog on the target is updated less often.
+	Uptime time.Duration `json:"uptime_ns,omitempty"`
+
+	// These fields let the cluster detect clones that were made by copying its disks; see copies.go.
+	Disks   map[cluster.NodeID]diskID `json:"disks,omitempty"`
+	Writers map[string][]string       `json:"writers,omitempty"` // of the last catalogs, by the marker of their folder
+	Left    string                    `json:"left,omitempty"`    // why the cluster stopped using its previous series
+
+	Inventory inventory        `json:"inventory"`
+	Damage    []damage         `json:"damage,omitempty"`
+	Failures  map[task]failure `json:"failed_tasks,omitempty"`
+	// legacyFailures is set if Failures is stored as earlier releases need it; see storedBackupRecord.
+	legacyFailures bool
+}
+
+// point is an [archive.Point] as it is stored in the replicated backup state. Only the JSON tags differ: this form
+// includes the field Position, which the HTTP API leaves out.
+type point struct {
+	Position journal.Position `json:"position"`
+	Revision int64            `json:"revision"`
+	Time     time.Time        `json:"time"`
+}
+
+// gap is a period whose changes did not reach the backup target.
+type gap struct {
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+}
+
+// full describes a full backup.
+type full struct {
+	Full
+	Position journal.Position `json:"position"`
+	Tag      string           `json:"tag,omitempty"` // of the file when it was verified
+	Summary  archive.Summary  `json:"summary"`
+	Agreed   string           `json:"agreed,omitempty"` // name of another member that has the same hash
+	Job      uint64           `json:"job"`              // number of the last request that this backup fulfills
+	Took     time.Duration    `json:"took"`
+}
+
+// newest returns the newest full backup that is not known to be damaged, or nil.
+func (r *backupRecord) newest() *full {
+	if r.Uploaded != nil {
+		return r.Uploaded
+	}
+	return r.Verified
+}
+
+// endsGap reports whether the full backup f, which may be nil, was taken after the last period whose changes were not
+// uploaded.
+func (r *backupRecord) endsGap(f *full) bool {
+	return f != nil && f.Position.Seq >= r.ChainStart
+}
+
+// nextFull returns the time at which the next full backup is due. The result may be in the past.
+func (r *backupRecord) nextFull(every time.Duration, now time.Time) time.Time {
+	last := r.newest()
+	if r.FullDue || !r.endsGap(last) || r.NowJob.Requested > max(r.NowJob.Done, last.Job) {
+		return now
+	}
+	if r.hasFailed(taskFull) || r.hasFailed(taskVerify) && r.Uploaded == nil { // the failure is reported until a backup succeeds
+		return now
+	}
+	if last.Time.After(now.Add(every)) { // a clock was wrong
+		return now
+	}
+	return last.Time.Add(every)
+}
+
+// startSeries switches to the backup series with the given name, and discards the progress.
+func (r *backupRecord) startSeries(name string, st *cluster.Status, now time.Time) {
+	r.Series, r.Owner, r.Since, r.progress = name, ownerOf(st), now, progress{}
+	r.Epoch++
+}
+
+// ownerOf identifies a cluster. A restored or re-formed cluster is a new owner.
+func ownerOf(st *cluster.Status) string { return fmt.Sprintf("%s/%d", st.ClusterID, st.Generation) }
+
+func newSeriesName(st *cluster.Status) string {
+	return archive.SeriesName(st.Cluster, st.ClusterID.String())
+}
+
+// pending reports whether any request for the job is unfinished.
+func (j *Job) pending() bool { return j.Requested > j.Done }
+
+// end records the result of the requests up to number n, unless they have ended already.
+func (j *Job) end(n uint64, result string, err error) {
+	if n <= j.Done {
+		return
+	}
+	j.Done, j.Result, j.Error = n, result, ""
+	if err != nil {
+		j.Result, j.Error = "", errorText(err)
+	}
+}
+
+// errorText returns the text of err, shortened for the replicated backup record.
+func errorText(err error) string { return fmt.Sprintf("%.1000s", err.Error()) }
+
+func decodeRecord(b []byte) (*backupRecord, error) {
+	if len(b) == 0 {
+		return &backupRecord{}, nil
+	}
+	var stored storedBackupRecord
+	if err := json.Unmarshal(b, &stored); err != nil {
+		return &stored.backupRecord, fmt.Errorf("decode the state of backups: %w", err)
+	}
+	return stored.withCodes(), nil
+}
+
+// state is a backup record in decoded form. It is shared, and must not be modified.
+type state struct {
+	*backupRecord
+	policy  policy
+	version uint64
+	err     error // the record or its settings are invalid
+}
+
+// current returns the state that this member has applied.
+func (s *backups) current() *state {
+	j := s.journal.State()
+	if cached := s.cached.Load(); cached != nil && cached.version == j.Version {
+		return cached
+	}
+	st := &state{version: j.Version}
+	if st.backupRecord, st.err = decodeRecord(j.Record); st.err == nil && st.On {
+		st.policy, st.err = st.Settings.parse()
+	}
+	s.cached.Store(st)
+	return st
+}
+
+// edit is a change of the replicated backup record that is being prepared.
+type edit struct {
+	*backupRecord
+	journal *journal.State // as it is before the change
+	trim    uint64         // see journal.Command
+}
+
+// update calls change with a copy of the replicated backup record, and replicates the copy if it was modified. It calls
+// change again if another member has changed the backup record meanwhile.
+func (s *backups) update(ctx context.Context, change func(*edit) error) error {
+	for {
+		j := s.journal.State()
+		r, err := decodeRecord(j.Record)
+		if err != nil {
+			return err
+		}
+		e := &edit{backupRecord: r, journal: j}
+		if err := change(e); err != nil {
+			return err
+		}
+		encoded, err := json.Marshal(r.stored())
+		if err != nil || slices.Equal(encoded, j.Record) && e.trim <= j.Start.Seq {
+			return err
+		}
+		command, err := s.journal.Encode(journal.Command{
+			Version: j.Version, Record: encoded, On: r.On, Seed: time.Now().UnixNano(), Trim: e.trim,
+		})
+		if err != nil {
+			return err
+		}
+		if err := service.Propose(ctx, s.Node, s.RequestTimeout, command); !errors.Is(err, journal.ErrStale) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,240 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// request is a request between members. One field is set; its comment names the type of the response.
+// The names of files are relative to the series.
+type request struct {
+	Probe *probeRequest `json:"probe,omitempty"` // probeResponse
+	Work  bool          `json:"work,omitempty"`  // *Work
+	Flush bool          `json:"flush,omitempty"` // null
+	Clock bool          `json:"clock,omitempty"` // time.Time
+	Disk  bool          `json:"disk,omitempty"`  // diskID
+	Hold  *archive.Hold `json:"hold,omitempty"`  // Held
+	List  bool          `json:"list,omitempty"`  // Listing
+	Files *filesRequest `json:"files,omitempty"` // page
+	File  *fileRequest  `json:"file,omitempty"`  // chunk
+
+	TaskCodes bool `json:"task_codes,omitempty"` // null; a release without the codes refuses the request
+
+	// Outage may be set with List, Files and File. If the target is unavailable, the response is then an outage.
+	Outage bool `json:"outage,omitempty"`
+}
+
+// outage is a response with the text of a target.ErrUnavailable. An error sent between members loses its type.
+type outage struct {
+	Text string `json:"outage"`
+}
+
+type filesRequest struct {
+	Folder string `json:"folder"`
+	After  string `json:"after"`
+	Limit  int    `json:"limit,omitempty"` // 0: pageFiles files at any depth; otherwise as in target.Target.ReadDir
+}
+
+type fileRequest struct {
+	Name   string `json:"name"`
+	Offset int64  `json:"offset"`
+}
+
+// These limits keep a response below the 4 MiB of [muster.Node.Ask].
+const (
+	pageFiles  = 8000
+	chunkBytes = 2 << 20
+)
+
+// ask sends a request to a member, which may be this one.
+func ask[Response any](ctx context.Context, s *backups, to cluster.NodeID, req request) (resp Response, err error) {
+	encoded, err := json.Marshal(req)
+	if err != nil {
+		return resp, err
+	}
+	b, err := s.Node.Ask(ctx, to, append([]byte{service.BackupRequest}, encoded...))
+	if failed, ok := errors.AsType[*muster.AnswerError](err); ok {
+		return resp, refusal(failed.Text)
+	}
+	if err != nil {
+		return resp, err
+	}
+	err = json.Unmarshal(b, &resp)
+	return resp, err
+}
+
+// respond handles a request of another member.
+func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte) ([]byte, error) {
+	var req request
+	var resp any
+	err := json.Unmarshal(encoded, &req)
+	switch {
+	case err != nil:
+	case req.Probe != nil:
+		resp, err = s.probeTarget(ctx, req.Probe)
+	case req.Work:
+		if u := s.uploader.Load(); u != nil {
+			resp = u.currentWork()
+		}
+	case req.TaskCodes:
+	case req.Flush:
+		s.flush(ctx)
+	case req.Clock:
+		resp = s.Member.Clock.Now()
+	case req.Disk:
+		resp = s.ownDisk()
+	case req.Hold != nil:
+		resp, err = s.hold(ctx, *req.Hold)
+	case req.List:
+		resp, err = s.listing(ctx)
+	case req.Files != nil:
+		if req.Files.Limit == 0 { // a command of release 0.3.0 lists the series until the series has its moment
+			s.shipIfIdle()
+		}
+		err = s.withTarget(ctx, func(t target.Target, series string) (err error) {
+			resp, err = readPage(ctx, t, series, req.Files)
+			return err
+		})
+	case req.File != nil:
+		err = s.withTarget(ctx, func(t target.Target, series string) (err error) {
+			resp, err = readChunk(ctx, t, path.Join(series, req.File.Name), req.File.Offset)
+			return err
+		})
+	default:
+		err = errors.New("this member does not know the request about backups")
+	}
+	if req.Outage && errors.Is(err, target.ErrUnavailable) {
+		resp, err = outage{errorText(err)}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(resp)
+}
+
+// withTarget calls read with the backup target and the name of the series. It reuses the uploader's connections.
+func (s *backups) withTarget(ctx context.Context, read func(t target.Target, series string) error) error {
+	if u := s.uploader.Load(); u != nil && u.isOpen() {
+		return read(u.target, u.series)
+	}
+	st := s.current()
+	t, err := s.openTarget(ctx, st.Settings.Config, target.Options{Folder: st.Series})
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	return read(t, st.Series)
+}
+
+// listing describes the backup series, with the latest states of its files if this member uploads.
+func (s *backups) listing(ctx context.Context) (l Listing, err error) {
+	err = s.withTarget(ctx, func(t target.Target, name string) error {
+		var latest archive.Catalog
+		if u := s.uploader.Load(); u != nil && u.isOpen() && u.series == name {
+			latest = u.catalog.current()
+		}
+		series, err := archive.ReadSeriesWith(ctx, t, name, latest)
+		if err != nil {
+			return err
+		}
+		st := s.current()
+		if st.On {
+			series.Catalog.Holds, series.Catalog.Grace = st.Holds, st.policy.grace
+		}
+		l = NewListing(t.String(), series, st.isDamaged)
+		return nil
+	})
+	return l, err
+}
+
+func readPage(ctx context.Context, t target.Target, series string, req *filesRequest) (_ page, err error) {
+	var p target.Page
+	folder, after := path.Join(series, req.Folder), ""
+	if req.After != "" {
+		after = series + "/" + req.After
+	}
+	if req.Limit > 0 {
+		p, err = t.ReadDir(ctx, folder, after, min(req.Limit, pageFiles))
+	} else {
+		p.Files, err = t.List(ctx, folder)
+	}
+	files := slices.DeleteFunc(p.Files, func(f target.File) bool { return f.Name <= after })
+	for i := range files {
+		files[i].Name = strings.TrimPrefix(files[i].Name, series+"/")
+	}
+	return page{Files: files[:min(len(files), pageFiles)], More: p.More || len(files) > pageFiles}, err
+}
+
+func readChunk(ctx context.Context, t target.Target, name string, offset int64) (chunk, error) {
+	r, err := t.Open(ctx, name, offset)
+	if errors.Is(err, fs.ErrNotExist) {
+		return chunk{Missing: true}, nil
+	}
+	if err != nil {
+		return chunk{}, err
+	}
+	defer r.Close()
+	data, err := io.ReadAll(io.LimitReader(r, chunkBytes+1))
+	return chunk{Data: data[:min(len(data), chunkBytes)], More: len(data) > chunkBytes}, err
+}
+
+// askReader sends a client's request for a file or folder of the series to the uploader, because other members may
+// not share its directory. ctx is that of the HTTP request, so the client decides how long a slow target may take.
+func (s *backups) askReader(ctx context.Context, name string, req request) (any, error) {
+	st := s.current()
+	switch {
+	case name != "" && !fs.ValidPath(name) || strings.Contains(name, `\`):
+		return nil, fmt.Errorf("%w: %q is not a name within the series", muster.ErrConfig, name)
+	case st.Series == "":
+		return nil, errOff
+	}
+	req.Outage = true
+	resp, err := ask[json.RawMessage](ctx, s, cmp.Or(st.Uploader, s.Node.Glance().Self), req)
+	if o := (outage{}); err == nil && len(resp) < chunkBytes && json.Unmarshal(resp, &o) == nil && o.Text != "" {
+		return nil, errors.New(o.Text) // not a refusal, so clients try again
+	}
+	return resp, err
+}
+
+func (s *backups) serveFiles(_ context.Context, r *http.Request) (any, error) {
+	query := r.URL.Query()
+	req := filesRequest{Folder: query.Get("folder"), After: query.Get("after")}
+	limit, err := strconv.ParseUint(cmp.Or(query.Get("limit"), "0"), 10, 31)
+	if err != nil {
+		return nil, fmt.Errorf("%w: the limit must be a number of files", muster.ErrConfig)
+	}
+	req.Limit = int(limit)
+	return s.askReader(r.Context(), req.Folder, request{Files: &req})
+}
+
+func (s *backups) serveFile(_ context.Context, r *http.Request) (any, error) {
+	query := r.URL.Query() // FormValue would also read the body, which the audit log doesn't show
+	req := fileRequest{Name: query.Get("name")}
+	offset, err := strconv.ParseUint(cmp.Or(query.Get("offset"), "0"), 10, 63)
+	if err != nil {
+		return nil, fmt.Errorf("%w: the offset must be a number of bytes", muster.ErrConfig)
+	}
+	req.Offset = int64(offset)
+	return s.askReader(r.Context(), req.Name, request{File: &req})
+}
+
+// serveList describes the backup series as the uploader sees it.
+func (s *backups) serveList(_ context.Context, r *http.Request) (any, error) {
+	return s.askReader(r.Context(), "", request{List: true})
+}

@@ -1,0 +1,104 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// open opens the backup target, and checks that this cluster can continue its series there.
+func (u *uploader) open(ctx context.Context) (err error) {
+	if err := u.readIndex(ctx); err != nil { // a restarted member may have been replaced long ago
+		return err
+	}
+	st := u.current()
+	if st.Epoch != u.epoch {
+		return errReplaced
+	}
+	if st.Disks[u.self.ID] != u.ownDisk() {
+		if err := u.checkDisks(ctx); err != nil {
+			return err
+		}
+	}
+	opt := target.Options{Create: st.mayCreate(u.self.ID), Folder: u.series, DataDir: u.DataDir, OnStall: u.onStall(ctx)}
+	if u.target, err = u.openTarget(ctx, u.policy.Config, opt); err != nil {
+		return err
+	}
+	series, err := archive.ReadSeries(ctx, u.target, u.series)
+	if err == nil {
+		err = u.checkPlainText(ctx, st)
+	}
+	if err == nil {
+		u.catalog = newCatalog(series, st.Uptime)
+		err = u.checkSeries(ctx, series)
+	}
+	if err != nil {
+		u.target.Close()
+	}
+	return err
+}
+
+// checkSeries checks the marker file of the backup series, and that this cluster has written s. If another copy of the
+// cluster has, checkSeries starts a new series and returns errReplaced.
+func (u *uploader) checkSeries(ctx context.Context, s *archive.Series) error {
+	marker, err := archive.Mark(ctx, u.target, u.series)
+	if err == nil {
+		err = u.checkWriters(ctx, s, marker)
+	}
+	if err != nil {
+		return err
+	}
+	return u.update(ctx, func(e *edit) {
+		if e.Marker == "" {
+			e.adoptHolds(s)
+		}
+		u.recordMarker(e, marker)
+		e.addWriter(u.catalog.writer, s.Catalogs)
+	})
+}
+
+// allowingLag calls list, which lists backup files. If the result is not complete, it calls list once more after a
+// pause, because a listing may lag behind the writes, for example on a network file system.
+func (u *uploader) allowingLag(ctx context.Context, list func() (complete bool, err error)) error {
+	if complete, err := list(); complete || err != nil {
+		return err
+	}
+	if err := wait.Sleep(ctx, min(maxListingLag, u.policy.every, cmp.Or(u.policy.maxLoss, maxListingLag))); err != nil {
+		return err
+	}
+	_, err := list()
+	return err
+}
+
+// maxListingLag is how long a new file may be absent from a listing before it counts as missing.
+const maxListingLag = 5 * time.Second
+
+// recordMarker records the random ID that this member reads from the marker file, which identifies the backup folder.
+// If the previous uploading member has read another ID, the two don't share the same storage. This member then can't
+// see the earlier backups, so a full backup is due.
+func (u *uploader) recordMarker(e *edit, marker string) {
+	members := u.Node.Status()
+	old := e.Markers[u.self.ID]
+	maps.DeleteFunc(e.Markers, func(id cluster.NodeID, _ string) bool {
+		_, exists := members.Member(id)
+		return !exists
+	})
+	for id, m := range e.Markers {
+		if m == old { // the members that shared the old marker share the new one
+			e.Markers[id] = marker
+		}
+	}
+	e.setMarker(u.self.ID, marker)
+	// If this member has read the last uploader's marker before, the target is shared and the marker was deleted.
+	// The inventory then stays, so that the scrub reports the other missing files.
+	if marker != e.Marker && (old == "" || old != e.Marker) {
+		e.FullDue, e.Uploaded, e.Inventory = true, nil, inventory{Time: u.Clock.Now(), Seq: e.journal.Start.Seq}
+	}
+	e.Marker = marker
+}

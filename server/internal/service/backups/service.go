@@ -1,0 +1,167 @@
+package backups
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// backups is the service on one member.
+type backups struct {
+	*service.Member
+	Clock   clock.Clock // the time on which most members agree; shadows Member.Clock
+	clocks  *clusterClock
+	journal journal.Store
+	disk    func() admin.DiskUsage
+	allowed *target.Allowlist
+
+	spaceUsers sync.Map // for each call of whileSpaceLasts: a channel that its end closes, and its cancel function
+
+	cached   atomic.Pointer[state]
+	uploader atomic.Pointer[uploader] // nil unless this member uploads
+	notSet   atomic.Pointer[string]   // why this member's configuration is not applied yet; nil: it is
+}
+
+// Service returns the service that takes the cluster's backups. configured holds the settings in this
+// member's configuration, or is nil. allowed holds the targets that the member may use.
+func Service(m *service.Member, configured *Settings, allowed *target.Allowlist, disk Disk) service.Service {
+	s := &backups{Member: m, journal: m.Store.Journal(), disk: disk.Usage, allowed: allowed}
+	s.clocks = newClusterClock(m.Clock)
+	s.Clock, m.StampTime = s.clocks.now, s.clocks.stamp
+	disk.OnShortage(s.yield)
+	return service.Service{
+		Run: func(ctx context.Context) {
+			var group sync.WaitGroup
+			defer group.Wait()
+			group.Go(func() { s.warnOfUnpinnedCredentials(ctx) })
+			group.Go(func() { s.limitPending(ctx) })
+			group.Go(func() { s.trackHeld(ctx) })
+			group.Go(func() { s.compareClocks(ctx) })
+			if configured != nil {
+				// The configuration comes first, because it may name another target or other keys.
+				applied := s.Node.Ready(ctx) == nil && s.tryConfiguration(ctx, *configured) == nil
+				group.Go(func() {
+					if !applied {
+						s.retryConfiguration(ctx, *configured)
+					}
+					s.warnOfOverrides(ctx, *configured)
+				})
+			}
+			s.uploadWhileChosen(ctx)
+		},
+		Flush:    s.flush,
+		Lead:     s.assign,
+		Requests: map[byte]muster.RequestHandler{service.BackupRequest: s.respond},
+		Routes: map[string]admin.Func{
+			"GET /v1/backup":          func(ctx context.Context, _ *http.Request) (any, error) { return s.status(ctx), nil },
+			"POST /v1/backup":         s.serveSet,
+			"POST /v1/backup/off":     s.serveOff,
+			"POST /v1/backup/dismiss": s.serveDismiss,
+			"POST /v1/backup/ship":    s.serveShip,
+			"POST /v1/backup/now":     s.serveJob("a full backup", func(r *backupRecord) *Job { return &r.NowJob }),
+			"POST /v1/backup/verify":  s.serveJob("a verification", func(r *backupRecord) *Job { return &r.VerifyJob }),
+			"POST /v1/backup/hold":    s.serveHold,
+			"POST /v1/backup/release": s.serveRelease,
+			"GET /v1/backup/list":     s.serveList,
+			"GET /v1/backup/files":    s.serveFiles,
+			"GET /v1/backup/file":     s.serveFile,
+		},
+		Why:    s.why,
+		Gauges: s.gauges,
+	}
+}
+
+// The loops of the service wait for a change of the backup record, or for the time at which their next task is due.
+const (
+	// minPause is the shortest wait for such a time. It slows a loop down whose task is still due after an attempt.
+	minPause = 50 * time.Millisecond
+	// clockCheckInterval limits a wait that depends on the wall clock, because no event tells of its jumps.
+	clockCheckInterval = time.Second
+	// diskCheckInterval is the time between two checks of the free disk space, which no event reports either.
+	diskCheckInterval = 500 * time.Millisecond
+)
+
+// changedSince reports whether the replicated backup state has changed since st was read. Removing uploaded entries
+// from the store's journal of changes counts too.
+func (s *backups) changedSince(st *state) bool { return s.journal.State().Version != st.version }
+
+// awaitChange waits until the replicated backup state has changed since st was read, or the timeout has passed. It
+// returns false if ctx has ended.
+func (s *backups) awaitChange(ctx context.Context, st *state, timeout time.Duration) bool {
+	return s.Changes.Await(ctx, max(timeout, minPause), func() bool { return s.changedSince(st) })
+}
+
+// uploadWhileChosen runs an [uploader] whenever this member is assigned to upload the cluster's backups. Each
+// assignment, called an epoch, gets a new uploader.
+func (s *backups) uploadWhileChosen(ctx context.Context) {
+	for ctx.Err() == nil {
+		switch st := s.current(); {
+		case !st.On || st.err != nil || st.Uploader != s.Node.Glance().Self:
+			s.awaitChange(ctx, st, service.NoTimeout)
+		case st.Owner != ownerOf(s.Node.Status()): // the node's status may lag behind its store
+			s.awaitChange(ctx, st, s.ElectionTimeout)
+		default:
+			s.uploadDuringEpoch(ctx, st)
+		}
+	}
+}
+
+// uploadDuringEpoch uploads backups until ctx ends, or until the assignment of this member as the uploader (the epoch
+// in st) ends.
+func (s *backups) uploadDuringEpoch(ctx context.Context, st *state) {
+	u := newUploader(s, st)
+	s.uploader.Store(u)
+	epoch, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { u.run(epoch) })
+	for st.Epoch == u.epoch && s.awaitChange(ctx, st, service.NoTimeout) {
+		st = s.current()
+	}
+	cancel()
+	running.Wait()
+	s.uploader.Store(nil)
+}
+
+// backoff is a pause that doubles with each failure.
+type backoff struct {
+	pause time.Duration
+	until time.Time
+}
+
+// failed starts the next pause, which is between least and most.
+func (b *backoff) failed(least, most time.Duration) {
+	b.pause = wait.Backoff(b.pause, least, most)
+	b.until = time.Now().Add(b.pause)
+}
+
+// remaining returns the time until the pause ends, or 0.
+func (b *backoff) remaining() time.Duration { return max(time.Until(b.until), 0) }
+
+// over reports whether the pause has ended.
+func (b *backoff) over() bool { return !time.Now().Before(b.until) }
+
+// mutex is a lock for which a caller stops waiting when its context ends. Waiting callers get it in order.
+type mutex chan struct{}
+
+func newMutex() mutex { return make(mutex, 1) }
+
+// do calls f while m is locked.
+func (m mutex) do(ctx context.Context, f func() error) error {
+	select {
+	case m <- struct{}{}:
+		defer func() { <-m }()
+		return f()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

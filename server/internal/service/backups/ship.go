@@ -1,0 +1,229 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+const (
+	// maxFileBytes is the size of the changes at which a file ends, so that a backlog is shipped in steps.
+	maxFileBytes = 64 << 20
+	// earlyBytes is the size at which pending changes are shipped without waiting for the interval. At that size
+	// the store still has them in memory; see [journal.View].
+	earlyBytes = 16 << 20
+)
+
+// shipper uploads the store's journal of changes to the backup target.
+type shipper struct {
+	*uploader
+	quorumTimeout time.Duration
+	last          archive.File // the last file that this shipper has written
+	backlog       bool         // more changes were pending than fit in the last file
+
+	wrote, checked time.Time     // when last was written, and when the target was last used
+	idleUntil      time.Time     // the last time that was recorded without a file
+	otherClock     time.Duration // archive.Clocks.Other when last was written
+	wentBack       time.Duration // a small jump that no file with entries records yet
+	keepLast       bool          // last is the first file after a jump of a clock
+	superseded     chan string   // names for deleteSuperseded
+}
+
+// shipContinuously uploads the pending changes at intervals of half of Settings.MaxLoss. That leaves the other half for
+// the upload, or for a retry.
+func (u *uploader) shipContinuously(ctx context.Context) {
+	s := shipper{uploader: u, quorumTimeout: u.RequestTimeout, superseded: make(chan string, 4)}
+	var deleting sync.WaitGroup
+	defer deleting.Wait()
+	deleting.Go(func() { s.deleteSuperseded(ctx) })
+	var retry backoff
+	var began time.Time
+	var requests uint64
+	for ctx.Err() == nil {
+		st := u.current()
+		if n := st.NowJob.Requested; n != requests { // the operator may have repaired the target
+			requests, retry.until = n, time.Now()
+		}
+		ship := s.ship
+		switch untilDue := time.Until(began.Add(s.interval())); {
+		case !retry.over():
+			u.awaitChange(ctx, st, retry.remaining())
+			continue
+		case s.backlog || retry.pause > 0 || s.isUrgent():
+			u.shipNow.Store(false)
+		case untilDue <= 0:
+			ship = s.shipUnlessIdle
+		default:
+			u.Changes.Await(ctx, min(untilDue, clockCheckInterval), s.isUrgent)
+			continue
+		}
+		began = time.Now()
+		_ = u.attempt(ctx, taskShip, &retry, ship)
+		_ = wait.Sleep(ctx, minPause) // limits the number of files while shipping stays urgent
+	}
+}
+
+// interval returns the time between two regular uploads of the pending changes.
+func (s *shipper) interval() time.Duration {
+	if s.isIdle() {
+		return min(s.policy.maxLoss/2, maxCheckInterval)
+	}
+	return s.policy.maxLoss / 2
+}
+
+// isUrgent reports whether the pending changes must be uploaded before the interval has passed.
+func (s *shipper) isUrgent() bool {
+	large := s.journal.State().Bytes >= min(earlyBytes, s.policy.MaxPending/4)
+	_, clocks := s.clocks.read()
+	return s.shipNow.Load() || large || s.clockJumped(clocks)
+}
+
+// requestShipping has the pending changes uploaded at once.
+func (u *uploader) requestShipping() {
+	u.shipNow.Store(true)
+	u.Changes.Notify()
+}
+
+// clockJumped reports whether a disagreement between clocks has begun or ended since the last file of changes was
+// uploaded.
+func (s *shipper) clockJumped(now archive.Clocks) bool {
+	return (now.Other - s.otherClock).Abs() > archive.ClockTolerance
+}
+
+// flushTimeout limits how long a stop of the member, or of the backups, waits for the target. Tests raise it.
+var flushTimeout = 2 * time.Second
+
+// flush uploads one file with the changes that await backup, if this member is the uploader. It does not wait for the
+// periodic upload, which may be blocked for lack of a quorum. If both write a file, one of the two is redundant.
+func (s *backups) flush(ctx context.Context) {
+	u, j := s.uploader.Load(), s.journal.State()
+	if u == nil || !u.isOpen() || u.policy.maxLoss == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	once := shipper{uploader: u, quorumTimeout: 500 * time.Millisecond}
+	if err := once.ship(ctx); once.last.Name == "" && j.Start != j.End {
+		s.Log.Warn("the last changes were not shipped", "err", err)
+	}
+}
+
+// ship writes one file of changes, and trims the journal. If nothing has changed, ship writes an empty file,
+// which tells a restore that no changes are missing up to the time of that file.
+func (s *shipper) ship(ctx context.Context) error {
+	until := s.Clock.Now()
+	waiting, cancel := context.WithTimeout(ctx, s.quorumTimeout)
+	defer cancel()
+	quorumErr := s.readIndex(waiting) // the view then has every write acknowledged before the time above
+	var file archive.File
+	var clocks archive.Clocks
+	err := s.view(ctx, s.journal.View, func(ctx context.Context, v journal.View, r *backupRecord) (err error) {
+		opt := archive.ChangesOptions{WriteOptions: s.writeOptions(), Until: until, MaxBytes: maxFileBytes}
+		if r.Shipped != nil {
+			opt.Since = r.Shipped.Time
+		}
+		opt.Now, clocks = s.clocks.read()
+		opt.Clocks = s.withEarlierDoubts(clocks, opt.Since.Sub(opt.Now))
+		j := v.Journal()
+		if quorumErr != nil {
+			// The quorum may never return, so this member ships its changes once. Other members may have more,
+			// so the file must not claim to be complete up to a later time.
+			written := s.last.Name != "" && s.last.From == j.Start
+			if j.End == j.Start { // only the record may know for how long nothing has changed
+				written = r.LastFile.IsZero() || !s.last.Time.Before(opt.Since)
+			} else if s.last.Empty() {
+				written = false
+			}
+			if r.Shipped == nil || written {
+				return quorumErr
+			}
+			opt.Until = opt.Since
+		}
+		file, err = archive.WriteChanges(ctx, s.target, v, opt)
+		s.backlog = err == nil && file.To != j.End
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	s.setLast(file, clocks)
+	if quorumErr != nil {
+		return quorumErr
+	}
+	return s.update(ctx, func(e *edit) {
+		e.addShipped(file)
+		e.trim = file.To.Seq
+	})
+}
+
+// withEarlierDoubts adds a recently ended clock disagreement to c, the information about clocks that the next backup
+// file will store. The file needs it because it may have entries from the time of that disagreement. back is how far
+// the previous file's timestamp is in the future, for example after a restart.
+func (s *shipper) withEarlierDoubts(c archive.Clocks, back time.Duration) archive.Clocks {
+	if !c.Confirmed && back > archive.ClockTolerance && back <= archive.SmallJump {
+		s.wentBack = back
+	} else if !s.last.Empty() { // that file has the evidence, and is not replaced
+		s.wentBack = 0
+	}
+	c.Other = cmp.Or(c.Other, s.otherClock, s.wentBack)
+	return c
+}
+
+// setLast remembers a file of changes that was written, and has the previous one deleted if that was empty. The files
+// on both sides of a jump of the clock stay, because they show a restore when the jump happened.
+func (s *shipper) setLast(file archive.File, clocks archive.Clocks) {
+	previous, jumped := s.last, s.clockJumped(clocks)
+	replaced := previous.Name != "" && previous.Empty() && previous.To == file.From && previous.Time.Before(file.Time)
+	if replaced && !jumped && !s.keepLast {
+		select {
+		case s.superseded <- previous.Name:
+		default: // the file expires later
+		}
+	}
+	s.last, s.keepLast, s.otherClock = file, jumped, clocks.Other
+	s.wrote, s.checked = time.Now(), time.Now()
+}
+
+// addShipped records that a file of changes is on the target. The file may overlap the previous one: flush
+// may have shipped meanwhile, or the update for the previous file may have been applied after its timeout.
+func (r *backupRecord) addShipped(file archive.File) {
+	if r.Shipped != nil && file.To.Seq < r.Shipped.Position.Seq {
+		return
+	}
+	if r.Shipped == nil || r.Shipped.Position.Seq < file.From.Seq {
+		if r.Shipped != nil {
+			from := r.restorable().Time
+			if r.Gap != nil && !r.endsGap(r.newest()) { // no full backup lies between the two gaps
+				from = r.Gap.From
+			}
+			r.Gap = &gap{From: from, To: file.Time}
+		}
+		r.ChainStart, r.Inventory.Seq = file.From.Seq, file.From.Seq
+	}
+	r.Shipped = &point{Position: file.To, Revision: file.Revision, Time: file.Time}
+	r.LastFile = time.Time{}
+}
+
+// awaitShipped waits until the changes up to a position are on the backup target, or until shipping fails.
+func (u *uploader) awaitShipped(ctx context.Context, at journal.Position) error {
+	for {
+		st := u.current()
+		if st.Shipped != nil && st.Shipped.Position.Seq >= at.Seq && st.LastFile.IsZero() {
+			return nil
+		}
+		u.shipIfIdle()
+		if f, failed := st.Failures[taskShip]; failed {
+			return fmt.Errorf("%s can't %s: %s", f.Member, taskShip, f.Error)
+		}
+		if !u.awaitChange(ctx, st, service.NoTimeout) {
+			return ctx.Err()
+		}
+	}
+}

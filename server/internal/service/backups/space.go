@@ -1,0 +1,133 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// Disk is the disk of a member, as the backups use it.
+type Disk interface {
+	// Usage measures the store and the disk. The reserve doesn't count as free.
+	Usage() admin.DiskUsage
+	// OnShortage registers a function that gives up disk space, and reports whether there was any. The member calls
+	// it before it refuses a write for lack of space.
+	OnShortage(yield func(context.Context) bool)
+}
+
+// yieldWait is how long a working backup target gets to take the pending changes before they are dropped for lack of
+// space. It also limits the wait for canceled work.
+const yieldWait = time.Second
+
+// yield gives up the disk space that backups use on this member, and reports whether there was any.
+func (s *backups) yield(ctx context.Context) bool {
+	_, compacted := s.Store.Revision()
+	isHeld := func() bool { return s.journal.State().Holds(compacted) }
+	wasHeld := isHeld()
+	end := time.Now().Add(yieldWait)
+	for st := s.current(); isHeld() && time.Now().Before(end); st = s.current() {
+		if st.hasFailed(taskShip) || !s.awaitChange(ctx, st, time.Until(end)) {
+			break
+		}
+	}
+	s.dropPending(ctx, isHeld)
+	return s.cancelWork() || wasHeld
+}
+
+// cancelWork cancels the backup work that uses disk space (see whileSpaceLasts), and reports whether there was any.
+func (s *backups) cancelWork() (canceled bool) {
+	for done, cancel := range s.spaceUsers.Range {
+		cancel.(context.CancelCauseFunc)(errNoSpace)
+		select {
+		case <-done.(chan struct{}):
+		case <-time.After(yieldWait):
+		}
+		canceled = true
+	}
+	return canceled
+}
+
+func diskIsLow(d admin.DiskUsage) bool { return d.Total > 0 && d.Free < min(d.Total/10, 1<<30) }
+
+var errNoSpace error = noSpaceError{}
+
+// noSpaceError is an ENOSPC that names the member's disk, so that nobody suspects the target.
+type noSpaceError struct{}
+
+func (noSpaceError) Error() string {
+	return "the attempt was given up, because the member's own disk was running out of space"
+}
+
+func (noSpaceError) Unwrap() error { return syscall.ENOSPC }
+
+// whileSpaceLasts calls work with a context that ends when the disk runs out of space, and returns errNoSpace then.
+// It is for work that takes space: a restore in a scratch directory, or an open view, whose data the store can't free.
+func (s *backups) whileSpaceLasts(ctx context.Context, work func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	done := make(chan struct{})
+	s.spaceUsers.Store(done, cancel)
+	defer close(done)
+	defer s.spaceUsers.Delete(done)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel(nil)
+	before := s.disk()
+	watching.Go(func() {
+		for wait.Sleep(ctx, diskCheckInterval) == nil {
+			// The second condition lets a store be backed up whose disk is almost full but does not fill up.
+			if now := s.disk(); diskIsLow(now) && now.Free < before.Free/2 {
+				cancel(errNoSpace)
+			}
+		}
+	})
+	err := work(ctx)
+	if err != nil && errors.Is(context.Cause(ctx), errNoSpace) {
+		return errNoSpace
+	}
+	return err
+}
+
+// trackHeld keeps the store's size statistics up to date while compacted history is kept for backups, and frees the
+// space of that history afterwards. Both steps read the whole store, so to limit the load, trackHeld pauses 20 times as
+// long as it has worked.
+func (s *backups) trackHeld(ctx context.Context) {
+	if !s.Changes.Await(ctx, service.NoTimeout, s.Store.JournalSpace().WasEverOn) {
+		return
+	}
+	var measured, reclaimed int64 // the compacted revision at the last of each step
+	_, previous := s.Store.Revision()
+	for {
+		began, j := time.Now(), s.journal.State()
+		_, compacted := s.Store.Revision()
+		switch {
+		case j.Holds(previous) && compacted != measured: // history that is shipped at once is not worth measuring
+			if _, err := s.Store.JournalSpace().MeasureContent(ctx); err == nil {
+				measured = compacted
+			}
+		case !j.Holds(compacted) && compacted != reclaimed && s.isWorthReclaiming():
+			reclaimed = compacted
+			_ = s.Store.Reclaim(ctx) // otherwise the store frees the space later
+		}
+		previous = compacted
+		if wait.Sleep(ctx, max(time.Second, 20*time.Since(began))) != nil {
+			return
+		}
+	}
+}
+
+// isWorthReclaiming reports whether compacted history is known to take more than half of the store's tables, and the
+// disk has room to rewrite them. If the disk lacks that room, freeing the space is left to package reserve.
+func (s *backups) isWorthReclaiming() bool {
+	used := s.Store.Used()
+	if s.Store.Files().Bytes < 2*used+1<<20 {
+		return false
+	}
+	d := s.disk()
+	return d.Total == 0 || d.Free > 2*used
+}

@@ -1,0 +1,28 @@
+package backups
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// onStall returns the callback for an operation on the backup target that has timed out. If an operator is waiting for
+// a backup or a verification, the callback tests the target, and records a failure if the target is down. It also fails
+// a verification at its second timeout. Otherwise the operator could have to wait for one timeout per file.
+func (u *uploader) onStall(ctx context.Context) func(error) {
+	var stalledJob atomic.Uint64 // number of the verify request that was pending at the previous timeout
+	return func(err error) {
+		st := u.current()
+		if !st.NowJob.pending() && !st.VerifyJob.pending() {
+			return
+		}
+		switch first := st.VerifyJob.Done + 1; {
+		case !u.probeAll(ctx, st.backupRecord, []cluster.MemberStatus{{Member: u.self}})[0].ok():
+			u.recordFailure(ctx, taskFull, st, err)
+		case st.VerifyJob.pending() && stalledJob.Swap(first) == first:
+			// If this update fails, it is retried when the target next times out.
+			_ = u.update(ctx, func(e *edit) { e.VerifyJob.end(st.VerifyJob.Requested, "", err) })
+		}
+	}
+}

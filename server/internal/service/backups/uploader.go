@@ -1,0 +1,234 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// uploader takes and uploads the backups for as long as this member is assigned to do so (one epoch).
+type uploader struct {
+	*backups
+	epoch  uint64
+	policy policy
+	series string
+	self   cluster.Member
+
+	target   target.Target // set before opened is closed
+	catalog  *catalog      // likewise
+	opened   chan struct{}
+	work     activity    // of the loop that takes full backups
+	jobWork  activity    // of `muster backup verify`
+	updating mutex       // is locked during a change of the record
+	shipNow  atomic.Bool // see requestShipping
+}
+
+func newUploader(s *backups, st *state) *uploader {
+	return &uploader{
+		backups: s, epoch: st.Epoch, policy: st.policy, series: st.Series, self: s.Node.Status().Self,
+		opened: make(chan struct{}), updating: newMutex(),
+	}
+}
+
+var (
+	errReplaced  = errors.New("the settings or the uploading member have changed")
+	errMigrating = errors.New("backups wait until the migration from etcd has finished")
+)
+
+// run opens the backup target, and then takes backups until ctx ends.
+func (u *uploader) run(ctx context.Context) {
+	var retry backoff
+	for u.attempt(ctx, taskOpen, &retry, u.open) != nil {
+		if wait.Sleep(ctx, max(retry.remaining(), minPause)) != nil {
+			return
+		}
+	}
+	defer u.target.Close()
+	u.clocks.awaitComparison(ctx)
+	close(u.opened)
+	u.Changes.Notify()
+	u.Log.Info("this member takes the backups", "target", u.target.String(), "series", u.series)
+	var group sync.WaitGroup
+	defer group.Wait()
+	if u.policy.maxLoss > 0 {
+		group.Go(func() { u.shipContinuously(ctx) })
+	}
+	group.Go(func() { u.maintain(ctx) })
+	u.takeFulls(ctx)
+}
+
+// isOpen reports whether the backup target may be used.
+func (u *uploader) isOpen() bool {
+	select {
+	case <-u.opened:
+		return true
+	default:
+		return false
+	}
+}
+
+// takeFulls takes and verifies full backups when they are due.
+func (u *uploader) takeFulls(ctx context.Context) {
+	var fullRetry, verifyRetry backoff
+	var requests uint64 // number of requests for jobs of both kinds
+	for ctx.Err() == nil {
+		st, now, wall := u.current(), time.Now(), u.Clock.Now()
+		if n := st.NowJob.Requested + st.VerifyJob.Requested; n != requests { // a new request is tried at once, without the backoff
+			requests, fullRetry.until, verifyRetry.until = n, now, now
+		}
+		untilFull := max(st.nextFull(u.policy.every, wall).Sub(wall), fullRetry.remaining())
+		untilVerify := service.NoTimeout
+		if st.Uploaded != nil {
+			untilVerify = verifyRetry.remaining()
+		}
+		switch {
+		case st.Epoch != u.epoch:
+		case untilVerify == 0:
+			u.verifyIfUploaded(ctx, &fullRetry, &verifyRetry)
+		case untilFull == 0:
+			_ = u.attempt(ctx, taskFull, &fullRetry, u.takeFull)
+		}
+		u.work.Store(nil)
+		u.awaitChange(ctx, st, min(untilFull, untilVerify, clockCheckInterval))
+	}
+}
+
+// verifyIfUploaded verifies the full backup that was uploaded last, if that is still to be done.
+func (u *uploader) verifyIfUploaded(ctx context.Context, fullRetry, verifyRetry *backoff) {
+	f := u.current().Uploaded
+	if f == nil {
+		return
+	}
+	verify := func(ctx context.Context) error { return u.verifyUploaded(ctx, *f) }
+	if errors.Is(u.attempt(ctx, taskVerify, verifyRetry, verify), archive.ErrDamaged) {
+		fullRetry.until = verifyRetry.until // the target may damage every file, so the next backup waits too
+	}
+}
+
+// attempt runs the backup task t once, and records in the replicated backup state whether it has failed. A failure
+// starts the next pause of the backoff retry, and a success resets that backoff.
+func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(context.Context) error) error {
+	before, began := u.current(), time.Now()
+	err := do(ctx)
+	if ctx.Err() != nil || errors.Is(err, errReplaced) {
+		return errReplaced
+	}
+	failedBefore := u.current().hasFailed(t)
+	if err == nil {
+		*retry = backoff{}
+		if !failedBefore {
+			return nil
+		}
+		u.Log.Info("a backup task works again", "task", t.String())
+		return u.update(ctx, func(e *edit) { delete(e.Failures, t) })
+	}
+	switch took := time.Since(began); {
+	case t == taskShip || t == taskOpen:
+		retry.failed(minPause, max(u.policy.maxLoss/4, time.Second))
+	case errors.Is(err, archive.ErrDamaged): // each attempt leaves another damaged backup on the target
+		retry.failed(max(time.Second, took), max(u.policy.every, took))
+	default: // an attempt may be expensive
+		retry.failed(max(time.Second, took), max(min(u.policy.every, 30*time.Second), took))
+	}
+	if !failedBefore {
+		u.Log.Warn("a backup task has failed and will be retried", "task", t.String(), "err", err)
+	}
+	u.recordFailure(ctx, t, before, err)
+	return err
+}
+
+// recordFailure stores the error of a backup task in the replicated backup state. before is that state when the task
+// began. If an operator's request for a backup or a verification depends on the task, another member becomes the
+// uploader and serves the request. The request fails instead if no other member can write to the target, or if the
+// previous uploader has failed in the same task.
+func (u *uploader) recordFailure(ctx context.Context, t task, before *state, err error) {
+	blocksJobs := (t == taskOpen || t == taskFull || t == taskVerify) && (before.NowJob.pending() || before.VerifyJob.pending())
+	predecessorFailed := before.hasFailed(t) && before.Failures[t].Epoch != u.epoch
+	var successor cluster.NodeID
+	if blocksJobs && !predecessorFailed && !errors.Is(err, archive.ErrDamaged) {
+		probes := u.probeAll(ctx, before.backupRecord, reachableOthers(u.Node.Status()))
+		if i := slices.IndexFunc(probes, probe.ok); i >= 0 {
+			successor = probes[i].member.ID
+		}
+	}
+	legacy := !u.othersKnowCodes(ctx)
+	_ = u.update(ctx, func(e *edit) { // without a quorum, the backups become overdue instead
+		e.setFailure(t, failure{Member: u.self.Name, Epoch: u.epoch, Error: errorText(err)})
+		e.legacyFailures = legacy
+		switch {
+		case successor != 0: // the leader would replace this member too, but perhaps only after a long pause
+			e.Uploader = successor
+			e.Epoch++
+		case blocksJobs:
+			e.NowJob.end(before.NowJob.Requested, "", err)
+			e.VerifyJob.end(before.VerifyJob.Requested, "", fmt.Errorf("%s can't %s: %w", u.self.Name, t, err))
+		}
+	})
+}
+
+// update changes the replicated backup record, unless this uploader has been replaced.
+func (u *uploader) update(ctx context.Context, change func(*edit)) error {
+	// An update is a compare-and-swap. Without the lock, one of the uploader's loops could starve.
+	return u.updating.do(ctx, func() error {
+		return u.backups.update(ctx, func(e *edit) error {
+			if e.Epoch != u.epoch {
+				return errReplaced
+			}
+			change(e)
+			return nil
+		})
+	})
+}
+
+// viewFunc is one of the methods of [journal.Store] that open a view, a consistent, read-only state of the store.
+type viewFunc func(context.Context, func(context.Context, journal.View) error) error
+
+// view calls read with a consistent, read-only view of the store, and with the backup service's state as of that view.
+// It returns an error if this member's data is known to be wrong, during a migration, and if this member is no longer
+// the uploader.
+func (u *uploader) view(ctx context.Context, open viewFunc, read func(context.Context, journal.View, *backupRecord) error) error {
+	if err := u.CheckData(); err != nil {
+		return err
+	}
+	if u.Store.Migration().ReadOnly() {
+		return errMigrating
+	}
+	return open(ctx, func(ctx context.Context, v journal.View) error {
+		r, err := decodeRecord(v.Journal().Record)
+		if err != nil {
+			return err
+		}
+		if r.Epoch != u.epoch {
+			return errReplaced
+		}
+		return u.whileSpaceLasts(ctx, func(ctx context.Context) error { return read(ctx, v, r) })
+	})
+}
+
+// activity holds the long task that one of the uploader's loops is running, or nil.
+type activity struct{ atomic.Pointer[Work] }
+
+// begin shows a long task in the status, and returns the function that reports its progress.
+func (a *activity) begin(what string) func(percent int) {
+	a.Store(&Work{What: what})
+	return func(percent int) { a.Store(&Work{What: what, Percent: percent}) }
+}
+
+// currentWork returns the long backup task that this member is running, for the status, or nil.
+func (u *uploader) currentWork() *Work { return cmp.Or(u.work.Load(), u.jobWork.Load()) }
+
+func (u *uploader) writeOptions() archive.WriteOptions {
+	return archive.WriteOptions{Series: u.series, Recipients: u.policy.Recipients}
+}

@@ -1,0 +1,247 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"syscall"
+	"time"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/server/internal/archive"
+)
+
+// verifyUploaded verifies f, the full backup that was uploaded last. If it is damaged, another one is due.
+func (u *uploader) verifyUploaded(ctx context.Context, f full) error {
+	began := time.Now()
+	var file archive.File
+	var found bool
+	err := u.allowingLag(ctx, func() (_ bool, err error) {
+		file, found, err = archive.FindFull(ctx, u.target, f.Name)
+		return found, err
+	})
+	if err != nil {
+		return err
+	}
+	f.Tag = file.Tag
+	if found {
+		f.Checked, err = u.verifyFull(ctx, &f, file)
+	} else {
+		err = fmt.Errorf("%w: %s is missing after its upload", archive.ErrDamaged, f.Name)
+	}
+	if archive.FailedFile(err) != "" && !errors.Is(err, archive.ErrDamaged) && u.current().hasFailed(taskVerify) {
+		if health, cause := archive.CheckHealth(ctx, u.target, u.series, file); health.Bad() || health == archive.Archived {
+			err = fmt.Errorf("%w: %w", archive.ErrDamaged, cause) // another backup may be readable
+		}
+	}
+	if errors.Is(err, archive.ErrDamaged) {
+		return errors.Join(err, u.update(ctx, func(e *edit) {
+			e.addDamage(damage{Name: file.Name, Tag: file.Tag, Text: errorText(err), Found: u.Clock.Now()})
+		}))
+	}
+	if err != nil {
+		return err
+	}
+	f.Took += time.Since(began)
+	shipped := u.policy.maxLoss == 0 || u.awaitEarlierChanges(ctx, f)
+	u.Log.Info("took and verified a full backup", "file", f.Name, "revision", f.Revision, "bytes", f.Bytes, "took", f.Took)
+	return u.update(ctx, func(e *edit) {
+		done := e.NowJob.Done
+		e.setVerified(f)
+		if !shipped && e.NowJob.Done > done {
+			e.NowJob.Result += "; earlier changes still wait for the target, so their moments can't be restored yet"
+		}
+	})
+}
+
+// backlogTimeout is how long `muster backup now` waits without progress while the changes that precede its full backup
+// are uploaded. Each uploaded file restarts the timeout.
+const backlogTimeout = 30 * time.Second
+
+// awaitEarlierChanges waits until the changes that precede the full backup f are uploaded, and reports whether they
+// are. Until then, the moments just before f can't be restored. If an operator has requested f, the wait lasts as long
+// as the upload makes progress, because the operator may be about to wipe the members' disks. Upload errors are
+// reported by the [shipper], not here.
+func (u *uploader) awaitEarlierChanges(ctx context.Context, f full) bool {
+	start, advanced := u.journal.State().Start, time.Now()
+	for st := u.current(); f.Job > st.NowJob.Done && u.journal.State().Start.Seq < f.Position.Seq; st = u.current() {
+		u.work.begin("shipping the pending changes")
+		if left := backlogTimeout - time.Since(advanced); left <= 0 || !u.awaitChange(ctx, st, left) {
+			break
+		}
+		if next := u.journal.State().Start; next != start {
+			start, advanced = next, time.Now()
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, u.policy.maxLoss)
+	defer cancel()
+	return u.awaitShipped(ctx, f.Position) == nil || u.journal.State().Start.Seq >= f.Position.Seq
+}
+
+// setVerified records that the full backup f is verified, and ends the requests that f fulfills.
+func (e *edit) setVerified(f full) {
+	// A request for a backup must cover all earlier writes, and those are in the journal. If the journal has not
+	// grown since f was taken, f therefore fulfills the later requests too.
+	if e.journal.End == f.Position && !e.FullDue {
+		f.Job = e.NowJob.Requested
+	}
+	e.Uploaded, e.Verified = nil, &f
+	e.NowJob.end(f.Job, fmt.Sprintf("%s has backed up revision %d: %s", f.Member, f.Revision, f.Checked), nil)
+}
+
+// verifyFull restores a full backup if this member can, and otherwise verifies only its checksum. It returns a
+// description of what was checked.
+func (u *uploader) verifyFull(ctx context.Context, f *full, file archive.File) (checked string, err error) {
+	hash := "the hash of " + f.Member
+	if f.Agreed != "" {
+		hash += " and " + f.Agreed
+	}
+	obstacle := "the members can't decrypt it"
+	if !f.Summary.Encrypted {
+		only := &archive.Series{Name: u.series, Fulls: []archive.File{file}}
+		_, err := u.restoreAndCompare(ctx, &u.work, only, f.Position, f.Summary.Hash)
+		if !errors.Is(err, syscall.ENOSPC) {
+			return "read back, restored and compared with " + hash, err
+		}
+		obstacle = "the disk of " + u.self.Name + " has too little free space"
+	}
+	u.work.begin("reading a full backup back")
+	summary, err := archive.Check(ctx, u.target, file)
+	if err == nil && summary != f.Summary {
+		err = fmt.Errorf("%w: %s is not the file that was uploaded", archive.ErrDamaged, file.Name)
+	}
+	const text = "written from data with %s, read back and compared with its checksum; not restored, because %s"
+	return fmt.Sprintf(text, hash, obstacle), err
+}
+
+// restoreAndCompare restores the backups up to a journal position in a scratch directory, and compares its hash with
+// want.
+func (u *uploader) restoreAndCompare(
+	ctx context.Context, work *activity, s *archive.Series, at journal.Position, want uint32,
+) (archive.Verified, error) {
+	scratch, err := u.Store.MkdirTemp()
+	if err != nil {
+		return archive.Verified{}, err
+	}
+	defer func() { _ = u.Files().RemoveAll(scratch) }() // if this fails, the member removes scratch when it next starts
+	opt := archive.ReadOptions{Progress: work.begin("restoring a backup to verify it"), Unencrypted: true}
+	var v archive.Verified
+	err = u.whileSpaceLasts(fsys.NewContext(ctx, u.Files()), func(ctx context.Context) (err error) {
+		v, err = archive.Verify(ctx, u.target, s, archive.Moment{Seq: at.Seq}, scratch, opt)
+		return err
+	})
+	if err == nil && (v.Position != at || v.Hash.Sum != want) {
+		err = fmt.Errorf("%w: revision %d has the hash %08x when it is restored, but %08x in the cluster",
+			archive.ErrDamaged, v.Revision, v.Hash.Sum, want)
+	}
+	return v, err
+}
+
+// verifyOnRequest runs the job of `muster backup verify` for all requests in st.
+func (m *maintainer) verifyOnRequest(ctx context.Context, st *state) {
+	defer m.jobWork.Store(nil)
+	var result string
+	err := m.scrub(ctx, true)
+	if err == nil {
+		err = m.repairCatalog(ctx)
+	}
+	scrubbed := err == nil
+	if scrubbed {
+		result, err = m.verifyNewest(ctx, st.Verified)
+		result = m.describeScrub() + " " + result
+	}
+	// The command fails if a full backup is overdue, and this job may have slowed that backup down.
+	for last := m.current(); err == nil && ctx.Err() == nil; {
+		st := m.current()
+		if !st.fullIsLate(m.Clock.Now()) || len(st.Failures) > 0 || st.affectsFilesSince(last) {
+			break
+		}
+		m.awaitChange(ctx, st, clockCheckInterval)
+	}
+	if ctx.Err() != nil || errors.Is(err, errReplaced) {
+		return // the next uploader runs the job
+	}
+	_ = m.update(ctx, func(e *edit) { // if this fails, the job is run again
+		if errors.Is(err, archive.ErrDamaged) && e.openDamage() == nil {
+			e.addDamage(damage{Text: errorText(err), Found: m.Clock.Now()})
+		}
+		// The job fails with the first report of damage. If the target could not be read, it fails with that error
+		// instead, because the reports may be out of date.
+		if open := e.openDamage(); len(open) > 0 && (scrubbed || errors.Is(err, archive.ErrDamaged)) {
+			err = errors.New(open[0].Text)
+		}
+		e.VerifyJob.end(st.VerifyJob.Requested, result, err)
+	})
+}
+
+// describeScrub says what a scrub of all files has found.
+func (m *maintainer) describeScrub() string {
+	count := map[archive.Health]int{}
+	for f := range m.files.All {
+		count[f.Health]++
+	}
+	text := fmt.Sprintf("%s has read every file back (%d in all, without empty files and the parts of merged files) and compared it with its checksum.",
+		m.self.Name, count[archive.Intact]+count[archive.Damaged])
+	if n := count[archive.Archived] + count[archive.Unreadable]; n > 0 {
+		text = fmt.Sprintf("%s has compared %s with their checksums; %d more are archived or unreadable, and were not checked.",
+			m.self.Name, event.Count(count[archive.Intact]+count[archive.Damaged], "file"), n)
+	}
+	if gaps := archive.Gaps(m.files.Usable().Windows()); len(gaps) > 0 {
+		text += fmt.Sprintf(" The backups have %s, which `muster backup list` shows.", event.Count(len(gaps), "gap"))
+	}
+	return text
+}
+
+// verifyNewest restores the cluster's current state from the target, and returns what was checked.
+func (u *uploader) verifyNewest(ctx context.Context, newest *full) (string, error) {
+	if len(u.policy.Recipients) > 0 || newest.Summary.Encrypted {
+		return "Nothing was restored on the members, because they can't decrypt backups.", nil
+	}
+	at, hash := newest.Position, newest.Summary.Hash
+	if u.policy.maxLoss > 0 {
+		var err error
+		if at, hash, err = u.hashAndShip(ctx); err != nil {
+			return "", err
+		}
+	}
+	var series *archive.Series
+	err := u.allowingLag(ctx, func() (_ bool, err error) {
+		series, err = archive.ListSeries(ctx, u.target, u.series, u.catalog.current())
+		return err == nil && (at == newest.Position || lastReached(series, newest.Position.Seq) >= at.Seq), err
+	})
+	if err != nil {
+		return "", err
+	}
+	v, err := u.restoreAndCompare(ctx, &u.jobWork, series.Usable().Without(u.current().isDamaged), at, hash)
+	switch {
+	case errors.Is(err, syscall.ENOSPC):
+		return "", fmt.Errorf("%s has no room to restore a backup; `muster backup verify --from TARGET` does that elsewhere: %w", u.self.Name, err)
+	case errors.Is(err, fs.ErrNotExist):
+		return "", fmt.Errorf("%w: %w", archive.ErrDamaged, err)
+	}
+	return fmt.Sprintf("The member has restored revision %d (keys: %d) from a full backup and its changes (files: %d), and found the cluster's hash.",
+		v.Revision, v.Keys, v.Changes), err
+}
+
+// hashAndShip returns the store's current hash and its position in the journal of changes. It returns only after all
+// changes up to that position have been uploaded to the backup target.
+func (u *uploader) hashAndShip(ctx context.Context) (at journal.Position, hash uint32, err error) {
+	if err := u.readIndex(ctx); err != nil {
+		return at, 0, err
+	}
+	err = u.view(ctx, u.journal.ViewForScan, func(ctx context.Context, v journal.View, _ *backupRecord) (err error) {
+		at = v.Journal().End
+		u.requestShipping()
+		hash, err = v.Versions(ctx, func(etcdsnap.Change) error { return nil }, u.jobWork.begin("computing the cluster's hash"))
+		return err
+	})
+	if err != nil {
+		return at, 0, err
+	}
+	u.jobWork.begin("shipping the pending changes")
+	return at, hash, u.awaitShipped(ctx, at)
+}

@@ -1,0 +1,63 @@
+package service
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync"
+	"time"
+)
+
+// NoTimeout makes [Changes.Await] wait for its condition alone.
+const NoTimeout = time.Duration(math.MaxInt64)
+
+// Changes lets services wait for a state of the store without polling. The zero value is ready for use.
+type Changes struct {
+	mu      sync.Mutex
+	waiters []*waiter
+}
+
+type waiter struct {
+	ready func() bool
+	done  chan struct{}
+}
+
+// Notify wakes the callers of Await whose condition holds now. The store calls it after each change. A service must
+// call it when it has changed anything else that a condition reads.
+func (c *Changes) Notify() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.waiters = slices.DeleteFunc(c.waiters, func(w *waiter) bool {
+		if !w.ready() {
+			return false
+		}
+		close(w.done)
+		return true
+	})
+}
+
+// Await waits until ready returns true or the timeout has passed. It returns false if ctx has ended.
+//
+// The function ready runs in the goroutine that applies commands, so that a write wakes no service that it doesn't
+// concern. It must therefore be quick, and must not block.
+func (c *Changes) Await(ctx context.Context, timeout time.Duration, ready func() bool) bool {
+	w := &waiter{ready, make(chan struct{})}
+	c.mu.Lock()
+	c.waiters = append(c.waiters, w)
+	c.mu.Unlock()
+	c.Notify() // the change may have come before the call
+
+	var expired <-chan time.Time
+	if timeout != NoTimeout {
+		expired = time.After(timeout)
+	}
+	select {
+	case <-w.done:
+	case <-expired:
+	case <-ctx.Done():
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.waiters = slices.DeleteFunc(c.waiters, func(other *waiter) bool { return other == w })
+	return ctx.Err() == nil
+}

@@ -1,0 +1,100 @@
+// Package hashcheck is the service that exchanges hashes of the members' stores. Package compare decides who is asked,
+// and which member is wrong.
+package hashcheck
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// request asks another member for the hash of its keys.
+type request struct {
+	Revision int64 `json:"revision"`
+}
+
+type response struct {
+	Hash      uint32 `json:"hash"`
+	Compacted int64  `json:"compacted"`
+	Behind    bool   `json:"behind,omitempty"` // the member doesn't have the revision yet
+	Gone      bool   `json:"gone,omitempty"`   // the member has compacted the revision
+}
+
+// Store has the methods of *kv.Store that this package uses.
+type Store interface {
+	// HashKV returns the hash of the keys as of a revision; 0 stands for the current one.
+	HashKV(ctx context.Context, rev int64) (kv.KeysHash, error)
+	// HashState returns a hash of what has no revisions, and the applied index.
+	HashState(ctx context.Context) (sum uint32, index uint64, err error)
+}
+
+// Respond handles a hash request that another member has sent with [KeysAt].
+func Respond(ctx context.Context, s Store, req []byte) ([]byte, error) {
+	var r request
+	if err := json.Unmarshal(req, &r); err != nil {
+		return nil, fmt.Errorf("invalid request for a hash: %w", err)
+	}
+	h, err := s.HashKV(ctx, r.Revision)
+	switch {
+	case errors.Is(err, kv.ErrFutureRev):
+		return json.Marshal(response{Behind: true})
+	case errors.Is(err, kv.ErrCompacted):
+		return json.Marshal(response{Gone: true})
+	case err != nil:
+		return nil, err
+	}
+	return json.Marshal(response{Hash: h.Sum, Compacted: h.Compacted})
+}
+
+// Node has the methods of *muster.Node that this package uses.
+type Node interface {
+	ReadIndex(ctx context.Context) (uint64, error)
+	Status() *cluster.Status
+	// Ask sends a request to another member, which calls [Respond] or [Monitor.Respond].
+	Ask(ctx context.Context, to cluster.NodeID, req []byte) ([]byte, error)
+}
+
+// KeysAt returns the function that asks a member for the hash of its keys at at.Revision. A member that is behind gets
+// a few seconds to catch up. A member that has compacted up to another revision than at.Compacted has no comparable hash.
+func KeysAt(node Node, at kv.KeysHash) compare.HashFunc { return keysAt(node, at, shortRetry) }
+
+// A member that is behind is asked up to maxAttempts times, with one of these pauses. One member that stays behind must
+// not prevent the comparison of the others.
+const (
+	maxAttempts = 60
+	shortRetry  = 50 * time.Millisecond
+	longRetry   = time.Second
+)
+
+func keysAt(node Node, at kv.KeysHash, retry time.Duration) compare.HashFunc {
+	return func(ctx context.Context, id cluster.NodeID) (uint64, bool) {
+		for range maxAttempts {
+			var r response
+			if !ask(ctx, node, id, service.HashRequest, request{Revision: at.Revision}, &r) {
+				break
+			}
+			if !r.Behind {
+				return uint64(r.Hash), !r.Gone && r.Compacted == at.Compacted
+			}
+			if wait.Sleep(ctx, retry) != nil {
+				break
+			}
+		}
+		return 0, false
+	}
+}
+
+// ask sends a request to a member, and reports whether it has decoded a response into resp.
+func ask(ctx context.Context, node Node, to cluster.NodeID, requestType byte, req, resp any) bool {
+	body, _ := json.Marshal(req) // never fails for this package's requests
+	b, err := node.Ask(ctx, to, append([]byte{requestType}, body...))
+	return err == nil && json.Unmarshal(b, resp) == nil
+}

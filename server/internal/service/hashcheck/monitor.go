@@ -1,0 +1,307 @@
+package hashcheck
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+const (
+	// stagger is the time between the turns of two members, and before the first turn.
+	stagger = 2 * time.Second
+	// The pause between two comparisons is pauseFactor times as long as hashing the keys
+	// takes, within these limits.
+	pauseFactor = 200
+	minPause    = 10 * time.Second
+	maxPause    = time.Hour
+	// hashSpeed is an upper bound on the bytes of the store that a member hashes per second.
+	hashSpeed = 500 << 20
+	// askTimeout limits a request that reads no keys.
+	askTimeout = 5 * time.Second
+)
+
+// Monitor compares the data of all members in the background, and reports differences. It
+// raises no alarm, because one wrong member must not stop the writes of a sound majority.
+//
+// Each member compares soon after its start, and sends the result to the others, which then
+// postpone their own turn. So one member at a time does the work, and it need not be the
+// leader, which may run a release without a Monitor.
+type Monitor struct {
+	Node  Node
+	Store Store
+	Size  func() int64   // returns the size of the store in bytes
+	Guard *compare.Guard // is told which members are wrong
+	Log   *slog.Logger
+
+	comparing sync.Mutex   // held during a comparison
+	hashTime  atomic.Int64 // for the last hash of the keys, in nanoseconds
+
+	mu          sync.Mutex
+	next        time.Time // before this time, this member doesn't compare
+	compared    time.Time // when this member's keys were last compared with another's
+	keys, state compare.Findings
+}
+
+// report is the result of one comparison, as it is sent to all members.
+type report struct {
+	Keys  compare.Verdict `json:"keys"`
+	State compare.Verdict `json:"state"`
+	Pause time.Duration   `json:"pause"` // until the sender compares again
+}
+
+// monitorRequest delivers a report or, if it has none, asks for a stateHash.
+type monitorRequest struct {
+	Report *report `json:"report,omitempty"`
+}
+
+type stateHash struct {
+	Sum   uint32 `json:"sum"`
+	Index uint64 `json:"index"`
+}
+
+// Run compares the members' data until ctx ends.
+func (m *Monitor) Run(ctx context.Context) {
+	tick := time.NewTicker(stagger)
+	defer tick.Stop()
+	overdue := 0 // ticks for which a comparison has been due
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		st := m.Node.Status()
+		rank := slices.IndexFunc(st.Members, func(x cluster.MemberStatus) bool { return x.ID == st.Self.ID })
+		alone := len(st.Members) < 2 && len(m.Why()) == 0
+		if st.Leader == 0 || alone || !m.isDue() {
+			overdue = 0
+			continue
+		}
+		overdue++
+		if overdue > rank {
+			m.compareAndReport(ctx)
+		}
+	}
+}
+
+// isDue reports whether the pause after the last comparison has ended. That pause is extended if the store has grown
+// so much that the next hash will take far longer than the last one.
+func (m *Monitor) isDue() bool {
+	m.mu.Lock()
+	next, compared := m.next, m.compared
+	m.mu.Unlock()
+	if time.Now().Before(next) {
+		return false
+	}
+	return time.Since(compared) >= min(time.Duration(pauseFactor*m.Size()/hashSpeed)*time.Second, maxPause)
+}
+
+// CompareNow compares the members that respond, and returns an error if any are known to differ.
+func (m *Monitor) CompareNow(ctx context.Context) error {
+	if len(m.Node.Status().Members) > 1 {
+		m.compareAndReport(ctx)
+	}
+	if why := m.Why(); len(why) > 0 {
+		return fmt.Errorf("%s; %s", why[0].Text, why[0].WayOut)
+	}
+	return nil
+}
+
+// compareAndReport compares all members once, and tells them the result.
+func (m *Monitor) compareAndReport(ctx context.Context) {
+	m.comparing.Lock()
+	defer m.comparing.Unlock()
+	previous := m.hashTime.Load()
+	var r report
+	var err error
+	r.Keys, err = m.compareKeys(ctx, askTimeout, shortRetry)
+	if err == nil {
+		r.State, err = m.compareState(ctx)
+	}
+	// The shorter of two durations counts, so that one stall doesn't suspend the comparisons.
+	took := m.hashTime.Load()
+	took = min(took, cmp.Or(previous, took))
+	r.Pause = min(max(pauseFactor*time.Duration(took), minPause), maxPause)
+	m.record(r, r.Pause)
+	if err != nil {
+		m.Log.Debug("the members' data could not be compared", "err", err)
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	var group sync.WaitGroup
+	st := m.Node.Status()
+	for _, x := range st.Members {
+		if x.ID != st.Self.ID {
+			group.Go(func() { ask(ctx, m.Node, x.ID, service.ComparisonRequest, monitorRequest{Report: &r}, nil) })
+		}
+	}
+	group.Wait()
+}
+
+// compareKeys compares the keys of all members at the current revision. The others get 20 times as long for their hash
+// as this member has needed, plus the timeout. retry is the pause before a member that is behind is asked again.
+func (m *Monitor) compareKeys(ctx context.Context, timeout, retry time.Duration) (compare.Verdict, error) {
+	return confirmed(func() (compare.Verdict, error) {
+		if _, err := m.Node.ReadIndex(ctx); err != nil {
+			return compare.Verdict{}, err
+		}
+		start := time.Now()
+		own, err := m.Store.HashKV(ctx, 0)
+		if err != nil {
+			return compare.Verdict{}, err
+		}
+		took := time.Since(start)
+		m.hashTime.Store(int64(took))
+		return compare.AskAll(ctx, m.Node.Status(), uint64(own.Sum), timeout+20*took, keysAt(m.Node, own, retry)), nil
+	})
+}
+
+// compareState compares the hash of this member's state with those of the members that have applied the same log index.
+// That detects a member whose revision is too high or too low, which a hash of only the keys would reveal only after
+// further writes.
+func (m *Monitor) compareState(ctx context.Context) (compare.Verdict, error) {
+	return confirmed(func() (compare.Verdict, error) {
+		own, index, err := m.Store.HashState(ctx)
+		if err != nil || index == 0 {
+			return compare.Verdict{}, err
+		}
+		hashOf := func(ctx context.Context, id cluster.NodeID) (uint64, bool) {
+			var h stateHash
+			ok := ask(ctx, m.Node, id, service.ComparisonRequest, monitorRequest{}, &h)
+			return uint64(h.Sum), ok && h.Index == index
+		}
+		return compare.AskAll(ctx, m.Node.Status(), uint64(own), askTimeout, hashOf), nil
+	})
+}
+
+// confirmed calls once to compare the members' data, and calls it again if it finds a difference. A member is reported
+// as wrong only if both comparisons say so, so that a single bad disk read blames nobody. If the second comparison
+// confirms no difference, the verdict is empty.
+func confirmed(once func() (compare.Verdict, error)) (compare.Verdict, error) {
+	first, err := once()
+	if err != nil || len(first.Wrong) == 0 {
+		return first, err
+	}
+	second, err := once()
+	second.Wrong = slices.DeleteFunc(second.Wrong, func(id cluster.NodeID) bool { return !slices.Contains(first.Wrong, id) })
+	if len(second.Wrong) == 0 {
+		return compare.Verdict{}, err
+	}
+	return second, err
+}
+
+// Respond handles a request from another member's Monitor. Earlier releases refuse such requests.
+func (m *Monitor) Respond(ctx context.Context, _ cluster.NodeID, req []byte) ([]byte, error) {
+	var r monitorRequest
+	if err := json.Unmarshal(req, &r); err != nil {
+		return nil, fmt.Errorf("invalid request for a comparison: %w", err)
+	}
+	if r.Report == nil {
+		sum, index, err := m.Store.HashState(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(stateHash{Sum: sum, Index: index})
+	}
+	var wait time.Duration // a member that was left out keeps its turn
+	if slices.Contains(r.Report.Keys.Compared, m.Node.Status().Self.ID) {
+		wait = 2 * min(r.Report.Pause, maxPause)
+	}
+	m.record(*r.Report, wait)
+	return nil, nil
+}
+
+// record stores r, the result of a comparison of the members' data, and logs when a difference appears or all have
+// gone. Unless wait is 0, it schedules this member's next comparison after that time.
+func (m *Monitor) record(r report, wait time.Duration) {
+	st := m.Node.Status()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	before := m.reasons(st)
+	m.keys.Update(st.Members, r.Keys)
+	m.state.Update(st.Members, r.State)
+	m.Guard.SetWrong(slices.Concat(m.keys.Wrong, m.state.Wrong))
+	if wait > 0 {
+		m.next = time.Now().Add(wait)
+	}
+	if len(r.Keys.Compared) > 1 && slices.Contains(r.Keys.Compared, st.Self.ID) {
+		m.compared = time.Now()
+	}
+	after := m.reasons(st)
+	for _, x := range after {
+		if !slices.ContainsFunc(before, func(y event.Reason) bool { return x.Text == y.Text }) {
+			m.Log.Error(x.Text, "event", x.Code, "way_out", x.WayOut)
+		}
+	}
+	if len(before) > 0 && len(after) == 0 {
+		m.Log.Info("the data of the members is equal again", "event", "data_equal")
+	}
+}
+
+// gauges reports whether the data differs, and when it was last compared.
+func (m *Monitor) gauges(gauge service.Gauge) {
+	gauge("muster_data_differs", "Whether the data of the members is known to differ: 1, or 0.", float64(min(len(m.Why()), 1)))
+	if t := m.Compared(); !t.IsZero() {
+		const help = "When the keys of this member were last compared with another member's."
+		gauge("muster_data_compared_timestamp_seconds", help, float64(t.Unix()))
+	}
+}
+
+// Compared returns when this member's keys were last compared with another member's, or the
+// zero time.
+func (m *Monitor) Compared() time.Time {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.compared
+}
+
+// checkSelf returns an error if the data of this member differs from that of a majority.
+func (m *Monitor) checkSelf() error {
+	for _, r := range m.Why() {
+		if r.Peer == m.Node.Status().Self.ID {
+			return errors.New(r.Text)
+		}
+	}
+	return nil
+}
+
+// Why returns a reason for each difference. If a majority shows which member is wrong,
+// Reason.Peer is that member.
+func (m *Monitor) Why() []event.Reason {
+	st := m.Node.Status()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.reasons(st)
+}
+
+func (m *Monitor) reasons(st *cluster.Status) (out []event.Reason) {
+	var undecided []string
+	for _, x := range st.Members {
+		switch {
+		case slices.Contains(m.keys.Wrong, x.ID), slices.Contains(m.state.Wrong, x.ID):
+			out = append(out, diagnose.About(x.ID, x.PeerAddr, diagnose.DataDiffers(x.Name)))
+		case slices.Contains(m.keys.Undecided, x.ID), slices.Contains(m.state.Undecided, x.ID):
+			undecided = append(undecided, x.Name)
+		}
+	}
+	if len(out) == 0 && len(undecided) > 1 {
+		slices.Sort(undecided)
+		out = append(out, diagnose.DataDiffersUnknown(undecided, st.Cluster))
+	}
+	return out
+}

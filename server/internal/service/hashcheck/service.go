@@ -1,0 +1,74 @@
+package hashcheck
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/service/alarm"
+)
+
+// Schedule says when a member runs etcd's corruption check, which raises the alarm CORRUPT.
+type Schedule struct {
+	Every   time.Duration // the leader checks this often; 0: never
+	AtStart bool          // this member checks once when it has started
+}
+
+// Service returns the service that compares the members' data. If monitor is true, a [Monitor] does so
+// in the background. The member responds to the comparisons of others in any case.
+func Service(m *service.Member, monitor bool, check Schedule) service.Service {
+	x := &Monitor{Node: m.Node, Store: m.Store, Size: m.Store.Used, Guard: m.Guard, Log: m.Log}
+	started := time.Now()
+	return service.Service{
+		Run: func(ctx context.Context) {
+			var group sync.WaitGroup
+			defer group.Wait()
+			if monitor {
+				group.Go(func() { x.Run(ctx) })
+			}
+			if check.AtStart && m.Node.Ready(ctx) == nil {
+				checkForAlarm(ctx, m, x)
+			}
+		},
+		Lead: func(ctx context.Context, _ uint64) {
+			// The times count from the start, so that frequent elections don't prevent all checks.
+			for check.Every > 0 && wait.Sleep(ctx, check.Every-time.Since(started)%check.Every) == nil {
+				checkForAlarm(ctx, m, x)
+			}
+		},
+		Requests: map[byte]muster.RequestHandler{
+			service.HashRequest: func(ctx context.Context, _ cluster.NodeID, req []byte) ([]byte, error) {
+				return Respond(ctx, m.Store, req)
+			},
+			service.ComparisonRequest: x.Respond,
+		},
+		Why:          x.Why,
+		Gauges:       x.gauges,
+		CheckData:    x.checkSelf,
+		CheckMembers: x.CompareNow,
+	}
+}
+
+// checkForAlarm compares the keys of all members and raises the alarm CORRUPT for those that differ.
+func checkForAlarm(ctx context.Context, m *service.Member, x *Monitor) {
+	const timeout = 10 * time.Minute // each member reads its whole store
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	verdict, err := x.compareKeys(ctx, timeout, longRetry)
+	if err != nil && !errors.Is(err, context.Canceled) {
+		m.Log.Warn("the members' data could not be compared", "err", err)
+	}
+	for _, id := range verdict.Wrong {
+		m.Log.Error("a member's data differs from that of the other members", "member", id.String())
+		wrong, _ := m.Node.Status().Member(id)
+		alarm.Raise(ctx, m, pb.AlarmType_CORRUPT, cmp.Or(wrong.Alias, id))
+	}
+}

@@ -1,0 +1,214 @@
+package lessor
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+const (
+	checkInterval = 500 * time.Millisecond
+	maxCommitting = 64 // maximum number of resets of checkpoints in flight
+)
+
+// Node is the member on which a [Keeper] runs.
+type Node interface {
+	service.Proposer
+	Commit(ctx context.Context, command []byte) (uint64, error)
+	CommitAll(ctx context.Context, commands [][]byte) (uint64, error)
+	ReadIndex(ctx context.Context) (uint64, error)
+	ReadAhead(ctx context.Context) (uint64, error)
+	Glance() cluster.Glance
+	Status() *cluster.Status
+	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
+}
+
+// Store has the replicated leases.
+type Store interface {
+	FollowLeases(kv.LeaseFollower)
+}
+
+// Config configures a [Keeper].
+type Config struct {
+	Node               Node
+	Store              *kv.Store
+	RequestTimeout     time.Duration // default 7 s
+	CheckpointInterval time.Duration // default DefaultCheckpointInterval
+	Logger             *slog.Logger  // optional
+
+	// Stopping is closed when the member no longer accepts renewals from clients. It may be nil.
+	Stopping <-chan struct{}
+}
+
+// Keeper runs the [Lessor] of a member. If another member leads, it sends the requests
+// to that member. Its methods may be called concurrently.
+type Keeper struct {
+	cfg     Config
+	lessor  *Lessor
+	forward forwarder
+
+	askingLeft *semaphore.Weighted // see maxAskingLeft
+
+	ctx    context.Context
+	cancel context.CancelFunc
+	mu     sync.Mutex // held to add goroutines to group
+	group  sync.WaitGroup
+
+	confirming atomic.Bool  // a goroutine asks a quorum in advance
+	resetting  atomic.Int32 // goroutines that reset checkpoints
+}
+
+// NewKeeper returns a Keeper. It works once its [Keeper.Service] runs.
+func NewKeeper(cfg Config) *Keeper {
+	cfg.RequestTimeout = cmp.Or(cfg.RequestTimeout, 7*time.Second)
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	k := &Keeper{cfg: cfg, lessor: New(Options{CheckpointInterval: cfg.CheckpointInterval})}
+	k.askingLeft = semaphore.NewWeighted(maxAskingLeft)
+	k.ctx, k.cancel = context.WithCancel(context.Background())
+	return k
+}
+
+// Service returns the service that expires leases, and handles the requests of other members' keepers.
+func (k *Keeper) Service() service.Service {
+	return service.Service{Lead: k.lead, Close: k.close, Requests: map[byte]muster.RequestHandler{service.LeaseRequest: k.answer}}
+}
+
+// close stops the keeper and waits for its goroutines. The leases stay as they are.
+func (k *Keeper) close() {
+	k.mu.Lock()
+	k.cancel()
+	k.mu.Unlock()
+	k.group.Wait()
+	k.cfg.Store.FollowLeases(nil)
+}
+
+// spawn runs f in a goroutine, unless the keeper is closed.
+func (k *Keeper) spawn(f func()) (ok bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.ctx.Err() != nil {
+		return false
+	}
+	k.group.Go(f)
+	return true
+}
+
+// lead tracks the remaining time of the leases, and revokes those that expire, until the term ends.
+func (k *Keeper) lead(ctx context.Context, term uint64) {
+	defer k.lessor.SetLeader(0, false) //nolint:errcheck // only taking the leases over can fail
+	var revoking sync.WaitGroup
+	defer revoking.Wait()
+	cutoffs := make(chan time.Duration, 1)
+	revoking.Go(func() { (&revoker{Keeper: k, term: term}).run(ctx, cutoffs) })
+	for {
+		takeOver, err := k.lessor.SetLeader(term, !k.migrating())
+		if takeOver != nil {
+			// The time counts only from when this command is applied. By then, the decisions of
+			// earlier leaders are applied or will be refused.
+			if err = k.propose(ctx, takeOver); err == nil {
+				k.lessor.TakeOver(term, k.cfg.Store)
+			}
+		}
+		if err != nil {
+			k.cfg.Logger.Debug("could not take over the leases; trying again", "term", term, "err", err)
+		}
+		// A leader that has no quorum, or has closed its client port, can't renew leases. So it must not decide that
+		// they have expired.
+		confirmed := k.lessor.awaitQuorum(func() error { return k.confirm(ctx) }) == nil
+		select {
+		case <-k.cfg.Stopping:
+			<-ctx.Done()
+			return
+		default:
+		}
+		if now, expired := k.lessor.anyExpired(); confirmed && expired {
+			select {
+			case cutoffs <- now:
+			default: // the revoker is busy, and has more to do afterwards
+			}
+		}
+		k.writeCheckpoints(ctx)
+		k.lessor.awaitLease(ctx)
+		if wait.Tick(ctx, checkInterval) != nil {
+			return
+		}
+	}
+}
+
+// migrating reports whether the store follows etcd. Only etcd may then renew and expire leases.
+func (k *Keeper) migrating() bool { return k.cfg.Store.Migration().ReadOnly() }
+
+// leadership returns the member's current Raft role. Lease renewals must check it, because the context of [Keeper.lead]
+// ends slightly after the leadership does.
+func (k *Keeper) leadership() Leadership {
+	g := k.cfg.Node.Glance()
+	return Leadership{Term: g.Term, Leads: g.Leader != 0 && g.Leader == g.Self && !k.migrating(), Outlook: k.outlook}
+}
+
+// outlook predicts the state that a lease will have once this member has applied its log. It implements
+// Leadership.Outlook.
+func (k *Keeper) outlook(id int64) kv.LeaseOutlook {
+	return k.cfg.Store.LeaseOutlook(id, k.cfg.Node.Glance().Committed)
+}
+
+// confirm gets a read index, and doesn't wait until it is applied.
+func (k *Keeper) confirm(ctx context.Context) error {
+	_, err := k.cfg.Node.ReadAhead(ctx)
+	return err
+}
+
+// glance returns a summary of the node's Raft state, as Node.Glance does. Unlike that method, it names the leader even
+// if this follower's disk has stalled, because forwarding a request to the leader needs no disk.
+func (k *Keeper) glance() cluster.Glance {
+	g := k.cfg.Node.Glance()
+	if g.Leader == 0 {
+		// If this member has just been elected, g.Term is not the term in which it leads.
+		if leader := k.cfg.Node.Status().Leader; leader != g.Self {
+			g.Leader = leader
+		}
+	}
+	return g
+}
+
+func (k *Keeper) propose(ctx context.Context, command []byte) error {
+	return service.Propose(ctx, k.cfg.Node, k.cfg.RequestTimeout, command)
+}
+
+// commit replicates a command, and doesn't wait until it is applied.
+func (k *Keeper) commit(ctx context.Context, command []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, k.cfg.RequestTimeout)
+	defer cancel()
+	_, err := k.cfg.Node.Commit(ctx, command)
+	return err
+}
+
+// writeCheckpoints records the remaining time of long leases.
+func (k *Keeper) writeCheckpoints(ctx context.Context) {
+	for {
+		r, term, seq := k.lessor.Checkpoints()
+		if r == nil {
+			return
+		}
+		command, err := kv.EncodeLeaseCheckpoint(term, seq, r)
+		if err == nil {
+			err = k.commit(ctx, command)
+		}
+		if err != nil {
+			k.cfg.Logger.Debug("could not write a lease checkpoint", "leases", len(r.Checkpoints), "err", err)
+			return
+		}
+	}
+}

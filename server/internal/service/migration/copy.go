@@ -1,0 +1,107 @@
+package migration
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/server/internal/snapshot"
+)
+
+// withSnapshot downloads a snapshot of etcd to a temporary file, passes the file to the
+// callback, and then deletes the file.
+func (s *session) withSnapshot(ctx context.Context, use func(*etcdsnap.File) error) error {
+	dir, err := s.Store.MkdirTemp()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = s.Files().RemoveAll(dir) }()
+	f, err := s.source.snapshot(fsys.NewContext(ctx, s.Files()), dir, "etcd", s.report)
+	if err != nil {
+		return err
+	}
+	defer s.report("")
+	return use(f)
+}
+
+// snapshot downloads a snapshot to dir. name names the cluster in messages, and the file.
+func (r *remote) snapshot(ctx context.Context, dir, name string, report func(activity string)) (*etcdsnap.File, error) {
+	path := filepath.Join(dir, name)
+	_, err := snapshot.Download(ctx, r.conn, path, func(step string, percent int) {
+		report(fmt.Sprintf("%s a snapshot of %s: %d %%", step, name, percent))
+	})
+	if err != nil {
+		return nil, fmt.Errorf("take a snapshot of %s: %w", name, err)
+	}
+	return etcdsnap.Open(ctx, path)
+}
+
+// copySnapshot brings the local store up to date with the etcd snapshot f. The missing
+// revisions are written by several proposals, and the last proposal makes them all
+// visible to readers.
+func (s *session) copySnapshot(ctx context.Context, f *etcdsnap.File) error {
+	w := s.newWriter()
+	if f.Revision < max(w.last.Revision, s.revision()) {
+		// This proves no difference: a new leader may have copied more during the download.
+		// session.measure notices if etcd's revision has gone back.
+		return fmt.Errorf("the snapshot of etcd ends at revision %d, and muster has later ones", f.Revision)
+	}
+	s.Log.Info("the migration copies a snapshot", "revision", f.Revision, "bytes", f.Size, "after_revision", w.last.Revision)
+	if next := max(w.last.Revision, s.revision()+1); next <= f.Compacted {
+		if err := w.copyThrough(ctx, f, next); err != nil {
+			return err
+		}
+		if err := w.deleteMissing(ctx, f, next); err != nil {
+			return err
+		}
+	}
+	if err := w.copyThrough(ctx, f, f.Revision); err != nil {
+		return err
+	}
+	if err := s.applyLeases(ctx, f.Leases, nil); err != nil {
+		return err
+	}
+	step := migrationstate.Step{After: w.last, Revision: f.Revision, Compacted: f.Compacted, Auth: &f.Auth, Compared: new(int64)}
+	return s.apply(ctx, step)
+}
+
+// copyThrough copies puts and deletes from the snapshot f to the local store. It starts
+// after the last change already copied, and stops after the given revision.
+func (w *writer) copyThrough(ctx context.Context, f *etcdsnap.File, revision int64) error {
+	for {
+		changes, err := f.Changes(w.last, 8*stepBytes)
+		changes = slices.DeleteFunc(changes, func(c etcdsnap.Change) bool { return c.ModRevision > revision })
+		if err != nil || len(changes) == 0 {
+			return err
+		}
+		if err := w.write(ctx, changes, 0); err != nil {
+			return err
+		}
+		w.report(fmt.Sprintf("copying the snapshot: revision %d of %d", w.last.Revision, f.Revision))
+	}
+}
+
+// deleteMissing deletes each key whose newest local version is missing from the snapshot
+// f. etcd has overwritten or deleted such a key, and may have compacted the tombstone
+// away. Overwritten keys return with the rest of the snapshot. The deletes are written at
+// the given revision, which etcd has compacted, so they don't change the readable history.
+func (w *writer) deleteMissing(ctx context.Context, f *etcdsnap.File, revision int64) error {
+	return w.Store.MigratedKeys(func(puts []etcdsnap.Change) error {
+		missing, err := f.Missing(puts)
+		if err != nil {
+			return err
+		}
+		at := w.last
+		for i, c := range missing {
+			at = at.Next(revision)
+			missing[i] = etcdsnap.Change{KeyValue: &mvccpb.KeyValue{Key: c.Key, ModRevision: revision}, Sub: at.Sub}
+		}
+		return w.write(ctx, missing, 0)
+	})
+}

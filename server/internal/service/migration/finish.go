@@ -1,0 +1,230 @@
+package migration
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/wait"
+)
+
+// setAlarm raises or clears the CORRUPT alarm, to stop or resume writes to the remote
+// cluster. Nothing else in etcd's API stops all writes of keys: NOSPACE still allows
+// deletes and lets leases expire. Reads, watches, keep-alives and changes of users work
+// despite the alarm.
+func (r *remote) setAlarm(ctx context.Context, action pb.AlarmRequest_AlarmAction) error {
+	req := &pb.AlarmRequest{Action: action, MemberID: etcdsnap.MigrationAlarm, Alarm: pb.AlarmType_CORRUPT}
+	_, err := pb.NewMaintenanceClient(r.conn).Alarm(ctx, req)
+	return err
+}
+
+// alarms returns the raised alarms.
+func (r *remote) alarms(ctx context.Context) ([]*pb.AlarmMember, error) {
+	resp, err := pb.NewMaintenanceClient(r.conn).Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
+	return resp.GetAlarms(), err
+}
+
+func hasMigrationAlarm(alarms []*pb.AlarmMember) bool {
+	return slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.MemberID == etcdsnap.MigrationAlarm })
+}
+
+// errDisarmed ends a switchover whose write-stopping alarm was cleared: the operator wants to keep the old cluster.
+var errDisarmed = errors.New("the alarm that stops the writes was cleared during the switch, or could not be raised")
+
+// checkStopped returns errDisarmed unless a migration's alarm stops the cluster's writes.
+func (r *remote) checkStopped(ctx context.Context) error {
+	alarms, err := r.alarms(ctx)
+	if err == nil && !hasMigrationAlarm(alarms) {
+		return errDisarmed
+	}
+	return err
+}
+
+// catchUp reads the current revision of source, and waits until the destination cluster
+// has reached that revision. copied() must return the destination's revision.
+func catchUp(ctx context.Context, source *remote, copied func() int64) error {
+	revision, err := source.revision(ctx)
+	for err == nil && copied() < revision {
+		err = wait.Sleep(ctx, 10*time.Millisecond)
+	}
+	return err
+}
+
+// switchover is the final phase of a migration, from etcd to muster or back. It waits
+// until writes to the old cluster have ended and the new cluster has the same data.
+type switchover struct {
+	migrationstate.Switch
+	source *remote
+	copied func() int64 // returns the revision of the copy
+	report func(activity string)
+	// synchronize copies state that watch events don't carry, such as leases, and compares
+	// the old cluster with the new cluster. last is true once writes to the old cluster have
+	// ended.
+	synchronize func(ctx context.Context, last bool) error
+	stop        func(context.Context) error                           // stops the writes of the old cluster
+	summary     func(context.Context) (migrationstate.Summary, error) // of the new cluster
+}
+
+// run waits until writes to the old cluster have ended and the new cluster holds the same
+// data. It returns a summary of that data.
+func (s switchover) run(ctx context.Context) (final migrationstate.Summary, err error) {
+	// Do the slow work while clients can still write. Each round compares only the keys that
+	// changed during the previous round. Writes are not stopped as long as the new cluster
+	// lags by more than maxLag.
+	for rounds, lag := 0, time.Duration(0); rounds < 2 || lag > maxLag; rounds++ {
+		if lag, err = s.round(ctx, false); err != nil {
+			return final, err
+		}
+	}
+	for {
+		before, err := s.endWrites(ctx)
+		if err != nil {
+			return final, err
+		}
+		if _, err := s.round(ctx, true); err != nil {
+			return final, err
+		}
+		// Users and leases change without a new revision, and users do so despite the alarm.
+		if final, err = s.summary(ctx); err != nil {
+			return final, err
+		}
+		after, err := s.source.summary(ctx)
+		if err == nil && s.StopWrites {
+			err = s.source.checkStopped(ctx)
+		}
+		if err != nil || after.Revision == before && describeChange(final, after) == "" {
+			return final, err
+		}
+	}
+}
+
+// maxLag is how closely the new cluster must have caught up before a switchover stops
+// writes to the old cluster.
+const maxLag = 2 * time.Second
+
+// round waits for the new cluster to reach the old cluster's revision, and then calls
+// s.synchronize(ctx, last). lag is the duration of the wait.
+func (s switchover) round(ctx context.Context, last bool) (lag time.Duration, err error) {
+	s.report("catching up")
+	start := time.Now()
+	if err := catchUp(ctx, s.source, s.copied); err != nil {
+		return 0, err
+	}
+	lag = time.Since(start)
+	s.report(comparing)
+	return lag, s.synchronize(ctx, last)
+}
+
+// endWrites returns the old cluster's revision once writes to that cluster have ended.
+// With s.StopWrites, it stops them by raising an alarm. Otherwise it waits for s.Quiet
+// without a write.
+func (s switchover) endWrites(ctx context.Context) (int64, error) {
+	if s.StopWrites {
+		if err := s.stop(ctx); err != nil {
+			return 0, fmt.Errorf("stop the writes: %w", err)
+		}
+		return s.source.revision(ctx)
+	}
+	for last, since := int64(0), time.Now(); ; {
+		revision, err := s.source.revision(ctx)
+		if revision != last {
+			last, since = revision, time.Now()
+		}
+		if err != nil || time.Since(since) >= s.Quiet {
+			return revision, err
+		}
+		s.report(fmt.Sprintf("waiting for %s without a write; stop the clients, or use --stop-writes", s.Quiet))
+		_ = wait.Sleep(ctx, checkInterval) // the next request returns the error
+	}
+}
+
+// finish waits for etcd's last write to be copied, lets this cluster accept writes, and
+// then observes etcd.
+func (s *session) finish(ctx context.Context) error {
+	if err := s.checkDeadline(ctx); err != nil {
+		return err
+	}
+	// Only the leader's store is compared with etcd, but clients will read from every member.
+	if err := s.CheckMembers(ctx); err != nil {
+		return s.failFinish(ctx, s.began, err.Error())
+	}
+	var final migrationstate.Summary
+	err := runTogether(ctx, s.measure, s.follow, func(ctx context.Context) (err error) {
+		final, err = switchover{
+			Switch:      s.began.Switch,
+			source:      s.source,
+			copied:      s.copiedRevision,
+			report:      s.report,
+			synchronize: s.synchronize,
+			stop:        s.stopWrites,
+			summary:     func(context.Context) (migrationstate.Summary, error) { return s.summary(), nil },
+		}.run(ctx)
+		return err
+	})
+	if errors.Is(err, errDisarmed) {
+		return s.failFinish(ctx, s.began, errDisarmed.Error())
+	}
+	if err = cmp.Or(err, s.checkDeadline(ctx)); err != nil {
+		return err
+	}
+	next := migrationstate.Control{Phase: migrationstate.Finished, Source: s.began.Source, Stopped: s.began.Stopped, Final: final}
+	next.Deadline = s.Clock.Now().Add(observeTime).UnixMilli()
+	if err := s.apply(ctx, migrationstate.Step{Control: &next, After: s.Store.Migration().Last, Revision: final.Revision}); err != nil {
+		return err
+	}
+	s.Log.Info("the migration is finished, and the cluster takes writes", "revision", final.Revision)
+	s.began = s.Store.Migration()
+	return s.observe(ctx)
+}
+
+// checkDeadline returns nil if the attempt to finish the migration may go on. After the deadline, it waits for
+// [Migrator.lead] to end the attempt, and returns the error of ctx.
+func (s *session) checkDeadline(ctx context.Context) error {
+	if time.Now().After(s.deadline) {
+		<-ctx.Done()
+	}
+	return ctx.Err()
+}
+
+// stopWrites raises the alarm that stops writes to etcd, at most once in an attempt to finish the migration. An
+// operator may have cleared the alarm while muster was down, and the next leader must not undo that.
+func (s *session) stopWrites(ctx context.Context) error {
+	if s.Store.Migration().Alarmed {
+		return s.source.checkStopped(ctx)
+	}
+	// This step also proves that no other leader has ended the attempt.
+	if err := cmp.Or(s.apply(ctx, migrationstate.Step{Alarmed: true}), s.checkDeadline(ctx)); err != nil {
+		return err
+	}
+	s.Log.Warn("the migration stops etcd's writes; if muster fails before the switch, " +
+		"run `etcdctl alarm disarm` against etcd to resume them")
+	// Wait for the response, or the request could overtake the one that clears the alarm.
+	return s.source.setAlarm(context.WithoutCancel(ctx), pb.AlarmRequest_ACTIVATE)
+}
+
+// failFinish records why the migration could not be finished, and sets its phase back to
+// Following. Writes to etcd are resumed only after that change is applied, so etcd and
+// muster never accept writes at the same time.
+func (m *Migrator) failFinish(ctx context.Context, r *migrationstate.Record, why string) error {
+	m.Log.Warn("the migration can't be finished", "err", why)
+	next := migrationstate.Control{Phase: migrationstate.Following, Source: r.Source, Stopped: r.Stopped, Failure: why}
+	return m.propose(ctx, r, migrationstate.Step{Control: &next})
+}
+
+// resumeWrites clears the alarm that stops writes to etcd, and notes this in the
+// migration's replicated state.
+func (s *session) resumeWrites(ctx context.Context) error {
+	if err := s.source.setAlarm(ctx, pb.AlarmRequest_DEACTIVATE); err != nil {
+		return fmt.Errorf("clear the alarm that stops etcd's writes: %w", err)
+	}
+	next := s.began.Control
+	next.Stopped = false
+	return s.apply(ctx, migrationstate.Step{Control: &next})
+}

@@ -1,0 +1,262 @@
+package migration
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/internal/wording"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// Feature is the feature that a cluster requires of its members before a migration starts.
+const Feature cluster.Feature = "migration"
+
+// Migrator migrates data from etcd into this member's cluster. Its methods may be called
+// concurrently.
+type Migrator struct {
+	*service.Member
+
+	mu       sync.Mutex
+	progress Progress
+
+	leading  atomic.Uint64          // the Record.Seq to which progress and verified belong
+	verified atomic.Pointer[remote] // the open connection over which everything was compared, or nil
+	checking sync.Mutex             // held while a request for the status reads from etcd
+
+	keys       keyFile
+	missingKey atomic.Value // the ID of the key that no member had when last asked, or ""
+}
+
+const (
+	checkInterval = 200 * time.Millisecond // between looks at the record of an active migration
+	maxRetryDelay = 5 * time.Second
+)
+
+// lead drives any active migration until this member's term as the leader ends.
+func (m *Migrator) lead(ctx context.Context, _ uint64) {
+	var upgrade sync.WaitGroup
+	defer upgrade.Wait()
+	upgrade.Go(func() {
+		// Earlier releases start migrations without the feature, or with plain credentials. Both
+		// calls fail until all members are upgraded.
+		for m.awaitRecord(ctx, (*migrationstate.Record).ReadOnly) && wait.Sleep(ctx, time.Second) == nil {
+			r := m.Store.Migration()
+			if r.ReadOnly() && m.require(ctx, Feature) == nil && r.Phase == migrationstate.Following && r.Source.HasSecrets() {
+				_ = m.encryptStored(ctx, r)
+			}
+		}
+	})
+	isActive := func(r *migrationstate.Record) bool { return needsSource(r.Control) }
+	for m.awaitRecord(ctx, isActive) && wait.Sleep(ctx, checkInterval) == nil {
+		if r := m.Store.Migration(); isActive(r) {
+			m.runPhase(ctx, r)
+		}
+	}
+}
+
+// awaitRecord waits until the migration's record fulfills a condition. It returns false if ctx has ended.
+func (m *Migrator) awaitRecord(ctx context.Context, ok func(*migrationstate.Record) bool) bool {
+	return m.Changes.Await(ctx, service.NoTimeout, func() bool { return ok(m.Store.Migration()) })
+}
+
+// require makes the cluster require a feature, unless it already does.
+func (m *Migrator) require(ctx context.Context, f cluster.Feature) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	return m.Node.Require(ctx, f)
+}
+
+// needsSource reports whether c.Phase requires the leader to connect to etcd: to copy data, to resume etcd's writes
+// after an abort, or to look for writes after the switchover to muster.
+func needsSource(c migrationstate.Control) bool {
+	return c.Phase == migrationstate.Following || c.Phase == migrationstate.Finishing ||
+		c.Phase == migrationstate.Aborted && c.Stopped || c.Phase == migrationstate.Finished && c.Deadline != 0
+}
+
+// runPhase runs the phase of the migration that r describes. It returns when the migration's
+// phase or settings ([migrationstate.Control]) change, or ctx ends.
+func (m *Migrator) runPhase(ctx context.Context, r *migrationstate.Record) {
+	m.leading.Store(r.Seq)
+	defer m.update(func(p *Progress) { *p = Progress{} })
+	// The deadline was set by another clock, so the timeout limits a finish as well.
+	deadline := time.Now().Add(min(time.UnixMilli(r.Deadline).Sub(m.Clock.Now()), r.Switch.Timeout))
+	var worker sync.WaitGroup
+	defer worker.Wait()
+	work, cancel := context.WithCancel(ctx)
+	defer cancel()
+	worker.Go(func() {
+		defer cancel()
+		// Record a difference even if the term has ended: nobody may be able to find it again.
+		if s, err := m.retry(work, r, deadline); errors.Is(err, errDiffers) {
+			m.update(func(p *Progress) { p.Difference = err.Error() })
+			m.recordDifference(m.Context, s.began, err)
+		}
+	})
+	for wait.Sleep(work, checkInterval) == nil {
+		// Proposals that fail are repeated in the next iteration.
+		switch now := m.Store.Migration(); {
+		case now.Seq != r.Seq && (r.Phase != migrationstate.Finishing || now.Phase != migrationstate.Finished || now.Seq != r.Seq+1):
+			return // only the session that makes the switch continues into the next phase
+		case now.Phase == migrationstate.Finishing && time.Now().After(deadline):
+			p := m.currentProgress()
+			why := cmp.Or(p.Problem, p.Activity, "the leader has changed or was restarted")
+			_ = m.failFinish(work, r, fmt.Sprintf("timed out after %s: %s", r.Switch.Timeout, why))
+		case now.Phase == migrationstate.Finished && m.Clock.Now().UnixMilli() > now.Deadline:
+			next := now.Control
+			next.Deadline = 0
+			_ = m.propose(work, now, migrationstate.Step{Control: &next})
+		}
+	}
+}
+
+// recordDifference notes in the migration's replicated state that the data of etcd and muster differs. found is that
+// state as it was at the time of the comparison. recordDifference retries until ctx ends.
+func (m *Migrator) recordDifference(ctx context.Context, found *migrationstate.Record, difference error) {
+	for {
+		r := m.Store.Migration()
+		finished := r.Phase == migrationstate.Finished
+		// A former leader that has missed the switch mistakes muster's own writes for a difference.
+		if r.Difference() != "" || r.Returned != 0 || finished != (found.Phase == migrationstate.Finished) ||
+			finished && !m.Node.Status().Features.Has(Feature) {
+			return
+		}
+		next := migrationstate.Control{Phase: r.Phase, Source: r.Source, Stopped: r.Stopped, Final: r.Final, Failure: difference.Error()}
+		step := migrationstate.Step{Control: &next}
+		if !finished {
+			next.Phase, step.Compared = migrationstate.Aborted, new(int64)
+		}
+		if m.propose(ctx, r, step) == nil {
+			m.Log.Error("the migration has found a difference; see `muster migrate status`", "err", difference)
+			return
+		}
+		if wait.Sleep(ctx, checkInterval) != nil {
+			return
+		}
+	}
+}
+
+// retry connects to etcd and does the work of the migration's phase, and starts again with backoff after each error. It
+// stops once etcd and muster are found to differ, the migration's phase or settings have changed since r was read, or
+// ctx ends. It returns the [session] and the error of the last attempt.
+func (m *Migrator) retry(ctx context.Context, r *migrationstate.Record, deadline time.Time) (*session, error) {
+	delay, logged := checkInterval, ""
+	for attempt := 0; ; attempt++ {
+		start, s := time.Now(), &session{Migrator: m, began: r, deadline: deadline}
+		err := s.run(ctx, attempt)
+		if errors.Is(err, errDiffers) || ctx.Err() != nil || m.Store.Migration().Seq != r.Seq {
+			return s, err
+		}
+		problem := fmt.Sprint(err)
+		m.update(func(p *Progress) { p.Problem, p.Activity, p.Rate = problem, "", 0 })
+		if time.Since(start) > time.Minute {
+			delay, logged = checkInterval, ""
+		}
+		if problem != logged && r.Phase != migrationstate.Finished { // etcd is meant to be stopped after the switch
+			logged = problem
+			m.Log.Warn("the migration is interrupted and will be retried", "err", err)
+		}
+		_ = wait.Sleep(ctx, delay)
+		delay = wait.Backoff(delay, checkInterval, maxRetryDelay)
+	}
+}
+
+// session is the state of a migration on the leader for the lifetime of one connection to
+// etcd.
+type session struct {
+	*Migrator
+	began    *migrationstate.Record // the record when the work on the current phase began
+	deadline time.Time              // of the phase Finishing
+	source   *remote
+
+	syncing  sync.Mutex // held while a snapshot or polled state is copied; guards compared
+	compared comparison
+}
+
+// run connects to etcd and does the work of the migration's phase.
+func (s *session) run(ctx context.Context, attempt int) (err error) {
+	r := s.began
+	if s.source, err = s.connectSource(ctx, r, attempt); err != nil {
+		return err
+	}
+	defer s.source.close()
+	defer s.verified.Store(nil)
+	if now, err := s.latest(ctx); err != nil || now.Seq != r.Seq {
+		return err
+	}
+	s.compared = comparison{muster: s.Store, etcd: s.source, revision: s.revision}
+	switch {
+	case r.Phase == migrationstate.Finishing:
+		return s.finish(ctx)
+	case r.Phase == migrationstate.Finished:
+		return s.observe(ctx)
+	case r.Stopped:
+		return s.resumeWrites(ctx)
+	}
+	return runTogether(ctx, s.poll, s.measure, s.follow)
+}
+
+// runTogether runs the functions concurrently until one returns, and cancels the others. It returns the first result,
+// unless another function has found that etcd and muster differ.
+func runTogether(ctx context.Context, functions ...func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	results := make(chan error)
+	for _, f := range functions {
+		go func() { results <- f(ctx) }()
+	}
+	first := <-results
+	cancel()
+	for range functions[1:] {
+		if err := <-results; errors.Is(err, errDiffers) && !errors.Is(first, errDiffers) {
+			first = err
+		}
+	}
+	return first
+}
+
+// latest returns the migration's replicated state, by a linearizable read.
+func (m *Migrator) latest(ctx context.Context) (*migrationstate.Record, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	_, err := m.Node.ReadIndex(ctx)
+	return m.Store.Migration(), err
+}
+
+func (m *Migrator) revision() int64 {
+	current, _ := m.Store.Revision()
+	return current
+}
+
+// propose proposes a migration command through Raft and waits until it is applied. The
+// command is refused if the migration's phase or settings have changed since r was read.
+func (m *Migrator) propose(ctx context.Context, r *migrationstate.Record, step migrationstate.Step) error {
+	step.Seq = r.Seq
+	if step.Control != nil && !needsSource(*step.Control) {
+		step.Control.Source.Credentials = migrationstate.Credentials{}
+	}
+	command, err := kv.EncodeMigration(&step)
+	if err != nil {
+		return err
+	}
+	result, err := m.Node.Propose(ctx, command)
+	if errors.Is(err, muster.ErrTooLarge) {
+		return wording.Errorf("a value, or the list of users, is too large: restart muster with {--max-request-bytes} %d or more", len(command))
+	}
+	if reply, _ := result.(kv.Reply); err == nil && reply.Err != nil {
+		return fmt.Errorf("%w: %w", muster.ErrRefused, reply.Err)
+	}
+	return err
+}
+
+func (s *session) apply(ctx context.Context, step migrationstate.Step) error {
+	return s.propose(ctx, s.began, step)
+}

@@ -1,0 +1,70 @@
+package migration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+)
+
+// observeTime is how long after the switchover to muster the leader looks for changes in etcd, which would not reach
+// muster. The credentials for etcd are kept for this long.
+const observeTime = 24 * time.Hour
+
+// observe checks that etcd stays as it was at the switchover to muster, until an error occurs.
+func (s *session) observe(ctx context.Context) error {
+	for {
+		start := time.Now()
+		if _, err := checkUnchanged(ctx, s.source, s.began); err != nil {
+			return err
+		}
+		if s.verified.Load() == nil {
+			err := s.withSnapshot(ctx, func(f *etcdsnap.File) error { return s.verifyFinal(ctx, f) })
+			if err != nil && !errors.Is(err, rpctypes.ErrGRPCCompacted) { // then nothing is left to compare with
+				return err
+			}
+			s.verified.Store(s.source)
+		}
+		if err := pause(ctx, start); err != nil {
+			return err
+		}
+	}
+}
+
+// verifyFinal compares f, a snapshot of etcd, with muster's data as of the switchover to muster.
+func (s *session) verifyFinal(ctx context.Context, f *etcdsnap.File) error {
+	final := s.began.Final
+	if auth := s.Store.MigratedAuth(); s.users() == final.Users && !sameAuth(auth, f.Auth) {
+		return fmt.Errorf("%w: etcd has other users or roles than at the switch", errDiffers)
+	}
+	if err := s.compareHistory(ctx, f, final.Revision); err != nil {
+		return err
+	}
+	return s.compared.compareChanged(ctx, final.Revision, final.Revision)
+}
+
+// checkUnchanged returns etcd's revision. The error wraps errDiffers if etcd has changed
+// since the switch of the finished migration r.
+func checkUnchanged(ctx context.Context, etcd *remote, r *migrationstate.Record) (int64, error) {
+	now, err := etcd.summary(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if change := changeSinceSwitch(r, now); change != "" {
+		err = fmt.Errorf("%w: etcd has changed since the switch: %s", errDiffers, change)
+	}
+	return now.Revision, err
+}
+
+// changeSinceSwitch describes how the summary now differs from the data at the switchover to muster, or returns "".
+func changeSinceSwitch(r *migrationstate.Record, now migrationstate.Summary) string {
+	if r.Final.Revision == 0 { // an earlier release has recorded only the revision
+		return describeChange(migrationstate.Summary{Revision: r.Compared, Leases: now.Leases}, now)
+	}
+	return describeChange(r.Final, now)
+}

@@ -1,0 +1,94 @@
+package quota
+
+import (
+	"context"
+	"time"
+)
+
+// Backups has the methods of journal.Space that a [Quota] needs. The store keeps compacted history until it has been
+// backed up, and these methods let the quota leave that history out of the store's size.
+type Backups interface {
+	WasEverOn() bool
+	MeasureContent(ctx context.Context) (int64, error)
+}
+
+// measureWait limits how long requests wait for a measurement of the store's size, counted from the start of the
+// measurement. If measuring takes longer, requests are admitted without its result.
+const measureWait = 500 * time.Millisecond
+
+// measurement is a call of Backups.MeasureContent that concurrent requests share.
+type measurement struct {
+	deadline time.Time
+	done     chan struct{}
+	bytes    int64 // valid when done is closed; 0 after an error
+}
+
+// contentSize is the measured size of the store without compacted history, with the compacted revision at the start of
+// the measurement.
+type contentSize struct{ bytes, compacted int64 }
+
+// contentHasRoom reports whether the store, without compacted history, may have room for cost bytes.
+func (q *Quota) contentHasRoom(cost int64) bool {
+	return q.measure()+cost < q.limit || q.minContent()+cost < q.limit && q.awaitContent()+cost < q.limit
+}
+
+// minContent returns a lower bound of the store's size without compacted history. That size shrinks only by a
+// compaction, so the result is the last measurement, or 0 if there has been a compaction since.
+func (q *Quota) minContent() int64 {
+	_, compacted := q.store.Revision()
+	if last := q.content.Load(); last != nil && last.compacted == compacted {
+		return last.bytes
+	}
+	return 0
+}
+
+// awaitContent returns the size of the store without compacted history, or 0 if that is not known in time.
+func (q *Quota) awaitContent() int64 {
+	m := q.startMeasurement()
+	select {
+	case <-m.done:
+		return m.bytes
+	case <-time.After(time.Until(m.deadline)):
+		return 0
+	}
+}
+
+// startMeasurement starts to measure the store without its compacted history, or returns the measurement in progress.
+func (q *Quota) startMeasurement() *measurement {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.running != nil {
+		return q.running
+	}
+	m := &measurement{deadline: time.Now().Add(measureWait), done: make(chan struct{})}
+	q.running = m
+	go func() {
+		defer close(m.done)
+		m.bytes = q.measureContent(context.Background()) // it ends when the store closes
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.running = nil
+	}()
+	return m
+}
+
+// measureContent returns the size of the store without compacted history, and updates the estimate. It returns 0 if
+// the store is closed or replaced meanwhile.
+func (q *Quota) measureContent(ctx context.Context) int64 {
+	defer q.measure()
+	_, compacted := q.store.Revision()
+	bytes, _ := q.backups.MeasureContent(ctx) // a store that can't be read stops the member
+	q.content.Store(&contentSize{bytes, compacted})
+	return bytes
+}
+
+// isExceeded reports whether the store has reached its quota. Compacted history that is kept only until it has been
+// backed up doesn't count.
+func (q *Quota) isExceeded(ctx context.Context) bool {
+	if full := q.measure() >= q.limit; !full || !q.backups.WasEverOn() {
+		return full
+	}
+	// If there was a compaction during the measurement, an operator may just have made room. The measurement is
+	// repeated only once, because frequent compactions must not switch the quota off.
+	return q.measureContent(ctx) >= q.limit && (q.minContent() >= q.limit || q.measureContent(ctx) >= q.limit)
+}

@@ -1,0 +1,78 @@
+package reserve
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// The responses to a [service.RoomRequest].
+const (
+	hasRoom = "room"
+	isShort = "short"
+)
+
+// silentTimeouts is the number of election timeouts for which a voter that doesn't respond is assumed to have free disk
+// space. Otherwise a lost connection could raise the alarm.
+const silentTimeouts = 3
+
+func (r *Reserve) answer(context.Context, cluster.NodeID, []byte) ([]byte, error) {
+	if r.state.Load().lacksRoom() {
+		return []byte(isShort), nil
+	}
+	return []byte(hasRoom), nil
+}
+
+// othersHaveRoom reports whether the cluster can take puts without this member. If so, it may also return a voter that
+// has free disk space.
+func (r *Reserve) othersHaveRoom(ctx context.Context) (ok bool, roomy cluster.NodeID) {
+	st := r.m.Node.Status()
+	if st.Self.Role != cluster.Voter {
+		return true, 0
+	}
+	var others []cluster.NodeID
+	for _, m := range st.Members {
+		if m.Role == cluster.Voter && m.ID != st.Self.ID {
+			others = append(others, m.ID)
+		}
+	}
+	missing := (len(others)+1)/2 + 1
+	if missing > len(others) {
+		return false, 0
+	}
+	for a := range r.m.AskEach(ctx, others, service.RoomRequest) {
+		switch {
+		case a.Err == nil && string(a.Body) != hasRoom:
+			delete(r.silent, a.From)
+			continue
+		case a.Err == nil, errors.Is(a.Err, muster.ErrRefused): // earlier releases keep no reserve
+			delete(r.silent, a.From)
+			roomy = a.From
+		case r.silent[a.From].IsZero():
+			r.silent[a.From] = time.Now()
+		case time.Since(r.silent[a.From]) > silentTimeouts*r.m.ElectionTimeout:
+			continue
+		}
+		if missing--; missing == 0 {
+			return true, roomy
+		}
+	}
+	return false, 0
+}
+
+// stepDown transfers leadership before this member's disk is full, so that no write has to wait for that.
+func (r *Reserve) stepDown(ctx context.Context) {
+	st, g := r.state.Load(), r.m.Node.Glance()
+	if !st.spared || !st.nearlyFull() || st.roomy == 0 || g.Leader != g.Self {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.m.RequestTimeout)
+	defer cancel()
+	if err := r.m.Node.Transfer(ctx, st.roomy); err != nil {
+		r.m.Log.Debug("the disk is about to fill up, but leadership was not transferred", "err", err)
+	}
+}

@@ -1,0 +1,362 @@
+// Package reserve keeps enough space and inodes on a member's disk to delete keys, to compact, and to free the
+// space of the compacted history.
+//
+// A member with less than this reserve is short of space. It then asks the other voters whether they have room. If a
+// quorum of them has, the cluster goes on taking puts. Otherwise the member raises the alarm NOSPACE, which refuses
+// puts as in etcd. The member clears that alarm when there is room again.
+//
+// Other programs can take free space at any time. So a part of the reserve is held in files, the ballast. Messages and
+// the manual call them reserve files.
+package reserve
+
+import (
+	"context"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/service/alarm"
+)
+
+// Node has the methods of *muster.Node that a [Reserve] needs besides those of [service.Node].
+type Node interface {
+	DiskSpace() (free, total int64, err error)
+	TakeSnapshot(ctx context.Context) error
+	Why() []event.Reason
+}
+
+// Reserve decides whether the disk has room for puts. It implements etcdapi.Reserve.
+type Reserve struct {
+	m    *service.Member
+	node Node
+
+	state     atomic.Pointer[state]
+	inFlight  atomic.Int64 // cost of the requests between Admit and Done
+	reclaimed atomic.Pointer[reclaimResult]
+
+	snapshotRewrites atomic.Int64 // space.rewrites before the last snapshot that was requested
+
+	yieldBackups func(context.Context) bool // see OnShortage
+	yieldBegan   atomic.Pointer[int64]      // kv.Store.Written when the running call of yield began; nil: none
+
+	held       atomic.Pointer[amount]    // size of the ballast
+	released   atomic.Pointer[time.Time] // when ballast was last released
+	releaseAll atomic.Bool
+
+	// Each task has its own goroutine, because the others may wait for the disk.
+	checks, adjustments, snapshots, reclaims, yields, transfers *task
+
+	// Only check uses these.
+	silent   map[cluster.NodeID]time.Time // since when each voter has not responded
+	failedAt time.Time                    // when the alarm last could not be raised
+
+	// Only adjustBallast uses these.
+	ballast *ballast
+	loaded  time.Time
+}
+
+// state is the result of one check of the member's disk space.
+type state struct {
+	space
+	written int64 // kv.Store.Written before the measurement
+
+	undecided bool           // space has just become short, and puts wait for the end of the check
+	spared    bool           // space is short, but the cluster can take puts without this member
+	roomy     cluster.NodeID // another voter that has room, or 0
+	refuses   bool           // puts are refused
+	alarmed   bool           // this member has raised the alarm because of its disk
+	heldAt    time.Time      // when backups last held much compacted history
+	lowest    amount         // the least headroom since that alarm was raised
+}
+
+// lacksRoom reports whether disk space is short, or has not recovered since this member raised the alarm NOSPACE.
+func (st *state) lacksRoom() bool { return st.short() || st.alarmed && !st.recoveredFrom(st.lowest) }
+
+// mustReclaim reports whether disk space is so short that the member should delay puts, and use its reserved space to
+// rewrite the store without compacted history.
+//
+// If the cluster can go on taking puts without this member, the result is usually false, because those puts would only
+// use up the reserved space. The exception is a member that has recently kept compacted history for backups. That
+// history can be freed, and otherwise an outage of the backup storage would put the member out of service.
+func (st *state) mustReclaim() bool {
+	return st.short() && (!st.spared || time.Since(st.heldAt) < reclaimRetry)
+}
+
+const (
+	checkInterval = 500 * time.Millisecond
+	// snapshotWait is how long puts wait for a snapshot that may free enough space.
+	snapshotWait = time.Second
+	// stopWait is how long a stopping member waits for calls that a stalled disk blocks.
+	stopWait = 2 * time.Second
+)
+
+// New returns the disk space reserve of a member. It admits all puts until its service has measured the disk.
+func New(m *service.Member, node Node) *Reserve {
+	r := &Reserve{m: m, node: node, silent: map[cluster.NodeID]time.Time{}}
+	r.state.Store(&state{})
+	r.reclaimed.Store(&reclaimResult{})
+	r.held.Store(&amount{})
+	r.released.Store(&time.Time{})
+	r.checks = newTask(r.check, checkInterval, 2*time.Millisecond)
+	r.adjustments = newTask(r.adjustBallast, checkInterval, 10*time.Millisecond)
+	r.snapshots = newTask(r.snapshot, 0, 10*time.Millisecond)
+	r.reclaims = newTask(r.reclaim, 0, 10*time.Millisecond)
+	r.yields = newTask(r.yield, 0, 10*time.Millisecond)
+	r.transfers = newTask(r.stepDown, 0, 3*m.ElectionTimeout)
+	return r
+}
+
+// Service returns the service that keeps disk space in reserve. If r is nil, it does nothing.
+func (r *Reserve) Service() service.Service {
+	if r == nil {
+		return service.Service{}
+	}
+	return service.Service{
+		Run:      r.run,
+		Requests: map[byte]muster.RequestHandler{service.RoomRequest: r.answer},
+		Why:      r.why,
+		Gauges: func(gauge service.Gauge) {
+			gauge("muster_disk_reserve_bytes", "Space that the member keeps for deletes and compactions.",
+				float64(r.state.Load().needed().bytes))
+		},
+	}
+}
+
+func (r *Reserve) run(ctx context.Context) {
+	var tasks sync.WaitGroup
+	for _, t := range []*task{r.adjustments, r.snapshots, r.reclaims, r.yields, r.transfers} {
+		tasks.Go(func() { t.loop(ctx) })
+	}
+	tasks.Go(func() {
+		_ = r.adjustments.await(ctx) // the ballast counts as available
+		r.checks.wake()
+		r.checks.loop(ctx)
+	})
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		tasks.Wait()
+	}()
+	<-ctx.Done()
+	select {
+	case <-ended:
+	case <-time.After(stopWait):
+	}
+}
+
+func (r *Reserve) why() []event.Reason {
+	st := r.state.Load()
+	if !st.short() {
+		return nil
+	}
+	have, need := st.available(), st.needed()
+	if st.total.bytes > 0 && have.bytes < need.bytes {
+		return []event.Reason{diagnose.DiskReserve(event.Bytes(have.bytes), r.m.DataDir, event.Bytes(need.bytes))}
+	}
+	inodes := func(a amount) string { return event.Count(int(a.inodes), "inode") }
+	return []event.Reason{diagnose.DiskReserveInodes(inodes(have), r.m.DataDir, inodes(need))}
+}
+
+// Admit reports whether a request that adds cost bytes to the store leaves the reserve intact. It may wait for a
+// measurement, or for other requests. If it returns true, the caller must call [Reserve.Done] when the request has
+// ended. The error is that of ctx.
+func (r *Reserve) Admit(ctx context.Context, cost int64) (bool, error) {
+	for checked := false; ; checked = true {
+		st := r.state.Load()
+		fits := st.spared || st.total.bytes == 0 || 2*cost <= st.available().bytes-st.margin().bytes/2
+		if !st.undecided && (st.refuses || !fits) {
+			if checked {
+				return false, nil
+			}
+		} else if r.take(st, cost) {
+			return true, nil
+		}
+		if err := r.awaitCheck(ctx); err != nil {
+			return false, err
+		}
+	}
+}
+
+func (r *Reserve) awaitCheck(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, r.m.RequestTimeout)
+	defer cancel()
+	return r.checks.await(ctx)
+}
+
+// take adds a put of cost bytes to the puts in flight, and reports whether it did. st, the last check of the disk
+// space, allows only a certain number of bytes until the next check. take returns false if earlier puts have used those
+// up, or if the check is not finished.
+func (r *Reserve) take(st *state, cost int64) bool {
+	before := r.inFlight.Add(cost) - cost
+	if !st.undecided && before+r.m.Store.Written()-st.written < st.allowance() {
+		return true
+	}
+	r.inFlight.Add(-cost)
+	return false
+}
+
+// Done records the end of a request that [Reserve.Admit] has accepted.
+func (r *Reserve) Done(cost int64) { r.inFlight.Add(-cost) }
+
+// Applied requests a measurement of the disk if the store has written much since the last one. It must be called after
+// the store has applied commands, because puts through other members don't pass this member's Admit. It does not block.
+func (r *Reserve) Applied() {
+	if r == nil {
+		return
+	}
+	if st := r.state.Load(); r.m.Store.Written()-st.written > st.allowance()/2 {
+		r.checks.wake()
+	}
+}
+
+// Check measures the disk now, and asks the other voters if space is short. It returns early if ctx ends.
+func (r *Reserve) Check(ctx context.Context) {
+	if r != nil {
+		_ = r.checks.await(ctx) // the last measurement remains valid
+	}
+}
+
+// Refuses reports whether puts are refused for lack of space.
+func (r *Reserve) Refuses() bool { return r != nil && r.state.Load().refuses }
+
+// WillFill reports whether this member's disk is about to fill up, while the cluster may go on taking puts.
+func (r *Reserve) WillFill() bool {
+	if r == nil {
+		return false
+	}
+	st := r.state.Load()
+	return (st.spared || st.undecided) && st.nearlyFull()
+}
+
+// Unreserved returns how many of the free bytes are not part of the reserve.
+func (r *Reserve) Unreserved(free int64) int64 {
+	if r == nil {
+		return free
+	}
+	st := r.state.Load()
+	return min(free, max(0, free+st.ballast.bytes-st.needed().bytes))
+}
+
+// measure measures the disk and the store. A disk that can't be measured counts as having room.
+func (r *Reserve) measure() space {
+	files := r.m.Store.Files()
+	s := space{
+		ballast:    *r.held.Load(),
+		storeBytes: files.Bytes + files.Unflushed,
+		tables:     files.Count,
+		unflushed:  files.Unflushed,
+		rewriting:  files.Rewriting,
+		rewrites:   files.Rewrites,
+	}
+	if free, total, err := r.node.DiskSpace(); err == nil {
+		s.free.bytes, s.total.bytes = min(free, math.MaxInt64/2), total
+	}
+	if u, err := r.m.Files().Usage(r.m.DataDir); err == nil {
+		s.free.inodes, s.total.inodes = int64(min(u.FreeInodes, math.MaxInt32)), int64(min(u.Inodes, math.MaxInt32))
+	}
+	return s
+}
+
+// check measures the disk, frees space if that is needed and possible, and raises or clears the alarm.
+func (r *Reserve) check(ctx context.Context) {
+	last := r.state.Load()
+	st := &state{written: r.m.Store.Written(), alarmed: last.alarmed, heldAt: last.heldAt}
+	st.space = r.measure()
+	if r.backupsHold(st.margin().bytes) {
+		st.heldAt = time.Now()
+	}
+	becameShort := st.short() && !last.refuses && !last.spared
+	if becameShort {
+		// The steps below may take seconds. The allowance of the last check would let puts use up the ballast.
+		r.holdPuts(st, last)
+	}
+	if st.tight() && st.rewrites != r.snapshotRewrites.Load() { // the snapshot keeps tables that the store has replaced
+		r.snapshots.wake()
+		if becameShort {
+			r.awaitSnapshot(ctx)
+			st.written = r.m.Store.Written()
+			st.space = r.measure()
+		}
+	}
+	if st.lowest = st.headroom(); st.alarmed {
+		st.lowest = amount{min(st.lowest.bytes, last.lowest.bytes), min(st.lowest.inodes, last.lowest.inodes)}
+	}
+	if (st.tight() || st.alarmed) && r.reclaimIsDue() {
+		r.reclaims.wake()
+	}
+	if st.lacksRoom() {
+		st.spared, st.roomy = r.othersHaveRoom(ctx)
+		if st.mustReclaim() && st.ballast.bytes > 0 && r.reclaimed.Load().running {
+			// The reclaim has begun with more room, and so has kept the ballast. It may never finish without it.
+			r.releaseAll.Store(true)
+			r.adjustments.wake()
+		}
+		r.takeFromBackups(ctx, st, last)
+	} else {
+		clear(r.silent)
+	}
+	// An operator may disarm the alarm as soon as one member is defragmented. A member that is still reclaiming space
+	// therefore accepts a few puts, and doesn't raise the alarm again at once.
+	reclaim := r.reclaimed.Load()
+	freeing, since := reclaim.running, reclaim.written
+	if began := r.yieldBegan.Load(); began != nil && !freeing && !last.refuses {
+		freeing, since = true, *began
+	}
+	soonFreed := freeing && st.written-since < st.margin().bytes/2 && !last.nearlyFull()
+	st.refuses = st.short() && !st.spared && !soonFreed
+	r.setAlarm(ctx, st)
+	r.state.Store(st)
+	if st.spared && st.nearlyFull() {
+		r.transfers.wake()
+	}
+	if st.plentiful() && st.ballast.bytes < st.ballastTarget().bytes/4*3 {
+		_ = r.adjustments.await(ctx) // fast writers must not outrun the ballast
+	}
+}
+
+// holdPuts makes puts wait until the current check of the disk space, which has measured st, has ended.
+func (r *Reserve) holdPuts(st, last *state) {
+	undecided := *st
+	undecided.undecided, undecided.lowest = true, last.lowest
+	r.state.Store(&undecided)
+}
+
+// awaitSnapshot requests a Raft snapshot, which may free disk space, and waits a limited time for it. If the snapshot
+// takes longer, the disk check goes on to raise the alarm NOSPACE, and a later check clears it.
+func (r *Reserve) awaitSnapshot(ctx context.Context) {
+	limit := snapshotWait
+	if len(r.m.Node.Status().Members) == 1 { // no other member admits puts meanwhile
+		limit = max(limit, r.m.RequestTimeout/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	_ = r.snapshots.await(ctx) // the caller measures the result
+}
+
+// setAlarm raises or clears this member's alarm NOSPACE, and updates st.alarmed.
+func (r *Reserve) setAlarm(ctx context.Context, st *state) {
+	g := r.m.Node.Glance()
+	switch {
+	case g.Leader == 0:
+	case st.refuses:
+		st.alarmed = true
+		if !alarm.IsRaised(r.m, pb.AlarmType_NOSPACE, g.KnownAs()) && time.Since(r.failedAt) >= checkInterval {
+			r.state.Store(new(*st)) // the alarm itself may need the ballast
+			if alarm.Raise(ctx, r.m, pb.AlarmType_NOSPACE, g.KnownAs()); !alarm.IsRaised(r.m, pb.AlarmType_NOSPACE, g.KnownAs()) {
+				r.failedAt = time.Now()
+			}
+		}
+	case !alarm.IsRaised(r.m, pb.AlarmType_NOSPACE, g.KnownAs()):
+		st.alarmed = false
+	case st.alarmed && (st.spared || !st.lacksRoom()):
+		st.alarmed = !alarm.Clear(ctx, r.m, pb.AlarmType_NOSPACE, g.KnownAs())
+	}
+}

@@ -1,0 +1,216 @@
+// Package service runs the features that the server adds to its store, such as the expiry of leases
+// or a migration. Each is a package in this folder, with a function that returns a [Service], and one
+// line in server/services.go.
+//
+// A service uses only the store and the library's public API.
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// Types of the requests between members. Members may run different releases, so a value must never
+// change or be reused.
+const (
+	AdminRequest        = 'v' // status, disk usage and plan; see package admin
+	BackupRequest       = 'b'
+	CredentialsRequest  = 'c'
+	HashRequest         = 'h'
+	ComparisonRequest   = 'H'
+	LeaseRequest        = 'L'
+	MigrationRequest    = 'm'
+	MigrationKeyRequest = 'M'
+	RoomRequest         = 'r' // whether the disk has room; see package reserve
+	ServingRequest      = 's' // whether the member can serve clients
+	TokenHashRequest    = '#'
+	TraceRequest        = 't'
+)
+
+// Service is one feature of the server. All fields are optional.
+type Service struct {
+	// Run runs on every member until ctx ends.
+	Run func(ctx context.Context)
+	// Lead runs in each term in which this member leads; see [muster.Node.Lead].
+	Lead func(ctx context.Context, term uint64)
+	// Flush is called when the member stops in an orderly way, after the requests of clients have ended.
+	// The node still runs, but may have no quorum. Flush must return within a few seconds.
+	Flush func(ctx context.Context)
+	// Close is called when Run, Lead and the requests of clients have ended.
+	Close func()
+
+	// Requests handles requests from other members, by type.
+	Requests map[byte]muster.RequestHandler
+	// Routes handles HTTP requests under /v1/, by pattern. Each needs a row in the table of package
+	// server/internal/route, or only root may use it.
+	Routes map[string]admin.Func
+	// Why returns reasons for `muster why`. It must not block.
+	Why func() []event.Reason
+	// Gauges reports metrics at each scrape. It must not block.
+	Gauges func(gauge Gauge)
+
+	// CheckData returns an error while this member is known to hold wrong data. The member then
+	// reports itself as unhealthy, and saves no snapshot. CheckData must not block.
+	CheckData func() error
+	// CheckMembers compares the members' data now, and returns an error if it differs.
+	CheckMembers func(ctx context.Context) error
+}
+
+// Gauge reports the value of a metric. The labels are names and values in turn.
+type Gauge = func(name, help string, value float64, labels ...string)
+
+// Node has the methods of *muster.Node that services use.
+type Node interface {
+	Proposer
+	ReadIndex(ctx context.Context) (uint64, error)
+	Ready(ctx context.Context) error
+	Status() *cluster.Status
+	Glance() cluster.Glance
+	Lead(ctx context.Context, work func(ctx context.Context, term uint64)) error
+	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
+	Require(ctx context.Context, feature cluster.Feature) error
+	Transfer(ctx context.Context, to cluster.NodeID) error
+}
+
+// Member gives services access to the cluster member on which they run. Its methods start and stop all services, and
+// collect their metrics and diagnostics.
+type Member struct {
+	Context         context.Context // ends when the node has stopped
+	Node            Node
+	Store           *kv.Store
+	Changes         *Changes       // of Store
+	Guard           *compare.Guard // of the node
+	DataDir         string
+	FS              fsys.FS     // holds DataDir and the other files of services; nil: fsys.OS
+	Clock           clock.Clock // the wall clock
+	Log             *slog.Logger
+	RequestTimeout  time.Duration
+	ElectionTimeout time.Duration
+
+	// StampTime returns the timestamp for a proposed command while backups are on. The service for backups sets it.
+	StampTime func(context.Context) time.Time
+
+	// Services lists the member's services. It must be complete before any method is called.
+	Services []Service
+
+	running sync.WaitGroup
+}
+
+// Files returns the member's file system.
+func (m *Member) Files() fsys.FS { return cmp.Or(m.FS, fsys.OS) }
+
+// AddRoutes adds the routes of all services to h.
+func (m *Member) AddRoutes(h *admin.Handler) {
+	for _, s := range m.Services {
+		for pattern, f := range s.Routes {
+			h.Handle(pattern, f)
+		}
+	}
+}
+
+// Start registers the handlers for requests from other members, and starts the loops of all services.
+func (m *Member) Start(requests *muster.RequestMux) {
+	for _, s := range m.Services {
+		for requestType, h := range s.Requests {
+			requests.Handle(requestType, h)
+		}
+		if s.Run != nil {
+			m.running.Go(func() { s.Run(m.Context) })
+		}
+		if s.Lead != nil {
+			m.running.Go(func() { _ = m.Node.Lead(m.Context, s.Lead) }) // it returns when the node stops
+		}
+	}
+}
+
+// Flush calls the Flush function of each service.
+func (m *Member) Flush(ctx context.Context) {
+	for _, s := range m.Services {
+		if s.Flush != nil {
+			s.Flush(ctx)
+		}
+	}
+}
+
+// Close waits for the loops to end after m.Context has ended, and closes the services.
+func (m *Member) Close() {
+	m.running.Wait()
+	for _, s := range m.Services {
+		if s.Close != nil {
+			s.Close()
+		}
+	}
+}
+
+// Why collects from all services the problems that `muster why` shows, each with its explanation.
+func (m *Member) Why() (reasons []event.Reason) {
+	for _, s := range m.Services {
+		if s.Why != nil {
+			reasons = append(reasons, s.Why()...)
+		}
+	}
+	return reasons
+}
+
+// Gauges reports the metrics of all services.
+func (m *Member) Gauges(gauge Gauge) {
+	for _, s := range m.Services {
+		if s.Gauges != nil {
+			s.Gauges(gauge)
+		}
+	}
+}
+
+// CheckData returns the first error of a service's CheckData.
+func (m *Member) CheckData() (err error) {
+	for _, s := range m.Services {
+		if s.CheckData != nil && err == nil {
+			err = s.CheckData()
+		}
+	}
+	return err
+}
+
+// CheckMembers returns the first error of a service's CheckMembers.
+func (m *Member) CheckMembers(ctx context.Context) (err error) {
+	for _, s := range m.Services {
+		if s.CheckMembers != nil && err == nil {
+			err = s.CheckMembers(ctx)
+		}
+	}
+	return err
+}
+
+// Proposer has the method Propose of *muster.Node.
+type Proposer interface {
+	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
+}
+
+// Propose replicates a command of package kv. It returns the error of the node or of the store.
+func Propose(ctx context.Context, node Proposer, timeout time.Duration, command []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	result, err := node.Propose(ctx, command)
+	if err != nil {
+		return err
+	}
+	reply, ok := result.(kv.Reply)
+	if !ok {
+		return fmt.Errorf("the store returned the unexpected type %T", result)
+	}
+	return reply.Err
+}

@@ -1,0 +1,198 @@
+package snapshot
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/iotest"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/statemachine"
+)
+
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	m.Run()
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+const sampleKeys = 20
+
+// sample returns an open store with a few keys, and its snapshot in each format.
+func sample(t *testing.T, valueBytes int) (s *kv.Store, etcdFormat, oldFormat []byte) {
+	t.Helper()
+	s = kv.New(kv.Options{TempDir: t.TempDir()})
+	_, err := s.Open(t.TempDir())
+	must(t, err)
+	t.Cleanup(func() { must(t, s.Close()) })
+	for i := range uint64(sampleKeys) {
+		cmd, err := kv.EncodePut(&pb.PutRequest{Key: fmt.Append(nil, "key", i), Value: make([]byte, valueBytes)})
+		must(t, err)
+		_, err = s.Apply(i+2, []statemachine.Entry{{Index: i + 2, Command: cmd}})
+		must(t, err)
+	}
+	var saved, old bytes.Buffer
+	var announced int64
+	must(t, Save(t.Context(), &saved, s, SaveOptions{Prepared: func(size int64) { announced = size }}))
+	if announced != int64(saved.Len()) {
+		t.Fatalf("Save announced %d bytes and wrote %d", announced, saved.Len())
+	}
+	b, err := s.Backup()
+	must(t, err)
+	must(t, errors.Join(b.Write(t.Context(), &old), b.Close()))
+	sum := sha256.Sum256(old.Bytes())
+	return s, saved.Bytes(), append(old.Bytes(), sum[:]...)
+}
+
+// fileAt returns a file that has content from its current offset on.
+func fileAt(t *testing.T, offset int, content []byte) *os.File {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "file")
+	must(t, os.WriteFile(path, append(make([]byte, offset), content...), 0o600))
+	f, err := os.Open(path)
+	must(t, err)
+	t.Cleanup(func() { f.Close() })
+	_, err = f.Seek(int64(offset), io.SeekStart)
+	must(t, err)
+	return f
+}
+
+// extract extracts a snapshot, and returns its sum.
+func extract(t *testing.T, r io.Reader, opt Options) (sum [sha256.Size]byte, err error) {
+	f, err := Open(t.Context(), r, opt)
+	if err != nil {
+		return sum, err
+	}
+	defer f.Close()
+	return [sha256.Size]byte(f.Sum), f.Extract(t.Context(), t.TempDir())
+}
+
+func wantEmpty(t *testing.T, dir string) {
+	t.Helper()
+	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+		t.Errorf("temporary files are left: %v (%v)", left, err)
+	}
+}
+
+func TestStreamsAndFilesGiveTheSameResult(t *testing.T) {
+	s, etcdFormat, oldFormat := sample(t, 100)
+	hash, err := s.HashKV(t.Context(), 0)
+	must(t, err)
+	opt := Options{TempDir: t.TempDir()}
+	for _, saved := range [][]byte{etcdFormat, oldFormat} {
+		for name, open := range map[string]func() io.Reader{
+			"stream":         func() io.Reader { return iotest.DataErrReader(iotest.HalfReader(bytes.NewReader(saved))) },
+			"file":           func() io.Reader { return fileAt(t, 0, saved) },
+			"rest of a file": func() io.Reader { return fileAt(t, 10, saved) },
+		} {
+			must(t, Verify(t.Context(), open()))
+			info, err := Describe(t.Context(), open(), opt)
+			if err != nil || info.Hash != hash || info.Keys != sampleKeys || info.Bytes != int64(len(saved)) {
+				t.Errorf("%s: Describe returned %+v, %v; want the hash %+v", name, info, err, hash)
+			}
+			if got, err := extract(t, open(), opt); err != nil || got != sha256.Sum256(saved) {
+				t.Errorf("%s: Open returned the sum %x, %v", name, got, err)
+			}
+			wantEmpty(t, opt.TempDir)
+		}
+	}
+}
+
+func TestVerifyNamesTheCause(t *testing.T) {
+	_, saved, old := sample(t, 100)
+	db := saved[:len(saved)-ChecksumLen]
+	for name, c := range map[string]struct {
+		file []byte
+		want error
+	}{
+		"wrong checksum":          {slices.Concat(db, make([]byte, ChecksumLen)), etcdsnap.ErrDamaged},
+		"no checksum":             {db, ErrNoChecksum},
+		"truncated":               {db[:10_001], etcdsnap.ErrDamaged},
+		"empty":                   {nil, etcdsnap.ErrForeign},
+		"text":                    {bytes.Repeat([]byte("text"), 1024), etcdsnap.ErrForeign},
+		"old format, no checksum": {old[:len(old)-ChecksumLen], etcdsnap.ErrDamaged},
+		"old format, extra byte":  {slices.Concat(old, []byte{0}), etcdsnap.ErrDamaged},
+	} {
+		if err := Verify(t.Context(), bytes.NewReader(c.file)); !errors.Is(err, c.want) {
+			t.Errorf("%s: %v, want %v", name, err, c.want)
+		}
+	}
+	skip := Options{SkipHashCheck: true}
+	if info, err := Describe(t.Context(), bytes.NewReader(db), skip); err != nil || info.Keys != sampleKeys {
+		t.Errorf("with SkipHashCheck, a database without a checksum gives %+v, %v", info, err)
+	}
+	if _, err := Describe(t.Context(), bytes.NewReader(old[:len(old)-1]), skip); !errors.Is(err, etcdsnap.ErrDamaged) {
+		t.Errorf("with SkipHashCheck, a truncated file of the old format gives %v", err)
+	}
+}
+
+func TestDamageIsFoundAnywhere(t *testing.T) {
+	_, etcdFormat, oldFormat := sample(t, 100)
+	broken := errors.New("broken")
+	for _, saved := range [][]byte{etcdFormat, oldFormat} {
+		for at := 0; at < len(saved); at += 1 + min(at, len(saved)-at)/4 {
+			changed := bytes.Clone(saved)
+			changed[at] ^= 0x10
+			if Verify(t.Context(), bytes.NewReader(changed)) == nil || Verify(t.Context(), bytes.NewReader(saved[:at])) == nil {
+				t.Fatalf("a change or a cut at byte %d of %d is accepted", at, len(saved))
+			}
+			err := Verify(t.Context(), io.MultiReader(bytes.NewReader(saved[:at]), iotest.ErrReader(broken)))
+			if !errors.Is(err, broken) || errors.Is(err, etcdsnap.ErrDamaged) {
+				t.Fatalf("the reader fails at byte %d: %v", at, err)
+			}
+		}
+	}
+}
+
+// cancelOnWrite cancels a context when it is first written to.
+type cancelOnWrite context.CancelFunc
+
+func (c cancelOnWrite) Write(b []byte) (int, error) {
+	c()
+	return len(b), nil
+}
+
+func TestContextStopsEachStep(t *testing.T) {
+	s, saved, _ := sample(t, 3*bufferSize/sampleKeys)
+	temp := t.TempDir()
+	for name, run := range map[string]func(context.Context, cancelOnWrite) error{
+		"Save, preparing": func(ctx context.Context, cancel cancelOnWrite) error {
+			return Save(ctx, io.Discard, s, SaveOptions{Progress: func(int) { cancel() }})
+		},
+		"Save, writing": func(ctx context.Context, cancel cancelOnWrite) error { return Save(ctx, cancel, s, SaveOptions{}) },
+		"Verify": func(ctx context.Context, cancel cancelOnWrite) error {
+			return Verify(ctx, io.TeeReader(bytes.NewReader(saved), cancel))
+		},
+		"Describe": func(ctx context.Context, cancel cancelOnWrite) error {
+			_, err := Describe(ctx, bytes.NewReader(saved), Options{TempDir: temp, Progress: func(int) { cancel() }})
+			return err
+		},
+		"Open": func(ctx context.Context, cancel cancelOnWrite) error {
+			_, err := Open(ctx, io.TeeReader(bytes.NewReader(saved), cancel), Options{TempDir: temp})
+			return err
+		},
+	} {
+		ctx, cancel := context.WithCancel(t.Context())
+		if err := run(ctx, cancelOnWrite(cancel)); !errors.Is(err, context.Canceled) {
+			t.Errorf("%s: %v, want the context's error", name, err)
+		}
+		wantEmpty(t, temp)
+	}
+}

@@ -1,0 +1,351 @@
+package snapshot
+
+import (
+	"archive/tar"
+	"archive/zip"
+	"bufio"
+	"bytes"
+	"cmp"
+	"compress/bzip2"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"strings"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
+	"github.com/musterhq/muster/internal/storage/filekind"
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+const (
+	// maxDepth limits how many archives and compressions may enclose a snapshot.
+	maxDepth = 6
+	// maxZstdWindow limits the memory for decompressing. The program zstd has the same default.
+	maxZstdWindow = 128 << 20
+	// maxListed limits the number of snapshots that an error names.
+	maxListed = 20
+)
+
+// format is a kind of file.
+type format string
+
+const (
+	formatSnapshot format = "snapshot"
+	formatGzip     format = "gzip"
+	formatZstd     format = "zstd"
+	formatBzip2    format = "bzip2"
+	formatXz       format = "xz"
+	formatTar      format = "tar"
+	formatZip      format = "zip"
+)
+
+// detect returns the format of a file whose first [blockLen] bytes are start, or "" if it is unknown.
+func detect(start []byte) format {
+	has := func(offset int, magic string) bool {
+		return len(start) >= offset && bytes.HasPrefix(start[offset:], []byte(magic))
+	}
+	_, notTar := tar.NewReader(bytes.NewReader(start)).Next() // the oldest headers have only a checksum
+	switch {
+	case notTar == nil, has(257, "ustar\x0000"), has(257, "ustar  \x00"): // before the others: a tar file may begin with any bytes
+		return formatTar
+	case etcdsnap.Detect(start), snapshotv1.Detect(start):
+		return formatSnapshot
+	case has(0, "\x1f\x8b\x08"):
+		return formatGzip
+	case has(0, "\x28\xb5\x2f\xfd"), has(1, "\x2a\x4d\x18") && start[0]>>4 == 5: // a frame, or a skippable frame
+		return formatZstd
+	case has(0, "BZh") && has(4, "1AY&SY"):
+		return formatBzip2
+	case has(0, "\xfd7zXZ\x00"):
+		return formatXz
+	case has(0, "PK\x03\x04"), has(0, "PK\x05\x06"):
+		return formatZip
+	}
+	return ""
+}
+
+// unpack calls use with the one snapshot in r, which may be compressed, in an archive, or both.
+// The size that use receives is a lower bound. unpack reads an archive to its end, because a second snapshot may
+// follow, and the result of use counts only if unpack returns nil.
+func unpack(ctx context.Context, r io.Reader, opt Options, use func(snapshot io.Reader, size int64) error) error {
+	s := &search{ctx: ctx, opt: opt, use: use}
+	if opt.Entry != "" {
+		s.opt.Entry = entryName("", opt.Entry)
+	}
+	source := &errorRecorder{r: contextReader{ctx, r}}
+	err := s.walk(item{Reader: source, file: reopenable(fsys.FromContext(ctx), r)})
+	// A directory fails at the first read.
+	if len(s.found) == 0 && ctx.Err() == nil && (err == nil || len(s.head) == 0) {
+		if other := s.nameOtherKind(r); other != nil {
+			other.Err = cmp.Or(source.err, etcdsnap.ErrForeign)
+			return other
+		}
+	}
+	switch {
+	case source.err != nil, ctx.Err() != nil: // a decoder may have reported this error as damage
+		return cmp.Or(source.err, ctx.Err())
+	case err != nil:
+		return err
+	case len(s.found) > 1:
+		return fmt.Errorf("the archive holds %d snapshots; choose one with --entry: %s",
+			len(s.found), strings.Join(s.found[:min(len(s.found), maxListed)], ", "))
+	case len(s.found) == 1:
+		return s.invalid
+	case opt.Entry != "":
+		return fmt.Errorf("the file is not an archive with a snapshot named %q", opt.Entry)
+	case s.archive:
+		return fmt.Errorf("%w, and none of the files in it is one", etcdsnap.ErrForeign)
+	}
+	return etcdsnap.ErrForeign
+}
+
+// search is the state of one call of unpack.
+type search struct {
+	ctx context.Context
+	opt Options
+	use func(io.Reader, int64) error
+
+	archive bool     // an archive was seen
+	found   []string // the quoted names of the snapshots
+	invalid error    // why the first snapshot can't be used
+
+	head  []byte          // the first bytes of the input
+	other *filekind.Error // describes the first packed file that has another of muster's formats
+}
+
+// nameOtherKind describes the input r, which has no snapshot. It returns nil if r has none of muster's formats.
+func (s *search) nameOtherKind(r io.Reader) *filekind.Error {
+	text := filekind.DescribeInput(fsys.FromContext(s.ctx), r, s.head,
+		filekind.Packed, filekind.Tar, filekind.Snapshot, filekind.OldSnapshot)
+	if text != "" && s.other == nil {
+		return &filekind.Error{Input: "not a snapshot: it", Description: text}
+	}
+	return s.other
+}
+
+// noteKind notes the format of a file that begins with start, so that the error can name it if the input has no
+// snapshot.
+func (s *search) noteKind(it item, start []byte) {
+	switch kind := filekind.Of(start); {
+	case it.depth == 0:
+		s.head = bytes.Clone(start)
+	case s.other != nil, kind == filekind.Unknown, detect(start) != "":
+	case it.name == "":
+		s.other = &filekind.Error{Input: "not a snapshot: once decompressed, it", Description: kind.Describe("")}
+	default:
+		s.other = &filekind.Error{Input: fmt.Sprintf("not a snapshot: once unpacked, %q", it.name), Description: kind.Describe("")}
+	}
+}
+
+// item is the input of unpack, or a file inside it.
+type item struct {
+	io.Reader
+	file  randomAccess // has the same bytes; nil if there is no such file
+	name  string       // path in the enclosing archives; "" outside an archive
+	size  int64        // 0 if unknown
+	depth int          // number of enclosing archives and compressions
+}
+
+// walk looks for snapshots in the input, or in a file inside it. It ignores a file of an unknown format.
+func (s *search) walk(it item) error {
+	in := bufio.NewReaderSize(contextReader{s.ctx, it.Reader}, 64<<10)
+	start, err := in.Peek(blockLen)
+	if err != nil && err != io.EOF {
+		return err
+	}
+	it.Reader = in
+	s.noteKind(it, start)
+	switch f := detect(start); {
+	case f == "", f == formatXz && it.name != "":
+		return nil
+	case f == formatSnapshot:
+		it.size = max(it.size, etcdsnap.MinSize(start))
+		return s.take(it)
+	case f == formatXz:
+		return errors.New("muster can't read the format xz: decompress the file, or pipe `xz -dc FILE` to muster and give - as the file")
+	case it.depth == maxDepth:
+		return fmt.Errorf("more than %d archives and compressions are nested", maxDepth)
+	case f == formatTar:
+		return s.walkTar(it)
+	case f == formatZip:
+		return s.walkZip(it)
+	default:
+		return s.decompress(it, f)
+	}
+}
+
+// take records a snapshot that was found in the input, and passes the first one to the caller of unpack.
+func (s *search) take(it item) error {
+	if s.opt.Entry != "" && s.opt.Entry != it.name {
+		return nil
+	}
+	if s.found = append(s.found, fmt.Sprintf("%q", it.name)); len(s.found) > 1 {
+		return nil
+	}
+	err := s.use(it.Reader, it.size)
+	if it.name != "" && (errors.Is(err, ErrNoChecksum) || errors.Is(err, etcdsnap.ErrDamaged)) {
+		s.invalid = fmt.Errorf("%q: %w", it.name, err)
+		return nil // the user needs to know if the archive has another snapshot
+	}
+	return err
+}
+
+func (s *search) decompress(it item, f format) error {
+	var plain io.Reader
+	switch f {
+	case formatGzip:
+		z, err := gzip.NewReader(it)
+		if err != nil {
+			return decodeError(f, err)
+		}
+		plain = z
+	case formatZstd:
+		z, err := zstd.NewReader(it, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxZstdWindow))
+		if err != nil {
+			return err
+		}
+		defer z.Close()
+		plain = z
+	default:
+		plain = bzip2.NewReader(it)
+	}
+	plain = &decoder{Reader: plain, format: f}
+	before := len(s.found)
+	err := s.walk(item{Reader: plain, name: it.name, depth: it.depth + 1})
+	if err == nil && len(s.found) > before {
+		_, err = io.Copy(io.Discard, plain) // the checksum follows the end of a tar archive
+	}
+	return err
+}
+
+func (s *search) walkTar(it item) error {
+	s.archive = true
+	for files := tar.NewReader(it); ; {
+		h, err := files.Next()
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil && !errors.Is(err, tar.ErrInsecurePath) { // no name is used as a path
+			return decodeError(formatTar, err)
+		}
+		open := func() (io.ReadCloser, error) { return io.NopCloser(files), nil }
+		if err := s.walkEntry(it, formatTar, h.Name, h.Size, open); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *search) walkZip(it item) (err error) {
+	s.archive = true
+	if it.file == nil { // the list of files is at the end
+		temp, err := createTemp(fsys.FromContext(s.ctx), s.opt.TempDir, it.size)
+		if err != nil {
+			return err
+		}
+		defer temp.Close()
+		if _, err := io.Copy(temp, it); err != nil {
+			return err
+		}
+		it.file = temp.file
+	}
+	info, err := it.file.Stat()
+	if err != nil {
+		return err
+	}
+	files, err := zip.NewReader(it.file, info.Size())
+	if err != nil && !errors.Is(err, zip.ErrInsecurePath) {
+		return decodeError(formatZip, err)
+	}
+	for _, f := range files.File {
+		open := f.Open
+		if encrypted := f.Flags&1 != 0; encrypted {
+			open = func() (io.ReadCloser, error) { return nil, zip.ErrAlgorithm }
+		}
+		if err := s.walkEntry(it, formatZip, f.Name, int64(f.UncompressedSize64), open); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// walkEntry looks for snapshots in one file of an archive. A file whose format can't be read
+// is an error, because it may be the snapshot that the user wants.
+func (s *search) walkEntry(archive item, f format, name string, size int64, open func() (io.ReadCloser, error)) error {
+	name = entryName(archive.name, name)
+	if size <= 0 || s.opt.Entry != "" && !strings.HasPrefix(s.opt.Entry+"/", name+"/") {
+		return nil
+	}
+	r, err := open()
+	if err != nil {
+		return fmt.Errorf("%q: %w", name, decodeError(f, err))
+	}
+	defer r.Close()
+	if err := s.walk(item{Reader: &decoder{Reader: r, format: f}, name: name, size: size, depth: archive.depth + 1}); err != nil {
+		return fmt.Errorf("%q: %w", name, err)
+	}
+	return nil
+}
+
+// entryName returns the name of a file in an archive, without a leading "./" or "/".
+func entryName(archive, name string) string {
+	return cmp.Or(path.Join("/", archive, name)[1:], ".")
+}
+
+// decoder reads decoded data, and explains the errors of decoding.
+type decoder struct {
+	io.Reader
+	format format
+	ended  bool
+}
+
+// Read implements io.Reader.
+func (d *decoder) Read(b []byte) (int, error) {
+	if d.ended {
+		return 0, io.EOF
+	}
+	n, err := d.Reader.Read(b)
+	// Some programs pad compressed data with zeros. The decompressors take those for a wrong header.
+	if d.ended = err == io.EOF || errors.Is(err, gzip.ErrHeader) || errors.Is(err, zstd.ErrMagicMismatch); d.ended {
+		return n, io.EOF
+	}
+	return n, decodeError(d.format, err)
+}
+
+// decodeError converts the error of a decoder into an error for the user.
+func decodeError(f format, err error) error {
+	switch {
+	case err == nil, errors.Is(err, etcdsnap.ErrDamaged), errors.As(err, new(*os.PathError)):
+		return err
+	case errors.Is(err, zstd.ErrWindowSizeExceeded), errors.Is(err, zstd.ErrDecoderSizeExceeded):
+		return fmt.Errorf("the zstd data needs more than %d MiB of memory: decompress it with `zstd -d --long=31`", maxZstdWindow>>20)
+	case errors.Is(err, zip.ErrAlgorithm):
+		return errors.New("the file is encrypted, or compressed by a method that muster can't read: extract it with unzip")
+	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF):
+		return etcdsnap.Damaged("the %s file is incomplete", f)
+	case errors.Is(err, zip.ErrFormat):
+		return etcdsnap.Damaged("the zip file is incomplete or invalid")
+	}
+	return etcdsnap.Damaged("the %s file is invalid: %v", f, err)
+}
+
+// errorRecorder remembers why its reader has failed.
+type errorRecorder struct {
+	r   io.Reader
+	err error
+}
+
+// Read implements io.Reader.
+func (e *errorRecorder) Read(b []byte) (int, error) {
+	n, err := e.r.Read(b)
+	if err != io.EOF {
+		e.err = cmp.Or(e.err, err)
+	}
+	return n, err
+}

@@ -1,0 +1,86 @@
+package snapshot
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
+)
+
+// ErrNoChecksum means that a snapshot file has no checksum after its database.
+var ErrNoChecksum = errors.New("the file does not end with a checksum: it is incomplete, " +
+	"or it was copied from etcd's data directory and needs --skip-hash-check")
+
+// Verify reads a whole snapshot and verifies its checksums. The errors include [ErrNoChecksum],
+// [etcdsnap.ErrDamaged], [etcdsnap.ErrForeign], and those of ctx and r.
+func Verify(ctx context.Context, r io.Reader) error {
+	return withName(r, unpack(ctx, r, Options{}, func(snapshot io.Reader, _ int64) error {
+		_, err := scan(ctx, snapshot, false)
+		return err
+	}))
+}
+
+// withName adds the name of r to err, if r is a file.
+func withName(r io.Reader, err error) error {
+	if f, ok := r.(osFile); ok && err != nil {
+		return fmt.Errorf("%s: %w", f.Name(), err)
+	}
+	return err
+}
+
+// digest computes the size and checksum of a snapshot that is written to it. The last bytes are the stored checksum, so
+// it hashes them with a delay of [ChecksumLen] bytes.
+type digest struct {
+	oldFormat bool // that of release 0.1.0
+	size      int64
+	sum       hash.Hash // of all bytes before tail
+	tail      []byte
+}
+
+func (d *digest) Write(b []byte) (int, error) {
+	d.size, d.tail = d.size+int64(len(b)), append(d.tail, b...)
+	n := max(0, len(d.tail)-ChecksumLen)
+	d.sum.Write(d.tail[:n])
+	d.tail = append(d.tail[:0], d.tail[n:]...)
+	return len(b), nil
+}
+
+// scan reads a plain snapshot to its end, and verifies its checksums.
+func scan(ctx context.Context, r io.Reader, skipHashCheck bool) (*digest, error) {
+	d := &digest{sum: sha256.New()}
+	in := bufio.NewReaderSize(io.TeeReader(contextReader{ctx, r}, d), bufferSize)
+	start, err := in.Peek(blockLen)
+	switch d.oldFormat = snapshotv1.Detect(start); {
+	case err != nil && err != io.EOF:
+	case d.oldFormat:
+		_, err = snapshotv1.Verify(in) // its checksums tell which file is damaged
+	case !etcdsnap.Detect(start):
+		err = etcdsnap.ErrForeign
+	}
+	for err == nil {
+		_, err = in.Discard(bufferSize)
+	}
+	switch {
+	case err != io.EOF:
+		return nil, err
+	case skipHashCheck && !d.oldFormat:
+	case d.size%blockLen == 0 && !d.oldFormat:
+		return nil, ErrNoChecksum
+	case d.size%blockLen != ChecksumLen:
+		return nil, etcdsnap.Damaged("the file is incomplete")
+	case !bytes.Equal(d.sum.Sum(nil), d.tail):
+		return nil, etcdsnap.Damaged("the SHA-256 at the end of the file does not match its content")
+	}
+	return d, nil
+}
+
+// blockLen is a block size: the database in a snapshot of muster or etcd is always a multiple of it long. As in etcd,
+// the file size modulo blockLen therefore tells whether a checksum follows the database.
+const blockLen = 512

@@ -1,0 +1,177 @@
+package target
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/internal/wording"
+)
+
+// AllowNone is the entry of an [Allowlist] that allows no backup target.
+const AllowNone = "none"
+
+// Allowlist holds the backup targets that a member may use. It comes from the member's own configuration, because the
+// cluster's settings must not decide where a machine writes files or sends its credentials. A nil *Allowlist allows
+// every target.
+type Allowlist struct {
+	entries     []string // for messages
+	own         Config
+	profiles    profiles // as they were when the list was made
+	directories []string
+	buckets     []allowedBucket
+}
+
+// allowedBucket is an entry of an [Allowlist] that allows backups in an S3 bucket, below a prefix of object keys.
+type allowedBucket struct {
+	endpoint string // empty: the member's own
+	name     string
+	prefix   string // empty, or ends with a slash
+}
+
+// ParseAllowlist returns the list with the given entries, or nil if there are none. An entry is [AllowNone],
+// the absolute path of a directory, s3://bucket/prefix, or https://host:port/bucket/prefix. It also allows
+// everything below that directory or prefix.
+//
+// own holds the member's own settings for S3. An s3:// entry means the endpoint of own, or else that of the
+// environment or the profile. The only CA file that the list allows is that of own.
+func ParseAllowlist(entries []string, own Config) (*Allowlist, error) {
+	if len(entries) == 0 {
+		return nil, nil
+	}
+	if own.Endpoint != "" {
+		if _, err := parseEndpoint(own.Endpoint); err != nil {
+			return nil, err
+		}
+	}
+	a := &Allowlist{own: own}
+	for i, entry := range entries {
+		entry = strings.TrimSpace(entry)
+		if entry == AllowNone && len(entries) > 1 {
+			return nil, errors.New("none can't be combined with other entries")
+		}
+		if err := a.add(entry); err != nil {
+			return nil, fmt.Errorf("entry %d: %w", i+1, err) // the entry itself may contain credentials
+		}
+		a.entries = append(a.entries, entry)
+	}
+	if len(a.buckets) > 0 {
+		a.profiles, _ = readProfiles(context.Background()) // Open reports the error
+	}
+	return a, nil
+}
+
+func (a *Allowlist) add(entry string) error {
+	c := Config{Location: entry}
+	if scheme := c.scheme(); scheme == "http" || scheme == "https" {
+		_, rest, _ := strings.Cut(entry, "://")
+		host, path, _ := strings.Cut(rest, "/")
+		if path == "" {
+			return errors.New("the bucket is missing: write https://HOST:PORT/BUCKET/PREFIX")
+		}
+		c = Config{Location: "s3://" + path, Endpoint: scheme + "://" + host}
+	}
+	switch err := c.Check(); {
+	case err != nil || entry == AllowNone:
+		return err
+	case strings.Contains(entry, "*"):
+		return errors.New("there are no wildcards: an entry allows everything below it")
+	case !c.IsDirectory():
+		name, prefix, _ := c.bucketAndPrefix() // Check has parsed it
+		a.buckets = append(a.buckets, allowedBucket{c.Endpoint, name, prefix})
+	case !filepath.IsAbs(c.Directory()):
+		return fmt.Errorf("the directory %q must be an absolute path", entry)
+	default:
+		a.directories = append(a.directories, c.Directory())
+	}
+	return nil
+}
+
+// Check returns an error unless the list allows c. It does no I/O, so it doesn't notice a symbolic link
+// that leads out of an allowed directory.
+func (a *Allowlist) Check(c Config) error {
+	if a == nil {
+		return nil
+	}
+	if err := c.Check(); err != nil {
+		return err
+	}
+	if !c.IsDirectory() {
+		return a.checkBucket(c)
+	}
+	if !slices.ContainsFunc(a.directories, func(dir string) bool { return isBelow(c.Directory(), dir) }) {
+		return a.refuse("the directory " + c.Directory())
+	}
+	return nil
+}
+
+// CheckOnDisk is like [Allowlist.Check], but also follows the symbolic links in the path of a directory.
+func (a *Allowlist) CheckOnDisk(c Config) error {
+	if err := a.Check(c); err != nil || !c.IsDirectory() {
+		return err
+	}
+	return a.checkLinks(c.Directory())
+}
+
+func (a *Allowlist) checkBucket(c Config) error {
+	name, prefix, _ := c.bucketAndPrefix() // the caller has checked c
+	server := a.origin(c.Endpoint)
+	allows := func(b allowedBucket) bool {
+		return b.name == name && strings.HasPrefix(prefix, b.prefix) && server != "" &&
+			a.origin(cmp.Or(b.endpoint, a.own.Endpoint)) == server
+	}
+	switch {
+	case !slices.ContainsFunc(a.buckets, allows):
+		return a.refuse(c.Location + " at " + cmp.Or(server, "the invalid endpoint of the environment"))
+	case c.CAFile != "" && !isSamePath(c.CAFile, a.own.CAFile) && !isSamePath(c.CAFile, env("AWS_CA_BUNDLE")):
+		// Another authority could sign a certificate for the allowed endpoint.
+		return wording.Errorf("the CA file %s is not allowed: with {--backup-allow}, it must be the member's own "+
+			"{--backup-s3-ca-file} or AWS_CA_BUNDLE", c.CAFile)
+	case c.Region != a.own.Region && (strings.Contains(c.Region, ".") || strings.HasPrefix(strings.ToLower(c.Region), "s3")):
+		// The region becomes part of the host name to which a web identity is sent.
+		return wording.Errorf("the region %s is not allowed: with {--backup-allow}, such a name must be the member's own "+
+			"{--backup-s3-region}", c.Region)
+	}
+	return nil
+}
+
+// checkLinks returns an error if a symbolic link leads from path out of the allowed directories.
+func (a *Allowlist) checkLinks(path string) error {
+	if a == nil || slices.ContainsFunc(a.directories, func(dir string) bool { return isInside(path, dir) }) {
+		return nil
+	}
+	return a.refuse("the directory " + resolveLinks(path) + ", to which a symbolic link leads,")
+}
+
+func (a *Allowlist) refuse(what string) error {
+	return wording.Errorf("%s is not allowed by {--backup-allow} (%s)", what, strings.Join(a.entries, ", "))
+}
+
+func isSamePath(a, b string) bool {
+	if b == "" {
+		return false
+	}
+	b, err := filepath.Abs(b)
+	return err == nil && a == b
+}
+
+// origin returns the scheme, host and port to which the requests for an endpoint go, or "" if it is invalid.
+func (a *Allowlist) origin(endpoint string) string {
+	u, err := resolveEndpoint(endpoint, a.profiles)
+	if err != nil {
+		return ""
+	}
+	port := cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
+	return u.Scheme + "://" + net.JoinHostPort(strings.ToLower(u.Hostname()), port)
+}
+
+// resolveEndpoint parses endpoint or, if it is empty, the endpoint of the environment, of the profile or of AWS.
+func resolveEndpoint(endpoint string, all profiles) (*url.URL, error) {
+	return parseEndpoint(cmp.Or(endpoint, all.endpoint("s3"), "s3.amazonaws.com"))
+}

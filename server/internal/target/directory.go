@@ -1,0 +1,389 @@
+package target
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+// syncBytes is how much of a file is written between two syncs. On many file systems an fsync of the
+// Raft log has to wait for a running fsync of another file.
+const syncBytes = 4 << 20
+
+var temporaryPattern = regexp.MustCompile(`^\.muster-[A-Z2-7]{26,}\.tmp$`)
+
+func temporaryName() string { return ".muster-" + rand.Text() + ".tmp" }
+
+func isTemporary(base string) bool { return temporaryPattern.MatchString(base) }
+
+// directory is a backup target in a directory.
+type directory struct {
+	root    string // absolute
+	folder  string // see Options; may be empty
+	dataDir string // may be empty
+	fs      fsys.FS
+	disk    disk
+	onStall func(error) // see Options
+	waits   bool        // reads wait for the end of an outage
+	opened  fs.FileInfo // identifies the directory that was at root during Open
+
+	unreserved func() int64 // see Options
+}
+
+func openDirectory(ctx context.Context, c Config, opt Options) (Target, error) {
+	root, err := filepath.Abs(c.Directory())
+	if err != nil {
+		return nil, fmt.Errorf("target %s: %w", c.Directory(), err)
+	}
+	if _, err := folderPrefix(opt.Folder); err != nil {
+		return nil, fmt.Errorf("target %s: %w", root, err)
+	}
+	d := &directory{root: root, folder: opt.Folder, dataDir: opt.DataDir, fs: fsys.FromContext(ctx), disk: newDisk(root)}
+	d.onStall, d.unreserved = opt.OnStall, opt.Unreserved
+	err = d.disk.run(ctx, func(func() error) error {
+		if d.dataDir != "" && isInside(root, d.dataDir) {
+			return fmt.Errorf("the directory is inside of the data directory %s, and would be lost with it", d.dataDir)
+		}
+		dir := d.path(d.folder)
+		if err := cmp.Or(opt.Allowed.checkLinks(root), opt.Allowed.checkLinks(dir)); err != nil {
+			return err
+		}
+		if _, err := d.fs.Stat(dir); opt.Create && errors.Is(err, fs.ErrNotExist) {
+			if err := d.fs.MkdirAll(dir, 0o700); err != nil {
+				return err
+			}
+			if err := fsys.SyncAncestors(d.fs, dir); err != nil {
+				return err
+			}
+		}
+		info, statErr := d.fs.Stat(root)
+		err := cmp.Or(d.checkRoot(), statErr)
+		d.opened, d.waits = info, opt.Wait != nil
+		return err
+	})
+	if err != nil {
+		return nil, d.wrap(err)
+	}
+	return d, nil
+}
+
+// isInside reports whether the absolute path is dir or below it, also through symbolic links. Neither
+// has to exist.
+func isInside(path, dir string) bool {
+	dir, err := filepath.Abs(dir)
+	return err == nil && isBelow(resolveLinks(path), resolveLinks(dir))
+}
+
+// isBelow is like isInside, but compares only the names.
+func isBelow(path, dir string) bool {
+	rel, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(rel)
+}
+
+// resolveLinks resolves the symbolic links in the part of a path that exists.
+func resolveLinks(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	if parent := filepath.Dir(path); parent != path {
+		return filepath.Join(resolveLinks(parent), filepath.Base(path))
+	}
+	return path
+}
+
+// checkRoot returns an error if the backup directory or its subfolder d.folder is missing, which suggests an unmounted
+// disk. A missing subfolder is accepted if the directory is still the one that was opened: the disk is then still
+// mounted, and the subfolder was only deleted. The error does not wrap fs.ErrNotExist.
+func (d *directory) checkRoot() error {
+	info, err := d.fs.Stat(d.root)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return unavailable{errors.New("the directory does not exist: create it, or mount its disk")}
+	case err == nil && !info.IsDir():
+		return errors.New("it is a file, not a directory")
+	case err != nil || fsys.SameFile(info, d.opened):
+		return err
+	case d.folder == "":
+		if names, err := d.fs.List(d.root); d.waits && err == nil && len(names) == 0 {
+			return unavailable{errors.New("the directory was replaced by an empty one: mount its disk")}
+		}
+		return nil
+	}
+	if _, err = d.fs.Stat(d.path(d.folder)); errors.Is(err, fs.ErrNotExist) {
+		return unavailable{fmt.Errorf("the folder %s is missing: mount its disk, or create the folder again if its files are lost",
+			d.folder)}
+	}
+	return err
+}
+
+func (d *directory) path(name string) string { return filepath.Join(d.root, filepath.FromSlash(name)) }
+
+func (d *directory) wrap(err error) error {
+	if err == nil {
+		return nil
+	}
+	if isOutage(err) {
+		err = unavailable{err}
+	}
+	return reportStall(d.onStall, fmt.Errorf("target %s: %w", d, err))
+}
+
+func (d *directory) String() string { return d.root }
+
+func (d *directory) Close() {}
+
+func (d *directory) Put(ctx context.Context, name string, r io.Reader, _ int64) error {
+	if err := checkName(name); err != nil {
+		return d.wrap(err)
+	}
+	return d.wrap(d.disk.write(ctx, r, func(r io.Reader) error {
+		if err := d.makeFolder(path.Dir(name)); err != nil {
+			return err
+		}
+		file := d.path(name)
+		temporary := filepath.Join(filepath.Dir(file), temporaryName())
+		return fsys.ReplaceFile(d.fs, file, temporary, func(f fsys.File) error { return d.fill(f, temporary, r) })
+	}))
+}
+
+// makeFolder durably creates a folder and its parents, but never the root.
+func (d *directory) makeFolder(folder string) error {
+	if folder == "." {
+		return d.checkRoot()
+	}
+	dir := d.path(folder)
+	if _, err := d.fs.Stat(dir); err == nil {
+		return nil
+	}
+	if err := d.makeFolder(path.Dir(folder)); err != nil {
+		return err
+	}
+	if err := fsys.Mkdir(d.fs, dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return fsys.SyncDir(d.fs, filepath.Dir(dir))
+}
+
+// fill copies r to the file f, which is at path.
+func (d *directory) fill(f fsys.File, path string, r io.Reader) error {
+	sharesDisk := d.dataDir != "" && sameFileSystem(path, d.dataDir)
+	buf := make([]byte, copyBytes)
+	for {
+		if sharesDisk {
+			if err := d.checkReserve(); err != nil {
+				return err
+			}
+		}
+		n, err := io.CopyBuffer(struct{ io.Writer }{f}, io.LimitReader(r, syncBytes), buf)
+		if err != nil || n < syncBytes {
+			return err
+		}
+		if err := f.SyncData(); err != nil {
+			return err
+		}
+	}
+}
+
+// checkReserve returns an error if the next write of a backup could take disk space that the member needs for its own
+// data. Backups leave free the space that the member reserves, plus twice the threshold at which a node reports low
+// disk space.
+func (d *directory) checkReserve() error {
+	u, err := d.fs.Usage(d.dataDir)
+	reserve := min(u.Total/10, 2<<30)
+	if d.unreserved != nil {
+		reserve += u.Free - min(u.Free, uint64(d.unreserved()))
+	}
+	if err != nil || u.Total == 0 || u.Free >= reserve+syncBytes {
+		return nil // there is room, or the free space is unknown
+	}
+	return fmt.Errorf("%w: the directory is on the disk of the data directory, where %d MiB are free "+
+		"and backups leave %d MiB for the member", syscall.ENOSPC, u.Free>>20, reserve>>20)
+}
+
+func (d *directory) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
+	if err := checkRead(name, offset); err != nil {
+		return nil, d.wrap(err)
+	}
+	return openResuming(offset,
+		func(offset int64) (io.ReadCloser, error) { return d.read(ctx, name, offset) },
+		func(err error) error { return d.wrap(fmt.Errorf("read %s: %w", name, err)) })
+}
+
+func (d *directory) read(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
+	return d.disk.read(ctx, func() (io.ReadCloser, error) {
+		f, err := d.fs.Open(d.path(name))
+		if err != nil {
+			return nil, cmp.Or(d.checkRoot(), err)
+		}
+		return struct {
+			io.Reader
+			io.Closer
+		}{io.NewSectionReader(f, offset, math.MaxInt64-offset), f}, nil
+	})
+}
+
+func (d *directory) Delete(ctx context.Context, name string) error {
+	if err := checkName(name); err != nil {
+		return d.wrap(err)
+	}
+	return d.wrap(d.disk.run(ctx, func(func() error) error {
+		err := d.fs.Remove(d.path(name))
+		if errors.Is(err, fs.ErrNotExist) {
+			return d.checkRoot()
+		}
+		return err
+	}))
+}
+
+func (d *directory) List(ctx context.Context, folder string) ([]File, error) {
+	var files []File
+	err := d.walk(ctx, folder, func(name string, info fs.FileInfo) error {
+		if checkName(name) == nil {
+			files = append(files, describe(name, info))
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return sortByName(files), nil
+}
+
+func describe(name string, info fs.FileInfo) File {
+	return File{name, info.Size(), strconv.FormatInt(info.ModTime().UnixNano(), 10)}
+}
+
+func (d *directory) ReadDir(ctx context.Context, folder, after string, limit int) (Page, error) {
+	below, err := folderPrefix(folder)
+	if err != nil {
+		return Page{}, d.wrap(err)
+	}
+	var entries []File
+	err = d.disk.run(ctx, func(progress func() error) (err error) {
+		entries, err = d.readEntries(below, after, limit, progress)
+		return cmp.Or(err, d.checkRoot())
+	})
+	if err != nil {
+		return Page{}, d.wrap(err)
+	}
+	return NewPage(entries, folder, after, limit), nil
+}
+
+// readEntries returns the directory entries for one page of a listing, and at least one more if another page follows.
+func (d *directory) readEntries(below, after string, limit int, progress func() error) ([]File, error) {
+	names, err := d.fs.List(d.path(below))
+	if err != nil && !isMissing(err) {
+		return nil, err
+	}
+	slices.Sort(names)
+	var entries []File
+	var last string
+	for _, name := range names {
+		// The file a.b is read after the folder a, but sorts before a/.
+		if name = below + name; limit > 0 && len(entries) > limit && name > last {
+			break
+		}
+		if !follows(name+"/", after) {
+			continue
+		}
+		info, err := fsys.Lstat(d.fs, d.path(name))
+		switch err = cmp.Or(err, progress()); {
+		case isMissing(err):
+		case err != nil:
+			return nil, err
+		case info.IsDir():
+			entries, last = append(entries, File{Name: name + "/"}), max(last, name+"/")
+		case info.Mode().IsRegular() && name > after:
+			entries = append(entries, describe(name, info))
+		}
+	}
+	return entries, nil
+}
+
+func (d *directory) Clean(ctx context.Context, folder string, age time.Duration) error {
+	return d.walk(ctx, folder, func(name string, info fs.FileInfo) error {
+		if !isTemporary(path.Base(name)) || age > 0 && time.Since(info.ModTime()) < age {
+			return nil
+		}
+		if err := d.fs.Remove(d.path(name)); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	})
+}
+
+// walk calls visit for each regular file below a folder. After an error, visit may still be running.
+func (d *directory) walk(ctx context.Context, folder string, visit func(name string, info fs.FileInfo) error) error {
+	start, err := folderPrefix(folder)
+	if err != nil {
+		return d.wrap(err)
+	}
+	return d.wrap(d.disk.run(ctx, func(progress func() error) error {
+		var denied error
+		found := false
+		for pending := []string{start}; len(pending) > 0; pending = pending[1:] {
+			prefix := pending[0]
+			entries, err := d.readFolder(prefix, progress)
+			if start == "" && prefix != "" && errors.Is(err, fs.ErrPermission) {
+				// The root may contain folders of other users, which are skipped.
+				if prefix != "lost+found/" {
+					denied = err
+				}
+			} else if err != nil {
+				return err
+			}
+			for _, info := range entries {
+				if info.IsDir() {
+					pending = append(pending, prefix+info.Name()+"/")
+				} else if info.Mode().IsRegular() {
+					found = true
+					if err := cmp.Or(visit(prefix+info.Name(), info), progress()); err != nil {
+						return err
+					}
+				}
+			}
+		}
+		if !found && denied != nil {
+			return denied // the backups are probably in the unreadable folder, so an empty list would mislead
+		}
+		return d.checkRoot() // checked last: if the root has vanished during the walk, the result is incomplete
+	}))
+}
+
+// readFolder returns the entries of a folder, without those that vanish meanwhile. A missing folder is empty.
+func (d *directory) readFolder(prefix string, progress func() error) ([]fs.FileInfo, error) {
+	names, err := d.fs.List(d.path(prefix))
+	if err != nil && !isMissing(err) {
+		return nil, err
+	}
+	var entries []fs.FileInfo
+	for _, name := range names {
+		if info, err := fsys.Lstat(d.fs, d.path(prefix+name)); err == nil {
+			entries = append(entries, info)
+		} else if !isMissing(err) {
+			return nil, err
+		}
+		if err := progress(); err != nil {
+			return nil, err
+		}
+	}
+	return entries, nil
+}
+
+func isMissing(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+}

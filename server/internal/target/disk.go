@@ -1,0 +1,158 @@
+package target
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/wait"
+)
+
+const (
+	// diskTimeout is how long a disk may take for one step, such as a write or an fsync.
+	diskTimeout = time.Minute
+	// maxAbandoned limits the calls that still hang after their caller has given up, because each occupies
+	// a thread. At the limit, new calls wait.
+	maxAbandoned = 8
+	// copyBytes is the size of one read or write.
+	copyBytes = 256 << 10
+)
+
+// abandonedCalls counts the file operations that still hang after their callers have stopped waiting. It maps the path
+// of a backup directory to an *atomic.Int32. It is global so that the count survives when a caller opens the directory
+// again after a failure.
+var abandonedCalls sync.Map
+
+// A disk runs file operations in goroutines, because a system call can't be interrupted and may hang
+// for ever, for example on a network file system whose server is gone.
+type disk struct {
+	timeout   time.Duration
+	abandoned *atomic.Int32 // calls that still run although their context has ended
+}
+
+func newDisk(root string) disk {
+	count, _ := abandonedCalls.LoadOrStore(root, new(atomic.Int32))
+	return disk{diskTimeout, count.(*atomic.Int32)}
+}
+
+// start calls f in a goroutine, and returns a channel for its result.
+func (d disk) start(ctx context.Context, f func() error) <-chan error {
+	result := make(chan error, 1)
+	for ctx.Err() == nil && d.abandoned.Load() >= maxAbandoned {
+		_ = wait.Sleep(ctx, 20*time.Millisecond)
+	}
+	if ctx.Err() != nil {
+		result <- context.Cause(ctx)
+		return result
+	}
+	stop := context.AfterFunc(ctx, func() { d.abandoned.Add(1) })
+	go func() {
+		err := f()
+		if !stop() {
+			d.abandoned.Add(-1)
+		}
+		result <- err
+	}()
+	return result
+}
+
+func await(ctx context.Context, result <-chan error) error {
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// pipe returns a pipe that breaks when ctx ends.
+func pipe(ctx context.Context) (*io.PipeReader, *io.PipeWriter) {
+	pr, pw := io.Pipe()
+	// The cause is wrapped, because a bare io.EOF would pass for the end of the file.
+	context.AfterFunc(ctx, func() { pw.CloseWithError(fmt.Errorf("%w", context.Cause(ctx))) })
+	return pr, pw
+}
+
+// run calls f and waits for it, until ctx ends or the disk stalls. If f has many steps, it calls
+// progress after each, and stops if that returns an error.
+func (d disk) run(ctx context.Context, f func(progress func() error) error) error {
+	ctx, dog := newWatchdog(ctx, d.timeout)
+	defer dog.close()
+	progress := func() error {
+		dog.restart()
+		return context.Cause(ctx)
+	}
+	return await(ctx, d.start(ctx, func() error { return f(progress) }))
+}
+
+// write calls store with the content of r. Only the caller's goroutine reads r, so r is not used after
+// write has returned. The reader that store gets returns io.EOF only if r did.
+func (d disk) write(ctx context.Context, r io.Reader, store func(io.Reader) error) error {
+	ctx, dog := newWatchdog(ctx, d.timeout)
+	defer dog.close()
+	pr, pw := pipe(ctx)
+	result := d.start(ctx, func() error {
+		err := store(pr)
+		_ = pr.Close()
+		return err
+	})
+	buf := make([]byte, copyBytes)
+	for ctx.Err() == nil {
+		dog.pause()
+		n, readErr := r.Read(buf)
+		dog.restart()
+		if _, err := pw.Write(buf[:n]); err != nil {
+			break
+		}
+		if readErr != nil && ctx.Err() == nil {
+			pw.CloseWithError(readErr)
+			break
+		}
+	}
+	return await(ctx, result)
+}
+
+// read returns a reader of the file that open returns.
+func (d disk) read(ctx context.Context, open func() (io.ReadCloser, error)) (io.ReadCloser, error) {
+	ctx, dog := newWatchdog(ctx, d.timeout)
+	pr, pw := pipe(ctx)
+	opened := make(chan error, 1)
+	d.start(ctx, func() error {
+		f, err := open()
+		if opened <- err; err != nil {
+			return nil
+		}
+		_, err = io.CopyBuffer(pw, f, make([]byte, copyBytes))
+		_ = f.Close()
+		return pw.CloseWithError(err)
+	})
+	if err := await(ctx, opened); err != nil {
+		dog.close()
+		return nil, err
+	}
+	dog.pause()
+	return &diskReader{ctx, pr, dog}, nil
+}
+
+type diskReader struct {
+	ctx  context.Context
+	pipe *io.PipeReader
+	dog  *watchdog
+}
+
+func (r *diskReader) Read(p []byte) (int, error) {
+	if err := context.Cause(r.ctx); err != nil { // the pipe breaks only a little later
+		return 0, fmt.Errorf("%w", err)
+	}
+	r.dog.restart()
+	defer r.dog.pause()
+	return r.pipe.Read(p)
+}
+
+func (r *diskReader) Close() error {
+	r.dog.close()
+	return r.pipe.Close()
+}

@@ -1,0 +1,58 @@
+package target
+
+import "strings"
+
+// Page is one page of a folder's listing. As in S3, a folder sorts as if its name ended with a slash.
+// SeaweedFS does not, so there a page that begins after a.b lacks the folder a.
+type Page struct {
+	Files   []File   `json:"files"`
+	Folders []string `json:"folders,omitempty"` // relative to the target, without a slash at the end
+	More    bool     `json:"more"`              // there may be another page, which begins after Last
+}
+
+// Last returns the value of after with which [Target.ReadDir] returns the next page.
+func (p Page) Last() string {
+	var last string
+	if n := len(p.Files); n > 0 {
+		last = p.Files[n-1].Name
+	}
+	if n := len(p.Folders); n > 0 {
+		last = max(last, p.Folders[n-1]+"/")
+	}
+	return last
+}
+
+// follows reports whether an entry belongs on a page that begins after the given name. An entry is the name
+// of a file, or that of a folder and a slash.
+func follows(entry, after string) bool {
+	name := strings.TrimSuffix(entry, "/")
+	return entry > after && name != after && checkName(name) == nil
+}
+
+// NewPage returns the result of [Target.ReadDir], given the files at any depth below the folder. A name
+// that ends with a slash stands for a folder.
+func NewPage(files []File, folder, after string, limit int) Page {
+	below, _ := folderPrefix(folder)
+	var entries []File
+	for _, f := range files {
+		rest, ok := strings.CutPrefix(f.Name, below)
+		if child, _, deeper := strings.Cut(rest, "/"); deeper {
+			f = File{Name: below + child + "/"}
+		}
+		if ok && rest != "" && follows(f.Name, after) {
+			entries = append(entries, f)
+		}
+	}
+	var page Page
+	for i, f := range sortByName(entries) {
+		if page.More = limit > 0 && i == limit; page.More {
+			break
+		}
+		if name, ok := strings.CutSuffix(f.Name, "/"); ok {
+			page.Folders = append(page.Folders, name)
+		} else {
+			page.Files = append(page.Files, f)
+		}
+	}
+	return page
+}

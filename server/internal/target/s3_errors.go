@@ -1,0 +1,187 @@
+package target
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"unicode"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// foreignResponse is a response that is not in the format of S3, such as the error page of a proxy.
+type foreignResponse struct {
+	status     int
+	region     string // of the bucket, if a header names it
+	wantsHTTPS bool
+}
+
+func (e foreignResponse) Error() string {
+	return fmt.Sprintf("HTTP status %d %s", e.status, http.StatusText(e.status))
+}
+
+// response returns the server's response in err, or the zero value if there was none.
+func response(err error) minio.ErrorResponse {
+	if f, ok := errors.AsType[foreignResponse](err); ok {
+		return minio.ErrorResponse{StatusCode: f.status, Region: f.region}
+	}
+	r, _ := errors.AsType[minio.ErrorResponse](err)
+	return r
+}
+
+// lockedPattern matches the codes and messages with which stores protect an object. They have no common code.
+var lockedPattern = regexp.MustCompile(`(?i)object.?lock|\bWORM\b|retention|immutable|legal.?hold|UnderActiveHold`)
+
+// isRefusal reports whether a response says that a permission is missing, or that an object is locked.
+func isRefusal(r minio.ErrorResponse) bool {
+	switch r.Code {
+	case minio.AccessDenied, "AllAccessDisabled", "MethodNotAllowed", "Forbidden":
+		return true
+	}
+	return r.StatusCode/100 == 4 && (strings.HasPrefix(r.Code, "KMS.") && r.Code != "KMS.ThrottlingException" ||
+		lockedPattern.MatchString(r.Code+" "+r.Message))
+}
+
+// connectionError is the error of a request that got no response.
+type connectionError struct{ error }
+
+func (e connectionError) Unwrap() error { return e.error }
+
+// isTransient reports whether the failure of a request may pass by itself.
+func isTransient(err error) bool {
+	if r := response(err); r.StatusCode != 0 {
+		return r.StatusCode >= 500 && r.StatusCode != http.StatusNotImplemented && r.StatusCode != http.StatusInsufficientStorage ||
+			r.StatusCode == http.StatusRequestTimeout || r.StatusCode == http.StatusTooManyRequests || r.Code == "RequestTimeout"
+	}
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
+	network, _ := errors.AsType[*net.OpError](err)
+	if untrusted || notTLS || network != nil && network.Op == "remote error" { // the last is an alert of TLS
+		return false
+	}
+	_, broken := errors.AsType[connectionError](err)
+	_, fromClient := errors.AsType[*url.Error](err) // the client replaces some errors of the transport
+	// net/http has no type for the response of a server with another protocol.
+	return (broken || fromClient) && !strings.Contains(err.Error(), "malformed HTTP") || errors.Is(err, ErrUnavailable)
+}
+
+// isUnreachable reports whether no connection could be made.
+func isUnreachable(err error) bool {
+	e, ok := errors.AsType[*net.OpError](err)
+	return ok && (e.Op == "dial" || e.Op == "proxyconnect")
+}
+
+func isUnknownHost(err error) bool {
+	e, ok := errors.AsType[*net.DNSError](err)
+	return ok && e.IsNotFound
+}
+
+// isTimeout reports whether the target has not responded in time. The end of the caller's context doesn't count.
+func isTimeout(err error) bool {
+	_, stalled := errors.AsType[stallError](err)
+	connection, _ := errors.AsType[connectionError](err)
+	e, ok := errors.AsType[net.Error](connection.error)
+	return stalled || ok && e.Timeout()
+}
+
+// otherRegion returns the bucket's region if err says that the request used the wrong one, and otherwise "".
+func otherRegion(err error, used string) string {
+	r := response(err)
+	redirected := r.StatusCode/100 == 3
+	refused := r.Code == minio.AuthorizationHeaderMalformed || r.Code == minio.InvalidRegion ||
+		r.Code == "IllegalLocationConstraintException"
+	if (redirected || refused) && r.Region != used && regionPattern.MatchString(r.Region) {
+		return r.Region
+	}
+	return ""
+}
+
+// explain returns an error that names the likely cause of a failed request, and contains no secret.
+func (b *bucket) explain(err error, k keys, region string) error {
+	if actual := otherRegion(err, region); actual != "" {
+		return fmt.Errorf("the bucket is in the region %s, not %s: correct the S3 region", actual, region)
+	}
+	r := response(err)
+	if r.Code == "" {
+		return b.explainConnection(err)
+	}
+	detail := sanitize(r.Code+": "+r.Error(), k.SecretAccessKey, k.SessionToken)
+	if isRefusal(r) {
+		return fmt.Errorf("%w: the credentials from %s lack the permission, or the bucket is read-only or locks its files (%s)",
+			fs.ErrPermission, k.origin, detail)
+	}
+	var hint string
+	switch r.Code {
+	case minio.NoSuchKey:
+		return fs.ErrNotExist
+	case minio.NoSuchBucket:
+		hint = fmt.Sprintf("the bucket %s does not exist at %s: create it", b.name, b.endpoint)
+	case "InvalidAccessKeyId":
+		hint = fmt.Sprintf("%s does not know the access key from %s", b.endpoint, k.origin)
+	case "SignatureDoesNotMatch":
+		hint = "the secret key from " + k.origin + " is wrong, or a proxy changes the requests"
+	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired":
+		hint = "the session token from " + k.origin + " has expired or is invalid"
+	case "RequestTimeTooSkewed":
+		hint = "the clocks of this machine and of the server differ too much"
+	case minio.AuthorizationHeaderMalformed, minio.InvalidRegion, "PermanentRedirect", "IllegalLocationConstraintException":
+		hint = "the S3 region " + region + " or the endpoint is probably wrong for this bucket"
+	case "InvalidObjectState":
+		return ErrArchived
+	default:
+		hint = b.endpoint.String() + " refused the request"
+		if r.Code == "SlowDown" || r.StatusCode == http.StatusTooManyRequests {
+			hint = b.endpoint.String() + " throttles requests"
+		}
+	}
+	return fmt.Errorf("%s (%s)", hint, detail)
+}
+
+// explainConnection explains a request that got no response from an S3 server.
+func (b *bucket) explainConnection(err error) error {
+	if e, ok := errors.AsType[*url.Error](err); ok {
+		err = e.Err // without the long URL
+	}
+	foreign, isForeign := errors.AsType[foreignResponse](err)
+	_, unknownAuthority := errors.AsType[x509.UnknownAuthorityError](err)
+	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
+	var hint string
+	switch {
+	case foreign.wantsHTTPS:
+		hint = "the server expects https://, not http://"
+	case isForeign && isTransient(err):
+		hint = "the server is unavailable or overloaded"
+	case foreign.status == http.StatusRequestEntityTooLarge:
+		hint = "the server or a proxy must accept requests of 8 MiB"
+	case foreign.status == http.StatusForbidden:
+		hint, err = "a proxy refuses the request, or the endpoint is wrong", fmt.Errorf("%w: %w", err, fs.ErrPermission)
+	case isForeign:
+		hint = "the response is not from an S3 server: check the endpoint and its port"
+	case unknownAuthority:
+		hint = "the server's certificate is from an unknown authority: name the authority as the S3 CA file or in AWS_CA_BUNDLE"
+	case notTLS || errors.Is(err, http.ErrSchemeMismatch):
+		hint = "the server does not use TLS: begin the endpoint with http://"
+	case isUnreachable(err):
+		hint = "the server is unreachable"
+	}
+	return fmt.Errorf("%s: %s: %w", b.endpoint, cmp.Or(hint, "the request failed"), err)
+}
+
+// sanitize makes a server's message fit for a log: one short line without the secrets.
+func sanitize(message string, secrets ...string) string {
+	for _, secret := range secrets {
+		if secret != "" {
+			message = strings.ReplaceAll(message, secret, "***")
+		}
+	}
+	words := strings.FieldsFunc(message, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) })
+	return fmt.Sprintf("%.300s", strings.Join(words, " "))
+}

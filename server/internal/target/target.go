@@ -1,0 +1,133 @@
+// Package target stores the files of backups in a directory or in an S3 bucket. It knows nothing of
+// their content.
+package target
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Target is a place that holds files. Names are relative and have slashes. Its methods are safe for
+// concurrent use. They return soon after ctx has ended, even if the disk or the server hangs, and fail
+// by themselves if they make no progress for a while. Errors name the target and the likely cause.
+// If the target refuses to read, replace or delete a file, the error wraps fs.ErrPermission or [ErrArchived].
+type Target interface {
+	// Put stores the content of r. The file appears only when it is whole and durable, and not at all
+	// if r returns an error other than io.EOF. sizeHint is an estimate of the size, or 0 for a small file.
+	// If the target fails or ctx ends, the whole file may still appear. Put reads r only until it
+	// returns, and does not interrupt a Read that blocks.
+	Put(ctx context.Context, name string, r io.Reader, sizeHint int64) error
+	// Open reads a file from an offset on. If the file is missing, the error wraps fs.ErrNotExist.
+	Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error)
+	// List returns the whole files at any depth below a folder, sorted by name. "" is the target itself.
+	// A missing folder is empty. A missing target is an error that does not wrap fs.ErrNotExist.
+	List(ctx context.Context, folder string) ([]File, error)
+	// ReadDir returns the files and folders directly in a folder whose names sort after the name after: the
+	// first limit of them, or all if limit is 0. Missing folders are as in List.
+	// Up to 1000 usually cost one request, but a server that does not sort by name has to list the whole folder.
+	ReadDir(ctx context.Context, folder, after string, limit int) (Page, error)
+	// Delete removes a file. A missing file is no error.
+	Delete(ctx context.Context, name string) error
+	// Clean removes the temporary files or parts that interrupted calls of Put have left below a folder, if
+	// they are older than age.
+	Clean(ctx context.Context, folder string, age time.Duration) error
+	// Close releases idle connections.
+	Close()
+	// String returns the location.
+	String() string
+}
+
+// ErrArchived means that a file can't be read until it has been restored from an archive storage class.
+var ErrArchived = errors.New("the file is in an archive storage class, and has to be restored in S3 first")
+
+// File describes a file on a backup target.
+type File struct {
+	Name string `json:"name"` // relative to the target
+	Size int64  `json:"size"`
+	Tag  string `json:"tag"` // changes when the file is rewritten: its ETag or its time of modification
+}
+
+// Options configures [Open]. The zero value is valid.
+type Options struct {
+	// Create makes Open create the directory and Folder if they are missing. The methods of Target never create
+	// the directory, so that backups don't end up on the disk below a mount point. Buckets are never created.
+	Create bool
+	// Folder names a folder that the directory must contain. If the directory is a mount point, it still exists
+	// while its disk is not mounted, and only the missing folder shows that. Put creates Folder again only in
+	// the same directory in which Open has found it. Buckets ignore Folder.
+	Folder string
+	// DataDir is the data directory of the member that writes. A target inside of DataDir is refused. If both
+	// are on one file system, Put fails before it uses the last free space.
+	DataDir string
+	// Unreserved, if not nil, returns the free bytes on the file system of DataDir, minus those that the member
+	// reserves for its own data.
+	Unreserved func() int64
+	// Allowed makes Open refuse other targets, before it reads or writes anything.
+	Allowed *Allowlist
+	// Wait, if not nil, makes listings and reads wait up to two minutes while the target is unavailable. It is
+	// called with messages for the user, by the goroutines that wait.
+	Wait func(message string)
+	// OnStall, if not nil, is called with the error of each operation to which the target has not responded,
+	// before that operation returns.
+	OnStall func(error)
+}
+
+// Open returns the backup target that c describes. It reads credentials from the environment and from files. A
+// directory is on the file system that ctx carries.
+func Open(ctx context.Context, c Config, opt Options) (Target, error) {
+	if err := cmp.Or(c.Check(), opt.Allowed.Check(c)); err != nil {
+		return nil, err
+	}
+	open := openBucket
+	if c.IsDirectory() {
+		open = openDirectory
+	}
+	t, err := open(ctx, c, opt)
+	if err != nil || opt.Wait == nil {
+		return t, err
+	}
+	return Waiting(t, opt.Wait), nil
+}
+
+// checkName returns an error unless name is a relative path that stays inside of a target on every system.
+func checkName(name string) error {
+	if name == "." || !fs.ValidPath(name) || strings.ContainsAny(name, "\\\x00") || !filepath.IsLocal(name) ||
+		isTemporary(path.Base(name)) {
+		return fmt.Errorf("%q is not a valid name for a file", name)
+	}
+	return nil
+}
+
+// folderPrefix returns the start of the names below a folder: "", or the folder and a slash.
+func folderPrefix(folder string) (string, error) {
+	if folder == "" {
+		return "", nil
+	}
+	folder = strings.TrimSuffix(folder, "/")
+	return folder + "/", checkName(folder)
+}
+
+func compareNames(a, b File) int { return strings.Compare(a.Name, b.Name) }
+
+// sortByName sorts files, and removes repeated names.
+func sortByName(files []File) []File {
+	slices.SortFunc(files, compareNames)
+	return slices.CompactFunc(files, func(a, b File) bool { return a.Name == b.Name })
+}
+
+// checkRead returns an error if the arguments of [Target.Open] are invalid.
+func checkRead(name string, offset int64) error {
+	if offset < 0 {
+		return fmt.Errorf("read %s: the offset %d is negative", name, offset)
+	}
+	return checkName(name)
+}

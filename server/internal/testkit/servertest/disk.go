@@ -1,0 +1,134 @@
+package servertest
+
+import (
+	"io"
+	"io/fs"
+	"math/rand/v2"
+	"path"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/testkit/crashfs"
+)
+
+// alwaysFits reports whether a file may be written even if the simulated disk is full. Pebble may hold a mutex while
+// it creates its MANIFEST and the marker file that names it, so a wait for space would stop virtual time. And if
+// Pebble's Open can't create its OPTIONS file or its empty log, it leaks a goroutine, which testing/synctest reports
+// as a deadlock.
+func alwaysFits(name string) bool {
+	base := path.Base(name)
+	return strings.HasPrefix(base, "MANIFEST-") || strings.HasPrefix(base, "marker.") || strings.HasSuffix(base, ".dbtmp") ||
+		strings.HasSuffix(base, ".log") && strings.Contains(name, "/machine/")
+}
+
+// mounts is the file system of a process: the disk of its host, with the cluster's shared disk at SharedDir.
+type mounts struct{ p *process }
+
+var _ fsys.FS = mounts{}
+
+// on returns the disk that has the named file. A process that has ended no longer reaches the shared disk.
+func (m mounts) on(name string) *crashfs.FS {
+	if strings.HasPrefix(name+"/", SharedDir+"/") && !m.p.ended() {
+		return m.p.host.c.Shared
+	}
+	return m.p.disk
+}
+
+// SetSharedDelay sets how long it takes to create a file in [SharedDir]. It also applies to calls that are waiting.
+func (c *Cluster) SetSharedDelay(d time.Duration) { c.sharedDelay.Store(int64(d)) }
+
+// Pebble returns the host's disk with the interface that Pebble needs.
+func (m mounts) Pebble() vfs.FS { return m.p.disk.Pebble() }
+
+func (m mounts) Open(name string) (fsys.File, error)    { return m.on(name).Open(name) }
+func (m mounts) OpenDir(name string) (fsys.File, error) { return m.on(name).OpenDir(name) }
+func (m mounts) Remove(name string) error               { return m.on(name).Remove(name) }
+func (m mounts) RemoveAll(name string) error            { return m.on(name).RemoveAll(name) }
+func (m mounts) List(name string) ([]string, error)     { return m.on(name).List(name) }
+func (m mounts) Stat(name string) (fs.FileInfo, error)  { return m.on(name).Stat(name) }
+func (m mounts) Lock(name string) (io.Closer, error)    { return m.on(name).Lock(name) }
+func (m mounts) Usage(name string) (fsys.Usage, error)  { return m.on(name).Usage(name) }
+
+func (m mounts) MkdirAll(name string, perm fs.FileMode) error { return m.on(name).MkdirAll(name, perm) }
+
+func (m mounts) Rename(oldname, newname string) error {
+	disk := m.on(oldname)
+	if disk != m.on(newname) {
+		return &fs.PathError{Op: "rename", Path: newname, Err: syscall.EXDEV}
+	}
+	return disk.Rename(oldname, newname)
+}
+
+func (m mounts) Create(name string) (fsys.File, error) {
+	c := m.p.host.c
+	for began := time.Now(); m.on(name) == c.Shared && time.Since(began) < time.Duration(c.sharedDelay.Load()); {
+		time.Sleep(100 * time.Millisecond)
+	}
+	f, err := m.on(name).Create(name)
+	return m.wrap(name, f), err
+}
+
+func (m mounts) OpenReadWrite(name string) (fsys.File, error) {
+	f, err := m.on(name).OpenReadWrite(name)
+	return m.wrap(name, f), err
+}
+
+// wrap returns f, as a segment if it is a file of the Raft log. f may be nil.
+func (m mounts) wrap(name string, f fsys.File) fsys.File {
+	if f == nil || path.Base(path.Dir(name)) != "log" {
+		return f
+	}
+	return &segment{File: f, p: m.p}
+}
+
+// segment is a file of the Raft log. It implements [Host.SetSyncDelay] and [Host.OnLogSync].
+type segment struct {
+	fsys.File
+	p       *process
+	written []byte // since the last sync, if the host has OnLogSync
+}
+
+func (s *segment) WriteAt(b []byte, offset int64) (int, error) {
+	n, err := s.File.WriteAt(b, offset)
+	// Skip the zeros that preallocate a segment.
+	if s.p.host.OnLogSync != nil && slices.ContainsFunc(b[:min(n, 64)], func(c byte) bool { return c != 0 }) {
+		s.written = append(s.written, b[:n]...)
+	}
+	return n, err
+}
+
+func (s *segment) Sync() error { return s.synced(s.File.Sync()) }
+
+func (s *segment) SyncData() error {
+	if half := time.Duration(s.p.host.syncDelay.Load()) / 2; half > 0 {
+		s.p.sleep(half + rand.N(half))
+	}
+	return s.synced(s.File.SyncData())
+}
+
+func (s *segment) synced(err error) error {
+	if err == nil && len(s.written) > 0 && !s.p.ended() {
+		s.p.host.OnLogSync(s.written)
+		s.written = s.written[:0]
+	}
+	return err
+}
+
+// Files returns the paths of all files below a directory, sorted.
+func Files(disk *crashfs.FS, dir string) (files []string) {
+	names, _ := disk.List(dir) // a missing directory has no files
+	for _, name := range names {
+		name = path.Join(dir, name)
+		if info, err := disk.Stat(name); err == nil && info.IsDir() {
+			files = append(files, Files(disk, name)...)
+		} else if err == nil {
+			files = append(files, name)
+		}
+	}
+	return files
+}

@@ -1,0 +1,202 @@
+package sim
+
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/core/membership"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// Values of wire.Change.Why, which show who requested a change.
+const (
+	whyRoster     = "roster"
+	whyAsked      = "asked for"
+	whyBelowFloor = "asked for, below the floor"
+)
+
+// changeIn returns the membership change in a committed entry, if there is one.
+func changeIn(e *raftpb.Entry) (c wire.Change, ok bool) {
+	var err error
+	switch data := e.GetData(); {
+	case e.GetType() == raftpb.EntryConfChangeV2:
+		cc := &raftpb.ConfChangeV2{}
+		if err = proto.Unmarshal(data, cc); err == nil && cc.LeaveJoint() {
+			return c, false
+		}
+		if err == nil {
+			c, err = wire.DecodeChange(cc.GetContext())
+		}
+	case len(data) > 0 && wire.EntryKind(data[0]) == wire.EntryUpdate:
+		c, err = wire.DecodeUpdate(data)
+	default:
+		return c, false
+	}
+	return c, err == nil
+}
+
+// between returns the membership change that was committed after the last membership that the checker saw
+// (t.latestAt), up to and including the log index at. ok is false unless there is exactly one such change.
+func (t *checker) between(at uint64) (one wire.Change, ok bool) {
+	n := 0
+	for i := t.latestAt + 1; i <= at; i++ {
+		if c, is := t.changes[i]; is {
+			one = c
+			n++
+			delete(t.changes, i)
+		}
+	}
+	return one, n == 1
+}
+
+// checkChange checks that the membership change c, committed at the given log index, obeys
+// the rules for adding, promoting and removing members.
+func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, after *cluster.Membership) {
+	w := p.node.w
+	old, now := len(before.Voters()), len(after.Voters())
+	own := c.Why == whyRoster
+	if slices.Equal(before.Voters(), after.Voters()) && len(before.Members) == len(after.Members) {
+		t.countEdit(w, c)
+		return
+	}
+	if now < old {
+		w.checkFewerVoters(c, at, before, now)
+	}
+	// Only a removal or a transfer to a standby may make an odd number of voters even.
+	if asked := c.Why == whyAsked || c.Why == whyBelowFloor; now%2 == 0 && old%2 == 1 && !asked {
+		w.fail("the change at index %d makes %d voters of %d: an even number", at, now, old)
+	}
+	if floor := w.floorOf(before); now < old && now < floor && (own || c.Why == whyAsked) {
+		w.fail("the change at index %d (%s) leaves %d of %d voters, below the floor of %d", at, c.Why, now, old, floor)
+	}
+	if own && before.Policy.Paused != "" {
+		w.fail("the roster changed the membership at index %d, while it was paused: %+v", at, c.Steps)
+	}
+	for _, s := range c.Steps {
+		if s.Op == wire.OpRemove && own {
+			w.checkRemoval(s.Member.ID, at, before)
+		}
+		if s.Op == wire.OpPromote {
+			t.checkPromotion(w, s.Member.ID, at)
+			t.checkAskedFor(w, s.Member.ID, at, before)
+		}
+	}
+	if own {
+		t.countChange(p, c, before)
+	}
+	if now < old && c.Why == whyBelowFloor && now < w.floorOf(before) {
+		w.saw(belowFloor)
+	}
+}
+
+// checkFewerVoters checks that an operator has asked for a change that leaves fewer voters, and
+// so stores writes on fewer disks. now is the number of voters after the change.
+func (w *World) checkFewerVoters(c wire.Change, at uint64, before *cluster.Membership, now int) {
+	old, policy := len(before.Voters()), before.Policy.Or(w.plan.policy)
+	if c.Why == whyRoster {
+		foundedEven := len(before.Removed) == 0 && old == 4 && now == 3
+		if now < policy.TargetVoters && policy.Floor == 0 && !foundedEven {
+			w.fail("the change at index %d leaves %d of %d voters, and the policy wants %d", at, now, old, policy.TargetVoters)
+		}
+		return
+	}
+	for _, s := range c.Steps {
+		if m, _ := before.Member(s.Member.ID); s.Op == wire.OpDemote && !w.ops.askedFor(wire.OpRemove, m) {
+			w.fail("the change at index %d (%s) takes the vote of %s, which nobody has asked to remove", at, c.Why, m.Name)
+		}
+	}
+}
+
+// checkNames checks that no two members have the same name. A wiped member and its
+// replacement may share a name, but must not both be voters.
+func (t *checker) checkNames(w *World, at uint64, m *cluster.Membership) {
+	for _, a := range m.Members {
+		b, ok := m.Member(a.Replaces)
+		if ok && a.Role == cluster.Voter && b.Role == cluster.Voter {
+			w.fail("at index %d two voters are named %s: %s, and %s which it replaces", at, a.Name, a.ID, b.ID)
+		}
+		for _, o := range m.Members {
+			if o.Name == a.Name && o.ID != a.ID && o.Replaces != a.ID && a.Replaces != o.ID {
+				w.fail("at index %d two members have the name %s: %s and %s", at, a.Name, a.ID, o.ID)
+			}
+		}
+	}
+}
+
+// checkPromotion checks that a promoted member has the log entry that added it.
+func (t *checker) checkPromotion(w *World, id cluster.NodeID, at uint64) {
+	m, _ := t.latest.Member(id)
+	n := t.owners[m.Incarnation]
+	if n == nil || !n.up() || n.inc != m.Incarnation || n.stale || n.proc.view == nil || !n.proc.alive() {
+		return
+	}
+	if last := n.proc.log.LastIndex(); last < t.added[id] {
+		w.fail("%s is promoted at index %d, and its log ends at %d, before it was added at %d", n.host, at, last, t.added[id])
+	}
+}
+
+// floorOf returns the minimum number of voters that the policy allows.
+func (w *World) floorOf(m *cluster.Membership) int {
+	p := m.Policy.Or(w.plan.policy)
+	if p.Floor > 0 {
+		return p.Floor
+	}
+	return w.targetOf(m)
+}
+
+// targetOf returns how many voters there should be.
+func (w *World) targetOf(m *cluster.Membership) int {
+	heads := 0
+	for _, x := range m.Members {
+		if _, pair := m.Member(x.Replaces); !pair && x.Wanted != cluster.Learner {
+			heads++
+		}
+	}
+	return membership.Target(heads, membership.Policy{TargetVoters: m.Policy.Or(w.plan.policy).TargetVoters})
+}
+
+// countChange counts the automatic changes by kind.
+func (t *checker) countChange(p *process, c wire.Change, before *cluster.Membership) {
+	w := p.node.w
+	var in, out cluster.Member
+	for _, s := range c.Steps {
+		m, _ := before.Member(s.Member.ID)
+		switch s.Op {
+		case wire.OpPromote:
+			in = m
+		case wire.OpDemote:
+			out = m
+		case wire.OpRemove:
+			w.saw(cleanedUp)
+		}
+	}
+	n := t.owners[out.Incarnation]
+	switch {
+	case in.ID == 0 || out.ID == 0:
+	case in.Replaces == out.ID:
+		w.saw(wipedSwapped)
+		w.reached(onSwap, p)
+	case n == nil || !n.up() || n.inc != out.Incarnation:
+		w.saw(deadReplaced)
+	case in.Zone != out.Zone:
+		w.saw(votesSpread)
+	}
+}
+
+// countEdit counts changes of the policy and of a member's wanted role.
+func (t *checker) countEdit(w *World, c wire.Change) {
+	paused, said := c.Policy["paused"]
+	switch {
+	case len(c.Steps) == 1 && c.Steps[0].Op == wire.OpWant:
+		w.saw(promotedByName)
+	case said && paused != "":
+		w.saw(changesPaused)
+	case said:
+		w.saw(changesResumed)
+	case len(c.Policy) > 0:
+		w.saw(policyChanged)
+	}
+}

@@ -1,0 +1,179 @@
+package sim
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/testkit/crashfs"
+)
+
+var (
+	tailDamaged    = expect("the newest records of a log were damaged")
+	onlyCopyLeft   = expect("damage left a committed entry on less than a quorum")
+	startedInDoubt = expect("a member started in doubt about the end of its log")
+	doubtAccepted  = "an operator continued without a voter that an election needed" // too rare to be expected
+)
+
+const logDir = dataDir + "/log"
+
+// tailDamage changes the newest segment of a log. records holds the offset of each record after the first
+// one, and then the end of the data. n is a random number.
+type tailDamage func(segment []byte, records []int, n uint64) []byte
+
+// flipBit flips a bit of the newest record.
+func flipBit(segment []byte, records []int, n uint64) []byte {
+	start, end := records[len(records)-2], records[len(records)-1]
+	segment[start+int(n/8%uint64(end-start))] ^= 1 << (n % 8)
+	return segment
+}
+
+// zeroRecords zeroes up to three records, except the beginning of the first of them.
+func zeroRecords(segment []byte, records []int, n uint64) []byte {
+	clear(segment[records[max(0, len(records)-2-int(n%3))]+16:])
+	return segment
+}
+
+// truncateRecords is like zeroRecords, but shortens the file.
+func truncateRecords(segment []byte, records []int, n uint64) []byte {
+	return bytes.TrimRight(zeroRecords(segment, records, n), "\x00")
+}
+
+var tailDamages = []tailDamage{flipBit, zeroRecords, truncateRecords}
+
+// damageAfterCommit waits for the next commit. It then cuts the power of all nodes, and damages the end of the
+// log of a member that has the committed entry. The other members with that entry stay down for the time being.
+func (w *World) damageAfterCommit(f Fault) {
+	w.damageAfter(w.checker.committed(), f, w.now+2*second)
+}
+
+func (w *World) damageAfter(index uint64, f Fault, until instant) {
+	switch {
+	case w.healing || w.now > until:
+		return
+	case w.checker.committed() == index || !w.mayDamage():
+		index = w.checker.committed()
+		w.after(millisecond/2, "damage", func() { w.damageAfter(index, f, until) })
+		return
+	}
+	index = w.checker.committed()
+	var holders []*node
+	for i, n := range w.nodes {
+		n.crash(crashfs.Mode(f.N%uint64(crashfs.Modes)), f.N+uint64(i))
+		if _, ok := w.checker.latest.Member(n.inc.NodeID()); ok && lastIndex(n.fs) >= index {
+			holders = append(holders, n)
+		}
+	}
+	if len(holders) < 2 {
+		return
+	}
+	victim := holders[f.A%len(holders)]
+	if victim.damageTail(tailDamages[f.B%len(tailDamages)], f.N/8) && lastIndex(victim.fs) < index &&
+		len(holders)-1 <= len(w.checker.latest.Voters())/2 {
+		w.saw(onlyCopyLeft)
+	}
+	for _, n := range w.nodes {
+		if n == victim || !slices.Contains(holders, n) {
+			n.start()
+		}
+	}
+}
+
+// mayDamage reports whether a copy of each committed entry would remain if one log were damaged.
+func (w *World) mayDamage() bool {
+	return w.checker.latestAt > 0 && !w.checker.hadSingleVoter && len(w.ops.lost()) == 0 &&
+		!slices.ContainsFunc(w.nodes, func(n *node) bool { return n.twin != nil || n.lacksEntries() })
+}
+
+// lacksEntries reports whether n's log was damaged, and may still lack entries that n has acknowledged.
+func (n *node) lacksEntries() bool {
+	if n.up() && n.proc.log != nil && n.proc.log.Doubt() == (raftlog.Doubt{}) {
+		n.damaged = false
+	}
+	return n.damaged && !n.gone
+}
+
+// lastIndex returns the last index of the log on a disk, or 0 if there is no log.
+func lastIndex(fs *crashfs.FS) uint64 {
+	log, err := raftlog.Open(logDir, raftlog.Options{FS: fs.Kill(), ReadOnly: true})
+	if err != nil {
+		return 0
+	}
+	defer log.Close()
+	return log.LastIndex()
+}
+
+// damageTail damages the end of the log of a node that is down, and reports whether it has done so. It leaves
+// out damage after which the member would need a new identity, because the simulator doesn't run package repair.
+func (n *node) damageTail(damage tailDamage, random uint64) bool {
+	fs := n.fs.Kill()
+	number, _ := raftlog.NewestSegment(fs, logDir) // without a segment, the read fails
+	path := filepath.Join(logDir, fmt.Sprintf("%08x.log", number))
+	b, err := fs.ReadFile(path)
+	records := recordOffsets(b)
+	if err != nil || len(records) < 2 || fs.WriteFile(path, damage(b, records, random)) != nil {
+		return false
+	}
+	machine := n.w.newMachine(fs.Kill())
+	opened, err := machine.Open(dataDir + "/machine")
+	if err != nil || machine.Close() != nil || lastIndex(fs) < max(opened, 1) {
+		return false
+	}
+	n.w.logf("the log of %s is damaged: it ends at %d, and no longer at %d", n.host, lastIndex(fs), lastIndex(n.fs))
+	n.w.saw(tailDamaged)
+	n.fs, n.damaged = fs, true
+	return true
+}
+
+// recordOffsets returns the offsets of the records in a log segment, as a tailDamage takes them. Package raftlog
+// documents the format.
+func recordOffsets(segment []byte) (offsets []int) {
+	const fileHeader, recordHead, lengthAt, offsetAt = 16, 40, 8, 24
+	end := len(bytes.TrimRight(segment, "\x00"))
+	for at := fileHeader; at+recordHead < end && binary.LittleEndian.Uint64(segment[at+offsetAt:]) == uint64(at); {
+		if at > fileHeader {
+			offsets = append(offsets, at)
+		}
+		at += recordHead + int(binary.LittleEndian.Uint32(segment[at+lengthAt:]))
+	}
+	return append(offsets, end)
+}
+
+// resolveDoubts acts as an operator if a member is in doubt about its log, and an election would need a voter
+// that is gone or has another configuration. A real operator re-forms the cluster, and accepts a possible loss.
+// The simulator knows whether a log was damaged or only torn by a crash, so it ends the doubt only of a member
+// that has lost no acknowledged entry.
+func (w *World) resolveDoubts() {
+	if w.leader() != nil {
+		return
+	}
+	for _, p := range w.running() {
+		if !p.alive() || p.log.Doubt() == (raftlog.Doubt{}) || p.node.lacksEntries() || w.allVotersAgree() {
+			continue
+		}
+		w.logf("operator: %s continues with the log that it has", p.node.host)
+		w.saw(doubtAccepted)
+		if err := p.log.EndDoubt(); err != nil {
+			w.fail("%s: end the doubt: %v", p, err)
+		}
+		p.node.kill() // the member reads the doubt when it starts
+	}
+}
+
+// allVotersAgree reports whether all voters run on their own disks, and know that they are the voters.
+func (w *World) allVotersAgree() bool {
+	voters := w.checker.latest.Voters()
+	return !slices.ContainsFunc(voters, func(id cluster.NodeID) bool {
+		m, _ := w.checker.latest.Member(id)
+		n := w.checker.owners[m.Incarnation]
+		if n == nil || n.inc != m.Incarnation || n.stale || n.member() == nil {
+			return true
+		}
+		v := n.proc.view
+		return v.Status.Joint || !slices.Equal(v.Membership.Voters(), voters)
+	})
+}

@@ -1,0 +1,190 @@
+package sim
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/server/internal/service/lessor"
+)
+
+// This file has the faults that make a running leader look crashed, and the invariant of
+// elections that begin before the election timeout.
+
+// reject resets the connections from one node to another, and refuses new ones for the time d.
+func (x *network) reject(from, to *node, d instant) {
+	pair := [2]string{from.host, to.host}
+	x.rejectedUntil[pair] = max(x.rejectedUntil[pair], x.w.now+d)
+	if !from.up() {
+		return
+	}
+	for _, id := range slices.Sorted(maps.Keys(from.proc.links)) {
+		if l := from.proc.links[id]; l.far != nil && l.far.node == to {
+			l.disconnect(wire.PeerHungUp)
+		}
+	}
+}
+
+// refuses reports whether an attempt of p to connect to addr is refused.
+func (x *network) refuses(p *process, addr string) bool {
+	host := p.node.host
+	if x.blocked[[2]string{host, addr}] || !x.passes(host, addr) || !x.passes(addr, host) {
+		return false
+	}
+	return x.rejects(host, addr) ||
+		slices.ContainsFunc(x.w.nodes, func(n *node) bool { return n.host == addr && !n.up() && !n.poweredOff })
+}
+
+// rejects reports whether a fault refuses the connections from one host to another.
+func (x *network) rejects(from, to string) bool {
+	return x.rejectedUntil[[2]string{from, to}] > x.w.now
+}
+
+// restartProxy stops a proxy in front of the node's port for the time d.
+func (w *World) restartProxy(n *node, d instant) {
+	for _, o := range w.nodes {
+		if o != n {
+			w.net.reject(o, n, d)
+		}
+	}
+}
+
+// feignCrash makes n look crashed to the nodes in witnesses for the time d.
+func (w *World) feignCrash(n *node, witnesses []*node, d instant) {
+	for _, o := range witnesses {
+		w.net.reject(o, n, d)
+		w.net.reject(n, o, d)
+	}
+}
+
+// others returns all nodes but n.
+func (w *World) others(n *node) []*node {
+	return slices.DeleteFunc(slices.Clone(w.nodes), func(o *node) bool { return o == n })
+}
+
+// outage returns how long the connection fault f lasts. Half of the durations are chosen so that the fault ends at
+// about the time when followers begin to replace an unreachable leader.
+func outage(f Fault) instant {
+	if f.N%2 == 0 {
+		return instant(f.N/2%300) * millisecond
+	}
+	return instant(f.N/2%4000) * millisecond
+}
+
+func (w *World) restartLeadersProxy(f Fault) {
+	w.onLeader(func(n *node) { w.restartProxy(n, outage(f)) })
+}
+
+// restartAllProxies stops the proxies of all nodes. They return one after another.
+func (w *World) restartAllProxies(f Fault) {
+	for _, n := range w.nodes {
+		w.restartProxy(n, outage(f)+w.jitter(100*millisecond))
+	}
+}
+
+// feignLeaderCrash makes the leader look crashed to one other node, to a majority of the
+// nodes, or to all.
+func (w *World) feignLeaderCrash(f Fault) {
+	w.onLeader(func(n *node) {
+		others := w.others(n)
+		w.rng.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+		count := []int{1, len(w.nodes)/2 + 1, len(others)}[f.A%3]
+		w.feignCrash(n, others[:min(count, len(others))], outage(f))
+	})
+}
+
+// restartLeader kills the leader and starts it again at once, as a supervisor does.
+func (w *World) restartLeader(f Fault) {
+	w.onLeader(func(n *node) {
+		n.kill()
+		w.after(instant(f.N%300)*millisecond, "restart", n.start)
+	})
+}
+
+// peerLink is what a process has been told about its connections with a peer.
+type peerLink struct {
+	open    int    // connections that the peer has dialled
+	hungUp  bool   // the last of them was closed, and did not time out
+	refused bool   // the last dial was refused
+	epoch   uint64 // highest epoch with which the peer has connected
+}
+
+// tellLink reports an event on the connections with a peer to the member, after the delay d.
+func (p *process) tellLink(id cluster.NodeID, e wire.LinkEvent, d instant) {
+	p.input("link", d, func() {
+		l := p.peerLinks[id]
+		switch e {
+		case wire.PeerConnected:
+			l.open++
+		case wire.PeerHungUp, wire.PeerTimedOut:
+			l.open, l.hungUp = l.open-1, e == wire.PeerHungUp
+		case wire.DialRefused, wire.DialAnswered:
+			l.refused = e == wire.DialRefused
+		}
+		p.peerLinks[id] = l
+		p.m.LinkChanged(id, e)
+	})
+}
+
+// leaderContact is the last append or heartbeat that a process has got from its leader.
+type leaderContact struct {
+	leader *process
+	epoch  uint64 // of that process
+	term   uint64
+	tick   int // of the receiver
+	at     instant
+}
+
+// noteLeader records a batch that p has just handled, if it came from p's leader.
+func (p *process) noteLeader(from *process, hello wire.Hello, b *wire.Batch) {
+	for _, m := range b.Raft {
+		leads := m.GetType() == raftpb.MsgApp || m.GetType() == raftpb.MsgHeartbeat
+		if leads && m.GetTerm() >= p.contact.term {
+			p.contact = leaderContact{from, hello.Epoch, m.GetTerm(), p.ticks, p.node.w.now}
+		}
+	}
+}
+
+// minWait is the least time that a follower must wait, after the last message from a running leader, before it
+// supports an election ahead of the election timeout. It is the time for which a leader renews leases without asking
+// a quorum, measured on the fastest simulated clock.
+const minWait = instant(float64(lessor.DefaultMaxAge/time.Microsecond) * minSkew)
+
+// checkPreVotes checks that p was entitled to give up its leader, if it grants a pre-vote for a new term in the
+// message batch b.
+func (p *process) checkPreVotes(b *wire.Batch) {
+	for _, m := range b.Raft {
+		if m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject() && m.GetTerm() > p.contact.term {
+			p.checkEvidence("grants a pre-vote")
+		}
+	}
+}
+
+// checkEvidence fails the simulation if p gives up its leader less than an election timeout after the leader's last
+// message, without evidence of a crash. Evidence is that the leader has restarted, or that it has closed its
+// connections and refuses new ones. what describes p's action for the failure message.
+func (p *process) checkEvidence(what string) {
+	w, c := p.node.w, p.contact
+	if c.leader == nil || p.ticks-c.tick >= electionTicks || w.rollbacks != nil { // a member that halts forgets its leader
+		return
+	}
+	if _, term := p.m.Leader(); term != c.term {
+		return
+	}
+	switch l := p.peerLinks[c.leader.self.NodeID]; {
+	case l.epoch > c.epoch:
+		w.saw(failoverAfterRestart)
+	case l.open > 0 || !l.hungUp || !l.refused:
+		w.fail("%s %s %d ticks after it heard from %s, without evidence of a crash", p, what, p.ticks-c.tick, c.leader)
+	case w.now-c.at < minWait:
+		w.fail("%s %s only %d ms after it heard from %s", p, what, (w.now-c.at)/millisecond, c.leader)
+	case c.leader.dead:
+		w.saw(failoverAfterCrash)
+	default:
+		w.saw(falseFailover)
+	}
+}

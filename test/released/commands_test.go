@@ -1,0 +1,115 @@
+package released
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
+	"github.com/musterhq/muster/internal/testkit/testproc"
+)
+
+// processTests matches the quick tests in a release's test/process that are about commands, and not about faults.
+const processTests = "DocumentedCommands|WrongFlags|AddressInUse|DataDirectoryRefused|JoinTokenFile|" +
+	"JoinNeedsApproval|RestoreWithFlags|RestoreOnEveryMachine|SnapshotUnderLoad"
+
+// TestReleasedCommands runs each release's own tests of its commands against today's program. Unlike today's tests,
+// they don't change together with the behaviour that they check. The package comment says what to do if one fails.
+func TestReleasedCommands(t *testing.T) {
+	depth.Slow(t)
+	if runtime.GOOS != "linux" {
+		t.Skip("needs the devices and signals of Linux")
+	}
+	program := filepath.Join(t.TempDir(), "muster")
+	if err := testproc.Build(t.Context(), "../..", program, "./cmd/muster"); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("TMPDIR", os.Getenv("TMPDIR")) // undoes ramdisk.Use when the test ends
+	ramdisk.Use()
+	skipped := "^(" + strings.Join(readLines(t, "skipped.txt"), "|") + ")$"
+
+	// The tests mostly wait, so all releases run at once. t.Parallel would allow only one for each core.
+	var releases sync.WaitGroup
+	for _, release := range testproc.Releases {
+		releases.Go(func() {
+			t.Run(string(release), func(t *testing.T) {
+				source, env := editedSource(t, release), isolatedEnv(t, program)
+				runReleasedTests(t, filepath.Join(source, "cmd/muster"), env, "-test.skip="+skipped)
+				runReleasedTests(t, filepath.Join(source, "test/process"), env, "-test.run="+processTests)
+			})
+		})
+	}
+	releases.Wait()
+}
+
+// isolatedEnv returns the environment for a release's tests. It has none of the developer's settings, and replaces
+// the default endpoints by an address that refuses connections.
+func isolatedEnv(t *testing.T, program string) []string {
+	refusing := loopback.Addrs(t, 2)
+	return []string{
+		"PATH=" + os.Getenv("PATH"),
+		"HOME=" + t.TempDir(),
+		"TMPDIR=" + os.TempDir(),
+		"TODAYS_PROGRAM=" + program,
+		"REFUSING_A=" + refusing[0],
+		"REFUSING_B=" + refusing[1],
+		"AWS_EC2_METADATA_DISABLED=true",
+		"AWS_ENDPOINT_URL=http://" + refusing[0],
+		// A test's flags and its own variables have priority over these two.
+		"ETCDCTL_ENDPOINTS=" + refusing[0],
+		"ETCDCTL_COMMAND_TIMEOUT=1m",
+	}
+}
+
+var (
+	passedTest = regexp.MustCompile(`(?m)^--- PASS: `)
+	failedTest = regexp.MustCompile(`(?m)^--- FAIL: (\w+)`)
+	// ranToTheEnd matches the output of a failed run that no panic or timeout has cut short.
+	ranToTheEnd = regexp.MustCompile(`(?m)^FAIL$`)
+)
+
+// runReleasedTests runs the tests in dir that the flag selection chooses.
+//
+// A test that fails runs once more, alone. These tests use real time, so a stalled machine can cause an election or
+// a timeout that they don't expect. An incompatible change fails both times.
+func runReleasedTests(t *testing.T, dir string, env []string, selection string) {
+	t.Helper()
+	tests := filepath.Join(t.TempDir(), "tests")
+	// With -trimpath, the build cache works although the directory is new.
+	build := exec.CommandContext(t.Context(), "go", "test", "-c", "-trimpath", "-vet=off", "-ldflags=-w", "-o", tests)
+	build.Dir = dir
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build the tests in %s: %v\n%s", dir, err, out)
+	}
+	run := func(flags ...string) (string, error) {
+		cmd := exec.CommandContext(t.Context(), tests, append(flags, "-test.timeout=10m")...)
+		cmd.Dir, cmd.Env = dir, env
+		out, err := cmd.CombinedOutput()
+		return string(out), err
+	}
+
+	out, err := run(selection, "-test.v", "-test.parallel=6")
+	passed := len(passedTest.FindAllString(out, -1))
+	t.Logf("%s: %d tests passed", dir, passed)
+	if err == nil && passed > 0 {
+		return
+	}
+	var failed []string
+	for _, match := range failedTest.FindAllStringSubmatch(out, -1) {
+		failed = append(failed, match[1])
+	}
+	if len(failed) == 0 || !ranToTheEnd.MatchString(out) {
+		t.Fatalf("the tests did not run properly: %v\n%s", err, out)
+	}
+	t.Logf("repeating %s", failed)
+	if out, err := run("-test.run=^("+strings.Join(failed, "|")+")$", "-test.parallel=1"); err != nil {
+		t.Errorf("today's program fails the release's tests; see test/released/doc.go:\n%s", out)
+	}
+}

@@ -1,0 +1,185 @@
+package repo_test
+
+import (
+	"go/ast"
+	"go/token"
+	"go/types"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/generated"
+)
+
+// format is one version of a format. The package pkg writes it. If a constant of that package holds the
+// version, the test compares the two.
+type format struct{ name, version, release, commit, pkg, constant, note string }
+
+// formats has the history that the constants don't show.
+var formats = []format{
+	{"`identity`, `state` and `peers`", "1", "0.1.0", "0cab7e0", "internal/storage/datadir", "", ""},
+	{"`state`", "2", "0.3.0", "fc3954c", "internal/storage/datadir", "maxFormat",
+		"while a feature is required, and from a restore until the node is a member"},
+	{"`repairs`", "1", "0.3.0", "68cd938", "internal/storage/damage", "", "earlier releases ignore it"},
+	{"`state-hashes`", "1", "0.4.0", "2010a73d", "internal/node/statehash", "", "earlier releases ignore it"},
+	{"`keyring`, trust record, cluster token", "1", "0.3.0", "26c7091", "internal/network/trust", "TokenPrefix",
+		"the trust record is part of the membership"},
+	{"`etcd-member.json`", "1", "0.3.0", "ea76bbe", "server/cli/internal/etcddata", "", "earlier releases ignore it"},
+	{"`member/muster.json`, stub `member/snap/db`", "1", "0.4.0", "bf8b9b8d", "server/cli/internal/etcddata", "",
+		"earlier releases ignore the first"},
+	{"Raft log", "1", "0.1.0", "0cab7e0", "internal/storage/raftlog", "version", ""},
+	{"`log/.summary`", "1", "0.4.0", "63af4ab0", "internal/storage/raftlog", "summaryVersion",
+		"earlier releases ignore it"},
+	{"state of `kv`", "1", "0.1.0", "3472949", "kv/internal/engine", "oldFormat", ""},
+	{"state of `kv`", "2", "0.1.0", "b1722f2", "kv/internal/engine", "stateFormat", "leases, users and alarms"},
+	{"state of `kv`", "3", "0.1.0", "f27119b", "kv/internal/engine", "unfinishedFormat",
+		"as 2, while a large write is applied in several batches"},
+	{"events of `kv`", "1", "0.1.0", "a11814f9", "kv/internal/mvcc", "eventFormat", ""},
+	{"index of `kv`", "1", "0.3.0", "01880de", "kv/internal/engine", "",
+		"earlier releases ignore it, and it is built again after they have written"},
+	{"journal of `kv`", "1", "0.3.0", "24e8b54", "kv/internal/journaldb", "format", "only after backups were set"},
+	{"journal commands, time stamps of commands", "1", "0.3.0", "24e8b54", "kv", "", ""},
+	{"snapshot", "1", "0.1.0", "2f86c49", "internal/storage/snapshot", "manifestVersion", ""},
+	{"snapshot file", "1", "0.1.0", "c6d9fb1", "internal/kvshared/snapshotv1", "version", "of `muster snapshot save`"},
+	{"snapshot file", "3.6.0", "0.2.0", "248149f", "internal/kvshared/etcdsnap", "storageVersion",
+		"the second format: etcd's, with its storage version"},
+	{"file of `Node.Backup`", "1", "0.3.0", "b2ea93a", "internal/storage/snapshot", "savedVersion", ""},
+	{"backups on a target", "1", "0.3.0", "5068ad0", "server/internal/archive", "formatVersion", ""},
+	{"merged files on a target", "1", "0.4.0", "1146d696", "server/internal/archive", "", "0.3.0 ignores them"},
+	{"catalog on a target", "1", "0.4.0", "098efe54", "server/internal/archive", "catalogVersion", "0.3.0 ignores it"},
+	{"snapshot of `statemachine.InMemory`", "1", "0.1.0", "757751c9", "statemachine", "memoryMagic", ""},
+	{"commands and snapshots of `typed`", "1", "0.3.0", "37e417d", "typed", "format1", ""},
+	{"commands and snapshots of `typed`", "2", "0.4.0", "c5366b17", "typed", "format2",
+		"an exact encoding instead of JSON"},
+	{"reports and error values of `typed`", "1", "0.4.0", "c5366b17", "typed", "", "0.3.0 skips them"},
+	{"commands of `hashicorp`", "1", "0.4.0", "c3811e7b", "hashicorp", "commandMagic", ""},
+	{"snapshots of `hashicorp`", "1", "0.4.0", "c3811e7b", "hashicorp", "checkpointMagic", ""},
+	{"preamble of a shared port", "1", "0.3.0", "be0e513", "sharedport", "version", ""},
+	{"commands and state of a migration", "1", "0.2.0", "03f25bf", "kv", "", ""},
+	{"commands and state of a migration", "2", "0.3.0", "9e691d8", "server/internal/service/migration", "",
+		"the deadline of a finish, and the state after the switch"},
+	{"commands and state of a migration", "3", "0.3.0", "9727fac", "server/internal/service/migration", "",
+		"encrypted credentials, and the file `migration-keys`"},
+	{"genesis record", "1", "0.1.0", "7d6c543", "internal/network/wire", "GenesisProtocol", ""},
+	{"protocol between members", "1", "0.1.0", "7d6c543", "internal/network/wire", "MinProtocol", ""},
+	{"protocol between members", "2", "0.2.0", "8b87e0f", "internal/network/wire", "",
+		"followers report that their disk or state machine has stalled"},
+	{"protocol between members", "3", "0.3.0", "fc3954c, 68cd938", "internal/network/wire", "MaxProtocol",
+		"required features, and a damaged member fetches a snapshot"},
+}
+
+// notFormats are constants that are named like the version of a format, but need no row.
+var notFormats = []string{
+	"internal/kvshared/etcdsnap.boltVersion", "internal/network/wire.FeaturesProtocol", "internal/network/wire.RepairProtocol",
+	"sharedport.statusVersion",
+}
+
+// features has, for each feature, the first release that supports it, and what requires it.
+var features = map[string]struct{ release, requiredBy string }{
+	"migration": {"0.3.0", "`muster migrate`"},
+	"migration-encrypted-credentials": {"0.3.0",
+		"`muster migrate` with a password or a private key; the leader, for such a migration of an earlier release"},
+	"backup":   {"0.3.0", "the first `muster backup set`, or `--backup-to`"},
+	"backup-2": {"0.4.0", "a hold, a grace period other than 24 hours, or server-side encryption"},
+	"muster/token": {"0.3.0",
+		"founding or joining with a cluster token; in a running cluster, the leader, once all members have the token"},
+	"muster/certificate-revocation": {"0.4.0", "the first revocation of a client certificate"},
+	"muster/join-policy":            {"0.3.0", "the policy setting `join`"},
+	"muster/typed-format-2": {"0.4.0", "package `typed`: the first command of a new cluster; " +
+		"in an older one, a value that JSON would change, or `ResetTime`"},
+	"muster/app-version=N": {"0.3.0", "`Node.RequireVersion`; it includes all lower versions"},
+}
+
+const formatsPage = "docs/reference/formats.md"
+
+var (
+	versionName  = regexp.MustCompile(`(?i)(format|version|protocol)\d*$`)
+	versionValue = regexp.MustCompile(`\d[\d.]*`)
+)
+
+func TestListOfFormatsIsGenerated(t *testing.T) {
+	t.Chdir(root)
+	all := constants(t)
+	table := generated.Header("format", "version", "release", "commit", "source", "note")
+	var names []string
+	commits := map[string][]string{}
+	for _, f := range formats {
+		source := strings.TrimSuffix(f.pkg+"."+f.constant, ".")
+		if value := all[source].value; f.constant != "" && versionValue.FindString(value) != f.version {
+			t.Errorf("%s is %q, but formats has version %s for it; a new version needs a new row", source, value, f.version)
+		}
+		delete(all, source)
+		table += generated.Row(f.name, f.version, f.release, f.commit, "[`"+source+"`](../../"+f.pkg+")", f.note)
+		names, commits[f.name] = append(names, f.name), append(commits[f.name], f.version+": "+f.commit)
+	}
+	for name, c := range all {
+		if versionName.MatchString(name) && c.kind != token.STRING && !slices.Contains(notFormats, name) {
+			t.Errorf("add %s to formats, or to notFormats", name)
+		}
+	}
+	generated.Block(t, formatsPage, "formats", table)
+
+	table = generated.Header("format", "version: written since")
+	for _, name := range slices.Compact(names) {
+		table += generated.Row(name, strings.Join(commits[name], "; "))
+	}
+	generated.Block(t, "ARCHITECTURE.md", "formats", table)
+}
+
+func TestListOfFeaturesIsGenerated(t *testing.T) {
+	t.Chdir(root)
+	all := constants(t)
+	declared := map[string]bool{all["cluster.appVersionPrefix"].value + "N": true}
+	for name, c := range all {
+		if c.typeName == "cluster.Feature" && !strings.HasPrefix(name, "examples/") {
+			declared[c.value] = true
+		}
+	}
+	names := slices.Sorted(maps.Keys(declared))
+	if listed := slices.Sorted(maps.Keys(features)); !slices.Equal(names, listed) {
+		t.Fatalf("the code declares the features %q, but this test lists %q", names, listed)
+	}
+	table := generated.Header("feature", "since", "required by")
+	for _, name := range names {
+		table += generated.Row(generated.Code(name), features[name].release, features[name].requiredBy)
+	}
+	generated.Block(t, formatsPage, "features", table)
+}
+
+// literal is a constant whose value is a literal.
+type literal struct {
+	kind            token.Token
+	typeName, value string
+}
+
+// constants returns the constants of all packages whose values are literals, by "package.name".
+func constants(t *testing.T) map[string]literal {
+	adapter, err := parsePackage("hashicorp")
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := map[string]literal{}
+	for _, p := range append([]*pkg{adapter}, parseTree(t)...) {
+		for _, f := range p.files {
+			for _, decl := range f.Decls {
+				if d, ok := decl.(*ast.GenDecl); ok && d.Tok == token.CONST {
+					addLiterals(all, p.path, d)
+				}
+			}
+		}
+	}
+	return all
+}
+
+func addLiterals(all map[string]literal, pkg string, d *ast.GenDecl) {
+	for _, s := range d.Specs {
+		spec := s.(*ast.ValueSpec)
+		for i, v := range spec.Values {
+			if lit, ok := v.(*ast.BasicLit); ok {
+				all[pkg+"."+spec.Names[i].Name] = literal{lit.Kind, types.ExprString(spec.Type), strings.Trim(lit.Value, `"`)}
+			}
+		}
+	}
+}
