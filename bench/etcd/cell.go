@@ -66,8 +66,11 @@ func (s settings) window(ctx context.Context, srv *servers, probes []*clientv3.C
 	if err != nil {
 		return err
 	}
-	r := &rig{settings: s, conns: conns, value: randomValue(s.valueBytes)}
+	srv.leader = before.at
+	r := &rig{settings: s, load: l.name, conns: conns, value: randomValue(s.valueBytes)}
 	if l.run != nil {
+		ctx, cancel := context.WithCancel(ctx) // ends the watches of the load
+		defer cancel()
 		return l.run(ctx, r, srv, sample)
 	}
 	ready, cancel := context.WithTimeout(ctx, readyTimeout)

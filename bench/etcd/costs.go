@@ -21,8 +21,8 @@ const (
 	quietAfterReads  = 150 * time.Millisecond
 )
 
-// task is a load of the suite costs that is ready to run. If its Ops is 0, it is repeated
-// for the duration of the flag -read-time.
+// task is a workload of the benchmark suite "costs" that is ready to run. If its Ops is 0, it is repeated for the
+// duration of the flag -read-time.
 type task struct {
 	measure.Work
 	check func(context.Context) error // checks the store after the measurement; may be nil
@@ -33,7 +33,7 @@ type prepareFunc func(context.Context, *clientv3.Client) (task, error)
 
 func repeat(do measure.Do) task { return task{Work: measure.Work{Do: do}} }
 
-// costLoad is a row in the table of the suite costs.
+// costLoad is a workload of the benchmark suite "costs", and a row in its table.
 type costLoad struct {
 	name    string
 	unit    string // what an operation is, in the singular
@@ -84,8 +84,9 @@ func valueLoads(keys, valueBytes int) []costLoad {
 // costs returns the suite that measures the CPU time of requests to one member.
 func (s settings) costs() suite {
 	u := suite{
-		name:  "costs",
-		about: fmt.Sprintf("1 member process, half compressible values, medians of %d rounds, reads repeated for %v", s.rounds, s.readTime),
+		name: "costs",
+		about: fmt.Sprintf("1 member process, values from Kubernetes objects, medians of %d rounds, reads repeated for %v",
+			s.rounds, s.readTime),
 		write: measure.WriteCosts,
 	}
 	add := func(size string, loads []costLoad) {
@@ -107,6 +108,11 @@ func (s settings) costs() suite {
 	}
 	add(fmt.Sprintf("%d of 2 KB", s.values), valueLoads(s.values, smallValue))
 	add(fmt.Sprintf("%d of 1 MB", s.values), valueLoads(s.values, largeValue))
+	add(fmt.Sprintf("%d versions each", manyVersions), []costLoad{{"list of 10 keys", "list", 1, pods(10).listWithHistory}})
+	add(fmt.Sprintf("%d prefixes", watchedPrefixes), []costLoad{
+		{"open a watch on its own prefix", "watch", manyClients, openPrefixWatches},
+		{"put into a watched prefix", "put", manyClients, putIntoWatchedPrefixes},
+	})
 	return u
 }
 

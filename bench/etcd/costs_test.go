@@ -1,8 +1,6 @@
 package main
 
 import (
-	"bytes"
-	"compress/flate"
 	"context"
 	"slices"
 	"testing"
@@ -14,21 +12,6 @@ import (
 
 	"github.com/musterhq/muster/bench/internal/measure"
 )
-
-func TestValuesCompressToHalf(t *testing.T) {
-	for _, size := range []int{smallValue, 5000, largeValue} {
-		var compressed bytes.Buffer
-		w, _ := flate.NewWriter(&compressed, flate.BestSpeed)
-		const values = 4
-		for seed := range uint64(values) {
-			w.Write([]byte(halfCompressible(size, seed)))
-		}
-		w.Close()
-		if share := float64(compressed.Len()) / float64(values*size); share < 0.49 || share > 0.55 {
-			t.Errorf("values of %d bytes compress to %.2f of their size", size, share)
-		}
-	}
-}
 
 // fakeStore serves ranges of objects that were created in one revision. It passes each
 // response through change.
@@ -113,7 +96,10 @@ func TestCostLoadsShareServersOfTheirSize(t *testing.T) {
 	for _, group := range u.groups(s.points(u, measure.About{})) {
 		got = append(got, group[0].cluster.size)
 	}
-	want := []string{"1000 keys", "500 deletes", "10000 keys", "5000 deletes", "5 of 2 KB", "5 of 1 MB"}
+	want := []string{
+		"1000 keys", "500 deletes", "10000 keys", "5000 deletes", "5 of 2 KB", "5 of 1 MB",
+		"2000 versions each", "10000 prefixes",
+	}
 	if !slices.Equal(got, want) {
 		t.Errorf("servers for %q, want %q", got, want)
 	}

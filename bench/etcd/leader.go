@@ -20,6 +20,9 @@ type leadership struct {
 func waitForLeader(ctx context.Context, srv *servers, probes []*clientv3.Client) (leadership, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
+	for _, c := range probes {
+		c.ActiveConnection().ResetConnectBackoff() // an earlier load may have restarted the member
+	}
 	var l leadership
 	err := srv.waitAlive(ctx, func() (err error) {
 		if l, err = leaderOf(ctx, probes); err != nil {

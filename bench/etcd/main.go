@@ -41,9 +41,10 @@ type settings struct {
 	warmUp, duration time.Duration
 	limit            time.Duration
 	dataDir          string
-	binaries         map[string]string // by system; empty: built
+	binaries         map[string]string // by name; empty: built
 	json             bool
 
+	rates      []int // updates per second
 	sizes      []int // numbers of keys in the suite costs
 	values     int
 	readTime   time.Duration
@@ -51,6 +52,10 @@ type settings struct {
 	listers    int
 	maxMemory  int64 // MiB
 	kills      int
+	leases     int
+
+	fillMB, largeMB, largeEtcdMB int // megabytes of values
+	plane                        planeSettings
 }
 
 // The values of the flag -to.
@@ -61,9 +66,10 @@ const (
 
 func parse(args []string) (settings, error) {
 	var s settings
-	var only, load, names, targets, clients, sizes, etcd, muster string
+	var only, load, names, targets, clients, rates, sizes, etcd, etcdutl, muster string
 	f := flag.NewFlagSet("bench-etcd", flag.ContinueOnError)
-	f.StringVar(&only, "only", "puts,reads,txn,watch,lease,memory,costs,lists,failover", "`suites` to run, separated by commas")
+	f.StringVar(&only, "only", "puts,reads,txn,watch,lease,memory,rates,delays,idle,fill,expiry,costs,lists,failover",
+		"`suites` to run, separated by commas; large runs only if it is named")
 	f.StringVar(&load, "load", "", "run only the loads whose names contain this `text`")
 	f.StringVar(&names, "systems", "etcd,muster", "`systems` to measure, in the order of the table")
 	f.StringVar(&targets, "to", toLeader+","+toAll, "members that the clients connect to: leader (puts and keep-alives only), all")
@@ -79,19 +85,30 @@ func parse(args []string) (settings, error) {
 	f.StringVar(&etcd, "etcd", "", "`program` to run as etcd (default: built from the pinned module)")
 	f.StringVar(&muster, "muster", "", "`program` to run as muster (default: built from this tree, as a release is)")
 	f.BoolVar(&s.json, "json", false, "print every sample as JSON instead of the table")
+	f.StringVar(&rates, "rates", "200,500", "rates, delays: `numbers` of updates per second")
 	f.StringVar(&sizes, "sizes", "20000,200000", "costs: `numbers` of keys, in multiples of 1000; the queue has half as many deletes")
 	f.IntVar(&s.values, "values", 500, "costs: number of values of 1 MB")
 	f.DurationVar(&s.readTime, "read-time", 300*time.Millisecond, "costs: how long a read is repeated, after a warm-up of the same duration")
-	f.StringVar(&s.profileDir, "profile", "", "costs: write a CPU profile of the server during each measurement to this `directory`")
+	f.StringVar(&s.profileDir, "profile", "",
+		"`directory` for CPU profiles of the members (rates, delays, idle, fill, expiry, costs, large)")
 	f.IntVar(&s.listers, "lists", 100, "lists: number of concurrent lists")
 	f.Int64Var(&s.maxMemory, "max-memory", 4096, "lists: resident memory in `MiB` above which a server is killed")
 	f.IntVar(&s.kills, "kills", 20, "failover: how often the leader is killed")
+	f.IntVar(&s.leases, "leases", 10_000, "expiry: number of leases that end together")
+	f.IntVar(&s.fillMB, "fill-mb", 1000, "fill: `megabytes` of values")
+	f.IntVar(&s.largeMB, "large-mb", 10_000, "large: `megabytes` of values in muster, with their history")
+	f.IntVar(&s.largeEtcdMB, "large-etcd-mb", 5000, "large: `megabytes` of values in etcd, with their history")
+	f.StringVar(&etcdutl, "etcdutl", "", "large: `program` to run as etcdutl (default: built from the pinned module)")
+	s.plane.addFlags(f)
 	if err := f.Parse(args); err != nil {
 		return s, err
 	}
 	var err error
 	if s.clients, err = multiples(clients, 1); err != nil {
 		return s, fmt.Errorf("-clients: %w", err)
+	}
+	if s.rates, err = multiples(rates, 1); err != nil {
+		return s, fmt.Errorf("-rates: %w", err)
 	}
 	if s.sizes, err = multiples(sizes, namespaceKeys); err != nil {
 		return s, fmt.Errorf("-sizes: %w", err)
@@ -103,7 +120,7 @@ func parse(args []string) (settings, error) {
 		return s, fmt.Errorf("-load: no load of %s has %q in its name", only, load)
 	}
 	s.systems, s.targets = strings.Split(names, ","), strings.Split(targets, ",")
-	s.binaries = map[string]string{"etcd": etcd, "muster": muster}
+	s.binaries = map[string]string{"etcd": etcd, "etcdutl": etcdutl, "muster": muster}
 	for _, name := range s.systems {
 		if _, err := systemOf(name); err != nil {
 			return s, err
@@ -116,6 +133,12 @@ func parse(args []string) (settings, error) {
 	}
 	if min(s.conns, s.keys, s.rounds, s.values, s.listers, s.kills) < 1 || s.maxMemory < 1 {
 		return s, errors.New("-conns, -keys, -rounds, -values, -lists, -kills and -max-memory: want at least 1")
+	}
+	if min(s.leases, s.fillMB) < 1 || min(s.largeMB, s.largeEtcdMB) < 10 {
+		return s, errors.New("-leases and -fill-mb: want at least 1; -large-mb and -large-etcd-mb: want at least 10")
+	}
+	if s.plane.nodes < 1 || s.plane.duration <= 0 {
+		return s, errors.New("-nodes and -roll-time: want more than 0")
 	}
 	return s, nil
 }
@@ -147,6 +170,14 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+	for _, u := range s.suites {
+		if u.prepare == nil {
+			continue
+		}
+		if err := u.prepare(ctx, s, dir); err != nil {
+			return err
+		}
+	}
 	if err := s.build(ctx, dir); err != nil {
 		return err
 	}
@@ -173,8 +204,7 @@ func run(ctx context.Context, args []string) error {
 	return nil
 }
 
-// reportsOf returns the distinct reports that the points belong to, in order of first
-// appearance.
+// reportsOf returns the distinct reports that the benchmark cases belong to, in order of first appearance.
 func reportsOf(points ...[]point) []*measure.Report {
 	var all []*measure.Report
 	for _, p := range slices.Concat(points...) {
@@ -185,7 +215,7 @@ func reportsOf(points ...[]point) []*measure.Report {
 	return all
 }
 
-// write prints the results. points has the points of each suite.
+// write prints the results. points has the benchmark cases of each suite.
 func (s settings) write(points [][]point) error {
 	if s.json {
 		e := json.NewEncoder(os.Stdout)

@@ -32,7 +32,7 @@ type mix struct {
 	listing   sync.RWMutex // held for reading by lists, whose revisions must not be compacted
 }
 
-// kubernetesMix prepares the mix. Its watches end with ctx.
+// kubernetesMix prepares the workload that resembles Kubernetes. Its watches end with ctx.
 func (o objects) kubernetesMix(ctx context.Context, c *clientv3.Client) (task, error) {
 	if err := o.fill(ctx, c); err != nil {
 		return task{}, err
@@ -68,7 +68,7 @@ func (m *mix) do(ctx context.Context, worker, n int) error {
 	switch kind := random.IntN(200); {
 	case kind < 120:
 		i := random.IntN(m.keys/manyClients)*manyClients + worker
-		return m.update(ctx, i, halfCompressible(m.valueBytes+random.IntN(mixMaxValue-m.valueBytes+1), random.Uint64()))
+		return m.update(ctx, i, objectValue(m.valueBytes+random.IntN(mixMaxValue-m.valueBytes+1), random.Uint64()))
 	case kind < 190:
 		return m.get(ctx, m.c, random.IntN(m.keys), mixMaxValue)
 	case kind < 197:
@@ -106,7 +106,7 @@ func (m *mix) useLease(ctx context.Context, n int) error {
 		return err
 	}
 	key := fmt.Sprintf("/registry/events/%08d", n)
-	if _, err := m.c.Put(ctx, key, halfCompressible(smallValue, uint64(n)), clientv3.WithLease(l.ID)); err != nil {
+	if _, err := m.c.Put(ctx, key, objectValue(smallValue, uint64(n)), clientv3.WithLease(l.ID)); err != nil {
 		return err
 	}
 	if _, err := m.c.KeepAliveOnce(ctx, l.ID); err != nil {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -10,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/bench/internal/kubeobjects"
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
@@ -19,6 +19,7 @@ const (
 	pageKeys        = 500    // keys in one page of a list
 	namespaceKeys   = 1000   // keys that share a namespace
 	overwrittenKeys = 20_000 // keys that are overwritten before a compaction
+	manyVersions    = 2000   // of each key, in listWithHistory
 )
 
 // objects is a set of keys with a common prefix and values of one size.
@@ -38,23 +39,19 @@ func (o objects) key(i int) string {
 	return fmt.Sprintf("%snamespace-%05d/object-%08d", o.prefix, i/namespaceKeys, i)
 }
 
+// value returns a version of the value of key number i. The first version is 0.
+func (o objects) value(i, version int) string {
+	return objectValue(o.valueBytes, uint64(version*o.keys+i))
+}
+
 // end returns an end of the range of all keys. It differs for each n, so that a server can't
 // reuse its response to an earlier request.
 func (o objects) end(n int) string { return fmt.Sprintf("%s~%d", o.prefix, n) }
 
-// halfCompressible returns a value that compresses to half of its size. Values with
-// different seeds share no random bytes, so that they compress no better together.
-func halfCompressible(size int, seed uint64) string {
-	var key [32]byte
-	binary.LittleEndian.PutUint64(key[:], seed)
-	random, value := rand.NewChaCha8(key), make([]byte, size)
-	for at := 0; at < size; at += smallValue {
-		_, _ = random.Read(value[at : at+min(smallValue, size-at)/2]) // never fails
-	}
-	return string(value)
-}
+// objectValue returns value number n, which is cut from real Kubernetes objects and compresses as they do.
+func objectValue(size int, n uint64) string { return string(kubeobjects.Value(n, size)) }
 
-// order returns the numbers of the keys in the random order in which a version is written.
+// order returns the numbers of the keys in the random order in which one version of their values is written.
 func (o objects) order(version int) []int {
 	return rand.New(rand.NewPCG(uint64(version), 0)).Perm(o.keys)
 }
@@ -73,7 +70,7 @@ func (o objects) write(c *clientv3.Client, version, keys int) measure.Work {
 		}
 		var puts []clientv3.Op
 		for _, i := range order[n*batch : min((n+1)*batch, keys)] {
-			puts = append(puts, clientv3.OpPut(o.key(i), halfCompressible(o.valueBytes, uint64(version*o.keys+i))))
+			puts = append(puts, clientv3.OpPut(o.key(i), o.value(i, version)))
 		}
 		op := clientv3.OpTxn(nil, puts, nil)
 		if batch == 1 {
@@ -165,6 +162,15 @@ func (o objects) pagedList(ctx context.Context, c *clientv3.Client) (task, error
 	return repeat(func(ctx context.Context, _, n int) error {
 		return o.list(ctx, c, 0, o.keys, o.end(n), o.valueBytes)
 	}), o.fill(ctx, c)
+}
+
+func (o objects) listWithHistory(ctx context.Context, c *clientv3.Client) (task, error) {
+	for version := range manyVersions {
+		if _, err := o.write(c, version, o.keys).Run(ctx); err != nil {
+			return task{}, err
+		}
+	}
+	return o.pagedList(ctx, c)
 }
 
 func (o objects) countOnly(ctx context.Context, c *clientv3.Client) (task, error) {

@@ -5,9 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"slices"
 	"strings"
+	"time"
 
+	"github.com/musterhq/muster/bench/internal/delay"
 	"github.com/musterhq/muster/bench/internal/measure"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
@@ -19,9 +23,15 @@ type servers struct {
 	system  system
 	cluster cluster
 	binary  string
+	dir     string   // holds the data directories and logs
+	leader  int      // position among the members, when the load started
 	flags   []string // in addition to the system's arguments
 	members []*testproc.Member
 	ports   loopback.Ports // reserved for the members
+
+	memberFlags    map[*testproc.Member][]string // override the system's arguments
+	syncs, network delay.Delay
+	relays         []net.Listener
 }
 
 // cluster describes the servers that a load needs. The zero value is three members.
@@ -29,12 +39,15 @@ type cluster struct {
 	single bool   // one member
 	env    string // a variable for the members' environment, as NAME=value
 	size   string // describes the keys that the loads store, such as "20000 keys"
+
+	syncDelay time.Duration // added to each sync
+	roundTrip time.Duration // added between the members, half in each direction
 }
 
 // startServers starts all members of one system below dir. On an error none is
 // left running.
 func startServers(sys system, c cluster, binary, dir string, flags ...string) (*servers, error) {
-	s := &servers{system: sys, cluster: c, binary: binary, flags: flags}
+	s := &servers{system: sys, cluster: c, binary: binary, dir: dir, flags: flags}
 	names := []string{"n1", "n2", "n3"}
 	if c.single {
 		names = names[:1]
@@ -45,6 +58,14 @@ func startServers(sys system, c cluster, binary, dir string, flags ...string) (*
 		return nil, err
 	}
 	s.members = testproc.Members(dir, addrs, names...)
+	s.memberFlags = map[*testproc.Member][]string{}
+	s.syncs.Duration, s.network.Duration = c.syncDelay, c.roundTrip/2
+	if c.roundTrip > 0 {
+		if err := s.startRelays(); err != nil {
+			s.kill()
+			return nil, err
+		}
+	}
 	for _, m := range s.members {
 		m.Env = strings.Fields(c.env)
 		if err := s.start(m); err != nil {
@@ -56,8 +77,17 @@ func startServers(sys system, c cluster, binary, dir string, flags ...string) (*
 }
 
 // start starts a member that is not running.
-func (s *servers) start(m *testproc.Member) error {
-	if err := m.Start(s.binary, append(s.system.args(m, s.members), s.flags...)...); err != nil {
+func (s *servers) start(m *testproc.Member) (err error) {
+	start := func() (<-chan struct{}, error) {
+		err := m.Start(s.binary, slices.Concat(s.system.args(m, s.members), s.flags, s.memberFlags[m])...)
+		return m.Done(), err
+	}
+	if s.cluster.syncDelay > 0 {
+		err = s.syncs.Syncs(start)
+	} else {
+		_, err = start()
+	}
+	if err != nil {
 		return fmt.Errorf("start %s %s: %w", s.system.name, m.Name, err)
 	}
 	return nil
@@ -68,12 +98,15 @@ func (s *servers) kill() {
 	for _, m := range s.members {
 		m.Kill()
 	}
+	for _, l := range s.relays {
+		l.Close()
+	}
 	s.ports.Release()
 }
 
 // usage returns the total CPU time and memory of the members.
 func (s *servers) usage() (measure.Usage, error) {
-	var sum measure.Usage
+	sum := measure.Usage{Processes: len(s.members)}
 	for _, m := range s.members {
 		u, err := measure.Process(m.PID())
 		if err != nil {

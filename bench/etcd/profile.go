@@ -11,9 +11,8 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"time"
-
-	"github.com/musterhq/muster/bench/internal/measure"
 )
 
 var notInFileName = regexp.MustCompile(`[^0-9A-Za-z]+`)
@@ -27,28 +26,44 @@ func (s settings) profileFile(srv *servers, load string, round int) string {
 	return filepath.Join(s.profileDir, notInFileName.ReplaceAllString(name, "-")+".pprof")
 }
 
-// withProfile calls f, and writes a CPU profile of the first member during that call to
-// file. If file is "", it only calls f.
+// withProfile calls f, and writes a CPU profile of the leader during that call to file. The profiles of the
+// followers get a suffix. If file is "", withProfile only calls f.
 func withProfile(ctx context.Context, srv *servers, file string, f func() error) error {
 	if file == "" {
 		return f()
 	}
-	conn, err := net.Dial("tcp", srv.members[0].Client)
-	if err != nil {
-		return err
+	conns := map[string]net.Conn{} // by file
+	for i := range srv.members {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", srv.members[(srv.leader+i)%len(srv.members)].Client)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		// The duration of f is unknown. So the request asks for a long profile, and is cancelled
+		// by closing the connection for writing. The server then responds with the profile so far.
+		if _, err := io.WriteString(conn, "GET /debug/pprof/profile?seconds=86400 HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
+			return err
+		}
+		if i == 0 {
+			conns[file] = conn
+		} else {
+			conns[fmt.Sprintf("%s-follower-%d.pprof", strings.TrimSuffix(file, ".pprof"), i)] = conn
+		}
 	}
-	defer conn.Close()
-	// The duration of f is unknown. So the request asks for a long profile, and is cancelled
-	// by closing the connection for writing. The server then responds with the profile so far.
-	if _, err := io.WriteString(conn, "GET /debug/pprof/profile?seconds=86400 HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
-		return err
-	}
-	if err := measure.WaitIdle(ctx, quietAfterReads, srv.usage); err != nil { // the profiler starts meanwhile
-		return err
-	}
+	time.Sleep(quietAfterReads) // the profilers start meanwhile
 	if err := f(); err != nil {
 		return err
 	}
+	for file, conn := range conns {
+		if err := saveProfile(conn, file); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// saveProfile ends the profile that was requested on conn, and writes it to file.
+func saveProfile(conn net.Conn, file string) error {
 	if err := errors.Join(conn.(*net.TCPConn).CloseWrite(), conn.SetDeadline(time.Now().Add(startTimeout))); err != nil {
 		return err
 	}

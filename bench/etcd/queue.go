@@ -37,7 +37,7 @@ func (q queue) fill(ctx context.Context, c *clientv3.Client) error {
 		return err
 	}
 	for i := q.deletes; i < q.deletes+queueLength; i++ {
-		if _, err := c.Put(ctx, queueKey(i), halfCompressible(smallValue, uint64(i))); err != nil {
+		if _, err := c.Put(ctx, queueKey(i), objectValue(smallValue, uint64(i))); err != nil {
 			return err
 		}
 	}
@@ -51,7 +51,7 @@ func putAndDelete(ctx context.Context, c *clientv3.Client, from, to int) error {
 	var puts, deletes []clientv3.Op
 	for i := from; i < to; i++ {
 		holder := fmt.Sprintf("%s/%x", lockPrefix, leases.Int64())
-		puts = append(puts, clientv3.OpPut(queueKey(i), halfCompressible(smallValue, uint64(i))), clientv3.OpPut(holder, ""))
+		puts = append(puts, clientv3.OpPut(queueKey(i), objectValue(smallValue, uint64(i))), clientv3.OpPut(holder, ""))
 		deletes = append(deletes, clientv3.OpDelete(queueKey(i)), clientv3.OpDelete(holder))
 	}
 	_, err := c.Txn(ctx).Then(puts...).Commit()
@@ -61,7 +61,7 @@ func putAndDelete(ctx context.Context, c *clientv3.Client, from, to int) error {
 	return err
 }
 
-// first returns a load that reads the first item with the given options.
+// first returns a workload that reads the first item of the queue with the given options.
 func (q queue) first(opts []clientv3.OpOption) prepareFunc {
 	return func(ctx context.Context, c *clientv3.Client) (task, error) {
 		want := queueKey(q.deletes)

@@ -42,7 +42,7 @@ func (s settings) points(u suite, about measure.About) []point {
 	return ps
 }
 
-// groups splits the points of the suite into groups that share their servers.
+// groups splits the benchmark cases of the suite into groups that share their servers.
 func (u suite) groups(ps []point) (groups [][]point) {
 	for i, p := range ps {
 		if i == 0 || u.fresh || p.cluster != ps[i-1].cluster {
@@ -76,7 +76,7 @@ func (s settings) measure(ctx context.Context, dir string, u suite, ps []point) 
 	}
 }
 
-// measureGroup starts one system, and measures all points of the group on it.
+// measureGroup starts one system, and measures all benchmark cases of the group on it.
 func (s settings) measureGroup(ctx context.Context, dir, system string, round int, group []point) {
 	done := 0
 	err := ctx.Err()

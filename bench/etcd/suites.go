@@ -24,6 +24,8 @@ type suite struct {
 	loads []load
 	about string // the settings, for the heading
 	write func(io.Writer, []*measure.Report) error
+	// prepare, if not nil, is called before any suite runs. dir is the run's temporary directory.
+	prepare func(ctx context.Context, s settings, dir string) error
 }
 
 // load is a benchmark workload.
@@ -38,8 +40,17 @@ type load struct {
 	start func(ctx context.Context, r *rig, n int) (job, error)
 	// run, if not nil, is called instead of start. It measures the load in its own way, and
 	// needs about the duration takes.
-	run   func(context.Context, *rig, *servers, *measure.Sample) error
+	run   runFunc
 	takes time.Duration
+}
+
+// runFunc measures a load, and stores the results in the sample.
+type runFunc = func(context.Context, *rig, *servers, *measure.Sample) error
+
+// scenario returns a load on three members that run measures. Its rig has one connection to each member, in
+// the order of the members.
+func scenario(name, unit string, takes time.Duration, run runFunc) load {
+	return load{name: name, unit: unit, targets: []string{toAll}, clients: []int{1}, takes: takes, run: run}
 }
 
 // job is a load that is ready to run.
@@ -53,6 +64,7 @@ type job struct {
 // rig holds the settings, the connections and the value that a load uses.
 type rig struct {
 	settings
+	load  string             // the name
 	conns []*clientv3.Client // the clients share them, in turn
 	value string
 }
@@ -74,9 +86,16 @@ func (s settings) allSuites() []suite {
 		{name: "watch", loads: watches(), about: about, write: writeTables},
 		{name: "lease", loads: leases(), about: about, write: writeTables},
 		{name: "memory", fresh: true, loads: memory(), about: about, write: writeTables},
+		s.fixedRates(),
+		s.delays(),
+		s.idle(),
+		s.bulk(),
+		s.expiry(),
 		s.costs(),
 		s.lists(),
 		s.failover(),
+		s.controlPlane(),
+		s.large(),
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/bench/internal/measure"
 )
 
 func watches() []load {
@@ -111,4 +113,36 @@ func ownKeys(_ context.Context, r *rig, n int, acked bool) (job, error) {
 		}
 		return see(ctx, worker, n)
 	}}, nil
+}
+
+// watchedPrefixes is the number of watches in the suite costs. Each has a prefix of its own.
+const watchedPrefixes = 10_000
+
+func watchedPrefix(i int) string { return fmt.Sprintf("/registry/secrets/namespace-%05d/", i) }
+
+// watchPrefixes returns the work of opening a watch for each element of chans. The watches end with ctx.
+func watchPrefixes(ctx context.Context, c *clientv3.Client, chans []clientv3.WatchChan) measure.Work {
+	return measure.Work{Workers: manyClients, Ops: len(chans), Do: func(_ context.Context, _, n int) (err error) {
+		chans[n], err = watch(ctx, c, watchedPrefix(n), clientv3.WithPrefix())
+		return err
+	}}
+}
+
+func openPrefixWatches(ctx context.Context, c *clientv3.Client) (task, error) {
+	return task{Work: watchPrefixes(ctx, c, make([]clientv3.WatchChan, watchedPrefixes))}, nil
+}
+
+// putIntoWatchedPrefixes prepares a load that puts one key into each prefix, and waits for its event.
+func putIntoWatchedPrefixes(ctx context.Context, c *clientv3.Client) (task, error) {
+	chans, o := make([]clientv3.WatchChan, watchedPrefixes), pods(watchedPrefixes)
+	order := o.order(0)
+	_, err := watchPrefixes(ctx, c, chans).Run(ctx)
+	return task{Work: measure.Work{Ops: len(chans), Do: func(ctx context.Context, _, n int) error {
+		i := order[n]
+		resp, err := c.Put(ctx, watchedPrefix(i)+"object", o.value(i, 0))
+		if err != nil {
+			return err
+		}
+		return next(ctx, chans[i], resp.Header.Revision)
+	}}}, err
 }

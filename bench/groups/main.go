@@ -39,7 +39,7 @@ type settings struct {
 	dataDir, profile  string
 }
 
-// size describes the groups of one measurement.
+// size describes the Raft groups that one measurement runs.
 type size struct {
 	Groups    int
 	Heartbeat time.Duration
@@ -107,7 +107,8 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	return writeTable(out, columns)
 }
 
-// column holds the results for one size. All columns have the same rows in the same order, but may end early.
+// column holds the results for one size of the benchmark. All columns have the same rows in the same order, but may end
+// early.
 type column []struct{ row, value string }
 
 func (c *column) add(row, format string, args ...any) {

@@ -68,7 +68,7 @@ func (p *process) kill() {
 	_ = p.cmd.Wait()
 }
 
-// bench is the measurement of one size.
+// bench holds the state of the benchmark while it measures one size.
 type bench struct {
 	settings
 	size    size

@@ -136,7 +136,7 @@ func (c *dragonboatCluster) Close() error {
 	return nil
 }
 
-// dragonboatMachine is a state as an IConcurrentStateMachine.
+// dragonboatMachine adapts the benchmark's state machine to an IConcurrentStateMachine.
 type dragonboatMachine struct{ state *state }
 
 // Update implements IConcurrentStateMachine.

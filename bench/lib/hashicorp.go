@@ -184,7 +184,7 @@ func (c *hashicorpCluster) Close() error {
 	return errors.Join(errs...)
 }
 
-// hashicorpFSM is a state as a raft.FSM.
+// hashicorpFSM adapts the benchmark's state machine to a raft.FSM.
 type hashicorpFSM struct{ state *state }
 
 // Apply implements raft.FSM.
@@ -198,7 +198,7 @@ func (f hashicorpFSM) Snapshot() (raft.FSMSnapshot, error) {
 // Restore implements raft.FSM.
 func (f hashicorpFSM) Restore(r io.ReadCloser) error { return f.state.load(r) }
 
-// hashicorpSnapshot is a captured state as a raft.FSMSnapshot.
+// hashicorpSnapshot adapts a copy of the benchmark's state to raft.FSMSnapshot.
 type hashicorpSnapshot struct{ state *state }
 
 // Persist implements raft.FSMSnapshot. The library closes or cancels the sink.

@@ -44,12 +44,12 @@ type settings struct {
 	json          bool
 	cell          string
 
-	// The suite throughput.
+	// The flags of the suite "throughput".
 	proposers        []int
 	snapshotEvery    int
 	warmUp, duration time.Duration
 
-	// The suite snapshots.
+	// The flags of the suite "snapshots".
 	stateMiB, rate  int
 	snapshotsWithin time.Duration
 }

@@ -91,7 +91,7 @@ func (c *musterCluster) Close() error {
 	return errors.Join(errs...)
 }
 
-// musterMemory is a state as a statemachine.Memory.
+// musterMemory adapts the benchmark's state machine to a statemachine.Memory.
 type musterMemory struct{ state *state }
 
 // Apply implements statemachine.Memory.

@@ -68,7 +68,7 @@ func (c *typedCluster[C]) Propose(ctx context.Context, command []byte) error {
 	return err
 }
 
-// typedState is a state as a value of package typed. Such a value begins as zero, so state is nil
+// typedState is the benchmark's state machine as a value of package typed. Such a value begins as zero, so state is nil
 // until the first command.
 type typedState struct{ state *state }
 

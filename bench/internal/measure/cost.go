@@ -82,12 +82,17 @@ func (w Work) Cost(ctx context.Context, quiet time.Duration, usage func() (Usage
 	return collect([]worker{{took: took}}, e), nil
 }
 
-// idleShare is the share of one core below which servers count as idle. Their timers and
+// idleShare is the share of one core below which a server counts as idle. Its timers and
 // Go's scavenger use up to 2 %.
 const idleShare = 0.03
 
-// WaitIdle waits until the servers have been idle for the duration quiet.
+// maxBusy is longer than the background work after any load.
+const maxBusy = 15 * time.Minute
+
+// WaitIdle waits until the servers have been idle for the duration quiet. It fails after maxBusy.
 func WaitIdle(ctx context.Context, quiet time.Duration, usage func() (Usage, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, maxBusy)
+	defer cancel()
 	const steps = 5 // readings per quiet period
 	var cpu []time.Duration
 	for {
@@ -96,10 +101,11 @@ func WaitIdle(ctx context.Context, quiet time.Duration, usage func() (Usage, err
 			return err
 		}
 		cpu = append(cpu, u.CPU)
-		if from := len(cpu) - 1 - steps; from >= 0 && float64(u.CPU-cpu[from]) < idleShare*float64(quiet) {
+		limit := idleShare * float64(quiet) * float64(max(u.Processes, 1))
+		if from := len(cpu) - 1 - steps; from >= 0 && float64(u.CPU-cpu[from]) < limit {
 			return nil
 		}
-		if err := pause(ctx, quiet/steps); err != nil {
+		if err := Pause(ctx, quiet/steps); err != nil {
 			return fmt.Errorf("wait until the servers are idle: %w", err)
 		}
 	}

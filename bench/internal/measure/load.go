@@ -20,9 +20,10 @@ type Plan struct {
 
 // Usage is the CPU time and memory of one or more processes.
 type Usage struct {
-	CPU     time.Duration // user and system time since they started
-	RSS     int64         // resident bytes, now
-	PeakRSS int64         // the highest RSS since they started, or since ResetPeak
+	CPU       time.Duration // user and system time since they started
+	RSS       int64         // resident bytes, now
+	PeakRSS   int64         // the highest RSS since they started, or since ResetPeak
+	Processes int           // how many were added up; 0 means one
 }
 
 // Do carries out operation n, counted from 0: for each worker in a Plan, and over all workers
@@ -39,7 +40,7 @@ func Run(ctx context.Context, p Plan, do Do, usage func() (Usage, error)) (Windo
 		workers  = make([]worker, p.Workers)
 		wg       sync.WaitGroup
 	)
-	waitForEnd := func() error { return pause(ctx, p.Duration) }
+	waitForEnd := func() error { return Pause(ctx, p.Duration) }
 	if p.Ops > 0 {
 		p.WarmUp = 0
 		do, waitForEnd = countOps(ctx, do, p.Ops)
@@ -90,7 +91,7 @@ type edges struct {
 // observe waits for the warm-up, sets counting to true until waitForEnd returns, and
 // returns the resource usage before and after that period.
 func observe(ctx context.Context, warmUp time.Duration, waitForEnd func() error, counting *atomic.Bool, usage func() (Usage, error)) (e edges, err error) {
-	if err = pause(ctx, warmUp); err != nil {
+	if err = Pause(ctx, warmUp); err != nil {
 		return
 	}
 	if e.before, e.ownCPUBefore, err = readUsage(usage); err != nil {
@@ -118,7 +119,8 @@ func readUsage(usage func() (Usage, error)) (Usage, time.Duration, error) {
 	return servers, own.CPU, err
 }
 
-func pause(ctx context.Context, d time.Duration) error {
+// Pause waits for the duration d. It returns an error if ctx ends first.
+func Pause(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
@@ -164,7 +166,7 @@ func (w *worker) loop(ctx context.Context, stop <-chan struct{}, counting *atomi
 		if counting.Load() {
 			w.note(time.Since(begin), err)
 		}
-		if err != nil && pause(ctx, errorPause) != nil {
+		if err != nil && Pause(ctx, errorPause) != nil {
 			return
 		}
 	}

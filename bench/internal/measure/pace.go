@@ -78,7 +78,7 @@ func (w *worker) retry(ctx context.Context, timeout time.Duration, do func(conte
 			return nil
 		}
 		w.note(0, err)
-		if pause(ctx, errorPause) != nil {
+		if Pause(ctx, errorPause) != nil {
 			return err
 		}
 	}

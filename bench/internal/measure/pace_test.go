@@ -21,7 +21,7 @@ func TestPaceCountsAPauseInAllOperationsThatWereDue(t *testing.T) {
 				time.Sleep(6*time.Second - since)
 			}
 			return nil
-		}, func(ctx context.Context) error { return pause(ctx, 10*time.Second-time.Microsecond) })
+		}, func(ctx context.Context) error { return Pause(ctx, 10*time.Second-time.Microsecond) })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,7 +39,7 @@ func TestPaceFailsIfAnOperationNeverSucceeds(t *testing.T) {
 		broken := errors.New("broken")
 		_, err := Pace{PerSecond: 10, Workers: 2, Timeout: time.Second}.Run(t.Context(),
 			func(context.Context, int, int) error { return broken },
-			func(ctx context.Context) error { return pause(ctx, time.Hour) })
+			func(ctx context.Context) error { return Pause(ctx, time.Hour) })
 		if !errors.Is(err, broken) {
 			t.Errorf("got %v, want %v", err, broken)
 		}

@@ -73,7 +73,7 @@ func (r *Report) ours() []string {
 	return slices.DeleteFunc(slices.Clone(r.Systems), func(s string) bool { return slices.Contains(r.Peers, s) })
 }
 
-// bestPeer returns the peer with the highest median rate in c, or "-" if no peer has a sample.
+// bestPeer returns the competing system with the highest median rate in c, or "-" if none has a sample.
 func (r *Report) bestPeer(c cell) string {
 	best, highest := "-", 0.0
 	for _, peer := range r.Peers {

@@ -2,7 +2,10 @@
 
 package measure
 
-import "os"
+import (
+	"os"
+	"time"
+)
 
 // Process returns zero usage on systems other than Linux.
 func Process(int) (Usage, error) { return Usage{}, nil }
@@ -14,3 +17,6 @@ func ResetPeak(int) error { return nil }
 func Self() (Usage, error) { return Usage{}, nil }
 
 func fdatasync(f *os.File) error { return f.Sync() }
+
+// Sleep is time.Sleep on systems other than Linux.
+func Sleep(d time.Duration) { time.Sleep(d) }

@@ -40,7 +40,7 @@ func WriteCosts(w io.Writer, reports []*Report) error {
 func (r *Report) writeCost(t io.Writer, smaller *Report) {
 	fmt.Fprintf(t, "%s\t%s\t%s", r.Title, r.Size, r.Unit)
 	for _, s := range r.Systems {
-		switch cost, base := r.median(s, cpuPerOp), smaller.median(s, cpuPerOp); {
+		switch cost, base := r.Median(s, cpuPerOp), smaller.Median(s, cpuPerOp); {
 		case cost == 0:
 			fmt.Fprint(t, "\t-\t")
 		case base == 0:
@@ -98,7 +98,7 @@ func flush(t *tabwriter.Writer, w io.Writer, reports []*Report) error {
 	return err
 }
 
-// peers returns the systems that the subject is compared with.
+// peers returns the systems that r.Subject is compared with.
 func (r *Report) peers() []string {
 	if !slices.Contains(r.Systems, r.Subject) {
 		return nil
@@ -106,9 +106,9 @@ func (r *Report) peers() []string {
 	return slices.DeleteFunc(slices.Clone(r.Systems), func(s string) bool { return s == r.Subject })
 }
 
-// median returns the median of the metric f over the samples of a system, or 0 if there are
+// Median returns the median of the metric f over the samples of a system, or 0 if there are
 // none. The report must have at most one cell.
-func (r *Report) median(system string, f func(Window) float64) float64 {
+func (r *Report) Median(system string, f func(Window) float64) float64 {
 	for _, c := range r.cells() {
 		if ss := r.of(c, system); len(ss) > 0 {
 			return median(each(ss, f))

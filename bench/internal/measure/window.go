@@ -22,6 +22,18 @@ type Window struct {
 	Seconds    float64 `json:"seconds"`
 	Errors     int     `json:"errors"`
 	FirstError string  `json:"first_error,omitempty"`
+
+	// The following fields are zero if the benchmark does not measure them.
+	CPUSeconds  float64 `json:"cpu_seconds,omitempty"`       // of the serving processes, all together
+	DeviceBytes int64   `json:"device_bytes,omitempty"`      // written to the device, by any process
+	WriteBytes  int64   `json:"write_bytes,omitempty"`       // of the serving processes; see DirtiedBytes
+	StoredBytes int64   `json:"stored_bytes,omitempty"`      // of values, if the systems store different amounts
+	MemberPeak  int64   `json:"member_peak_bytes,omitempty"` // the highest RSS of one serving process
+	MemberDisk  int64   `json:"member_disk_bytes,omitempty"` // the largest data directory, when the window closed
+
+	// The work of a Kubernetes control plane.
+	Rollouts int   `json:"rollouts,omitempty"`
+	Writes   int64 `json:"writes,omitempty"` // new revisions of the store
 }
 
 // Latencies returns a window of the given length whose operations took the given times.

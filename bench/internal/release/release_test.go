@@ -26,7 +26,7 @@ func TestSettingsAreThoseOfTheReleaseScript(t *testing.T) {
 	want := []string{
 		"VERSION DATE SOURCE_DATE_EPOCH SYFT_CHECK_FOR_APP_UPDATE=false",
 		"MAINTAINER=${MAINTAINER:-unofficial build}",
-		`LINKER_FLAGS="` + linkerFlags + ` -X main.buildCommit=$commit -X main.buildDate=$DATE"`,
+		`LINKER_FLAGS="` + linkerFlags + ` -X $cli.buildCommit=$commit -X $cli.buildDate=$DATE"`,
 		"CGO_ENABLED=" + cgoEnabled + ` GOFLAGS="` + goFlags + `"`,
 	}
 	if !slices.Equal(got, want) {

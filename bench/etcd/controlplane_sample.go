@@ -1,0 +1,49 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"os"
+	"regexp"
+	"strings"
+
+	"github.com/klauspost/compress/zstd"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/bench/internal/kubeload"
+)
+
+// sampledKeys matches the objects that the load causes. The control plane's own objects are left out, because
+// they hold certificates and the name of the host.
+var sampledKeys = regexp.MustCompile(
+	`^/registry/(configmaps|deployments|endpointslices|events|leases/[^/]+|minions|pods|replicasets|services/[^/]+)/` +
+		`(` + kubeload.NamespacePrefix + `|` + kubeload.NodePrefix + `)`)
+
+// recordObjects writes the sample of the package kubeobjects to a file.
+func recordObjects(ctx context.Context, store *clientv3.Client, file string) error {
+	resp, err := store.Get(ctx, "/registry/", clientv3.WithPrefix())
+	if err != nil {
+		return err
+	}
+	host, err := os.Hostname()
+	if err != nil {
+		return err
+	}
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedBestCompression))
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, encoder.EncodeAll(sampleOf(resp.Kvs, host), nil), 0o644)
+}
+
+// sampleOf concatenates the values that may be published. It masks the host's name in the scheduler's events.
+func sampleOf(kvs []*mvccpb.KeyValue, host string) (sample []byte) {
+	for _, kv := range kvs {
+		if sampledKeys.Match(kv.Key) && !bytes.HasSuffix(kv.Key, []byte("/kube-root-ca.crt")) {
+			sample = append(sample, kv.Value...)
+		}
+	}
+	const scheduler = "default-scheduler-"
+	return bytes.ReplaceAll(sample, []byte(scheduler+host), []byte(scheduler+strings.Repeat("a", len(host))))
+}

@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/musterhq/muster/bench/internal/measure"
+	"github.com/musterhq/muster/internal/testkit/testproc"
+)
+
+// delays returns the suite that runs the loads of fixedRates with the disks and the network of a cloud.
+func (s settings) delays() suite {
+	u := s.fixedRates()
+	plain := u.loads
+	u.name, u.loads = "delays", nil
+	for _, l := range plain {
+		u.loads = append(u.loads,
+			delayed(l, "syncs of 2 ms", cluster{syncDelay: 2 * time.Millisecond}),
+			delayed(l, "syncs of 10 ms", cluster{syncDelay: 10 * time.Millisecond}),
+			delayed(l, "round trips of 2 ms", cluster{roundTrip: 2 * time.Millisecond}))
+	}
+	return u
+}
+
+// delayed returns the load l on the cluster c. It fails unless the delays of c are in effect.
+func delayed(l load, name string, c cluster) load {
+	run := l.run
+	l.name, l.cluster = l.name+", "+name, c
+	l.run = func(ctx context.Context, r *rig, srv *servers, sample *measure.Sample) error {
+		if err := checkDelays(ctx, r, srv); err != nil {
+			return fmt.Errorf("check that the delay is in effect: %w", err)
+		}
+		return run(ctx, r, srv, sample)
+	}
+	return l
+}
+
+// startRelays puts a relay on the peer address of each member, which then listens on another one.
+func (s *servers) startRelays() error {
+	addrs, err := s.ports.ReserveAny(len(s.members))
+	if err != nil {
+		return err
+	}
+	for i, m := range s.members {
+		l, err := net.Listen("tcp", m.Peer)
+		if err != nil {
+			return err
+		}
+		s.relays, s.memberFlags[m] = append(s.relays, l), s.system.behindRelay(m.Peer, addrs[i])
+		go s.network.Relay(l, addrs[i])
+	}
+	return nil
+}
+
+// checkDelays sends one put at a time through each member. It returns an error if a server gets around a
+// delay, for example by writing with O_DSYNC, or by connecting past a relay.
+func checkDelays(ctx context.Context, r *rig, srv *servers) error {
+	const puts, valueBytes = 12, 64 << 10 // the values dwarf the heartbeats
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	srv.network.Reset()
+	var missing int64 // bytes that have yet to pass the relays
+	for n := range puts {
+		to, value := n%len(srv.members), randomValue(valueBytes)
+		srv.syncs.Reset()
+		begin := time.Now()
+		if _, err := r.conns[to].Put(ctx, "bench/delay", value); err != nil {
+			return err
+		}
+		if took := time.Since(begin); took < srv.cluster.syncDelay+srv.cluster.roundTrip {
+			return fmt.Errorf("a put took only %v", took)
+		}
+		if syncs := int(srv.syncs.Reset().Count); srv.cluster.syncDelay > 0 && syncs <= len(srv.members)/2 {
+			return fmt.Errorf("a put succeeded after %d delayed syncs, which is less than a quorum", syncs)
+		}
+		missing += int64(len(srv.members)-1) * valueBytes
+	}
+	return testproc.Await(ctx, func() error {
+		if missing -= srv.network.Reset().Bytes; srv.cluster.roundTrip > 0 && missing > 0 {
+			return fmt.Errorf("%d bytes of the puts have not passed the relays", missing)
+		}
+		return nil
+	})
+}
+
+// actualDelays describes the delays since the last call. It returns "" if nothing was delayed.
+func (s *servers) actualDelays() string {
+	if t := s.syncs.Reset(); t.Count > 0 {
+		return fmt.Sprintf("%d syncs waited for %v on average", t.Count, t.Mean().Round(time.Microsecond))
+	}
+	if t := s.network.Reset(); t.Count > 0 {
+		return fmt.Sprintf("%d messages waited for %v on average", t.Count, t.Mean().Round(time.Microsecond))
+	}
+	return ""
+}

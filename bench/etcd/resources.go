@@ -1,0 +1,78 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/musterhq/muster/bench/internal/measure"
+)
+
+// record calls f, and stores its window in sample, with the resources that the members used during the call.
+// It profiles the members if -profile is set. If f restarts a member, only its new process is counted.
+func (r *rig) record(ctx context.Context, srv *servers, sample *measure.Sample, f func() (measure.Window, error)) error {
+	return withProfile(ctx, srv, r.profileFile(srv, r.load, sample.Round), func() (err error) {
+		srv.actualDelays() // discards those of the preparation
+		sample.Window, err = srv.withResources(f)
+		sample.Note = srv.actualDelays()
+		return err
+	})
+}
+
+// counters holds the totals of one process since its start.
+type counters struct {
+	measure.Usage
+	dirtied int64
+}
+
+// counters returns the totals of the running members, by process ID, and resets their peak memory.
+func (s *servers) counters() (map[int]counters, error) {
+	all := map[int]counters{}
+	for _, m := range s.members {
+		if !m.Running() {
+			continue
+		}
+		usage, usageErr := measure.Process(m.PID())
+		dirtied, err := measure.DirtiedBytes(m.PID())
+		if err := errors.Join(usageErr, err, measure.ResetPeak(m.PID())); err != nil {
+			return nil, err
+		}
+		all[m.PID()] = counters{usage, dirtied}
+	}
+	return all, nil
+}
+
+// withResources calls f, and adds the resources that the members used to its window.
+func (s *servers) withResources(f func() (measure.Window, error)) (w measure.Window, err error) {
+	deviceBefore, deviceErr := measure.DeviceBytes(s.dir)
+	ownBefore, ownErr := measure.Self()
+	before, err := s.counters()
+	if err := errors.Join(deviceErr, ownErr, err); err != nil {
+		return w, err
+	}
+	if w, err = f(); err != nil {
+		return w, err
+	}
+	after, err := s.counters()
+	own, ownErr := measure.Self()
+	device, deviceErr := measure.DeviceBytes(s.dir)
+	err = errors.Join(deviceErr, ownErr, err)
+
+	var cpu time.Duration
+	for pid, c := range after {
+		cpu += c.CPU - before[pid].CPU
+		w.WriteBytes += c.dirtied - before[pid].dirtied
+		w.RSS += c.RSS
+		w.MemberPeak = max(w.MemberPeak, c.PeakRSS)
+	}
+	for _, m := range s.members {
+		disk, diskErr := measure.DiskBytes(m.Dir)
+		w.MemberDisk, err = max(w.MemberDisk, disk), errors.Join(err, diskErr, m.Alive())
+	}
+	w.CPUSeconds, w.DeviceBytes = cpu.Seconds(), device-deviceBefore
+	if w.Ops > 0 {
+		w.CPUPerOp = float64(cpu.Microseconds()) / float64(w.Ops)
+		w.OwnCPU = float64((own.CPU - ownBefore.CPU).Microseconds()) / float64(w.Ops)
+	}
+	return w, err
+}

@@ -1,0 +1,41 @@
+package main
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+)
+
+// A server must not win by leaving out work.
+func TestUpdaterRejectsWrongEvents(t *testing.T) {
+	version := func(n int64, value string) *mvccpb.KeyValue {
+		return &mvccpb.KeyValue{Key: []byte("key"), Value: []byte(value), ModRevision: n, Version: n}
+	}
+	a, b, c := version(1, "a"), version(2, "b"), version(3, "c")
+	for fault, events := range map[string][]struct{ kv, prev *mvccpb.KeyValue }{
+		"none":                 {{b, a}, {c, b}},
+		"first event missing":  {{c, b}},
+		"last event missing":   {{b, a}},
+		"repeated event":       {{b, a}, {b, a}, {c, b}},
+		"wrong value":          {{b, a}, {version(3, "x"), b}},
+		"no previous key":      {{b, nil}, {c, b}},
+		"empty previous value": {{b, version(1, "")}, {c, b}},
+		"wrong previous value": {{b, a}, {c, version(2, "x")}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			u := &updater{
+				objects:  objects{valueBytes: 1},
+				acked:    map[int64]uint32{2: checksum(b.Key, b.Value), 3: checksum(c.Key, c.Value)},
+				events:   map[int64]uint32{},
+				previous: map[string]uint32{},
+			}
+			for _, e := range events {
+				u.fail(u.noteEvent(e.kv, e.prev))
+			}
+			if err := u.verify(t.Context()); (err == nil) != (fault == "none") {
+				t.Errorf("with the fault %q: got the error %v", fault, err)
+			}
+		})
+	}
+}

@@ -1,0 +1,80 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/bench/internal/measure"
+)
+
+// columnTables returns the tables that have several metrics for each load, by name. A table is "" if its
+// suite has no results.
+func (r results) columnTables() map[string]string {
+	rates := slices.Concat(r.rates, r.delays)
+	return map[string]string{
+		"rates":      columnTable(rates, withRatio, measure.P50, measure.P99, measure.P999, measure.Failed),
+		"rate costs": columnTable(rates, withRatio, measure.CPUPerOp, measure.Memory, measure.Device, measure.WriteBytes),
+		"idle":       columnTable(r.idle, withRatio, measure.CPUShare, measure.Memory),
+		"fill": columnTable(r.fill, withRatio,
+			measure.Seconds, measure.CPUSeconds, measure.Device, measure.P99, measure.Failed),
+		"expiry": columnTable(r.expiry, withRatio, measure.Seconds, measure.P50, measure.P99, measure.Failed),
+		"controlplane": columnTable(r.controlPlane, withRatio,
+			measure.CPUSeconds, measure.Memory, measure.MemberDisk, measure.Device, measure.P50, measure.P99, measure.Failed),
+		"large": largeTable(r.large),
+	}
+}
+
+// cellFunc formats one metric of one load.
+type cellFunc func(*measure.Report, measure.Column) string
+
+// columnTable has a row for each report.
+func columnTable(reports []*measure.Report, cell cellFunc, columns ...measure.Column) string {
+	if len(reports) == 0 {
+		return ""
+	}
+	lines := [][]string{{"muster / etcd"}}
+	for _, c := range columns {
+		lines[0] = append(lines[0], c.Heading)
+	}
+	for _, r := range reports {
+		line := []string{shorten.Replace(r.Title)}
+		for _, c := range columns {
+			line = append(line, cell(r, c))
+		}
+		lines = append(lines, line)
+	}
+	return table(lines)
+}
+
+// medians formats the medians of muster and etcd.
+func medians(r *measure.Report, c measure.Column) string {
+	muster, etcd := r.Median("muster", c.Of), r.Median("etcd", c.Of)
+	if muster == 0 && etcd == 0 {
+		return "none"
+	}
+	return number(muster) + " / " + number(etcd)
+}
+
+// withRatio formats the medians and their ratio, for a metric of which less is better.
+func withRatio(r *measure.Report, c measure.Column) string {
+	compared, ok := r.Compare("muster", "etcd", r.Clients()[0], c.Of)
+	if !ok || compared.System == 0 || compared.Peer == 0 {
+		return boldIf(r.Median("muster", c.Of) > 0, medians(r, c))
+	}
+	return medians(r, c) + " (" + costRatio(compared.Ratio) + ")"
+}
+
+// largeTable has no ratios of times, because the two stores differ in size.
+func largeTable(reports []*measure.Report) string {
+	steady := slices.IndexFunc(reports, func(r *measure.Report) bool { return strings.Contains(r.Title, "steady") })
+	if steady < 0 {
+		return ""
+	}
+	r := reports[steady]
+	disk := measure.Column{Of: func(w measure.Window) float64 { return float64(w.MemberDisk) / float64(w.StoredBytes) }}
+	return fmt.Sprintf("muster holds %.0f MB of values, and etcd %.0f MB.\n"+
+		"For each byte of them, a member has %s bytes on disk.\n\n",
+		r.Median("muster", measure.Stored.Of), r.Median("etcd", measure.Stored.Of), withRatio(r, disk)) +
+		columnTable(reports, medians, measure.Seconds, measure.P99, measure.Failed, measure.MemberPeak, measure.MemberDisk)
+}

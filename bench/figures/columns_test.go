@@ -1,0 +1,33 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/bench/internal/measure"
+)
+
+func report(title string, muster, etcd measure.Window) *measure.Report {
+	return &measure.Report{
+		Title:   title,
+		Samples: []measure.Sample{{System: "muster", Window: muster}, {System: "etcd", Window: etcd}},
+	}
+}
+
+// Such a row has no ratio, and must not be left out.
+func TestFailuresAreShownIfOnlyOneSystemHasThem(t *testing.T) {
+	none, half := measure.Window{Ops: 2}, measure.Window{Ops: 1, Errors: 1}
+	reports := []*measure.Report{report("a", none, half), report("b", half, none), report("c", none, none)}
+	want := "| a | 0.00 / 50 |\n| b | **50 / 0.00** |\n| c | none |\n"
+	if got := columnTable(reports, withRatio, measure.Failed); !strings.HasSuffix(got, want) {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+func TestDisksOfLargeStoresAreComparedPerByte(t *testing.T) {
+	muster, etcd := measure.Window{StoredBytes: 10e9, MemberDisk: 3e9}, measure.Window{StoredBytes: 4e9, MemberDisk: 6e9}
+	got := largeTable([]*measure.Report{report("large store: steady updates", muster, etcd)})
+	if want := "0.30 / 1.50 (0.20)"; !strings.Contains(got, want) {
+		t.Errorf("got\n%swant %s", got, want)
+	}
+}

@@ -1,0 +1,93 @@
+// Figures writes the README's picture, and the tables of bench/README.md, from the samples in bench/results.
+// It must run in the directory bench.
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log"
+	"os"
+	"strings"
+
+	"github.com/musterhq/muster/bench/internal/measure"
+)
+
+func main() {
+	files, err := generate()
+	if err != nil {
+		log.Fatal(err)
+	}
+	for name, text := range files {
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			log.Fatal(err)
+		}
+	}
+}
+
+// results are the reports of `make bench-results`.
+type results struct {
+	requests, costs, limits, library []*measure.Report
+	// These reports are nil if their suites were not measured.
+	rates, delays, idle, fill, expiry, large, controlPlane []*measure.Report
+}
+
+// generate returns the content of each generated file, by name.
+func generate() (map[string]string, error) {
+	r, err := readResults()
+	if err != nil {
+		return nil, err
+	}
+	old, err := os.ReadFile("README.md")
+	if err != nil {
+		return nil, err
+	}
+	page := string(old)
+	for name, text := range r.tables() {
+		begin, end := "<!-- generated: "+name+" -->\n", "<!-- end -->\n"
+		before, rest, _ := strings.Cut(page, begin)
+		_, after, found := strings.Cut(rest, end)
+		if !found {
+			return nil, fmt.Errorf("README.md lacks the lines %q and %q", begin, end)
+		}
+		page = before + begin + "\n" + cmp.Or(text, "Not measured at that commit.\n") + "\n" + end + after
+	}
+	return map[string]string{"README.md": page, "../docs/figures.svg": picture(r.groups(), r.requests[0].About)}, nil
+}
+
+// readResults reads the results, and returns an error unless they are complete and from one commit and one CPU.
+func readResults() (results, error) {
+	var r results
+	origins := map[string]string{}
+	for name, reports := range map[string]*[]*measure.Report{
+		"requests": &r.requests, "costs": &r.costs, "limits": &r.limits, "library": &r.library,
+		"rates": &r.rates, "delays": &r.delays, "idle": &r.idle, "fill": &r.fill, "expiry": &r.expiry,
+		"large": &r.large, "controlplane": &r.controlPlane,
+	} {
+		text, err := os.ReadFile("results/" + name + ".json")
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return r, err
+		}
+		if err := json.Unmarshal(text, reports); err != nil {
+			return r, fmt.Errorf("%s: %w", name, err)
+		}
+		for _, report := range *reports {
+			if len(report.Failed) > 0 {
+				return r, fmt.Errorf("%s: measurements have failed: %v", name, report.Failed)
+			}
+			origins[report.About.Commit+" on "+report.About.CPU] = name
+		}
+	}
+	if r.requests == nil || r.costs == nil || r.limits == nil || r.library == nil {
+		return r, errors.New("results are missing; run make bench-results")
+	}
+	if len(origins) != 1 {
+		return r, fmt.Errorf("the results are not from one commit and one CPU: %v", origins)
+	}
+	return r, nil
+}

@@ -1,0 +1,131 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/bench/internal/measure"
+)
+
+// tables returns the generated parts of bench/README.md, by name.
+func (r results) tables() map[string]string {
+	about := r.requests[0].About
+	tables := map[string]string{
+		"machine": fmt.Sprintf("All figures are from commit %s, on %d cores of an %s where a sync takes %v.\n",
+			about.Commit, about.CPUs, about.CPU, about.Sync.Round(10*time.Microsecond)),
+		"requests":   requestTable(r.requests),
+		"costs":      costTable("CPU time per operation, in ms", compare(r.costs, "", cpuMillis)),
+		"memory":     costTable("resident memory of three members, in MiB", compare(r.limits, "memory", residentMiB)),
+		"failover":   costTable("median, in ms", compare(r.limits, "pause", medianLatency)),
+		"lists":      listTable(r.limits),
+		"throughput": throughputTable(r.library[0]),
+		"snapshots":  snapshotTable(r.library[1]),
+	}
+	maps.Copy(tables, r.columnTables())
+	return tables
+}
+
+func requestTable(reports []*measure.Report) string {
+	lines := [][]string{{"load", "muster's operations per second", "ratio of operations", "of median latency", "of CPU time"}}
+	latencies, times := compare(reports, "", medianLatency), compare(reports, "", cpuMillis)
+	for i, rate := range compare(reports, "", perSecond) {
+		lines = append(lines, []string{
+			rate.label, number(rate.System), rateRatio(rate.Ratio), costRatio(latencies[i].Ratio), costRatio(times[i].Ratio),
+		})
+	}
+	return table(lines)
+}
+
+func costTable(title string, rows []row) string {
+	lines := [][]string{{title, "muster", "etcd", "ratio"}}
+	for _, r := range rows {
+		lines = append(lines, []string{r.label, number(r.System), number(r.Peer), costRatio(r.Ratio)})
+	}
+	return table(lines)
+}
+
+// listTable shows for each system the round with the median peak.
+func listTable(reports []*measure.Report) string {
+	r := reports[slices.IndexFunc(reports, func(r *measure.Report) bool { return strings.Contains(r.Title, "lists") })]
+	lines := [][]string{{r.Title, "succeeded", "peak memory"}}
+	for _, system := range r.Systems {
+		rounds := slices.DeleteFunc(slices.Clone(r.Samples), func(s measure.Sample) bool { return s.System != system })
+		slices.SortFunc(rounds, func(a, b measure.Sample) int { return cmp.Compare(a.PeakRSS, b.PeakRSS) })
+		s := rounds[len(rounds)/2]
+		peak := fmt.Sprintf("%d MiB", s.PeakRSS>>20)
+		if s.KilledOver > 0 {
+			peak = fmt.Sprintf("killed at %d MiB", s.KilledOver>>20)
+		}
+		lines = append(lines, []string{s.System, strconv.Itoa(s.Ops), peak})
+	}
+	return table(lines)
+}
+
+// throughputTable has the rate of each library, and for muster's the ratio to the fastest peer.
+func throughputTable(r *measure.Report) string {
+	lines := [][]string{{"commands per second, by proposers"}}
+	for _, clients := range r.Clients() {
+		lines[0] = append(lines[0], strconv.Itoa(clients))
+	}
+	for _, system := range r.Systems {
+		line := []string{"`" + system + "`"}
+		for _, clients := range r.Clients() {
+			var fastest measure.Comparison
+			for _, peer := range r.Peers {
+				if c, _ := r.Compare(system, peer, clients, perSecond); c.Peer > fastest.Peer {
+					fastest = c
+				}
+			}
+			cell := number(fastest.System)
+			if !slices.Contains(r.Peers, system) {
+				cell += " (" + rateRatio(fastest.Ratio) + ")"
+			}
+			line = append(line, cell)
+		}
+		lines = append(lines, line)
+	}
+	return table(lines)
+}
+
+func snapshotTable(r *measure.Report) string {
+	lines := [][]string{{"system", "worst latency, in ms"}}
+	for _, system := range r.Systems {
+		c, _ := r.Compare(system, system, r.Clients()[0], worstLatency)
+		lines = append(lines, []string{"`" + system + "`", number(c.System)})
+	}
+	return table(lines)
+}
+
+// table returns a Markdown table whose heading is the first line.
+func table(lines [][]string) string {
+	var b strings.Builder
+	for i, line := range lines {
+		b.WriteString("| " + strings.Join(line, " | ") + " |\n")
+		if i == 0 {
+			b.WriteString(strings.Repeat("|---", len(line)) + "|\n")
+		}
+	}
+	return b.String()
+}
+
+func number(v float64) string {
+	if v < 10 {
+		return fmt.Sprintf("%.2f", v)
+	}
+	return fmt.Sprintf("%.0f", v)
+}
+
+func costRatio(ratio float64) string { return boldIf(ratio > 1, formatRatio(ratio)) }
+func rateRatio(ratio float64) string { return boldIf(ratio < 1, formatRatio(ratio)) }
+
+func boldIf(behind bool, text string) string {
+	if behind {
+		return "**" + text + "**"
+	}
+	return text
+}

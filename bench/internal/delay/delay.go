@@ -1,0 +1,40 @@
+// Package delay gives unmodified servers a slower disk and a slower network.
+//
+// The calling process does the waiting and the copying, so they don't count as the servers' CPU time.
+package delay
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/bench/internal/measure"
+)
+
+// Delay delays either syncs or network traffic, and counts what it has delayed.
+type Delay struct {
+	Duration time.Duration
+
+	count, waited, bytes atomic.Int64
+}
+
+// Totals describes what a Delay has delayed.
+type Totals struct {
+	Count  int64         // syncs, or reads from a connection
+	Waited time.Duration // the sum of their actual delays, which are longer on a busy machine
+	Bytes  int64         // of network traffic
+}
+
+// Reset returns the totals since the last call.
+func (d *Delay) Reset() Totals {
+	return Totals{Count: d.count.Swap(0), Waited: time.Duration(d.waited.Swap(0)), Bytes: d.bytes.Swap(0)}
+}
+
+// Mean returns the mean of the actual delays, or 0 if there were none.
+func (t Totals) Mean() time.Duration { return t.Waited / time.Duration(max(t.Count, 1)) }
+
+// wait returns d.Duration after the time begin.
+func (d *Delay) wait(begin time.Time) {
+	measure.Sleep(d.Duration - time.Since(begin))
+	d.count.Add(1)
+	d.waited.Add(int64(time.Since(begin)))
+}

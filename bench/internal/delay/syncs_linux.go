@@ -1,0 +1,118 @@
+package delay
+
+import (
+	"fmt"
+	"os"
+	"runtime"
+	"syscall"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// notification is struct seccomp_notif of seccomp_unotify(2).
+type notification struct {
+	id uint64
+	_  [72]byte
+}
+
+// response is struct seccomp_notif_resp.
+type response struct {
+	id    uint64
+	_     [12]byte
+	flags uint32
+}
+
+// Syncs calls start, which must start a process from the calling goroutine, and return a channel that is
+// closed when the process has ended. Each fsync and fdatasync of the process waits for d.Duration before it
+// runs. Concurrent syncs wait concurrently, as on a network disk. Syncs needs Linux 5.19, and no privileges.
+func (d *Delay) Syncs(start func() (ended <-chan struct{}, err error)) error {
+	started := make(chan error)
+	go func() {
+		// The process inherits the filter from this thread. A filter can't be removed, so the thread stays
+		// locked, and ends with the goroutine.
+		runtime.LockOSThread()
+		listener, err := filterSyncs()
+		if err != nil {
+			started <- fmt.Errorf("install a seccomp filter for syncs: %w", err)
+			return
+		}
+		defer listener.Close()
+		conn, _ := listener.SyscallConn() // fails only for a nil file
+		go d.serve(conn)
+		ended, err := start()
+		started <- err
+		if err == nil {
+			<-ended // the end of the thread would send the process its parent-death signal
+		}
+	}()
+	return <-started
+}
+
+// filterSyncs makes each sync of this thread and its children wait for a response on the returned file.
+func filterSyncs() (*os.File, error) {
+	filter := []unix.SockFilter{
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the system call
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_FSYNC, Jt: 2},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_FDATASYNC, Jt: 1},
+		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
+		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_USER_NOTIF},
+	}
+	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
+		return nil, err
+	}
+	// Without the second flag, each signal of Go's scheduler would start the delay again.
+	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV
+	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&program)))
+	if errno != 0 {
+		return nil, errno
+	}
+	err := unix.SetNonblock(int(fd), true) // so that Go's poller waits for the file
+	return os.NewFile(fd, "seccomp"), err
+}
+
+// serve lets each sync continue after the delay. It returns when the listener is closed.
+func (d *Delay) serve(listener syscall.RawConn) {
+	receive := func(fd uintptr) (done bool) {
+		for readable(fd) { // the ioctl blocks even on a non-blocking file
+			var n notification
+			if ioctl(fd, unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&n)) { // fails if a signal has restarted the sync
+				go d.resume(listener, n.id, time.Now())
+			}
+		}
+		return false
+	}
+	// Read also fails after a POLLERR (see readable). Control fails only if the listener is closed.
+	for listener.Control(func(fd uintptr) { receive(fd) }) == nil {
+		_ = listener.Read(receive)
+	}
+}
+
+// resume lets a sync continue after the delay, unless its process has ended.
+func (d *Delay) resume(listener syscall.RawConn, id uint64, begin time.Time) {
+	d.wait(begin)
+	r := response{id: id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
+	_ = listener.Control(func(fd uintptr) { ioctl(fd, unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&r)) })
+}
+
+// readable reports whether a notification is pending.
+func readable(fd uintptr) bool {
+	for {
+		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
+		// The kernel reports POLLERR if a signal arrives while it waits for the filter's lock.
+		if _, err := unix.Poll(fds, 0); err == nil && fds[0].Revents&unix.POLLERR == 0 {
+			return fds[0].Revents&unix.POLLIN != 0
+		}
+	}
+}
+
+// ioctl reports whether the request succeeded.
+func ioctl(fd, request uintptr, arg unsafe.Pointer) bool {
+	for {
+		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, request, uintptr(arg)); errno != unix.EINTR {
+			return errno == 0
+		}
+	}
+}

@@ -1,0 +1,31 @@
+package measure
+
+import "slices"
+
+// Comparison is one metric of one load, for a system and its peer.
+type Comparison struct {
+	System, Peer float64 // medians of the rounds
+	Ratio        float64 // median of the rounds' ratios of the system to the peer
+}
+
+// Clients returns the numbers of clients with which the load was measured.
+func (r *Report) Clients() (numbers []int) {
+	for _, c := range r.cells() {
+		numbers = append(numbers, c.clients)
+	}
+	return slices.Compact(numbers)
+}
+
+// Compare compares a system with a peer at a number of clients. It returns false if no round has measured both.
+func (r *Report) Compare(system, peer string, clients int, metric func(Window) float64) (Comparison, bool) {
+	for _, c := range r.cells() {
+		if ratios := r.ratiosOf(c, system, peer, metric); c.clients == clients && len(ratios) > 0 {
+			return Comparison{
+				System: median(each(r.of(c, system), metric)),
+				Peer:   median(each(r.of(c, peer), metric)),
+				Ratio:  median(ratios),
+			}, true
+		}
+	}
+	return Comparison{}, false
+}
