@@ -82,6 +82,9 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 	if req.Hash != nil {
 		return hashedNode{n}.respond(peer, *req.Hash)
 	}
+	if req.Require != nil && peer.Self.NodeID != n.live.View().Status.Leader {
+		n.awaitListed(ctx, peer) // the peer doesn't repeat this request if it is refused
+	}
 	// The buffer keeps the event loop from blocking if the peer has gone.
 	answer := make(chan wire.Response, 1)
 	if n.call(func() { n.m.Control(peer, req, func(r wire.Response) { answer <- r }) }) {

@@ -83,6 +83,10 @@ func (m *Member) handleRequire(peer wire.Hello, r wire.Require) wire.Response {
 	if !m.InCluster() || peer.ClusterID != m.state.ClusterID {
 		return NotMemberResponse()
 	}
+	// A member that lags may not list its leader yet.
+	if !m.view.Lists(peer) && peer.Self.NodeID != m.view.Status.Leader {
+		return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: NotListed}}
+	}
 	return m.RecordFeature(r.Feature)
 }
 

@@ -22,6 +22,13 @@ func TestUnlistedPeerChangesNothing(t *testing.T) {
 			t.Error("the peer has got the membership")
 		}
 	})
+	// A recorded feature would lock out the members that lack it.
+	s.m.cfg.Features = cluster.Features{"f"}
+	s.m.Control(peer, wire.Request{Require: &wire.Require{Feature: "f"}}, func(wire.Response) {})
+	if s.m.state.Features.Has("f") {
+		t.Error("the peer has made the member record a feature")
+	}
+
 	_, term := s.m.Leader()
 	forward := wire.Forward{Term: term, First: wire.RequestID{Origin: peer.Self.NodeID, Seq: 1}, Cmds: [][]byte{{1}}}
 	s.m.Messages(peer.Self.NodeID, &wire.Batch{Forwards: []wire.Forward{forward}})
