@@ -85,6 +85,13 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 		changed.Warnings = append(changed.Warnings, "the held restore points are not copied; they stay in "+old.Settings.Location)
 	}
 	sameTarget := old.On && old.Settings.Config == p.Config // other settings can be changed while the target is down
+	automatic := (old.Automatic || series != old.Series) &&
+		len(change.Recipients) == 0 && !slices.Contains(change.Only, "encrypt_to")
+	if automatic && !sameTarget {
+		if err := s.refusePlainText(ctx, p); err != nil {
+			return nil, err
+		}
+	}
 	if !sameTarget && slices.ContainsFunc(p.features(), func(f cluster.Feature) bool { return !members.Features.Has(f) }) {
 		// Requiring a feature can't be undone, so the target is probed first. This probe names no series,
 		// so that it leaves no folder behind if Require fails.
@@ -122,10 +129,7 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 			return errSettingsChanged
 		}
 		e.set(p.Settings, series, members, s.Clock.Now())
-		e.Configured = false
-		if len(change.Recipients) > 0 || slices.Contains(change.Only, "encrypt_to") {
-			e.Automatic = false
-		}
+		e.Configured, e.Automatic = false, automatic
 		for id, marker := range markers {
 			e.setMarker(id, marker)
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/target"
 )
@@ -23,11 +24,40 @@ func (u *uploader) checkPlainText(ctx context.Context, st *state) error {
 	if !st.Automatic || len(u.policy.Recipients) > 0 || st.newest() != nil || members.Term < minRecoveredTerm {
 		return nil
 	}
+	return checkPredecessor(ctx, u.target, members)
+}
+
+// refusePlainText makes the check of checkPlainText for the new target of p, so that the request to set it fails.
+// If this member can't read the target in time, the check is left to the uploader.
+func (s *backups) refusePlainText(ctx context.Context, p policy) error {
+	members := s.Node.Status()
+	if len(p.Recipients) > 0 || members.Term < minRecoveredTerm {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.RequestTimeout/4) // the probes need the rest
+	defer cancel()
+	t, err := s.openTarget(ctx, p.Config, target.Options{DataDir: s.DataDir})
+	if err == nil {
+		defer t.Close()
+		err = checkPredecessor(ctx, t, members)
+	}
+	if errors.Is(err, errNoPublicKey) {
+		return refusal("nothing was changed: " + err.Error())
+	}
+	return nil
+}
+
+var errNoPublicKey = errors.New("this cluster has no public key: " +
+	"run `muster backup set` with `--encrypt-to KEY`, or choose plain text with `--encrypt-to none`")
+
+// checkPredecessor returns errNoPublicKey if the newest full backup that the cluster's predecessor wrote to t is
+// encrypted.
+func checkPredecessor(ctx context.Context, t target.Target, members *cluster.Status) error {
 	id := "" // a restored cluster has only the name of its predecessor
 	if members.Generation > 0 {
 		id = members.ClusterID.String()
 	}
-	all, err := archive.FindSeries(ctx, u.target)
+	all, err := archive.FindSeries(ctx, t)
 	var last archive.File
 	for _, s := range all {
 		if n := len(s.Fulls); n > 0 && strings.HasPrefix(s.Name, archive.SeriesPrefix(members.Cluster, id)) &&
@@ -37,14 +67,13 @@ func (u *uploader) checkPlainText(ctx context.Context, st *state) error {
 	}
 	encrypted := false
 	if last.Name != "" && !errors.Is(err, target.ErrUnavailable) {
-		encrypted, err = archive.IsEncrypted(ctx, u.target, last)
+		encrypted, err = archive.IsEncrypted(ctx, t, last)
 	}
 	switch {
 	case errors.Is(err, target.ErrUnavailable): // other errors may be about the folders of other clusters
 		return err
 	case encrypted:
-		return fmt.Errorf("the earlier backup %s is encrypted, but this cluster has no public key: "+
-			"run `muster backup set --encrypt-to KEY`, or choose plain text with `--encrypt-to none`", last.Name)
+		return fmt.Errorf("the earlier backup %s is encrypted, but %w", last.Name, errNoPublicKey)
 	}
 	return ctx.Err()
 }

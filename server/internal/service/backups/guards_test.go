@@ -20,7 +20,7 @@ import (
 )
 
 func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
-	for _, how := range []string{"restored", "re-formed"} {
+	for _, how := range []string{"restored", "restored without settings", "re-formed"} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			bubble.Loopback(t, func(t testing.TB) {
@@ -36,7 +36,7 @@ func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
 				c.set(s)
 				c.now()
 				c.stop(0)
-				if how == "restored" {
+				if how != "re-formed" {
 					c.check(os.RemoveAll(recovered))
 					_, err = restore.Run(c.context(), restore.Backups{Target: dir, Series: plain}, recovered, restore.Options{Name: "n1"})
 				} else {
@@ -44,13 +44,22 @@ func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
 				}
 				c.check(err)
 				c.configs[0].Node.DataDir = recovered
-				c.start(0)
-				if text := c.awaitReason(event.CodeBackupFailing); !strings.Contains(text, "--encrypt-to none") {
-					t.Error(text)
+				if how == "restored without settings" {
+					c.configs[0].Backup.To = ""
+					c.start(0)
+					_, err = c.client().Set(c.context(), c.settings())
+					if err == nil || !strings.Contains(err.Error(), "--encrypt-to none") {
+						t.Fatalf("settings without a key: %v", err)
+					}
+				} else {
+					c.start(0)
+					if text := c.awaitReason(event.CodeBackupFailing); !strings.Contains(text, "--encrypt-to none") {
+						t.Error(text)
+					}
+					_, err = c.client().Set(c.context(), c.settings()) // says nothing about encryption
+					c.check(err)
+					c.now()
 				}
-				_, err = c.client().Set(c.context(), c.settings()) // says nothing about encryption
-				c.check(err)
-				c.now()
 				if folders, _ := filepath.Glob(c.dir + "/*/[fc][uh]*"); len(folders) != 2 {
 					t.Errorf("the folders of full backups and changes are %q", folders)
 				}
