@@ -28,6 +28,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster"
@@ -141,7 +142,7 @@ func (c *Cluster) AddFounders(n int) []*Host {
 }
 
 // Found starts a cluster of n new hosts, and waits until they are ready. It first calls prepare for each
-// host, unless prepare is nil.
+// host, unless prepare is nil. Only one goroutine at a time may call it.
 func (c *Cluster) Found(n int, prepare func(*Host)) []*Host {
 	c.t.Helper()
 	hosts := c.AddFounders(n)
@@ -152,6 +153,8 @@ func (c *Cluster) Found(n int, prepare func(*Host)) []*Host {
 		c.must(h.Start())
 	}
 	c.WaitReady(hosts...)
+	// The first leader proposes commands of its own. A fault that the test injects next would hit them only by chance.
+	synctest.Wait()
 	return hosts
 }
 
