@@ -31,7 +31,9 @@ func (b *runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout
 		ctx, cancel := context.WithTimeout(n.ctx, timeout)
 		defer cancel()
 		resp, hello, err := n.tr.Call(ctx, addr, to, req)
-		n.call(func() { done(resp, hello, err) })
+		if n.ctx.Err() == nil { // a call that this node's end has canceled says nothing about the peer
+			n.call(func() { done(resp, hello, err) })
+		}
 	})
 }
 

@@ -151,7 +151,10 @@ func TestListedOnlyKeepsRemovedMemberOut(t *testing.T) {
 func TestMemberThatIsBeingRemovedStaysOut(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx := t.Context()
-		c := startCluster(t, mustertest.Options{Config: func(_ string, cfg *muster.Config) { cfg.Policy.ListedOnly = true }})
+		// The removal waits for a probe of n2. It must not need n2's vote, because Heal resets n2's connections.
+		c := startCluster(t, mustertest.Options{Founders: 5, Config: func(_ string, cfg *muster.Config) {
+			cfg.Policy.ListedOnly, cfg.Policy.TargetVoters = true, 5
+		}})
 		n1, old := c.Member("n1"), id(c.Member("n3"))
 		c.Until(ctx, "n1 leads", func() bool { return n1.Transfer(within(t, time.Minute), id(n1)) == nil })
 		c.Wipe("n3")

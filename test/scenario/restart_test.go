@@ -306,6 +306,10 @@ func TestCloseAnswersAll(t *testing.T) {
 			if len(answers) > 0 {
 				t.Errorf("the disconnected %s returned: %v", m.Name, <-answers)
 			}
+			// Crash alone would first cut the network, and the leader could then still refuse to leave.
+			if err := m.Close(); err != nil {
+				t.Error(err)
+			}
 			c.Crash(m.Name)
 			for range cap(answers) {
 				select {
