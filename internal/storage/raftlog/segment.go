@@ -62,16 +62,19 @@ func (s *segment) corrupt(off int64, format string, args ...any) error {
 // new file size. The zeros are synced with the record that reaches the end of the file.
 //
 // Measured on ext4, a synced append then takes 25 % less time. fallocate is as
-// good for small records only. Filling the whole segment at its start would delay
-// one append for too long.
-const aheadBytes = 1 << 20
+// good for small records only. All members write the zeros with the same entry, so a
+// commit waits for them. With 1 MiB, that takes several milliseconds.
+const aheadBytes = 128 << 10
 
 // largeRecord is the mean size of records from which no zeros are written ahead. Writing each byte twice then costs
 // more than storing the file's size with each sync.
 const largeRecord = 32 << 10
 
+// maxZeros is the most zeros that any release writes ahead.
+const maxZeros = 1 << 20
+
 // zeros is never modified, so it takes no physical memory.
-var zeros [aheadBytes]byte
+var zeros [maxZeros]byte
 
 // keepBuffer is the largest record buffer that is kept for the next append.
 const keepBuffer = 8 << 20

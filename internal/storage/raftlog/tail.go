@@ -68,7 +68,7 @@ func (s *scanner) examineTail() (tail, error) {
 // endOfData returns the offset after the last byte that is not zero, or s.off if that is higher.
 func (s *scanner) endOfData() (int64, error) {
 	for end := s.limit; end > s.off; {
-		n := min(end-s.off, aheadBytes)
+		n := min(end-s.off, maxZeros)
 		end -= n
 		b, err := s.bytes(end, int(n))
 		if err != nil {

@@ -78,7 +78,7 @@ func (s *scanner) torn() bool {
 	if s.limit-s.off < recordHead {
 		return true
 	}
-	rest, err := s.bytes(s.off, int(min(s.limit-s.off, aheadBytes)))
+	rest, err := s.bytes(s.off, int(min(s.limit-s.off, maxZeros)))
 	return err != nil || !bytes.Equal(rest, zeros[:len(rest)])
 }
 
