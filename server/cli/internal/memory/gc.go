@@ -59,6 +59,10 @@ const (
 	minInterval      = 300 * time.Millisecond // desired minimum time between two collections
 	minPercent       = 20
 	maxPercent       = 100
+
+	moderateRate     = 24 << 20        // allocated bytes per second below which a load is moderate
+	moderateInterval = 5 * time.Second // desired time between two collections at such a load
+	moderateGrowth   = 32 << 20        // the most bytes by which the heap grows to reach that interval
 )
 
 // gcPercent returns GOGC for a program whose heap was measured after two consecutive
@@ -66,5 +70,9 @@ const (
 func gcPercent(previous, now heap) int {
 	bytesPerSecond := (now.allocated - previous.allocated) / max(now.at.Sub(previous.at), time.Millisecond).Seconds()
 	growth := max(growthPerScanned*now.scanned, bytesPerSecond*minInterval.Seconds())
+	// A collection delays requests by some milliseconds. At a moderate load, a little more memory makes that rare.
+	if bytesPerSecond < moderateRate {
+		growth = max(growth, min(bytesPerSecond*moderateInterval.Seconds(), moderateGrowth))
+	}
 	return int(min(max(100*growth/max(now.live, 1), minPercent), maxPercent))
 }

@@ -88,7 +88,10 @@ func TestGOGCFollowsTheShareOfPointers(t *testing.T) {
 
 // Large values have no pointers, but would cause a collection every few requests.
 func TestGOGCRisesWithTheAllocationRate(t *testing.T) {
-	for perSecond, want := range map[float64]int{1e6: minPercent, 200e6: 60, 1e9: maxPercent} {
+	for perSecond, want := range map[float64]int{
+		1e6: minPercent, 5e6: 25, 20e6: 33, // moderate loads
+		50e6: minPercent, 200e6: 60, 1e9: maxPercent,
+	} {
 		previous := heap{at: time.Now()}
 		now := heap{at: previous.at.Add(time.Second), live: 100e6, scanned: 3e6, allocated: perSecond}
 		if got := gcPercent(previous, now); got != want {
