@@ -98,6 +98,7 @@ func seedsDiffer(t *testing.T) admin.WhyAnswer {
 		}
 	}})
 	c.Start()
+	time.Sleep(time.Minute)
 	return askFor(t, c, "n1", "seeds_differ")
 }
 
@@ -108,6 +109,7 @@ func clusterNameDiffers(t *testing.T) admin.WhyAnswer {
 		}
 	}})
 	c.Start()
+	time.Sleep(time.Minute)
 	return askFor(t, c, "n1", "cluster_name_differs")
 }
 
@@ -115,6 +117,7 @@ func versionDiffers(t *testing.T) admin.WhyAnswer {
 	c := mustertest.New(t, mustertest.Options{})
 	newStranger(t, c, "n3", func(h *wire.Hello) { h.Protocol = 99 })
 	c.Start("n1", "n2")
+	time.Sleep(time.Minute)
 	return askFor(t, c, "n1", "version_differs")
 }
 
