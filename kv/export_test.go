@@ -9,9 +9,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/kv/internal/engine"
 )
 
 // exportFile exports a store and returns the path of the file.
@@ -93,4 +96,31 @@ func TestExportKeepsBumpedRevisionAndAlarms(t *testing.T) {
 		t.Errorf("revision %d and alarms %v, want 102 and NOSPACE", rev, again.Alarms())
 	}
 	again.expect(all(), "a=1@2.2.1", false, 1)
+}
+
+// If the memtables leave no room in the cache, each imported key reads the filters of several tables again.
+func TestImportCachesTheFiltersOfTables(t *testing.T) {
+	const keys = 30_000 // they fill several memtables
+	path, dir, value := filepath.Join(t.TempDir(), "db"), t.TempDir(), make([]byte, 1000)
+	w, err := etcdsnap.Create(fsys.OS, path)
+	must(t, err)
+	for i := range int64(keys) {
+		key := fmt.Append(nil, i*7919%keys)
+		kv := &mvccpb.KeyValue{Key: key, Value: value, CreateRevision: i + 2, ModRevision: i + 2, Version: 1}
+		must(t, w.Add(etcdsnap.Change{KeyValue: kv}))
+	}
+	must(t, w.Finish(t.Context(), etcdsnap.State{Revision: keys + 1, Compacted: -1}, func(int64) {}))
+	must(t, w.Close())
+	f, err := etcdsnap.Open(t.Context(), path)
+	must(t, err)
+
+	s := newTemporaryWriter(vfs.Default)
+	must(t, os.Mkdir(filepath.Join(dir, engine.SnapshotDB), 0o700))
+	must(t, s.engine.WithSnapshot(dir, func(d *engine.Database) error {
+		err := s.importFile(t.Context(), d, f, false, nil)
+		if misses := d.DB.Metrics().BlockCache.Misses; misses > keys/3 {
+			t.Errorf("%d keys have caused %d cache misses", keys, misses)
+		}
+		return err
+	}))
 }

@@ -54,7 +54,7 @@ func importWith(ctx context.Context, file, dir string, compact bool, progress fu
 	if err := fs.MkdirAll(filepath.Join(dir, engine.SnapshotDB), 0o755); err != nil {
 		return err
 	}
-	s := newTemporary(storefs.For(fs))
+	s := newTemporaryWriter(storefs.For(fs))
 	return s.engine.WithSnapshot(dir, func(d *engine.Database) error { return s.importFile(ctx, d, f, compact, progress) })
 }
 

@@ -12,7 +12,7 @@ import (
 // Options configure a [Store]. The zero value is ready to use.
 type Options struct {
 	FS            vfs.FS       // nil: the file system of the operating system
-	CacheBytes    int64        // size of the cache for blocks read from disk; 0: 128 MiB
+	CacheBytes    int64        // size of the block cache, including the memtables; 0: 128 MiB
 	MemTableBytes int64        // size of a memtable, of which there are up to four; 0: 8 MiB
 	Logger        *slog.Logger // nil: don't log
 	Tokens        Tokens       // stores the tokens of users; nil: don't store them

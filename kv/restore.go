@@ -59,7 +59,7 @@ func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, 
 // and apply commands at indexes above applied, but must not close the store. On return the changes
 // are durable, and the applied index is the lowest possible, however many commands there were.
 func EditSnapshot(fs vfs.FS, dir string, edit func(s *Store, applied uint64) error) error {
-	s := newTemporary(fs)
+	s := newTemporaryWriter(fs)
 	return s.engine.WithSnapshot(dir, func(d *engine.Database) error {
 		if err := s.applier.attach(d); err != nil {
 			return err
@@ -87,6 +87,10 @@ func ReadSnapshot(fs vfs.FS, dir string, read func(*Store) error) error {
 
 // newTemporary returns a store for working on a snapshot.
 func newTemporary(fs vfs.FS) *Store { return New(Options{FS: fs, CacheBytes: 8 << 20}) }
+
+// newTemporaryWriter is like newTemporary, for a store that writes keys. Each write looks up its key, which is slow
+// unless the tables' filters are cached. Pebble deducts the memtables from the cache, so it must be larger than they.
+func newTemporaryWriter(fs vfs.FS) *Store { return New(Options{FS: fs, CacheBytes: 48 << 20}) }
 
 func (s *Store) prepareFounding(d *engine.Database, opt FoundingOptions) (uint64, error) {
 	if err := s.engine.RemoveUnfinished(d); err != nil {
