@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/bench/internal/measure"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 const (
@@ -61,7 +62,7 @@ func expireLeases(ctx context.Context, r *rig, srv *servers, sample *measure.Sam
 		return err
 	}
 	spread, firstEnd := time.Since(begin), begin.Add(ttl)
-	if err := measure.Pause(ctx, time.Until(firstEnd)-time.Second); err != nil { // record needs time to start
+	if err := wait.Sleep(ctx, time.Until(firstEnd)-time.Second); err != nil { // record needs time to start
 		return err
 	}
 	put := func(ctx context.Context, n int) error {

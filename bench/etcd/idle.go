@@ -6,17 +6,18 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/bench/internal/measure"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // idle returns the suite that measures a new cluster whose clients send no requests.
 func (s settings) idle() suite {
 	run := func(ctx context.Context, r *rig, srv *servers, sample *measure.Sample) error {
-		if err := measure.Pause(ctx, r.warmUp); err != nil {
+		if err := wait.Sleep(ctx, r.warmUp); err != nil {
 			return err
 		}
 		return r.record(ctx, srv, sample, func() (measure.Window, error) {
 			begin := time.Now()
-			err := measure.Pause(ctx, r.duration)
+			err := wait.Sleep(ctx, r.duration)
 			return measure.Latencies(nil, time.Since(begin)), err
 		})
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/bench/internal/measure"
 	"github.com/musterhq/muster/internal/testkit/testproc"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 const (
@@ -278,7 +279,7 @@ func runToEnd(ctx context.Context, p *testproc.Process, program string, args []s
 		if u, err := measure.Process(p.PID()); err == nil { // fails if the process has just ended
 			last = u
 		}
-		if err := measure.Pause(ctx, memoryInterval); err != nil {
+		if err := wait.Sleep(ctx, memoryInterval); err != nil {
 			return last, err
 		}
 	}

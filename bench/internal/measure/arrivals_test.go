@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // The system stalls for two of ten seconds. Operations of the first second time out, and the others are late.
@@ -16,7 +18,7 @@ func TestArrivalsKeepTheirRateWhileTheSystemStalls(t *testing.T) {
 			if n < 500 {
 				return nil
 			}
-			return Pause(ctx, time.Until(resumes))
+			return wait.Sleep(ctx, time.Until(resumes))
 		}, For(10*time.Second))
 		if err != nil || w.Ops != 900 || Failed.Of(w) != 10 || w.P50 != 0 || w.Max != 1000 || w.Seconds != 10 {
 			t.Errorf("got %+v, %v; want 100 failures, and 900 operations of up to 1000 ms", w, err)

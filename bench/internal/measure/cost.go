@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // Work is a load whose whole CPU time is measured, including the background work that it
@@ -105,7 +107,7 @@ func WaitIdle(ctx context.Context, quiet time.Duration, usage func() (Usage, err
 		if from := len(cpu) - 1 - steps; from >= 0 && float64(u.CPU-cpu[from]) < limit {
 			return nil
 		}
-		if err := Pause(ctx, quiet/steps); err != nil {
+		if err := wait.Sleep(ctx, quiet/steps); err != nil {
 			return fmt.Errorf("wait until the servers are idle: %w", err)
 		}
 	}

@@ -9,10 +9,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
 func sleepFor(d time.Duration) Do {
-	return func(ctx context.Context, _, _ int) error { return Pause(ctx, d) }
+	return func(ctx context.Context, _, _ int) error { return wait.Sleep(ctx, d) }
 }
 
 // The server uses one core during the operations, rests for half of the quiet period, and
@@ -51,7 +53,7 @@ func TestWorkStopsAtTheFirstError(t *testing.T) {
 			if n == 3 {
 				return wrong
 			}
-			return Pause(ctx, time.Second)
+			return wait.Sleep(ctx, time.Second)
 		}}.Run(t.Context())
 		if err != wrong || calls.Load() > 5 {
 			t.Errorf("got %v after %d calls, want the error of the fourth", err, calls.Load())

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // Plan is a closed-loop load: each worker starts its next operation when the
@@ -40,7 +42,7 @@ func Run(ctx context.Context, p Plan, do Do, usage func() (Usage, error)) (Windo
 		workers  = make([]worker, p.Workers)
 		wg       sync.WaitGroup
 	)
-	waitForEnd := func() error { return Pause(ctx, p.Duration) }
+	waitForEnd := func() error { return wait.Sleep(ctx, p.Duration) }
 	if p.Ops > 0 {
 		p.WarmUp = 0
 		do, waitForEnd = countOps(ctx, do, p.Ops)
@@ -91,7 +93,7 @@ type edges struct {
 // observe waits for the warm-up, sets counting to true until waitForEnd returns, and
 // returns the resource usage before and after that period.
 func observe(ctx context.Context, warmUp time.Duration, waitForEnd func() error, counting *atomic.Bool, usage func() (Usage, error)) (e edges, err error) {
-	if err = Pause(ctx, warmUp); err != nil {
+	if err = wait.Sleep(ctx, warmUp); err != nil {
 		return
 	}
 	if e.before, e.ownCPUBefore, err = readUsage(usage); err != nil {
@@ -117,16 +119,6 @@ func readUsage(usage func() (Usage, error)) (Usage, time.Duration, error) {
 	}
 	own, err := Self()
 	return servers, own.CPU, err
-}
-
-// Pause waits for the duration d. It returns an error if ctx ends first.
-func Pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // worker holds the results of one worker. Run reads them when the worker has ended.
@@ -166,7 +158,7 @@ func (w *worker) loop(ctx context.Context, stop <-chan struct{}, counting *atomi
 		if counting.Load() {
 			w.note(time.Since(begin), err)
 		}
-		if err != nil && Pause(ctx, errorPause) != nil {
+		if err != nil && wait.Sleep(ctx, errorPause) != nil {
 			return
 		}
 	}

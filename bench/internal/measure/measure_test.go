@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // TestRunCountsTheWindowOnly drives a system that takes exactly 10 ms an
@@ -140,7 +142,7 @@ func TestWindowEndsAfterOps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		_, err := Run(t.Context(), Plan{Workers: 10, WarmUp: time.Hour, Duration: time.Hour, Ops: 100, Timeout: time.Minute},
-			func(ctx context.Context, _, _ int) error { return Pause(ctx, time.Second) },
+			func(ctx context.Context, _, _ int) error { return wait.Sleep(ctx, time.Second) },
 			func() (Usage, error) { return Usage{}, nil })
 		if took := time.Since(start); err != nil || took < 10*time.Second || took > 11*time.Second {
 			t.Errorf("100 operations of a second by 10 workers took %v, with error %v", took, err)

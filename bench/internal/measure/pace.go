@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // Pace is a load with a fixed rate: each operation is due at a time that doesn't depend on the
@@ -78,7 +80,7 @@ func (w *worker) retry(ctx context.Context, timeout time.Duration, do func(conte
 			return nil
 		}
 		w.note(0, err)
-		if Pause(ctx, errorPause) != nil {
+		if wait.Sleep(ctx, errorPause) != nil {
 			return err
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // A closed loop would see the pause in only one operation of each worker.
@@ -21,7 +23,7 @@ func TestPaceCountsAPauseInAllOperationsThatWereDue(t *testing.T) {
 				time.Sleep(6*time.Second - since)
 			}
 			return nil
-		}, func(ctx context.Context) error { return Pause(ctx, 10*time.Second-time.Microsecond) })
+		}, func(ctx context.Context) error { return wait.Sleep(ctx, 10*time.Second-time.Microsecond) })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,7 +41,7 @@ func TestPaceFailsIfAnOperationNeverSucceeds(t *testing.T) {
 		broken := errors.New("broken")
 		_, err := Pace{PerSecond: 10, Workers: 2, Timeout: time.Second}.Run(t.Context(),
 			func(context.Context, int, int) error { return broken },
-			func(ctx context.Context) error { return Pause(ctx, time.Hour) })
+			func(ctx context.Context) error { return wait.Sleep(ctx, time.Hour) })
 		if !errors.Is(err, broken) {
 			t.Errorf("got %v, want %v", err, broken)
 		}
