@@ -133,7 +133,7 @@ func (s *starting) start() (*Node, error) {
 	var err error
 	s.disk, err = repair.Open(cfg.DataDir, repair.Options{
 		Dir:     datadir.Options{FS: s.fs, Name: cfg.Name, Room: s.room},
-		Log:     raftlog.Options{SegmentBytes: min(limit, maxSegmentBytes), Room: s.room, OnSync: cfg.OnLogSync},
+		Log:     raftlog.Options{SegmentBytes: min(limit, maxSegmentBytes), Seed: cfg.Name, Room: s.room, OnSync: cfg.OnLogSync},
 		Machine: s.machine,
 		Accept:  s.accept,
 		NoScrub: cfg.ScrubInterval < 0,

@@ -96,7 +96,7 @@ func TestFullDiskIsWaitedFor(t *testing.T) {
 // it, even if there is none for the zeros ahead. The records survive a crash and
 // a restart.
 func TestSmallRecordFitsOnAlmostFullDisk(t *testing.T) {
-	const free = aheadBytes * 7 / 8
+	const free = aheadBytes*3/4 - 1000
 	fs := crashfs.New()
 	l := open(t, Options{FS: fs})
 	refused := 0

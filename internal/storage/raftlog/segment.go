@@ -2,6 +2,8 @@ package raftlog
 
 import (
 	"fmt"
+	"hash/crc32"
+	"math/rand/v2"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -57,13 +59,12 @@ func (s *segment) corrupt(off int64, format string, args ...any) error {
 	return &CorruptError{File: s.path, Offset: off, Reason: fmt.Sprintf(format, args...)}
 }
 
-// aheadBytes is how far a segment is filled with zeros beyond its last record.
+// aheadBytes is how far a segment is filled with zeros beyond its last record, at most.
 // Records then overwrite existing bytes, so that fdatasync doesn't have to store a
 // new file size. The zeros are synced with the record that reaches the end of the file.
 //
 // Measured on ext4, a synced append then takes 25 % less time. fallocate is as
-// good for small records only. All members write the zeros with the same entry, so a
-// commit waits for them. With 1 MiB, that takes several milliseconds.
+// good for small records only. Writing 1 MiB of zeros would take several milliseconds.
 const aheadBytes = 128 << 10
 
 // largeRecord is the mean size of records from which no zeros are written ahead. Writing each byte twice then costs
@@ -122,7 +123,10 @@ func (l *Log) writeZeros(end int64) error {
 		l.w.seg.size.Store(end)
 		return nil
 	}
-	n, err := fsys.WriteZeros(l.w.seg.file, zeros[:min(aheadBytes, max(0, l.opt.SegmentBytes-end))], end)
+	// With a fixed length, all members would write zeros with the same entry, and its commit would wait for them.
+	random := rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(l.opt.Seed))), l.w.seq).Uint64()
+	ahead := aheadBytes - 8*int64(random%(aheadBytes/4/8))
+	n, err := fsys.WriteZeros(l.w.seg.file, zeros[:min(ahead, max(0, l.opt.SegmentBytes-end))], end)
 	size := end + int64(n)
 	if diskio.IsFull(err) {
 		if info, err := l.w.seg.file.Stat(); err == nil {

@@ -62,3 +62,25 @@ func TestSmallAppendDirtiesFewPages(t *testing.T) {
 		t.Errorf("an append of 8000 bytes has made %d pages dirty", pages)
 	}
 }
+
+// A commit waits for the zeros only if a majority writes them with the same entry.
+func TestMembersWriteZerosWithDifferentEntries(t *testing.T) {
+	members := map[uint64]int{} // that have written zeros, by index
+	for _, name := range []string{"n1", "n2", "n3"} {
+		l := open(t, Options{FS: crashfs.New(), Seed: name})
+		for i := range uint64(2000) {
+			size := l.w.seg.size.Load()
+			must(t, l.Append([]Batch{{Entries: run(i+1, 1, 1, 4000)}}))
+			if l.w.seg.size.Load() > size {
+				members[i]++
+			}
+		}
+	}
+	shared := 0
+	for _, n := range members {
+		shared += n / 2
+	}
+	if shared*5 >= len(members) {
+		t.Errorf("a majority has written zeros with %d of the %d entries that have any", shared, len(members))
+	}
+}
