@@ -60,9 +60,9 @@ const (
 	minPercent       = 20
 	maxPercent       = 100
 
-	moderateRate     = 24 << 20        // allocated bytes per second below which a load is moderate
-	moderateInterval = 5 * time.Second // desired time between two collections at such a load
-	moderateGrowth   = 32 << 20        // the most bytes by which the heap grows to reach that interval
+	moderateRate     = 24 << 20         // allocated bytes per second below which a load is moderate
+	moderateInterval = 15 * time.Second // desired time between two collections at such a load
+	moderateGrowth   = 32 << 20         // the most bytes by which the heap grows to reach that interval
 )
 
 // gcPercent returns GOGC for a program whose heap was measured after two consecutive

@@ -89,7 +89,7 @@ func TestGOGCFollowsTheShareOfPointers(t *testing.T) {
 // Large values have no pointers, but would cause a collection every few requests.
 func TestGOGCRisesWithTheAllocationRate(t *testing.T) {
 	for perSecond, want := range map[float64]int{
-		1e6: minPercent, 5e6: 25, 20e6: 33, // moderate loads
+		1e6: minPercent, 2e6: 30, 20e6: 33, // moderate loads
 		50e6: minPercent, 200e6: 60, 1e9: maxPercent,
 	} {
 		previous := heap{at: time.Now()}
