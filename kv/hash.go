@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/musterhq/muster/internal/kvshared/pauses"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -31,7 +32,7 @@ type KeysHash struct {
 // [ErrClosed], and those of ctx and of the disk.
 func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 	var out KeysHash
-	err := s.hash(ctx, func(sn *pebble.Snapshot, st *engine.State) error {
+	err := s.hash(ctx, func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error {
 		out = KeysHash{Revision: rev, Compacted: st.Compacted, Current: st.Current}
 		switch {
 		case rev <= 0:
@@ -42,7 +43,7 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 			return ErrFutureRev
 		}
 		h := newHash()
-		err := hashVersions(ctx, h, sn, out.Revision, out.Compacted)
+		err := s.hashVersions(ctx, h, d, sn, out.Revision, out.Compacted)
 		out.Sum = h.Sum32()
 		return err
 	})
@@ -54,10 +55,10 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 // and roles. Members that have applied the same commands return the same checksum.
 // Hash reads the whole store.
 func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
-	err = s.hash(ctx, func(sn *pebble.Snapshot, st *engine.State) error {
+	err = s.hash(ctx, func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error {
 		rev = st.Current
 		h := newHash()
-		if err := hashVersions(ctx, h, sn, st.Current, st.Compacted); err != nil {
+		if err := s.hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
 			return err
 		}
 		if err := hashUnversioned(ctx, h, sn, mvcc.UnversionedSpaces()); err != nil {
@@ -72,10 +73,10 @@ func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
 // HashContent is like [Store.Hash], but covers only what clients have written: keys, the IDs and TTLs of
 // leases, users and roles. So restarts, elections and backups don't change the checksum.
 func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err error) {
-	err = s.hash(ctx, func(sn *pebble.Snapshot, st *engine.State) error {
+	err = s.hash(ctx, func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error {
 		rev = st.Current
 		h := newHash()
-		if err := hashVersions(ctx, h, sn, st.Current, st.Compacted); err != nil {
+		if err := s.hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
 			return err
 		}
 		if err := eachLease(sn, func(l Lease) { hashInts(h, l.ID, l.TTL) }); err != nil {
@@ -112,14 +113,16 @@ func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err er
 
 // hash calls f with a consistent view of the database. Only one call runs at a
 // time, because each reads the whole store.
-func (s *Store) hash(ctx context.Context, f func(*pebble.Snapshot, *engine.State) error) error {
+func (s *Store) hash(ctx context.Context, f func(*engine.Database, *pebble.Snapshot, *engine.State) error) error {
+	s.hashCalls.Add(1)
+	defer s.hashCalls.Add(-1)
 	select {
 	case s.hashing <- struct{}{}:
 		defer func() { <-s.hashing }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	return s.readSnapshot(f)
+	return s.withSnapshot(f)
 }
 
 // readSnapshot calls f with a view of the database that later writes and purges don't
@@ -210,11 +213,16 @@ func scanVersions(ctx context.Context, db pebble.Reader, rev, compacted int64, v
 // that existed when it was opened, so a slow reader could otherwise double the size of the store.
 const iteratorBytes = 8 << 20
 
-// hashVersions writes to h the key versions that can be read at revision rev or before.
-func hashVersions(ctx context.Context, h hash.Hash32, r pebble.Reader, rev, compacted int64) error {
+// hashVersions writes to h the key versions that can be read at revision rev or before. r is a view of d. The scan
+// pauses as far as ctx allows, unless another hash waits for it.
+func (s *Store) hashVersions(ctx context.Context, h hash.Hash32, d *engine.Database, r pebble.Reader, rev, compacted int64) error {
+	pace := d.PaceScan(pauses.Allowed(ctx))
 	versions := newVersionHash(h, rev, compacted)
 	err := eachVersion(ctx, r, rev, compacted, readable, func(c mvcc.Change) error {
 		versions.add(&c)
+		if s.hashCalls.Load() == 1 {
+			pace(len(c.Key) + len(c.Value))
+		}
 		return nil
 	})
 	if err != nil {

@@ -33,6 +33,7 @@ type Store struct {
 
 	tempDirs  atomic.Int64  // number of temporary directories so far
 	hashing   chan struct{} // has a value while a hash is computed
+	hashCalls atomic.Int32  // number of hashes that are computed or wait
 	exporting chan struct{} // has a value while Export runs
 }
 

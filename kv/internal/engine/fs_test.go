@@ -3,6 +3,7 @@ package engine
 import (
 	"errors"
 	"log/slog"
+	"slices"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -75,12 +76,47 @@ func (f *closeCounter) Close() error {
 // Pebble may or may not close a table after its sync has failed.
 func TestTableIsClosedOnceIfItsLastWriteFails(t *testing.T) {
 	f := &closeCounter{}
-	w := newTableWriter(f, func() {})
+	w := newTableWriter(f, func() bool { return false })
 	_, err := w.Write([]byte("block"))
 	must(t, err)
 	for _, call := range []func() error{w.SyncData, w.Sync, w.Close} {
 		if err := call(); !errors.Is(err, syscall.ENOSPC) || f.closed != 1 {
 			t.Errorf("got %v, and the file was closed %d times", err, f.closed)
+		}
+	}
+}
+
+// writebackFile discards writes, and records the calls of SyncTo.
+type writebackFile struct {
+	vfs.File
+	fullSyncs bool
+	lengths   []int64
+}
+
+func (f *writebackFile) Write(b []byte) (int, error) { return len(b), nil }
+
+func (f *writebackFile) SyncTo(length int64) (bool, error) {
+	f.lengths = append(f.lengths, length)
+	return f.fullSyncs, nil
+}
+
+func TestPacedTableReachesTheDiskInSmallWrites(t *testing.T) {
+	for name, c := range map[string]struct {
+		paused, fullSyncs bool
+		want              []int64
+	}{
+		"paced":                {true, false, []int64{128 << 10, 256 << 10, 384 << 10}},
+		"not paced":            {false, false, nil},
+		"only full syncs work": {true, true, []int64{128 << 10}},
+	} {
+		f := &writebackFile{fullSyncs: c.fullSyncs}
+		w := newTableWriter(f, func() bool { return c.paused })
+		for range 100 {
+			_, err := w.Write(make([]byte, 5000))
+			must(t, err)
+		}
+		if !slices.Equal(f.lengths, c.want) {
+			t.Errorf("%s: writeback was started up to %v, want %v", name, f.lengths, c.want)
 		}
 	}
 }

@@ -99,14 +99,31 @@ func (d *Database) paceReads(limit func(n int) error) func(n int) error {
 	}
 }
 
-// paceFlush paces a flush, until the next memtable is half full.
-func (d *Database) paceFlush() {
-	if l := &d.load; l.flushing.Load() == 0 && d.Unflushed.Load() < l.memTableBytes*3/2 {
-		d.flushPacer.pace(l, pauseRatio)
+// PaceScan returns a function that a scan calls after it has read n bytes. The function pauses the scan, until the
+// pauses add up to total.
+func (d *Database) PaceScan(total time.Duration) func(n int) {
+	var p pacer
+	var read int
+	p.resume(&d.load)
+	return func(n int) {
+		if read += n; read < smallJob/4 || total <= 0 {
+			return // reading the clock for each small key would slow the scan
+		}
+		read = 0
+		before := d.load.now()
+		p.pace(&d.load, pauseRatio/2)
+		total -= time.Duration(d.load.now() - before)
 	}
 }
 
-// paceMerge paces a merge. The pauses get shorter with each flush during a round of merges.
-func (d *Database) paceMerge() {
-	d.mergePacer.pace(&d.load, pauseRatio-(d.load.flushes.Load()-d.scheduler.roundStart.Load()))
+// paceFlush paces a flush, until the next memtable is half full. It reports whether it has paused.
+func (d *Database) paceFlush() bool {
+	l := &d.load
+	return l.flushing.Load() == 0 && d.Unflushed.Load() < l.memTableBytes*3/2 && d.flushPacer.pace(l, pauseRatio) > 0
+}
+
+// paceMerge paces a merge, and reports whether it has paused. The pauses get shorter with each flush during a round of
+// merges.
+func (d *Database) paceMerge() bool {
+	return d.mergePacer.pace(&d.load, pauseRatio-(d.load.flushes.Load()-d.scheduler.roundStart.Load())) > 0
 }

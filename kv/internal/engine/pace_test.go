@@ -28,7 +28,7 @@ func TestBackgroundWorkPausesOnlyWhileItKeepsUpWithWrites(t *testing.T) {
 			time.Sleep(burstTime)
 			d.NoteWrite(memTable)
 			c.prepare(d)
-			pause := func(pace func()) time.Duration {
+			pause := func(pace func() bool) time.Duration {
 				began := time.Now()
 				pace()
 				time.Sleep(workSlice)
@@ -37,6 +37,24 @@ func TestBackgroundWorkPausesOnlyWhileItKeepsUpWithWrites(t *testing.T) {
 			}
 			if flush, merge := pause(d.paceFlush), pause(d.paceMerge); flush != c.flush || merge != c.merge {
 				t.Errorf("%s: a flush pauses %v and a merge %v, want %v and %v", name, flush, merge, c.flush, c.merge)
+			}
+		})
+	}
+}
+
+func TestScanPausesOnlyAsLongAsAllowed(t *testing.T) {
+	const pause = workSlice * pauseRatio / 2
+	for _, allowed := range []time.Duration{0, 3 * pause} {
+		synctest.Test(t, func(t *testing.T) {
+			d := &Database{load: load{opened: time.Now(), memTableBytes: 1000}}
+			d.NoteWrite(1)
+			began, pace := time.Now(), d.PaceScan(allowed)
+			for range 10 {
+				time.Sleep(workSlice)
+				pace(smallJob)
+			}
+			if paused := time.Since(began) - 10*workSlice; paused != allowed {
+				t.Errorf("the scan paused for %v, want %v", paused, allowed)
 			}
 		})
 	}

@@ -13,15 +13,18 @@ import (
 // large writes: Pebble would make two system calls for each block.
 type tableWriter struct {
 	vfs.File
-	pace func()
+	pace func() (paused bool)
 	size int
 	buf  *bufio.Writer // nil once the file is closed
 	err  error         // why the file is closed
+
+	writtenBack int  // bytes whose writeback has been started
+	fullSyncs   bool // whether SyncTo syncs the whole file on this file system
 }
 
 var tableBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 128<<10) }}
 
-func newTableWriter(f vfs.File, pace func()) *tableWriter {
+func newTableWriter(f vfs.File, pace func() bool) *tableWriter {
 	w := &tableWriter{File: f, pace: pace, buf: tableBuffers.Get().(*bufio.Writer)}
 	w.buf.Reset(f)
 	return w
@@ -32,10 +35,23 @@ func (w *tableWriter) Write(b []byte) (int, error) {
 	if w.buf == nil {
 		return 0, w.err
 	}
-	if w.size += len(b); w.size > smallJob {
-		w.pace()
+	if w.size+len(b) > smallJob && w.pace() {
+		if err := w.startWriteback(); err != nil {
+			return 0, err
+		}
 	}
+	w.size += len(b)
 	return w.buf.Write(b)
+}
+
+// startWriteback starts to write the file's new bytes to the disk. Pebble would leave more than 1 MiB for the final
+// sync, and the syncs of the raft log would wait behind that write.
+func (w *tableWriter) startWriteback() (err error) {
+	if written := w.size - w.buf.Buffered(); written > w.writtenBack && !w.fullSyncs {
+		w.writtenBack = written
+		w.fullSyncs, err = w.File.SyncTo(int64(written))
+	}
+	return err
 }
 
 // Sync implements vfs.File.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/kvshared/pauses"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service"
@@ -19,6 +20,8 @@ import (
 // request asks another member for the hash of its keys.
 type request struct {
 	Revision int64 `json:"revision"`
+	// Pauses is how long the member may pause in total, to serve its clients. Earlier releases ignore it.
+	Pauses time.Duration `json:"pauses,omitempty"`
 }
 
 type response struct {
@@ -42,7 +45,7 @@ func Respond(ctx context.Context, s Store, req []byte) ([]byte, error) {
 	if err := json.Unmarshal(req, &r); err != nil {
 		return nil, fmt.Errorf("invalid request for a hash: %w", err)
 	}
-	h, err := s.HashKV(ctx, r.Revision)
+	h, err := s.HashKV(pauses.Allow(ctx, r.Pauses), r.Revision)
 	switch {
 	case errors.Is(err, kv.ErrFutureRev):
 		return json.Marshal(response{Behind: true})
@@ -64,7 +67,7 @@ type Node interface {
 
 // KeysAt returns the function that asks a member for the hash of its keys at at.Revision. A member that is behind gets
 // a few seconds to catch up. A member that has compacted up to another revision than at.Compacted has no comparable hash.
-func KeysAt(node Node, at kv.KeysHash) compare.HashFunc { return keysAt(node, at, shortRetry) }
+func KeysAt(node Node, at kv.KeysHash) compare.HashFunc { return keysAt(node, at, shortRetry, 0) }
 
 // A member that is behind is asked up to maxAttempts times, with one of these pauses. One member that stays behind must
 // not prevent the comparison of the others.
@@ -74,11 +77,11 @@ const (
 	longRetry   = time.Second
 )
 
-func keysAt(node Node, at kv.KeysHash, retry time.Duration) compare.HashFunc {
+func keysAt(node Node, at kv.KeysHash, retry, mayPause time.Duration) compare.HashFunc {
 	return func(ctx context.Context, id cluster.NodeID) (uint64, bool) {
 		for range maxAttempts {
 			var r response
-			if !ask(ctx, node, id, service.HashRequest, request{Revision: at.Revision}, &r) {
+			if !ask(ctx, node, id, service.HashRequest, request{Revision: at.Revision, Pauses: mayPause}, &r) {
 				break
 			}
 			if !r.Behind {

@@ -74,7 +74,7 @@ func TestCheck(t *testing.T) {
 			return Respond(ctx, n, req[1:])
 		}
 		m := Monitor{Node: n, Store: n}
-		if got, err := m.compareKeys(t.Context(), time.Hour, time.Microsecond); err != nil || !slices.Equal(got.Wrong, c.want) {
+		if got, err := m.compareKeys(t.Context(), patience{timeout: time.Hour, retry: time.Microsecond}); err != nil || !slices.Equal(got.Wrong, c.want) {
 			t.Errorf("%s: %v, %v, want %v", c.name, got, err, c.want)
 		}
 	}

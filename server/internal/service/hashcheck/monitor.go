@@ -33,6 +33,20 @@ const (
 	askTimeout = 5 * time.Second
 )
 
+// patience says how long a comparison waits for the other members.
+type patience struct {
+	timeout time.Duration // added to the time that their hashes may take
+	retry   time.Duration // before a member that is behind is asked again
+	pauses  int           // they may pause this many times as long as this member's hash has taken
+}
+
+var (
+	forCaller = patience{timeout: askTimeout, retry: shortRetry}
+	// The other members hash at the same time, and each quorum includes one of them. So they pause for their clients.
+	// This member doesn't: a compaction during its hash would make the hashes incomparable.
+	inBackground = patience{timeout: askTimeout, retry: shortRetry, pauses: 10}
+)
+
 // Monitor compares the data of all members in the background, and reports differences. It
 // raises no alarm, because one wrong member must not stop the writes of a sound majority.
 //
@@ -46,8 +60,10 @@ type Monitor struct {
 	Guard *compare.Guard // is told which members are wrong
 	Log   *slog.Logger
 
-	comparing sync.Mutex   // held during a comparison
-	hashTime  atomic.Int64 // for the last hash of the keys, in nanoseconds
+	comparing  sync.Mutex                         // held during a comparison
+	hashTime   atomic.Int64                       // for the last hash of the keys, in nanoseconds
+	responding atomic.Int32                       // number of hashes that are computed for other members
+	cancel     atomic.Pointer[context.CancelFunc] // ends the latest comparison of Run
 
 	mu          sync.Mutex
 	next        time.Time // before this time, this member doesn't compare
@@ -92,18 +108,21 @@ func (m *Monitor) Run(ctx context.Context) {
 		}
 		overdue++
 		if overdue > rank {
-			m.compareAndReport(ctx)
+			ctx, cancel := context.WithCancel(ctx)
+			m.cancel.Store(&cancel)
+			m.compareAndReport(ctx, inBackground)
+			cancel()
 		}
 	}
 }
 
 // isDue reports whether the pause after the last comparison has ended. That pause is extended if the store has grown
-// so much that the next hash will take far longer than the last one.
+// so much that the next hash will take far longer than the last one, and while this member hashes for another.
 func (m *Monitor) isDue() bool {
 	m.mu.Lock()
 	next, compared := m.next, m.compared
 	m.mu.Unlock()
-	if time.Now().Before(next) {
+	if time.Now().Before(next) || m.responding.Load() > 0 {
 		return false
 	}
 	return time.Since(compared) >= min(time.Duration(pauseFactor*m.Size()/hashSpeed)*time.Second, maxPause)
@@ -112,7 +131,10 @@ func (m *Monitor) isDue() bool {
 // CompareNow compares the members that respond, and returns an error if any are known to differ.
 func (m *Monitor) CompareNow(ctx context.Context) error {
 	if len(m.Node.Status().Members) > 1 {
-		m.compareAndReport(ctx)
+		if cancel := m.cancel.Load(); cancel != nil {
+			(*cancel)() // the caller must not wait for the pauses of that comparison
+		}
+		m.compareAndReport(ctx, forCaller)
 	}
 	if why := m.Why(); len(why) > 0 {
 		return fmt.Errorf("%s; %s", why[0].Text, why[0].WayOut)
@@ -121,13 +143,13 @@ func (m *Monitor) CompareNow(ctx context.Context) error {
 }
 
 // compareAndReport compares all members once, and tells them the result.
-func (m *Monitor) compareAndReport(ctx context.Context) {
+func (m *Monitor) compareAndReport(ctx context.Context, p patience) {
 	m.comparing.Lock()
 	defer m.comparing.Unlock()
 	previous := m.hashTime.Load()
 	var r report
 	var err error
-	r.Keys, err = m.compareKeys(ctx, askTimeout, shortRetry)
+	r.Keys, err = m.compareKeys(ctx, p)
 	if err == nil {
 		r.State, err = m.compareState(ctx)
 	}
@@ -154,8 +176,8 @@ func (m *Monitor) compareAndReport(ctx context.Context) {
 }
 
 // compareKeys compares the keys of all members at the current revision. The others get 20 times as long for their hash
-// as this member has needed, plus the timeout. retry is the pause before a member that is behind is asked again.
-func (m *Monitor) compareKeys(ctx context.Context, timeout, retry time.Duration) (compare.Verdict, error) {
+// as this member has needed, plus their pauses and the timeout.
+func (m *Monitor) compareKeys(ctx context.Context, p patience) (compare.Verdict, error) {
 	return confirmed(func() (compare.Verdict, error) {
 		if _, err := m.Node.ReadIndex(ctx); err != nil {
 			return compare.Verdict{}, err
@@ -167,7 +189,9 @@ func (m *Monitor) compareKeys(ctx context.Context, timeout, retry time.Duration)
 		}
 		took := time.Since(start)
 		m.hashTime.Store(int64(took))
-		return compare.AskAll(ctx, m.Node.Status(), uint64(own.Sum), timeout+20*took, keysAt(m.Node, own, retry)), nil
+		mayPause := time.Duration(p.pauses) * took
+		hashOf := keysAt(m.Node, own, p.retry, mayPause)
+		return compare.AskAll(ctx, m.Node.Status(), uint64(own.Sum), 20*took+mayPause+p.timeout, hashOf), nil
 	})
 }
 
@@ -203,6 +227,13 @@ func confirmed(once func() (compare.Verdict, error)) (compare.Verdict, error) {
 		return compare.Verdict{}, err
 	}
 	return second, err
+}
+
+// respondWithHash handles another member's request for the hash of the keys.
+func (m *Monitor) respondWithHash(ctx context.Context, _ cluster.NodeID, req []byte) ([]byte, error) {
+	m.responding.Add(1)
+	defer m.responding.Add(-1)
+	return Respond(ctx, m.Store, req)
 }
 
 // Respond handles a request from another member's Monitor. Earlier releases refuse such requests.

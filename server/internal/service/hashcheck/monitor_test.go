@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/kvshared/pauses"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -22,6 +23,7 @@ type condition struct {
 	lag, compacted int64
 	bytes          int64
 	down, released bool
+	busy           bool // it pauses a hash for as long as it may
 	hashTime       time.Duration
 }
 
@@ -65,7 +67,7 @@ func (m *monitored) Ask(ctx context.Context, id cluster.NodeID, req []byte) ([]b
 		<-ctx.Done()
 		return nil, ctx.Err()
 	case req[0] == service.HashRequest:
-		return Respond(ctx, to, req[1:])
+		return to.respondWithHash(ctx, m.id, req[1:])
 	case to.get().released:
 		return nil, errors.New("unknown request")
 	default:
@@ -78,8 +80,12 @@ func (m *monitored) HashKV(ctx context.Context, rev int64) (kv.KeysHash, error) 
 	if rev > 100-c.lag {
 		return kv.KeysHash{}, kv.ErrFutureRev
 	}
+	took := c.hashTime
+	if c.busy {
+		took += pauses.Allowed(ctx)
+	}
 	select {
-	case <-time.After(c.hashTime):
+	case <-time.After(took):
 	case <-ctx.Done():
 	}
 	m.lock.Lock()
@@ -194,5 +200,32 @@ func TestStoreThatHasGrownIsComparedLater(t *testing.T) {
 		time.Sleep((pauseFactor - 50) * time.Second)
 		wantReported(t, all)
 		wantReported(t, all, 3)
+	})
+}
+
+func TestMembersThatPauseAreComparedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := startMonitors(t, slices.Repeat([]condition{{hashTime: time.Second, busy: true}}, 3)...)
+		began := time.Now()
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		for _, m := range all {
+			m.lock.Lock()
+			if took := m.Compared().Sub(began); took < 10*time.Second || m.hashing != time.Second {
+				t.Errorf("member %d was compared after %v, and has hashed for %v", m.id, took, m.hashing)
+			}
+			m.lock.Unlock()
+		}
+	})
+}
+
+func TestCompareNowDoesNotWaitForPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := startMonitors(t, slices.Repeat([]condition{{hashTime: time.Second, busy: true}}, 3)...)[0]
+		time.Sleep(stagger + 3*time.Second)
+		began := time.Now()
+		if err := m.CompareNow(t.Context()); err != nil || m.Compared().Sub(began) != 2*time.Second {
+			t.Errorf("compared after %v, want the time of two hashes; error: %v", m.Compared().Sub(began), err)
+		}
 	})
 }

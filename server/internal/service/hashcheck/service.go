@@ -10,7 +10,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/alarm"
@@ -45,9 +44,7 @@ func Service(m *service.Member, monitor bool, check Schedule) service.Service {
 			}
 		},
 		Requests: map[byte]muster.RequestHandler{
-			service.HashRequest: func(ctx context.Context, _ cluster.NodeID, req []byte) ([]byte, error) {
-				return Respond(ctx, m.Store, req)
-			},
+			service.HashRequest:       x.respondWithHash,
 			service.ComparisonRequest: x.Respond,
 		},
 		Why:          x.Why,
@@ -62,7 +59,7 @@ func checkForAlarm(ctx context.Context, m *service.Member, x *Monitor) {
 	const timeout = 10 * time.Minute // each member reads its whole store
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	verdict, err := x.compareKeys(ctx, timeout, longRetry)
+	verdict, err := x.compareKeys(ctx, patience{timeout: timeout, retry: longRetry})
 	if err != nil && !errors.Is(err, context.Canceled) {
 		m.Log.Warn("the members' data could not be compared", "err", err)
 	}
