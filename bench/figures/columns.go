@@ -8,8 +8,7 @@ import (
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
-// columnTables returns the tables that have several metrics for each load, by name. A table is "" if its
-// suite has no results.
+// columnTables returns the tables that have several metrics for each load, by name.
 func (r results) columnTables() map[string]string {
 	rates := slices.Concat(r.rates, r.delays)
 	return map[string]string{
@@ -30,9 +29,6 @@ type cellFunc func(*measure.Report, measure.Column) string
 
 // columnTable has a row for each report.
 func columnTable(reports []*measure.Report, cell cellFunc, columns ...measure.Column) string {
-	if len(reports) == 0 {
-		return ""
-	}
 	lines := [][]string{{"muster / etcd"}}
 	for _, c := range columns {
 		lines[0] = append(lines[0], c.Heading)
@@ -68,9 +64,6 @@ func withRatio(r *measure.Report, c measure.Column) string {
 // largeTable has no ratios of times, because the two stores differ in size.
 func largeTable(reports []*measure.Report) string {
 	steady := slices.IndexFunc(reports, func(r *measure.Report) bool { return strings.Contains(r.Title, "steady") })
-	if steady < 0 {
-		return ""
-	}
 	r := reports[steady]
 	disk := measure.Column{Of: func(w measure.Window) float64 { return float64(w.MemberDisk) / float64(w.StoredBytes) }}
 	return fmt.Sprintf("muster holds %.0f MB of values, and etcd %.0f MB.\n"+

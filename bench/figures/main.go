@@ -3,11 +3,8 @@
 package main
 
 import (
-	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"log"
 	"os"
 	"strings"
@@ -29,8 +26,7 @@ func main() {
 
 // results are the reports of `make bench-results`.
 type results struct {
-	requests, costs, limits, library []*measure.Report
-	// These reports are nil if their suites were not measured.
+	requests, costs, limits, library                       []*measure.Report
 	rates, delays, idle, fill, expiry, large, controlPlane []*measure.Report
 }
 
@@ -52,7 +48,7 @@ func generate() (map[string]string, error) {
 		if !found {
 			return nil, fmt.Errorf("README.md lacks the lines %q and %q", begin, end)
 		}
-		page = before + begin + "\n" + cmp.Or(text, "Not measured at that commit.\n") + "\n" + end + after
+		page = before + begin + "\n" + text + "\n" + end + after
 	}
 	return map[string]string{"README.md": page, "../docs/figures.svg": picture(r.groups(), r.requests[0].About)}, nil
 }
@@ -67,14 +63,14 @@ func readResults() (results, error) {
 		"large": &r.large, "controlplane": &r.controlPlane,
 	} {
 		text, err := os.ReadFile("results/" + name + ".json")
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
 		if err != nil {
-			return r, err
+			return r, fmt.Errorf("%w; run make bench-results", err)
 		}
 		if err := json.Unmarshal(text, reports); err != nil {
 			return r, fmt.Errorf("%s: %w", name, err)
+		}
+		if len(*reports) == 0 {
+			return r, fmt.Errorf("%s: the file has no reports", name)
 		}
 		for _, report := range *reports {
 			if len(report.Failed) > 0 {
@@ -82,9 +78,6 @@ func readResults() (results, error) {
 			}
 			origins[report.About.Commit+" on "+report.About.CPU] = name
 		}
-	}
-	if r.requests == nil || r.costs == nil || r.limits == nil || r.library == nil {
-		return r, errors.New("results are missing; run make bench-results")
 	}
 	if len(origins) != 1 {
 		return r, fmt.Errorf("the results are not from one commit and one CPU: %v", origins)

@@ -39,7 +39,7 @@ func (r results) groups() []group {
 	// These loads are typical of production, so the picture always shows them.
 	steady := slices.Concat(r.controlPlane, r.rates)
 	others := slices.Concat(r.delays, r.fill)
-	groups := []group{
+	return []group{
 		{"Failover", shown(compare(r.limits, "pause", medianLatency))},
 		{"p99 latency", append(compare(steady, "", measure.P99.Of), shown(compare(others, "", measure.P99.Of))...)},
 		{"CPU time", slices.Concat(
@@ -49,7 +49,6 @@ func (r results) groups() []group {
 			compare(slices.Concat(steady, r.idle), "", residentMiB),
 			shown(append(compare(r.limits, "memory", residentMiB), compare(others, "", residentMiB)...)))},
 	}
-	return slices.DeleteFunc(groups, func(g group) bool { return len(g.rows) == 0 })
 }
 
 // The layout of the picture, in pixels.
