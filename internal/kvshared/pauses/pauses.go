@@ -1,4 +1,4 @@
-// Package pauses lets the server tell a store that a hash is background work, which may pause for other requests.
+// Package pauses lets the server throttle the scan with which a store computes its hash.
 package pauses
 
 import (
@@ -8,7 +8,7 @@ import (
 
 type key struct{}
 
-// Allow returns a context with which a hash may pause for the given time in total.
+// Allow returns a context that lets the scan sleep for up to the given time in total.
 func Allow(ctx context.Context, total time.Duration) context.Context {
 	return context.WithValue(ctx, key{}, total)
 }

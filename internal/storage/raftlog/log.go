@@ -46,7 +46,8 @@ type Options struct {
 	SegmentBytes int64   // size at which a new segment is started; 0: 64 MiB; at most 1 GiB
 	CacheBytes   int64   // memory for the newest entries; 0: 2 MiB
 
-	// Seed varies the entries with which the log extends its file. It should differ between members.
+	// Seed varies how much space the log preallocates at a time. Members should use different seeds, so that
+	// they don't all preallocate while appending the same entry.
 	Seed string
 
 	// Room makes writes wait while the disk is full. If it is nil, a full disk is

@@ -123,7 +123,8 @@ func (l *Log) writeZeros(end int64) error {
 		l.w.seg.size.Store(end)
 		return nil
 	}
-	// With a fixed length, all members would write zeros with the same entry, and its commit would wait for them.
+	// Vary the length. Otherwise all members would extend their files while appending the same entry, and that entry
+	// would be committed late.
 	random := rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(l.opt.Seed))), l.w.seq).Uint64()
 	ahead := aheadBytes - 8*int64(random%(aheadBytes/4/8))
 	n, err := fsys.WriteZeros(l.w.seg.file, zeros[:min(ahead, max(0, l.opt.SegmentBytes-end))], end)

@@ -63,7 +63,7 @@ func TestSmallAppendDirtiesFewPages(t *testing.T) {
 	}
 }
 
-// A commit waits for the zeros only if a majority writes them with the same entry.
+// Preallocation delays the commit of an entry only if a majority preallocates while appending that entry.
 func TestMembersWriteZerosWithDifferentEntries(t *testing.T) {
 	members := map[uint64]int{} // that have written zeros, by index
 	for _, name := range []string{"n1", "n2", "n3"} {

@@ -42,8 +42,8 @@ type patience struct {
 
 var (
 	forCaller = patience{timeout: askTimeout, retry: shortRetry}
-	// The other members hash at the same time, and each quorum includes one of them. So they pause for their clients.
-	// This member doesn't: a compaction during its hash would make the hashes incomparable.
+	// The other members scan their stores at the same time, which would slow every quorum, so their scans pause.
+	// This member scans without pauses: if the history is compacted during its scan, the hashes can't be compared.
 	inBackground = patience{timeout: askTimeout, retry: shortRetry, pauses: 10}
 )
 
