@@ -169,3 +169,24 @@ func TestDamagedTableKeepsNoCPUBusy(t *testing.T) {
 		}
 	})
 }
+
+// A store that has failed no longer lists its tables. Verify must not conclude that a compaction has replaced the
+// damaged table.
+func TestVerifyReportsDamageThatAnotherReaderFindsFirst(t *testing.T) {
+	dir := t.TempDir()
+	d := &driver{TB: t, Store: openFilledStore(t, vfs.Default, dir, "value", 10)}
+	defer d.Close()
+	d.waitForIndex()
+	must(t, d.Reclaim(t.Context()))
+	err := d.Verify(func(int) error {
+		d.engine.Fail(statemachine.ErrDamaged)
+		tables, _ := filepath.Glob(filepath.Join(dir, "*", "*.sst"))
+		for _, table := range tables {
+			os.Truncate(table, 0) // an obsolete table may be gone already
+		}
+		return nil
+	})
+	if !errors.Is(err, statemachine.ErrDamaged) {
+		t.Errorf("got %v, want damage", err)
+	}
+}

@@ -39,7 +39,11 @@ func (e *Engine) Verify(pace func(n int) error) error {
 	for _, path := range tables {
 		err := e.verifyTable(path, pace)
 		if IsDamage(err) {
-			if now, _ := e.liveTables(); !slices.Contains(now, path) {
+			now, listErr := e.liveTables()
+			if listErr != nil {
+				return listErr // the engine is closed, or another reader has found damage
+			}
+			if !slices.Contains(now, path) {
 				continue // a compaction has replaced the table
 			}
 		}
