@@ -3,9 +3,16 @@ package kv
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/kvshared/pauses"
 )
 
 func (d *driver) hashKV(rev int64) KeysHash {
@@ -86,4 +93,44 @@ func TestHashCoversUnversionedRecords(t *testing.T) {
 	if again, _, err := d.Hash(context.Background()); err != nil || again != after {
 		t.Errorf("the applied index changed the hash from %08x to %08x (%v)", after, again, err)
 	}
+}
+
+// slowScan is a context that makes a scan take a millisecond for each key version. In virtual time, the scan would
+// otherwise take no time, and so never pause.
+type slowScan struct{ context.Context }
+
+func (c slowScan) Err() error {
+	time.Sleep(time.Millisecond)
+	return c.Context.Err()
+}
+
+// Hashes run one at a time, so a backup or a client would otherwise wait for the pauses of a background comparison.
+func TestWaitingHashEndsThePausesOfAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const keys = 30
+		const scanTime = keys * time.Millisecond // without pauses
+		d := openDriver(t, Options{FS: vfs.NewMem()})
+		for i := range keys {
+			d.put(fmt.Sprint(i), strings.Repeat("v", 16<<10))
+		}
+		want := d.hashKV(0)
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			if got, err := d.HashKV(slowScan{pauses.Allow(t.Context(), time.Hour)}, 0); err != nil || got != want {
+				t.Errorf("the hash with pauses is %+v, want %+v; error: %v", got, want, err)
+			}
+		}()
+		select {
+		case <-done:
+			t.Fatal("the first hash has not paused")
+		case <-time.After(2 * scanTime):
+		}
+		began := time.Now()
+		d.hashKV(0)
+		if waited := time.Since(began); waited > scanTime {
+			t.Errorf("the second hash has waited for %v, but a whole scan takes only %v", waited, scanTime)
+		}
+		<-done
+	})
 }
