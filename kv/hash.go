@@ -43,7 +43,7 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 			return ErrFutureRev
 		}
 		h := newHash()
-		err := s.hashVersions(ctx, h, d, sn, out.Revision, out.Compacted)
+		err := hashVersions(ctx, h, d, sn, out.Revision, out.Compacted)
 		out.Sum = h.Sum32()
 		return err
 	})
@@ -58,7 +58,7 @@ func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
 	err = s.hash(ctx, func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error {
 		rev = st.Current
 		h := newHash()
-		if err := s.hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
+		if err := hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
 			return err
 		}
 		if err := hashUnversioned(ctx, h, sn, mvcc.UnversionedSpaces()); err != nil {
@@ -76,7 +76,7 @@ func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err err
 	err = s.hash(ctx, func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error {
 		rev = st.Current
 		h := newHash()
-		if err := s.hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
+		if err := hashVersions(ctx, h, d, sn, st.Current, st.Compacted); err != nil {
 			return err
 		}
 		if err := eachLease(sn, func(l Lease) { hashInts(h, l.ID, l.TTL) }); err != nil {
@@ -111,17 +111,26 @@ func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err er
 	return sum, index, err
 }
 
-// hash calls f with a consistent view of the database. Only one call runs at a
-// time, because each reads the whole store.
+// hash calls f with a consistent view of the database. Calls run one at a time, because each reads the whole store.
+// Calls that may pause have their own queue, so that clients and backups don't wait for them.
 func (s *Store) hash(ctx context.Context, f func(*engine.Database, *pebble.Snapshot, *engine.State) error) error {
-	s.hashCalls.Add(1)
-	defer s.hashCalls.Add(-1)
+	running := s.hashing
+	if pauses.Allowed(ctx) > 0 {
+		running = s.hashingSlowly
+	}
 	select {
-	case s.hashing <- struct{}{}:
-		defer func() { <-s.hashing }()
+	case running <- struct{}{}:
+		defer func() { <-running }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	// The view keeps the history on disk, so Reclaim would free nothing. This handle makes later purges wait for the
+	// hash, and Reclaim waits for them.
+	h, err := s.engine.Acquire()
+	if err != nil {
+		return err
+	}
+	defer h.Release()
 	return s.withSnapshot(f)
 }
 
@@ -214,15 +223,13 @@ func scanVersions(ctx context.Context, db pebble.Reader, rev, compacted int64, v
 const iteratorBytes = 8 << 20
 
 // hashVersions writes to h the key versions that can be read at revision rev or before. r is a view of d. The scan
-// pauses as far as ctx allows, unless another hash waits for it.
-func (s *Store) hashVersions(ctx context.Context, h hash.Hash32, d *engine.Database, r pebble.Reader, rev, compacted int64) error {
+// pauses only if ctx is from [pauses.Allow].
+func hashVersions(ctx context.Context, h hash.Hash32, d *engine.Database, r pebble.Reader, rev, compacted int64) error {
 	pace := d.PaceScan(pauses.Allowed(ctx))
 	versions := newVersionHash(h, rev, compacted)
 	err := eachVersion(ctx, r, rev, compacted, readable, func(c mvcc.Change) error {
 		versions.add(&c)
-		if s.hashCalls.Load() == 1 {
-			pace(len(c.Key) + len(c.Value))
-		}
+		pace(len(c.Key) + len(c.Value))
 		return nil
 	})
 	if err != nil {

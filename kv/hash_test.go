@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -104,8 +105,8 @@ func (c slowScan) Err() error {
 	return c.Context.Err()
 }
 
-// Hashes run one at a time, so a backup or a client would otherwise wait for the pauses of a background comparison.
-func TestWaitingHashEndsThePausesOfAnother(t *testing.T) {
+// If a backup's hash waited for a background comparison, its revision could be compacted meanwhile.
+func TestHashDoesNotWaitForOneThatPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 30
 		const scanTime = keys * time.Millisecond // without pauses
@@ -128,9 +129,38 @@ func TestWaitingHashEndsThePausesOfAnother(t *testing.T) {
 		}
 		began := time.Now()
 		d.hashKV(0)
-		if waited := time.Since(began); waited > scanTime {
-			t.Errorf("the second hash has waited for %v, but a whole scan takes only %v", waited, scanTime)
+		if waited := time.Since(began); waited > 0 {
+			t.Errorf("the second hash has waited for %v", waited)
 		}
 		<-done
+	})
+}
+
+// A hash keeps the history that existed when it began, and the server reclaims space only once for each compaction.
+func TestReclaimFreesHistoryThatAHashIsReading(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const versions = 200
+		d := openDriver(t, Options{FS: vfs.NewMem()})
+		value, random := make([]byte, 16<<10), rand.NewChaCha8([32]byte{})
+		for range versions {
+			random.Read(value)
+			d.put("a", string(value))
+		}
+		hashed := make(chan error, 1)
+		go func() {
+			_, err := d.HashKV(slowScan{pauses.Allow(t.Context(), time.Hour)}, 0)
+			hashed <- err
+		}()
+		synctest.Wait()
+		before, began := d.Used(), time.Now()
+		d.do(&pb.CompactionRequest{Revision: versions})
+		must(t, d.Reclaim(t.Context()))
+		if after := d.Used(); after > before/10 {
+			t.Errorf("%d of %d bytes are still used", after, before)
+		}
+		if took := time.Since(began); took > 2*versions*time.Millisecond {
+			t.Errorf("Reclaim took %v, so it has waited for the pauses of the hash", took)
+		}
+		must(t, <-hashed)
 	})
 }

@@ -31,10 +31,10 @@ type Store struct {
 	hub      *watch.Hub
 	counters opCounters
 
-	tempDirs  atomic.Int64  // number of temporary directories so far
-	hashing   chan struct{} // has a value while a hash is computed
-	hashCalls atomic.Int32  // number of hashes that are computed or wait
-	exporting chan struct{} // has a value while Export runs
+	tempDirs      atomic.Int64  // number of temporary directories so far
+	hashing       chan struct{} // has a value while a hash is computed without pauses
+	hashingSlowly chan struct{} // has a value while a hash is computed with pauses
+	exporting     chan struct{} // has a value while Export runs
 }
 
 // recentBytes is the size up to which the cache of recently written keys evicts nothing: about 25,000 keys of
@@ -44,7 +44,12 @@ const recentBytes = 3 << 20
 // New returns a store that is not open yet.
 func New(opt Options) *Store {
 	opt = opt.withDefaults()
-	s := &Store{opt: opt, hashing: make(chan struct{}, 1), exporting: make(chan struct{}, 1)}
+	s := &Store{
+		opt:           opt,
+		hashing:       make(chan struct{}, 1),
+		hashingSlowly: make(chan struct{}, 1),
+		exporting:     make(chan struct{}, 1),
+	}
 	s.engine = engine.New(engine.Options{
 		FS: opt.FS, CacheBytes: opt.CacheBytes, MemTableBytes: opt.MemTableBytes, Logger: opt.Logger, Fatal: opt.Fatal,
 	})

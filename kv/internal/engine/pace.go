@@ -99,8 +99,8 @@ func (d *Database) paceReads(limit func(n int) error) func(n int) error {
 	}
 }
 
-// PaceScan returns a function that a scan calls after it has read n bytes. The function pauses the scan, until the
-// pauses add up to total.
+// PaceScan returns a function that a scan calls after it has read n bytes. While keys are being written, the
+// function pauses the scan, until the pauses add up to total.
 func (d *Database) PaceScan(total time.Duration) func(n int) {
 	var p pacer
 	var read int
