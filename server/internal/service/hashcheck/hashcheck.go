@@ -20,8 +20,8 @@ import (
 // request asks another member for the hash of its keys.
 type request struct {
 	Revision int64 `json:"revision"`
-	// Pauses is how long the member may pause in total, to serve its clients. Earlier releases ignore it.
-	Pauses time.Duration `json:"pauses,omitempty"`
+	// Throttle is how long the member's scan may sleep in total, to serve clients. Earlier releases ignore it.
+	Throttle time.Duration `json:"throttle,omitempty"`
 }
 
 type response struct {
@@ -45,7 +45,7 @@ func Respond(ctx context.Context, s Store, req []byte) ([]byte, error) {
 	if err := json.Unmarshal(req, &r); err != nil {
 		return nil, fmt.Errorf("invalid request for a hash: %w", err)
 	}
-	h, err := s.HashKV(pauses.Allow(ctx, r.Pauses), r.Revision)
+	h, err := s.HashKV(pauses.Allow(ctx, r.Throttle), r.Revision)
 	switch {
 	case errors.Is(err, kv.ErrFutureRev):
 		return json.Marshal(response{Behind: true})
@@ -81,7 +81,7 @@ func keysAt(node Node, at kv.KeysHash, retry, mayPause time.Duration) compare.Ha
 	return func(ctx context.Context, id cluster.NodeID) (uint64, bool) {
 		for range maxAttempts {
 			var r response
-			if !ask(ctx, node, id, service.HashRequest, request{Revision: at.Revision, Pauses: mayPause}, &r) {
+			if !ask(ctx, node, id, service.HashRequest, request{Revision: at.Revision, Throttle: mayPause}, &r) {
 				break
 			}
 			if !r.Behind {

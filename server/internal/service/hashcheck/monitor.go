@@ -35,16 +35,16 @@ const (
 
 // patience says how long a comparison waits for the other members.
 type patience struct {
-	timeout time.Duration // added to the time that their hashes may take
-	retry   time.Duration // before a member that is behind is asked again
-	pauses  int           // they may pause this many times as long as this member's hash has taken
+	timeout  time.Duration // added to the time that the other members' hashes may take
+	retry    time.Duration // before a member that is behind is asked again
+	throttle int           // another member's scan may sleep this many times as long as this member's hash has taken
 }
 
 var (
 	forCaller = patience{timeout: askTimeout, retry: shortRetry}
 	// The other members scan their stores at the same time, which would slow every quorum, so their scans pause.
 	// This member scans without pauses: if the history is compacted during its scan, the hashes can't be compared.
-	inBackground = patience{timeout: askTimeout, retry: shortRetry, pauses: 10}
+	inBackground = patience{timeout: askTimeout, retry: shortRetry, throttle: 10}
 )
 
 // Monitor compares the data of all members in the background, and reports differences. It
@@ -189,7 +189,8 @@ func (m *Monitor) compareKeys(ctx context.Context, p patience) (compare.Verdict,
 		}
 		took := time.Since(start)
 		m.hashTime.Store(int64(took))
-		mayPause := time.Duration(p.pauses) * took
+		mayPause := time.Duration(p.throttle) * took
+		p.throttle = 0 // confirm a difference at full speed, because a wrong member may lead until then
 		hashOf := keysAt(m.Node, own, p.retry, mayPause)
 		return compare.AskAll(ctx, m.Node.Status(), uint64(own.Sum), 20*took+mayPause+p.timeout, hashOf), nil
 	})

@@ -229,3 +229,16 @@ func TestCompareNowDoesNotWaitForPauses(t *testing.T) {
 		}
 	})
 }
+
+func TestDifferenceIsConfirmedWithoutPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conditions := slices.Repeat([]condition{{hashTime: time.Second, busy: true}}, 3)
+		conditions[2].keys = 1
+		all := startMonitors(t, conditions...)
+		time.Sleep(stagger + time.Duration(4+inBackground.throttle)*time.Second) // each round has two hashes in a row
+		synctest.Wait()
+		if !all[2].Guard.IsWrong(3) {
+			t.Error("the difference is not confirmed yet")
+		}
+	})
+}
