@@ -126,7 +126,7 @@ func (l *Log) writeZeros(end int64) error {
 	// Vary the length. Otherwise all members would extend their files while appending the same entry, and that entry
 	// would be committed late.
 	random := rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(l.opt.Seed))), l.w.seq).Uint64()
-	ahead := aheadBytes - 8*int64(random%(aheadBytes/4/8))
+	ahead := aheadBytes - 8*int64(random%(aheadBytes/4/8)) // up to a quarter less, and a multiple of 8
 	n, err := fsys.WriteZeros(l.w.seg.file, zeros[:min(ahead, max(0, l.opt.SegmentBytes-end))], end)
 	size := end + int64(n)
 	if diskio.IsFull(err) {
