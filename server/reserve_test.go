@@ -326,3 +326,42 @@ func TestAlarmFollowsTheQuorum(t *testing.T) {
 		}
 	})
 }
+
+// Without further writes, Pebble has no reason to merge a few deletes into the tables that hold the values.
+func TestDefragmentFreesSpaceThatIsNotNeededYet(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		const keys, size = 30, 100_000
+		hosts := c.Found(3, func(h *servertest.Host) { h.SetCapacity(1<<40, 0) })
+		ctx, client := t.Context(), etcdClientOf(t, c, hosts...)
+		for i := range keys {
+			if err := putRandom(ctx, client, fmt.Sprint("key/", i), size); err != nil {
+				t.Fatal(err)
+			}
+		}
+		compactAndDefragment := func() {
+			put, err := client.Put(ctx, "other", "")
+			if err == nil {
+				_, err = client.Compact(ctx, put.Header.Revision)
+			}
+			for _, h := range hosts {
+				_, defragErr := pb.NewMaintenanceClient(h.Conn()).Defragment(ctx, &pb.DefragmentRequest{})
+				err = errors.Join(err, defragErr)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(5 * time.Second)
+		}
+		compactAndDefragment()
+		if _, err := client.Delete(ctx, "key/", clientv3.WithPrefix()); err != nil {
+			t.Fatal(err)
+		}
+		compactAndDefragment()
+		for i, h := range hosts {
+			st, err := pb.NewMaintenanceClient(h.Conn()).Status(ctx, &pb.StatusRequest{})
+			if err != nil || st.GetDbSizeInUse() > keys*size/10 {
+				t.Errorf("member %d uses %d bytes; error: %v", i, st.GetDbSizeInUse(), err)
+			}
+		}
+	})
+}

@@ -72,9 +72,8 @@ func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb
 	return resp, nil
 }
 
-// Defragment implements etcd's Maintenance.Defragment. Normally it has nothing to do,
-// because the store frees space in the background. If the quota is exceeded or the disk is short of space,
-// it reclaims space before it returns, as operators expect.
+// Defragment implements etcd's Maintenance.Defragment. It frees the space of compacted history, normally in the
+// background. If the quota is exceeded or the disk is short of space, it returns only when the space is free.
 func (s *maintenanceService) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
 	if s.cfg.Reserve != nil { // first, because reclaiming for the quota needs disk space
 		if err := s.cfg.Reserve.Reclaim(ctx); err != nil {

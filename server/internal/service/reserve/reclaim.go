@@ -32,7 +32,7 @@ const (
 	poll       = 20 * time.Millisecond
 )
 
-// Reclaim frees the space of compacted history, unless the disk has plenty of room. It returns when that is done.
+// Reclaim frees the space of compacted history. It waits until that is done, unless the disk has plenty of room.
 // If ctx ends first, the work continues. The error is [muster.ErrDiskFull] if the disk is too full to follow the cluster.
 func (r *Reserve) Reclaim(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -60,8 +60,14 @@ func (r *Reserve) awaitStuck(ctx context.Context) error {
 }
 
 func (r *Reserve) reclaimNow(ctx context.Context) error {
-	if err := r.checks.await(ctx); err != nil || r.state.Load().plentiful() {
+	if err := r.checks.await(ctx); err != nil {
 		return err
+	}
+	if r.state.Load().plentiful() {
+		r.awaitCompaction(ctx)
+		_, compacted := r.m.Store.Revision()
+		r.requested.Store(compacted) // a later check starts the work
+		return nil
 	}
 	if r.state.Load().nearlyFull() {
 		r.releaseAll.Store(true)
@@ -119,6 +125,12 @@ type reclaimResult struct {
 func (r *Reserve) reclaimIsDue() bool {
 	last := r.reclaimed.Load()
 	return !last.running && (r.purgeLimit() > last.revision || last.err != nil && time.Since(last.ended) > reclaimRetry)
+}
+
+// reclaimIsRequested reports whether a call of Reclaim has left history to be freed that backups no longer need.
+func (r *Reserve) reclaimIsRequested() bool {
+	requested := r.requested.Load()
+	return requested > max(0, r.reclaimed.Load().revision) && requested <= r.purgeLimit()
 }
 
 // reclaim rewrites the store's tables without the compacted history, and deletes the old tables.

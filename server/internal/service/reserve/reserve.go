@@ -41,6 +41,7 @@ type Reserve struct {
 	state     atomic.Pointer[state]
 	inFlight  atomic.Int64 // cost of the requests between Admit and Done
 	reclaimed atomic.Pointer[reclaimResult]
+	requested atomic.Int64 // the compacted revision when Reclaim was last called with plenty of room
 
 	snapshotRewrites atomic.Int64 // space.rewrites before the last snapshot that was requested
 
@@ -289,7 +290,7 @@ func (r *Reserve) check(ctx context.Context) {
 	if st.lowest = st.headroom(); st.alarmed {
 		st.lowest = amount{min(st.lowest.bytes, last.lowest.bytes), min(st.lowest.inodes, last.lowest.inodes)}
 	}
-	if (st.tight() || st.alarmed) && r.reclaimIsDue() {
+	if (st.tight() || st.alarmed || r.reclaimIsRequested()) && r.reclaimIsDue() {
 		r.reclaims.wake()
 	}
 	if st.lacksRoom() {
