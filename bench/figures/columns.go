@@ -67,7 +67,7 @@ func largeTable(reports []*measure.Report) string {
 	r := reports[steady]
 	disk := measure.Column{Of: func(w measure.Window) float64 { return float64(w.MemberDisk) / float64(w.StoredBytes) }}
 	return fmt.Sprintf("muster holds %.0f MB of values, and etcd %.0f MB.\n"+
-		"For each byte of them, a member has %s bytes on disk.\n\n",
+		"For each byte of values, a member has %s bytes on disk.\n\n",
 		r.Median("muster", measure.Stored.Of), r.Median("etcd", measure.Stored.Of), withRatio(r, disk)) +
 		columnTable(reports, medians, measure.Seconds, measure.P99, measure.Failed, measure.MemberPeak, measure.MemberDisk)
 }

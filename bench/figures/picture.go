@@ -93,7 +93,7 @@ func picture(groups []group, about measure.About) string {
 	etcd := barsLeft + length(1)
 	fmt.Fprintf(&b, `<path d="M%d %dV%d" stroke="#222" stroke-dasharray="3"/>`+"\n", etcd, barsTop-4, y-rowHeight/2)
 	text(etcd, barsTop-9, `text-anchor="middle"`, "etcd")
-	text(12, y+14, `fill="#555"`, fmt.Sprintf("Typical loads, and all in which muster needs more. Commit %s, %s, %d cores.",
+	text(12, y+14, `fill="#555"`, fmt.Sprintf("Selected loads from bench/README.md, mostly short runs. Commit %s, %s, %d cores.",
 		about.Commit, about.CPU, about.CPUs))
 	return fmt.Sprintf(frame, width, y+26, b.String())
 }

@@ -45,6 +45,8 @@ var shorten = strings.NewReplacer(
 	", one stream per client", "",
 	", each with puts of its key", " with puts",
 	"all keys of -keys stored, under random reads", "a million keys",
+	", 100,000 in all", ", ending after 100,000",
+	"a second to ", "a second in a store of ",
 )
 
 func label(r *measure.Report, clients int) string {

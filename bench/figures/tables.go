@@ -120,8 +120,9 @@ func number(v float64) string {
 	return fmt.Sprintf("%.0f", v)
 }
 
-func costRatio(ratio float64) string { return boldIf(ratio > 1, formatRatio(ratio)) }
-func rateRatio(ratio float64) string { return boldIf(ratio < 1, formatRatio(ratio)) }
+// A ratio that is printed as 1.00 is not bold.
+func costRatio(ratio float64) string { return boldIf(ratio > 1.005, formatRatio(ratio)) }
+func rateRatio(ratio float64) string { return boldIf(ratio < 0.995, formatRatio(ratio)) }
 
 func boldIf(behind bool, text string) string {
 	if behind {
