@@ -112,7 +112,7 @@ func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err er
 }
 
 // hash calls f with a consistent view of the database. Calls run one at a time, because each reads the whole store.
-// Calls that may pause have their own queue, so that clients and backups don't wait for them.
+// Throttled calls have a separate semaphore, so that a hash for a client or a backup doesn't wait for them.
 func (s *Store) hash(ctx context.Context, f func(*engine.Database, *pebble.Snapshot, *engine.State) error) error {
 	running := s.hashing
 	if pauses.Allowed(ctx) > 0 {
@@ -124,8 +124,8 @@ func (s *Store) hash(ctx context.Context, f func(*engine.Database, *pebble.Snaps
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	// The view keeps the history on disk, so Reclaim would free nothing. This handle makes later purges wait for the
-	// hash, and Reclaim waits for them.
+	// Pebble can't free deleted key versions while the snapshot for f is open. Holding this handle postpones the
+	// deletion of compacted versions until f returns. Reclaim waits for that deletion, and so can free their space.
 	h, err := s.engine.Acquire()
 	if err != nil {
 		return err

@@ -105,7 +105,8 @@ func (c slowScan) Err() error {
 	return c.Context.Err()
 }
 
-// If a backup's hash waited for a background comparison, its revision could be compacted meanwhile.
+// A backup asks each member for a hash at one revision. If that request waited for a throttled hash, the revision
+// could be compacted meanwhile.
 func TestHashDoesNotWaitForOneThatPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 30
@@ -136,7 +137,8 @@ func TestHashDoesNotWaitForOneThatPauses(t *testing.T) {
 	})
 }
 
-// A hash keeps the history that existed when it began, and the server reclaims space only once for each compaction.
+// HashKV holds a Pebble snapshot, which keeps old key versions on disk. Reclaim must wait for it, because the server
+// calls Reclaim only once for each compaction.
 func TestReclaimFreesHistoryThatAHashIsReading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const versions = 200

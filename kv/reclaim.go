@@ -43,8 +43,8 @@ const reclaimStep = 128 << 20
 
 // Reclaim frees the space of compacted history: it waits until that is purged, then
 // rewrites the tables without deleted data. It reads and writes the whole store, so
-// it should be used only when space is short. Otherwise the engine decides better
-// what to rewrite and when.
+// it should be used only when space is short or an operator asks for it. Otherwise the
+// engine decides better what to rewrite and when.
 func (s *Store) Reclaim(ctx context.Context) error {
 	for {
 		if err := s.reclaimLive(ctx); !errors.Is(err, context.Canceled) || ctx.Err() != nil {

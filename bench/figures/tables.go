@@ -120,7 +120,7 @@ func number(v float64) string {
 	return fmt.Sprintf("%.0f", v)
 }
 
-// A ratio that is printed as 1.00 is not bold.
+// costRatio and rateRatio format a ratio, in bold if muster is behind after rounding.
 func costRatio(ratio float64) string { return boldIf(ratio > 1.005, formatRatio(ratio)) }
 func rateRatio(ratio float64) string { return boldIf(ratio < 0.995, formatRatio(ratio)) }
 

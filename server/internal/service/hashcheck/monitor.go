@@ -42,7 +42,7 @@ type patience struct {
 
 var (
 	forCaller = patience{timeout: askTimeout, retry: shortRetry}
-	// The other members scan their stores at the same time, which would slow every quorum, so their scans pause.
+	// All other members scan their stores at the same time. Their scans are throttled, or they would delay commits.
 	// This member scans without pauses: if the history is compacted during its scan, the hashes can't be compared.
 	inBackground = patience{timeout: askTimeout, retry: shortRetry, throttle: 10}
 )
@@ -190,7 +190,8 @@ func (m *Monitor) compareKeys(ctx context.Context, p patience) (compare.Verdict,
 		took := time.Since(start)
 		m.hashTime.Store(int64(took))
 		mayPause := time.Duration(p.throttle) * took
-		p.throttle = 0 // confirm a difference at full speed, because a wrong member may lead until then
+		// Don't throttle the second round: a member with wrong data may stay the leader until that round ends.
+		p.throttle = 0
 		hashOf := keysAt(m.Node, own, p.retry, mayPause)
 		return compare.AskAll(ctx, m.Node.Status(), uint64(own.Sum), 20*took+mayPause+p.timeout, hashOf), nil
 	})

@@ -127,7 +127,8 @@ func (r *Reserve) reclaimIsDue() bool {
 	return !last.running && (r.purgeLimit() > last.revision || last.err != nil && time.Since(last.ended) > reclaimRetry)
 }
 
-// reclaimIsRequested reports whether a call of Reclaim has left history to be freed that backups no longer need.
+// reclaimIsRequested reports whether a request from Reclaim is pending and can start. It can start once backups no
+// longer need the history up to the requested revision.
 func (r *Reserve) reclaimIsRequested() bool {
 	requested := r.requested.Load()
 	return requested > max(0, r.reclaimed.Load().revision) && requested <= r.purgeLimit()
