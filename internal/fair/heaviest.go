@@ -1,0 +1,55 @@
+package fair
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+)
+
+// ErrFull is the error of a request that was refused because the waiting requests hold too much memory.
+var ErrFull = errors.New("too many requests are waiting")
+
+// Excess returns the waiter to refuse if the waiters hold too much memory: the newest one of the flow that holds the
+// most. It returns nil if the queue is empty.
+func (q *Queue[T]) Excess() *Waiter[T] {
+	if q.Len() == 0 {
+		return nil
+	}
+	g := &q.root
+	for !g.key.leaf {
+		g = slices.MaxFunc(g.order, func(a, b *group[T]) int { return cmp.Compare(a.bytes, b.bytes) })
+	}
+	return g.waiters.Back().Value.(*Waiter[T])
+}
+
+// Waiting describes the requests that are waiting now.
+type Waiting struct {
+	Requests int
+	Longest  time.Duration // how long the oldest has waited
+	// Heaviest is the client whose requests cost the most, with the longest prefix that has two thirds of that cost.
+	Heaviest   Flow
+	OfHeaviest int // the number of its requests with that prefix
+}
+
+// Waiting describes the waiters. It takes time in proportion to their number.
+func (q *Queue[T]) Waiting() Waiting {
+	st := Waiting{Requests: q.Len()}
+	if st.Requests == 0 {
+		return st
+	}
+	now := time.Now()
+	for w := range q.All() {
+		st.Longest = max(st.Longest, now.Sub(w.Since))
+	}
+	byCost := func(a, b *group[T]) int { return cmp.Compare(a.cost, b.cost) }
+	client := slices.MaxFunc(q.root.order, byCost)
+	for g := client; !g.key.leaf; {
+		if 3*g.cost >= 2*client.cost {
+			st.Heaviest.Prefix, st.OfHeaviest = g.prefix(), g.len
+		}
+		g = slices.MaxFunc(g.order, byCost)
+		st.Heaviest.User, st.Heaviest.Host = g.first.Flow.User, g.first.Flow.Host
+	}
+	return st
+}

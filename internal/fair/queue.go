@@ -1,0 +1,271 @@
+package fair
+
+import (
+	"container/heap"
+	"container/list"
+	"iter"
+	"strings"
+	"time"
+)
+
+const (
+	// Levels is the number of levels on which flows differ: the client, each level of the prefix, and the connection.
+	Levels = prefixLevels + 2
+	// maxPrefixes limits how many prefixes take turns within one group. The requests for further prefixes share the
+	// turn of their connection.
+	maxPrefixes = 16
+)
+
+// Waiter is a request in a [Queue]. Its fields must not change while it waits.
+type Waiter[T any] struct {
+	Flow  Flow
+	Cost  int64 // in any unit; a flow whose requests cost 0 is served first
+	Bytes int64 // the memory that the request holds while it waits
+	Since time.Time
+	Value T
+
+	group  *group[T] // nil while the waiter is in no queue
+	place  *list.Element
+	number int // one more than that of the waiter before it in the group
+}
+
+// Waits reports whether w is in a queue.
+func (w *Waiter[T]) Waits() bool { return w.group != nil }
+
+// Queue orders waiting requests so that clients are served equal costs. A client's share is divided among its
+// prefixes, level by level, and a prefix's share among its connections. So more prefixes or connections don't
+// increase a client's share.
+//
+// The algorithm is self-clocked fair queueing (Golestani, 1994) on each level. It keeps no state for a flow that has
+// no waiting request. The zero value is an empty queue. A Queue is not safe for concurrent use.
+type Queue[T any] struct {
+	root  group[T]
+	turns uint64 // counts up, to break ties
+}
+
+// groupKey identifies a group among the children of its parent.
+type groupKey struct {
+	user, name string // name is a host or a prefix
+	leaf       bool
+	conn       any
+}
+
+// group holds the waiters of a client, of a prefix or of a connection. Only the last kind has no children.
+type group[T any] struct {
+	key      groupKey
+	parent   *group[T]
+	children map[groupKey]*group[T]
+	order    groupHeap[T] // the children
+	prefixes int          // the number of children that have children
+	waiters  list.List
+
+	first       *Waiter[T] // the next to be served
+	len         int
+	cost, bytes int64
+
+	now           int64 // the virtual time: the latest finish of a child that was served
+	start, finish int64 // of first, in the virtual time of the parent
+	turn          uint64
+	index         int // in parent.order
+}
+
+// keyOf returns the key of the child of g to which f belongs.
+func (g *group[T]) keyOf(f Flow) groupKey {
+	switch {
+	case g.parent == nil && f.User != "":
+		return groupKey{user: f.User}
+	case g.parent == nil:
+		return groupKey{name: f.Host}
+	}
+	if n := len(g.prefix()); n < len(f.Prefix) {
+		key := groupKey{name: f.Prefix}
+		if i := strings.IndexByte(f.Prefix[n+1:], '/'); i >= 0 {
+			key.name = f.Prefix[:n+i+2]
+		}
+		if g.prefixes < maxPrefixes || g.children[key] != nil {
+			return key
+		}
+	}
+	return groupKey{name: g.prefix(), leaf: true, conn: f.Conn}
+}
+
+// prefix returns the prefix that all waiters of g have. g must not be the root.
+func (g *group[T]) prefix() string {
+	if g.parent.parent == nil {
+		return ""
+	}
+	return g.key.name
+}
+
+// Len returns the number of waiters.
+func (q *Queue[T]) Len() int { return q.root.len }
+
+// Bytes returns the memory that the waiters hold.
+func (q *Queue[T]) Bytes() int64 { return q.root.bytes }
+
+// First returns the waiter whose turn it is, or nil.
+func (q *Queue[T]) First() *Waiter[T] { return q.root.first }
+
+// Add adds w behind the other waiters of its flow.
+func (q *Queue[T]) Add(w *Waiter[T]) {
+	g := q.groupOf(w.Flow)
+	if last := g.waiters.Back(); last != nil {
+		w.number = last.Value.(*Waiter[T]).number + 1
+	}
+	w.group, w.place = g, g.waiters.PushBack(w)
+	g.count(w, 1)
+}
+
+// AddFront adds w before the other waiters of its flow. It is for a request that needs another turn.
+func (q *Queue[T]) AddFront(w *Waiter[T]) {
+	g := q.groupOf(w.Flow)
+	if g.first != nil {
+		w.number = g.first.number - 1
+	}
+	w.group, w.place = g, g.waiters.PushFront(w)
+	g.count(w, 1)
+}
+
+// groupOf returns the group for the waiters of f, and creates it if necessary.
+func (q *Queue[T]) groupOf(f Flow) *group[T] {
+	g := &q.root
+	for !g.key.leaf {
+		key := g.keyOf(f)
+		child := g.children[key]
+		if child == nil {
+			if g.children == nil {
+				g.children = map[groupKey]*group[T]{}
+			}
+			q.turns++
+			child = &group[T]{key: key, parent: g, start: g.now, turn: q.turns}
+			g.children[key] = child
+			heap.Push(&g.order, child)
+			if !key.leaf {
+				g.prefixes++
+			}
+		}
+		g = child
+	}
+	return g
+}
+
+// Serve removes the first waiter, charges its cost to its flow, and returns it. The queue must not be empty.
+func (q *Queue[T]) Serve() *Waiter[T] {
+	w := q.First()
+	q.turns++
+	for g := w.group; g.parent != nil; g = g.parent {
+		g.parent.now = max(g.parent.now, g.finish)
+		g.start, g.turn = g.finish, q.turns
+	}
+	q.Remove(w)
+	return w
+}
+
+// Remove removes w without charging its flow, and reports whether w was in the queue.
+func (*Queue[T]) Remove(w *Waiter[T]) bool {
+	g := w.group
+	if g == nil {
+		return false
+	}
+	g.waiters.Remove(w.place)
+	w.group, w.place = nil, nil
+	g.count(w, -1)
+	return true
+}
+
+// count updates g and its ancestors after w was added (sign 1) or removed (sign -1).
+func (g *group[T]) count(w *Waiter[T], sign int64) {
+	for ; g != nil; g = g.parent {
+		g.len, g.cost, g.bytes = g.len+int(sign), g.cost+sign*w.Cost, g.bytes+sign*w.Bytes
+		switch {
+		case g.len == 0:
+			g.first, g.now = nil, 0
+		case g.key.leaf:
+			g.first = g.waiters.Front().Value.(*Waiter[T])
+		default:
+			g.first = g.order[0].first
+		}
+		switch p := g.parent; {
+		case p == nil:
+		case g.len > 0:
+			g.finish = g.start + g.first.Cost
+			heap.Fix(&p.order, g.index)
+		default:
+			heap.Remove(&p.order, g.index)
+			delete(p.children, g.key)
+			if !g.key.leaf {
+				p.prefixes--
+			}
+		}
+	}
+}
+
+// NewAt returns the first level, counted from 0, on which f differs from the flows of all waiters. ok is false if a
+// request of f would wait behind another one.
+func (q *Queue[T]) NewAt(f Flow) (level int, ok bool) {
+	for g := &q.root; !g.key.leaf; level++ {
+		key := g.keyOf(f)
+		if g = g.children[key]; g == nil && key.leaf {
+			return Levels - 1, true
+		} else if g == nil {
+			return level, true
+		}
+	}
+	return 0, false
+}
+
+// Ahead estimates how many waiters are served before w, if all cost the same.
+func (*Queue[T]) Ahead(w *Waiter[T]) int {
+	g := w.group
+	n := min(w.number-g.first.number, g.len-1)
+	for ; g.parent != nil; g = g.parent {
+		n += min(n*(len(g.parent.order)-1), g.parent.len-g.len)
+	}
+	return n
+}
+
+// All yields the waiters, beginning with the first. The queue must not change meanwhile.
+func (q *Queue[T]) All() iter.Seq[*Waiter[T]] {
+	return func(yield func(*Waiter[T]) bool) { q.root.each(yield) }
+}
+
+func (g *group[T]) each(yield func(*Waiter[T]) bool) bool {
+	for e := g.waiters.Front(); e != nil; e = e.Next() {
+		if !yield(e.Value.(*Waiter[T])) {
+			return false
+		}
+	}
+	for _, child := range g.order {
+		if !child.each(yield) {
+			return false
+		}
+	}
+	return true
+}
+
+// groupHeap orders groups by the virtual time at which their first waiters finish.
+type groupHeap[T any] []*group[T]
+
+func (h groupHeap[T]) Len() int { return len(h) }
+
+func (h groupHeap[T]) Less(i, j int) bool {
+	a, b := h[i], h[j]
+	return a.finish < b.finish || a.finish == b.finish && a.turn < b.turn
+}
+
+func (h groupHeap[T]) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].index, h[j].index = i, j
+}
+
+func (h *groupHeap[T]) Push(x any) {
+	g := x.(*group[T])
+	g.index, *h = len(*h), append(*h, g)
+}
+
+func (h *groupHeap[T]) Pop() any {
+	last := len(*h) - 1
+	g := (*h)[last]
+	(*h)[last], *h = nil, (*h)[:last]
+	return g
+}
