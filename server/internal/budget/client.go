@@ -11,6 +11,14 @@ type Client struct {
 	Conn Conn // nil for a client inside this process
 }
 
+// Host returns the client's address without the port.
+func (c Client) Host() string {
+	if host, _, err := net.SplitHostPort(c.Addr); err == nil {
+		return host
+	}
+	return c.Addr
+}
+
 // Conn is the connection of a client. Values must be comparable.
 type Conn interface {
 	// Abort closes the connection without blocking.

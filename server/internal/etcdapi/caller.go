@@ -39,6 +39,11 @@ type Authentication struct {
 func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
 	o := s.usersAhead() // read first: otherwise a change that is applied between the two calls would be missed
 	c, err := s.appliedCaller(ctx)
+	if c.Name != "" {
+		if call := callOf(ctx); call != nil {
+			call.user = c.Name
+		}
+	}
 	if err != nil || !o.Affects(c.Name) {
 		return c, err
 	}

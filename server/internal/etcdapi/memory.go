@@ -66,35 +66,20 @@ func prefixOf(key, end []byte) []byte {
 	return key[:min(n, 100)]
 }
 
-// unaryCall is the context of a unary call. Its handler leaves the memory reservation for the response here.
-type unaryCall struct {
-	context.Context //nolint:containedctx // it is a context itself
-	reservation     *budget.Reservation
-}
-
-type unaryCallKey struct{}
-
-// Value implements context.Context.
-func (c *unaryCall) Value(key any) any {
-	if key == (unaryCallKey{}) {
-		return c
-	}
-	return c.Context.Value(key)
-}
-
 // holdUntilSent keeps the memory reservation r until the response of the unary call of ctx is sent, or the call has
 // failed. r may be nil. A handler calls it at most once.
 func holdUntilSent(ctx context.Context, r *budget.Reservation) {
 	if r != nil {
-		ctx.Value(unaryCallKey{}).(*unaryCall).reservation = r
+		callOf(ctx).reservation = r
 	}
 }
 
 // handleUnary calls the handler of a unary call, and keeps the memory that the handler has reserved until the response
 // is sent.
 func (s *Server) handleUnary(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
-	call := &unaryCall{Context: ctx}
+	call := s.newCall(ctx, req)
 	resp, err := handler(call, req)
+	call.finish(resp, err)
 	if err != nil || call.reservation == nil {
 		call.reservation.Release()
 		return resp, err

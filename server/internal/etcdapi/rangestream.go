@@ -19,11 +19,12 @@ const streamedBytes = 1 << 20
 // RangeStream implements etcd's KV.RangeStream. It sends the response of Range in
 // several messages, and reads as fast as the client receives. Unlike etcd, it
 // supports all options of Range.
-func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServer[pb.RangeStreamResponse]) error {
+func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServer[pb.RangeStreamResponse]) (err error) {
 	if err := kv.Check(r); err != nil {
 		return s.toGRPC(err)
 	}
-	ctx := out.Context()
+	ctx := s.newCall(out.Context(), r)
+	defer func() { ctx.finish(nil, err) }()
 	sendUncompressed(ctx)
 	return s.read(ctx, r.Serializable, mayReadRange(r), func(checked *kv.Auth) error {
 		held, err := s.reserveForStream(ctx, r)

@@ -1,0 +1,84 @@
+package etcdapi
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/server/internal/budget"
+)
+
+// call is the context of a unary call or of a RangeStream. Only the goroutine of its handler may use its fields.
+type call struct {
+	context.Context //nolint:containedctx // it is a context itself
+	fair.Request
+
+	server      *Server
+	req         any
+	user        string              // set when the handler has identified the caller
+	readTime    time.Duration       // spent scanning the store; 0 for a small read of one key
+	reservation *budget.Reservation // for the response; see holdUntilSent
+}
+
+type callKey struct{}
+
+func (s *Server) newCall(ctx context.Context, req any) *call {
+	return &call{Context: ctx, server: s, req: req}
+}
+
+// callOf returns the call to which ctx belongs, or nil.
+func callOf(ctx context.Context) *call {
+	c, _ := ctx.Value(callKey{}).(*call)
+	return c
+}
+
+// Value implements context.Context.
+func (c *call) Value(key any) any {
+	if key == (callKey{}) {
+		return c
+	}
+	return c.Context.Value(key)
+}
+
+// host returns the host of the client. It allocates.
+func (c *call) host() string { return c.server.client(c).Host() }
+
+// finish is called when the handler has returned. resp is nil for a RangeStream.
+func (c *call) finish(resp any, err error) {}
+
+// keyOf returns the first key that a request reads or writes, or nil.
+func keyOf(req any) []byte {
+	switch r := req.(type) {
+	case *pb.TxnRequest:
+		for _, ops := range [...][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
+			for _, op := range ops {
+				if key := keyOf(requestOf(op)); key != nil {
+					return key
+				}
+			}
+		}
+		if compares := r.GetCompare(); len(compares) > 0 {
+			return compares[0].GetKey()
+		}
+	case interface{ GetKey() []byte }:
+		return r.GetKey()
+	}
+	return nil
+}
+
+// requestOf returns the request of an operation of a transaction, or nil.
+func requestOf(op *pb.RequestOp) any {
+	switch o := op.GetRequest().(type) {
+	case *pb.RequestOp_RequestRange:
+		return o.RequestRange
+	case *pb.RequestOp_RequestPut:
+		return o.RequestPut
+	case *pb.RequestOp_RequestDeleteRange:
+		return o.RequestDeleteRange
+	case *pb.RequestOp_RequestTxn:
+		return o.RequestTxn
+	}
+	return nil
+}
