@@ -166,8 +166,8 @@ const (
 )
 
 // eachVersion visits the key versions up to revision rev that remain once the compacted history is purged, until visit
-// fails. It skips the others, so the result is the same on all members, however far their purges have got. db must not
-// change meanwhile.
+// fails. It skips the others, so the result is the same on all members, however far their purges have got. db must be a
+// snapshot, or the caller must hold a handle that keeps these versions from being purged.
 func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h history, visit func(mvcc.Change) error) error {
 	return scanVersions(ctx, db, rev, compacted, func(c mvcc.Change, isReadable bool) error {
 		if isReadable || h == withEvents {
@@ -180,10 +180,18 @@ func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h 
 // scanVersions is like eachVersion, and includes the key versions that only watches can still read. It also tells visit
 // whether a range request can return each version.
 func scanVersions(ctx context.Context, db pebble.Reader, rev, compacted int64, visit func(c mvcc.Change, isReadable bool) error) error {
+	lower, upper := mvcc.VersionBounds()
+	return scanVersionsBetween(ctx, db, lower, upper, rev, compacted, visit)
+}
+
+// scanVersionsBetween is like scanVersions, for the key versions or index entries between two Pebble keys.
+func scanVersionsBetween(
+	ctx context.Context, db pebble.Reader, lower, upper []byte, rev, compacted int64, visit func(mvcc.Change, bool) error,
+) error {
 	var r mvcc.Reader // used to decode versions
 	var seen []byte   // the last key that has a version at the compacted revision
 	var left int      // bytes until the iterator is replaced
-	next, upper := mvcc.VersionBounds()
+	next := lower
 	step := func(it *pebble.Iterator) (bool, error) {
 		if left <= 0 {
 			next = bytes.Clone(it.Key())
@@ -209,8 +217,7 @@ func scanVersions(ctx context.Context, db pebble.Reader, rev, compacted int64, v
 		return true, err
 	}
 	for next != nil {
-		lower := next
-		next, left = nil, iteratorBytes
+		lower, next, left = next, nil, iteratorBytes
 		if err := mvcc.VisitEntries(db, lower, upper, step); err != nil {
 			return err
 		}

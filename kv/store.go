@@ -35,6 +35,7 @@ type Store struct {
 	hashing       chan struct{} // has a value while a hash is computed without pauses
 	hashingSlowly chan struct{} // has a value while a hash is computed with pauses
 	exporting     chan struct{} // has a value while Export runs
+	measuring     chan struct{} // has a value while Usage runs
 }
 
 // recentBytes is the size up to which the cache of recently written keys evicts nothing: about 25,000 keys of
@@ -49,6 +50,7 @@ func New(opt Options) *Store {
 		hashing:       make(chan struct{}, 1),
 		hashingSlowly: make(chan struct{}, 1),
 		exporting:     make(chan struct{}, 1),
+		measuring:     make(chan struct{}, 1),
 	}
 	s.engine = engine.New(engine.Options{
 		FS: opt.FS, CacheBytes: opt.CacheBytes, MemTableBytes: opt.MemTableBytes, Logger: opt.Logger, Fatal: opt.Fatal,

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/hashcheck"
 	"github.com/musterhq/muster/server/internal/service/lessor"
 	"github.com/musterhq/muster/server/internal/service/migration"
+	"github.com/musterhq/muster/server/internal/service/prefixes"
 	"github.com/musterhq/muster/server/internal/service/quota"
 	"github.com/musterhq/muster/server/internal/service/tokenhash"
 )
@@ -27,6 +28,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		compaction.Service(m, cfg.AutoCompaction.Period, cfg.AutoCompaction.Revisions),
 		hashcheck.Service(m, !cfg.NoDataComparison, hashcheck.Schedule(cfg.CorruptCheck)),
 		alarm.Service(m),
+		prefixes.Service(m),
 		migration.Service(m),
 		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), backupDisk{s.reserve, s}),
 		tokenhash.Service(),

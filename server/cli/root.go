@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/restorecmd"
 	"github.com/musterhq/muster/server/cli/internal/servecmd"
 	"github.com/musterhq/muster/server/cli/internal/snapshotcmd"
+	"github.com/musterhq/muster/server/cli/internal/spacecmd"
 	"github.com/musterhq/muster/server/cli/internal/statuscmd"
 	"github.com/musterhq/muster/server/cli/internal/trustcmd"
 )
@@ -56,7 +57,7 @@ find each other, form a cluster, and replace members that fail.
 			keycmd.Del(p), keycmd.Get(p), keycmd.Lease(p), keycmd.Lock(p), keycmd.Put(p), keycmd.Txn(p), keycmd.Watch(p),
 		}},
 		{"Users and maintenance:", []*cobra.Command{
-			keycmd.Alarm(p), authcmd.Auth(p), keycmd.Compact(p), authcmd.Role(p), authcmd.User(p),
+			keycmd.Alarm(p), authcmd.Auth(p), keycmd.Compact(p), spacecmd.Du(p), authcmd.Role(p), authcmd.User(p),
 		}},
 		{"Inspect the cluster:", []*cobra.Command{
 			servecmd.Healthcheck(p), statuscmd.Members(p), statuscmd.Plan(p), statuscmd.Status(p), versionCommand(p),

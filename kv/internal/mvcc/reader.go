@@ -10,6 +10,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 )
 
 // Change is one version of a key: a put, or a delete if Version is 0.
@@ -26,6 +28,9 @@ type Change struct {
 
 // ValueLen returns the length of the value, even if the value was not read.
 func (c *Change) ValueLen() int { return len(c.Value) + c.omitted }
+
+// Size returns the length of the key plus that of the value, even if the value was not read.
+func (c *Change) Size() int64 { return int64(len(c.Key) + c.ValueLen()) }
 
 // Detail says whether a read returns values, or only keys.
 type Detail bool
@@ -103,6 +108,12 @@ func (r *Reader) spaceFor(d Detail) byte {
 		return indexSpace
 	}
 	return keySpace
+}
+
+// Bounds returns the Pebble key bounds of the versions of s, or of their index entries if d allows that. s must not be
+// a single key.
+func (r *Reader) Bounds(s keyrange.Span, d Detail) (lower, upper []byte) {
+	return appendBounds(nil, nil, r.spaceFor(d), s)
 }
 
 // Get returns the newest version of key at or before a revision. ok is false if the

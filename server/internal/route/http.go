@@ -107,6 +107,10 @@ var Sections = []Section{
 		{Pattern: "POST /v1/trust/tokens/{id}/revoke", EndsCredentials: true, Command: "`token revoke`",
 			Doc: "none"},
 	}},
+	{"prefixes", []Route{
+		{Pattern: "GET /v1/du", Rule: rootReads, Command: "`du`",
+			Doc: "the size of the keys with `?prefix=`, and of its largest `children`, up to `?limit=`"},
+	}},
 	{"backups", []Route{
 		{Pattern: "GET /v1/backup", Rule: overview, Command: "`backup status`",
 			Doc: "what `muster backup status --output json` prints"},

@@ -1,0 +1,71 @@
+// Package spacecmd has the commands about the space that the keys with a prefix take.
+package spacecmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/service/prefixes"
+)
+
+// Du returns the command `muster du`.
+func Du(p *process.Process) *cobra.Command {
+	var limit int
+	cmd := session.ServerCommand(p, &cobra.Command{
+		Use:   "du [PREFIX]",
+		Short: "Show which keys take the most space",
+		Long: `Show the number and the size of the keys with a prefix, grouped up to the next slash. The largest
+group comes first. Sizes are those of keys and values before compression. The history consists of
+the old versions and the deletions that are not compacted yet.`,
+		Example: "  muster du /registry/",
+		Args:    usage.Args(0, 1),
+	}, func(ctx context.Context, s *session.Session, args []string) error {
+		if limit < 0 || limit > prefixes.MaxChildren {
+			return exit.Usagef("--limit %d: want a number from 0 to %d", limit, prefixes.MaxChildren)
+		}
+		var prefix string
+		if len(args) > 0 {
+			prefix = args[0]
+		}
+		u, err := clientOf(s).Usage(ctx, prefix, limit)
+		if err != nil {
+			return err
+		}
+		return s.Print(u, func(w io.Writer) { printUsage(w, u) })
+	})
+	cmd.Flags().IntVar(&limit, "limit", prefixes.DefaultChildren, "how many prefixes and keys to list; the rest are added up")
+	timeout := cmd.Flag("timeout")
+	timeout.DefValue = "1m"                 // the member reads every key
+	_ = timeout.Value.Set(timeout.DefValue) // the value is valid
+	return cmd
+}
+
+func clientOf(s *session.Session) prefixes.Client { return prefixes.Client{Admin: &s.Client.Client} }
+
+func printUsage(w io.Writer, u prefixes.Usage) {
+	var rows [][]string
+	add := func(u kv.Usage, name string) {
+		rows = append(rows, []string{
+			fmt.Sprint(u.Keys), units.ApproximateSize(u.Bytes),
+			fmt.Sprint(u.HistoryVersions), units.ApproximateSize(u.HistoryBytes), name,
+		})
+	}
+	for _, c := range u.Children {
+		add(c.Usage, c.Text)
+	}
+	if u.OtherChildren > 0 {
+		add(u.Others, fmt.Sprintf("(%d more)", u.OtherChildren))
+	}
+	add(u.Total, "(total)")
+	output.Table(w, []string{"#KEYS", "#SIZE", "#OLD VERSIONS", "#HISTORY", "NAME"}, rows)
+}

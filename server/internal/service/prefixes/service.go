@@ -1,0 +1,63 @@
+// Package prefixes reports how much space the keys with a prefix take.
+package prefixes
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// Service returns the service behind `muster du`.
+func Service(member *service.Member) service.Service {
+	h := handler{member}
+	return service.Service{
+		Routes: map[string]admin.Func{
+			"GET /v1/du": h.usage,
+		},
+	}
+}
+
+// handler serves the routes of the service.
+type handler struct{ *service.Member }
+
+// Client calls the routes of the service on any member.
+type Client struct{ Admin *admin.Client }
+
+// Name is a key or a prefix in a response.
+type Name struct {
+	Text  string `json:"name"` // escaped as in a Go string, so that it is safe to print
+	Bytes []byte `json:"name_base64"`
+}
+
+func nameOf(key string) Name {
+	quoted := strconv.Quote(key)
+	return Name{Text: quoted[1 : len(quoted)-1], Bytes: []byte(key)}
+}
+
+// parseQuery returns the parameters of r. Unlike [url.URL.Query], it doesn't skip a malformed prefix, which would
+// make the request apply to all keys.
+func parseQuery(r *http.Request) (url.Values, error) {
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
+	}
+	return query, nil
+}
+
+// number returns the value of a parameter, which must be between 0 and most. If the query lacks the parameter,
+// number returns absent.
+func number(query url.Values, name string, absent, most int64) (int64, error) {
+	if !query.Has(name) {
+		return absent, nil
+	}
+	n, err := strconv.ParseInt(query.Get(name), 10, 64)
+	if err != nil || n < 0 || n > most {
+		return 0, fmt.Errorf("%w: %s must be a number from 0 to %d", muster.ErrConfig, name, most)
+	}
+	return n, nil
+}
