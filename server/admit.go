@@ -181,7 +181,11 @@ func refuseNonRoot(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Header.Get("Authorization") == "" {
 		message = "authentication is enabled, and the request has no user and password: give --user root"
 	}
-	refuse(w, err, "Basic", message)
+	scheme := "Basic"
+	if r.Header.Get("X-Requested-With") != "" { // the console sends it, so that the browser opens no dialog of its own
+		scheme = "Bearer"
+	}
+	refuse(w, err, scheme, message)
 }
 
 // refuse responds to a request whose checks have returned the gRPC error err. If the sender lacks valid credentials,
@@ -200,7 +204,7 @@ func refuse(w http.ResponseWriter, err error, scheme, message string) {
 		e.Code, code = admin.CodeOverloaded, http.StatusTooManyRequests
 	case c == codes.PermissionDenied:
 		e.Code, code = admin.CodePermissionDenied, http.StatusForbidden
-		e.Message += ": only root may change the cluster, or see its tokens, backups and profiles, while authentication is enabled"
+		e.Message += ": only root may change the cluster, or see its tokens, backups, load, space and profiles, while authentication is enabled"
 	default:
 		e.Code, e.Message, code = admin.CodeUnauthenticated, cmp.Or(message, e.Message), http.StatusUnauthorized
 		w.Header().Set("WWW-Authenticate", scheme+` realm="muster"`)

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 	"github.com/musterhq/muster/server/internal/service/quota"
 	"github.com/musterhq/muster/server/internal/service/tokenhash"
+	"github.com/musterhq/muster/server/internal/service/top"
 )
 
 // listServices returns the server's background services, such as lease expiry, compaction and backups. `muster why`
@@ -32,6 +33,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		migration.Service(m),
 		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), backupDisk{s.reserve, s}),
 		tokenhash.Service(),
+		top.Service(m, s.api.Activity()),
 		s.tracer.Service(),
 		s.audit.Service(),
 		{Requests: map[byte]muster.RequestHandler{service.AdminRequest: s.admin.Answer}},

@@ -17,7 +17,7 @@ import (
 // are suggested for a mistyped command, because users run a suggestion without reading its help.
 var harmless = []string{
 	"completion", "demo", "du", "get", "healthcheck", "help", "inspect", "list", "members", "plan", "policy",
-	"save", "serve", "status", "timetolive", "verify", "version", "watch", "why",
+	"save", "serve", "status", "timetolive", "top", "verify", "version", "watch", "why",
 }
 
 // etcdctlCommands says what to use in place of each command of etcdctl that muster lacks. Like a

@@ -60,8 +60,8 @@ find each other, form a cluster, and replace members that fail.
 			keycmd.Alarm(p), authcmd.Auth(p), keycmd.Compact(p), spacecmd.Du(p), authcmd.Role(p), authcmd.User(p),
 		}},
 		{"Inspect the cluster:", []*cobra.Command{
-			servecmd.Healthcheck(p), statuscmd.Members(p), statuscmd.Plan(p), statuscmd.Status(p), versionCommand(p),
-			statuscmd.Why(p),
+			servecmd.Healthcheck(p), statuscmd.Members(p), statuscmd.Plan(p), statuscmd.Status(p), statuscmd.Top(p),
+			versionCommand(p), statuscmd.Why(p),
 		}},
 		{"Change the cluster:", []*cobra.Command{
 			membercmd.Approve(p), membercmd.Leave(p), membercmd.Pause(p), membercmd.Policy(p),

@@ -20,12 +20,13 @@ type call struct {
 	user        string              // set when the handler has identified the caller
 	readTime    time.Duration       // spent scanning the store; 0 for a small read of one key
 	reservation *budget.Reservation // for the response; see holdUntilSent
+	activity    callActivity
 }
 
 type callKey struct{}
 
 func (s *Server) newCall(ctx context.Context, req any) *call {
-	return &call{Context: ctx, server: s, req: req}
+	return &call{Context: ctx, server: s, req: req, activity: s.startActivity(ctx)}
 }
 
 // callOf returns the call to which ctx belongs, or nil.
@@ -46,7 +47,9 @@ func (c *call) Value(key any) any {
 func (c *call) host() string { return c.server.client(c).Host() }
 
 // finish is called when the handler has returned. resp is nil for a RangeStream.
-func (c *call) finish(resp any, err error) {}
+func (c *call) finish(resp any, err error) {
+	c.record(resp)
+}
 
 // keyOf returns the first key that a request reads or writes, or nil.
 func keyOf(req any) []byte {

@@ -40,6 +40,7 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 				s.fill(part.Header)
 			}
 			held.StartSending()
+			ctx.activity.streamed += responseBytes(part)
 			m := &pb.RangeStreamResponse{RangeResponse: part}
 			return s.sendCharged(out, held.Account(), m, int64(proto.Size(m)))
 		})

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
+	"github.com/musterhq/muster/server/internal/service/top"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -167,6 +168,8 @@ type Server struct {
 
 	pageBytesPerKey atomic.Int64 // the most that a key has needed in recent pages of lists
 
+	recorder *top.Recorder
+
 	snapshots       chan struct{} // has one element for each snapshot that is being sent
 	snapshotLimit   *rate.Limiter
 	snapshotTimeout time.Duration
@@ -191,7 +194,7 @@ func New(cfg Config) *Server {
 		cfg.Budget = budget.New(budget.DefaultLimit, slog.New(slog.DiscardHandler))
 	}
 	return &Server{
-		cfg: cfg, secret: rand.Text(), start: newStartState(cfg.Node.Status()),
+		cfg: cfg, secret: rand.Text(), start: newStartState(cfg.Node.Status()), recorder: top.NewRecorder(),
 		firstLeaderDue: sync.OnceValue(func() time.Time { return time.Now().Add(firstLeaderTimeouts * cfg.ElectionTimeout) }),
 		rootHash:       sync.OnceValue(cfg.Auth.hashRootPassword),
 		passwords:      newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
+	"github.com/musterhq/muster/server/internal/service/top"
 )
 
 type watchService struct {
@@ -59,6 +60,9 @@ type watchStream struct {
 	stream     grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]
 	requests   chan *pb.WatchRequest // closed after receiveErr is set
 	receiveErr error
+
+	user string   // set when the first watch is created
+	host top.Host // likewise
 
 	source    *kv.Watches
 	watches   map[int64]*watch
@@ -197,6 +201,7 @@ func (ws *watchStream) sendBatch(ctx context.Context) (more bool, err error) {
 // sent as fragments, even if the client did not ask for them. Otherwise the client
 // would take the parts for several revisions. It takes over held, which may be nil.
 func (ws *watchStream) sendEvents(b *kv.WatchBatch, held *budget.Reservation) error {
+	ws.record(b)
 	h := ws.headerAt(b.Revision)
 	for _, id := range b.IDs {
 		ws.watches[id].idle = false

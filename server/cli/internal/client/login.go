@@ -5,12 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
+	"net/url"
 	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
 )
@@ -41,6 +45,38 @@ func (c *Client) authenticate(ctx context.Context, conn *grpc.ClientConn) (strin
 		return "", nil
 	}
 	return resp.GetToken(), err
+}
+
+// Poller is like [Client.Reader], for one request at a time. Once a request has needed the password, it logs in, and
+// sends the login token from then on: a member needs much more CPU time to check a password.
+func (c *Client) Poller() *admin.Client {
+	poller, token := c.Reader(), ""
+	send := poller.Do
+	poller.Do = func(req *http.Request) (*http.Response, error) {
+		_, _, hasPassword := req.BasicAuth() // package admin adds it if the first attempt is refused
+		if !hasPassword && token != "" {
+			req.Header.Set("Authorization", token)
+		}
+		resp, err := send(req)
+		if hasPassword && err == nil && resp.StatusCode == http.StatusOK {
+			token = c.tryLogin(req.Context(), resp.Request.URL)
+		}
+		return resp, err
+	}
+	return poller
+}
+
+// tryLogin returns a login token from the member at u, or "" if it gets none within a second, as without a quorum.
+func (c *Client) tryLogin(ctx context.Context, u *url.URL) string {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	conn, err := c.connect(ctx, strings.TrimPrefix(u.Scheme+"://"+u.Host, "http://"), &loginToken{})
+	if err != nil {
+		return ""
+	}
+	defer conn.Close()
+	token, _ := c.authenticate(ctx, conn)
+	return token
 }
 
 // needsLogin reports whether err refuses a request that may succeed with a new token.

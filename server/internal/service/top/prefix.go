@@ -1,0 +1,76 @@
+package top
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+)
+
+const (
+	// prefixLevels is the number of levels that a prefix has at most, as in /registry/events/.
+	prefixLevels = 2
+	// minShare is the part that a prefix must have of the load of itself and all smaller prefixes with the same parent.
+	// Otherwise they all count as the parent. Without this rule, a client that writes to /jobs/ID/state would have
+	// thousands of small rows, and none would be listed.
+	minShare = 0.05
+)
+
+// prefixOf returns the first levels of key, which may be empty. A level ends with a slash, except for a slash that
+// begins the key. In a key without such a slash, a level ends with other punctuation, or else before the first digit.
+func prefixOf(key string, levels int) string {
+	if levels == 0 || key == "" {
+		return ""
+	}
+	for _, separators := range []string{"/", ":|", ".", "-_"} {
+		end := 1
+		for range levels {
+			end += strings.IndexAny(key[end:], separators) + 1
+		}
+		if end > 1 {
+			return key[:end]
+		}
+	}
+	if i := strings.IndexAny(key, "0123456789"); i >= 0 {
+		return key[:i]
+	}
+	return key
+}
+
+// choosePrefixes returns the prefix under which each usage is listed. All keys must begin with base, and the prefixes
+// are one level below it, unless base is the root. weight returns the load of a usage.
+func choosePrefixes(usages []usage, base string, weight func(amounts) float64) []string {
+	prefix := func(u usage, levels int) string { return base + prefixOf(string(u.Key[len(base):]), levels) }
+	depth := prefixLevels
+	if strings.Trim(base, "/") != "" {
+		depth = 1
+	}
+	chosen := make([]string, len(usages))
+	for i, u := range usages {
+		chosen[i] = prefix(u, depth)
+	}
+	for levels := depth - 1; levels >= 0; levels-- {
+		type child struct{ parent, name string }
+		children := make([]child, len(usages))
+		ofChild, ofParent := map[child]float64{}, map[string]float64{}
+		for i, u := range usages {
+			children[i] = child{prefix(u, levels), prefix(u, levels+1)}
+			ofChild[children[i]] += weight(u.Amounts)
+			ofParent[children[i].parent] += weight(u.Amounts)
+		}
+		listed := map[child]bool{}
+		heaviestFirst := func(a, b child) int { return cmp.Compare(ofChild[b], ofChild[a]) }
+		for _, c := range slices.SortedFunc(maps.Keys(ofChild), heaviestFirst) {
+			if ofChild[c] >= minShare*ofParent[c.parent] {
+				listed[c] = true
+				ofParent[c.parent] -= ofChild[c]
+			}
+		}
+		for i, c := range children {
+			if !listed[c] {
+				chosen[i] = c.parent
+			}
+		}
+	}
+	return chosen
+}
