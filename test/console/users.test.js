@@ -145,3 +145,23 @@ test("without the JSON API, the console shows the cluster but no keys", async (t
   await see(page, "#no-access", "key browser is off");
   await see(page, "#health", /Healthy|Available/);
 });
+
+test("only root sees load and space", async (t) => {
+  const m = await single(t);
+  await addUsers(m);
+  const page = await open(t, m);
+  const [refusal] = await Promise.all([page.waitForResponse(/v1\/top/), page.goto(`${m.url}/console#/load`)]);
+  assert.match(await refusal.headerValue("WWW-Authenticate"), /^Bearer/, "the browser would open its own dialog");
+  await see(page, "#load", "needs the role root");
+  await click(page, "Sign in");
+  await signIn(page, "ann");
+  await closed(page);
+  await page.goto(`${m.url}/console#/space`);
+  await see(page, "#space", "needs the role root");
+  await Promise.all([page.waitForEvent("load"), click(page, "Sign out")]);
+  await click(page, "Sign in");
+  await signIn(page, "root");
+  await see(page, "#space", "secret/");
+  await page.goto(`${m.url}/console#/load`);
+  await see(page, "#charts", "Write latency");
+});

@@ -1,4 +1,4 @@
-// Sends the requests of the key browser. The Go files of package console describe the fields.
+// Sends the requests that need a user. The Go files of package console describe the fields.
 
 /** @import { Bytes } from "./bytes.js" */
 /** @typedef {{from: Bytes, to: Bytes}} Span An empty "to" means that there is no upper end. */
@@ -27,6 +27,12 @@ export class RequestError extends Error {
 export const needsSignIn = (error) => error instanceof RequestError && error.status === 401;
 
 /**
+ * Reports whether the user has not signed in, or lacks a permission.
+ * @param {unknown} error
+ */
+export const isRefused = (error) => error instanceof RequestError && [401, 403].includes(error.status);
+
+/**
  * Reports whether a write failed because the key had changed.
  * @param {unknown} error
  */
@@ -52,15 +58,34 @@ export function authorization() {
  * @param {object} request
  * @param {string[]} byteFields The response's fields that are in base64.
  */
-async function call(name, request, byteFields = []) {
+function call(name, request, byteFields = []) {
+  const options = {
+    method: "POST",
+    headers: { "Content-Type": "application/json", ...authorization() },
+    body: JSON.stringify(request),
+    signal: AbortSignal.timeout(timeoutMs),
+  };
+  return send(`console/api/${name}`, options, byteFields);
+}
+
+/**
+ * Returns the response of a route under /v1/ that needs root. Without X-Requested-With, a refusal would make the
+ * browser ask for a password.
+ * @param {string} path
+ * @param {AbortSignal} signal
+ */
+export const getAsRoot = (path, signal) =>
+  send(path, { cache: "no-store", headers: { "X-Requested-With": "console", ...authorization() }, signal });
+
+/**
+ * @param {string} path
+ * @param {RequestInit} options
+ * @param {string[]} byteFields
+ */
+async function send(path, options, byteFields = []) {
   let response, body;
   try {
-    response = await fetch(`console/api/${name}`, {
-      method: "POST",
-      headers: { "Content-Type": "application/json", ...authorization() },
-      body: JSON.stringify(request),
-      signal: AbortSignal.timeout(timeoutMs),
-    });
+    response = await fetch(path, options);
     body = await response.text();
   } catch {
     throw new RequestError(503, "the member does not respond");

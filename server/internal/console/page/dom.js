@@ -77,6 +77,19 @@ export const fact = (term, ...value) => el("div", {}, el("dt", {}, term), el("dd
  */
 export const notice = (tone, ...content) => el("p", `notice ${tone}`, ...content);
 
+/**
+ * Returns a new SVG element.
+ * @param {keyof SVGElementTagNameMap} tag
+ * @param {Record<string, string>} attributes
+ * @param {Node[]} children
+ */
+export function svg(tag, attributes, ...children) {
+  const element = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
+  element.append(...children);
+  return element;
+}
+
 const iconPaths = {
   folder: "M3 7a2 2 0 0 1 2-2h4l2 2h8a2 2 0 0 1 2 2v8a2 2 0 0 1-2 2H5a2 2 0 0 1-2-2z",
   key: "M6 3h8l4 4v14H6zM9 12h6M9 16h6",
@@ -91,14 +104,8 @@ const iconPaths = {
  * Returns an icon that screen readers skip.
  * @param {keyof typeof iconPaths} name
  */
-export function icon(name) {
-  const namespace = "http://www.w3.org/2000/svg";
-  const svg = document.createElementNS(namespace, "svg");
-  svg.setAttribute("viewBox", "0 0 24 24");
-  svg.setAttribute("aria-hidden", "true");
-  svg.appendChild(document.createElementNS(namespace, "path")).setAttribute("d", iconPaths[name]);
-  return svg;
-}
+export const icon = (name) =>
+  svg("svg", { viewBox: "0 0 24 24", "aria-hidden": "true" }, svg("path", { d: iconPaths[name] }));
 
 /**
  * Shows a message for a few seconds.

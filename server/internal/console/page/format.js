@@ -29,6 +29,15 @@ export function duration(seconds) {
 }
 
 /**
+ * Returns a number with two significant digits, or with all digits before the point.
+ * @param {number} n
+ */
+export const rate = (n) => number(n < 10 ? Number(n.toPrecision(2)) : Math.round(n));
+
+/** @param {number} seconds */
+export const shortTime = (seconds) => (seconds < 1 ? `${rate(seconds * 1000)} ms` : `${rate(seconds)} s`);
+
+/**
  * Returns the message of an error as a sentence.
  * @param {unknown} error
  */

@@ -2,19 +2,16 @@
 
 import { withSignIn } from "./account.js";
 import * as api from "./api.js";
-import { escapeKey } from "./bytes.js";
 import { byId, el, fill, icon, notice } from "./dom.js";
 import { count, sentence } from "./format.js";
 import { staleNotice } from "./key.js";
+import { pathLinks, shortName } from "./prefixes.js";
 import { folderOf, link } from "./route.js";
 
 /** @import { Bytes } from "./bytes.js" */
 
 const list = byId("entries");
 const more = byId("more");
-
-/** How much of a key the list shows. */
-const maxNameBytes = 300;
 
 /** Counts the calls of showList, so that a late response does not replace a newer one. */
 let calls = 0;
@@ -59,7 +56,7 @@ export async function showList(prefix, flat, from = "") {
   const none = prefix ? "No key has this prefix." : "There are no keys to show.";
   fill(byId("count"), page && (next ? `The first ${total}` : list.firstChild ? total : none));
   fill(byId("list-notice"), problem, page?.stale && staleNotice());
-  fill(byId("path"), ...pathLinks(prefix));
+  fill(byId("path"), ...pathLinks(folderOf(prefix), (folder) => link({ prefix: folder, key: "" })));
   markSelected();
   if (hadFocus) links[0]?.focus();
 }
@@ -75,19 +72,8 @@ function entryLink({ key, folder }, prefix) {
     "a",
     { href, class: folder ? "folder" : "" },
     icon(folder ? "folder" : "key"),
-    el("span", {}, escapeKey(name.slice(0, maxNameBytes)), name.length > maxNameBytes && "…"),
+    el("span", {}, shortName(name)),
   );
-}
-
-/**
- * Returns links to the folders that contain prefix.
- * @param {Bytes} prefix
- */
-function pathLinks(prefix) {
-  const folders = Array.from(folderOf(prefix).matchAll(/[^/]*\//g), (m) =>
-    el("a", { class: "mono", href: link({ prefix: prefix.slice(0, m.index) + m[0], key: "" }) }, escapeKey(m[0])),
-  );
-  return [el("a", { href: link({ prefix: "", key: "" }) }, "All keys"), ...folders];
 }
 
 /** Highlights the selected key, and makes it the list's only stop for the Tab key. */

@@ -1,16 +1,22 @@
-// Starts the page, and switches between the cluster view and the key browser.
+// Starts the page, and switches between its views.
 
 import { watchCluster } from "./cluster.js";
 import { byId } from "./dom.js";
 import { loadKeys, showKeys } from "./keys.js";
+import { showLoad } from "./load.js";
+import { showSpace } from "./space.js";
 import { setUpTheme } from "./theme.js";
 
+const views = ["cluster", "keys", "load", "space"];
+
 function showView() {
-  const current = location.hash.startsWith("#/keys") ? "keys" : "cluster";
-  for (const name of ["cluster", "keys"]) {
+  const current = views.find((name) => location.hash.startsWith(`#/${name}`)) ?? "cluster";
+  for (const name of views) {
     byId(name).hidden = name !== current;
     byId(`to-${name}`).ariaCurrent = name === current ? "page" : null;
   }
+  showLoad();
+  showSpace();
 }
 
 addEventListener("hashchange", () => {

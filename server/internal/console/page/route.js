@@ -1,4 +1,4 @@
-// Keeps the key browser's position in the address, so that links, reloading and the back button work.
+// Keeps the selected prefix and key in the address, so that links, reloading and the back button work.
 
 import { hex } from "./bytes.js";
 
@@ -7,7 +7,7 @@ import { hex } from "./bytes.js";
 
 // URLSearchParams would replace bytes that are not UTF-8.
 /** @param {Bytes} bytes */
-const quote = (bytes) => bytes.replace(/[^\w/.~-]/g, (byte) => `%${hex(byte)}`);
+export const quote = (bytes) => bytes.replace(/[^\w/.~-]/g, (byte) => `%${hex(byte)}`);
 /** @param {string} text */
 const unquote = (text) => text.replace(/%([\da-f]{2})/gi, (_, digits) => String.fromCharCode(parseInt(digits, 16)));
 
@@ -44,6 +44,19 @@ export function link(changes) {
   const query = fields.filter(Boolean).join("&");
   return query ? `#/keys?${query}` : "#/keys";
 }
+
+/**
+ * Returns the address of a key in the key browser.
+ * @param {Bytes} key
+ */
+export const keyLink = (key) => link({ prefix: folderOf(key), key });
+
+/**
+ * Returns the address of a prefix in a view.
+ * @param {"load" | "space"} view
+ * @param {Bytes} prefix
+ */
+export const prefixLink = (view, prefix) => (prefix ? `#/${view}?prefix=${quote(prefix)}` : `#/${view}`);
 
 /** Loads the user's permissions and the keys again, at another address if one is given. */
 export function reload(address = location.hash) {

@@ -1,0 +1,84 @@
+// The space view: the sizes that `muster du` shows, one level at a time.
+
+import * as api from "./api.js";
+import { byId, el, fact, fill, icon } from "./dom.js";
+import { clock, count, number, size } from "./format.js";
+import { bar, failure, figureTable, pathLinks, shortName } from "./prefixes.js";
+import { currentRoute, folderOf, keyLink, prefixLink, quote } from "./route.js";
+
+// Package prefixes describes the fields.
+/** @typedef {{keys: number, bytes: number, history_versions: number, history_bytes: number}} Size */
+/** @typedef {Size & {name_base64: string, is_prefix: boolean}} Child */
+/** @typedef {{total: Size, children: Child[], other_children: number, others: Size}} Usage */
+
+/** Cancels the request in flight, so that the member stops its scan. */
+let request = new AbortController();
+
+/** Measures the prefix in the address. The view doesn't refresh by itself, because the member reads all its keys. */
+export async function showSpace() {
+  request.abort();
+  if (byId("space").hidden) return;
+  const { signal } = (request = new AbortController());
+  const { prefix } = currentRoute();
+  const content = byId("space-content");
+  if (document.activeElement?.closest("#space a")) content.focus({ preventScroll: true }); // the link is removed
+  fill(byId("space-path"), ...pathLinks(prefix, (p) => prefixLink("space", p)));
+  fill(content, el("p", "card empty", "Measuring…"));
+  try {
+    const usage = await api.getAsRoot(`v1/du?prefix=${quote(prefix)}`, signal);
+    if (!signal.aborted) fill(content, usageCard(prefix, usage));
+  } catch (error) {
+    if (!signal.aborted) fill(content, failure(error));
+  }
+}
+
+/**
+ * @param {string} prefix
+ * @param {Usage} usage
+ */
+function usageCard(prefix, { total, children, other_children, others }) {
+  const whole = total.bytes + total.history_bytes;
+  if (!whole) return el("p", "card empty", prefix ? "No key has this prefix." : "There are no keys.");
+  /**
+   * @param {Node} name
+   * @param {Size} s
+   */
+  const row = (name, s) => ({
+    name: [name, bar(s.bytes / whole, s.history_bytes / whole)],
+    figures: [number(s.keys), size(s.bytes), number(s.history_versions), size(s.history_bytes)],
+  });
+  const rows = children.map((child) => row(childLink(prefix, child), child));
+  if (other_children)
+    rows.push(row(el("span", "muted", count(other_children, "smaller entry", "smaller entries")), others));
+  const facts = el(
+    "dl",
+    "facts",
+    fact("Keys", number(total.keys)),
+    fact("Live", size(total.bytes)),
+    fact("History", size(total.history_bytes)),
+    fact("Measured at", clock.format(new Date())),
+  );
+  return el(
+    "div",
+    "card",
+    el("header", {}, facts, el("ul", "legend", el("li", "series-0", "Live"), el("li", "series-1", "History"))),
+    figureTable(["Prefix or key", "Keys", "Live", "Old versions", "History"], rows),
+  );
+}
+
+/**
+ * Returns a link that opens a prefix in this view, or a key in the key browser.
+ * @param {string} prefix
+ * @param {Child} child
+ */
+function childLink(prefix, { name_base64, is_prefix }) {
+  const name = atob(name_base64);
+  return el(
+    "a",
+    { href: is_prefix ? prefixLink("space", name) : keyLink(name) },
+    icon(is_prefix ? "folder" : "key"),
+    el("bdi", "mono", shortName(name.slice(folderOf(prefix).length) || name)),
+  );
+}
+
+byId("measure").onclick = showSpace;
