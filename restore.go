@@ -68,6 +68,18 @@ func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint6
 func RestoreContext(
 	ctx context.Context, dir string, opt RestoreOptions, write func(dir string) (index uint64, err error),
 ) (Restoration, error) {
+	return RestoreWithFeatures(ctx, dir, opt, func(dir string) (uint64, cluster.Features, error) {
+		index, err := write(dir)
+		return index, nil, err
+	})
+}
+
+// RestoreWithFeatures is like [RestoreContext], but write also returns the features that a program needs for the
+// restored state. The new cluster requires them from its start; see [Node.Require]. Nodes found a cluster together only
+// if their lists are equal.
+func RestoreWithFeatures(
+	ctx context.Context, dir string, opt RestoreOptions, write func(dir string) (uint64, cluster.Features, error),
+) (Restoration, error) {
 	opt.Cluster = cmp.Or(opt.Cluster, "muster")
 	checked, err := opt.check(dir)
 	if err = cmp.Or(err, ctx.Err()); err != nil {

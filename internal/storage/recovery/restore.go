@@ -26,8 +26,7 @@ type Founder struct {
 	Source  string   // identifies the content of the backup; "": the files that the callback writes do
 	Seeds   []string // see [member.Restored]
 
-	Features cluster.Features // that the new cluster requires
-	Term     uint64           // see [member.Restored]
+	Term uint64 // see [member.Restored]
 }
 
 // Restored is the result of [Restore]. It is converted to muster.Restoration, which documents the fields.
@@ -42,14 +41,14 @@ type Restored struct {
 
 // Restore creates the data directory of a founder of a new cluster, with the state
 // of a backup. The callback must write the state machine's files into an empty directory
-// and return their applied index, which must be at least 2.
+// and return their applied index, which must be at least 2, and the features that the new cluster requires.
 //
 // The cluster gets a new ID, so members of the original cluster are refused. Other nodes are
 // restored from the same backup, or join with empty data directories; see [member.Restored].
 //
 // dir must be empty or missing. No node starts on it before Restore has returned, and it is
 // durable then. The errors are those of package datadir and of write.
-func Restore(dir string, opt Founder, write func(dir string) (index uint64, err error)) (Restored, error) {
+func Restore(dir string, opt Founder, write func(dir string) (uint64, cluster.Features, error)) (Restored, error) {
 	out := Restored{Dir: dir, Name: opt.Name, Cluster: opt.Cluster}
 	err := datadir.Assemble(dir, datadir.Options{FS: opt.FS, Name: opt.Name}, func(d *datadir.Dir) error {
 		inc := d.Identity().Incarnation
@@ -60,7 +59,7 @@ func Restore(dir string, opt Founder, write func(dir string) (index uint64, err 
 		_, _ = rand.Read(nonce) // never fails
 		raw := wire.Genesis{Protocol: wire.GenesisProtocol, Cluster: opt.Cluster, Founders: []wire.Identity{self}, Nonce: nonce}.Encode()
 		out.ID, out.ClusterID = self.NodeID, wire.GenesisID(raw)
-		snap, err := found(d, raw, opt.Features, write)
+		snap, err := found(d, raw, write)
 		if err != nil {
 			return err
 		}
@@ -74,7 +73,7 @@ func Restore(dir string, opt Founder, write func(dir string) (index uint64, err 
 			},
 			Restored: &member.Restored{Genesis: raw, Seeds: opt.Seeds, Term: opt.Term},
 			Begun:    true,
-			Features: opt.Features,
+			Features: snap.Membership.Features,
 		})
 	})
 	return out, err
@@ -95,8 +94,10 @@ func RestoreFrom(dir string, opt Founder, r io.Reader) (Restored, error) {
 		return Restored{}, fmt.Errorf("%w: it has the term %d", snapshot.ErrBadBackup, b.Term)
 	}
 	opt.Term = b.Term
-	opt.Cluster, opt.Features = cmp.Or(opt.Cluster, b.Membership.Cluster), b.Membership.Features
-	return Restore(dir, opt, func(files string) (uint64, error) { return b.Index, b.Extract(cmp.Or(opt.FS, fsys.OS), files) })
+	opt.Cluster = cmp.Or(opt.Cluster, b.Membership.Cluster)
+	return Restore(dir, opt, func(files string) (uint64, cluster.Features, error) {
+		return b.Index, b.Membership.Features, b.Extract(cmp.Or(opt.FS, fsys.OS), files)
+	})
 }
 
 // maxRestoredIndex is the highest index or term of a backup. It leaves room for the log that follows.
@@ -105,7 +106,7 @@ const maxRestoredIndex = 1 << 62
 // found writes the first snapshot and the log of a new cluster, and returns the
 // snapshot. raw is the encoded genesis record, which names the first member.
 // write is the callback of [Restore].
-func found(d *datadir.Dir, raw []byte, required cluster.Features, write func(string) (uint64, error)) (*snapshot.Snapshot, error) {
+func found(d *datadir.Dir, raw []byte, write func(string) (uint64, cluster.Features, error)) (*snapshot.Snapshot, error) {
 	meta, err := member.GenesisMeta(raw, wire.GenesisID(raw))
 	if err != nil {
 		return nil, err
@@ -119,7 +120,7 @@ func found(d *datadir.Dir, raw []byte, required cluster.Features, write func(str
 		return nil, err
 	}
 	defer draft.Abort()
-	index, err := write(draft.Dir())
+	index, required, err := write(draft.Dir())
 	switch {
 	case err != nil:
 		return nil, err

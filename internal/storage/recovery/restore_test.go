@@ -16,14 +16,14 @@ import (
 )
 
 // imageOf writes an image of one file.
-func imageOf(fs fsys.FS, content string) func(string) (uint64, error) {
-	return func(dir string) (uint64, error) {
+func imageOf(fs fsys.FS, content string) func(string) (uint64, cluster.Features, error) {
+	return func(dir string) (uint64, cluster.Features, error) {
 		f, err := fs.Create(filepath.Join(dir, "file"))
 		if err != nil {
-			return 0, err
+			return 0, nil, err
 		}
 		_, err = io.WriteString(f, content)
-		return 9, errors.Join(err, f.Close())
+		return 9, nil, errors.Join(err, f.Close())
 	}
 }
 
@@ -69,10 +69,10 @@ func TestRestore(t *testing.T) {
 	bad := crashfs.New()
 	opt.FS = bad
 	broken := errors.New("broken")
-	if _, err := Restore(path, opt, func(string) (uint64, error) { return 0, broken }); !errors.Is(err, broken) {
+	if _, err := Restore(path, opt, func(string) (uint64, cluster.Features, error) { return 0, nil, broken }); !errors.Is(err, broken) {
 		t.Errorf("a broken image: %v", err)
 	}
-	if _, err := Restore(path, opt, func(string) (uint64, error) { return 1, nil }); err == nil {
+	if _, err := Restore(path, opt, func(string) (uint64, cluster.Features, error) { return 1, nil, nil }); err == nil {
 		t.Error("an image of nothing was taken")
 	}
 	if names, err := bad.List(path); !errors.Is(err, os.ErrNotExist) {
