@@ -140,6 +140,9 @@ const (
 	CodeAlarmCorrupt = "alarm_corrupt"
 	CodeAlarmUnknown = "alarm_unknown"
 
+	// Quotas for prefixes.
+	CodePrefixQuotaFull = "prefix_quota_full"
+
 	// Requests that wait.
 	CodeNotServing       = "not_serving"
 	CodeResponsesWaiting = "responses_waiting"

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/kv/internal/journaldb"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/kv/internal/query"
+	"github.com/musterhq/muster/kv/internal/quota"
 	"github.com/musterhq/muster/kv/internal/recent"
 	"github.com/musterhq/muster/kv/internal/watch"
 	"github.com/musterhq/muster/statemachine"
@@ -32,6 +33,7 @@ type applier struct {
 	disk        mvcc.Reader // reads only flushed tables
 	pending     query.Pending
 	unversioned unversioned
+	quotas      quotas
 	journal     journaldb.Writer
 	recent      recent.Cache
 	putKeys     prefetched // of the puts of the current Apply call
@@ -58,7 +60,7 @@ type applier struct {
 	detachedKeys   int              // number of keys that the current Apply call has detached from leases
 }
 
-// attach makes the applier use the database d, and loads its leases, alarms, users
+// attach makes the applier use the database d, and loads its leases, alarms, quotas, users
 // and roles into memory. Nothing may have been applied to d since it was opened.
 func (a *applier) attach(d *engine.Database) error {
 	a.database = d
@@ -71,8 +73,12 @@ func (a *applier) attach(d *engine.Database) error {
 	if a.journal, err = journaldb.NewWriter(d.DB); err != nil {
 		return err
 	}
+	a.quotas = quotas{growth: map[int]quota.Amount{}}
+	if a.quotas.List, err = readQuotas(d.DB); err != nil {
+		return err
+	}
 	st := *d.State.Load()
-	st.Journal = a.journal.State()
+	st.Journal, st.Quotas = a.journal.State(), a.quotas.publish()
 	st.Auth, st.Migration, a.cached.migration = a.cached.auth, migration, migration
 	d.State.Store(&st)
 	// A migration stores versions above the current revision.
@@ -157,8 +163,10 @@ func (a *applier) run(e statemachine.Entry) (Reply, error) {
 		a.changeCount = 0
 		a.pending.Rollback(a.firstChange)
 		a.unversioned.rollback()
+		clear(a.quotas.growth)
 		resp = nil
 	}
+	a.updateQuotaUsage()
 	a.unversioned.accept()
 	if a.changeCount > 0 {
 		a.baseRevision++
@@ -197,6 +205,13 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 	if err := a.checkMigration(&c); err != nil {
 		return nil, err
 	}
+	switch c.op {
+	case opQuota:
+		return a.header(), a.setQuota(c.quota.Quota)
+	case opQuotaCount:
+		a.addQuotaCount(c.quota)
+		return a.header(), nil
+	}
 	if err := a.checkAlarms(&c); err != nil {
 		return nil, err
 	}
@@ -228,7 +243,7 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 func (a *applier) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: a.baseRevision} }
 
 // latest returns the newest version of key, and whether the key exists. If whole is false, the caller may use only
-// the fields Revision and Meta of the result. It searches the changes of the current Apply call, then the cache of
+// Revision, Meta and ValueLen of the result. It searches the changes of the current Apply call, then the cache of
 // recently written keys, and only then Pebble's flushed tables. The order matters: the newest version of a cached key
 // may not be flushed yet.
 func (a *applier) latest(key []byte, whole bool) (mvcc.Change, bool, error) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/kv/internal/quota"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -38,6 +39,8 @@ const (
 	opMigration       = 11 // followed by a migrationstate.Step instead of a request
 	opJournal         = 12 // followed by a journal.Command, as JSON
 	opStamp           = 13 // header: Unix time in nanoseconds (8, BE); followed by another command
+	opQuota           = 14 // followed by a quota.Record with the new limits
+	opQuotaCount      = 15 // followed by a quota.Record; see addQuotaCount
 )
 
 // requestTypes lists the type of request for each op.
@@ -173,7 +176,7 @@ func appendCommand(dst []byte, r proto.Message, op byte, header ...uint64) ([]by
 // the caller has permission at the time when it is applied. While authentication is
 // enabled, commands without a caller are refused, with two exceptions: commands of
 // the leader that expire leases or record their remaining time, and commands whose
-// permission the proposing member must check, which are compactions, alarms and
+// permission the proposing member must check, which are compactions, alarms, quotas and
 // lease grants.
 //
 //	+----+-------------------+------+-------------------+---------+
@@ -216,6 +219,7 @@ type command struct {
 	put       put                  // the request, if op is opPut
 	step      *migrationstate.Step // the request, if op is opMigration
 	journal   *journal.Command     // the request, if op is opJournal
+	quota     *quota.Record        // the request, if op is opQuota or opQuotaCount
 	request   proto.Message        // the request, for all other ops
 	term, seq uint64               // of the leader that sent a lease command; 0: a client sent it
 }
@@ -249,6 +253,13 @@ func decodeCommand(e statemachine.Entry) (c command, err error) {
 	}
 	if c.op == opJournal {
 		if c.journal = new(journal.Command); json.Unmarshal(b, c.journal) != nil {
+			return c, ErrBadCommand
+		}
+		return c, nil
+	}
+	if c.op == opQuota || c.op == opQuotaCount {
+		r, ok := quota.Decode(b)
+		if c.quota = &r; !ok {
 			return c, ErrBadCommand
 		}
 		return c, nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/quota"
 )
 
 // runDelete executes a delete request that is not part of a transaction.
@@ -41,6 +42,7 @@ func (a *applier) deleteRange(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse
 		a.pending.Changes = slices.Grow(a.pending.Changes, len(keys))
 		for _, k := range keys {
 			a.detach(&leases, k.key, k.lease)
+			a.quotas.noteChange(k.key, quota.OfKey(k.key, k.valueLen), quota.Amount{})
 			if err := a.write(k.key, nil, mvcc.Meta{}); err != nil {
 				return nil, err
 			}
@@ -59,20 +61,21 @@ func (a *applier) deleteRange(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse
 	return resp, nil
 }
 
-// leasedKey is a key and the lease that it is attached to, or 0.
-type leasedKey struct {
-	key   []byte
-	lease int64
+// deletedKey is a key that a range delete removes.
+type deletedKey struct {
+	key      []byte
+	lease    int64 // 0: none
+	valueLen int
 }
 
 // keysToDelete returns as many keys from the start of s as fit into the current batch. Unless
 // previous is nil, it also appends them to *previous, with their values. next is the key at which
 // to continue, or nil at the end of s. The keys are valid until the batch is written. They are
 // collected first because deleting them during the scan would invalidate the scan.
-func (a *applier) keysToDelete(s keyrange.Span, previous *[]*mvccpb.KeyValue) (keys []leasedKey, next []byte, err error) {
+func (a *applier) keysToDelete(s keyrange.Span, previous *[]*mvccpb.KeyValue) (keys []deletedKey, next []byte, err error) {
 	room := a.batchRoom()
 	err = a.Each(context.Background(), s, a.Rev, previous != nil, func(c *mvcc.Change) (bool, error) {
-		keys = append(keys, leasedKey{a.pending.Arena.Clone(c.Key), c.Lease})
+		keys = append(keys, deletedKey{a.pending.Arena.Clone(c.Key), c.Lease, c.ValueLen()})
 		if previous != nil {
 			*previous = append(*previous, c.KeyValue())
 		}

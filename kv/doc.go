@@ -37,6 +37,11 @@
 // the program checks the permission with [Store.Auth]. The program also identifies the
 // user, by password, token or certificate.
 //
+// # Quotas
+//
+// A [Quota] limits the keys with a prefix. After a command of [EncodeQuota], and after a restore, the program on the
+// leader counts the existing keys with [Store.CountQuota].
+//
 // # Backups
 //
 // While the server's backups are on, the store keeps a journal with a small entry for each command
@@ -80,5 +85,5 @@
 //   - recent: a cache of the metadata of recently written keys
 //   - journaldb: the records of the journal, and reading the changes of its entries
 //   - load, bulk: building a database from a backup; writing tables, and sorting on disk
-//   - watch, auth: watches; users and roles
+//   - watch, auth, quota: watches; users and roles; the records of quotas
 package kv

@@ -159,11 +159,15 @@ func exportState(r pebble.Reader, st *engine.State) (etcdsnap.State, error) {
 	out := etcdsnap.State{Revision: st.Current, Compacted: st.Compacted}
 	alarms, alarmErr := readAlarms(r)
 	users, authErr := readAuth(r)
+	quotas, quotaErr := readQuotas(r)
 	leaseErr := eachLease(r, func(l Lease) { out.Leases = append(out.Leases, etcdsnap.Lease(l)) })
-	if err := cmp.Or(alarmErr, authErr, leaseErr); err != nil {
+	if err := cmp.Or(alarmErr, authErr, quotaErr, leaseErr); err != nil {
 		return out, fmt.Errorf("read revision %d: %w", st.Current, err)
 	}
 	out.Alarms, out.Auth = alarms, exportAuth(users)
+	for _, q := range quotas {
+		out.Quotas = append(out.Quotas, q.Quota)
+	}
 	return out, nil
 }
 

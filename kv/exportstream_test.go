@@ -56,6 +56,7 @@ func TestStreamedExportEqualsTheFile(t *testing.T) {
 			}
 		}
 		if current, _ := d.Revision(); writes > 1 {
+			d.setQuota("other", 1, 2)
 			d.applyCommand(EncodeCompaction(&pb.CompactionRequest{Revision: current / 2}))
 		}
 		want := describeDatabase(t, exportFile(t, d.Store))

@@ -51,7 +51,7 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 }
 
 // Hash returns a checksum (CRC-32C) of all replicated state, and the current
-// revision. It covers the keys as in [Store.HashKV], and also alarms, leases, users
+// revision. It covers the keys as in [Store.HashKV], and also alarms, leases, quotas, users
 // and roles. Members that have applied the same commands return the same checksum.
 // Hash reads the whole store.
 func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
@@ -91,7 +91,7 @@ func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err err
 	return sum, rev, err
 }
 
-// HashState returns a checksum of the current revision, the compacted revision, the leases,
+// HashState returns a checksum of the current revision, the compacted revision, the leases, the quotas,
 // the users and the roles, and the index of the last applied entry. Members return the same
 // checksum for the same index, whichever releases have applied the entries. HashState reads
 // no keys. The index is 0 while a large write is being applied.
@@ -104,7 +104,7 @@ func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err er
 		}
 		h := newHash()
 		hashInts(h, st.Current, st.Compacted)
-		err := hashUnversioned(ctx, h, sn, mvcc.LeaseAndAuthSpaces())
+		err := hashUnversioned(ctx, h, sn, mvcc.ComparedSpaces())
 		sum, index = h.Sum32(), st.Applied
 		return err
 	})

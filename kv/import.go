@@ -107,7 +107,7 @@ func (s *Store) importFile(
 				return err
 			}
 		}
-		return a.importAuth(f.Auth)
+		return cmp.Or(a.importAuth(f.Auth), a.importQuotas(f.Quotas))
 	})
 	return cmp.Or(err, s.engine.Flush(d))
 }

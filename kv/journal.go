@@ -92,7 +92,7 @@ func (a *applier) beginEntry(stamp int64) {
 // endEntry adds the entry of an accepted command to the backup journal, if the command has changed something.
 func (a *applier) endEntry() error {
 	e := &a.entry
-	if a.changeCount == 0 && !e.compaction && len(e.Leases) == 0 && len(e.Revoked) == 0 && e.Auth == nil {
+	if a.changeCount == 0 && !e.compaction && !e.ChangesUnversioned() {
 		return nil
 	}
 	e.Revision = a.baseRevision

@@ -44,6 +44,9 @@ func (a *applier) revoke(term uint64, id int64) (*pb.LeaseRevokeResponse, error)
 	leases := detachedLeases{}
 	err := a.attached(id, func(key []byte) error {
 		a.detach(&leases, key, id)
+		if err := a.releaseQuotas(key); err != nil {
+			return err
+		}
 		if err := a.write(a.pending.Arena.Clone(key), nil, mvcc.Meta{}); err != nil {
 			return err
 		}

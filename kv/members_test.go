@@ -25,6 +25,17 @@ type member struct {
 	dirs int
 }
 
+func newMembers(t *testing.T, seed, n uint64) (members []*member) {
+	for i := range n {
+		m := &member{requests: requests{Rand: newRand(seed*n + i + 100)}, t: t, disk: vfs.NewMem(), dir: "kv"}
+		must(t, m.disk.MkdirAll(m.dir, 0o755))
+		m.open()
+		t.Cleanup(func() { must(t, m.Close()) })
+		members = append(members, m)
+	}
+	return members
+}
+
 func (m *member) open() {
 	m.t.Helper()
 	m.Store = New(smallOptions(m.disk))
@@ -185,13 +196,7 @@ func TestMembersAgree(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			c := &commander{requests: requests{Rand: newRand(seed)}, t: t}
-			var members []*member
-			for i := range uint64(3) {
-				m := &member{requests: requests{Rand: newRand(seed*3 + i + 100)}, t: t, disk: vfs.NewMem(), dir: "kv"}
-				must(t, m.disk.MkdirAll(m.dir, 0o755))
-				m.open()
-				members = append(members, m)
-			}
+			members := newMembers(t, seed, 3)
 			index, replies := uint64(0), map[error]int{}
 			for range 100 {
 				c.auth = members[0].Auth()
@@ -212,7 +217,7 @@ func TestMembersAgree(t *testing.T) {
 							replies[got.(Reply).Err]++
 						}
 						w, g := want[i].(Reply), got.(Reply)
-						if w.Err != g.Err || w.Err == nil && !proto.Equal(w.Response, g.Response) {
+						if !errors.Is(w.Err, g.Err) || w.Err == nil && !proto.Equal(w.Response, g.Response) {
 							t.Fatalf("command %x: %v, %v and %v, %v", entries[i].Command, w.Response, w.Err, g.Response, g.Err)
 						}
 					}
@@ -231,7 +236,6 @@ func TestMembersAgree(t *testing.T) {
 			for _, m := range members {
 				must(t, m.Purged(context.Background()))
 				m.checkInvariants(t)
-				must(t, m.Close())
 			}
 		})
 	}

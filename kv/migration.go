@@ -163,6 +163,9 @@ func (a *applier) migrate(step *migrationstate.Step) error {
 	}
 	changed := revision != oldRevision || a.Compacted != oldCompacted || step.Auth != nil ||
 		len(step.Changes)+len(step.Leases)+len(step.Revoked) > 0
+	if changed {
+		a.resetQuotaCounts()
+	}
 	if changed && a.journal.On { // entries can't describe these changes
 		a.journal.Restart(a.entry.Stamp, revision)
 	}

@@ -4,6 +4,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/quota"
 )
 
 // putReply holds the response of a put and its header in one allocation.
@@ -14,6 +15,9 @@ type putReply struct {
 
 func (a *applier) runPut(p put) (*pb.PutResponse, error) {
 	if err := a.checkLease(p.lease); err != nil {
+		return nil, err
+	}
+	if err := a.checkPutQuotas(&p); err != nil {
 		return nil, err
 	}
 	return a.put(p)
@@ -53,6 +57,7 @@ func (a *applier) put(p put) (resp *pb.PutResponse, err error) {
 		m.Create, m.Version = prev.Create, prev.Version+1
 	}
 	a.moveAttachment(p.key, prev.Lease, lease)
+	a.quotas.noteChange(p.key, amountOf(p.key, &prev), quota.OfKey(p.key, len(value)))
 	a.counters.puts.Add(1)
 	if err := a.write(p.key, value, m); err != nil {
 		return nil, err

@@ -16,6 +16,7 @@ import (
 //	HistoryBefore int64      // if not 0, the history is incomplete, and so was compacted at this revision
 //	Leases        bool       // leases may be missing or outdated
 //	Users         bool       // users, roles and whether authentication is enabled may be missing or outdated
+//	Quotas        bool       // quotas may be missing or outdated
 //	Applied       bool       // the applied index is lost, so no further log entry may be applied
 type Loss = salvage.Loss
 

@@ -159,6 +159,9 @@ func (a *applier) runTxn(t *pb.TxnRequest) (*pb.TxnResponse, error) {
 	if err := a.checkOperations(ops); err != nil {
 		return nil, err
 	}
+	if err := a.checkTxnQuotas(ops); err != nil {
+		return nil, err
+	}
 	a.counters.addTxn(b)
 	if !a.wanted {
 		var ignored pb.ResponseOp

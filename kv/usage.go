@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // Usage is the size of a set of keys. Bytes are the lengths of keys and values, before compression.
@@ -63,18 +63,30 @@ func (s *Store) Usage(ctx context.Context, prefix []byte, limit int) (PrefixUsag
 	case <-ctx.Done():
 		return PrefixUsage{}, ctx.Err()
 	}
-	t := usageTally{prefixLen: len(prefix), limit: max(limit, 0)}
-	err := s.read(func(v *query.View) error {
-		t.Revision = v.Rev
-		pace := v.Handle.PaceScan(usagePauses)
-		lower, upper := v.Bounds(keyrange.Prefix(prefix), mvcc.KeysOnly)
-		return scanVersionsBetween(ctx, v.DB, lower, upper, v.Rev, v.Compacted, func(c mvcc.Change, isReadable bool) error {
-			if isReadable {
-				t.addVersion(&c)
-			}
-			pace(mvcc.BatchBytes(c.Key, c.Value))
-			return nil
-		})
+	h, err := s.engine.Acquire()
+	if err != nil {
+		return PrefixUsage{}, err
+	}
+	defer h.Release()
+	return scanUsage(ctx, h.Database, h.State.Load(), prefix, limit)
+}
+
+// scanUsage measures a prefix as of st. The caller must hold a handle of d that it has acquired before it loaded st.
+func scanUsage(ctx context.Context, d *engine.Database, st *engine.State, prefix []byte, limit int) (PrefixUsage, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer d.AfterRetired(cancel)() // closing or replacing the database waits for the scan
+
+	t := usageTally{PrefixUsage: PrefixUsage{Revision: st.Current}, prefixLen: len(prefix), limit: max(limit, 0)}
+	pace := d.PaceScan(usagePauses)
+	reader := mvcc.Reader{Indexed: d.Index.Complete()}
+	lower, upper := reader.Bounds(keyrange.Prefix(prefix), mvcc.KeysOnly)
+	err := scanVersionsBetween(ctx, d.DB, lower, upper, st.Current, st.Compacted, func(c mvcc.Change, isReadable bool) error {
+		if isReadable {
+			t.addVersion(&c)
+		}
+		pace(mvcc.BatchBytes(c.Key, c.Value))
+		return nil
 	})
 	if err != nil {
 		return PrefixUsage{}, err

@@ -38,6 +38,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/service/lessor"
 	"github.com/musterhq/muster/server/internal/service/migration"
+	"github.com/musterhq/muster/server/internal/service/prefixes"
 	"github.com/musterhq/muster/server/internal/service/quota"
 	"github.com/musterhq/muster/server/internal/service/reserve"
 	"github.com/musterhq/muster/server/internal/service/tokenhash"
@@ -147,7 +148,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	nc := cfg.Node
 	nc.MaxCommandBytes = cfg.commandBytes()
 	nc.Features = append(cluster.Features{
-		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2,
+		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2, prefixes.Feature,
 	}, nc.Features...)
 	nc.ClientAdvertise = advertised
 	nc.Confidential = func() bool { return cfg.confidential(store) }

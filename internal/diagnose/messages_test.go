@@ -32,6 +32,7 @@ var sections = map[string]string{
 	"table_descriptors.go": "File descriptors",
 	"table_requests.go":    "Requests that wait",
 	"table_serving.go":     "A member that can't serve",
+	"table_quotas.go":      "Quotas for prefixes",
 	"table_audit.go":       "The audit log",
 	"table_backup.go":      "Backups",
 	"table_migration.go":   "Migration",

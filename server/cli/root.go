@@ -57,7 +57,8 @@ find each other, form a cluster, and replace members that fail.
 			keycmd.Del(p), keycmd.Get(p), keycmd.Lease(p), keycmd.Lock(p), keycmd.Put(p), keycmd.Txn(p), keycmd.Watch(p),
 		}},
 		{"Users and maintenance:", []*cobra.Command{
-			keycmd.Alarm(p), authcmd.Auth(p), keycmd.Compact(p), spacecmd.Du(p), authcmd.Role(p), authcmd.User(p),
+			keycmd.Alarm(p), authcmd.Auth(p), keycmd.Compact(p), spacecmd.Du(p), spacecmd.Quota(p),
+			authcmd.Role(p), authcmd.User(p),
 		}},
 		{"Inspect the cluster:", []*cobra.Command{
 			servecmd.Healthcheck(p), statuscmd.Members(p), statuscmd.Plan(p), statuscmd.Status(p), statuscmd.Top(p),

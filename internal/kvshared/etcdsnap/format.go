@@ -13,6 +13,7 @@
 // The remaining time of leases is written to a bucket that etcd ignores. etcd's own field
 // for it is unsafe: unless lease checkpoints are enabled, etcd never resets the field, and
 // each renewal then extends the lease by that time instead of its TTL.
+// The quotas of prefixes are in another such bucket.
 //
 // The buckets about members are written empty and are not read, because a restored
 // cluster has its own members.
@@ -38,6 +39,7 @@ type State struct {
 	Leases    []Lease
 	Alarms    []*pb.AlarmMember
 	Auth      Auth
+	Quotas    []Quota
 }
 
 // MigrationAlarm is the made-up member ID ("muster" in ASCII) under which a migration
@@ -114,6 +116,7 @@ const (
 	roleBucket  = "authRoles"
 
 	remainingBucket = "musterLeaseRemaining" // lease ID → seconds (8, BE)
+	quotaBucket     = "musterQuotas"         // prefix → limits of keys and of bytes (8, BE); absent without quotas
 
 	scheduledCompactionKey = "scheduledCompactRev"
 	finishedCompactionKey  = "finishedCompactRev"

@@ -51,7 +51,7 @@ func (s *Stream) WriteDatabase(out io.Writer) error {
 // writeBuckets writes all buckets, and returns the page that lists them.
 func (s *Stream) writeBuckets(w *pageWriter) (root uint64, err error) {
 	entries := map[string]map[string][]byte{}
-	for _, name := range allBuckets {
+	for _, name := range s.State.buckets() {
 		entries[name] = map[string][]byte{}
 	}
 	if err := s.State.each(func(bucket string, key, value []byte) error {

@@ -138,7 +138,7 @@ func (w *Writer) writeChanges(tx *bolt.Tx, records *merger) error {
 // write creates all buckets of a snapshot and stores st in them. The bucket "key" stays
 // empty.
 func (st State) write(tx *bolt.Tx) error {
-	for _, name := range allBuckets {
+	for _, name := range st.buckets() {
 		if _, err := tx.CreateBucket([]byte(name)); err != nil {
 			return err
 		}
@@ -146,10 +146,16 @@ func (st State) write(tx *bolt.Tx) error {
 	return st.each(func(bucket string, key, value []byte) error { return tx.Bucket([]byte(bucket)).Put(key, value) })
 }
 
-// allBuckets lists the buckets of a snapshot.
-var allBuckets = []string{
-	keyBucket, metaBucket, leaseBucket, alarmBucket, authBucket, userBucket, roleBucket, remainingBucket,
-	"cluster", "members", "members_removed",
+// buckets returns the names of the buckets in a snapshot of st.
+func (st State) buckets() []string {
+	names := []string{
+		keyBucket, metaBucket, leaseBucket, alarmBucket, authBucket, userBucket, roleBucket, remainingBucket,
+		"cluster", "members", "members_removed",
+	}
+	if len(st.Quotas) > 0 {
+		names = append(names, quotaBucket)
+	}
+	return names
 }
 
 // each encodes st as entries of a snapshot's buckets, calls store with each entry, and returns the first error.
@@ -177,6 +183,9 @@ func (st State) each(store func(bucket string, key, value []byte) error) (err er
 		if a.MemberID != MigrationAlarm {
 			put(alarmBucket, encode(a), nil)
 		}
+	}
+	for _, q := range st.Quotas {
+		put(quotaBucket, []byte(q.Prefix), q.encodeLimits())
 	}
 	if st.Auth.Enabled {
 		put(authBucket, []byte(authEnabledKey), []byte{1})

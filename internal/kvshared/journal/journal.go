@@ -1,7 +1,7 @@
 // Package journal has the types with which backups read and load a store of package kv.
 //
 // While backups are on, every member's store keeps a journal: one [Entry] for each command that
-// changed keys, leases, users, roles or the compacted revision. An entry holds no keys or values.
+// changed keys, leases, users, roles, quotas or the compacted revision. An entry holds no keys or values.
 // Backups read those from the store's history, so the store keeps all history after the journal's start.
 // The journal is replicated state, so any member can continue where another has stopped.
 package journal
@@ -41,7 +41,13 @@ type Entry struct {
 
 	Leases  []etcdsnap.Lease // granted, or with a new remaining time
 	Revoked []int64
-	Auth    *AuthChange // nil: unchanged
+	Auth    *AuthChange      // nil: unchanged
+	Quotas  []etcdsnap.Quota // set, or deleted if they have no limit
+}
+
+// ChangesUnversioned reports whether e changes leases, users, roles or quotas.
+func (e *Entry) ChangesUnversioned() bool {
+	return len(e.Leases) > 0 || len(e.Revoked) > 0 || e.Auth != nil || len(e.Quotas) > 0
 }
 
 // AuthChange is a change of users, roles or authentication.
@@ -116,7 +122,7 @@ type Space interface {
 type View interface {
 	// Journal returns the state of the journal.
 	Journal() *State
-	// State returns the revisions, leases, users and roles. It has no alarms.
+	// State returns the revisions, leases, users, roles and quotas. It has no alarms.
 	State() (etcdsnap.State, error)
 	// Versions visits all versions that are not compacted, sorted by key, the newest of a key first.
 	// It returns their hash, which equals that of kv.Store.HashKV. progress may be nil.

@@ -40,6 +40,17 @@ func Prefix(prefix []byte) Span {
 	return Span{From: prefix}
 }
 
+// Intersect returns the keys that are in both s and t, which must not be single keys. The result may be empty.
+func (s Span) Intersect(t Span) Span {
+	if bytes.Compare(t.From, s.From) > 0 {
+		s.From = t.From
+	}
+	if t.To != nil && reaches(s.To, t.To) {
+		s.To = t.To
+	}
+	return s
+}
+
 // After returns the smallest key that is greater than key, in new memory.
 func After(key []byte) []byte { return append(slices.Clip(key), 0) }
 

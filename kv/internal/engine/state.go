@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/quota"
 )
 
 // State describes what the store has applied. It is written with every batch of an
@@ -32,6 +33,7 @@ type State struct {
 	Auth      *auth.State
 	Migration *migrationstate.Record
 	Journal   journal.State
+	Quotas    quota.List
 }
 
 // purgeLimit returns the revision before which history may be deleted. While the backup journal is on, backups still

@@ -31,6 +31,7 @@ const (
 	hasCompacted = 1 << iota
 	hasLeases    // the granted leases, then the revoked ones
 	hasAuth
+	hasQuotas
 	allFlags = 1<<iota - 1
 )
 
@@ -64,7 +65,7 @@ func appendInts(b []byte, ints ...int64) []byte {
 
 // appendEntry appends the encoding of a backup journal entry to b. The entry's sequence number is not encoded. Its
 // revision is encoded as the increase over before, the store's revision before the entry.
-func appendEntry(b []byte, e *journal.Entry, before int64) ([]byte, error) {
+func appendEntry(b []byte, e *journal.Entry, before int64) (_ []byte, err error) {
 	flags := len(b)
 	b = binary.LittleEndian.AppendUint64(append(b, 0), uint64(e.Stamp))
 	b = appendInts(b, e.Revision-before, e.Bytes)
@@ -80,11 +81,20 @@ func appendEntry(b []byte, e *journal.Entry, before int64) ([]byte, error) {
 		}
 		b = appendInts(appendInts(b, int64(len(e.Revoked))), e.Revoked...)
 	}
-	if e.Auth == nil {
-		return b, nil
+	if e.Auth != nil {
+		b[flags] |= hasAuth
+		if b, err = appendAuth(b, e.Auth); err != nil {
+			return nil, err
+		}
 	}
-	b[flags] |= hasAuth
-	return appendAuth(b, e.Auth)
+	if len(e.Quotas) > 0 {
+		b[flags] |= hasQuotas
+		b = appendInts(b, int64(len(e.Quotas)))
+		for _, q := range e.Quotas {
+			b = appendInts(protowire.AppendString(b, q.Prefix), q.MaxKeys, q.MaxBytes)
+		}
+	}
+	return b, nil
 }
 
 func appendAuth(b []byte, a *journal.AuthChange) (_ []byte, err error) {
@@ -199,8 +209,15 @@ func (d *decoder) entry(e *journal.Entry, m *Mark) {
 	if flags&hasAuth != 0 {
 		e.Auth = d.auth()
 	}
+	if flags&hasQuotas != 0 {
+		e.Quotas = decodeList(d, d.quota)
+	}
 	m.advance(e, size-len(d.rest))
 	e.Position = m.Position
+}
+
+func (d *decoder) quota() etcdsnap.Quota {
+	return etcdsnap.Quota{Prefix: d.string(), MaxKeys: d.int(), MaxBytes: d.int()}
 }
 
 func (d *decoder) auth() *journal.AuthChange {

@@ -89,7 +89,7 @@ func (l *Loader) Begin(st etcdsnap.State) error {
 		l.begin = engine.State{Current: st.Revision, Compacted: st.Compacted}
 		l.state, l.unversioned = l.begin, newUnversioned()
 		l.begin.Compacted = l.compacted()
-		l.err = l.unversioned.apply(&journal.Entry{Leases: st.Leases, Auth: &journal.AuthChange{Auth: st.Auth}})
+		l.err = l.unversioned.apply(&journal.Entry{Leases: st.Leases, Auth: &journal.AuthChange{Auth: st.Auth}, Quotas: st.Quotas})
 	}
 	return l.err
 }
@@ -145,7 +145,7 @@ func (l *Loader) Entry(e *journal.Entry) error {
 		switch {
 		case e.Revision > l.state.Current:
 			l.state.Current, l.nextChange = e.Revision, mvcc.Revision{Main: e.Revision}
-		case e.Compacted == 0 && len(e.Leases) == 0 && len(e.Revoked) == 0 && e.Auth == nil:
+		case e.Compacted == 0 && !e.ChangesUnversioned():
 			l.state.Compacted = max(l.state.Compacted, 0) // see journal.Entry
 		}
 		l.state.Compacted = cmp.Or(e.Compacted, l.state.Compacted)
@@ -223,7 +223,7 @@ func (l *Loader) merge(derived func(key, value []byte) error) error {
 func (l *Loader) Finish() (engine.State, error) {
 	ingest := func() error { return l.tables.Ingest(l.ctx) }
 	merge := func() error { return l.merge(l.sorter.Add) }
-	writeUnversioned := func() error { return l.unversioned.write(l.tables.Set) }
+	writeUnversioned := func() error { return l.unversioned.write(l.state.Current, l.tables.Set) }
 	for _, f := range []func() error{merge, l.writeDerived, writeUnversioned, ingest} {
 		if err := l.step(f); err != nil {
 			return engine.State{}, err

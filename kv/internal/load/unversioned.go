@@ -13,25 +13,32 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/quota"
 )
 
 // maxLeaseTTL is kv.MaxLeaseTTL.
 const maxLeaseTTL = 9_000_000_000
 
-// unversioned holds the leases, users and roles in memory, as a running store does.
+// unversioned holds the leases, users, roles and quotas in memory, as a running store does.
 type unversioned struct {
 	leases       map[int64]etcdsnap.Lease
 	users        map[string]*authpb.User
 	roles        map[string]*authpb.Role
+	quotas       map[string]etcdsnap.Quota
 	authEnabled  bool
 	authRevision uint64
 }
 
 func newUnversioned() unversioned {
-	return unversioned{leases: map[int64]etcdsnap.Lease{}, users: map[string]*authpb.User{}, roles: map[string]*authpb.Role{}}
+	return unversioned{
+		leases: map[int64]etcdsnap.Lease{},
+		users:  map[string]*authpb.User{},
+		roles:  map[string]*authpb.Role{},
+		quotas: map[string]etcdsnap.Quota{},
+	}
 }
 
-// apply applies the changes of leases, users and roles in e.
+// apply applies the changes of leases, users, roles and quotas in e.
 func (u *unversioned) apply(e *journal.Entry) error {
 	for _, l := range e.Leases {
 		if l.ID == 0 || l.TTL < 1 || l.TTL > maxLeaseTTL || l.Remaining < 0 {
@@ -41,6 +48,16 @@ func (u *unversioned) apply(e *journal.Entry) error {
 	}
 	for _, id := range e.Revoked {
 		delete(u.leases, id)
+	}
+	for _, q := range e.Quotas {
+		switch {
+		case !q.Valid():
+			return etcdsnap.Damaged("invalid quota for the prefix %.100q", q.Prefix)
+		case q.Unlimited():
+			delete(u.quotas, q.Prefix)
+		default:
+			u.quotas[q.Prefix] = q
+		}
 	}
 	if e.Auth == nil {
 		return nil
@@ -68,10 +85,16 @@ func update[M userOrRole](all map[string]M, changed []M, deleted []string) error
 	return nil
 }
 
-// write passes the records of the leases, users and roles to set, sorted by key.
-func (u *unversioned) write(set func(key, value []byte) error) error {
+// write passes the records of the leases, users, roles and quotas to set, sorted by key. revision is that of the store.
+func (u *unversioned) write(revision int64, set func(key, value []byte) error) error {
 	for _, id := range slices.SortedFunc(maps.Keys(u.leases), func(a, b int64) int { return cmp.Compare(uint64(a), uint64(b)) }) {
 		if err := set(mvcc.LeaseKey(id), mvcc.EncodeLease(u.leases[id].TTL, u.leases[id].Remaining)); err != nil {
+			return err
+		}
+	}
+	for _, prefix := range slices.Sorted(maps.Keys(u.quotas)) {
+		r := quota.Record{Quota: u.quotas[prefix], Uncounted: revision}
+		if err := set(mvcc.QuotaKey(prefix), r.Append(nil)); err != nil {
 			return err
 		}
 	}

@@ -18,6 +18,7 @@ const (
 	leaseSpace   = 'l'
 	metaSpace    = 'm'
 	localSpace   = 'n'
+	quotaSpace   = 'q'
 	authSpace    = 'u'
 )
 

@@ -71,15 +71,23 @@ func AuthBounds(kind byte) (lower, upper []byte) {
 	return []byte{authSpace, kind}, []byte{authSpace, kind + 1}
 }
 
+// QuotaKey returns the key of the quota of a prefix.
+func QuotaKey(prefix string) []byte { return append([]byte{quotaSpace}, prefix...) }
+
+// QuotaBounds returns the bounds of the keys of all quotas.
+func QuotaBounds() (lower, upper []byte) { return []byte{quotaSpace}, []byte{quotaSpace + 1} }
+
 // UnversionedSpaces returns the keyspaces of the replicated records that have no revisions,
 // in order.
-func UnversionedSpaces() []byte { return []byte{attachSpace, leaseSpace, metaSpace, authSpace} }
+func UnversionedSpaces() []byte {
+	return []byte{attachSpace, leaseSpace, metaSpace, quotaSpace, authSpace}
+}
 
 // AuthSpace returns the first byte of the records of users and roles.
 func AuthSpace() []byte { return []byte{authSpace} }
 
-// LeaseAndAuthSpaces returns the first bytes of the records of leases, users and roles.
-func LeaseAndAuthSpaces() []byte { return []byte{leaseSpace, authSpace} }
+// ComparedSpaces returns the keyspaces that members compare besides the keys: leases, quotas, users and roles.
+func ComparedSpaces() []byte { return []byte{leaseSpace, quotaSpace, authSpace} }
 
 // AppendJournalKey appends the key of the journal record whose last entry has the given number.
 func AppendJournalKey(dst []byte, seq uint64) []byte {

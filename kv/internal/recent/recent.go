@@ -25,15 +25,19 @@ import (
 
 // Entry is the metadata of a key's newest version. Its Version is 0 if the key is deleted.
 type Entry struct {
-	mvcc.Revision
 	mvcc.Meta
+	// The revision is not an mvcc.Revision, whose padding would make each entry 8 bytes larger.
+	main          int64
+	sub, valueLen uint32
 }
 
 // EntryOf returns the metadata of c.
-func EntryOf(c *mvcc.Change) Entry { return Entry{c.Revision, c.Meta} }
+func EntryOf(c *mvcc.Change) Entry { return Entry{c.Meta, c.Main, c.Sub, uint32(c.ValueLen())} }
 
 // Change returns e as an [mvcc.Change] whose Key and Value are nil.
-func (e Entry) Change() mvcc.Change { return mvcc.Change{Revision: e.Revision, Meta: e.Meta} }
+func (e Entry) Change() mvcc.Change {
+	return mvcc.WithoutValue(mvcc.Revision{Main: e.main, Sub: e.sub}, e.Meta, int(e.valueLen))
+}
 
 // Cache holds the metadata of recently written keys.
 type Cache struct {

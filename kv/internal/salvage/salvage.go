@@ -26,6 +26,7 @@ type Loss struct {
 	HistoryBefore int64 `json:"history_before,omitempty"`
 	Leases        bool  `json:"leases,omitempty"`
 	Users         bool  `json:"users,omitempty"`
+	Quotas        bool  `json:"quotas,omitempty"`
 	Applied       bool  `json:"applied_index,omitempty"`
 }
 
@@ -133,6 +134,7 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 		loss.Ranges = s.lostRanges()
 	}
 	loss.Leases = s.lostIn(mvcc.LeaseBounds())
+	loss.Quotas = s.lostIn(mvcc.QuotaBounds())
 	loss.Users = s.lostIn(mvcc.AuthKey(0, ""), mvcc.AuthKey(0xff, ""))
 	if stale || s.history || len(loss.Ranges) > 0 { // a watch must not skip a change without an error
 		st.Compacted, loss.HistoryBefore = st.Current, st.Current

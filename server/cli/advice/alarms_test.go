@@ -39,6 +39,14 @@ var alarmAdvice = []adviceCase{
 		},
 	}},
 	{"AlarmNoSpaceGone", "n1", func(w *world) { w.found("n1"); w.raise(pb.AlarmType_NOSPACE, 7) }, steps{disarm: nil}},
+	{"PrefixQuotaFull", "n1", func(w *world) {
+		w.found("n1")
+		w.run("n1", "quota set full/ --keys 1")
+		w.check(w.put("n1", "full/key", 1))
+	}, steps{
+		"delete keys":      func(w *world) { w.follow("n1", "muster quota list"); w.run("n1", "del full/key") },
+		"muster quota set": func(w *world) { w.run("n1", "quota set full/ --keys 2") },
+	}},
 	{"AlarmCorrupt", "n1", corruptIn(three, "n2"), steps{"an empty data directory and --join-only": replaceCorrupt}},
 	{"AlarmNoSpaceCorrupt AlarmCorrupt", "n1", func(w *world) {
 		corruptIn(three, "n2")(w)

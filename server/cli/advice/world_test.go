@@ -40,6 +40,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/restorecmd"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/cli/internal/snapshotcmd"
+	"github.com/musterhq/muster/server/cli/internal/spacecmd"
 	"github.com/musterhq/muster/server/cli/internal/statuscmd"
 	"github.com/musterhq/muster/server/cli/internal/trustcmd"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -303,7 +304,7 @@ func (w *world) try(at, args string) (string, error) {
 		membercmd.Promote, membercmd.Remove, membercmd.Resume, membercmd.Transfer,
 		keycmd.Get, keycmd.Put, keycmd.Del, keycmd.Alarm, keycmd.Compact, authcmd.Auth, authcmd.Role, authcmd.User,
 		recovercmd.AbandonGenesis, recovercmd.Recover, restorecmd.Restore, snapshotcmd.Snapshot,
-		backupcmd.Backup, trustcmd.Cert, trustcmd.Token,
+		backupcmd.Backup, trustcmd.Cert, trustcmd.Token, spacecmd.Quota,
 	} {
 		root.AddCommand(command(p))
 	}

@@ -25,6 +25,7 @@ var finalChecks = []struct {
 	{"a lease that is not renewed ends", (*run).checkLeasesEnd},
 	{"backups are kept for their time, and no longer", (*run).checkRetention},
 	{"all members have all writes", (*run).checkMembersAgree},
+	{"a quota counts exactly the keys of its prefix", (*run).checkQuotas},
 	{"an idle server holds nothing for past requests", (*run).checkIdle},
 	{"a restart doesn't change the hash", (*run).checkHashAcrossRestart},
 	{"any restore point equals the recorded state", (*run).checkRestorePoints},

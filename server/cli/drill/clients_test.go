@@ -49,6 +49,7 @@ var clients = []struct {
 	{"prober", 60, (*client).probeHealth},
 	{"stranger", 100, (*client).tryWithoutCredentials},
 	{"limited-user", 100, (*client).tryBeyondPermission},
+	{"prefix-quotas", 40, (*client).fillQuotas},
 }
 
 // startClients draws and starts the clients. The returned function stops them, and may be called repeatedly.

@@ -34,7 +34,7 @@ const (
 // of `muster why`.
 var required = []string{
 	unknownOutcome, watchCompacted, leaseExpired, redHealth, crashDuringStart, readDamage, restored,
-	lostWrites, operatorRejoins, operatorReforms, outgrewQuota, backupsExpired, holdRestored,
+	lostWrites, operatorRejoins, operatorReforms, outgrewQuota, backupsExpired, holdRestored, quotaRefusal,
 	event.CodeNoQuorumReachable, event.CodeNotApproved, event.CodeAlarmNoSpace, event.CodeDiskFull, event.CodeDiskStalled,
 	event.CodeApplyStalled, event.CodeSnapshotReceiving, event.CodeDamageRepaired, event.CodeResponsesWaiting,
 	event.CodeConflictLogsDiffer, event.CodeLogInDoubt, event.CodeDiskReserve, event.CodeDescriptorLimit, event.CodeNotServing,

@@ -14,6 +14,10 @@ import (
 // formatVersion is the version of the layout and of the files; see docs/internals/backup-format.md.
 const formatVersion = 1
 
+// quotaVersion is the version of a file that has quotas. Other files keep formatVersion, so that earlier releases can
+// read them.
+const quotaVersion = 2
+
 // ErrDamaged is wrapped by errors about the content of a backup file, as opposed to a failure to read it.
 var ErrDamaged = errors.New("damaged backup")
 
@@ -24,8 +28,7 @@ func damaged(name, format string, args ...any) error {
 var errNewerFormat = errors.New("use a newer release of muster")
 
 func newerFormat(name string, version int) error {
-	return fmt.Errorf("%s has version %d of the backup format, but this release reads only version %d; %w",
-		name, version, formatVersion, errNewerFormat)
+	return fmt.Errorf("%s has version %d of the backup format, which this release can't read; %w", name, version, errNewerFormat)
 }
 
 var magic = [8]byte{'M', 'U', 'S', 'T', 'E', 'R', 'B', 'K'}
@@ -75,6 +78,9 @@ func headerOf(f File) header {
 // describes reports whether h is the header of a file with f's name.
 func (h header) describes(f File) bool {
 	h.Since, h.Now, h.AgeBytes, h.CRC = 0, 0, 0, 0
+	if h.Version == quotaVersion {
+		h.Version = formatVersion
+	}
 	return h == headerOf(f)
 }
 

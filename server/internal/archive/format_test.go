@@ -134,10 +134,10 @@ func TestANewerFormatIsNamed(t *testing.T) {
 	c := newCluster(t, newFolder(t), 1)
 	f := c.full()
 	b := c.read(f)
-	b[len(magic)+1] = 2
+	b[len(magic)+1] = 3
 	c.write(f.Name, resealed(b))
 	err := c.failure(Moment{})
-	if wantError(t, err, "version 2", "newer release"); errors.Is(err, ErrDamaged) {
+	if wantError(t, err, "version 3", "newer release"); errors.Is(err, ErrDamaged) {
 		t.Errorf("a newer format is reported as damage: %v", err)
 	}
 }

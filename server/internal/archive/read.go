@@ -84,7 +84,7 @@ func newReader(ctx context.Context, src io.Reader, f File) (*reader, error) {
 	switch {
 	case h.Magic != magic:
 		return nil, damaged(f.Name, "it does not begin like a backup")
-	case h.Version > formatVersion:
+	case h.Version > quotaVersion:
 		// Files of all versions end with the checksum, which tells a new version from a damaged one.
 		_, err := r.finish()
 		return nil, cmp.Or(err, newerFormat(f.Name, int(h.Version)))

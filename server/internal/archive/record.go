@@ -24,6 +24,7 @@ const (
 	tagState  = 1
 	tagChange = 2
 	tagEntry  = 3
+	tagQuotas = 4 // belongs to the state or the entry that follows
 )
 
 // maxField limits the length of a key, a value, a user or a role. A request has at most 32 MiB, but data
@@ -91,7 +92,20 @@ func (e *encoder) auth(a etcdsnap.Auth) {
 	encodeList(e, a.Roles, func(r *authpb.Role) { e.message(r) })
 }
 
+// quotas writes a record of quotas, unless there are none.
+func (e *encoder) quotas(list []etcdsnap.Quota) {
+	if len(list) == 0 {
+		return
+	}
+	e.ints(tagQuotas)
+	encodeList(e, list, func(q etcdsnap.Quota) {
+		e.name(q.Prefix)
+		e.ints(q.MaxKeys, q.MaxBytes)
+	})
+}
+
 func (e *encoder) state(st etcdsnap.State) error {
+	e.quotas(st.Quotas)
 	e.ints(tagState, st.Revision, st.Compacted)
 	encodeList(e, st.Leases, e.lease)
 	e.auth(st.Auth)
@@ -106,6 +120,7 @@ func (e *encoder) change(c etcdsnap.Change) error {
 }
 
 func (e *encoder) entry(en *journal.Entry) error {
+	e.quotas(en.Quotas)
 	e.ints(tagEntry, en.Stamp, en.Revision, en.Compacted)
 	encodeList(e, en.Leases, e.lease)
 	encodeList(e, en.Revoked, func(id int64) { e.ints(id) })
@@ -192,6 +207,18 @@ func (d *decoder) auth() etcdsnap.Auth {
 	}
 }
 
+// tagAndQuotas reads the tag of the next record. If a record of quotas comes first, it also returns those.
+func (d *decoder) tagAndQuotas() (tag int64, quotas []etcdsnap.Quota) {
+	if tag = d.int(); tag != tagQuotas {
+		return tag, nil
+	}
+	quotas = decodeList(d, func() etcdsnap.Quota { return etcdsnap.Quota{Prefix: d.name(), MaxKeys: d.int(), MaxBytes: d.int()} })
+	if tag = d.int(); tag != tagState && tag != tagEntry {
+		d.fail("a record of type %d follows the quotas", tag)
+	}
+	return tag, quotas
+}
+
 func (d *decoder) state() etcdsnap.State {
 	return etcdsnap.State{Revision: d.int(), Compacted: d.int(), Leases: decodeList(d, d.lease), Auth: d.auth()}
 }
@@ -232,7 +259,9 @@ func (d *decoder) end() {
 // full passes the records of the full backup f to the callbacks, and returns their errors. Errors of
 // decoding are left in d.err.
 func (d *decoder) full(f File, state func(etcdsnap.State) error, version func(etcdsnap.Change) error) error {
-	tag, st := d.int(), d.state()
+	tag, quotas := d.tagAndQuotas()
+	st := d.state()
+	st.Quotas = quotas
 	if tag != tagState || st.Revision != f.Revision {
 		d.fail("the first record is not the state at revision %d", f.Revision)
 	}
@@ -261,7 +290,7 @@ func (d *decoder) full(f File, state func(etcdsnap.State) error, version func(et
 func (d *decoder) changes(f File, entry func(*journal.Entry) error, change func(etcdsnap.Change) error) (err error) {
 	at, revision := f.From, f.Revision
 	for err == nil && d.err == nil {
-		switch tag := d.int(); {
+		switch tag, quotas := d.tagAndQuotas(); {
 		case tag == tagEnd:
 			if at != f.To || revision != f.Revision {
 				d.fail("its entries don't lead to the position and the revision in its name")
@@ -270,7 +299,7 @@ func (d *decoder) changes(f File, entry func(*journal.Entry) error, change func(
 			return nil
 		case tag == tagEntry && at.Seq < f.To.Seq:
 			if en := d.entry(at); d.err == nil {
-				at, revision = en.Position, en.Revision
+				at, revision, en.Quotas = en.Position, en.Revision, quotas
 				err = entry(en)
 			}
 		case tag == tagChange && at != f.From:

@@ -43,7 +43,11 @@ func WriteFull(ctx context.Context, t target.Target, v journal.View, opt FullOpt
 	at := v.Journal().End
 	f := File{Full: true, From: at, To: at, Revision: st.Revision, Time: opt.Time}
 	sum := Summary{Revision: st.Revision, Compacted: st.Compacted, Encrypted: len(opt.Recipients) > 0}
-	f, err = upload(ctx, t, f, headerOf(f), opt.WriteOptions, opt.SizeHint, func(e *encoder) (_ trailer, err error) {
+	h := headerOf(f)
+	if len(st.Quotas) > 0 {
+		h.Version = quotaVersion
+	}
+	f, err = upload(ctx, t, f, h, opt.WriteOptions, opt.SizeHint, func(e *encoder) (_ trailer, err error) {
 		if err := e.state(st); err != nil {
 			return sum, err
 		}
@@ -84,12 +88,15 @@ func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt Chan
 		return File{}, errors.New("a file of changes needs the current time")
 	}
 	times := header{Since: unixNano(opt.Since), Now: opt.Now.UnixNano()}
-	f, size, err := nextChanges(ctx, v, times, opt)
+	f, size, hasQuotas, err := nextChanges(ctx, v, times, opt)
 	if err != nil {
 		return File{}, err
 	}
 	h := headerOf(f)
 	h.Since, h.Now = times.Since, times.Now
+	if hasQuotas {
+		h.Version = quotaVersion
+	}
 	return upload(ctx, t, f, h, opt.WriteOptions, size, func(e *encoder) (trailer, error) {
 		if f.Empty() {
 			return opt.Clocks, nil
@@ -106,13 +113,15 @@ func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt Chan
 	})
 }
 
-// nextChanges returns the description from which the next file of changes gets its name, and that file's size before
-// compression.
-func nextChanges(ctx context.Context, v journal.View, times header, opt ChangesOptions) (f File, size int64, err error) {
+// nextChanges returns the description from which the next file of changes gets its name, that file's size before
+// compression, and whether it changes a quota.
+func nextChanges(
+	ctx context.Context, v journal.View, times header, opt ChangesOptions,
+) (f File, size int64, hasQuotas bool, err error) {
 	j := v.Journal()
 	f = File{From: j.Start, To: j.Start, Revision: j.StartRevision, Time: opt.Until}
 	if j.Start == j.End {
-		return f, 0, nil
+		return f, 0, false, nil
 	}
 	const bytesPerEntry = 32 // an estimate, so that entries without keys count too
 	errLimit := errors.New("the file has reached its limit")
@@ -124,12 +133,13 @@ func nextChanges(ctx context.Context, v journal.View, times header, opt ChangesO
 			return errLimit
 		}
 		f.To, f.Revision, size = en.Position, en.Revision, size+max(en.Bytes, bytesPerEntry)
+		hasQuotas = hasQuotas || len(en.Quotas) > 0
 		return nil
 	}, nil)
 	if errors.Is(err, errLimit) {
 		err = nil
 	}
-	return f, size, err
+	return f, size, hasQuotas, err
 }
 
 // trailer is the fields before the checksum of a backup file: a [Summary], or [Clocks].

@@ -25,7 +25,7 @@ const (
 )
 
 // parameters are the query parameters that are recorded. Others may hold secrets.
-var parameters = []string{"to", "addr", "gone", "below_floor", "folder", "name", "offset", "prefix"}
+var parameters = []string{"to", "addr", "gone", "below_floor", "folder", "name", "offset", "prefix", "keys", "bytes"}
 
 // httpRequest is an HTTP request in flight.
 type httpRequest struct {

@@ -12,11 +12,13 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
 
 // Source is the data that [Run] restores.
@@ -87,6 +89,8 @@ type job struct {
 	opt    Options
 	fs     fsys.FS
 	result Result
+
+	required cluster.Features // by the restored store; set by prepare
 }
 
 // chooseRevisions decides how far the restore raises the revision, and whether it compacts the history, given the
@@ -123,6 +127,9 @@ func (j *job) prepare(files string) (index uint64, err error) {
 	return index, kv.ReadSnapshot(fs, files, func(s *kv.Store) error {
 		r.StartRevision, _ = s.Revision()
 		r.Revision, r.Alarms = r.StartRevision-r.BumpRevision, []string{}
+		if len(s.Quotas()) > 0 {
+			j.required = cluster.Features{prefixes.Feature}
+		}
 		for _, a := range s.Alarms() {
 			if kind := a.GetAlarm().String(); !slices.Contains(r.Alarms, kind) {
 				r.Alarms = append(r.Alarms, kind)
@@ -139,6 +146,9 @@ func (j *job) prepare(files string) (index uint64, err error) {
 // different releases, so the way in which a [Source] computes these two values must never change.
 func (j *job) create(ctx context.Context, id string, write func(files string) (uint64, error)) (err error) {
 	node := muster.RestoreOptions{Name: j.opt.Name, Cluster: j.opt.Cluster, Seeds: j.opt.Seeds, Source: id}
-	j.result.Restoration, err = muster.RestoreContext(ctx, j.dir, node, write)
+	j.result.Restoration, err = muster.RestoreWithFeatures(ctx, j.dir, node, func(files string) (uint64, cluster.Features, error) {
+		index, err := write(files)
+		return index, j.required, err
+	})
 	return err
 }

@@ -123,6 +123,9 @@ func TestAlertsAndDashboardsFollowTheCluster(t *testing.T) {
 
 	t.Log("a healthy cluster fires no alert")
 	p.finds(t, "sum(etcd_server_has_leader) == 3")
+	resp, err := client.Post("http://"+c.members[0].Client+"/v1/quotas?prefix=a&keys=10", "application/json", nil)
+	check(t, err)
+	resp.Body.Close()
 	c.sendRequests(t)
 	p.finds(t, "min(increase(etcd_mvcc_put_total[5m])) > 20")
 	p.finds(t, "count(muster_backup_last_full_bytes) == 3")

@@ -201,6 +201,19 @@ groups:
           runbook: >-
             Delete keys, compact the history (--auto-compaction-retention), or raise --quota-backend-bytes.
 
+      - alert: MusterPrefixQuotaNearlyReached
+        expr: |
+          max by (cluster, namespace, job, prefix) (muster_prefix_quota_used_ratio{job=~".*muster.*"}) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A prefix is close to its quota.
+          description: "A prefix of {{ $labels.job }} uses more than 80% of its quota."
+          runbook: >-
+            Run `muster quota list` and `muster du PREFIX`. Delete keys, or raise the limits with
+            `muster quota set`.
+
       - alert: MusterDiskSpaceLow
         expr: |
           muster_disk_free_bytes{job=~".*muster.*"} / muster_disk_size_bytes{job=~".*muster.*"} < 0.1

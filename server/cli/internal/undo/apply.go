@@ -211,7 +211,7 @@ func isTooLarge(err error) bool {
 	switch {
 	case errors.Is(err, rpctypes.ErrGRPCTooManyOps), errors.Is(err, rpctypes.ErrGRPCRequestTooLarge):
 		return true
-	case errors.Is(err, rpctypes.ErrGRPCNoSpace), errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests):
+	case errors.Is(err, rpctypes.ErrGRPCNoSpace), errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests), kv.IsQuotaExceeded(err):
 		return false
 	}
 	return status.Code(err) == codes.ResourceExhausted // gRPC's own limit for a message

@@ -1,4 +1,5 @@
-// Package prefixes reports how much space the keys with a prefix take.
+// Package prefixes reports how much space the keys with a prefix take, and manages their quotas. The store
+// enforces these quotas. The quota of the whole store is in package quota.
 package prefixes
 
 import (
@@ -12,17 +13,23 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Service returns the service behind `muster du`.
+// Service returns the service behind `muster du` and `muster quota`.
 func Service(member *service.Member) service.Service {
 	h := handler{member}
 	return service.Service{
 		Routes: map[string]admin.Func{
-			"GET /v1/du": h.usage,
+			"GET /v1/du":             h.usage,
+			"GET /v1/quotas":         h.listQuotas,
+			"POST /v1/quotas":        h.setQuota,
+			"POST /v1/quotas/delete": h.deleteQuota,
 		},
+		Lead:   h.countQuotas,
+		Why:    h.why,
+		Gauges: h.gauges,
 	}
 }
 
-// handler serves the routes of the service.
+// handler implements the service.
 type handler struct{ *service.Member }
 
 // Client calls the routes of the service on any member.
@@ -30,13 +37,13 @@ type Client struct{ Admin *admin.Client }
 
 // Name is a key or a prefix in a response.
 type Name struct {
-	Text  string `json:"name"` // escaped as in a Go string, so that it is safe to print
-	Bytes []byte `json:"name_base64"`
+	Text string `json:"name"` // escaped as in a Go string, so that it is safe to print
+	Raw  []byte `json:"name_base64"`
 }
 
 func nameOf(key string) Name {
 	quoted := strconv.Quote(key)
-	return Name{Text: quoted[1 : len(quoted)-1], Bytes: []byte(key)}
+	return Name{Text: quoted[1 : len(quoted)-1], Raw: []byte(key)}
 }
 
 // parseQuery returns the parameters of r. Unlike [url.URL.Query], it doesn't skip a malformed prefix, which would

@@ -380,6 +380,28 @@ tests:
                 raise --quota-backend-bytes. For CORRUPT, take the steps that the command shows. Then run
                 `muster alarm disarm`.
 
+  - name: MusterPrefixQuotaNearlyReached fires once for the affected prefix
+    interval: 1m
+    input_series:
+      - series: muster_prefix_quota_used_ratio{job="muster", instance="n1", prefix="/a/"}
+        values: 0.85x90
+      - series: muster_prefix_quota_used_ratio{job="muster", instance="n2", prefix="/a/"}
+        values: 0.85x90
+      - series: muster_prefix_quota_used_ratio{job="muster", instance="n1", prefix="/b/"}
+        values: 0.75x90
+    alert_rule_test:
+      - {alertname: MusterPrefixQuotaNearlyReached, eval_time: 4m, exp_alerts: []}
+      - alertname: MusterPrefixQuotaNearlyReached
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: muster, prefix: /a/, severity: warning}
+            exp_annotations:
+              summary: A prefix is close to its quota.
+              description: A prefix of muster uses more than 80% of its quota.
+              runbook: >-
+                Run `muster quota list` and `muster du PREFIX`. Delete keys, or raise the limits with
+                `muster quota set`.
+
   - name: MusterQuotaNearlyReached fires for the affected cluster
     interval: 1m
     input_series:

@@ -1,0 +1,110 @@
+// Package quota defines the record in which a store keeps the quota of a prefix.
+//
+// Counting the keys of a new quota can take seconds, so the applier doesn't do it. It starts the usage at zero, and
+// adds the effect of each later write. The leader meanwhile scans the prefix at any later revision. The scan's result
+// minus the usage at that revision is what the prefix held when the quota was set, and a second command adds it.
+//
+// Until then the usage is too low, and may be negative. So a write may be accepted that exceeds the quota, but none is
+// refused that fits.
+package quota
+
+import (
+	"encoding/binary"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+)
+
+// Amount is a number of keys and the length of these keys and their values, or a change of both.
+type Amount struct{ Keys, Bytes int64 }
+
+// OfKey returns the amount of one key with a value of the given length.
+func OfKey(key []byte, valueLen int) Amount { return Amount{1, int64(len(key) + valueLen)} }
+
+// Plus returns a + b.
+func (a Amount) Plus(b Amount) Amount { return Amount{a.Keys + b.Keys, a.Bytes + b.Bytes} }
+
+// Minus returns a - b.
+func (a Amount) Minus(b Amount) Amount { return Amount{a.Keys - b.Keys, a.Bytes - b.Bytes} }
+
+// Record is a quota and its usage.
+type Record struct {
+	etcdsnap.Quota
+	Used Amount
+	// Uncounted is the revision at which Used started at zero. It is 0 once the keys of that revision are added.
+	Uncounted int64
+}
+
+// Covers reports whether key has the quota's prefix.
+func (r *Record) Covers(key []byte) bool {
+	return len(key) >= len(r.Prefix) && string(key[:len(r.Prefix)]) == r.Prefix
+}
+
+// Exceeded returns the limit that forbids the given growth, and its unit. The limit is 0 if the growth is allowed.
+// A usage that is above its limit may stay the same or shrink.
+func (r *Record) Exceeded(growth Amount) (limit int64, unit string) {
+	switch after := r.Used.Plus(growth); {
+	case growth.Keys > 0 && r.MaxKeys > 0 && after.Keys > r.MaxKeys:
+		return r.MaxKeys, "keys"
+	case growth.Bytes > 0 && r.MaxBytes > 0 && after.Bytes > r.MaxBytes:
+		return r.MaxBytes, "bytes"
+	}
+	return 0, ""
+}
+
+// numbers returns the numeric fields in the order of their encoding.
+func (r *Record) numbers() [5]*int64 {
+	return [...]*int64{&r.MaxKeys, &r.MaxBytes, &r.Used.Keys, &r.Used.Bytes, &r.Uncounted}
+}
+
+// Append appends the encoding of r to b: its numbers as varints, and then the prefix. The store and the commands about
+// quotas use the same encoding.
+func (r *Record) Append(b []byte) []byte {
+	b = slices.Grow(b, len(r.numbers())*binary.MaxVarintLen64+len(r.Prefix))
+	for _, number := range r.numbers() {
+		b = binary.AppendVarint(b, *number)
+	}
+	return append(b, r.Prefix...)
+}
+
+// Decode reverses [Record.Append]. ok is false if b is not a valid record.
+func Decode(b []byte) (r Record, ok bool) {
+	for _, number := range r.numbers() {
+		var n int
+		if *number, n = binary.Varint(b); n <= 0 {
+			return Record{}, false
+		}
+		b = b[n:]
+	}
+	r.Prefix = string(b)
+	return r, r.Valid()
+}
+
+// List holds records, sorted by prefix.
+type List []Record
+
+// Find returns the index at which l has the record of a prefix, or would have it.
+func (l List) Find(prefix string) (i int, found bool) {
+	return slices.BinarySearchFunc(l, prefix, func(r Record, prefix string) int { return strings.Compare(r.Prefix, prefix) })
+}
+
+// Covers reports whether any quota covers key.
+func (l List) Covers(key []byte) bool {
+	for i := range l {
+		if l[i].Covers(key) {
+			return true
+		}
+	}
+	return false
+}
+
+// FirstUncounted returns the first record whose usage lacks the keys that are older than the quota, or nil.
+func (l List) FirstUncounted() *Record {
+	for i := range l {
+		if l[i].Uncounted != 0 {
+			return &l[i]
+		}
+	}
+	return nil
+}

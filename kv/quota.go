@@ -1,0 +1,186 @@
+package kv
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/quota"
+)
+
+// MaxQuotas is the number of prefixes that can have a quota. Each write compares its key with all of them.
+const MaxQuotas = 256
+
+// These errors reject a command of [EncodeQuota].
+var (
+	ErrTooManyQuotas = status.Errorf(codes.FailedPrecondition, "muster: at most %d prefixes can have a quota", MaxQuotas)
+	ErrQuotaNotFound = status.Error(codes.NotFound, "muster: the prefix has no quota")
+)
+
+// Quota limits the keys with a prefix. It counts them as [Usage] does, without the history.
+type Quota struct {
+	Prefix            string
+	MaxKeys, MaxBytes int64 // 0: no limit
+	Keys, Bytes       int64 // in use
+
+	// Counting is set until the command of [Store.CountQuota] is applied. Meanwhile Keys and Bytes are only the growth
+	// since the quota was set or restored.
+	Counting bool
+}
+
+// Quotas returns all quotas, sorted by prefix.
+func (s *Store) Quotas() (quotas []Quota) {
+	for _, r := range s.engine.State().Quotas {
+		quotas = append(quotas, Quota{
+			Prefix:   r.Prefix,
+			MaxKeys:  r.MaxKeys,
+			MaxBytes: r.MaxBytes,
+			Keys:     max(r.Used.Keys, 0),
+			Bytes:    max(r.Used.Bytes, 0),
+			Counting: r.Uncounted != 0,
+		})
+	}
+	return quotas
+}
+
+// EncodeQuota encodes a command that sets the quota of a prefix, or deletes it if both limits are 0. The proposing
+// member must check the caller's permission. Releases before 0.4.0 can't apply the command.
+func EncodeQuota(prefix string, maxKeys, maxBytes int64) ([]byte, error) {
+	r := quota.Record{Quota: etcdsnap.Quota{Prefix: prefix, MaxKeys: maxKeys, MaxBytes: maxBytes}}
+	if !r.Valid() {
+		return nil, fmt.Errorf("a quota needs a prefix of 1 to %d bytes, and no negative limit", etcdsnap.MaxQuotaPrefix)
+	}
+	return r.Append([]byte{opQuota}), nil
+}
+
+// NeedsQuotaCount reports whether a quota waits for [Store.CountQuota]. It is cheap enough to call after each write.
+func (s *Store) NeedsQuotaCount() bool { return nextToCount(s.engine.State()) != nil }
+
+// nextToCount returns a quota whose keys must be counted, or nil. During a migration, each step would undo the count.
+func nextToCount(st *engine.State) *quota.Record {
+	if len(st.Quotas) == 0 || st.Migration.ReadOnly() {
+		return nil
+	}
+	return st.Quotas.FirstUncounted()
+}
+
+// CountQuota counts the keys of one new quota, concurrently with Apply. It returns a command that records the result,
+// or nil if no quota needs counting. Any member may propose that command, at any later time and more than once. The
+// errors are those of [Store.Usage].
+func (s *Store) CountQuota(ctx context.Context) (command []byte, err error) {
+	h, err := s.engine.Acquire()
+	if err != nil {
+		return nil, err
+	}
+	defer h.Release()
+	st := h.State.Load()
+	r := nextToCount(st)
+	if r == nil {
+		return nil, nil
+	}
+	u, err := scanUsage(ctx, h.Database, st, []byte(r.Prefix), 0)
+	if err != nil {
+		return nil, err
+	}
+	count := *r
+	count.Used = quota.Amount{Keys: u.Total.Keys, Bytes: u.Total.Bytes}.Minus(r.Used)
+	return count.Append([]byte{opQuotaCount}), nil
+}
+
+func readQuotas(db pebble.Reader) (list quota.List, err error) {
+	lower, upper := mvcc.QuotaBounds()
+	err = engine.Scan(db, lower, upper, func(key, value []byte) error {
+		r, ok := quota.Decode(value)
+		if !ok {
+			return fmt.Errorf("damaged store: can't decode the quota record %q", key)
+		}
+		list = append(list, r)
+		return nil
+	})
+	return list, err
+}
+
+// quotas holds the quotas as the applier sees them.
+type quotas struct {
+	quota.List
+	published bool                 // readers share the list, so it must be copied before a change
+	growth    map[int]quota.Amount // caused by the current command, by index in the list
+}
+
+// publish returns the list for readers.
+func (q *quotas) publish() quota.List {
+	q.published = true
+	return q.List
+}
+
+// writable returns the list for a change.
+func (q *quotas) writable() quota.List {
+	if q.published {
+		q.List, q.published = slices.Clone(q.List), false
+	}
+	return q.List
+}
+
+// storeQuota replaces the quota at index i. The current command must not be refused afterwards.
+func (a *applier) storeQuota(i int, r quota.Record) {
+	a.quotas.writable()[i] = r
+	a.setUnversioned(mvcc.QuotaKey(r.Prefix), r.Append(nil))
+}
+
+// setQuota executes a command of [EncodeQuota].
+func (a *applier) setQuota(q etcdsnap.Quota) error {
+	switch i, found := a.quotas.Find(q.Prefix); {
+	case q.Unlimited() && !found:
+		return ErrQuotaNotFound
+	case q.Unlimited():
+		a.quotas.List = slices.Delete(a.quotas.writable(), i, i+1)
+		a.deleteUnversioned(mvcc.QuotaKey(q.Prefix))
+	case found:
+		r := a.quotas.List[i]
+		r.Quota = q
+		a.storeQuota(i, r)
+	case len(a.quotas.List) >= MaxQuotas:
+		return ErrTooManyQuotas
+	default:
+		a.quotas.List = slices.Insert(a.quotas.writable(), i, quota.Record{})
+		a.storeQuota(i, quota.Record{Quota: q, Uncounted: a.baseRevision})
+	}
+	a.entry.Quotas = []etcdsnap.Quota{q}
+	return nil
+}
+
+// addQuotaCount executes a command of [Store.CountQuota], which has the usage of a prefix at the revision
+// count.Uncounted. It does nothing unless the quota lacks the keys of exactly that revision.
+func (a *applier) addQuotaCount(count *quota.Record) {
+	i, found := a.quotas.Find(count.Prefix)
+	if !found {
+		return
+	}
+	if r := a.quotas.List[i]; r.Uncounted != 0 && r.Uncounted == count.Uncounted {
+		a.storeQuota(i, quota.Record{Quota: r.Quota, Used: r.Used.Plus(count.Used)})
+	}
+}
+
+// resetQuotaCounts marks all quotas as not counted. A migration calls it, because its writes bypass the quotas.
+func (a *applier) resetQuotaCounts() {
+	for i, r := range a.quotas.List {
+		a.storeQuota(i, quota.Record{Quota: r.Quota, Uncounted: a.baseRevision})
+	}
+}
+
+// importQuotas sets the quotas of a snapshot file, after its keys have been imported.
+func (a *applier) importQuotas(imported []etcdsnap.Quota) error {
+	for _, q := range imported {
+		if !q.Valid() || a.setQuota(q) != nil {
+			return etcdsnap.Damaged("invalid quota for the prefix %.100q", q.Prefix)
+		}
+	}
+	return nil
+}

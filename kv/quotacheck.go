@@ -1,0 +1,204 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/quota"
+)
+
+// A command can't be refused once it has written a partial batch. So its effect on the quotas is computed twice: in
+// advance, to check it, and key by key while it is executed, to update the usage.
+
+// IsQuotaExceeded reports whether a write was refused because of a [Quota]. It also recognizes the error after gRPC
+// has carried it to a client.
+func IsQuotaExceeded(err error) bool {
+	return slices.ContainsFunc(status.Convert(err).Details(), func(detail any) bool {
+		_, ok := detail.(*errdetails.QuotaFailure)
+		return ok
+	})
+}
+
+// checkGrowth returns an error if a quota forbids the growth. The error differs from [ErrNoSpace], which tells etcd's
+// clients that the whole store is full.
+func checkGrowth(r *quota.Record, growth quota.Amount) error {
+	limit, unit := r.Exceeded(growth)
+	if limit == 0 {
+		return nil
+	}
+	if limit == 1 {
+		unit = strings.TrimSuffix(unit, "s")
+	}
+	refusal, err := status.Newf(codes.ResourceExhausted,
+		"muster: the prefix %q would exceed its quota of %d %s: delete keys there, or raise the quota; nothing was changed",
+		r.Prefix, limit, unit).WithDetails(&errdetails.QuotaFailure{})
+	return cmp.Or(err, refusal.Err())
+}
+
+// amountOf returns what a key adds to the usage of a quota, given its newest version.
+func amountOf(key []byte, newest *mvcc.Change) quota.Amount {
+	if newest.Deleted() {
+		return quota.Amount{}
+	}
+	return quota.OfKey(key, newest.ValueLen())
+}
+
+// currentAmount returns what a key adds to the usage of a quota now.
+func (a *applier) currentAmount(key []byte) (quota.Amount, error) {
+	newest, _, err := a.latest(key, false)
+	return amountOf(key, &newest), err
+}
+
+// checkPutQuotas returns an error if a quota forbids a put that is not part of a transaction.
+func (a *applier) checkPutQuotas(p *put) error {
+	if p.ignoreValue || !a.quotas.Covers(p.key) {
+		return nil
+	}
+	before, err := a.currentAmount(p.key)
+	if p.ignoreLease && before.Keys == 0 {
+		return cmp.Or(err, ErrKeyNotFound)
+	}
+	for i := 0; i < len(a.quotas.List) && err == nil; i++ {
+		if r := &a.quotas.List[i]; r.Covers(p.key) {
+			err = checkGrowth(r, quota.OfKey(p.key, len(p.value)).Minus(before))
+		}
+	}
+	return err
+}
+
+// putEffect is the effect of a whole transaction on a key that it puts.
+type putEffect struct {
+	key           []byte
+	before, after quota.Amount
+}
+
+// checkTxnQuotas returns an error if a quota forbids the net effect of a transaction's operations.
+func (a *applier) checkTxnQuotas(ops []*pb.RequestOp) error {
+	if len(a.quotas.List) == 0 {
+		return nil
+	}
+	puts, err := a.putEffects(ops)
+	if err != nil || len(puts) == 0 {
+		return err
+	}
+	for i := range a.quotas.List {
+		r := &a.quotas.List[i]
+		var growth quota.Amount
+		for _, p := range puts {
+			if r.Covers(p.key) {
+				growth = growth.Plus(p.after).Minus(p.before)
+			}
+		}
+		if limit, _ := r.Exceeded(growth); limit == 0 {
+			continue
+		}
+		if err := a.checkGrowthAfterDeletes(r, growth, ops, puts); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// putEffects returns the effect of ops on each key that they put and that a quota covers, sorted by key.
+func (a *applier) putEffects(ops []*pb.RequestOp) (puts []putEffect, _ error) {
+	for _, op := range ops {
+		if d := op.GetRequestDeleteRange(); d != nil {
+			deleted := keyrange.Of(d.GetKey(), d.GetRangeEnd())
+			for i, _ := findPut(puts, deleted.From); i < len(puts) && deleted.Contains(puts[i].key); i++ {
+				puts[i].after = quota.Amount{}
+			}
+		}
+		p := op.GetRequestPut()
+		if p == nil || p.GetIgnoreValue() || !a.quotas.Covers(p.GetKey()) {
+			continue
+		}
+		i, found := findPut(puts, p.GetKey())
+		if !found {
+			before, err := a.currentAmount(p.GetKey())
+			if err != nil {
+				return nil, err
+			}
+			puts = slices.Insert(puts, i, putEffect{key: p.GetKey(), before: before})
+		}
+		puts[i].after = quota.OfKey(p.GetKey(), len(p.GetValue()))
+	}
+	return puts, nil
+}
+
+func findPut(puts []putEffect, key []byte) (i int, found bool) {
+	return slices.BinarySearchFunc(puts, key, func(p putEffect, key []byte) int { return slices.Compare(p.key, key) })
+}
+
+// checkGrowthAfterDeletes is like checkGrowth, but first subtracts the keys that ops delete and don't put. It stops
+// reading these keys as soon as the growth is allowed.
+func (a *applier) checkGrowthAfterDeletes(r *quota.Record, growth quota.Amount, ops []*pb.RequestOp, puts []putEffect) error {
+	var allowed bool
+	subtract := func(c *mvcc.Change) (more bool, _ error) {
+		if _, isPut := findPut(puts, c.Key); !isPut {
+			growth = growth.Minus(amountOf(c.Key, c))
+		}
+		limit, _ := r.Exceeded(growth)
+		allowed = limit == 0
+		return !allowed, nil
+	}
+	for _, span := range deletedSpans(ops) {
+		span = span.Intersect(keyrange.Prefix([]byte(r.Prefix)))
+		if err := a.Each(context.Background(), span, a.Rev, mvcc.KeysOnly, subtract); err != nil || allowed {
+			return err
+		}
+	}
+	return checkGrowth(r, growth)
+}
+
+// deletedSpans returns the union of the ranges that ops delete.
+func deletedSpans(ops []*pb.RequestOp) keyrange.Spans {
+	var spans []keyrange.Span
+	for _, op := range ops {
+		if d := op.GetRequestDeleteRange(); d != nil {
+			spans = append(spans, keyrange.Of(d.GetKey(), d.GetRangeEnd()))
+		}
+	}
+	return keyrange.Spans{}.With(spans...)
+}
+
+// noteChange records that the current command has changed the amount of a key.
+func (q *quotas) noteChange(key []byte, before, after quota.Amount) {
+	for i := range q.List {
+		if q.List[i].Covers(key) {
+			q.growth[i] = q.growth[i].Plus(after).Minus(before)
+		}
+	}
+}
+
+// releaseQuotas records that the current command is about to delete a key whose size it has not read.
+func (a *applier) releaseQuotas(key []byte) error {
+	if !a.quotas.Covers(key) {
+		return nil
+	}
+	before, err := a.currentAmount(key)
+	a.quotas.noteChange(key, before, quota.Amount{})
+	return err
+}
+
+// updateQuotaUsage adds the effect of the current command to the usage of the quotas.
+func (a *applier) updateQuotaUsage() {
+	if len(a.quotas.growth) == 0 {
+		return
+	}
+	for i, growth := range a.quotas.growth {
+		if r := a.quotas.List[i]; growth != (quota.Amount{}) {
+			r.Used = r.Used.Plus(growth)
+			a.storeQuota(i, r)
+		}
+	}
+	clear(a.quotas.growth)
+}

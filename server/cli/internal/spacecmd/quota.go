@@ -1,0 +1,97 @@
+package spacecmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/service/prefixes"
+)
+
+// Quota returns the command `muster quota`.
+func Quota(p *process.Process) *cobra.Command {
+	return usage.Group("quota", "Limit the number and the size of the keys with a prefix", setQuota(p), listQuotas(p), deleteQuota(p))
+}
+
+func setQuota(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "set PREFIX",
+		Short: "Create or change the quota of a prefix",
+		Long: `Create or change the quota of a prefix. The cluster then refuses writes that would grow the prefix
+beyond a limit. Deletes always work, and the history doesn't count. A limit that you leave out stays
+as it is.
+
+All members must be running when the first quota is set. Releases before 0.4.0 can't run this
+cluster afterwards.`,
+		Example: "  muster quota set /registry/events/ --bytes 1GiB --keys 1000000",
+		Args:    usage.Args(1, 1),
+	}
+	var maxKeys, maxBytes int64
+	cmd.Flags().Int64Var(&maxKeys, "keys", 0, "maximum number of keys; 0 removes this limit")
+	config.SizeVar(cmd.Flags(), &maxBytes, "bytes", 0, "maximum size of the keys and their current values; 0 removes this limit")
+	return session.ServerCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+		var limits prefixes.Limits
+		if cmd.Flags().Changed("keys") {
+			limits.Keys = &maxKeys
+		}
+		if cmd.Flags().Changed("bytes") {
+			limits.Bytes = &maxBytes
+		}
+		if limits == (prefixes.Limits{}) {
+			return exit.Usagef("give --keys, --bytes or both")
+		}
+		if maxKeys < 0 || maxBytes < 0 {
+			return exit.Usagef("a limit can't be negative")
+		}
+		return s.PrintDone(clientOf(s).SetQuota(ctx, args[0], limits))
+	})
+}
+
+func deleteQuota(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{Use: "delete PREFIX", Short: "Delete the quota of a prefix; its keys stay", Args: usage.Args(1, 1)}
+	return session.ServerCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+		return s.PrintDone(clientOf(s).DeleteQuota(ctx, args[0]))
+	})
+}
+
+func listQuotas(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{Use: "list", Short: "List the quotas, and how much of each is used", Args: usage.NoArgs}
+	return session.ServerCommand(p, cmd, func(ctx context.Context, s *session.Session, _ []string) error {
+		list, err := clientOf(s).Quotas(ctx)
+		if err != nil {
+			return err
+		}
+		return s.Print(list, func(w io.Writer) { printQuotas(w, list.Quotas) })
+	})
+}
+
+func printQuotas(w io.Writer, quotas []prefixes.Quota) {
+	if len(quotas) == 0 {
+		fmt.Fprintln(w, "no prefix has a quota")
+		return
+	}
+	var rows [][]string
+	for _, q := range quotas {
+		keys, maxKeys, size, maxSize, used := "-", "-", "-", "-", "counting"
+		if !q.Counting {
+			keys, size, used = fmt.Sprint(q.Keys), units.ApproximateSize(q.Bytes), prefixes.Percent(q.UsedRatio)
+		}
+		if q.MaxKeys > 0 {
+			maxKeys = fmt.Sprint(q.MaxKeys)
+		}
+		if q.MaxBytes > 0 {
+			maxSize = units.ApproximateSize(q.MaxBytes)
+		}
+		rows = append(rows, []string{keys, maxKeys, size, maxSize, used, q.Text})
+	}
+	output.Table(w, []string{"#KEYS", "#MAX KEYS", "#SIZE", "#MAX SIZE", "#USED", "PREFIX"}, rows)
+}

@@ -1,0 +1,188 @@
+package prefixes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/units"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// Feature is required before the first quota is set, and by a cluster that is restored with quotas.
+const Feature cluster.Feature = "prefix-quota"
+
+const (
+	// countWait is how long a request that sets a quota waits for its keys to be counted.
+	countWait = 2 * time.Second
+	// retryPause is the time after which the leader repeats a count or a proposal that has failed.
+	retryPause = time.Second
+)
+
+// Quotas is the response to GET /v1/quotas.
+type Quotas struct {
+	Quotas []Quota `json:"quotas"`
+}
+
+// Quota is a [kv.Quota] in a response.
+type Quota struct {
+	Name
+	MaxKeys  int64 `json:"max_keys"`
+	MaxBytes int64 `json:"max_bytes"`
+	Keys     int64 `json:"keys"`
+	Bytes    int64 `json:"bytes"`
+	Counting bool  `json:"counting"`
+
+	UsedRatio float64 `json:"used_ratio"` // of the limit that is closer to being reached
+}
+
+// Limits is a change of a quota. A nil limit stays as it is, and 0 means no limit.
+type Limits struct{ Keys, Bytes *int64 }
+
+// Quotas returns all quotas, sorted by prefix.
+func (c Client) Quotas(ctx context.Context) (Quotas, error) {
+	return admin.Get[Quotas](ctx, c.Admin, "/v1/quotas")
+}
+
+// SetQuota creates or changes the quota of a prefix.
+func (c Client) SetQuota(ctx context.Context, prefix string, l Limits) (admin.Done, error) {
+	query := url.Values{"prefix": {prefix}}
+	for name, limit := range map[string]*int64{"keys": l.Keys, "bytes": l.Bytes} {
+		if limit != nil {
+			query.Set(name, fmt.Sprint(*limit))
+		}
+	}
+	return c.Admin.Post(ctx, "/v1/quotas?"+query.Encode(), nil)
+}
+
+// DeleteQuota deletes the quota of a prefix.
+func (c Client) DeleteQuota(ctx context.Context, prefix string) (admin.Done, error) {
+	return c.Admin.Post(ctx, "/v1/quotas/delete?prefix="+url.QueryEscape(prefix), nil)
+}
+
+func (h handler) listQuotas(context.Context, *http.Request) (any, error) {
+	list := []Quota{}
+	for _, q := range h.Store.Quotas() {
+		list = append(list, Quota{
+			Name:      nameOf(q.Prefix),
+			MaxKeys:   q.MaxKeys,
+			MaxBytes:  q.MaxBytes,
+			Keys:      q.Keys,
+			Bytes:     q.Bytes,
+			Counting:  q.Counting,
+			UsedRatio: usedRatio(q),
+		})
+	}
+	return Quotas{list}, nil
+}
+
+// find returns the quota of a prefix, if it has one.
+func (h handler) find(prefix string) (_ kv.Quota, found bool) {
+	for _, q := range h.Store.Quotas() {
+		if q.Prefix == prefix {
+			return q, true
+		}
+	}
+	return kv.Quota{}, false
+}
+
+func (h handler) setQuota(ctx context.Context, r *http.Request) (any, error) {
+	query, err := parseQuery(r)
+	if err != nil {
+		return nil, err
+	}
+	prefix := query.Get("prefix")
+	old, _ := h.find(prefix)
+	maxKeys, keysErr := number(query, "keys", old.MaxKeys, math.MaxInt64)
+	maxBytes, bytesErr := number(query, "bytes", old.MaxBytes, math.MaxInt64)
+	if err := cmp.Or(keysErr, bytesErr); err != nil {
+		return nil, err
+	}
+	if maxKeys == 0 && maxBytes == 0 {
+		return nil, fmt.Errorf("%w: a quota needs a limit above 0; `muster quota delete` removes a quota", muster.ErrConfig)
+	}
+	if err := h.propose(ctx, prefix, maxKeys, maxBytes); err != nil {
+		return nil, err
+	}
+	h.Changes.Await(ctx, countWait, func() bool { return !h.Store.NeedsQuotaCount() })
+	done := fmt.Sprintf("the quota of %q is %s", prefix, describeLimits(maxKeys, maxBytes))
+	if q, _ := h.find(prefix); q.Counting {
+		done += "; the existing keys are still being counted, as `muster quota list` shows"
+	} else {
+		done += fmt.Sprintf("; %s is used", Percent(usedRatio(q)))
+	}
+	return admin.Done{Done: done}, nil
+}
+
+func describeLimits(maxKeys, maxBytes int64) string {
+	var limits []string
+	if maxKeys == 1 {
+		limits = append(limits, "1 key")
+	} else if maxKeys > 1 {
+		limits = append(limits, fmt.Sprint(maxKeys, " keys"))
+	}
+	if maxBytes > 0 {
+		limits = append(limits, units.ApproximateSize(maxBytes))
+	}
+	return strings.Join(limits, " and ")
+}
+
+func (h handler) deleteQuota(ctx context.Context, r *http.Request) (any, error) {
+	query, err := parseQuery(r)
+	if err != nil {
+		return nil, err
+	}
+	prefix := query.Get("prefix")
+	if _, found := h.find(prefix); !found { // the store would refuse too, but only after the feature is required
+		return nil, fmt.Errorf("%w: the prefix %q has no quota; `muster quota list` shows all quotas", muster.ErrRefused, prefix)
+	}
+	return admin.Done{Done: fmt.Sprintf("the quota of %q is deleted", prefix)}, h.propose(ctx, prefix, 0, 0)
+}
+
+// propose replicates a command of [kv.EncodeQuota].
+func (h handler) propose(ctx context.Context, prefix string, maxKeys, maxBytes int64) error {
+	command, err := kv.EncodeQuota(prefix, maxKeys, maxBytes)
+	if err != nil {
+		return fmt.Errorf("%w: %w", muster.ErrConfig, err)
+	}
+	if err := h.Node.Require(ctx, Feature); err != nil {
+		return err
+	}
+	err = service.Propose(ctx, h.Node, h.RequestTimeout, command)
+	if refusal, ok := status.FromError(err); ok && err != nil {
+		return fmt.Errorf("%w: %s", muster.ErrRefused, strings.TrimPrefix(refusal.Message(), "muster: "))
+	}
+	return err
+}
+
+// countQuotas counts the keys of new quotas while this member leads. The next leader repeats an unfinished count.
+func (h handler) countQuotas(ctx context.Context, _ uint64) {
+	var command []byte // kept after a failed proposal, because the scan is expensive
+	for h.Changes.Await(ctx, service.NoTimeout, h.Store.NeedsQuotaCount) {
+		// A program may have restored the store without requiring the feature.
+		err := h.Node.Require(ctx, Feature)
+		if err == nil && command == nil {
+			command, err = h.Store.CountQuota(ctx)
+		}
+		if err == nil && command != nil {
+			err = service.Propose(ctx, h.Node, h.RequestTimeout, command)
+		}
+		if err == nil {
+			command = nil
+		} else if wait.Sleep(ctx, retryPause) == nil {
+			h.Log.Warn("counting the keys of a quota has failed and will be retried", "err", err)
+		}
+	}
+}

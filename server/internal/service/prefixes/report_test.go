@@ -1,0 +1,44 @@
+package prefixes_test
+
+import (
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/testkit/servertest"
+)
+
+func TestOnlyRootSeesPrefixesWhileAuthenticationIsEnabled(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h, ctx := c.Found(1, nil)[0], t.Context()
+		must := func(_ any, err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		expect := func(path, want string) {
+			t.Helper()
+			body, err := h.Get(ctx, path)
+			if !strings.Contains(body, want) || strings.Contains(body, "private") != strings.Contains(want, "private") {
+				t.Errorf("%s: want %q, and no other prefix; got %v\n%s", path, want, err, body)
+			}
+		}
+		must(prefixes.Client{Admin: h.Admin()}.SetQuota(ctx, "private\xff", prefixes.Limits{Keys: new(int64(1))}))
+		must(pb.NewKVClient(h.Conn()).Put(ctx, &pb.PutRequest{Key: []byte("private\xff")}))
+		expect("/metrics", `muster_prefix_quota_used_ratio{prefix="private\\xff"} 1`)
+		expect("/v1/why", `private\\xff\" uses 100%`)
+		expect("/health", `"health":"true"`)
+
+		users := pb.NewAuthClient(h.Conn())
+		must(users.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "root"}))
+		must(users.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
+		must(users.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+		expect("/metrics", `muster_prefix_quota_used_ratio{prefix=""} 1`)
+		expect("/v1/why", "a prefix uses 100%")
+		expect("/v1/du", "unauthenticated")
+		expect("/v1/quotas", "unauthenticated")
+	})
+}
