@@ -13,7 +13,10 @@ test("the views of load and space", async (t) => {
   await t.test("space opens one level at a time, down to a key", async () => {
     await see(page, "#space", "There are no keys");
     for (const key of [oddKey, oddKey, "long".repeat(200)]) await m.put(key, "x".repeat(1000));
+    assert.ok((await m.post("/v1/quotas?prefix=long&keys=1")).ok);
+    await eventually(async () => assert.ok(!(await (await fetch(`${m.url}/v1/quotas`)).json()).quotas[0].counting));
     await click(page, "Measure again");
+    await see(page, "#space .badge.bad", "100 % used");
     await see(page, "#space tr", "<b>&+%/");
     await checkLook(page, "space");
     await follow(page, "<b>&+%/");

@@ -1,4 +1,4 @@
-// The space view: the sizes that `muster du` shows, one level at a time.
+// The space view: the sizes that `muster du` shows, one level at a time, and the quotas.
 
 import * as api from "./api.js";
 import { byId, el, fact, fill, icon } from "./dom.js";
@@ -10,6 +10,11 @@ import { currentRoute, folderOf, keyLink, prefixLink, quote } from "./route.js";
 /** @typedef {{keys: number, bytes: number, history_versions: number, history_bytes: number}} Size */
 /** @typedef {Size & {name_base64: string, is_prefix: boolean}} Child */
 /** @typedef {{total: Size, children: Child[], other_children: number, others: Size}} Usage */
+/** @typedef {Record<"keys" | "max_keys" | "bytes" | "max_bytes" | "used_ratio", number>} QuotaFigures */
+/** @typedef {QuotaFigures & {name_base64: string, counting: boolean}} Quota */
+
+/** The used part of a quota from which the view warns, as the alert does. */
+const warnRatio = 0.8;
 
 /** Cancels the request in flight, so that the member stops its scan. */
 let request = new AbortController();
@@ -26,7 +31,8 @@ export async function showSpace() {
   fill(content, el("p", "card empty", "Measuring…"));
   try {
     const usage = await api.getAsRoot(`v1/du?prefix=${quote(prefix)}`, signal);
-    if (!signal.aborted) fill(content, usageCard(prefix, usage));
+    const { quotas } = await api.getAsRoot("v1/quotas", signal);
+    if (!signal.aborted) fill(content, quotaCard(prefix, quotas), usageCard(prefix, usage));
   } catch (error) {
     if (!signal.aborted) fill(content, failure(error));
   }
@@ -79,6 +85,41 @@ function childLink(prefix, { name_base64, is_prefix }) {
     icon(is_prefix ? "folder" : "key"),
     el("bdi", "mono", shortName(name.slice(folderOf(prefix).length) || name)),
   );
+}
+
+/**
+ * Returns a table of the quotas that apply to any key with a prefix, fullest first, or false if there are none.
+ * @param {string} prefix
+ * @param {Quota[]} quotas
+ */
+function quotaCard(prefix, quotas) {
+  const rows = quotas
+    .map((q) => ({ ...q, name: atob(q.name_base64) }))
+    .filter((q) => q.name.startsWith(prefix) || prefix.startsWith(q.name))
+    .sort((a, b) => b.used_ratio - a.used_ratio)
+    .map((q) => ({
+      name: [
+        el("a", { href: prefixLink("space", q.name) }, el("bdi", "mono", shortName(q.name) || "(all keys)")),
+        " ",
+        quotaBadge(q),
+        bar(q.counting ? 0 : q.used_ratio),
+      ],
+      figures: [
+        q.counting ? "–" : number(q.keys),
+        q.max_keys ? number(q.max_keys) : "none",
+        q.counting ? "–" : size(q.bytes),
+        q.max_bytes ? size(q.max_bytes) : "none",
+      ],
+    }));
+  return rows.length > 0 && el("div", "card", figureTable(["Quota", "Keys", "Key limit", "Bytes", "Byte limit"], rows));
+}
+
+/** @param {Quota} quota */
+function quotaBadge({ counting, used_ratio }) {
+  if (counting) return el("span", "badge", "Counting keys");
+  const percent = Math.round(100 * used_ratio); // a full quota usually has a few bytes left
+  const tone = percent >= 100 ? "bad" : used_ratio >= warnRatio ? "warn" : "";
+  return el("span", `badge ${tone}`, `${percent} % used`);
 }
 
 byId("measure").onclick = showSpace;
