@@ -62,7 +62,7 @@ var Sections = []Section{
 			Doc: "this member's `DiskUsage`. With `?cluster=1`, a list for all members."},
 		{Pattern: "GET /v1/events", Rule: overview,
 			Doc: "the latest 512 events of this node as `Recorded`, oldest first"},
-		{Pattern: "GET /v1/top", Rule: Rule{Root, SinceJoin, Read, Keep}, Command: "`top`",
+		{Pattern: "GET /v1/top", Rule: Rule{Root, SinceStart, Read, Keep}, Command: "`top`",
 			Doc: "[the heaviest prefixes, users, hosts and keys](top.md#json). Optional: `?prefix=`, `?sort=`, `?limit=`, `?history=1`."},
 		{Pattern: "GET /v1/plan", Rule: overview, Command: "`plan`",
 			Doc: "`event.Forecast`: the next membership changes. `?if=remove+n3` adds an [assumption](membership.md)."},
