@@ -68,7 +68,7 @@ func parse(args []string) (settings, error) {
 	var s settings
 	var only, load, names, targets, clients, rates, sizes, etcd, etcdutl, muster string
 	f := flag.NewFlagSet("bench-etcd", flag.ContinueOnError)
-	f.StringVar(&only, "only", "puts,reads,txn,watch,lease,memory,rates,delays,idle,fill,expiry,costs,lists,failover",
+	f.StringVar(&only, "only", "puts,reads,txn,watch,lease,memory,rates,delays,idle,fill,expiry,floods,costs,lists,failover",
 		"`suites` to run, separated by commas; large runs only if it is named")
 	f.StringVar(&load, "load", "", "run only the loads whose names contain this `text`")
 	f.StringVar(&names, "systems", "etcd,muster", "`systems` to measure, in the order of the table")

@@ -91,6 +91,7 @@ func (s settings) allSuites() []suite {
 		s.idle(),
 		s.bulk(),
 		s.expiry(),
+		s.floods(),
 		s.costs(),
 		s.lists(),
 		s.failover(),

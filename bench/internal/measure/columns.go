@@ -43,6 +43,12 @@ var (
 	Writes   = Column{"writes", "%.0f", func(w Window) float64 { return float64(w.Writes) }}
 )
 
+// The columns for the requests per second of a flood, beside the measured client and without it.
+var (
+	Flood      = Column{"flood/s", "%.0f", func(w Window) float64 { return w.Flood }}
+	FloodAlone = Column{"alone/s", "%.0f", func(w Window) float64 { return w.FloodAlone }}
+)
+
 func mebibytes(name string, bytes func(Window) int64) Column {
 	return Column{name + " MiB", "%.0f", func(w Window) float64 { return float64(bytes(w)) / (1 << 20) }}
 }

@@ -31,6 +31,10 @@ type Window struct {
 	MemberPeak  int64   `json:"member_peak_bytes,omitempty"` // the highest RSS of one serving process
 	MemberDisk  int64   `json:"member_disk_bytes,omitempty"` // the largest data directory, when the window closed
 
+	// The requests per second of a second client that sends as many as it can.
+	Flood      float64 `json:"flood_per_second,omitempty"`
+	FloodAlone float64 `json:"flood_alone_per_second,omitempty"` // without the measured client
+
 	// The work of a Kubernetes control plane.
 	Rollouts int   `json:"rollouts,omitempty"`
 	Writes   int64 `json:"writes,omitempty"` // new revisions of the store
