@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/descriptors"
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node"
@@ -65,7 +66,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 		return nil, err
 	}
 	s := &starting{cfg: cfg, machine: machine, fs: fs, room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
-	s.guard = compare.FromContext(ctx)
+	s.guard, s.monitor = compare.FromContext(ctx), fair.MonitorOf(ctx)
 	s.peerPort, s.clock = peerPort, clock.FromContext(ctx)
 	s.descriptors = descriptors.FromContext(ctx)
 	slow := time.AfterFunc(slowStart, func() {
@@ -103,6 +104,7 @@ type starting struct {
 	descriptors *descriptors.Pool
 	peerPort    *certs.Port        // nil without Config.PeerTLS
 	timeline    *timeline.Timeline // nil unless the server traces requests
+	monitor     *fair.Monitor      // nil unless the server starts the node
 	guard       *compare.Guard     // nil unless the server starts the node
 }
 
@@ -235,7 +237,7 @@ func (s *starting) nodeConfig() node.Config {
 		SnapshotLogBytes: cfg.SnapshotLogBytes, MaxPendingBytes: cfg.MaxPendingBytes,
 	},
 		SnapshotRate: cfg.SnapshotSendBytesPerSecond, MaxCommandBytes: cfg.MaxCommandBytes,
-		HashInterval: cmp.Or(cfg.HashInterval, 10*time.Second), Guard: s.guard,
+		HashInterval: cmp.Or(cfg.HashInterval, 10*time.Second), Guard: s.guard, Monitor: s.monitor,
 		Network: cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
 		DiskSpace: diskSpace(cfg, dir), Room: s.room, Descriptors: s.descriptors,
 		Answer: cfg.Answer, PeerHTTP: cfg.PeerHTTP, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.timeline,

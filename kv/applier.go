@@ -45,9 +45,10 @@ type applier struct {
 	writer      mvcc.Writer
 	stateBuf    [engine.StateLen]byte // used by writeBatch
 
-	onCommit      func(time.Duration) // Options.OnCommit
-	recentBytes   int                 // see recent.New
-	summaryLimits mvcc.SummaryLimits  // zero: the defaults
+	onCommit      func(time.Duration)                // Options.OnCommit
+	onExecute     func(Caller, proto.Message) func() // Options.OnExecute
+	recentBytes   int                                // see recent.New
+	summaryLimits mvcc.SummaryLimits                 // zero: the defaults
 
 	database       *engine.Database // the database that Apply writes to
 	wanted         bool             // a caller waits for the response of the current command
@@ -217,6 +218,11 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 	}
 	if err := a.checkPermission(&c); err != nil {
 		return nil, err
+	}
+	if a.onExecute != nil && c.request != nil {
+		if done := a.onExecute(c.caller, c.request); done != nil {
+			defer done()
+		}
 	}
 	switch r := c.request.(type) {
 	case nil: // a put, which is decoded into c.put without protobuf

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/kv/internal/engine"
 )
@@ -27,6 +28,10 @@ type Options struct {
 	// the disk is too slow for its flushes. OnCommit is called by the goroutine
 	// that calls Apply, and must not block. It may be nil.
 	OnCommit func(time.Duration)
+
+	// OnExecute is called before Apply executes a request other than a single put. If it returns a function, Apply
+	// calls that afterwards. Neither may block, or keep the request. OnExecute may be nil.
+	OnExecute func(Caller, proto.Message) (done func())
 
 	// OnChange is called at the end of Open, Apply and Restore, when readers can see the
 	// new state. It may read the store, but must not block. It may be nil.

@@ -70,7 +70,7 @@ func (s *Store) ReadTxnWithin(ctx context.Context, t *pb.TxnRequest, maxBytes in
 	var resp *pb.TxnResponse
 	err := s.read(func(v *query.View) error {
 		v.Memory.Limit = maxBytes
-		b, err := chooseBranch(v, t)
+		b, err := chooseBranch(ctx, v, t)
 		if err != nil {
 			return err
 		}

@@ -23,10 +23,10 @@ type branch struct {
 	nested    []branch // one for each nested transaction in ops, in the same order
 }
 
-func chooseBranch(v *query.View, t *pb.TxnRequest) (branch, error) {
+func chooseBranch(ctx context.Context, v *query.View, t *pb.TxnRequest) (branch, error) {
 	b := branch{succeeded: true, ops: t.GetSuccess()}
 	for _, c := range t.GetCompare() {
-		holds, err := compare(v, c)
+		holds, err := compare(ctx, v, c)
 		if err != nil {
 			return branch{}, err
 		}
@@ -37,7 +37,7 @@ func chooseBranch(v *query.View, t *pb.TxnRequest) (branch, error) {
 	}
 	for _, op := range b.ops {
 		if t := op.GetRequestTxn(); t != nil {
-			n, err := chooseBranch(v, t)
+			n, err := chooseBranch(ctx, v, t)
 			if err != nil {
 				return branch{}, err
 			}
@@ -50,7 +50,7 @@ func chooseBranch(v *query.View, t *pb.TxnRequest) (branch, error) {
 // compare reports whether every key in the span of c satisfies c. An empty range is
 // treated like a key whose revisions, version and lease are all 0; as in etcd, comparing
 // the value of a missing key is always false.
-func compare(v *query.View, c *pb.Compare) (holds bool, err error) {
+func compare(ctx context.Context, v *query.View, c *pb.Compare) (holds bool, err error) {
 	found := false
 	span, detail := keyrange.Of(c.GetKey(), c.GetRangeEnd()), mvcc.Detail(c.GetTarget() == pb.Compare_VALUE)
 	if span.Single && detail == mvcc.KeysOnly && v.Newest != nil {
@@ -60,7 +60,7 @@ func compare(v *query.View, c *pb.Compare) (holds bool, err error) {
 		}
 		return satisfies(&newest, c), err
 	}
-	err = v.Each(context.Background(), span, v.Rev, detail, func(it *mvcc.Change) (bool, error) {
+	err = v.Each(ctx, span, v.Rev, detail, func(it *mvcc.Change) (bool, error) {
 		found, holds = true, satisfies(it, c)
 		return holds, nil
 	})
@@ -151,7 +151,7 @@ func (a *applier) runTxn(t *pb.TxnRequest) (*pb.TxnResponse, error) {
 	if err := a.prefetchTxn(t); err != nil {
 		return nil, err
 	}
-	b, err := chooseBranch(&a.View, t)
+	b, err := chooseBranch(context.Background(), &a.View, t)
 	if err != nil {
 		return nil, err
 	}

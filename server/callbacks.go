@@ -10,7 +10,9 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/fair"
 	nodemetrics "github.com/musterhq/muster/metrics"
+	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -26,6 +28,8 @@ type callbacks struct {
 	events      admin.Recorder
 	metrics     *metrics.Metrics
 	guard       *compare.Guard
+	backlog     fair.Monitor
+	rangeWrites *etcdapi.RangeWrites
 	nodeMetrics *nodemetrics.Recorder
 	server      atomic.Pointer[Server] // nil until the server runs
 }

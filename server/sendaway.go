@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/route"
 )
@@ -61,6 +62,9 @@ func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInf
 		}
 	}
 	resp, err := next(ctx, req)
+	if errors.Is(err, fair.ErrFull) {
+		return nil, sendAway(ctx, fair.ErrFull)
+	}
 	if err == nil || rule == route.Keep {
 		return resp, err
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
@@ -140,13 +141,14 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 
 	m := metrics.New(cfg.Metrics == "extensive")
-	cb := &callbacks{metrics: m, guard: compare.NewGuard()}
+	cb := &callbacks{metrics: m, guard: compare.NewGuard(), rangeWrites: etcdapi.NewRangeWrites(cfg.Node.Logger)}
 	store := kv.New(storehook.Options(ctx, kv.Options{
 		FS: storefs.For(fsys.FromContext(ctx)), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
 		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: cb.committed, OnChange: cb.changes.Notify,
+		OnExecute: cb.rangeWrites.OnExecute,
 	}))
 	nc := cfg.Node
-	nc.MaxCommandBytes = cfg.commandBytes()
+	nc.MaxCommandBytes, nc.MaxPendingBytes = cfg.commandBytes(), cfg.waitingBytes()
 	nc.Features = append(cluster.Features{
 		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2, prefixes.Feature,
 	}, nc.Features...)
@@ -154,7 +156,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	nc.Confidential = func() bool { return cfg.confidential(store) }
 	cfg.guardSharedAuthority(&nc, store, cb)
 	cb.addTo(&nc)
-	ctx = cfg.Tracing.nodeContext(ctx)
+	ctx = fair.WithMonitor(cfg.Tracing.nodeContext(ctx), &cb.backlog)
 	reserve.MakeRoomToStart(fsys.FromContext(ctx), nc.DataDir)
 	node, err := muster.Start(compare.NewContext(ctx, cb.guard), nc, storehook.Machine(ctx, store))
 	if err != nil {
@@ -239,7 +241,8 @@ func newServer(
 		CheckData: instrumented.checkData, RelayedTLS: s.relayedTLS, LeaderAgrees: s.leaderAgrees,
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,
 		PeerScheme: cfg.peerScheme(), MovingToTLS: node.MovingToTLS,
-		Budget: s.budget, Relay: s.relay, Exempt: added.hasMethod,
+		Budget: s.budget, WaitingBytes: cfg.waitingBytes(), RangeWrites: cb.rangeWrites,
+		Relay: s.relay, Exempt: added.hasMethod,
 	}
 	var space *quota.Quota
 	if cfg.Limits.QuotaBytes > 0 {

@@ -23,6 +23,12 @@ func (l Limits) responseBytes() int64 {
 	return budget.DefaultLimit
 }
 
+// waitingBytes returns the memory that the writes may hold while they wait for their turn. Reads may hold as much.
+func (c Config) waitingBytes() int64 {
+	const least, most = 8 << 20, 256 << 20
+	return cmp.Or(c.Node.MaxPendingBytes, max(min(debug.SetMemoryLimit(-1)/8, most), least, 3*int64(c.commandBytes())))
+}
+
 // relay takes the context of a gRPC handler. If the JSON gateway made that gRPC call for an HTTP request, relay
 // returns the gateway's side of the call. Otherwise it returns nil.
 func (s *Server) relay(ctx context.Context) etcdapi.Relay {

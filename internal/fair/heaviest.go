@@ -32,6 +32,9 @@ type Waiting struct {
 	OfHeaviest int // the number of its requests with that prefix
 }
 
+// Noticeable reports whether a request has waited long enough to tell operators.
+func (w Waiting) Noticeable() bool { return w.Longest >= 300*time.Millisecond }
+
 // Waiting describes the waiters. It takes time in proportion to their number.
 func (q *Queue[T]) Waiting() Waiting {
 	st := Waiting{Requests: q.Len()}

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/outcome"
@@ -23,6 +23,9 @@ import (
 // So a command is proposed only while the backlog, the time that the state machine needs for
 // the commands before it, is short. Otherwise its caller waits in a queue, which it can leave
 // without consequences, or is refused if its turn would come too late.
+//
+// The commands of a server's clients, whose contexts have a [fair.Request], must also fit a [fair.Window]. It is much
+// shorter, so that a flood waits in the queue, where flows take turns. Other commands are first in the queue.
 const (
 	// maxBacklog is the longest backlog behind which a command is proposed. The backlog must
 	// also be at most two thirds of the time until the caller's deadline.
@@ -40,6 +43,7 @@ type backlog struct {
 	applyRate
 	live      *live.State
 	callbacks *callbacks
+	maxBytes  int64 // the memory that waiting requests of clients may hold
 
 	queued      atomic.Int64  // commands that were passed to the applier, and are not applied
 	queuedIndex atomic.Uint64 // index of the last entry that was passed to the applier
@@ -48,7 +52,8 @@ type backlog struct {
 	refusedAt   atomic.Pointer[time.Time]
 
 	mu      sync.Mutex
-	callers list.List // of *caller, in the order of arrival
+	callers fair.Queue[*caller]
+	window  fair.Window
 }
 
 // overloaded reports whether a proposal was recently refused because the state machine is too far behind.
@@ -59,10 +64,10 @@ func (b *backlog) overloaded() bool {
 
 // caller is a call of Propose that waits until the state machine has fewer commands left to apply.
 type caller struct {
-	deadline time.Time // zero: none
-	admitted chan struct{}
-	place    *list.Element // in backlog.callers; nil once the caller is admitted
-	number   int64         // one more than that of the caller before it
+	fair.Waiter[*caller]            // its cost is 0 unless the command must fit the window
+	deadline             time.Time  // zero: none
+	verdict              chan error // receives nil when the caller is admitted
+	share                fair.Share // set before the verdict
 }
 
 // patience returns the longest wait that a caller with this deadline accepts before its command
@@ -90,18 +95,56 @@ func (b *backlog) hasRoomFor(deadline time.Time) bool {
 	return unapplied+uncommitted < b.limit.Load() && (wait <= shortBacklog || wait <= min(maxBacklog, patience(deadline)))
 }
 
-// admit waits until a command may be proposed, and counts it as uncommitted.
-func (b *backlog) admit(ctx context.Context) error {
+// admit waits until a command of the given size may be proposed, and counts it as uncommitted. If r is not nil, the
+// caller must release the returned share of the window.
+func (b *backlog) admit(ctx context.Context, r *fair.Request, size int) (fair.Share, error) {
 	deadline, _ := ctx.Deadline()
+	var cost time.Duration
+	if r != nil {
+		cost = fair.CostOf(1, size) + r.Cost
+	}
 	// A new caller must not overtake the queue, or the waiting callers could starve.
 	if b.waiting.Load() == 0 && b.hasRoomFor(deadline) {
-		b.uncommitted.Add(1)
-		return nil
+		if share, ok := b.tryWindow(cost); ok {
+			b.uncommitted.Add(1)
+			return share, nil
+		}
 	}
-	c := &caller{deadline: deadline, admitted: make(chan struct{})}
-	if waits, err := b.enqueue(c); !waits {
-		return err
+	c := &caller{deadline: deadline, verdict: make(chan error, 1)}
+	c.Cost, c.Since, c.Value = int64(cost), time.Now(), c
+	if r != nil {
+		c.Flow, c.Bytes = r.Flow(), r.Bytes+int64(size)
+		defer func() { r.Waited += time.Since(c.Since) }()
 	}
+	b.enqueue(c)
+	err := b.await(ctx, c)
+	return c.share, err
+}
+
+// tryWindow takes a share of the window if there is room. A command without a cost needs none.
+func (b *backlog) tryWindow(cost time.Duration) (share fair.Share, ok bool) {
+	if cost == 0 {
+		return share, true
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.window.HasRoom() {
+		return share, false
+	}
+	return b.window.Take(cost), true
+}
+
+// release returns a share of the window.
+func (b *backlog) release(share fair.Share, applied bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.window.Release(share, applied)
+	b.admitWaitingLocked()
+}
+
+// await returns nil when c is admitted, or an error when c has left the queue for another reason.
+func (b *backlog) await(ctx context.Context, c *caller) error {
+	deadline := c.deadline
 	stuck := b.callbacks.alarm.Load().rung
 	for {
 		// The checks become more frequent as the deadline nears, because the estimate can rise at the end of any
@@ -112,8 +155,8 @@ func (b *backlog) admit(ctx context.Context) error {
 		}
 		var check func(*caller) error
 		select {
-		case <-c.admitted:
-			return nil
+		case err := <-c.verdict:
+			return err
 		case <-stuck:
 			stuck = nil
 			if !b.callbacks.inApplier() {
@@ -147,32 +190,54 @@ func (b *backlog) notProposed(ctx context.Context) error {
 	return err
 }
 
-// enqueue adds c to the queue of proposals that wait for the state machine to catch up, unless c can proceed or be
-// refused at once.
-func (b *backlog) enqueue(c *caller) (waits bool, err error) {
+// enqueue adds c to the queue, unless c can be admitted or refused at once.
+func (b *backlog) enqueue(c *caller) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if last := b.callers.Back(); last != nil {
-		c.number = last.Value.(*caller).number + 1
+	if c.Cost > 0 && !b.window.HasRoom() && b.admitToSpare(c) {
+		return
 	}
-	c.place = b.callers.PushBack(c)
+	b.callers.Add(&c.Waiter)
 	b.waiting.Add(1)
 	// Check again now that c is counted. admitWaiting skips an empty queue, so room may have appeared unnoticed.
 	b.admitWaitingLocked()
-	if c.place != nil && b.overloaded() {
-		if err = b.refuseIfLate(c); err != nil {
-			b.remove(c)
+	if c.Waits() && b.overloaded() {
+		if err := b.refuseIfLate(c); err != nil {
+			b.refuse(c, err)
 		}
 	}
-	return c.place != nil, err
+	for b.callers.Bytes() > b.maxBytes {
+		b.refuse(b.callers.Excess().Value, errQueueFull)
+	}
+}
+
+var errQueueFull = fmt.Errorf("%w: %w", outcome.ErrOverloaded, fair.ErrFull)
+
+// admitToSpare admits c in spite of a full window if its flow uses little, and reports whether it did.
+func (b *backlog) admitToSpare(c *caller) bool {
+	level, ok := b.callers.NewAt(c.Flow)
+	if !ok || !b.hasRoomFor(c.deadline) {
+		return false
+	}
+	if c.share, ok = b.window.TakeSpare(level, time.Duration(c.Cost)); ok {
+		b.uncommitted.Add(1)
+		c.verdict <- nil
+	}
+	return ok
+}
+
+// refuse removes c from the queue, and ends its wait with err.
+func (b *backlog) refuse(c *caller, err error) {
+	b.remove(c)
+	c.verdict <- err
 }
 
 // removeIf removes c from the queue of waiting proposals if check returns an error, and returns that error. It returns
-// nil if c has already been allowed to propose.
+// nil if c already has its verdict.
 func (b *backlog) removeIf(c *caller, check func(*caller) error) (err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if c.place != nil {
+	if c.Waits() {
 		if err = check(c); err != nil {
 			b.remove(c)
 		}
@@ -181,20 +246,22 @@ func (b *backlog) removeIf(c *caller, check func(*caller) error) (err error) {
 }
 
 func (b *backlog) remove(c *caller) {
-	b.callers.Remove(c.place)
+	b.callers.Remove(&c.Waiter)
 	b.waiting.Add(-1)
-	c.place = nil
 }
 
 // refuseIfLate returns ErrOverloaded if the state machine would get to the command of c too late.
 // The caller must hold backlog.mu.
 func (b *backlog) refuseIfLate(c *caller) error {
+	// The window doesn't predict a wait, so a client's request is refused when a quarter of its time is left.
+	if waited := time.Since(c.Since); c.Cost > 0 && waited/4 > patience(c.deadline) && b.window.AppliedSince(c.Since.Add(waited/2)) {
+		return fmt.Errorf("%w: the command has waited %v for its turn", outcome.ErrOverloaded, waited.Round(time.Millisecond))
+	}
 	unapplied := b.unapplied()
 	if unapplied == 0 {
 		return nil // c waits for something else, such as a quorum
 	}
-	ahead := min(c.number-b.callers.Front().Value.(*caller).number, b.waiting.Load()-1)
-	commands := unapplied + b.uncommitted.Load() + ahead
+	commands := unapplied + b.uncommitted.Load() + int64(b.callers.Ahead(&c.Waiter))
 	if wait := b.timeFor(commands); wait > max(shortBacklog, patience(c.deadline)) {
 		b.refusedAt.Store(new(time.Now()))
 		return fmt.Errorf("%w: the state machine needs about %v for the %d commands before this one",
@@ -215,29 +282,40 @@ func (b *backlog) admitWaiting() {
 
 func (b *backlog) admitWaitingLocked() {
 	for b.callers.Len() > 0 {
-		c := b.callers.Front().Value.(*caller)
-		if !b.hasRoomFor(c.deadline) {
+		c := b.callers.First().Value
+		if c.Cost > 0 && !b.window.HasRoom() || !b.hasRoomFor(c.deadline) {
 			return
 		}
-		b.wake(c)
+		b.admitFirst()
 	}
 }
 
-// wake lets c, a waiting call of Propose, go on to propose its command.
-func (b *backlog) wake(c *caller) {
+// admitFirst lets the first waiting call of Propose go on to propose its command.
+func (b *backlog) admitFirst() {
+	c := b.callers.Serve().Value
+	if c.Cost > 0 {
+		c.share = b.window.Take(time.Duration(c.Cost))
+	}
 	b.uncommitted.Add(1)
-	b.remove(c)
-	close(c.admitted)
+	b.waiting.Add(-1)
+	c.verdict <- nil
+}
+
+// waitingCallers describes the queue.
+func (b *backlog) waitingCallers() fair.Waiting {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.callers.Waiting()
 }
 
 // admitAtTick is like admitWaiting, but admits at least one caller if the state machine is idle.
 // The uncommitted commands may have been lost on their way to the leader, and only a later
 // command reveals that.
-func (b *backlog) admitAtTick() {
+func (b *backlog) admitAtTick(tick time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if first := b.callers.Front(); first != nil && b.unapplied() == 0 {
-		b.wake(first.Value.(*caller))
+	if b.callers.Len() > 0 && b.unapplied() == 0 && !b.window.AppliedSince(time.Now().Add(-tick)) {
+		b.admitFirst()
 	}
 	b.admitWaitingLocked()
 }
@@ -246,16 +324,18 @@ func (b *backlog) admitAtTick() {
 // proposed no longer count as uncommitted. It is called on the event loop, before the applier gets the entries.
 func (b *backlog) countCommitted(entries []*raftpb.Entry, w *waiters) {
 	var all, own int64
+	size, timed := 0, false
 	w.mu.Lock()
 	for _, e := range entries {
 		if e.GetType() != raftpb.EntryNormal || !wire.HasCommands(e.GetData()) {
 			continue
 		}
+		size += len(e.GetData())
 		_ = wire.ReadCommands(e.GetData(), func(id wire.RequestID, _ []byte) { // the applier reports a corrupt entry
 			all++
 			if id.Origin == b.live.Self {
 				if p := w.getLocked(id.Seq); p != nil && p.uncommitted.Swap(false) {
-					own++
+					own, timed = own+1, timed || p.timed
 				}
 			}
 		})
@@ -265,7 +345,10 @@ func (b *backlog) countCommitted(entries []*raftpb.Entry, w *waiters) {
 	b.queued.Add(all)
 	b.queuedIndex.Store(entries[len(entries)-1].GetIndex())
 	b.uncommitted.Add(-own)
-	b.admitWaiting()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.window.Committed(fair.CostOf(int(all), size), timed, len(b.live.View().Membership.Members))
+	b.admitWaitingLocked()
 }
 
 // slowApply describes how far the state machine is behind, for diagnostics. It returns nil unless the state machine is

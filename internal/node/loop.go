@@ -56,7 +56,7 @@ func (n *Node) loop() {
 		n.tracer.recordConfirmedReads(n.m, n.reading)
 		if ticked {
 			n.m.AfterTick()
-			n.backlog.admitAtTick()
+			n.backlog.admitAtTick(n.cfg.Heartbeat)
 			n.callbacks.checkApplier()
 		}
 	}

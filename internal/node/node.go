@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -49,6 +50,7 @@ type Config struct {
 	Room            *diskio.Room                          // makes writes wait while the disk is full
 	MaxCommandBytes int
 	HashInterval    time.Duration  // between two comparisons of the states; 0 or less: no comparison
+	Monitor         *fair.Monitor  // nil unless the server starts the node
 	Guard           *compare.Guard // nil unless the server compares the members itself
 
 	Dir           *datadir.Dir    // owned

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/timeline"
@@ -23,6 +24,7 @@ type proposal struct {
 	cmd      []byte
 	term     uint64 // the only term in which cmd may be appended; 0: any
 	early    bool   // the proposal is finished when it is committed, with its log index as the result
+	timed    bool   // see fair.Share
 	seq      uint64 // number of the command, set by the event loop; 0: not proposed
 	canceled bool   // the context ended before the event loop got the proposal; owned by the event loop
 	done     chan struct{}
@@ -120,20 +122,32 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 	if err := n.checkCommand(ctx, cmd); err != nil {
 		return nil, err
 	}
-	size := int64(len(cmd)) + ProposalOverhead
-	if n.pending.Add(size) > n.cfg.MaxPendingBytes && !early { // Commit is exempt: waiting proposals may use up the limit
-		n.pending.Add(-size)
-		return nil, outcome.ErrOverloaded
+	var client *fair.Request
+	if !early {
+		client = fair.RequestOf(ctx)
 	}
-	defer n.pending.Add(-size)
+	if client == nil { // the backlog limits the memory of clients' requests, because it knows whom to refuse
+		size := int64(len(cmd)) + ProposalOverhead
+		defer n.pending.Add(-size)
+		if n.pending.Add(size) > n.cfg.MaxPendingBytes && !early { // Commit is exempt: waiting proposals may use up the limit
+			return nil, outcome.ErrOverloaded
+		}
+	}
 	term, _ := ctx.Value(termKey{n}).(uint64)
 	for {
+		var share fair.Share
+		var err error
 		if early {
 			n.backlog.uncommitted.Add(1)
-		} else if err := n.backlog.admit(ctx); err != nil {
+		} else if share, err = n.backlog.admit(ctx, client, len(cmd)); err != nil {
 			return nil, err
 		}
-		result, err := n.proposeOnce(ctx, term, cmd, early)
+		p := n.newProposal()
+		p.cmd, p.term, p.early, p.timed = cmd, term, early, share.Timed
+		result, err := n.proposeOnce(ctx, p)
+		if client != nil {
+			n.releaseShare(share, err)
+		}
 		if errors.Is(err, errGivenUp) {
 			return nil, n.backlog.notProposed(ctx)
 		}
@@ -149,13 +163,34 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 // was not applied and never will be.
 var errRejected = fmt.Errorf("%w: leadership moved", outcome.ErrNotLeader)
 
-// proposeOnce proposes a command that was admitted, and waits for the result.
-func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early bool) (statemachine.Result, error) {
-	p, ok := n.spareProposals.Get().(*proposal)
-	if !ok {
-		p = &proposal{done: make(chan struct{}, 1)}
+// releaseShare returns the share of the window that a proposal has used. err is the proposal's error.
+func (n *Node) releaseShare(share fair.Share, err error) {
+	if !errors.Is(err, outcome.ErrUnknownOutcome) {
+		n.backlog.release(share, err == nil)
+		return
 	}
-	p.cmd, p.term, p.early, p.traced = cmd, term, early, n.tracer.request(ctx)
+	// The command is probably in the log. If its share were free at once, a client with short deadlines could fill
+	// the log.
+	n.call(func() { // on the event loop, Go can't race with Close
+		n.live.Go(func() {
+			ctx, cancel := context.WithTimeout(n.ctx, maxBacklog)
+			defer cancel()
+			_, err := n.ReadIndex(ctx)
+			n.backlog.release(share, err == nil)
+		})
+	})
+}
+
+func (n *Node) newProposal() *proposal {
+	if p, ok := n.spareProposals.Get().(*proposal); ok {
+		return p
+	}
+	return &proposal{done: make(chan struct{}, 1)}
+}
+
+// proposeOnce proposes a command that was admitted, and waits for the result. It takes over p.
+func (n *Node) proposeOnce(ctx context.Context, p *proposal) (statemachine.Result, error) {
+	p.traced = n.tracer.request(ctx)
 	p.uncommitted.Store(true)
 	result, finished, err := n.submit(ctx, p)
 	n.uncount(p)

@@ -9,7 +9,7 @@ import (
 // Groups of folders that many others may import.
 const (
 	// small are packages that import only each other.
-	small = "internal/address internal/clock internal/descriptors internal/shell internal/socket internal/textfile " +
+	small = "internal/address internal/clock internal/descriptors internal/fair internal/shell internal/socket internal/textfile " +
 		"internal/timeline internal/units internal/wait internal/wording "
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
@@ -28,6 +28,7 @@ var allowed = map[string]string{
 	"internal/address":     "",
 	"internal/clock":       "",
 	"internal/descriptors": "internal/wait",
+	"internal/fair":        "",
 	"internal/shell":       "",
 	"internal/socket":      "",
 	"internal/textfile":    "",
@@ -58,7 +59,7 @@ var allowed = map[string]string{
 
 	// The store and the server use the library as other programs do.
 	"internal/kvshared": files,
-	"kv":                files + "statemachine internal/kvshared internal/descriptors internal/wait",
+	"kv":                files + "statemachine internal/kvshared internal/descriptors internal/fair internal/wait",
 	"server":            small + public + files + "kv internal/kvshared internal/compare internal/diagnose internal/network/certs internal/setting",
 	"server/cli":        small + public + files + "kv server internal/kvshared internal/network/certs internal/testkit/loopback",
 	"cmd/muster":        "server/cli",

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 )
 
@@ -29,7 +30,6 @@ type Cursor struct {
 	state partState
 	found tally // of the current part, since its start or since the last segment was recorded
 	steps int   // steps of Pebble's internal iterator before that
-	seen  int   // versions, for checks of ctx
 	seeks int   // past the older versions of a key
 }
 
@@ -123,8 +123,7 @@ func (c *Cursor) step(counting bool) bool {
 	}
 	c.state = partDone
 	for c.it.Valid() {
-		if c.seen++; c.seen%1024 == 0 && c.ctx.Err() != nil {
-			c.Err = fmt.Errorf("scan stopped after %d versions: %w", c.seen, c.ctx.Err())
+		if c.r.work++; c.r.work >= workPerYield && !c.yield() {
 			return false
 		}
 		at, ok := revisionOf(c.it.Key())
@@ -138,6 +137,7 @@ func (c *Cursor) step(counting bool) bool {
 		}
 		value := c.it.LazyValue()
 		exists := value.Len() > 0
+		c.r.work += value.Len() >> 10
 		c.tallyKey(exists)
 		if exists {
 			c.state = partAtKey
@@ -152,6 +152,18 @@ func (c *Cursor) step(counting bool) bool {
 		}
 	}
 	return false
+}
+
+// workPerYield is the number of versions, and of KiB in their values, after which a scan yields.
+const workPerYield = 256
+
+// yield lets the reads of other clients run. It returns false if the context of the scan has ended.
+func (c *Cursor) yield() bool {
+	c.r.work = 0
+	if err := fair.Yield(c.ctx); err != nil {
+		c.Err = fmt.Errorf("scan stopped: %w", err)
+	}
+	return c.Err == nil
 }
 
 // skipNewer skips the versions of the current key that are newer than the cursor's

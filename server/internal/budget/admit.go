@@ -69,19 +69,19 @@ func (b *Budget) roomOutOfTurn(n int64, own *share) *share {
 func (b *Budget) admit() {
 	for _, s := range b.shares() {
 		for w := s.queue.first(); w != nil && b.place(w.wants, s); w = s.queue.first() {
-			s.queue.admit(w)
+			s.queue.admitFirst()
 		}
 	}
 	for _, s := range b.shares() {
 		// admit runs for each chunk that is sent, so it searches a queue only if that may succeed.
-		if s.queue.len > 1 && b.roomOutOfTurn(s.queue.least, s) != nil {
+		if s.queue.Len() > 1 && b.roomOutOfTurn(s.queue.least, s) != nil {
 			b.admitOutOfTurn(s)
 		}
 	}
 }
 
-// admitOutOfTurn wakes the requests in the queue of s that may get memory ahead of the first one. The round-robin order
-// of their connections doesn't change.
+// admitOutOfTurn wakes the requests in the queue of s that may get memory ahead of the first one. The order
+// of their flows doesn't change.
 func (b *Budget) admitOutOfTurn(s *share) {
 	waiters := slices.Collect(s.queue.all())
 	s.queue.least = waiters[0].wants.bytes

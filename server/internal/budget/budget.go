@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/wording"
 )
 
@@ -160,12 +161,11 @@ func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
 	b, own := a.budget, a.shareFor(n)
 	r := &Reservation{account: a, bytes: n}
 	b.mu.Lock()
-	if own.queue.len == 0 && b.place(r, own) || b.overtake(r, own) {
+	if own.queue.Len() == 0 && b.place(r, own) || b.overtake(r, own) {
 		b.mu.Unlock()
 		return r, nil
 	}
-	w := newWaiter(r)
-	own.queue.add(a.request.Conn, w)
+	w := own.queue.add(r)
 	b.totals.Waits++
 	b.scheduleCheck()
 	b.mu.Unlock()
@@ -173,11 +173,15 @@ func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
 	err := b.wait(ctx, w.admitted)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.totals.Waited += time.Since(w.since)
+	waited := time.Since(w.Since)
+	b.totals.Waited += waited
+	if req := fair.RequestOf(ctx); req != nil {
+		req.Waited += waited
+	}
 	if err == nil {
 		return r, nil
 	}
-	own.queue.remove(w)
+	own.queue.Remove(&w.Waiter)
 	r.release() // w may have been admitted meanwhile
 	b.admit()   // the next waiter may need less
 	return nil, err
@@ -220,7 +224,7 @@ func (a *Account) TryReserve(n int64) *Reservation {
 	return r
 }
 
-func (s *share) canSpare(n int64) bool { return s.queue.len == 0 && s.used+n <= s.size/2 }
+func (s *share) canSpare(n int64) bool { return s.queue.Len() == 0 && s.used+n <= s.size/2 }
 
 // Charge reserves n bytes at once, even if they exceed the budget. It is for memory that
 // is in use already.
@@ -274,8 +278,8 @@ type Totals struct {
 
 // Stats describe a memory budget.
 type Stats struct {
-	Limit, Used int64 // bytes
-	Waiting
+	Limit, Used  int64 // bytes
+	fair.Waiting       // without the heaviest flow; see [Budget.Holder]
 	Totals
 }
 
@@ -290,7 +294,8 @@ func (b *Budget) stats() Stats {
 	st := Stats{Limit: b.limit, Totals: b.totals}
 	for _, s := range b.shares() {
 		st.Used += s.used
-		st.include(&s.queue)
+		w := s.queue.Waiting()
+		st.Requests, st.Longest = st.Requests+w.Requests, max(st.Longest, w.Longest)
 	}
 	return st
 }

@@ -59,7 +59,7 @@ func (b *Budget) check() {
 func (b *Budget) takeStalled(now time.Time) map[Conn]*usage {
 	stalled := map[Conn]*usage{}
 	for r := range b.held {
-		if r.isStalled(now) && (r.share == &b.large || r.share.queue.len > 0) { // any waiter could use the large share
+		if r.isStalled(now) && (r.share == &b.large || r.share.queue.Len() > 0) { // any waiter could use the large share
 			add(stalled, r.account.request.Conn, r)
 			r.release()
 		}

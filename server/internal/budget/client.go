@@ -3,6 +3,8 @@ package budget
 import (
 	"net"
 	"net/http"
+
+	"github.com/musterhq/muster/internal/fair"
 )
 
 // Client is the sender of a request.
@@ -17,6 +19,11 @@ func (c Client) Host() string {
 		return host
 	}
 	return c.Addr
+}
+
+// Flow returns the flow of the client's requests for a key.
+func (c Client) Flow(user string, key []byte) fair.Flow {
+	return fair.Flow{User: user, Host: c.Host(), Prefix: string(fair.Prefix(key)), Conn: c.Conn}
 }
 
 // Conn is the connection of a client. Values must be comparable.

@@ -1,4 +1,4 @@
-// Package budget shares a member's memory for responses, and its processors for passwords,
+// Package budget shares a member's memory for responses, and its processors for passwords and scans,
 // among its clients.
 //
 // A request whose response needs more than [Small] bytes reserves them before it reads the
@@ -7,7 +7,7 @@
 //
 //   - A request that waits holds no reservation that only it can release, so there is no
 //     deadlock. The transport releases the messages that it has queued.
-//   - Connections take turns. A request that fits overtakes the first waiter, but uses the same share only while
+//   - Flows take turns. A request that fits overtakes the first waiter, but uses the same share only while
 //     earlier responses keep that waiter from fitting anyway. So neither a large request nor a client with few
 //     requests starves.
 //   - Large responses, medium ones and watches have separate shares of the budget. The

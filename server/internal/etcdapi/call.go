@@ -5,6 +5,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/server/internal/budget"
@@ -19,6 +20,8 @@ type call struct {
 	req         any
 	user        string              // set when the handler has identified the caller
 	readTime    time.Duration       // spent scanning the store; 0 for a small read of one key
+	sliceStart  time.Time           // zero unless the call has a processor for a scan
+	flow        fair.Flow           // zero before the first call of Flow
 	reservation *budget.Reservation // for the response; see holdUntilSent
 	activity    callActivity
 }
@@ -26,7 +29,9 @@ type call struct {
 type callKey struct{}
 
 func (s *Server) newCall(ctx context.Context, req any) *call {
-	return &call{Context: ctx, server: s, req: req, activity: s.startActivity(ctx)}
+	c := &call{Context: ctx, server: s, req: req, activity: s.startActivity(ctx)}
+	c.Handler = c
+	return c
 }
 
 // callOf returns the call to which ctx belongs, or nil.
@@ -37,10 +42,27 @@ func callOf(ctx context.Context) *call {
 
 // Value implements context.Context.
 func (c *call) Value(key any) any {
-	if key == (callKey{}) {
+	switch key.(type) {
+	case callKey:
 		return c
+	case fair.RequestKey:
+		return &c.Request
 	}
 	return c.Context.Value(key)
+}
+
+// Flow implements fair.Handler.
+func (c *call) Flow() fair.Flow {
+	if c.flow == (fair.Flow{}) {
+		c.flow = c.server.client(c).Flow(c.user, keyOf(c.req))
+	}
+	return c.flow
+}
+
+// heldBytes returns the memory that the call holds while it waits.
+func (c *call) heldBytes() int64 {
+	m, _ := c.req.(proto.Message)
+	return heldOverhead + int64(proto.Size(m))
 }
 
 // host returns the host of the client. It allocates.

@@ -145,6 +145,6 @@ const measureOnly = -1
 
 // measure returns the memory that the response to r needs now.
 func (s *Server) measure(ctx context.Context, r *pb.RangeRequest) (int64, error) {
-	_, err := s.cfg.Store.RangeWithin(ctx, r, measureOnly)
+	_, err := s.rangeWithin(ctx, r, measureOnly)
 	return neededBy(err)
 }

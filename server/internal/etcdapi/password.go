@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 )
@@ -17,10 +18,10 @@ import (
 // newPasswordSlots returns the limit on passwords that are hashed at the same time. Hashing
 // is slow on purpose, and anybody may ask for it. So at least half of the processors stay
 // available for other requests.
-func newPasswordSlots() *budget.Slots { return budget.NewSlots(max(1, runtime.GOMAXPROCS(0)/2)) }
+func newPasswordSlots() *budget.Slots { return budget.NewSlots(max(1, runtime.GOMAXPROCS(0)/2), 0) }
 
 // WaitingForPasswords describes the requests that wait for a password to be hashed.
-func (s *Server) WaitingForPasswords() budget.Waiting { return s.passwords.Waiting() }
+func (s *Server) WaitingForPasswords() fair.Waiting { return s.passwords.Waiting() }
 
 // checkPassword returns an error for the client if the password is not that of the
 // user.

@@ -25,7 +25,7 @@ func (s *Server) readRange(ctx context.Context, r *pb.RangeRequest) (resp *pb.Ra
 	}
 	if resp == nil && err == nil {
 		err = s.fit(ctx, r.GetKey(), r.GetRangeEnd(), func(allowed int64) (_ int64, err error) {
-			resp, err = s.cfg.Store.RangeWithin(ctx, r, allowed)
+			resp, err = s.rangeWithin(ctx, r, allowed)
 			return neededBy(err)
 		})
 	}
@@ -63,7 +63,7 @@ func (s *Server) readInSpareMemory(ctx context.Context, r *pb.RangeRequest, n in
 	if held == nil {
 		return nil, nil
 	}
-	resp, err := s.cfg.Store.RangeWithin(ctx, r, n)
+	resp, err := s.rangeWithin(ctx, r, n)
 	if used := memoryOf(resp); used > budget.Small {
 		held.Resize(used)
 		holdUntilSent(ctx, held)

@@ -32,7 +32,12 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 			return err
 		}
 		defer held.Release()
+		if err := ctx.beginScan(); err != nil {
+			return err
+		}
+		defer ctx.endScan()
 		return s.cfg.Store.RangeStream(ctx, r, streamedBytes, func(part *pb.RangeResponse) error {
+			ctx.endScan()
 			if permissionsChanged(checked, s.cfg.Store.Auth()) {
 				return rpctypes.ErrGRPCAuthOldRevision
 			}
@@ -42,7 +47,11 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 			held.StartSending()
 			ctx.activity.streamed += responseBytes(part)
 			m := &pb.RangeStreamResponse{RangeResponse: part}
-			return s.sendCharged(out, held.Account(), m, int64(proto.Size(m)))
+			last := part.Header != nil
+			if err := s.sendCharged(out, held.Account(), m, int64(proto.Size(m))); err != nil || last {
+				return err
+			}
+			return ctx.beginScan()
 		})
 	})
 }

@@ -128,6 +128,10 @@ type Config struct {
 	MaxTxnOps int
 	// Budget is the memory for responses. The default has [budget.DefaultLimit] bytes.
 	Budget *budget.Budget
+	// WaitingBytes limits the memory of the reads that wait for a processor. The default is [budget.DefaultLimit].
+	WaitingBytes int64
+	// RangeWrites measures the writes of the store. Without it, all range writes count as expensive.
+	RangeWrites *RangeWrites
 	// Relay returns the [Relay], such as the JSON gateway, that has made the call of a handler's context, or nil.
 	// Optional.
 	Relay func(context.Context) Relay
@@ -159,6 +163,7 @@ type Server struct {
 	hasLog         atomic.Bool   // the log has caught up with a leader since the start, even if it is not applied
 	authEnabled    chan struct{} // closed by EnableAuth
 	passwords      *budget.Slots
+	scans          *budget.Slots
 	rootHash       func() []byte       // returns the hash of Authentication.RootPassword
 	held           *semaphore.Weighted // the memory of requests that wait in holdUntilMember
 	firstLeaderDue func() time.Time    // returns when the calls stop waiting for the first leader
@@ -190,6 +195,9 @@ func New(cfg Config) *Server {
 	if cfg.Exempt == nil {
 		cfg.Exempt = func(string) bool { return false }
 	}
+	if cfg.RangeWrites == nil {
+		cfg.RangeWrites = NewRangeWrites(nil)
+	}
 	if cfg.Budget == nil {
 		cfg.Budget = budget.New(budget.DefaultLimit, slog.New(slog.DiscardHandler))
 	}
@@ -198,6 +206,7 @@ func New(cfg Config) *Server {
 		firstLeaderDue: sync.OnceValue(func() time.Time { return time.Now().Add(firstLeaderTimeouts * cfg.ElectionTimeout) }),
 		rootHash:       sync.OnceValue(cfg.Auth.hashRootPassword),
 		passwords:      newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
+		scans:     newScanSlots(cmp.Or(cfg.WaitingBytes, budget.DefaultLimit)),
 		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
 		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond), held: semaphore.NewWeighted(maxHeldBytes),
 	}

@@ -9,7 +9,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/statemachine"
 )
 
 // response is a response of etcd's API.
@@ -44,7 +46,7 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 	if len(cmd) > s.cfg.MaxRequestBytes {
 		return none, rpctypes.ErrGRPCRequestTooLarge
 	}
-	result, err := s.cfg.Node.Propose(ctx, cmd)
+	result, err := s.propose(ctx, cmd)
 	if err != nil {
 		return none, s.toGRPC(err)
 	}
@@ -59,4 +61,17 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 	}
 	s.fill(resp.GetHeader())
 	return resp, nil
+}
+
+// propose proposes the command of the call of ctx, and tells the node its cost.
+func (s *Server) propose(ctx context.Context, cmd []byte) (statemachine.Result, error) {
+	if c := callOf(ctx); c != nil {
+		c.Bytes, c.Cost = heldOverhead+int64(len(cmd)), -fair.OpCost // the node adds the cost of one operation
+		eachOperation(c.req, func(any) { c.Cost += fair.OpCost })
+		if w, ok := rangeWriteOf(c.user, c.req); ok {
+			c.Cost += s.cfg.RangeWrites.add(w, c.host())
+			defer s.cfg.RangeWrites.remove(w)
+		}
+	}
+	return s.cfg.Node.Propose(ctx, cmd)
 }

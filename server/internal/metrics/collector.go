@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/audit"
@@ -29,7 +30,7 @@ type Source struct {
 	Certificates map[string]string
 
 	// WaitingForPasswords describes the requests that wait for a password to be hashed.
-	WaitingForPasswords func() budget.Waiting
+	WaitingForPasswords func() fair.Waiting
 
 	// Audit is the audit log, or nil.
 	Audit *audit.Log

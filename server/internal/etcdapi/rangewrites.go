@@ -1,0 +1,192 @@
+package etcdapi
+
+import (
+	"cmp"
+	"hash/maphash"
+	"log/slog"
+	"strconv"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/time/rate"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/kv"
+)
+
+const (
+	// unknownCost is the cost of a range write before a similar one was measured. A burst of them fills the log's
+	// window after a few.
+	unknownCost = 10 * time.Millisecond
+	// maxCost keeps one very slow write from delaying the next similar one for as long.
+	maxCost = 100 * time.Millisecond
+
+	slowWrite      = 100 * time.Millisecond // a write that takes longer to apply is reported
+	slowWriteShown = 15 * time.Second       // for this time after its end
+)
+
+// RangeWrite describes a write that may visit any number of keys, so that its size says nothing about its cost.
+type RangeWrite struct {
+	Kind   string // "delete", "transaction" or "lease revocation"
+	User   string
+	Prefix string // of all keys in its first range
+	Lease  int64  // that is revoked
+}
+
+// rangeWriteOf describes a write. ok is false if it has only single keys.
+func rangeWriteOf(user string, req any) (w RangeWrite, ok bool) {
+	w.User, w.Kind = user, "transaction"
+	switch r := req.(type) {
+	case *pb.LeaseRevokeRequest:
+		w.Kind, w.Lease = "lease revocation", r.GetID()
+		return w, true
+	case *pb.DeleteRangeRequest:
+		w.Kind = "delete"
+	case *pb.TxnRequest:
+	default:
+		return w, false
+	}
+	eachOperation(req, func(op any) {
+		if r, isRange := op.(keyRange); isRange && !ok && len(r.GetRangeEnd()) > 0 {
+			w.Prefix, ok = string(prefixOf(r.GetKey(), r.GetRangeEnd())), true
+		}
+	})
+	return w, ok
+}
+
+type keyRange interface {
+	GetKey() []byte
+	GetRangeEnd() []byte
+}
+
+// eachOperation visits the operations and comparisons of a transaction, or any other request itself.
+func eachOperation(req any, visit func(op any)) {
+	t, ok := req.(*pb.TxnRequest)
+	if !ok {
+		visit(req)
+		return
+	}
+	for _, ops := range [...][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
+		for _, op := range ops {
+			eachOperation(requestOf(op), visit)
+		}
+	}
+	for _, c := range t.GetCompare() {
+		visit(c)
+	}
+}
+
+// SlowWrite is a write that takes long to apply.
+type SlowWrite struct {
+	RangeWrite
+	Host  string // empty unless its caller waited at this member
+	Began time.Time
+	Took  time.Duration // so far
+}
+
+// RangeWrites measures how long the store needs for each [RangeWrite]. It estimates the cost of the next ones, and
+// reports the slow ones. It is safe for concurrent use.
+type RangeWrites struct {
+	log   *slog.Logger
+	lines rate.Sometimes
+	seed  maphash.Seed
+
+	mu sync.Mutex
+	// costs is indexed by a hash of the kind, the user and the flow's prefix. A collision only makes an estimate worse.
+	costs         [1024]time.Duration
+	hosts         map[RangeWrite]pendingWrites
+	current, slow SlowWrite
+}
+
+// pendingWrites are equal writes whose callers wait at this member.
+type pendingWrites struct {
+	host  string // of the first
+	count int
+}
+
+// NewRangeWrites returns a RangeWrites that has measured nothing. log may be nil.
+func NewRangeWrites(log *slog.Logger) *RangeWrites {
+	return &RangeWrites{
+		log:   cmp.Or(log, slog.New(slog.DiscardHandler)),
+		lines: rate.Sometimes{Interval: time.Second},
+		seed:  maphash.MakeSeed(),
+		hosts: map[RangeWrite]pendingWrites{},
+	}
+}
+
+func (r *RangeWrites) costOf(w RangeWrite) *time.Duration {
+	w.Prefix, w.Lease = w.Prefix[:len(fair.Prefix([]byte(w.Prefix)))], 0
+	return &r.costs[maphash.Comparable(r.seed, w)%uint64(len(r.costs))]
+}
+
+// add records that a client on the given host waits for w, and returns the estimated cost of w.
+func (r *RangeWrites) add(w RangeWrite, host string) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p := r.hosts[w]
+	if p.count++; p.count == 1 {
+		p.host = host
+	}
+	r.hosts[w] = p
+	if cost := *r.costOf(w); cost > 0 {
+		return cost
+	}
+	return unknownCost
+}
+
+// remove undoes add.
+func (r *RangeWrites) remove(w RangeWrite) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if p := r.hosts[w]; p.count > 1 {
+		r.hosts[w] = pendingWrites{p.host, p.count - 1}
+	} else {
+		delete(r.hosts, w)
+	}
+}
+
+// OnExecute is for [kv.Options].
+func (r *RangeWrites) OnExecute(c kv.Caller, req proto.Message) (done func()) {
+	w, ok := rangeWriteOf(c.Name, req)
+	if !ok {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.current = SlowWrite{RangeWrite: w, Host: r.hosts[w].host, Began: time.Now()}
+	return r.executed
+}
+
+func (r *RangeWrites) executed() {
+	r.mu.Lock()
+	w := r.current
+	w.Took, r.current = time.Since(w.Began), SlowWrite{}
+	if cost, took := r.costOf(w.RangeWrite), min(w.Took+1, maxCost); *cost == 0 {
+		*cost = took
+	} else {
+		*cost += (took - *cost) / 4
+	}
+	if w.Took >= slowWrite {
+		r.slow = w
+	}
+	r.mu.Unlock()
+	if w.Took >= slowWrite {
+		r.lines.Do(func() {
+			r.log.Warn("a write took long to apply, and has delayed other writes", "kind", w.Kind,
+				"took", w.Took.Round(time.Millisecond), "prefix", w.Prefix, "lease", strconv.FormatInt(w.Lease, 16), "user", w.User, "host", w.Host)
+		})
+	}
+}
+
+// Slow returns the slow write that is being applied, or else one that has ended recently.
+func (r *RangeWrites) Slow() (w SlowWrite, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	w = r.current
+	if w.Took = time.Since(w.Began); !w.Began.IsZero() && w.Took >= slowWrite {
+		return w, true
+	}
+	return r.slow, time.Since(r.slow.Began.Add(r.slow.Took)) < slowWriteShown
+}

@@ -1,0 +1,95 @@
+package etcdapi
+
+import (
+	"context"
+	"runtime"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/server/internal/budget"
+)
+
+// A scan is a read that may take long. Go's scheduler would give each scan 10 ms at a time, and a write, which passes
+// through several goroutines, would wait for all scans at each of them. So there is only one scan for each processor
+// at a time, and it lets other goroutines and flows run after each slice.
+const (
+	scanSlice = 500 * time.Microsecond
+	shortScan = 100 * time.Microsecond // the cost of a scan's first turn; a shorter scan doesn't yield
+)
+
+func newScanSlots(maxBytes int64) *budget.Slots {
+	return budget.NewSlots(runtime.GOMAXPROCS(0), maxBytes)
+}
+
+// WaitingForScans describes the reads that wait for a processor.
+func (s *Server) WaitingForScans() fair.Waiting { return s.scans.Waiting() }
+
+// rangeWithin calls the store's RangeWithin when it is the turn of the call of ctx. A small read of one key needs no
+// turn.
+func (s *Server) rangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
+	if len(r.GetRangeEnd()) > 0 || maxBytes > budget.Small {
+		c := callOf(ctx)
+		if err := c.beginScan(); err != nil {
+			return nil, err
+		}
+		defer c.endScan()
+	}
+	return s.cfg.Store.RangeWithin(ctx, r, maxBytes)
+}
+
+// readTxnWithin is like rangeWithin for a transaction.
+func (s *Server) readTxnWithin(ctx context.Context, r *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error) {
+	c := callOf(ctx)
+	if err := c.beginScan(); err != nil {
+		return nil, err
+	}
+	defer c.endScan()
+	return s.cfg.Store.ReadTxnWithin(ctx, r, maxBytes)
+}
+
+// beginScan waits for a processor. Until it calls endScan, the caller must not wait for memory or for its client.
+func (c *call) beginScan() (err error) {
+	now := time.Now()
+	if slots := c.server.scans; !slots.TryAcquire() {
+		began := now
+		err = slots.Acquire(c, budget.Turn{Flow: c.Flow(), Cost: shortScan, Bytes: c.heldBytes()})
+		now = time.Now()
+		c.Waited += now.Sub(began)
+	}
+	if err == nil {
+		c.sliceStart = now
+	}
+	return err
+}
+
+// Yield implements fair.Handler.
+func (c *call) Yield() {
+	if c.sliceStart.IsZero() || time.Since(c.sliceStart) < scanSlice {
+		return
+	}
+	c.endSlice()
+	paused := time.Now()
+	if c.server.scans.Yield(c, c.Flow(), scanSlice) == nil { // otherwise the context has ended, which ends the scan
+		c.sliceStart = time.Now()
+	}
+	c.Waited += time.Since(paused)
+}
+
+// endScan frees the call's processor, if it has one.
+func (c *call) endScan() {
+	if !c.sliceStart.IsZero() {
+		c.endSlice()
+		c.server.scans.Release()
+	}
+}
+
+func (c *call) endSlice() {
+	took := time.Since(c.sliceStart)
+	c.readTime, c.sliceStart = c.readTime+took, time.Time{}
+	if took >= shortScan {
+		// The call keeps its slot meanwhile. So the scans that are only runnable find none, and join the fair queue.
+		runtime.Gosched()
+	}
+}
