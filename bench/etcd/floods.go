@@ -14,10 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-const (
-	modestRate  = 100 // updates per second
-	floodPrefix = "/registry/events/"
-)
+const floodPrefix = "/registry/events/"
 
 // scanned describes the keys that floods of reads visit.
 var scanned = objects{prefix: floodPrefix, keys: 20_000, valueBytes: 256}
@@ -46,6 +43,7 @@ func allFloods() []flood {
 		{name: "3000 puts of 4 KB through another follower", inFlight: 3000, follower: true, do: putting(4<<10, scanned.key)},
 		{name: "3000 puts of 4 KB on the same connections", inFlight: 3000, shared: true, do: putting(4<<10, scanned.key)},
 		{name: "3000 puts of 4 KB to random prefixes", inFlight: 3000, do: putting(4<<10, anyPrefix)},
+		{name: "3000 puts of 256 bytes", inFlight: 3000, do: putting(256, scanned.key)},
 		{name: "64 puts of 1 MB", inFlight: 64, do: putting(1e6, scanned.key)},
 		{name: "500 puts of 1 MB through another follower", inFlight: 500, follower: true, do: putting(1e6, scanned.key)},
 		{name: "200 transactions of 128 puts", inFlight: 200, do: sending(clientv3.OpTxn(nil, batch, nil))},
@@ -96,17 +94,16 @@ func (s settings) floods() suite {
 }
 
 func (f flood) run(ctx context.Context, r *rig, srv *servers, sample *measure.Sample) error {
-	heavy, err := dial(srv.members)
-	defer closeAll(heavy)
-	if err != nil {
-		return err
+	heavy, modest := r.conns, modestClient{Duration: r.duration}
+	for _, m := range srv.members {
+		modest.Endpoints = append(modest.Endpoints, m.Client)
 	}
-	modest := r.conns
-	switch {
-	case f.follower:
-		heavy, modest = heavy[(srv.leader+1)%3:][:1], modest[(srv.leader+2)%3:][:1]
-	case f.shared:
-		heavy = modest
+	if f.follower {
+		heavy, modest.Endpoints = heavy[(srv.leader+1)%3:][:1], modest.Endpoints[(srv.leader+2)%3:][:1]
+	}
+	runModest := modest.runAsProcess
+	if f.shared {
+		runModest = func(ctx context.Context) (measure.Window, error) { return modest.run(ctx, heavy) }
 	}
 	if err := scanned.fill(ctx, r.conns[srv.leader]); err != nil {
 		return err
@@ -132,16 +129,10 @@ func (f flood) run(ctx context.Context, r *rig, srv *servers, sample *measure.Sa
 			_ = wait.Sleep(ctx, d) // the updates report that ctx has ended
 			return float64(done.Load()-before) / d.Seconds()
 		}
-		update := func(ctx context.Context, n int) error {
-			_, err := modest[n%len(modest)].Put(ctx, fmt.Sprintf("/registry/leases/node-%d", n%100), r.value)
-			return err
-		}
 		rateFor(r.warmUp)
-		before, together := rateFor(r.duration/2), 0.0
-		w, err := during(ctx, modestRate, update, func() error {
-			together = rateFor(r.duration)
-			return nil
-		})
+		before, begin, count := rateFor(r.duration/2), time.Now(), done.Load()
+		w, err := runModest(ctx)
+		together := float64(done.Load()-count) / time.Since(begin).Seconds()
 		w.Flood, w.FloodAlone = together, (before+rateFor(r.duration/2))/2
 		return w, err
 	})

@@ -159,6 +159,9 @@ func multiples(list string, unit int) (numbers []int, err error) {
 }
 
 func run(ctx context.Context, args []string) error {
+	if len(args) == 2 && args[0] == modestCommand {
+		return modestMain(ctx, args[1])
+	}
 	s, err := parse(args)
 	if err != nil {
 		return err

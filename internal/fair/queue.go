@@ -100,6 +100,9 @@ func (g *group[T]) prefix() string {
 // Len returns the number of waiters.
 func (q *Queue[T]) Len() int { return q.root.len }
 
+// Cost returns the sum of the waiters' costs.
+func (q *Queue[T]) Cost() int64 { return q.root.cost }
+
 // Bytes returns the memory that the waiters hold.
 func (q *Queue[T]) Bytes() int64 { return q.root.bytes }
 

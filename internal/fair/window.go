@@ -1,39 +1,52 @@
 package fair
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // The cost of a command is the time that a cluster is assumed to need for it. Only the ratios must be about right,
 // because a Window adapts to the real speed.
 const (
-	// OpCost is the cost of a small command, or of one more operation in a command.
-	OpCost   = 20 * time.Microsecond
-	byteCost = 10 * time.Nanosecond
+	commandCost = 20 * time.Microsecond
+	byteCost    = 10 * time.Nanosecond
+	// OpCost is the cost of each further operation in a command.
+	OpCost = 4 * time.Microsecond
 )
 
 // CostOf returns the cost of commands that have the given size in total.
 func CostOf(commands, bytes int) time.Duration {
-	return time.Duration(commands)*OpCost + time.Duration(bytes)*byteCost
+	return time.Duration(commands)*commandCost + time.Duration(bytes)*byteCost
 }
 
+// Delays, in addition to twice the time of a commit in an idle cluster.
 const (
-	// targetDelay is how long commands may wait behind each other in the log, where they can't take turns.
-	targetDelay = 20 * time.Millisecond
+	targetDelay   = 4 * time.Millisecond  // in the log, during an overload
+	overloadDelay = 80 * time.Millisecond // in the queue and the log together, above which there is an overload
+)
 
-	// The sizes of a window, as costs.
-	minWindow   = 4 * time.Millisecond
-	startWindow = 20 * time.Millisecond
-	maxWindow   = 640 * time.Millisecond // 64 MB
-	windowStep  = 500 * time.Microsecond // see Window.Release
-	spareWindow = 2 * time.Millisecond   // see Window.TakeSpare
+// overloadTime is how long an overload lasts after its last sign.
+const overloadTime = 200 * time.Millisecond
+
+// The sizes of a window, as costs.
+const (
+	minWindow    = time.Millisecond
+	normalWindow = 28 * time.Millisecond  // 1,000 small transactions, or 2.8 MB
+	maxWindow    = 640 * time.Millisecond // 64 MB
+	windowStep   = 100 * time.Microsecond // see Window.Release
+	spareWindow  = time.Millisecond       // see Window.TakeSpare
 )
 
 // Window limits the cost of a member's commands that are proposed but not applied. Like a congestion window of TCP
 // Vegas, it times one command at a time, and shrinks when commands take longer than in an idle cluster. That includes
 // delays by the commands of other members, so the members share the log without exchanging messages.
 //
+// A small window makes batches small, which costs throughput. So the window is below its normal size only during an
+// overload: while clients have more requests outstanding than that size, or while their requests take long.
+//
 // The zero value is ready to use. A Window is not safe for concurrent use.
 type Window struct {
-	size  time.Duration // minus startWindow
+	size  time.Duration // minus normalWindow
 	used  time.Duration
 	peak  time.Duration // the most that was used while the current command was timed
 	spare [Levels]time.Duration
@@ -41,7 +54,12 @@ type Window struct {
 	idleCommit time.Duration // how long a commit takes in an idle cluster
 	committed  time.Duration // the cost of all members' commands since the timed command was proposed
 
-	timedAt   time.Time // zero if no command is being timed
+	overloaded  bool
+	overloadEnd time.Time
+	delay       time.Duration // the recent average of the time that a command waits and is in the log
+
+	timedWait time.Duration // before the command was proposed
+	timedAt   time.Time     // zero if no command is being timed
 	timedCost time.Duration
 	appliedAt time.Time // of the last command that was timed
 }
@@ -57,13 +75,27 @@ type Share struct {
 func (w *Window) HasRoom() bool { return w.used < w.Size() }
 
 // Size returns the cost at which the window is full.
-func (w *Window) Size() time.Duration { return startWindow + w.size }
+func (w *Window) Size() time.Duration {
+	if w.overloaded {
+		return normalWindow + w.size
+	}
+	return normalWindow + max(w.size, 0)
+}
 
-// Take returns a share for a command that is proposed now.
-func (w *Window) Take(cost time.Duration) Share {
+// NoteWaiting records that commands of the given total cost wait at the time now.
+func (w *Window) NoteWaiting(cost time.Duration, now time.Time) {
+	if w.used+cost > normalWindow {
+		w.overloaded, w.overloadEnd = true, now.Add(overloadTime)
+	}
+}
+
+// Take returns a share for a command that is proposed now. since is the start of its wait, or zero.
+func (w *Window) Take(cost time.Duration, since time.Time) Share {
 	s := Share{Timed: w.timedAt.IsZero(), cost: cost, of: &w.used}
 	if s.Timed {
 		w.timedAt, w.timedCost, w.committed, w.peak = time.Now(), cost, 0, 0
+		w.timedWait = w.timedAt.Sub(cmp.Or(since, w.timedAt))
+		w.overloaded = w.timedAt.Before(w.overloadEnd)
 	}
 	w.used += cost
 	w.peak = max(w.peak, w.used)
@@ -86,10 +118,10 @@ func (w *Window) Committed(cost time.Duration, timed bool, members int) {
 	if w.committed += cost; !timed || w.timedAt.IsZero() {
 		return
 	}
-	switch took := max(0, time.Since(w.timedAt)-w.timedCost); {
+	switch took := max(0, time.Since(w.timedAt)-3*w.timedCost); {
 	case took < w.idleCommit:
 		w.idleCommit -= (w.idleCommit - took) / 2
-	case w.committed-w.timedCost <= time.Duration(members)*minWindow+spareWindow:
+	case w.committed-w.timedCost <= time.Duration(members)*minWindow+spareWindow && w.used-w.timedCost <= 2*minWindow:
 		// The disks or the network are slow. A commit behind many others must not count, or a longer queue would
 		// justify a larger window. If the estimate is too low, all windows shrink until this case applies.
 		w.idleCommit += (took - w.idleCommit) / 4
@@ -108,11 +140,16 @@ func (w *Window) Release(s Share, applied bool) {
 	w.appliedAt = now
 	// Under load, a command also waits for the syncs before its own.
 	target, took := targetDelay+2*w.idleCommit, max(now.Sub(began), 1)
+	limit := overloadDelay + 2*w.idleCommit
+	// A single pause, as for an election, must not count as an overload.
+	if w.delay += (min(w.timedWait+took, 2*limit) - w.delay) / 8; w.delay > limit {
+		w.overloadEnd = now.Add(overloadTime)
+	}
 	factor := min((1+float64(target)/float64(took))/2, 2)
 	// All members multiply by about the same factor. Adding a constant makes their windows converge to the same size.
-	size := time.Duration(float64(w.Size())*factor) + windowStep
+	size := time.Duration(float64(normalWindow+w.size)*factor) + windowStep
 	// A window that was not filled has not shown that the cluster can take more.
-	w.size = min(max(size, minWindow), max(startWindow, 2*w.peak), maxWindow) - startWindow
+	w.size = min(max(size, minWindow), max(normalWindow, 2*w.peak), maxWindow) - normalWindow
 }
 
 // AppliedSince reports whether a timed command was applied after t, which shows that the cluster works.

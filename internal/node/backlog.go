@@ -131,7 +131,7 @@ func (b *backlog) tryWindow(cost time.Duration) (share fair.Share, ok bool) {
 	if !b.window.HasRoom() {
 		return share, false
 	}
-	return b.window.Take(cost), true
+	return b.window.Take(cost, time.Time{}), true
 }
 
 // release returns a share of the window.
@@ -139,6 +139,9 @@ func (b *backlog) release(share fair.Share, applied bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.window.Release(share, applied)
+	if share.Timed && b.callers.Len() > 0 {
+		b.window.NoteWaiting(time.Duration(b.callers.Cost()), time.Now())
+	}
 	b.admitWaitingLocked()
 }
 
@@ -199,6 +202,7 @@ func (b *backlog) enqueue(c *caller) {
 	}
 	b.callers.Add(&c.Waiter)
 	b.waiting.Add(1)
+	b.window.NoteWaiting(time.Duration(b.callers.Cost()), c.Since)
 	// Check again now that c is counted. admitWaiting skips an empty queue, so room may have appeared unnoticed.
 	b.admitWaitingLocked()
 	if c.Waits() && b.overloaded() {
@@ -294,7 +298,7 @@ func (b *backlog) admitWaitingLocked() {
 func (b *backlog) admitFirst() {
 	c := b.callers.Serve().Value
 	if c.Cost > 0 {
-		c.share = b.window.Take(time.Duration(c.Cost))
+		c.share = b.window.Take(time.Duration(c.Cost), c.Since)
 	}
 	b.uncommitted.Add(1)
 	b.waiting.Add(-1)

@@ -1,0 +1,78 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/bench/internal/measure"
+	"github.com/musterhq/muster/internal/testkit/testproc"
+)
+
+const (
+	modestRate    = 100             // updates per second
+	modestCommand = "modest-client" // the first argument with which this program runs a modestClient
+)
+
+// modestClient updates a few small keys at a fixed rate.
+type modestClient struct {
+	Endpoints []string
+	Duration  time.Duration
+}
+
+func (m modestClient) run(ctx context.Context, conns []*clientv3.Client) (measure.Window, error) {
+	value := randomValue(256)
+	return arrivals(modestRate).Run(ctx, func(ctx context.Context, n int) error {
+		_, err := conns[n%len(conns)].Put(ctx, fmt.Sprintf("/registry/leases/node-%d", n%100), value)
+		return err
+	}, measure.For(m.Duration))
+}
+
+// runAsProcess runs the client in a process of its own. In this process, it would wait for the goroutines of a flood.
+func (m modestClient) runAsProcess(ctx context.Context) (w measure.Window, err error) {
+	self, selfErr := os.Executable()
+	settings, err := json.Marshal(m)
+	if err := errors.Join(selfErr, err); err != nil {
+		return w, err
+	}
+	cmd := exec.CommandContext(ctx, self, modestCommand, string(settings))
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	if err == nil {
+		err = json.Unmarshal(out, &w)
+	}
+	return w, err
+}
+
+// modestMain is the main function of the process that runAsProcess starts.
+func modestMain(ctx context.Context, settings string) error {
+	var m modestClient
+	if err := json.Unmarshal([]byte(settings), &m); err != nil {
+		return err
+	}
+	var members []*testproc.Member
+	for _, e := range m.Endpoints {
+		members = append(members, &testproc.Member{Client: e})
+	}
+	conns, err := dial(members)
+	defer closeAll(conns)
+	if err != nil {
+		return err
+	}
+	for _, c := range conns { // connecting is not part of the measurement
+		if _, err := c.Get(ctx, "bench/connect", clientv3.WithSerializable()); err != nil {
+			return err
+		}
+	}
+	w, err := m.run(ctx, conns)
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(os.Stdout).Encode(w)
+}
