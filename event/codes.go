@@ -147,6 +147,8 @@ const (
 	CodeNotServing       = "not_serving"
 	CodeResponsesWaiting = "responses_waiting"
 	CodePasswordsWaiting = "passwords_waiting"
+	CodeRequestsQueued   = "requests_queued"
+	CodeWriteSlow        = "write_slow"
 
 	// File descriptors.
 	CodeDescriptorLimit = "descriptor_limit"

@@ -79,7 +79,7 @@ func (s *Server) serveClusterView(w http.ResponseWriter, r *http.Request) {
 	}
 	var group sync.WaitGroup
 	group.Go(func() { view.Status = s.ClusterStatus(r.Context()) })
-	view.Why = admin.Explain(r.Context(), s.node, true)
+	view.Why = s.explain(r, true)
 	group.Wait()
 	admin.WriteJSON(w, http.StatusOK, view)
 }

@@ -150,7 +150,11 @@ func (s *Server) routes(metrics http.Handler) *http.ServeMux {
 	mux.HandleFunc("GET /console/api/cluster", s.serveClusterView)
 	s.services.AddRoutes(s.admin)
 	for _, pattern := range s.admin.Patterns() {
-		mux.Handle(pattern, s.admin)
+		if pattern == "GET /v1/why" {
+			mux.Handle(pattern, http.HandlerFunc(s.serveWhy))
+		} else {
+			mux.Handle(pattern, s.admin)
+		}
 	}
 	return mux
 }

@@ -63,7 +63,10 @@ func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInf
 	}
 	resp, err := next(ctx, req)
 	if errors.Is(err, fair.ErrFull) {
-		return nil, sendAway(ctx, fair.ErrFull)
+		if retried := sendAway(ctx, fair.ErrFull); errors.Is(retried, notSent) {
+			err = retriedRefusal{retried}
+		}
+		return nil, err
 	}
 	if err == nil || rule == route.Keep {
 		return resp, err

@@ -43,6 +43,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		{Run: s.revokeAnonymous},
 		{Run: func(ctx context.Context) { s.api.EnableAuth(ctx, s.log) }},
 		{Why: s.whyRequestsWait},
+		s.heavyClientsService(),
 		s.redirect.service(),
 		s.servingService(),
 	}

@@ -59,6 +59,9 @@ func RequestOf(ctx context.Context) *Request {
 	return r
 }
 
+// First returns a context whose commands count as the member's own, and so go before those of clients.
+func First(ctx context.Context) context.Context { return context.WithValue(ctx, RequestKey{}, nil) }
+
 // Yield is called often during a long read. It pauses the read while other flows have their turn, and returns the
 // error of ctx. The caller must hold no lock that another read needs.
 func Yield(ctx context.Context) error {

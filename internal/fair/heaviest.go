@@ -27,6 +27,7 @@ func (q *Queue[T]) Excess() *Waiter[T] {
 type Waiting struct {
 	Requests int
 	Longest  time.Duration // how long the oldest has waited
+	Stalled  bool          // no request is being served, so no flow is the cause
 	// Heaviest is the client whose requests cost the most, with the longest prefix that has two thirds of that cost.
 	Heaviest   Flow
 	OfHeaviest int // the number of its requests with that prefix

@@ -28,12 +28,18 @@ const (
 // overloadTime is how long an overload lasts after its last sign.
 const overloadTime = 200 * time.Millisecond
 
+// The pause after a large command is up to pauseRatio times as long as the command was delayed.
+const (
+	pauseRatio = 6
+	maxPause   = 120 * time.Millisecond
+)
+
 // The sizes of a window, as costs.
 const (
 	minWindow    = time.Millisecond
-	normalWindow = 28 * time.Millisecond  // 1,000 small transactions, or 2.8 MB
+	normalWindow = 36 * time.Millisecond  // 1,000 small transactions, or 3.6 MB
 	maxWindow    = 640 * time.Millisecond // 64 MB
-	windowStep   = 100 * time.Microsecond // see Window.Release
+	windowStep   = 100 * time.Microsecond // see Window.resize
 	spareWindow  = time.Millisecond       // see Window.TakeSpare
 )
 
@@ -118,36 +124,53 @@ func (w *Window) Committed(cost time.Duration, timed bool, members int) {
 	if w.committed += cost; !timed || w.timedAt.IsZero() {
 		return
 	}
-	switch took := max(0, time.Since(w.timedAt)-3*w.timedCost); {
+	switch took := max(0, time.Since(w.timedAt)-ownTime(w.timedCost)); {
+	case w.appliedAt.IsZero():
+		w.idleCommit = min(took, overloadDelay)
 	case took < w.idleCommit:
 		w.idleCommit -= (w.idleCommit - took) / 2
 	case w.committed-w.timedCost <= time.Duration(members)*minWindow+spareWindow && w.used-w.timedCost <= 2*minWindow:
 		// The disks or the network are slow. A commit behind many others must not count, or a longer queue would
 		// justify a larger window. If the estimate is too low, all windows shrink until this case applies.
-		w.idleCommit += (took - w.idleCommit) / 4
+		w.idleCommit += min(took-w.idleCommit, w.idleCommit+targetDelay) / 16
 	}
 }
 
 // Release returns the share of a command that was applied, or that has failed.
-func (w *Window) Release(s Share, applied bool) {
+//
+// If pause is positive, the window stays full for that time. The caller must then release the share held.
+func (w *Window) Release(s Share, applied bool) (pause time.Duration, held Share) {
 	if *s.of -= s.cost; !s.Timed {
-		return
+		return 0, held
 	}
 	now, began := time.Now(), w.timedAt
 	if w.timedAt = (time.Time{}); !applied {
-		return
+		return 0, held
 	}
 	w.appliedAt = now
-	// Under load, a command also waits for the syncs before its own.
-	target, took := targetDelay+2*w.idleCommit, max(now.Sub(began), 1)
-	limit := overloadDelay + 2*w.idleCommit
-	// A single pause, as for an election, must not count as an overload.
-	if w.delay += (min(w.timedWait+took, 2*limit) - w.delay) / 8; w.delay > limit {
+	took := max(now.Sub(began), 1)
+	usual := 2 * w.idleCommit // under load, a command also waits for the sync before its own
+	w.resize(float64(usual+targetDelay) / float64(took))
+	delay := took - usual - ownTime(s.cost)
+	// A single long delay, as for an election, must not count as an overload.
+	if w.delay += (min(w.timedWait+delay, 2*overloadDelay) - w.delay) / 8; w.delay > overloadDelay {
 		w.overloadEnd = now.Add(overloadTime)
 	}
-	factor := min((1+float64(target)/float64(took))/2, 2)
+	// A window can't be smaller than one command. Pauses between large commands have the same effect.
+	if s.cost < w.Size() || delay <= targetDelay || !w.overloaded {
+		return 0, held
+	}
+	w.used += s.cost
+	return min(pauseRatio*(delay-targetDelay), pauseRatio*ownTime(s.cost), maxPause), Share{cost: s.cost, of: &w.used}
+}
+
+// ownTime returns how long a command of the given cost takes by itself: it is sent, written and applied in turn.
+func ownTime(cost time.Duration) time.Duration { return 2 * cost }
+
+// resize moves the size of the window halfway to the given multiple of it.
+func (w *Window) resize(factor float64) {
 	// All members multiply by about the same factor. Adding a constant makes their windows converge to the same size.
-	size := time.Duration(float64(normalWindow+w.size)*factor) + windowStep
+	size := time.Duration(float64(normalWindow+w.size)*min((1+factor)/2, 2)) + windowStep
 	// A window that was not filled has not shown that the cluster can take more.
 	w.size = min(max(size, minWindow), max(normalWindow, 2*w.peak), maxWindow) - normalWindow
 }

@@ -138,7 +138,9 @@ func (b *backlog) tryWindow(cost time.Duration) (share fair.Share, ok bool) {
 func (b *backlog) release(share fair.Share, applied bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.window.Release(share, applied)
+	if pause, held := b.window.Release(share, applied); pause > 0 {
+		time.AfterFunc(pause, func() { b.release(held, false) })
+	}
 	if share.Timed && b.callers.Len() > 0 {
 		b.window.NoteWaiting(time.Duration(b.callers.Cost()), time.Now())
 	}
@@ -309,7 +311,9 @@ func (b *backlog) admitFirst() {
 func (b *backlog) waitingCallers() fair.Waiting {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.callers.Waiting()
+	w := b.callers.Waiting()
+	w.Stalled = !b.window.AppliedSince(time.Now().Add(-min(w.Longest, maxBacklog)))
+	return w
 }
 
 // admitAtTick is like admitWaiting, but admits at least one caller if the state machine is idle.

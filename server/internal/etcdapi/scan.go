@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
@@ -47,6 +48,17 @@ func (s *Server) readTxnWithin(ctx context.Context, r *pb.TxnRequest, maxBytes i
 	}
 	defer c.endScan()
 	return s.cfg.Store.ReadTxnWithin(ctx, r, maxBytes)
+}
+
+// pollInTurn returns the next batch of watch events. A stream that reads a long history takes turns with other scans.
+func (ws *watchStream) pollInTurn() (b *kv.WatchBatch, more bool, err error) {
+	if ws.slow && ws.scan.beginScan() == nil { // a refusal must not end the stream's watches
+		defer ws.scan.endScan()
+	}
+	began := time.Now()
+	b, more, err = ws.source.PollWithin(ws.memory.fits)
+	ws.slow = more && time.Since(began) >= shortScan
+	return b, more, err
 }
 
 // beginScan waits for a processor. Until it calls endScan, the caller must not wait for memory or for its client.

@@ -79,7 +79,7 @@ const (
 	// streamWindow and connWindow are how many bytes a client may send ahead. With fixed
 	// windows, gRPC does not measure the bandwidth, which costs a ping for each request
 	// of a single client. gRPC widens the window of a stream for a larger message.
-	streamWindow = 256 << 10
+	streamWindow = 64 << 10
 	connWindow   = 16 << 20
 )
 

@@ -61,6 +61,8 @@ type watchStream struct {
 	requests   chan *pb.WatchRequest // closed after receiveErr is set
 	receiveErr error
 
+	scan *call    // takes turns for a processor while the stream is far behind
+	slow bool     // the last poll took long, and left events
 	user string   // set when the first watch is created
 	host top.Host // likewise
 

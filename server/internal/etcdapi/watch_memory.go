@@ -106,7 +106,7 @@ func (ws *watchStream) resume(ctx context.Context, held *budget.Reservation) {
 func (ws *watchStream) poll(ctx context.Context) (b *kv.WatchBatch, held *budget.Reservation, more bool, err error) {
 	m := &ws.memory
 	for {
-		b, more, err = ws.source.PollWithin(m.fits)
+		b, more, err = ws.pollInTurn()
 		held = m.take()
 		if err != nil || b == nil {
 			held.Release()

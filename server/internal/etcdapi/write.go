@@ -46,7 +46,7 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 	if len(cmd) > s.cfg.MaxRequestBytes {
 		return none, rpctypes.ErrGRPCRequestTooLarge
 	}
-	result, err := s.propose(ctx, cmd)
+	result, err := s.propose(ctx, c, cmd)
 	if err != nil {
 		return none, s.toGRPC(err)
 	}
@@ -64,8 +64,12 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 }
 
 // propose proposes the command of the call of ctx, and tells the node its cost.
-func (s *Server) propose(ctx context.Context, cmd []byte) (statemachine.Result, error) {
-	if c := callOf(ctx); c != nil {
+func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (statemachine.Result, error) {
+	switch c := callOf(ctx); {
+	case c == nil:
+	case isMaintenance(c.req) && s.cfg.Store.Auth().MayAdminister(caller) == nil:
+		ctx = fair.First(ctx)
+	default:
 		c.Bytes, c.Cost = heldOverhead+int64(len(cmd)), -fair.OpCost // the node adds the cost of one operation
 		eachOperation(c.req, func(any) { c.Cost += fair.OpCost })
 		if w, ok := rangeWriteOf(c.user, c.req); ok {
@@ -74,4 +78,13 @@ func (s *Server) propose(ctx context.Context, cmd []byte) (statemachine.Result, 
 		}
 	}
 	return s.cfg.Node.Propose(ctx, cmd)
+}
+
+// isMaintenance reports whether a write is about something other than keys and leases, such as users or a compaction.
+func isMaintenance(req any) bool {
+	switch req.(type) {
+	case *pb.PutRequest, *pb.TxnRequest, *pb.DeleteRangeRequest, *pb.LeaseGrantRequest, *pb.LeaseRevokeRequest:
+		return false
+	}
+	return true
 }

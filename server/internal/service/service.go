@@ -32,6 +32,7 @@ const (
 	CredentialsRequest  = 'c'
 	HashRequest         = 'h'
 	ComparisonRequest   = 'H'
+	HeavyClientsRequest = 'w' // which clients make requests wait
 	LeaseRequest        = 'L'
 	MigrationRequest    = 'm'
 	MigrationKeyRequest = 'M'

@@ -1,0 +1,180 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/server/internal/route"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// This file tells operators which clients make requests wait.
+
+// minQueueDelay is the wait for a turn above which `muster why` names the heaviest flow.
+const minQueueDelay = 20 * time.Millisecond
+
+// namesRule is the rule for seeing the names of users and keys in `muster why`.
+var namesRule = route.Rule{Permission: route.Root, State: route.SinceStart}
+
+// clientReason is a reason that is about a client, in two forms. Members send it to each other.
+type clientReason struct {
+	Public event.Reason `json:"public"` // names only the host
+	Named  event.Reason `json:"named"`  // also names the user and the keys
+}
+
+// heavyClientsService returns the service that reports the queues of this member.
+func (s *Server) heavyClientsService() service.Service {
+	respond := func(context.Context, cluster.NodeID, []byte) ([]byte, error) { return json.Marshal(s.heavyClients()) }
+	return service.Service{
+		Requests: map[byte]muster.RequestHandler{service.HeavyClientsRequest: respond},
+		Gauges: func(gauge service.Gauge) {
+			for _, q := range s.queues() {
+				gauge("muster_queued_requests", "Requests that wait for their turn, by kind: write or read.",
+					float64(q.Requests), "kind", q.kind)
+				gauge("muster_queued_longest_seconds", "How long the oldest request has waited for its turn, by kind.",
+					q.Longest.Seconds(), "kind", q.kind)
+			}
+		},
+	}
+}
+
+// queue describes the requests of one kind that wait for their turn.
+type queue struct {
+	kind string
+	fair.Waiting
+}
+
+func (s *Server) queues() []queue {
+	return []queue{{"write", s.callbacks.backlog.Waiting()}, {"read", s.api.WaitingForScans()}}
+}
+
+// heavyClients returns the reasons about the clients that cause waits on this member.
+func (s *Server) heavyClients() (reasons []clientReason) {
+	for _, q := range s.queues() {
+		if f := q.Heaviest; q.Longest >= minQueueDelay && !q.Stalled {
+			reason := func(client string) event.Reason {
+				return diagnose.RequestsQueued(q.kind, q.Requests, q.Longest, q.OfHeaviest, client)
+			}
+			host := "the client at " + cmp.Or(f.Host, "this member")
+			reasons = append(reasons, clientReason{reason(host), reason(withNames(host, f.User, f.Prefix))})
+		}
+	}
+	if w, ok := s.callbacks.rangeWrites.Slow(); ok {
+		reason := func(kind, client string) event.Reason {
+			r := diagnose.WriteSlow(kind, time.Since(w.Began), w.Took, client)
+			r.Addr = w.Host
+			return r
+		}
+		kind, host := w.Kind, "the client at "+w.Host
+		if w.Host == "" {
+			host = "another member, or a client that has given up"
+		}
+		if w.Lease != 0 {
+			kind = fmt.Sprintf("revocation of lease %x", w.Lease)
+			if w.Host == "" {
+				host = "the lease's expiry, " + host
+			}
+		}
+		reasons = append(reasons, clientReason{reason(w.Kind, host), reason(kind, withNames(host, w.User, w.Prefix))})
+	}
+	return reasons
+}
+
+// withNames adds a user and a key prefix, each of which may be empty, to the description of a client.
+func withNames(client, user, prefix string) string {
+	if user != "" {
+		client += ", as user " + strconv.Quote(shorten([]byte(user)))
+	}
+	if prefix != "" {
+		client += ", for keys under " + strconv.Quote(prefix)
+	}
+	return client
+}
+
+// serveWhy serves GET /v1/why.
+func (s *Server) serveWhy(w http.ResponseWriter, r *http.Request) {
+	all := !slices.Contains([]string{"", "0", "false"}, r.URL.Query().Get("cluster"))
+	admin.WriteJSON(w, http.StatusOK, s.explain(r, all))
+}
+
+// explain is like [admin.Explain], but adds the reasons about heavy clients.
+func (s *Server) explain(r *http.Request, all bool) admin.WhyAnswer {
+	var why admin.WhyAnswer
+	var group sync.WaitGroup
+	group.Go(func() { why = admin.Explain(r.Context(), s.node, all) })
+	heavy := s.heavyClientsByMember(r.Context(), all)
+	group.Wait()
+
+	named := sync.OnceValue(func() bool { return s.maySeeNames(r) })
+	with := func(reasons []event.Reason, member cluster.NodeID) []event.Reason {
+		for _, c := range heavy[member] {
+			if named() {
+				c.Public = c.Named
+			}
+			reasons = append(reasons, c.Public)
+		}
+		return reasons
+	}
+	why.Reasons = with(why.Reasons, why.ID)
+	if why.Survey != nil {
+		for i := range why.Survey.Members {
+			m := &why.Survey.Members[i]
+			if m.Reasons = with(m.Reasons, m.ID); m.Name == why.Leader {
+				why.LeaderReasons = m.Reasons
+			}
+		}
+	}
+	return why
+}
+
+// heavyClientsByMember returns the reasons about heavy clients of this member, or of all members that respond.
+func (s *Server) heavyClientsByMember(ctx context.Context, all bool) map[cluster.NodeID][]clientReason {
+	st := s.node.Status()
+	heavy := map[cluster.NodeID][]clientReason{st.Self.ID: s.heavyClients()}
+	var others []cluster.NodeID
+	for _, m := range st.Members {
+		if all && m.ID != st.Self.ID {
+			others = append(others, m.ID)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // as long as admin.Explain takes
+	defer cancel()
+	for resp := range s.services.AskEach(ctx, others, service.HeavyClientsRequest) {
+		var reasons []clientReason
+		if resp.Err == nil && json.Unmarshal(resp.Body, &reasons) == nil { // an earlier release refuses the request
+			heavy[resp.From] = reasons
+		}
+	}
+	// All members apply a slow write, but only one knows its caller.
+	known := false
+	for _, reasons := range heavy {
+		known = known || slices.ContainsFunc(reasons, func(c clientReason) bool { return c.Public.Addr != "" })
+	}
+	for id, reasons := range heavy {
+		heavy[id] = slices.DeleteFunc(reasons, func(c clientReason) bool {
+			return c.Public.Code == event.CodeWriteSlow && c.Public.Addr == "" && (known || id != st.Self.ID)
+		})
+	}
+	return heavy
+}
+
+// maySeeNames reports whether the sender of r may see the names of all users and keys.
+func (s *Server) maySeeNames(r *http.Request) bool {
+	ctx, cancel := context.WithTimeout(r.Context(), time.Second) // `muster why` must also work without a quorum
+	defer cancel()
+	r = r.WithContext(ctx)
+	return s.api.AdmitHTTP(r, namesRule.State) == nil && s.gate.Confirm(s.api.HTTPContext(r), namesRule) == nil
+}
