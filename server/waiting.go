@@ -25,7 +25,7 @@ func (l Limits) responseBytes() int64 {
 
 // waitingBytes returns the memory that the writes may hold while they wait for their turn. Reads may hold as much.
 func (c Config) waitingBytes() int64 {
-	const least, most = 8 << 20, 256 << 20
+	const least, most = 8 << 20, 160 << 20
 	return cmp.Or(c.Node.MaxPendingBytes, max(min(debug.SetMemoryLimit(-1)/8, most), least, 3*int64(c.commandBytes())))
 }
 

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/bench/internal/measure"
 	"github.com/musterhq/muster/internal/wait"
@@ -22,6 +22,7 @@ var scanned = objects{prefix: floodPrefix, keys: 20_000, valueBytes: 256}
 // flood is the load of a client that sends as much as it can.
 type flood struct {
 	name     string
+	env      string // see cluster
 	inFlight int
 	follower bool // it uses one follower, and the modest client uses the other; otherwise both use all members
 	shared   bool // it uses the connections of the modest client
@@ -45,7 +46,10 @@ func allFloods() []flood {
 		{name: "3000 puts of 4 KB to random prefixes", inFlight: 3000, do: putting(4<<10, anyPrefix)},
 		{name: "3000 puts of 256 bytes", inFlight: 3000, do: putting(256, scanned.key)},
 		{name: "64 puts of 1 MB", inFlight: 64, do: putting(1e6, scanned.key)},
-		{name: "500 puts of 1 MB through another follower", inFlight: 500, follower: true, do: putting(1e6, scanned.key)},
+		{
+			name: "500 puts of 1 MB through another follower, GOMEMLIMIT=256MiB", env: "GOMEMLIMIT=256MiB",
+			inFlight: 500, follower: true, do: putting(1e6, scanned.key),
+		},
 		{name: "200 transactions of 128 puts", inFlight: 200, do: sending(clientv3.OpTxn(nil, batch, nil))},
 		{name: "32 writes that scan 20000 keys", inFlight: 32, do: sending(clientv3.OpTxn(nil, []clientv3.Op{scan, batch[0]}, nil))},
 		{name: "32 reads that scan 20000 keys", inFlight: 32, do: sending(scan)},
@@ -88,52 +92,76 @@ func (s settings) floods() suite {
 		write: measure.WriteColumns(measure.P50, measure.P99, measure.Failed, measure.Flood, measure.FloodAlone, measure.MemberPeak),
 	}
 	for _, f := range allFloods() {
-		u.loads = append(u.loads, scenario("beside "+f.name, "updates", 5*time.Second+2*(s.warmUp+s.duration), f.run))
+		l := scenario("beside "+f.name, "updates", 5*time.Second+2*(s.warmUp+s.duration), f.run)
+		l.cluster.env = f.env
+		u.loads = append(u.loads, l)
 	}
 	return u
 }
 
+// run measures the flood alone, and then beside the modest client. Each gets a new cluster, because the speed of a
+// store changes as it fills.
 func (f flood) run(ctx context.Context, r *rig, srv *servers, sample *measure.Sample) error {
-	heavy, modest := r.conns, modestClient{Duration: r.duration}
-	for _, m := range srv.members {
-		modest.Endpoints = append(modest.Endpoints, m.Client)
-	}
-	if f.follower {
-		heavy, modest.Endpoints = heavy[(srv.leader+1)%3:][:1], modest.Endpoints[(srv.leader+2)%3:][:1]
-	}
-	runModest := modest.runAsProcess
-	if f.shared {
-		runModest = func(ctx context.Context) (measure.Window, error) { return modest.run(ctx, heavy) }
-	}
-	if err := scanned.fill(ctx, r.conns[srv.leader]); err != nil {
+	var alone float64
+	err := r.withServers(ctx, srv.dir, sample.System, srv.cluster, func(other *servers, conns []*clientv3.Client) error {
+		leader, err := waitForLeader(ctx, other, conns)
+		if err == nil {
+			alone, err = f.during(ctx, conns, leader.at, r.warmUp, func() error { return wait.Sleep(ctx, r.duration) })
+		}
+		return err
+	})
+	if err != nil {
 		return err
 	}
-	return r.record(ctx, srv, sample, func() (measure.Window, error) {
-		// The flood runs alone before and after the updates, because a store gets slower as it fills.
-		var g errgroup.Group
-		var done atomic.Int64
-		ctx, stop := context.WithCancel(ctx)
-		defer func() { stop(); _ = g.Wait() }()
-		for worker := range f.inFlight {
-			g.Go(func() error {
-				for ctx.Err() == nil {
-					if f.do(ctx, heavy[worker%len(heavy)], worker) == nil {
-						done.Add(1)
-					}
-				}
-				return nil
-			})
+	modest := modestClient{Duration: r.duration}
+	for i, m := range srv.members {
+		if !f.follower || i == (srv.leader+2)%len(srv.members) {
+			modest.Endpoints = append(modest.Endpoints, m.Client)
 		}
-		rateFor := func(d time.Duration) float64 {
-			before := done.Load()
-			_ = wait.Sleep(ctx, d) // the updates report that ctx has ended
-			return float64(done.Load()-before) / d.Seconds()
-		}
-		rateFor(r.warmUp)
-		before, begin, count := rateFor(r.duration/2), time.Now(), done.Load()
-		w, err := runModest(ctx)
-		together := float64(done.Load()-count) / time.Since(begin).Seconds()
-		w.Flood, w.FloodAlone = together, (before+rateFor(r.duration/2))/2
+	}
+	return r.record(ctx, srv, sample, func() (w measure.Window, _ error) {
+		together, err := f.during(ctx, r.conns, srv.leader, r.warmUp, func() (err error) {
+			if f.shared {
+				w, err = modest.run(ctx, r.conns)
+			} else {
+				w, err = modest.runAsProcess(ctx)
+			}
+			return err
+		})
+		w.Flood, w.FloodAlone = together, alone
 		return w, err
 	})
+}
+
+// during runs the flood for the time warmUp and then during step, and returns its requests per second during step.
+// conns has one connection to each member.
+func (f flood) during(
+	ctx context.Context, conns []*clientv3.Client, leader int, warmUp time.Duration, step func() error,
+) (float64, error) {
+	if err := scanned.fill(ctx, conns[leader]); err != nil {
+		return 0, err
+	}
+	if f.follower {
+		conns = conns[(leader+1)%len(conns):][:1]
+	}
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	var done atomic.Int64
+	for worker := range f.inFlight {
+		workers.Go(func() {
+			for ctx.Err() == nil {
+				if f.do(ctx, conns[worker%len(conns)], worker) == nil {
+					done.Add(1)
+				}
+			}
+		})
+	}
+	if err := wait.Sleep(ctx, warmUp); err != nil {
+		return 0, err
+	}
+	begin, before := time.Now(), done.Load()
+	err := step()
+	return float64(done.Load()-before) / time.Since(begin).Seconds(), err
 }

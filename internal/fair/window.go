@@ -2,6 +2,7 @@ package fair
 
 import (
 	"cmp"
+	"math/rand/v2"
 	"time"
 )
 
@@ -21,14 +22,17 @@ func CostOf(commands, bytes int) time.Duration {
 
 // Delays, in addition to twice the time of a commit in an idle cluster.
 const (
-	targetDelay   = 4 * time.Millisecond  // in the log, during an overload
+	targetDelay   = 15 * time.Millisecond // in the log, during an overload
 	overloadDelay = 80 * time.Millisecond // in the queue and the log together, above which there is an overload
 )
+
+// growthTime is the time in which a window grows by its own size, while commands are not delayed.
+const growthTime = 500 * time.Millisecond
 
 // overloadTime is how long an overload lasts after its last sign.
 const overloadTime = 200 * time.Millisecond
 
-// The pause after a large command is up to pauseRatio times as long as the command was delayed.
+// The pause after a large command is about pauseRatio times as long as the command was delayed.
 const (
 	pauseRatio = 6
 	maxPause   = 120 * time.Millisecond
@@ -36,15 +40,14 @@ const (
 
 // The sizes of a window, as costs.
 const (
-	minWindow    = time.Millisecond
+	minWindow    = 750 * time.Microsecond
 	normalWindow = 36 * time.Millisecond  // 1,000 small transactions, or 3.6 MB
 	maxWindow    = 640 * time.Millisecond // 64 MB
-	windowStep   = 100 * time.Microsecond // see Window.resize
 	spareWindow  = time.Millisecond       // see Window.TakeSpare
 )
 
-// Window limits the cost of a member's commands that are proposed but not applied. Like a congestion window of TCP
-// Vegas, it times one command at a time, and shrinks when commands take longer than in an idle cluster. That includes
+// Window limits the cost of a member's commands that are proposed but not applied. Like a congestion window of TCP,
+// it times one command at a time, and shrinks when commands take longer than in an idle cluster. That includes
 // delays by the commands of other members, so the members share the log without exchanging messages.
 //
 // A small window makes batches small, which costs throughput. So the window is below its normal size only during an
@@ -132,7 +135,7 @@ func (w *Window) Committed(cost time.Duration, timed bool, members int) {
 	case w.committed-w.timedCost <= time.Duration(members)*minWindow+spareWindow && w.used-w.timedCost <= 2*minWindow:
 		// The disks or the network are slow. A commit behind many others must not count, or a longer queue would
 		// justify a larger window. If the estimate is too low, all windows shrink until this case applies.
-		w.idleCommit += min(took-w.idleCommit, w.idleCommit+targetDelay) / 16
+		w.idleCommit += min(took-w.idleCommit, w.idleCommit+time.Millisecond) / 8
 	}
 }
 
@@ -149,28 +152,36 @@ func (w *Window) Release(s Share, applied bool) (pause time.Duration, held Share
 	}
 	w.appliedAt = now
 	took := max(now.Sub(began), 1)
-	usual := 2 * w.idleCommit // under load, a command also waits for the sync before its own
-	w.resize(float64(usual+targetDelay) / float64(took))
-	delay := took - usual - ownTime(s.cost)
+	delay := took - 2*w.idleCommit - ownTime(s.cost) // under load, a command also waits for the sync before its own
+	w.resize(took, delay)
 	// A single long delay, as for an election, must not count as an overload.
 	if w.delay += (min(w.timedWait+delay, 2*overloadDelay) - w.delay) / 8; w.delay > overloadDelay {
 		w.overloadEnd = now.Add(overloadTime)
 	}
 	// A window can't be smaller than one command. Pauses between large commands have the same effect.
-	if s.cost < w.Size() || delay <= targetDelay || !w.overloaded {
+	if s.cost < w.Size() || delay <= 0 || !w.overloaded {
 		return 0, held
 	}
 	w.used += s.cost
-	return min(pauseRatio*(delay-targetDelay), pauseRatio*ownTime(s.cost), maxPause), Share{cost: s.cost, of: &w.used}
+	pause = min(pauseRatio*min(delay, ownTime(s.cost)), maxPause)
+	// With equal pauses, all members would propose at the same moments.
+	return pause/2 + rand.N(pause), Share{cost: s.cost, of: &w.used}
 }
 
 // ownTime returns how long a command of the given cost takes by itself: it is sent, written and applied in turn.
 func ownTime(cost time.Duration) time.Duration { return 2 * cost }
 
-// resize moves the size of the window halfway to the given multiple of it.
-func (w *Window) resize(factor float64) {
-	// All members multiply by about the same factor. Adding a constant makes their windows converge to the same size.
-	size := time.Duration(float64(normalWindow+w.size)*min((1+factor)/2, 2)) + windowStep
+// resize adapts the window after a command that took the given time, of which delay was caused by the load.
+//
+// The window shrinks fast and grows slowly, so it stays small where long delays are frequent. A small window grows
+// by a larger part of its size, so the windows of all members converge.
+func (w *Window) resize(took, delay time.Duration) {
+	size := normalWindow + w.size
+	if delay > targetDelay {
+		size /= min(1+delay/targetDelay, 4)
+	} else {
+		size += (size + minWindow) * min(took, growthTime) / growthTime
+	}
 	// A window that was not filled has not shown that the cluster can take more.
 	w.size = min(max(size, minWindow), max(normalWindow, 2*w.peak), maxWindow) - normalWindow
 }

@@ -322,7 +322,7 @@ func (b *backlog) waitingCallers() fair.Waiting {
 func (b *backlog) admitAtTick(tick time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.callers.Len() > 0 && b.unapplied() == 0 && !b.window.AppliedSince(time.Now().Add(-tick)) {
+	if b.callers.Len() > 0 && b.unapplied() == 0 && !b.window.AppliedSince(time.Now().Add(-2*tick)) {
 		b.admitFirst()
 	}
 	b.admitWaitingLocked()
