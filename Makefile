@@ -311,12 +311,13 @@ measure-delays = ./etcd -only delays -rates 200 -duration 15s $(BENCH)
 measure-idle = ./etcd -only idle -warmup 5s -duration 10s $(BENCH)
 measure-fill = ./etcd -only fill $(BENCH)
 measure-expiry = ./etcd -only expiry $(BENCH)
+measure-floods = ./etcd -only floods $(BENCH)
 measure-requests = ./etcd -only puts,reads,txn,watch,lease -to all -clients 1,100 -warmup 300ms -duration 1s $(BENCH)
 measure-costs = ./etcd -only costs -sizes 200000 $(BENCH)
 measure-limits = ./etcd -only memory,lists,failover -warmup 500ms $(BENCH)
 measure-library = ./lib -duration 1500ms
 # The first two are the likeliest to fail: they need a large disk, and the programs of .ci/install.
-RESULTS = large controlplane rates delays idle fill expiry requests costs limits library
+RESULTS = large controlplane rates delays idle fill expiry floods requests costs limits library
 # New results wait here until all are complete, so that all runs see an unchanged tree.
 MEASURED = bin/bench-results/$(shell git rev-parse --short=8 HEAD)
 

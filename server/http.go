@@ -150,7 +150,7 @@ func (s *Server) routes(metrics http.Handler) *http.ServeMux {
 	mux.HandleFunc("GET /console/api/cluster", s.serveClusterView)
 	s.services.AddRoutes(s.admin)
 	for _, pattern := range s.admin.Patterns() {
-		if pattern == "GET /v1/why" {
+		if strings.HasSuffix(pattern, "/why") {
 			mux.Handle(pattern, http.HandlerFunc(s.serveWhy))
 		} else {
 			mux.Handle(pattern, s.admin)

@@ -267,7 +267,7 @@ func newRigAt(t testing.TB, l net.Listener, change func(*Config)) *rig {
 			{Member: cluster.Member{ID: 2, Name: "b", PeerAddr: "h2:2380", Role: cluster.Learner}, Match: 7, Progress: "snapshot", Sent: 10, Total: 20},
 		},
 	}}
-	cb := &callbacks{metrics: metrics.New(false), guard: compare.NewGuard()}
+	cb := &callbacks{rangeWrites: etcdapi.NewRangeWrites(nil), metrics: metrics.New(false), guard: compare.NewGuard()}
 	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
 	change(&cfg)
 	cb.addTo(&cfg.Node)

@@ -20,7 +20,8 @@ func (r results) columnTables() map[string]string {
 		"expiry": columnTable(r.expiry, withRatio, measure.Seconds, measure.P50, measure.P99, measure.Failed),
 		"controlplane": columnTable(r.controlPlane, withRatio,
 			measure.CPUSeconds, measure.Memory, measure.MemberDisk, measure.Device, measure.P50, measure.P99, measure.Failed),
-		"large": largeTable(r.large),
+		"floods": floodTable(r.floods),
+		"large":  largeTable(r.large),
 	}
 }
 
@@ -59,6 +60,14 @@ func withRatio(r *measure.Report, c measure.Column) string {
 		return boldIf(r.Median("muster", c.Of) > 0, medians(r, c))
 	}
 	return medians(r, c) + " (" + costRatio(compared.Ratio) + ")"
+}
+
+// floodTable has the latencies of the modest client, and the throughput of the flood.
+func floodTable(reports []*measure.Report) string {
+	kept := measure.Column{Heading: "% of alone", Of: func(w measure.Window) float64 { return 100 * w.Flood / max(w.FloodAlone, 0.1) }}
+	about := reports[0].About
+	return fmt.Sprintf("This table is from commit %s, on %d cores of an %s.\n\n", about.Commit, about.CPUs, about.CPU) +
+		columnTable(reports, medians, measure.P50, measure.P99, measure.Failed, measure.Flood, kept, measure.MemberPeak)
 }
 
 // largeTable has no ratios of times, because the two stores differ in size.

@@ -28,6 +28,7 @@ func main() {
 type results struct {
 	requests, costs, limits, library                       []*measure.Report
 	rates, delays, idle, fill, expiry, large, controlPlane []*measure.Report
+	floods                                                 []*measure.Report // its table names its own commit
 }
 
 // generate returns the content of each generated file, by name.
@@ -60,7 +61,7 @@ func readResults() (results, error) {
 	for name, reports := range map[string]*[]*measure.Report{
 		"requests": &r.requests, "costs": &r.costs, "limits": &r.limits, "library": &r.library,
 		"rates": &r.rates, "delays": &r.delays, "idle": &r.idle, "fill": &r.fill, "expiry": &r.expiry,
-		"large": &r.large, "controlplane": &r.controlPlane,
+		"large": &r.large, "controlplane": &r.controlPlane, "floods": &r.floods,
 	} {
 		text, err := os.ReadFile("results/" + name + ".json")
 		if err != nil {
@@ -76,7 +77,9 @@ func readResults() (results, error) {
 			if len(report.Failed) > 0 {
 				return r, fmt.Errorf("%s: measurements have failed: %v", name, report.Failed)
 			}
-			origins[report.About.Commit+" on "+report.About.CPU] = name
+			if name != "floods" {
+				origins[report.About.Commit+" on "+report.About.CPU] = name
+			}
 		}
 	}
 	if len(origins) != 1 {

@@ -16,7 +16,8 @@ import (
 func (r results) tables() map[string]string {
 	about := r.requests[0].About
 	tables := map[string]string{
-		"machine": fmt.Sprintf("All figures are from commit %s, on %d cores of an %s where a sync takes %v.\n",
+		"machine": fmt.Sprintf("Unless a table says otherwise, all figures are from commit %s,\n"+
+			"on %d cores of an %s where a sync takes %v.\n",
 			about.Commit, about.CPUs, about.CPU, about.Sync.Round(10*time.Microsecond)),
 		"requests":   requestTable(r.requests),
 		"costs":      costTable("CPU time per operation, in ms", compare(r.costs, "", cpuMillis)),

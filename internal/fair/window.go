@@ -3,6 +3,7 @@ package fair
 import (
 	"cmp"
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -25,6 +26,12 @@ const (
 	targetDelay   = 15 * time.Millisecond // in the log, during an overload
 	overloadDelay = 80 * time.Millisecond // in the queue and the log together, above which there is an overload
 )
+
+// slowCommits is the number of slow commits under a light load that show that the disks or the network are slow.
+const slowCommits = 5
+
+// fastCommit is the time of a commit up to which the smallest window allows enough throughput.
+const fastCommit = 4 * time.Millisecond
 
 // growthTime is the time in which a window grows by its own size, while commands are not delayed.
 const growthTime = 500 * time.Millisecond
@@ -60,8 +67,9 @@ type Window struct {
 	peak  time.Duration // the most that was used while the current command was timed
 	spare [Levels]time.Duration
 
-	idleCommit time.Duration // how long a commit takes in an idle cluster
-	committed  time.Duration // the cost of all members' commands since the timed command was proposed
+	idleCommit  time.Duration   // how long a commit takes in an idle cluster
+	slowCommits []time.Duration // the latest commits under a light load, if all took longer
+	committed   time.Duration   // the cost of all members' commands since the timed command was proposed
 
 	overloaded  bool
 	overloadEnd time.Time
@@ -127,15 +135,18 @@ func (w *Window) Committed(cost time.Duration, timed bool, members int) {
 	if w.committed += cost; !timed || w.timedAt.IsZero() {
 		return
 	}
+	// A commit behind many others must not raise the estimate, or a longer queue would justify a larger window. If the
+	// estimate is too low, all windows shrink until the load is light.
+	light := w.committed-w.timedCost <= time.Duration(members)*minWindow+spareWindow && w.used-w.timedCost <= 2*minWindow
 	switch took := max(0, time.Since(w.timedAt)-ownTime(w.timedCost)); {
 	case w.appliedAt.IsZero():
 		w.idleCommit = min(took, overloadDelay)
-	case took < w.idleCommit:
-		w.idleCommit -= (w.idleCommit - took) / 2
-	case w.committed-w.timedCost <= time.Duration(members)*minWindow+spareWindow && w.used-w.timedCost <= 2*minWindow:
-		// The disks or the network are slow. A commit behind many others must not count, or a longer queue would
-		// justify a larger window. If the estimate is too low, all windows shrink until this case applies.
-		w.idleCommit += min(took-w.idleCommit, w.idleCommit+time.Millisecond) / 8
+	case took <= w.idleCommit:
+		w.idleCommit, w.slowCommits = (w.idleCommit+took)/2, w.slowCommits[:0]
+	case light:
+		if w.slowCommits = append(w.slowCommits, took); len(w.slowCommits) == slowCommits {
+			w.idleCommit, w.slowCommits = slices.Min(w.slowCommits), w.slowCommits[:0]
+		}
 	}
 }
 
@@ -155,7 +166,7 @@ func (w *Window) Release(s Share, applied bool) (pause time.Duration, held Share
 	delay := took - 2*w.idleCommit - ownTime(s.cost) // under load, a command also waits for the sync before its own
 	w.resize(took, delay)
 	// A single long delay, as for an election, must not count as an overload.
-	if w.delay += (min(w.timedWait+delay, 2*overloadDelay) - w.delay) / 8; w.delay > overloadDelay {
+	if w.delay += (min(w.timedWait+delay, 2*overloadDelay) - w.delay) / 5; w.delay > overloadDelay {
 		w.overloadEnd = now.Add(overloadTime)
 	}
 	// A window can't be smaller than one command. Pauses between large commands have the same effect.
@@ -181,6 +192,10 @@ func (w *Window) resize(took, delay time.Duration) {
 		size /= min(1+delay/targetDelay, 4)
 	} else {
 		size += (size + minWindow) * min(took, growthTime) / growthTime
+	}
+	// Where commits are slow, they also vary more, and a small window costs the most throughput.
+	if delay < 2*w.idleCommit {
+		size = max(size, (w.idleCommit-fastCommit)/2)
 	}
 	// A window that was not filled has not shown that the cluster can take more.
 	w.size = min(max(size, minWindow), max(normalWindow, 2*w.peak), maxWindow) - normalWindow

@@ -234,6 +234,8 @@ var followedElsewhere = map[string]string{
 	"server/internal/service/backups TestDamageIsNoticed":              "BackupDamaged",
 	"server/internal/service/backups TestEachMemberEnforcesItsList":    "BackupNotAllowed",
 	"server/internal/service/backups TestConfigurationIsAppliedOnce":   "BackupNotSet",
+	"server/test/fairness TestWhyOnAnyMemberNamesTheFlowToRoot":        "RequestsQueued",
+	"server TestWhyNamesASlowWrite":                                    "WriteSlow",
 	"server TestAuditLogRecovers":                                      "AuditFailing",
 	"server TestManyLoginsAllSucceed":                                  "PasswordsWaiting",
 	"test/process TestJoinNeedsApproval":                               "NotApprovedSelf",

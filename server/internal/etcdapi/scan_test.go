@@ -1,0 +1,60 @@
+package etcdapi
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/server/internal/budget"
+)
+
+// timedStore scans for as many slices as the limit of a request says.
+type timedStore struct{ Store }
+
+func (timedStore) RangeWithin(ctx context.Context, r *pb.RangeRequest, _ int64) (*pb.RangeResponse, error) {
+	for range r.Limit {
+		time.Sleep(scanSlice)
+		if err := fair.Yield(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return &pb.RangeResponse{}, nil
+}
+
+func TestLongScansGiveWayToAnotherFlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Server{cfg: Config{Store: timedStore{}}, scans: budget.NewSlots(1, 20*heldOverhead)}
+		scan := func(ctx context.Context, prefix string, slices int64) (*call, error) {
+			r := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte{0}, Limit: slices}
+			c := s.newCall(ctx, r)
+			_, err := s.rangeWithin(c, r, budget.Small)
+			return c, err
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		var flood sync.WaitGroup
+		for range 32 {
+			flood.Go(func() {
+				if _, err := scan(ctx, "/events/", 1000); !errors.Is(err, context.Canceled) && !errors.Is(err, fair.ErrFull) {
+					t.Errorf("a long scan has ended with %v", err)
+				}
+			})
+		}
+		time.Sleep(10 * time.Millisecond)
+		if c, err := scan(t.Context(), "/leases/", 4); err != nil || c.readTime != 4*scanSlice || c.Waited > 6*scanSlice {
+			t.Errorf("a short scan has read for %v and waited for %v: %v", c.readTime, c.Waited, err)
+		}
+		if w := s.WaitingForScans(); w.Heaviest.Prefix != "/events/" || w.Requests > 20 {
+			t.Errorf("waiting: %+v", w)
+		}
+		cancel()
+		if flood.Wait(); !s.scans.TryAcquire() || s.scans.TryAcquire() {
+			t.Error("the canceled scans have changed the number of slots")
+		}
+	})
+}
