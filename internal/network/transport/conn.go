@@ -2,7 +2,6 @@ package transport
 
 import (
 	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,7 +18,7 @@ type conn struct {
 	from    cluster.NodeID          // the peer that uses it for more than one request, or 0; guarded by t.mu
 	slot    *descriptors.Slot       // of an accepted connection, until it is known to come from a peer; may be nil
 	traffic atomic.Pointer[traffic] // nil: the other side is not a peer
-	writing sync.Mutex              // held by writeFrame
+	writing chan struct{}           // has an element during writeFrame; waiting for a mutex would stop virtual time
 
 	// These fields describe the connection's credentials, which may cease to be accepted; see
 	// Transport.CloseOutdated.
@@ -53,8 +52,8 @@ func (c *conn) Write(b []byte) (int, error) {
 
 // writeFrame writes a frame within WriteTimeout. It may be called concurrently.
 func (c *conn) writeFrame(frame []byte) error {
-	c.writing.Lock()
-	defer c.writing.Unlock()
+	c.writing <- struct{}{}
+	defer func() { <-c.writing }()
 	if err := c.SetWriteDeadline(time.Now().Add(c.t.cfg.WriteTimeout)); err != nil {
 		return err
 	}
@@ -82,7 +81,7 @@ func (t *Transport) track(raw net.Conn, inbound bool) (*conn, error) {
 		raw.Close()
 		return nil, ErrClosed
 	}
-	c := &conn{Conn: raw, stream: raw, t: t}
+	c := &conn{Conn: raw, stream: raw, t: t, writing: make(chan struct{}, 1)}
 	t.conns[c] = struct{}{}
 	if inbound {
 		t.inbound++
