@@ -34,12 +34,28 @@ func Prefix(key []byte) []byte {
 }
 
 // Request is what a server tells its node and its store about a client's request. Only the goroutine that handles
-// the request may use it.
+// the request may change it.
 type Request struct {
 	Handler
 	Cost   time.Duration // the estimated time to apply its command, in addition to what the command's size suggests
 	Bytes  int64         // the memory that it holds, in addition to its command
 	Waited time.Duration // how long it has waited in queues
+
+	// RangeCost returns a further cost, whose estimate may change while the request waits. It may be nil. Any
+	// goroutine may call it.
+	RangeCost func() time.Duration
+}
+
+// CommandCost returns the cost of the request's command, which has the given size. It returns 0 if r is nil.
+func (r *Request) CommandCost(size int) time.Duration {
+	if r == nil {
+		return 0
+	}
+	cost := CostOf(1, size) + r.Cost
+	if r.RangeCost != nil {
+		cost += r.RangeCost()
+	}
+	return cost
 }
 
 // Handler is the server's side of a [Request].

@@ -64,10 +64,13 @@ func (b *backlog) overloaded() bool {
 
 // caller is a call of Propose that waits until the state machine has fewer commands left to apply.
 type caller struct {
-	fair.Waiter[*caller]            // its cost is 0 unless the command must fit the window
-	deadline             time.Time  // zero: none
-	verdict              chan error // receives nil when the caller is admitted
-	share                fair.Share // set before the verdict
+	fair.Waiter[*caller] // its cost is 0 unless the command must fit the window
+
+	request  *fair.Request // nil unless a client has sent the command
+	size     int           // of the command
+	deadline time.Time     // zero: none
+	verdict  chan error    // receives nil when the caller is admitted
+	share    fair.Share    // set before the verdict
 }
 
 // patience returns the longest wait that a caller with this deadline accepts before its command
@@ -99,10 +102,7 @@ func (b *backlog) hasRoomFor(deadline time.Time) bool {
 // caller must release the returned share of the window.
 func (b *backlog) admit(ctx context.Context, r *fair.Request, size int) (fair.Share, error) {
 	deadline, _ := ctx.Deadline()
-	var cost time.Duration
-	if r != nil {
-		cost = fair.CostOf(1, size) + r.Cost
-	}
+	cost := r.CommandCost(size)
 	// A new caller must not overtake the queue, or the waiting callers could starve.
 	if b.waiting.Load() == 0 && b.hasRoomFor(deadline) {
 		if share, ok := b.tryWindow(cost); ok {
@@ -110,7 +110,7 @@ func (b *backlog) admit(ctx context.Context, r *fair.Request, size int) (fair.Sh
 			return share, nil
 		}
 	}
-	c := &caller{deadline: deadline, verdict: make(chan error, 1)}
+	c := &caller{request: r, size: size, deadline: deadline, verdict: make(chan error, 1)}
 	c.Cost, c.Since, c.Value = int64(cost), time.Now(), c
 	if r != nil {
 		c.Flow, c.Bytes = r.Flow(), r.Bytes+int64(size)
@@ -300,7 +300,7 @@ func (b *backlog) admitWaitingLocked() {
 func (b *backlog) admitFirst() {
 	c := b.callers.Serve().Value
 	if c.Cost > 0 {
-		c.share = b.window.Take(time.Duration(c.Cost), c.Since)
+		c.share = b.window.Take(c.request.CommandCost(c.size), c.Since)
 	}
 	b.uncommitted.Add(1)
 	b.waiting.Add(-1)

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -93,9 +94,10 @@ type RangeWrites struct {
 	lines rate.Sometimes
 	seed  maphash.Seed
 
-	mu sync.Mutex
 	// costs is indexed by a hash of the kind, the user and the flow's prefix. A collision only makes an estimate worse.
-	costs         [1024]time.Duration
+	costs [1024]atomic.Int64
+
+	mu            sync.Mutex
 	hosts         map[RangeWrite]pendingWrites
 	current, slow SlowWrite
 }
@@ -116,13 +118,21 @@ func NewRangeWrites(log *slog.Logger) *RangeWrites {
 	}
 }
 
-func (r *RangeWrites) costOf(w RangeWrite) *time.Duration {
-	w.Prefix, w.Lease = w.Prefix[:len(fair.Prefix([]byte(w.Prefix)))], 0
-	return &r.costs[maphash.Comparable(r.seed, w)%uint64(len(r.costs))]
+// costsOf returns the estimates for the prefix of w and for the level above it. The second one serves prefixes that are
+// used only once, as those of many locks are.
+func (r *RangeWrites) costsOf(w RangeWrite) (costs [2]*atomic.Int64) {
+	prefix := fair.Prefix([]byte(w.Prefix))
+	for i := range costs {
+		w.Prefix, w.Lease = w.Prefix[:len(prefix)], 0
+		costs[i] = &r.costs[maphash.Comparable(r.seed, w)%uint64(len(r.costs))]
+		prefix = fair.Prefix(prefix[:max(len(prefix)-1, 0)])
+	}
+	return costs
 }
 
-// add records that a client on the given host waits for w, and returns the estimated cost of w.
-func (r *RangeWrites) add(w RangeWrite, host string) time.Duration {
+// add records that a client on the given host waits for w. The function cost returns the latest estimate for w.
+func (r *RangeWrites) add(w RangeWrite, host string) (cost func() time.Duration) {
+	costs := r.costsOf(w)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p := r.hosts[w]
@@ -130,10 +140,9 @@ func (r *RangeWrites) add(w RangeWrite, host string) time.Duration {
 		p.host = host
 	}
 	r.hosts[w] = p
-	if cost := *r.costOf(w); cost > 0 {
-		return cost
+	return func() time.Duration {
+		return time.Duration(cmp.Or(costs[0].Load(), costs[1].Load(), int64(unknownCost)))
 	}
-	return unknownCost
 }
 
 // remove undoes add.
@@ -163,10 +172,9 @@ func (r *RangeWrites) executed() {
 	r.mu.Lock()
 	w := r.current
 	w.Took, r.current = time.Since(w.Began), SlowWrite{}
-	if cost, took := r.costOf(w.RangeWrite), min(w.Took+1, maxCost); *cost == 0 {
-		*cost = took
-	} else {
-		*cost += (took - *cost) / 4
+	took := int64(min(w.Took+1, maxCost)) // 0 would mean that nothing was measured
+	for _, cost := range r.costsOf(w.RangeWrite) {
+		cost.Store((3*cmp.Or(cost.Load(), took) + took) / 4)
 	}
 	if w.Took >= slowWrite {
 		r.slow = w

@@ -49,10 +49,12 @@ func TestCostOfARangeWriteIsMeasured(t *testing.T) {
 		}
 		inner.Compare[0].RangeEnd = []byte("/a0")
 		w, _ := rangeWriteOf("", req)
-		before, done := r.add(w, ""), r.OnExecute(kv.Caller{}, req)
+		w.Prefix = "/b/"
+		cost := r.add(w, "")
+		before, done := cost(), r.OnExecute(kv.Caller{}, req)
 		time.Sleep(time.Millisecond)
 		done()
-		if after := r.add(w, "").Round(time.Microsecond); before != unknownCost || after != time.Millisecond {
+		if after := cost().Round(time.Microsecond); before != unknownCost || after != time.Millisecond {
 			t.Errorf("the cost was %v, and is %v", before, after)
 		}
 	})

@@ -73,7 +73,7 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 		c.Bytes, c.Cost = heldOverhead+int64(len(cmd)), -fair.OpCost // the node adds the cost of one operation
 		eachOperation(c.req, func(any) { c.Cost += fair.OpCost })
 		if w, ok := rangeWriteOf(c.user, c.req); ok {
-			c.Cost += s.cfg.RangeWrites.add(w, c.host())
+			c.RangeCost = s.cfg.RangeWrites.add(w, c.host())
 			defer s.cfg.RangeWrites.remove(w)
 		}
 	}
