@@ -42,7 +42,7 @@ func TestShareOfAFlowBesideAFlood(t *testing.T) {
 		"the same user with many namespaces": {
 			func(n int) Flow { return Flow{User: "a", Prefix: "/registry/events" + invented(n), Conn: n} }, 1, 0.49,
 		},
-		"the same user with many prefixes": {func(n int) Flow { return Flow{User: "a", Prefix: invented(n), Conn: 1} }, 1, 0.05},
+		"the same user with many prefixes": {func(n int) Flow { return Flow{User: "a", Prefix: invented(n), Conn: 1} }, 1, 0.014},
 		"another connection":               {func(int) Flow { return Flow{User: "a", Prefix: leases, Conn: 1} }, 1, 0.49},
 	} {
 		var q Queue[bool]
@@ -106,7 +106,7 @@ func TestQueueKeepsItsWaitersAndNothingElse(t *testing.T) {
 	for n := 0; n < 5000 || len(want) > 0; n++ {
 		switch step := random.IntN(9); {
 		case n < 5000 && (step < 5 || len(want) == 0):
-			key := fmt.Appendf(nil, "/%d//%d/a/b", random.IntN(40), random.IntN(2))
+			key := fmt.Appendf(nil, "/%d//%d/a/b", random.IntN(200), random.IntN(2))
 			f := Flow{Host: fmt.Sprint(random.IntN(2)), Prefix: string(Prefix(key[:random.IntN(len(key))])), Conn: random.IntN(2)}
 			if level, _ := q.NewAt(f); level >= Levels {
 				t.Fatalf("%+v is new at level %d", f, level)

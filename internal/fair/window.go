@@ -21,23 +21,17 @@ func CostOf(commands, bytes int) time.Duration {
 	return time.Duration(commands)*commandCost + time.Duration(bytes)*byteCost
 }
 
-// Delays, in addition to twice the time of a commit in an idle cluster.
 const (
-	targetDelay   = 15 * time.Millisecond // in the log, during an overload
+	// A command's delay is the time that it takes beyond twice the time in an idle cluster.
+	targetDelay   = 12 * time.Millisecond // in the log, during an overload
 	overloadDelay = 80 * time.Millisecond // in the queue and the log together, above which there is an overload
+
+	overloadTime = 200 * time.Millisecond // how long an overload lasts after its last sign
+	growthTime   = 500 * time.Millisecond // in this time without delays, a window grows by its own size
+
+	slowSamples = 5                    // so many slow commands under a light load show that the cluster itself is slow
+	fastCluster = 6 * time.Millisecond // up to this time for a command, the smallest window allows enough throughput
 )
-
-// slowCommits is the number of slow commits under a light load that show that the disks or the network are slow.
-const slowCommits = 5
-
-// fastCommit is the time of a commit up to which the smallest window allows enough throughput.
-const fastCommit = 4 * time.Millisecond
-
-// growthTime is the time in which a window grows by its own size, while commands are not delayed.
-const growthTime = 500 * time.Millisecond
-
-// overloadTime is how long an overload lasts after its last sign.
-const overloadTime = 200 * time.Millisecond
 
 // The pause after a large command is about pauseRatio times as long as the command was delayed.
 const (
@@ -67,9 +61,10 @@ type Window struct {
 	peak  time.Duration // the most that was used while the current command was timed
 	spare [Levels]time.Duration
 
-	idleCommit  time.Duration   // how long a commit takes in an idle cluster
-	slowCommits []time.Duration // the latest commits under a light load, if all took longer
-	committed   time.Duration   // the cost of all members' commands since the timed command was proposed
+	idle      time.Duration   // how long a command takes in an idle cluster
+	slower    []time.Duration // the times of the latest commands under a light load, if all were above idle
+	committed time.Duration   // the cost of all members' commands since the timed command was proposed
+	members   int
 
 	overloaded  bool
 	overloadEnd time.Time
@@ -77,13 +72,12 @@ type Window struct {
 
 	timedWait time.Duration // before the command was proposed
 	timedAt   time.Time     // zero if no command is being timed
-	timedCost time.Duration
-	appliedAt time.Time // of the last command that was timed
+	appliedAt time.Time     // of the last command that was timed
 }
 
 // Share is the part of a [Window] that one command uses.
 type Share struct {
-	Timed bool // the window times this command; see [Window.Committed]
+	Timed bool // the window times this command
 	cost  time.Duration
 	of    *time.Duration
 }
@@ -110,7 +104,7 @@ func (w *Window) NoteWaiting(cost time.Duration, now time.Time) {
 func (w *Window) Take(cost time.Duration, since time.Time) Share {
 	s := Share{Timed: w.timedAt.IsZero(), cost: cost, of: &w.used}
 	if s.Timed {
-		w.timedAt, w.timedCost, w.committed, w.peak = time.Now(), cost, 0, 0
+		w.timedAt, w.committed, w.peak = time.Now(), 0, 0
 		w.timedWait = w.timedAt.Sub(cmp.Or(since, w.timedAt))
 		w.overloaded = w.timedAt.Before(w.overloadEnd)
 	}
@@ -129,23 +123,27 @@ func (w *Window) TakeSpare(level int, cost time.Duration) (Share, bool) {
 	return Share{cost: cost, of: &w.spare[level]}, true
 }
 
-// Committed records that commands of any of the cluster's members were committed. timed says whether the command
-// that the window times is among them.
-func (w *Window) Committed(cost time.Duration, timed bool, members int) {
-	if w.committed += cost; !timed || w.timedAt.IsZero() {
-		return
-	}
-	// A commit behind many others must not raise the estimate, or a longer queue would justify a larger window. If the
-	// estimate is too low, all windows shrink until the load is light.
-	light := w.committed-w.timedCost <= time.Duration(members)*minWindow+spareWindow && w.used-w.timedCost <= 2*minWindow
-	switch took := max(0, time.Since(w.timedAt)-ownTime(w.timedCost)); {
+// Committed records that commands of any of the cluster's members were committed. cost follows from their size.
+func (w *Window) Committed(cost time.Duration, members int) {
+	w.committed, w.members = w.committed+cost, members
+}
+
+// estimateIdle updates w.idle after a command of the given cost took the given time.
+//
+// A command behind many others must not raise the estimate, or a longer queue would justify a larger window. If the
+// estimate is too low, all windows shrink until the load is light.
+func (w *Window) estimateIdle(cost, took time.Duration) {
+	// If others is negative, commands cost more than their size shows, so the load is unknown.
+	others := w.committed - cost
+	light := others > -minWindow && others <= 2*time.Duration(w.members)*minWindow+spareWindow && w.used <= 2*minWindow
+	switch took = max(0, took-ownTime(cost)); {
 	case w.appliedAt.IsZero():
-		w.idleCommit = min(took, overloadDelay)
-	case took <= w.idleCommit:
-		w.idleCommit, w.slowCommits = (w.idleCommit+took)/2, w.slowCommits[:0]
+		w.idle = min(took, overloadDelay)
+	case took <= w.idle:
+		w.idle, w.slower = (w.idle+took)/2, w.slower[:0]
 	case light:
-		if w.slowCommits = append(w.slowCommits, took); len(w.slowCommits) == slowCommits {
-			w.idleCommit, w.slowCommits = slices.Min(w.slowCommits), w.slowCommits[:0]
+		if w.slower = append(w.slower, took); len(w.slower) == slowSamples {
+			w.idle, w.slower = slices.Min(w.slower), w.slower[:0]
 		}
 	}
 }
@@ -161,16 +159,17 @@ func (w *Window) Release(s Share, applied bool) (pause time.Duration, held Share
 	if w.timedAt = (time.Time{}); !applied {
 		return 0, held
 	}
+	took := now.Sub(began)
+	w.estimateIdle(s.cost, took)
 	w.appliedAt = now
-	took := max(now.Sub(began), 1)
-	delay := took - 2*w.idleCommit - ownTime(s.cost) // under load, a command also waits for the sync before its own
+	delay := took - 2*w.idle - ownTime(s.cost) // under load, a command also waits for the sync before its own
 	w.resize(took, delay)
 	// A single long delay, as for an election, must not count as an overload.
 	if w.delay += (min(w.timedWait+delay, 2*overloadDelay) - w.delay) / 5; w.delay > overloadDelay {
 		w.overloadEnd = now.Add(overloadTime)
 	}
-	// A window can't be smaller than one command. Pauses between large commands have the same effect.
-	if s.cost < w.Size() || delay <= 0 || !w.overloaded {
+	// A window can't be smaller than one command, but one large command of each member may be too much.
+	if s.cost < w.Size() || delay <= 0 || !w.overloaded || w.committed < s.cost*3/2 {
 		return 0, held
 	}
 	w.used += s.cost
@@ -193,9 +192,9 @@ func (w *Window) resize(took, delay time.Duration) {
 	} else {
 		size += (size + minWindow) * min(took, growthTime) / growthTime
 	}
-	// Where commits are slow, they also vary more, and a small window costs the most throughput.
-	if delay < 2*w.idleCommit {
-		size = max(size, (w.idleCommit-fastCommit)/2)
+	// In a slow cluster, times also vary more, and a small window costs the most throughput.
+	if delay < 2*w.idle {
+		size = max(size, (w.idle-fastCluster)/2)
 	}
 	// A window that was not filled has not shown that the cluster can take more.
 	w.size = min(max(size, minWindow), max(normalWindow, 2*w.peak), maxWindow) - normalWindow

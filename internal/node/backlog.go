@@ -332,7 +332,7 @@ func (b *backlog) admitAtTick(tick time.Duration) {
 // proposed no longer count as uncommitted. It is called on the event loop, before the applier gets the entries.
 func (b *backlog) countCommitted(entries []*raftpb.Entry, w *waiters) {
 	var all, own int64
-	size, timed := 0, false
+	size := 0
 	w.mu.Lock()
 	for _, e := range entries {
 		if e.GetType() != raftpb.EntryNormal || !wire.HasCommands(e.GetData()) {
@@ -343,7 +343,7 @@ func (b *backlog) countCommitted(entries []*raftpb.Entry, w *waiters) {
 			all++
 			if id.Origin == b.live.Self {
 				if p := w.getLocked(id.Seq); p != nil && p.uncommitted.Swap(false) {
-					own, timed = own+1, timed || p.timed
+					own++
 				}
 			}
 		})
@@ -355,7 +355,7 @@ func (b *backlog) countCommitted(entries []*raftpb.Entry, w *waiters) {
 	b.uncommitted.Add(-own)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.window.Committed(fair.CostOf(int(all), size), timed, len(b.live.View().Membership.Members))
+	b.window.Committed(fair.CostOf(int(all), size), len(b.live.View().Membership.Members))
 	b.admitWaitingLocked()
 }
 

@@ -24,7 +24,6 @@ type proposal struct {
 	cmd      []byte
 	term     uint64 // the only term in which cmd may be appended; 0: any
 	early    bool   // the proposal is finished when it is committed, with its log index as the result
-	timed    bool   // see fair.Share
 	seq      uint64 // number of the command, set by the event loop; 0: not proposed
 	canceled bool   // the context ended before the event loop got the proposal; owned by the event loop
 	done     chan struct{}
@@ -142,9 +141,7 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 		} else if share, err = n.backlog.admit(ctx, client, len(cmd)); err != nil {
 			return nil, err
 		}
-		p := n.newProposal()
-		p.cmd, p.term, p.early, p.timed = cmd, term, early, share.Timed
-		result, err := n.proposeOnce(ctx, p)
+		result, err := n.proposeOnce(ctx, term, cmd, early)
 		if client != nil {
 			n.releaseShare(share, err)
 		}
@@ -181,16 +178,13 @@ func (n *Node) releaseShare(share fair.Share, err error) {
 	})
 }
 
-func (n *Node) newProposal() *proposal {
-	if p, ok := n.spareProposals.Get().(*proposal); ok {
-		return p
+// proposeOnce proposes a command that was admitted, and waits for the result.
+func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early bool) (statemachine.Result, error) {
+	p, ok := n.spareProposals.Get().(*proposal)
+	if !ok {
+		p = &proposal{done: make(chan struct{}, 1)}
 	}
-	return &proposal{done: make(chan struct{}, 1)}
-}
-
-// proposeOnce proposes a command that was admitted, and waits for the result. It takes over p.
-func (n *Node) proposeOnce(ctx context.Context, p *proposal) (statemachine.Result, error) {
-	p.traced = n.tracer.request(ctx)
+	p.cmd, p.term, p.early, p.traced = cmd, term, early, n.tracer.request(ctx)
 	p.uncommitted.Store(true)
 	result, finished, err := n.submit(ctx, p)
 	n.uncount(p)

@@ -54,7 +54,7 @@ func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse,
 	err := s.read(ctx, isSerializable(r), mayRead, func(*kv.Auth) error {
 		first := firstRange(r)
 		return s.fit(ctx, first.GetKey(), first.GetRangeEnd(), func(allowed int64) (_ int64, err error) {
-			resp, err = s.readTxnWithin(ctx, r, allowed)
+			resp, err = inTurn(ctx, func() (*pb.TxnResponse, error) { return s.cfg.Store.ReadTxnWithin(ctx, r, allowed) })
 			return neededBy(err)
 		})
 	})

@@ -97,7 +97,7 @@ func (s *leaseService) timeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequ
 	resp := &pb.LeaseTimeToLiveResponse{ID: r.GetID(), TTL: left, GrantedTTL: granted}
 	if r.GetKeys() {
 		// Check again: keys that the caller may not read may have been attached since.
-		if resp.Keys, err = s.cfg.Store.LeaseKeys(r.GetID()); err == nil {
+		if resp.Keys, err = inTurn(ctx, func() ([][]byte, error) { return s.cfg.Store.LeaseKeys(r.GetID()) }); err == nil {
 			err = s.mayReadLeases(ctx, r.GetID())
 		}
 		if err != nil {

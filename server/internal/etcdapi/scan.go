@@ -30,24 +30,20 @@ func (s *Server) WaitingForScans() fair.Waiting { return s.scans.Waiting() }
 // rangeWithin calls the store's RangeWithin when it is the turn of the call of ctx. A small read of one key needs no
 // turn.
 func (s *Server) rangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
-	if len(r.GetRangeEnd()) > 0 || maxBytes > budget.Small {
-		c := callOf(ctx)
-		if err := c.beginScan(); err != nil {
-			return nil, err
-		}
-		defer c.endScan()
+	if len(r.GetRangeEnd()) == 0 && maxBytes <= budget.Small {
+		return s.cfg.Store.RangeWithin(ctx, r, maxBytes)
 	}
-	return s.cfg.Store.RangeWithin(ctx, r, maxBytes)
+	return inTurn(ctx, func() (*pb.RangeResponse, error) { return s.cfg.Store.RangeWithin(ctx, r, maxBytes) })
 }
 
-// readTxnWithin is like rangeWithin for a transaction.
-func (s *Server) readTxnWithin(ctx context.Context, r *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error) {
+// inTurn calls scan when the call of ctx has a processor.
+func inTurn[T any](ctx context.Context, scan func() (T, error)) (none T, _ error) {
 	c := callOf(ctx)
 	if err := c.beginScan(); err != nil {
-		return nil, err
+		return none, err
 	}
 	defer c.endScan()
-	return s.cfg.Store.ReadTxnWithin(ctx, r, maxBytes)
+	return scan()
 }
 
 // pollInTurn returns the next batch of watch events. A stream that reads a long history takes turns with other scans.

@@ -79,8 +79,10 @@ const (
 	// streamWindow and connWindow are how many bytes a client may send ahead. With fixed
 	// windows, gRPC does not measure the bandwidth, which costs a ping for each request
 	// of a single client. gRPC widens the window of a stream for a larger message.
-	streamWindow = 64 << 10
+	streamWindow = 256 << 10
 	connWindow   = 16 << 20
+	// With little memory, the window is smaller, so that this many unread requests fit. gRPC's minimum is 64 KiB.
+	unreadRequests = 512
 )
 
 // Config configures a Server. Fields without a default are required.
@@ -164,6 +166,7 @@ type Server struct {
 	authEnabled    chan struct{} // closed by EnableAuth
 	passwords      *budget.Slots
 	scans          *budget.Slots
+	repairs        *rate.Limiter       // see goesFirst
 	rootHash       func() []byte       // returns the hash of Authentication.RootPassword
 	held           *semaphore.Weighted // the memory of requests that wait in holdUntilMember
 	firstLeaderDue func() time.Time    // returns when the calls stop waiting for the first leader
@@ -192,6 +195,7 @@ func New(cfg Config) *Server {
 	cfg.ProgressInterval = max(cmp.Or(cfg.ProgressInterval, DefaultProgressInterval), minProgressInterval)
 	cfg.ElectionTimeout = cmp.Or(cfg.ElectionTimeout, time.Second)
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, kv.MaxTxnOps)
+	cfg.WaitingBytes = cmp.Or(cfg.WaitingBytes, budget.DefaultLimit)
 	if cfg.Exempt == nil {
 		cfg.Exempt = func(string) bool { return false }
 	}
@@ -206,7 +210,7 @@ func New(cfg Config) *Server {
 		firstLeaderDue: sync.OnceValue(func() time.Time { return time.Now().Add(firstLeaderTimeouts * cfg.ElectionTimeout) }),
 		rootHash:       sync.OnceValue(cfg.Auth.hashRootPassword),
 		passwords:      newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
-		scans:     newScanSlots(cmp.Or(cfg.WaitingBytes, budget.DefaultLimit)),
+		scans: newScanSlots(cfg.WaitingBytes), repairs: rate.NewLimiter(1, 1),
 		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
 		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond), held: semaphore.NewWeighted(maxHeldBytes),
 	}
@@ -216,7 +220,7 @@ func New(cfg Config) *Server {
 func (s *Server) Options() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.NumStreamWorkers(streamWorkers),
-		grpc.StaticStreamWindowSize(streamWindow),
+		grpc.StaticStreamWindowSize(int32(min(max(s.cfg.WaitingBytes/unreadRequests, 64<<10), streamWindow))),
 		grpc.StaticConnWindowSize(connWindow),
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.MaxRecvMsgSize(s.MaxMessageBytes()),

@@ -65,26 +65,36 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 
 // propose proposes the command of the call of ctx, and tells the node its cost.
 func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (statemachine.Result, error) {
-	switch c := callOf(ctx); {
-	case c == nil:
-	case isMaintenance(c.req) && s.cfg.Store.Auth().MayAdminister(caller) == nil:
-		ctx = fair.First(ctx)
-	default:
-		c.Bytes, c.Cost = heldOverhead+int64(len(cmd)), -fair.OpCost // the node adds the cost of one operation
-		eachOperation(c.req, func(any) { c.Cost += fair.OpCost })
-		if w, ok := rangeWriteOf(c.user, c.req); ok {
-			c.RangeCost = s.cfg.RangeWrites.add(w, c.host())
-			defer s.cfg.RangeWrites.remove(w)
+	c := callOf(ctx)
+	if c == nil {
+		return s.cfg.Node.Propose(ctx, cmd)
+	}
+	c.Bytes, c.Cost = heldOverhead+int64(len(cmd)), -fair.OpCost // the node adds the cost of one operation
+	eachOperation(c.req, func(op any) {
+		c.Cost += fair.OpCost
+		if put, ok := op.(*pb.PutRequest); ok && put.GetIgnoreValue() { // the store writes the old value again
+			size, _ := s.measure(ctx, &pb.RangeRequest{Key: put.GetKey()}) // the state machine reports any error
+			c.Cost += fair.CostOf(0, int(size))
 		}
+	})
+	if w, ok := rangeWriteOf(c.user, c.req); ok {
+		c.RangeCost = s.cfg.RangeWrites.add(w, c.host())
+		defer s.cfg.RangeWrites.remove(w)
+	}
+	if s.goesFirst(caller, c.req) {
+		ctx = fair.First(ctx)
 	}
 	return s.cfg.Node.Propose(ctx, cmd)
 }
 
-// isMaintenance reports whether a write is about something other than keys and leases, such as users or a compaction.
-func isMaintenance(req any) bool {
-	switch req.(type) {
-	case *pb.PutRequest, *pb.TxnRequest, *pb.DeleteRangeRequest, *pb.LeaseGrantRequest, *pb.LeaseRevokeRequest:
+// goesFirst reports whether a write may be root's repair, such as a compaction or the removal of a user. Many
+// applications run as root, so only one delete of a range counts as a repair each second.
+func (s *Server) goesFirst(caller kv.Caller, req any) bool {
+	switch r := req.(type) {
+	case *pb.PutRequest, *pb.TxnRequest, *pb.LeaseGrantRequest, *pb.LeaseRevokeRequest:
 		return false
+	case *pb.DeleteRangeRequest:
+		return len(r.GetRangeEnd()) > 0 && s.cfg.Store.Auth().MayAdminister(caller) == nil && s.repairs.Allow()
 	}
-	return true
+	return s.cfg.Store.Auth().MayAdminister(caller) == nil
 }

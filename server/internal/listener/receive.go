@@ -7,10 +7,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// maxReceiving is the number of requests that one connection receives at a time.
-const maxReceiving = 8
+// minReceiving is the lowest value of Config.MaxReceiving.
+const minReceiving = 8
 
-// Receive calls receive(req) when the connection of the gRPC call of ctx receives few other requests.
+// Receive calls receive(req) when the connection of the gRPC call of ctx is below Config.MaxReceiving.
 //
 // A client sends its requests interleaved, and gRPC accepts the whole of each request that a handler waits for. So
 // a burst of large requests would be in memory at once, before any could be refused. Until receive is called, gRPC

@@ -31,6 +31,9 @@ const sniffTimeout = 10 * time.Second
 
 // Config configures a [Splitter]. All fields except Refused are required.
 type Config struct {
+	// MaxReceiving is the number of requests that one connection receives at a time; see [Receive].
+	MaxReceiving int
+
 	Log        *slog.Logger
 	MaxStreams uint32 // concurrent streams of one HTTP/2 connection
 	// Refused is called for each TLS handshake that this side refuses. It must not block.
@@ -135,7 +138,8 @@ func (s *Splitter) identify(c net.Conn) (out *conn, to *queue, err error) {
 		return nil, nil, err
 	}
 	s.errors.check(c, read)
-	out = &conn{Conn: c, head: read, bytes: s.cfg.HTTPBytes, maxWrite: httpWrite, receiving: make(chan struct{}, maxReceiving)}
+	out = &conn{Conn: c, head: read, bytes: s.cfg.HTTPBytes, maxWrite: httpWrite}
+	out.receiving = make(chan struct{}, max(s.cfg.MaxReceiving, minReceiving))
 	out.closed, out.setClosed = context.WithCancel(context.Background())
 	if !isHTTP2 || offersHTTP1(c) {
 		return out, s.HTTP, nil

@@ -99,15 +99,20 @@ func TestFloodDoesNotDelayOtherFlows(t *testing.T) {
 	}
 }
 
-// Slow syncs are no overload. The smallest window would allow only 13 puts for each of them.
-func TestWindowGrowsAgainWhenDisksBecomeSlow(t *testing.T) {
+// A time that doesn't depend on the load is no overload. The smallest window would allow only 13 puts in that time.
+func TestWindowGrowsAgainWhenMembersBecomeSlow(t *testing.T) {
+	t.Run("sync", func(t *testing.T) { testSlowMembers(t, (*servertest.Host).SetSyncDelay) })
+	t.Run("apply", func(t *testing.T) { testSlowMembers(t, (*servertest.Host).SetApplyDelay) })
+}
+
+func testSlowMembers(t *testing.T, slowDown func(*servertest.Host, time.Duration)) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		c.Log = io.Discard
 		c.Found(3, nil)
 		kv := pb.NewKVClient(c.Leader().Conn())
 		must(t)(kv.Put(t.Context(), renewal))
-		for _, h := range c.Followers() {
-			h.SetSyncDelay(100 * time.Millisecond)
+		for _, h := range c.Hosts() {
+			slowDown(h, 100*time.Millisecond)
 		}
 		done, stop := flood(t.Context(), kv, 700, time.Minute)
 		defer stop()
@@ -115,6 +120,27 @@ func TestWindowGrowsAgainWhenDisksBecomeSlow(t *testing.T) {
 			if time.Sleep(time.Second); seconds == 6 {
 				t.Fatalf("the flood stays at %d puts a second", done.Load())
 			}
+		}
+	})
+}
+
+// A put that keeps its value is small, but the store writes the value again.
+func TestPutCostsTheValueThatItKeeps(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		slowCluster(c, 0)
+		kv := pb.NewKVClient(c.Leader().Conn())
+		must(t)(kv.Put(t.Context(), &pb.PutRequest{Key: []byte("/large/key"), Value: make([]byte, 1<<20)}))
+		c.Leader().SetApplyDelay(10 * time.Millisecond)
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		for range 10 {
+			callers.Go(func() { _, _ = kv.Put(t.Context(), &pb.PutRequest{Key: []byte("/large/key"), IgnoreValue: true}) })
+		}
+		time.Sleep(time.Millisecond)
+		// A repair overtakes the waiting puts too.
+		resp, err := kv.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("/large/"), RangeEnd: []byte("/large0")})
+		if must(t)(resp, err); resp.Header.Revision > 7 {
+			t.Errorf("the delete has revision %d, so it came after more than four of the puts", resp.Header.Revision)
 		}
 	})
 }
