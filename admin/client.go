@@ -51,7 +51,9 @@ func (c *Client) send(ctx context.Context, method, path string, body []byte, res
 	if err != nil {
 		return err
 	}
-	if c.User != "" && method != http.MethodGet { // reading usually needs no user
+	// Reading usually needs no user. Anybody may ask why a node waits, but a server tells root more.
+	withUser := method != http.MethodGet || path == whyPath
+	if c.User != "" && withUser {
 		req.SetBasicAuth(c.User, c.Password)
 	}
 	do := c.Do
@@ -59,7 +61,7 @@ func (c *Client) send(ctx context.Context, method, path string, body []byte, res
 		do = http.DefaultClient.Do
 	}
 	resp, err := do(req.Clone(ctx))
-	if err == nil && resp.StatusCode == http.StatusUnauthorized && c.User != "" && method == http.MethodGet {
+	if err == nil && resp.StatusCode == http.StatusUnauthorized && c.User != "" && !withUser {
 		_ = resp.Body.Close()                // the response is not needed
 		req.SetBasicAuth(c.User, c.Password) // the program authenticates all requests
 		resp, err = do(req)

@@ -29,9 +29,11 @@ type WhyAnswer struct {
 	Survey *event.Survey `json:"survey,omitempty"` // the reasons of all other members
 }
 
+const whyPath = "/v1/why?cluster=1"
+
 // Why returns what the node and all other members wait for.
 func (c *Client) Why(ctx context.Context) (WhyAnswer, error) {
-	return Get[WhyAnswer](ctx, c, "/v1/why?cluster=1")
+	return Get[WhyAnswer](ctx, c, whyPath)
 }
 
 func (h *Handler) why(ctx context.Context, r *http.Request) (any, error) {

@@ -24,7 +24,7 @@ import (
 // This file tells operators which clients make requests wait.
 
 // minQueueDelay is the wait for a turn above which `muster why` names the heaviest flow.
-const minQueueDelay = 20 * time.Millisecond
+const minQueueDelay = 50 * time.Millisecond
 
 // namesRule is the rule for seeing the names of users and keys in `muster why`.
 var namesRule = route.Rule{Permission: route.Root, State: route.SinceStart}

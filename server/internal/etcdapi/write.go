@@ -84,7 +84,11 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 	if s.goesFirst(caller, c.req) {
 		ctx = fair.First(ctx)
 	}
-	return s.cfg.Node.Propose(ctx, cmd)
+	result, err := s.cfg.Node.Propose(ctx, cmd)
+	if reply, _ := result.(kv.Reply); reply.Response != nil && c.RangeCost != nil {
+		c.readTime += c.RangeCost() // the estimate includes this write now
+	}
+	return result, err
 }
 
 // goesFirst reports whether a write may be root's repair, such as a compaction or the removal of a user. Many

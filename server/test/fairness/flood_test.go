@@ -193,11 +193,14 @@ func TestWhyOnAnyMemberNamesTheFlowToRoot(t *testing.T) {
 		_, stop := flood(asRoot, pb.NewKVClient(flooded.Conn()), 1000, time.Minute)
 		defer stop()
 		time.Sleep(400 * time.Millisecond)
-		for user, named := range map[string]bool{"": false, "ann:ann@": false, "root:wrong@": false, "root:root@": true} {
-			why, err := servertest.Get(ctx, c.HTTP(nil), "http://"+user+asked.ClientAddr()+"/v1/why?cluster=1")
+		for login, named := range map[string]bool{"": false, "ann:ann": false, "root:wrong": false, "root:root": true} {
+			client := asked.Admin()
+			client.User, client.Password, _ = strings.Cut(login, ":")
+			answer, err := client.Why(ctx)
+			why := fmt.Sprintf("%#v", answer.Survey)
 			if err != nil || !strings.Contains(why, event.CodeRequestsQueued) ||
 				strings.Contains(why, `\"/registry/events/\"`) != named || strings.Contains(why, "as user") != named {
-				t.Errorf("%q: %s, %v", user, why, err)
+				t.Errorf("%q: %s, %v", login, why, err)
 			}
 		}
 		c.Leader().Kill()
