@@ -88,7 +88,13 @@ func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 	_, webSocket := w.(*messageWriter)
 	out := &callWriter{ResponseWriter: w, call: c, http1: r.ProtoMajor == 1 && !webSocket}
 	out.conn, _ = r.Context().Value(http.LocalAddrContextKey).(observable)
-	g.json.ServeHTTP(out, r.WithContext(context.WithValue(r.Context(), callContextKey{}, c)))
+	r = r.WithContext(context.WithValue(r.Context(), callContextKey{}, c))
+	if !webSocket && !IsStream(r.URL.Path) {
+		body := &largeBody{ReadCloser: r.Body, request: r, slots: g.decoders}
+		defer body.endDecoding()
+		r.Body = body
+	}
+	g.json.ServeHTTP(out, r)
 }
 
 // callMetadata returns the metadata by which the gRPC server finds the call of a request.

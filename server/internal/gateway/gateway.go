@@ -5,6 +5,7 @@ package gateway
 import (
 	"context"
 	"net/http"
+	goruntime "runtime"
 	"sync"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
@@ -13,14 +14,17 @@ import (
 	lockgw "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/musterhq/muster/server/internal/budget"
 )
 
 // Gateway is the [http.Handler] for all paths under /v3/. Its methods are safe for
 // concurrent use.
 type Gateway struct {
 	json       http.Handler
-	maxMessage int64    // bytes in JSON
-	calls      sync.Map // each *Call in flight, by its ID
+	maxMessage int64         // bytes in JSON
+	calls      sync.Map      // each *Call in flight, by its ID
+	decoders   *budget.Slots // see largeBody
 
 	closed context.Context
 	close  context.CancelFunc
@@ -33,7 +37,7 @@ type Gateway struct {
 // New returns a gateway to the gRPC server behind conn, which takes messages of up to
 // maxMessage bytes.
 func New(conn *grpc.ClientConn, maxMessage int) *Gateway {
-	g := &Gateway{maxMessage: jsonPerByte * int64(maxMessage)}
+	g := &Gateway{maxMessage: jsonPerByte * int64(maxMessage), decoders: budget.NewSlots(goruntime.GOMAXPROCS(0), 0)}
 	g.closed, g.close = context.WithCancel(context.Background())
 	mux := runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, limited{marshaler(), g.maxMessage}),

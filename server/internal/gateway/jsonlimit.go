@@ -29,6 +29,9 @@ func (m limited) NewDecoder(r io.Reader) runtime.Decoder {
 	return runtime.DecoderFunc(func(v any) error {
 		in.read = 0
 		err := next.Decode(v)
+		if body, ok := r.(*largeBody); ok {
+			body.endDecoding()
+		}
 		if socket != nil && socket.invalid != nil && err != nil && err != io.EOF {
 			socket.invalid(err) // the generated code stops reading without an error for the client
 		}

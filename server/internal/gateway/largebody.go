@@ -1,0 +1,55 @@
+package gateway
+
+import (
+	"io"
+	"net/http"
+	"runtime"
+	"time"
+
+	"github.com/musterhq/muster/server/internal/budget"
+)
+
+// maxReadWait is how long a request keeps its turn while it waits for more of its body.
+const maxReadWait = 20 * time.Millisecond
+
+// largeBody is the body of a unary request that may be large.
+//
+// Decoding a megabyte of JSON takes milliseconds and several
+// megabytes, and comes before any queue of the gRPC server. So a large body is read only when the request has a slot.
+type largeBody struct {
+	io.ReadCloser
+	request *http.Request
+	slots   *budget.Slots
+
+	read             int
+	hasSlot, decoded bool
+}
+
+// Read implements io.Reader.
+func (b *largeBody) Read(p []byte) (n int, err error) {
+	p = p[:min(len(p), budget.Small)]
+	if b.hasSlot {
+		runtime.Gosched()
+		slow := time.AfterFunc(maxReadWait, b.slots.Release)
+		n, err = b.ReadCloser.Read(p)
+		b.hasSlot = slow.Stop()
+	} else {
+		n, err = b.ReadCloser.Read(p)
+	}
+	if b.read += n; b.read > budget.Small && !b.hasSlot && !b.decoded {
+		turn := budget.Turn{Flow: budget.HTTPClient(b.request).Flow("", nil), Cost: 1}
+		if err := b.slots.Acquire(b.request.Context(), turn); err != nil {
+			return 0, err
+		}
+		b.hasSlot = true
+	}
+	return n, err
+}
+
+// endDecoding frees the slot. The rest of the body needs none, because it is discarded.
+func (b *largeBody) endDecoding() {
+	if b.hasSlot {
+		b.slots.Release()
+	}
+	b.hasSlot, b.decoded = false, true
+}

@@ -1,0 +1,41 @@
+package gateway
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/server/internal/budget"
+)
+
+func TestLargeBodiesTakeTurnsButDoNotWaitForASlowOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slots := budget.NewSlots(1, 0)
+		decode := func(bytes int, end io.Reader) time.Duration {
+			start := strings.NewReader(`{"value":"` + strings.Repeat("A", bytes))
+			r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v3/kv/put", io.MultiReader(start, end))
+			began, put := time.Now(), &pb.PutRequest{}
+			err := limited{marshaler(), 1 << 20}.NewDecoder(&largeBody{ReadCloser: r.Body, request: r, slots: slots}).Decode(put)
+			if err != nil || len(put.Value) != bytes/4*3 {
+				t.Errorf("got %d bytes, %v", len(put.Value), err)
+			}
+			return time.Since(began)
+		}
+		late, sender := io.Pipe()
+		go decode(100_000, late)
+		synctest.Wait()
+		if small, large := decode(1000, strings.NewReader(`"}`)), decode(100_000, strings.NewReader(`"}`)); small > 0 || large != maxReadWait {
+			t.Errorf("a small body took %v, and a large one %v", small, large)
+		}
+		_, _ = io.WriteString(sender, `"}`)
+		if synctest.Wait(); !slots.TryAcquire() || slots.TryAcquire() {
+			t.Error("the number of slots has changed")
+		}
+	})
+}
