@@ -25,7 +25,7 @@ type conn struct {
 	dropAck   bool
 	frameLeft int // bytes until the next frame begins
 
-	receiving chan struct{} // has one element for each request that is being received; see Receive
+	receivers receivers // see Receive
 
 	closed    context.Context //nolint:containedctx // ends with the connection
 	setClosed context.CancelFunc

@@ -1,7 +1,9 @@
 package listener
 
 import (
+	"container/list"
 	"context"
+	"sync"
 
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
@@ -20,13 +22,53 @@ func Receive(ctx context.Context, receive func(any) error, req any) error {
 	if c == nil {
 		return receive(req)
 	}
-	select {
-	case c.receiving <- struct{}{}:
-	case <-ctx.Done():
-		return status.FromContextError(ctx.Err()).Err()
+	if err := c.receivers.begin(ctx); err != nil {
+		return status.FromContextError(err).Err()
 	}
-	defer func() { <-c.receiving }()
+	defer c.receivers.end()
 	return receive(req)
+}
+
+// receivers limits how many requests a connection receives at a time. The sizes and keys of the waiting requests are
+// not known yet. So the newest goes first, and a small request doesn't wait for the whole of an earlier burst.
+type receivers struct {
+	mu      sync.Mutex
+	free    int
+	waiting list.List // of chan struct{}, which is closed when the request may be received
+}
+
+func (r *receivers) begin(ctx context.Context) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.free > 0 {
+		r.free--
+		return nil
+	}
+	admitted := make(chan struct{})
+	place := r.waiting.PushBack(admitted)
+	r.mu.Unlock()
+	select {
+	case <-admitted:
+	case <-ctx.Done():
+	}
+	r.mu.Lock()
+	select {
+	case <-admitted:
+		return nil
+	default:
+		r.waiting.Remove(place)
+		return ctx.Err()
+	}
+}
+
+func (r *receivers) end() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if newest := r.waiting.Back(); newest != nil {
+		close(r.waiting.Remove(newest).(chan struct{}))
+	} else {
+		r.free++
+	}
 }
 
 // connOfCall returns the connection on which a gRPC call has arrived, or nil.

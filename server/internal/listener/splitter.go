@@ -139,7 +139,7 @@ func (s *Splitter) identify(c net.Conn) (out *conn, to *queue, err error) {
 	}
 	s.errors.check(c, read)
 	out = &conn{Conn: c, head: read, bytes: s.cfg.HTTPBytes, maxWrite: httpWrite}
-	out.receiving = make(chan struct{}, max(s.cfg.MaxReceiving, minReceiving))
+	out.receivers.free = max(s.cfg.MaxReceiving, minReceiving)
 	out.closed, out.setClosed = context.WithCancel(context.Background())
 	if !isHTTP2 || offersHTTP1(c) {
 		return out, s.HTTP, nil
