@@ -39,7 +39,7 @@ func checkGrowth(r *quota.Record, growth quota.Amount) error {
 		unit = strings.TrimSuffix(unit, "s")
 	}
 	refusal, err := status.Newf(codes.ResourceExhausted,
-		"muster: the prefix %q would exceed its quota of %d %s: delete keys there, or raise the quota; nothing was changed",
+		"muster: the prefix %q would exceed its quota of %d %s: delete keys there, or raise the quota",
 		r.Prefix, limit, unit).WithDetails(&errdetails.QuotaFailure{})
 	return cmp.Or(err, refusal.Err())
 }

@@ -18,7 +18,7 @@ var (
 			"flow has {heavy}, and comes from {client}; other clients and prefixes are served in turn",
 		"`muster top` shows what that client does; make it send less at a time, or give the members faster machines")
 	WriteSlow = reason[func(kind string, ago, time time.Duration, client string) Reason](event.CodeWriteSlow,
-		"a {kind} that began {ago} ago has delayed all other writes by {time}; it came from {client}",
+		"a {kind} that began {ago} ago has delayed other writes and linearizable reads by {time}; it came from {client}",
 		"make that client read and change fewer keys with each request or lease")
 	PasswordsWaiting = reason[func(count int, time time.Duration) Reason](event.CodePasswordsWaiting,
 		"passwords arrive faster than they are checked, which has delayed {count:request} by up to {time}",

@@ -165,8 +165,9 @@ func (w *Window) Release(s Share, applied bool) (pause time.Duration, held Share
 	delay := took - 2*w.idle - ownTime(s.cost) // under load, a command also waits for the sync before its own
 	w.resize(took, delay)
 	// A single long delay, as for an election, must not count as an overload.
-	if w.delay += (min(w.timedWait+delay, 2*overloadDelay) - w.delay) / 5; w.delay > overloadDelay {
-		w.overloadEnd = now.Add(overloadTime)
+	if w.delay += (min(w.timedWait+delay, 3*overloadDelay) - w.delay) / 5; w.delay > overloadDelay {
+		// The next sign may come only when the commands in the log have been applied.
+		w.overloaded, w.overloadEnd = true, now.Add(overloadTime+2*took)
 	}
 	// A window can't be smaller than one command, but one large command of each member may be too much.
 	if s.cost < w.Size() || delay <= 0 || !w.overloaded || w.committed < s.cost*3/2 {
@@ -187,6 +188,9 @@ func ownTime(cost time.Duration) time.Duration { return 2 * cost }
 // by a larger part of its size, so the windows of all members converge.
 func (w *Window) resize(took, delay time.Duration) {
 	size := normalWindow + w.size
+	if delay > overloadDelay {
+		size = min(size, w.peak)
+	}
 	if delay > targetDelay {
 		size /= min(1+delay/targetDelay, 4)
 	} else {
