@@ -93,6 +93,7 @@ func (r *run) checkMembersAgree() error {
 var idleGauges = []string{
 	"etcd_debugging_mvcc_watch_stream_total", "etcd_debugging_mvcc_watcher_total", "etcd_server_proposals_pending",
 	"muster_response_memory_used_bytes", "muster_response_memory_waiting_requests", "muster_password_waiting_requests",
+	queuedWrites, queuedReads,
 }
 
 // requestFunctions run only while a server handles a request.
@@ -119,7 +120,7 @@ func (r *run) checkIdle() error {
 			}
 			for _, name := range idleGauges {
 				if !strings.Contains(metrics, "\n"+name+" 0\n") {
-					return fmt.Errorf("%s has %s", m.Name, regexp.MustCompile(`(?m)^`+name+` .*`).FindString(metrics))
+					return fmt.Errorf("%s has %s", m.Name, regexp.MustCompile(`(?m)^`+regexp.QuoteMeta(name)+` .*`).FindString(metrics))
 				}
 			}
 		}

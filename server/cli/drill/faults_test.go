@@ -11,7 +11,7 @@ import (
 )
 
 // faults lists what can go wrong. Those that destroy data are in damage_test.go, those that exhaust a
-// resource in reserves_test.go, and those that check a deadline or a cost in promptness_test.go.
+// resource in reserves_test.go and floods_test.go, and those that check a deadline or a cost in promptness_test.go.
 var faults = []action{
 	{"crash", 6, ordinary, crash},
 	{"power-at-operation", 5, ordinary, losePowerAtOperation},
@@ -26,6 +26,7 @@ var faults = []action{
 	{"failing-target", 3, ordinary, failBackupTarget},
 	{"idle-connections", 4, ordinary, openIdleConnections},
 	{"long-outage", 1, ordinary, stayDownForLong},
+	{"flood", 3, ordinary, floodMembers},
 
 	{"damage", 8, destructive, damageFile},
 	{"damaged-table", 2, destructive, damageTableInUse},
@@ -44,6 +45,7 @@ var faults = []action{
 	{"history", 1, alone, fillDiskWithHistory},
 	{"no-inodes", 1, alone, takeAllInodes},
 	{"full-follower", 1, alone, fillDiskOfOneMember},
+	{"modest-client", 2, alone, floodBesideModestClient},
 }
 
 // ending is a way in which a process ends: a kill, or a loss of power.

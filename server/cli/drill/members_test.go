@@ -92,6 +92,7 @@ func (m *member) supervise() {
 			continue
 		}
 		cfg, cfgErr := m.config()
+		cfg.Node.MaxPendingBytes = m.run.options.queueBytes
 		m.Config = cfg
 		m.Launch()
 		m.mu.Unlock()

@@ -212,10 +212,7 @@ func readSlowly(e *episode, d dice) bool {
 		return false
 	}
 	e.say("a client of %s reads slowly", m.Name)
-	slow := e.newCaller("root", append(smallWindow(), grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
-		conn, err := e.Net.Node(servertest.ClientHost).Dial(ctx, addr)
-		return slowConn{conn}, err
-	}))...)
+	slow := e.newCaller("root", e.slowReading()...)
 	defer slow.close()
 	short := &pb.RangeRequest{Key: []byte(largePrefix + "10"), RangeEnd: []byte(largePrefix + "12")}
 	ctx, cancel := context.WithCancel(e.ctx)
@@ -230,6 +227,14 @@ func readSlowly(e *episode, d dice) bool {
 		e.fail("a list of 200 KB has failed at %s while another client read slowly: %v", m.Name, err)
 	}
 	return true
+}
+
+// slowReading returns the options for a caller whose connections are of the type slowConn.
+func (e *episode) slowReading() []grpc.DialOption {
+	return append(smallWindow(), grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := e.Net.Node(servertest.ClientHost).Dial(ctx, addr)
+		return slowConn{conn}, err
+	}))
 }
 
 // slowConn is a connection that reads 20 KB per second.

@@ -24,8 +24,9 @@ type options struct {
 	users           bool
 	quota           int // bytes; 0 for none
 	backups         bool
-	retention       bool // backups expire during the run
-	descriptors     int  // the limit of each process; 0 for none
+	retention       bool  // backups expire during the run
+	descriptors     int   // the limit of each process; 0 for none
+	queueBytes      int64 // the memory for waiting requests, which has no flag; 0 for the default
 	electionTimeout time.Duration
 	latency, sync   time.Duration // of each host's network and disk
 }
@@ -77,6 +78,7 @@ var settings = []struct {
 	{"fast-elections", 15, func(_ *run, o *options, _ dice) { o.electionTimeout = 400 * time.Millisecond }},
 	{"slow-elections", 15, func(_ *run, o *options, _ dice) { o.electionTimeout = 2 * time.Second }},
 	{"quota-and-retention", 12, setQuotaAndRetention},
+	{"small-queues", 60, func(_ *run, o *options, _ dice) { o.queueBytes = 1 << 20 }},
 }
 
 // drawOptions draws the settings of the run.
