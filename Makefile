@@ -276,6 +276,10 @@ release-test: release ## install and run the release under systemd and Podman (n
 chart-test: ## test the Helm chart against a Kubernetes control plane (needs root)
 	$(DEPLOY_TEST) ./test/deploy/chart
 
+.PHONY: controlplane-test
+controlplane-test: ## test a Kubernetes control plane while events flood its store
+	$(DEPLOY_TEST) ./test/deploy/controlplane
+
 .PHONY: monitoring-test
 monitoring-test: ## test the alerts and the dashboard with Prometheus
 	$(DEPLOY_TEST) ./test/deploy/monitoring
@@ -293,7 +297,7 @@ backup-test: ## test backups with real S3 servers (needs rclone, and weed, the p
 	TEST_SLOW=1 MUSTER_TEST_WEED=$$weed $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./server/internal/target ./test/process -run 'TestContract|Backup'
 
 .PHONY: check-deploy
-check-deploy: console-test monitoring-test chart-test release-test backup-test ## the five targets above
+check-deploy: console-test monitoring-test chart-test controlplane-test release-test backup-test ## the six targets above
 
 .PHONY: bench-etcd
 bench-etcd: ## compare the server with etcd (BENCH='-only reads,watch …'; -h tells more)

@@ -1,0 +1,101 @@
+//go:build deploy && linux
+
+// Package controlplane tests the real kube-apiserver, kube-controller-manager and kube-scheduler on three members.
+// The programs must be on the PATH.
+package controlplane
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/testkube"
+	"github.com/musterhq/muster/internal/testkit/testproc"
+)
+
+// cluster is a control plane and its store.
+type cluster struct {
+	*testkube.ControlPlane
+	t       *testing.T
+	program string   // the path of muster
+	store   []string // the client URLs of the members
+}
+
+func startCluster(t *testing.T) *cluster {
+	dir, addrs := t.TempDir(), loopback.Addrs(t, 7)
+	c := &cluster{t: t, program: filepath.Join(dir, "muster")}
+	check(t, testproc.Build(t.Context(), "../../..", c.program, "./cmd/muster"))
+	members := testproc.Members(dir, addrs[:6], "n1", "n2", "n3")
+	for _, m := range members {
+		check(t, m.Start(c.program, m.MusterArgs(members)...))
+		t.Cleanup(func() {
+			defer m.Kill()
+			check(t, m.Alive())
+		})
+		c.store = append(c.store, "http://"+m.Client)
+	}
+	for _, url := range c.store {
+		eventually.NoError(t, url+" is healthy", func() error { return errorOf(c.get(url + "/health")) })
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), eventually.Timeout)
+	defer cancel()
+	_, port, _ := strings.Cut(addrs[6], ":")
+	var err error
+	c.ControlPlane, err = testkube.Start(ctx, testkube.Config{
+		Dir:        dir,
+		Kubeconfig: filepath.Join(dir, "kubeconfig"),
+		Port:       port,
+		Store:      c.store,
+		// The reconciler refuses a loopback address. A reserved port can only be bound with SO_REUSEADDR.
+		APIServer:         []string{"--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--permit-address-sharing"},
+		ControllerManager: []string{"--controllers=nodelifecycle,serviceaccount"},
+	})
+	check(t, err)
+	t.Cleanup(func() { check(t, c.Stop()) })
+	return c
+}
+
+// await calls f until it succeeds. It fails the test at once if a program of the control plane has ended.
+func (c *cluster) await(what string, f func(ctx context.Context) error) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), eventually.Timeout)
+	defer cancel()
+	if err := c.Await(ctx, func() error { return f(ctx) }); err != nil {
+		c.t.Fatalf("waiting until %s: %v", what, err)
+	}
+}
+
+// muster runs a command of muster against the first member.
+func (c *cluster) muster(ctx context.Context, args ...string) error {
+	cmd := exec.CommandContext(ctx, c.program, append(args, "--endpoint="+c.store[0])...)
+	cmd.Env, cmd.Stderr = testproc.CleanEnv(os.Environ()), c.t.Output()
+	return cmd.Run()
+}
+
+// get returns the body of a member's successful response.
+func (c *cluster) get(url string) (string, error) {
+	body, err := testkube.Request(c.t.Context(), http.DefaultClient, "GET", url, "", http.Header{})
+	if err != nil {
+		return "", err
+	}
+	defer body.Close()
+	b, err := io.ReadAll(body)
+	return string(b), err
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func errorOf[T any](_ T, err error) error { return err }
