@@ -64,6 +64,8 @@ type Window struct {
 	idle      time.Duration   // how long a command takes in an idle cluster
 	slower    []time.Duration // the times of the latest commands under a light load, if all were above idle
 	committed time.Duration   // the cost of all members' commands since the timed command was proposed
+	applying  time.Duration   // the time to apply those commands
+	probing   bool            // the window may be below minWindow for one command's time; see estimateIdle
 	members   int
 
 	overloaded  bool
@@ -104,7 +106,7 @@ func (w *Window) NoteWaiting(cost time.Duration, now time.Time) {
 func (w *Window) Take(cost time.Duration, since time.Time) Share {
 	s := Share{Timed: w.timedAt.IsZero(), cost: cost, of: &w.used}
 	if s.Timed {
-		w.timedAt, w.committed, w.peak = time.Now(), 0, 0
+		w.timedAt, w.committed, w.applying, w.peak = time.Now(), 0, 0, 0
 		w.timedWait = w.timedAt.Sub(cmp.Or(since, w.timedAt))
 		w.overloaded = w.timedAt.Before(w.overloadEnd)
 	}
@@ -123,9 +125,10 @@ func (w *Window) TakeSpare(level int, cost time.Duration) (Share, bool) {
 	return Share{cost: cost, of: &w.spare[level]}, true
 }
 
-// Committed records that commands of any of the cluster's members were committed. cost follows from their size.
-func (w *Window) Committed(cost time.Duration, members int) {
-	w.committed, w.members = w.committed+cost, members
+// Committed records that commands of any of the cluster's members were committed. cost follows from their size, and
+// applying is the time that the state machine is expected to need for them.
+func (w *Window) Committed(cost, applying time.Duration, members int) {
+	w.committed, w.applying, w.members = w.committed+cost, w.applying+applying, members
 }
 
 // estimateIdle updates w.idle after a command of the given cost took the given time.
@@ -136,11 +139,17 @@ func (w *Window) estimateIdle(cost, took time.Duration) {
 	// If others is negative, commands cost more than their size shows, so the load is unknown.
 	others := w.committed - cost
 	light := others > -minWindow && others <= 2*time.Duration(w.members)*minWindow+spareWindow && w.used <= 2*minWindow
+	probed := w.probing
+	w.probing = false
 	switch took = max(0, took-ownTime(cost)); {
 	case w.appliedAt.IsZero():
 		w.idle = min(took, overloadDelay)
 	case took <= w.idle:
 		w.idle, w.slower = (w.idle+took)/2, w.slower[:0]
+	case light && w.applying > took/4+ownTime(cost):
+		// For a very slow store, even the smallest window is no light load. But the store may also need a fixed time
+		// for each batch, which only batches of different sizes reveal.
+		w.probing = !probed && took > 2*targetDelay
 	case light:
 		if w.slower = append(w.slower, took); len(w.slower) == slowSamples {
 			w.idle, w.slower = slices.Min(w.slower), w.slower[:0]
@@ -200,8 +209,12 @@ func (w *Window) resize(took, delay time.Duration) {
 	if delay < 2*w.idle {
 		size = max(size, (w.idle-fastCluster)/2)
 	}
+	least := minWindow
+	if w.probing {
+		least /= 4
+	}
 	// A window that was not filled has not shown that the cluster can take more.
-	w.size = min(max(size, minWindow), max(normalWindow, 2*w.peak), maxWindow) - normalWindow
+	w.size = min(max(size, least), max(normalWindow, 2*w.peak), maxWindow) - normalWindow
 }
 
 // AppliedSince reports whether a timed command was applied after t, which shows that the cluster works.

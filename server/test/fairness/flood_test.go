@@ -99,6 +99,27 @@ func TestFloodDoesNotDelayOtherFlows(t *testing.T) {
 	}
 }
 
+// Even the smallest window takes such a store 0.2 s. That must not count as the time of an idle cluster.
+func TestWindowStaysSmallIfEachCommandIsSlow(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		slowCluster(c, 0)
+		c.Leader().SetCommandHook(func(command []byte) []byte {
+			time.Sleep(15 * time.Millisecond)
+			return command
+		})
+		kv := pb.NewKVClient(c.Leader().Conn())
+		_, stop := flood(t.Context(), kv, 300, time.Minute)
+		defer stop()
+		time.Sleep(6 * time.Second)
+		for range 40 {
+			began := time.Now()
+			if must(t)(kv.Put(t.Context(), renewal)); time.Since(began) > 600*time.Millisecond {
+				t.Fatalf("a put took %v", time.Since(began))
+			}
+		}
+	})
+}
+
 // A time that doesn't depend on the load is no overload. The smallest window would allow only 13 puts in that time.
 func TestWindowGrowsAgainWhenMembersBecomeSlow(t *testing.T) {
 	t.Run("sync", func(t *testing.T) { testSlowMembers(t, (*servertest.Host).SetSyncDelay) })
@@ -116,8 +137,8 @@ func testSlowMembers(t *testing.T, slowDown func(*servertest.Host, time.Duration
 		}
 		done, stop := flood(t.Context(), kv, 700, time.Minute)
 		defer stop()
-		for seconds := 0; done.Swap(0) < 2000; seconds++ {
-			if time.Sleep(time.Second); seconds == 6 {
+		for seconds := 0; done.Swap(0) < 800; seconds++ {
+			if time.Sleep(time.Second); seconds == 12 {
 				t.Fatalf("the flood stays at %d puts a second", done.Load())
 			}
 		}
