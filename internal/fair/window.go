@@ -23,8 +23,8 @@ func CostOf(commands, bytes int) time.Duration {
 
 const (
 	// A command's delay is the time that it takes beyond twice the time in an idle cluster.
-	targetDelay   = 12 * time.Millisecond // in the log, during an overload
-	overloadDelay = 80 * time.Millisecond // in the queue and the log together, above which there is an overload
+	targetDelay   = 12 * time.Millisecond  // in the log, during an overload
+	overloadDelay = 130 * time.Millisecond // in the queue and the log together, above which there is an overload
 
 	overloadTime = 200 * time.Millisecond // how long an overload lasts after its last sign
 	growthTime   = 500 * time.Millisecond // in this time without delays, a window grows by its own size
@@ -64,8 +64,7 @@ type Window struct {
 	idle      time.Duration   // how long a command takes in an idle cluster
 	slower    []time.Duration // the times of the latest commands under a light load, if all were above idle
 	committed time.Duration   // the cost of all members' commands since the timed command was proposed
-	applying  time.Duration   // the time to apply those commands
-	probing   bool            // the window may be below minWindow for one command's time; see estimateIdle
+	probing   bool            // the next command is timed alone; see estimateIdle
 	members   int
 
 	overloaded  bool
@@ -85,7 +84,7 @@ type Share struct {
 }
 
 // HasRoom reports whether another command may be proposed. The command may be larger than the room.
-func (w *Window) HasRoom() bool { return w.used < w.Size() }
+func (w *Window) HasRoom() bool { return w.used == 0 || w.used < w.Size() && !w.probing }
 
 // Size returns the cost at which the window is full.
 func (w *Window) Size() time.Duration {
@@ -106,7 +105,7 @@ func (w *Window) NoteWaiting(cost time.Duration, now time.Time) {
 func (w *Window) Take(cost time.Duration, since time.Time) Share {
 	s := Share{Timed: w.timedAt.IsZero(), cost: cost, of: &w.used}
 	if s.Timed {
-		w.timedAt, w.committed, w.applying, w.peak = time.Now(), 0, 0, 0
+		w.timedAt, w.committed, w.peak = time.Now(), 0, 0
 		w.timedWait = w.timedAt.Sub(cmp.Or(since, w.timedAt))
 		w.overloaded = w.timedAt.Before(w.overloadEnd)
 	}
@@ -118,17 +117,16 @@ func (w *Window) Take(cost time.Duration, since time.Time) Share {
 // TakeSpare tries to take a share outside a full window, for a flow that has no waiting requests. level is the result
 // of [Queue.NewAt]. Each level has its own room, so a client with many prefixes can't use up that for other clients.
 func (w *Window) TakeSpare(level int, cost time.Duration) (Share, bool) {
-	if w.spare[level]+cost > spareWindow {
+	if w.spare[level]+cost > spareWindow || w.probing && w.spare[level] > 2*commandCost {
 		return Share{}, false
 	}
 	w.spare[level] += cost
 	return Share{cost: cost, of: &w.spare[level]}, true
 }
 
-// Committed records that commands of any of the cluster's members were committed. cost follows from their size, and
-// applying is the time that the state machine is expected to need for them.
-func (w *Window) Committed(cost, applying time.Duration, members int) {
-	w.committed, w.applying, w.members = w.committed+cost, w.applying+applying, members
+// Committed records that commands of any of the cluster's members were committed. cost follows from their size.
+func (w *Window) Committed(cost time.Duration, members int) {
+	w.committed, w.members = w.committed+cost, members
 }
 
 // estimateIdle updates w.idle after a command of the given cost took the given time.
@@ -139,20 +137,21 @@ func (w *Window) estimateIdle(cost, took time.Duration) {
 	// If others is negative, commands cost more than their size shows, so the load is unknown.
 	others := w.committed - cost
 	light := others > -minWindow && others <= 2*time.Duration(w.members)*minWindow+spareWindow && w.used <= 2*minWindow
-	probed := w.probing
-	w.probing = false
 	switch took = max(0, took-ownTime(cost)); {
 	case w.appliedAt.IsZero():
 		w.idle = min(took, overloadDelay)
+	case w.probing:
+		w.idle, w.slower, w.probing = min(took, slices.Min(w.slower)), w.slower[:0], false
 	case took <= w.idle:
 		w.idle, w.slower = (w.idle+took)/2, w.slower[:0]
-	case light && w.applying > took/4+ownTime(cost):
-		// For a very slow store, even the smallest window is no light load. But the store may also need a fixed time
-		// for each batch, which only batches of different sizes reveal.
-		w.probing = !probed && took > 2*targetDelay
 	case light:
-		if w.slower = append(w.slower, took); len(w.slower) == slowSamples {
-			w.idle, w.slower = slices.Min(w.slower), w.slower[:0]
+		if w.slower = append(w.slower, took); len(w.slower) < slowSamples {
+			return
+		}
+		// For a very slow store, even the smallest window is no light load. So a single command confirms a large rise.
+		least := slices.Min(w.slower)
+		if w.probing = w.overloaded && least > w.idle+targetDelay; !w.probing {
+			w.idle, w.slower = least, w.slower[:0]
 		}
 	}
 }
@@ -166,6 +165,7 @@ func (w *Window) Release(s Share, applied bool) (pause time.Duration, held Share
 	}
 	now, began := time.Now(), w.timedAt
 	if w.timedAt = (time.Time{}); !applied {
+		w.slower, w.probing = w.slower[:0], false
 		return 0, held
 	}
 	took := now.Sub(began)
@@ -207,14 +207,12 @@ func (w *Window) resize(took, delay time.Duration) {
 	}
 	// In a slow cluster, times also vary more, and a small window costs the most throughput.
 	if delay < 2*w.idle {
-		size = max(size, (w.idle-fastCluster)/2)
+		size = max(size, min((w.idle-fastCluster)/2, 3*w.peak))
 	}
-	least := minWindow
-	if w.probing {
-		least /= 4
-	}
+	// Members without an overload keep their normal windows, and would take almost the whole log.
+	size = max(size, (w.committed-3*w.peak)/time.Duration(w.members+1))
 	// A window that was not filled has not shown that the cluster can take more.
-	w.size = min(max(size, least), max(normalWindow, 2*w.peak), maxWindow) - normalWindow
+	w.size = min(max(size, minWindow), max(normalWindow, 2*w.peak), maxWindow) - normalWindow
 }
 
 // AppliedSince reports whether a timed command was applied after t, which shows that the cluster works.

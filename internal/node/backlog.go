@@ -355,7 +355,7 @@ func (b *backlog) countCommitted(entries []*raftpb.Entry, w *waiters) {
 	b.uncommitted.Add(-own)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.window.Committed(fair.CostOf(int(all), size), b.timeFor(all), len(b.live.View().Membership.Members))
+	b.window.Committed(fair.CostOf(int(all), size), len(b.live.View().Membership.Members))
 	b.admitWaitingLocked()
 }
 
