@@ -12,7 +12,9 @@ import (
 const (
 	commandCost = 20 * time.Microsecond
 	byteCost    = 10 * time.Nanosecond
-	// OpCost is the cost of each further operation in a command.
+	// FreeOps is the number of operations that the cost of a command covers.
+	FreeOps = 8
+	// OpCost is the cost of each further operation.
 	OpCost = 4 * time.Microsecond
 )
 

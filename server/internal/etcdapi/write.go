@@ -69,9 +69,12 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 	if c == nil {
 		return s.cfg.Node.Propose(ctx, cmd)
 	}
-	c.Bytes, c.Cost = heldOverhead+int64(len(cmd)), -fair.OpCost // the node adds the cost of one operation
+	c.Bytes, c.Cost = heldOverhead+int64(len(cmd)), 0
+	ops := 0
 	eachOperation(c.req, func(op any) {
-		c.Cost += fair.OpCost
+		if ops++; ops > fair.FreeOps {
+			c.Cost += fair.OpCost
+		}
 		if put, ok := op.(*pb.PutRequest); ok && put.GetIgnoreValue() { // the store writes the old value again
 			size, _ := s.measure(ctx, &pb.RangeRequest{Key: put.GetKey()}) // the state machine reports any error
 			c.Cost += fair.CostOf(0, int(size))

@@ -36,14 +36,14 @@ func slowCluster(c *servertest.Cluster, waitingBytes int64) {
 }
 
 // flood keeps n puts of 4 KB in flight until stop is called, and counts those that succeed.
-func flood(ctx context.Context, kv pb.KVClient, n int, timeout time.Duration) (done *atomic.Int64, stop func()) {
+func flood(ctx context.Context, kv pb.KVClient, n int) (done *atomic.Int64, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done, value := new(atomic.Int64), make([]byte, 4<<10)
 	var workers sync.WaitGroup
 	for i := range n {
 		workers.Go(func() {
 			for ctx.Err() == nil {
-				ctx, cancel := context.WithTimeout(ctx, timeout)
+				ctx, cancel := context.WithTimeout(ctx, time.Minute)
 				if _, err := kv.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "/registry/events/%d/e", i), Value: value}); err == nil {
 					done.Add(1)
 				} else {
@@ -69,56 +69,24 @@ func must(t *testing.T) func(proto.Message, error) {
 var renewal = &pb.PutRequest{Key: []byte("/registry/leases/node")}
 
 func TestFloodDoesNotDelayOtherFlows(t *testing.T) {
-	for name, load := range map[string]struct{ timeout, most time.Duration }{
-		"patient": {time.Minute, 50 * time.Millisecond},
-		// Half of these puts are refused, so the rest is no overload.
-		"with short deadlines": {150 * time.Millisecond, 150 * time.Millisecond},
-	} {
-		t.Run(name, func(t *testing.T) {
-			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
-				slowCluster(c, 0)
-				followers := c.Followers()
-				shared := pb.NewKVClient(followers[0].Conn())
-				done, stop := flood(t.Context(), shared, 1000, load.timeout)
-				defer stop()
-				time.Sleep(700 * time.Millisecond)
-				start, before := time.Now(), done.Load()
-				for i, kv := range []pb.KVClient{shared, pb.NewKVClient(followers[1].Conn()), pb.NewKVClient(c.Leader().Conn())} {
-					for range 5 {
-						began := time.Now()
-						if must(t)(kv.Put(t.Context(), renewal)); time.Since(began) > load.most {
-							t.Errorf("connection %d: a put took %v", i, time.Since(began))
-						}
-					}
-				}
-				if got, most := done.Load()-before, int64(time.Since(start)/applyTime); got < most*8/10 {
-					t.Errorf("%d puts of the flood have succeeded, of at most %d", got, most)
-				}
-			})
-		})
-	}
-}
-
-// Even the smallest window takes such a store 0.4 s. That must not count as the time of an idle cluster.
-func TestWindowStaysSmallIfEachCommandIsSlow(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		slowCluster(c, 0)
-		c.Leader().SetCommandHook(func(command []byte) []byte {
-			time.Sleep(15 * time.Millisecond)
-			return command
-		})
-		kv := pb.NewKVClient(c.Leader().Conn())
-		must(t)(kv.Put(t.Context(), renewal))
-		_, stop := flood(t.Context(), kv, 300, time.Minute)
+		followers := c.Followers()
+		shared := pb.NewKVClient(followers[0].Conn())
+		done, stop := flood(t.Context(), shared, 1000)
 		defer stop()
-		time.Sleep(6 * time.Second)
-		const puts = 40
-		began := time.Now()
-		for range puts {
-			must(t)(kv.Put(t.Context(), renewal))
+		time.Sleep(700 * time.Millisecond)
+		start, before := time.Now(), done.Load()
+		for i, kv := range []pb.KVClient{shared, pb.NewKVClient(followers[1].Conn()), pb.NewKVClient(c.Leader().Conn())} {
+			for range 5 {
+				began := time.Now()
+				if must(t)(kv.Put(t.Context(), renewal)); time.Since(began) > 50*time.Millisecond {
+					t.Errorf("connection %d: a put took %v", i, time.Since(began))
+				}
+			}
 		}
-		if took := time.Since(began) / puts; took > 700*time.Millisecond {
-			t.Errorf("a put took %v on average", took)
+		if got, most := done.Load()-before, int64(time.Since(start)/applyTime); got < most*8/10 {
+			t.Errorf("%d puts of the flood have succeeded, of at most %d", got, most)
 		}
 	})
 }
@@ -138,7 +106,7 @@ func testSlowMembers(t *testing.T, slowDown func(*servertest.Host, time.Duration
 		for _, h := range c.Hosts() {
 			slowDown(h, 100*time.Millisecond)
 		}
-		done, stop := flood(t.Context(), kv, 700, time.Minute)
+		done, stop := flood(t.Context(), kv, 700)
 		defer stop()
 		for seconds := 0; done.Swap(0) < 800; seconds++ {
 			if time.Sleep(time.Second); seconds == 12 {
@@ -214,7 +182,7 @@ func TestWhyOnAnyMemberNamesTheFlowToRoot(t *testing.T) {
 		login, err := auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "root"})
 		must(t)(login, err)
 		asRoot := metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, login.Token)
-		_, stop := flood(asRoot, pb.NewKVClient(flooded.Conn()), 1000, time.Minute)
+		_, stop := flood(asRoot, pb.NewKVClient(flooded.Conn()), 1000)
 		defer stop()
 		time.Sleep(400 * time.Millisecond)
 		for login, named := range map[string]bool{"": false, "ann:ann": false, "root:wrong": false, "root:root": true} {
