@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// maxReadWait is how long a request keeps its turn while it waits for more of its body.
+// maxReadWait is the total time for which a request may wait for more of its body before it loses its slot.
 const maxReadWait = 20 * time.Millisecond
 
 // largeBody is the body of a unary request that may be large.
@@ -22,6 +22,7 @@ type largeBody struct {
 	slots   *budget.Slots
 
 	read             int
+	waited           time.Duration // for the client, since the request got its slot
 	hasSlot, decoded bool
 }
 
@@ -30,9 +31,10 @@ func (b *largeBody) Read(p []byte) (n int, err error) {
 	p = p[:min(len(p), budget.Small)]
 	if b.hasSlot {
 		runtime.Gosched()
-		slow := time.AfterFunc(maxReadWait, b.slots.Release)
+		began, slow := time.Now(), time.AfterFunc(maxReadWait-b.waited, b.slots.Release)
 		n, err = b.ReadCloser.Read(p)
 		b.hasSlot = slow.Stop()
+		b.waited += time.Since(began)
 	} else {
 		n, err = b.ReadCloser.Read(p)
 	}
@@ -41,7 +43,7 @@ func (b *largeBody) Read(p []byte) (n int, err error) {
 		if err := b.slots.Acquire(b.request.Context(), turn); err != nil {
 			return 0, err
 		}
-		b.hasSlot = true
+		b.hasSlot, b.waited = true, 0
 	}
 	return n, err
 }

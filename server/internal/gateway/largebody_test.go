@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,6 +36,38 @@ func TestLargeBodiesTakeTurnsButDoNotWaitForASlowOne(t *testing.T) {
 		}
 		_, _ = io.WriteString(sender, `"}`)
 		if synctest.Wait(); !slots.TryAcquire() || slots.TryAcquire() {
+			t.Error("the number of slots has changed")
+		}
+	})
+}
+
+// trickle is a client on a slow network, which never pauses for as long as maxReadWait.
+type trickle struct{ io.Reader }
+
+func (r trickle) Read(p []byte) (int, error) {
+	time.Sleep(maxReadWait / 2)
+	return r.Reader.Read(p[:min(len(p), 1000)])
+}
+
+func TestSteadySlowBodyDoesNotKeepItsSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slots := budget.NewSlots(1, 0)
+		large := func() io.Reader { return strings.NewReader(`{"value":"` + strings.Repeat("A", 500_000) + `"}`) }
+		decode := func(body io.Reader) {
+			r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v3/kv/put", body)
+			decoder := limited{marshaler(), 1 << 20}.NewDecoder(&largeBody{ReadCloser: r.Body, request: r, slots: slots})
+			if err := decoder.Decode(&pb.PutRequest{}); err != nil {
+				t.Error(err)
+			}
+		}
+		var slow sync.WaitGroup
+		slow.Go(func() { decode(trickle{large()}) })
+		time.Sleep(time.Second)
+		began := time.Now()
+		if decode(large()); time.Since(began) > maxReadWait {
+			t.Errorf("a body has waited %v for a slow one", time.Since(began))
+		}
+		if slow.Wait(); !slots.TryAcquire() || slots.TryAcquire() {
 			t.Error("the number of slots has changed")
 		}
 	})
