@@ -9,6 +9,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/server/internal/budget"
@@ -55,6 +57,19 @@ func TestLongScansGiveWayToAnotherFlow(t *testing.T) {
 		cancel()
 		if flood.Wait(); !s.scans.TryAcquire() || s.scans.TryAcquire() {
 			t.Error("the canceled scans have changed the number of slots")
+		}
+	})
+}
+
+// Otherwise the responses of writes would bypass the memory budget just when the member is overloaded.
+func TestWriteIsRefusedIfItsResponseCanNotBeMeasured(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, _, _ := newMemoryRig(t)
+		r.api.scans = budget.NewSlots(0, 0) // refuses all scans
+		all := &pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), PrevKv: true}
+		resp, err := pb.NewKVClient(r.conn(t)).DeleteRange(t.Context(), all)
+		if status.Code(err) != codes.Unavailable {
+			t.Errorf("got %d values while the budget was full, and the error %v", len(resp.GetPrevKvs()), err)
 		}
 	})
 }

@@ -2,11 +2,13 @@ package etcdapi
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
@@ -26,18 +28,22 @@ func writeWithValues[Resp response, Req any](
 	// cost them a tenth more CPU time.
 	var unmeasured int64
 	defer func() { s.cfg.Budget.EndUnmeasured(unmeasured) }()
-	e := estimate{measure: func(r *pb.RangeRequest) int64 {
+	e := estimate{measure: func(r *pb.RangeRequest) (n int64) {
 		if oneKey := int64(s.cfg.MaxRequestBytes); len(r.GetRangeEnd()) == 0 && s.cfg.Budget.StartUnmeasured(oneKey) {
 			unmeasured += oneKey
 			return 0
 		}
-		return s.measureFor(ctx, c, r)
+		if err == nil {
+			n, err = s.measureFor(ctx, c, r)
+		}
+		return n
 	}}
 	var held *budget.Reservation
-	if n := size(&e, r); n > budget.Small {
-		if held, err = s.Account(ctx, budget.Unary, e.key, e.end).Reserve(ctx, n); err != nil {
-			return resp, s.toGRPC(err)
-		}
+	if n := size(&e, r); err == nil && n > budget.Small {
+		held, err = s.Account(ctx, budget.Unary, e.key, e.end).Reserve(ctx, n)
+	}
+	if err != nil {
+		return resp, s.toGRPC(err)
 	}
 	limited, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
@@ -55,13 +61,16 @@ func writeWithValues[Resp response, Req any](
 }
 
 // measureFor returns the memory that the response to r needs now. It returns 0 if the caller
-// may not read the keys or the read fails: the state machine reports such errors.
-func (s *Server) measureFor(ctx context.Context, c kv.Caller, r *pb.RangeRequest) int64 {
-	if s.cfg.Store.Auth().MayRead(c, r.GetKey(), r.GetRangeEnd()) != nil {
-		return 0
+// may not read the keys or the read fails: the state machine reports such errors. The only
+// error is [fair.ErrFull].
+func (s *Server) measureFor(ctx context.Context, c kv.Caller, r *pb.RangeRequest) (n int64, err error) {
+	if s.cfg.Store.Auth().MayRead(c, r.GetKey(), r.GetRangeEnd()) == nil {
+		n, err = s.measure(ctx, r)
 	}
-	n, _ := s.measure(ctx, r)
-	return n
+	if errors.Is(err, fair.ErrFull) {
+		return 0, err
+	}
+	return n, nil
 }
 
 // estimate finds out how much memory the response to a write needs, judging by the store's current content. Its methods
