@@ -64,10 +64,24 @@ func (r *Reservation) release() {
 	r.count(-r.bytes)
 	r.share, r.overtook = nil, nil
 	delete(r.account.budget.held, r)
+	r.stopSending()
+}
+
+// StopSending undoes [Reservation.StartSending]. It is for a stream that waits for the member between two messages, so
+// that its client doesn't count as stalled.
+func (r *Reservation) StopSending() {
+	b := r.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	r.stopSending()
+}
+
+func (r *Reservation) stopSending() {
 	if r.stop == nil {
 		return
 	}
 	r.stop()
+	r.stop = nil
 	a := r.account
 	if a.sending--; a.sending == 0 && a.idle != nil {
 		close(a.idle)

@@ -51,6 +51,7 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 			if err := s.sendCharged(out, held.Account(), m, int64(proto.Size(m))); err != nil || last {
 				return err
 			}
+			held.StopSending()
 			return ctx.beginScan()
 		})
 	})

@@ -3,6 +3,8 @@ package etcdapi
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -11,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/server/internal/budget"
@@ -70,6 +73,64 @@ func TestWriteIsRefusedIfItsResponseCanNotBeMeasured(t *testing.T) {
 		resp, err := pb.NewKVClient(r.conn(t)).DeleteRange(t.Context(), all)
 		if status.Code(err) != codes.Unavailable {
 			t.Errorf("got %d values while the budget was full, and the error %v", len(resp.GetPrevKvs()), err)
+		}
+	})
+}
+
+// fastClient is a [Relay] whose client reads each message at once.
+type fastClient struct {
+	received func() // is called after each message
+	aborted  bool
+}
+
+func (c *fastClient) Client() budget.Client       { return budget.Client{Conn: c} }
+func (c *fastClient) Abort()                      { c.aborted = true }
+func (*fastClient) AfterClose(func()) func() bool { return func() bool { return true } }
+
+func (c *fastClient) Deliver(_ context.Context, m proto.Message, r *budget.Reservation) error {
+	r.StartSending()
+	r.Sent(proto.Size(m))
+	r.Release()
+	c.received()
+	return nil
+}
+
+// streamDuringScans runs a RangeStream of several messages on a member with one processor. After the first message,
+// another scan takes that processor for a minute, and meanwhile is called in its own goroutine.
+func streamDuringScans(t *testing.T, waitingBytes int64, meanwhile func(*Server)) (aborted bool, _ error) {
+	t.Helper()
+	client := &fastClient{}
+	r := newRig(t, func(c *Config) {
+		c.Budget = budget.New(8<<20, slog.New(slog.DiscardHandler))
+		c.Relay = func(context.Context) Relay { return client }
+	})
+	r.api.scans = budget.NewSlots(1, waitingBytes)
+	client.received = sync.OnceFunc(func() {
+		if !r.api.scans.TryAcquire() {
+			t.Error("the stream keeps its processor while it sends")
+		}
+		time.AfterFunc(time.Minute, r.api.scans.Release)
+		go meanwhile(r.api)
+	})
+	conn := r.conn(t)
+	for i := range 3 {
+		put := &pb.PutRequest{Key: fmt.Append(nil, "k", i), Value: make([]byte, streamedBytes)}
+		if _, err := pb.NewKVClient(conn).Put(t.Context(), put); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, err := streamed(t.Context(), conn, &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
+	return client.aborted, err
+}
+
+func TestClientIsNotBlamedWhileItsStreamWaitsForAProcessor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		aborted, err := streamDuringScans(t, 1<<20, func(s *Server) {
+			held, _ := s.cfg.Budget.Open(budget.Request{}).Reserve(t.Context(), 6<<20) // waits for the stream's memory
+			held.Release()
+		})
+		if aborted || err != nil {
+			t.Errorf("connection closed: %t, error: %v", aborted, err)
 		}
 	})
 }
