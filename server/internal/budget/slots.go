@@ -70,10 +70,20 @@ func (s *Slots) Acquire(ctx context.Context, t Turn) error {
 // Yield gives up the caller's slot, and waits for the next turn of its flow. It is never refused for lack of memory.
 // If ctx ends first, Yield returns the error of ctx, and the caller has no slot.
 func (s *Slots) Yield(ctx context.Context, f fair.Flow, cost time.Duration) error {
-	w := Turn{Flow: f, Cost: cost}.waiter()
+	return s.nextTurn(ctx, Turn{Flow: f, Cost: cost}, 1)
+}
+
+// Resume is like [Slots.Yield], for an unfinished request that has already released its slot.
+func (s *Slots) Resume(ctx context.Context, f fair.Flow, cost time.Duration) error {
+	return s.nextTurn(ctx, Turn{Flow: f, Cost: cost}, 0)
+}
+
+// nextTurn queues an unfinished request, frees the slots that it holds, and waits for a slot.
+func (s *Slots) nextTurn(ctx context.Context, t Turn, held int) error {
+	w := t.waiter()
 	s.mu.Lock()
 	s.queue.AddFront(w) // so that a flow has few unfinished requests
-	s.free++
+	s.free += held
 	s.admit()
 	s.mu.Unlock()
 	return s.await(ctx, w)

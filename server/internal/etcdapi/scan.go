@@ -72,6 +72,16 @@ func (c *call) beginScan() (err error) {
 	return err
 }
 
+// resumeScan is like beginScan, for a scan that has paused to send a part of its response. It is never refused.
+func (c *call) resumeScan() error {
+	began := time.Now()
+	err := c.server.scans.Resume(c, c.Flow(), scanSlice)
+	if c.Waited += time.Since(began); err == nil {
+		c.sliceStart = time.Now()
+	}
+	return err
+}
+
 // Yield implements fair.Handler.
 func (c *call) Yield() {
 	if c.sliceStart.IsZero() || time.Since(c.sliceStart) < scanSlice {

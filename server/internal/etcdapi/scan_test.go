@@ -134,3 +134,12 @@ func TestClientIsNotBlamedWhileItsStreamWaitsForAProcessor(t *testing.T) {
 		}
 	})
 }
+
+// The client would have to read the whole range again, which adds to the overload.
+func TestStreamThatHasBegunIsNotRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if _, err := streamDuringScans(t, 0, func(*Server) {}); err != nil {
+			t.Error(err)
+		}
+	})
+}
