@@ -32,6 +32,9 @@ type Report struct {
 	Unapplied   uint64              `json:"unapplied_entries,omitempty"` // number of intact entries after Index
 	OpenEnd     bool                `json:"open_end,omitempty"`          // the log may have had more entries
 	Store       kv.Loss             `json:"lost_in_store,omitzero"`      // what From lacks
+
+	// WrongQuotaUsage is set if the log was applied to a store with quotas whose usage may not have matched its keys.
+	WrongQuotaUsage bool `json:"wrong_quota_usage,omitempty"`
 }
 
 func (r *Report) isComplete() bool { return len(r.Missing()) == 0 }
@@ -70,6 +73,9 @@ func (r *Report) Missing() (lines []string) {
 	add(loss.HistoryBefore > 0, "the history before revision %d, which is marked as compacted", loss.HistoryBefore)
 	add((len(loss.Keys) > 0 || len(loss.Ranges) > 0) && r.Index > r.FromIndex,
 		"possibly results of the log entries %d to %d, if they depended on these keys", r.FromIndex+1, r.Index)
+	add(r.WrongQuotaUsage && r.Index > r.FromIndex,
+		"possibly writes of the log entries %d to %d to prefixes with a quota, because the damage has changed their usage",
+		r.FromIndex+1, r.Index)
 	return lines
 }
 

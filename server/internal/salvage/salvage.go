@@ -224,10 +224,14 @@ func (s *saver) replay(ctx context.Context, store *kv.Store, r *Report) error {
 			r.Unapplied -= lost.Last - lost.First + 1
 		}
 	}
+	hadQuotas := len(store.Quotas()) > 0
 	err := s.remains.Replay(ctx, r.FromIndex, min(r.Index, last), func(through uint64, entries []statemachine.Entry) error {
 		_, err := store.Apply(through, entries)
 		return err
 	})
+	// A quota still counts a lost key, even after the log has deleted it or written it again.
+	lostUsage := len(r.Store.Keys) > 0 || len(r.Store.Ranges) > 0 || r.Store.Quotas
+	r.WrongQuotaUsage = lostUsage && (hadQuotas || len(store.Quotas()) > 0)
 	// The log may have written a lost key again.
 	r.Store.Keys = slices.DeleteFunc(r.Store.Keys, func(lost kv.LostKey) bool {
 		resp, rangeErr := store.Range(ctx, &pb.RangeRequest{Key: lost.Key, KeysOnly: true})

@@ -24,6 +24,7 @@ import (
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/restore"
 	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/service/prefixes"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -219,7 +220,7 @@ func (m *member) save(what string, opt salvage.Options) salvage.Report {
 
 // explains reports whether r says that a write is missing.
 func explains(r *salvage.Report, key []byte, revision int64) bool {
-	return revision > r.Revision || len(r.LostEntries) > 0 && r.Index >= r.LostEntries[0].First ||
+	return revision > r.Revision || r.WrongQuotaUsage || len(r.LostEntries) > 0 && r.Index >= r.LostEntries[0].First ||
 		slices.ContainsFunc(r.Store.Keys, func(k kv.LostKey) bool { return bytes.Equal(k.Key, key) }) ||
 		slices.ContainsFunc(r.Store.Ranges, func(keys kv.KeyRange) bool {
 			return bytes.Compare(keys.First, key) <= 0 && (keys.Last == nil || bytes.Compare(key, keys.Last) <= 0)
@@ -380,6 +381,33 @@ func TestDamagedValueCostsOnlyItsBlock(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A lost key that the log writes again counts twice for its quota, which may then refuse a write of any other key.
+func TestReportNamesWritesThatAQuotaMayHaveRefused(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		m := found(t, c, 1, true)
+		m.fill(20_000)
+		m.put(5, 20_000)
+		_, err := prefixes.Client{Admin: m.Admin()}.SetQuota(t.Context(), "key-", prefixes.Limits{Keys: new(int64(len(m.written) + 1))})
+		m.must(err)
+		m.Stop()
+		m.must(m.Start())
+		c.WaitReady(m.Host)
+		damaged, written := m.oldestKey(), map[string]write{}
+		for _, key := range []string{damaged, "key-new", "other"} {
+			resp, err := pb.NewKVClient(m.Conn()).Put(t.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte("new")})
+			m.must(err)
+			written[key] = write{[]byte("new"), resp.Header.Revision}
+		}
+		m.Kill()
+		m.harmValue(damaged, "machine/*/*.sst")
+		m.must(m.Disk().RemoveAll(path.Join(servertest.DataDir, "snapshot")))
+		maps.Copy(m.written, written)
+		if r := m.save("a value", salvage.Options{}); !strings.Contains(strings.Join(r.Missing(), "; "), "with a quota") {
+			t.Errorf("missing: %q", r.Missing())
+		}
+	})
 }
 
 // The manifest says which keys a missing table had.
