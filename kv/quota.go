@@ -63,7 +63,8 @@ func EncodeQuota(prefix string, maxKeys, maxBytes int64) ([]byte, error) {
 // NeedsQuotaCount reports whether a quota waits for [Store.CountQuota]. It is cheap enough to call after each write.
 func (s *Store) NeedsQuotaCount() bool { return nextToCount(s.engine.State()) != nil }
 
-// nextToCount returns a quota whose keys must be counted, or nil. During a migration, each step would undo the count.
+// nextToCount returns a quota whose keys must be counted, or nil. It returns nil during a migration, because each step
+// of the migration would reset the count.
 func nextToCount(st *engine.State) *quota.Record {
 	if len(st.Quotas) == 0 || st.Migration.ReadOnly() {
 		return nil
@@ -111,16 +112,16 @@ func readQuotas(db pebble.Reader) (list quota.List, err error) {
 type quotas struct {
 	quota.List
 	published bool                 // readers share the list, so it must be copied before a change
-	growth    map[int]quota.Amount // caused by the current command, by index in the list
+	growth    map[int]quota.Amount // the current command's change of each quota's usage, by index in List
 }
 
-// publish returns the list for readers.
+// publish returns the list, which other goroutines may then read.
 func (q *quotas) publish() quota.List {
 	q.published = true
 	return q.List
 }
 
-// writable returns the list for a change.
+// writable returns the list so that the applier may modify it. It first copies a published list.
 func (q *quotas) writable() quota.List {
 	if q.published {
 		q.List, q.published = slices.Clone(q.List), false
@@ -156,8 +157,8 @@ func (a *applier) setQuota(q etcdsnap.Quota) error {
 	return nil
 }
 
-// addQuotaCount executes a command of [Store.CountQuota], which has the usage of a prefix at the revision
-// count.Uncounted. It does nothing unless the quota lacks the keys of exactly that revision.
+// addQuotaCount executes a command of [Store.CountQuota]. count.Used is the usage of the prefix at the revision
+// count.Uncounted. addQuotaCount ignores a duplicate, and a count for a quota that was set again at a later revision.
 func (a *applier) addQuotaCount(count *quota.Record) {
 	i, found := a.quotas.Find(count.Prefix)
 	if !found {

@@ -138,8 +138,8 @@ func findPut(puts []putEffect, key []byte) (i int, found bool) {
 	return slices.BinarySearchFunc(puts, key, func(p putEffect, key []byte) int { return slices.Compare(p.key, key) })
 }
 
-// checkGrowthAfterDeletes is like checkGrowth, but first subtracts the keys that ops delete and don't put. It stops
-// reading these keys as soon as the growth is allowed.
+// checkGrowthAfterDeletes is like checkGrowth, but first subtracts from growth the keys that ops delete. It skips the
+// keys in puts, which growth already accounts for. It stops reading keys as soon as the growth is allowed.
 func (a *applier) checkGrowthAfterDeletes(r *quota.Record, growth quota.Amount, ops []*pb.RequestOp, puts []putEffect) error {
 	var allowed bool
 	subtract := func(c *mvcc.Change) (more bool, _ error) {
@@ -179,7 +179,8 @@ func (q *quotas) noteChange(key []byte, before, after quota.Amount) {
 	}
 }
 
-// releaseQuotas records that the current command is about to delete a key whose size it has not read.
+// releaseQuotas looks up the size of a key that the current command is about to delete, and records that the key's
+// quotas shrink by that size.
 func (a *applier) releaseQuotas(key []byte) error {
 	if !a.quotas.Covers(key) {
 		return nil

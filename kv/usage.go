@@ -49,7 +49,7 @@ type ChildUsage struct {
 const (
 	// maxChildName is the length of the longest name that Store.Usage lists. It bounds the size of the result.
 	maxChildName = 4 << 10
-	// usagePauses is the total time for which one call of Store.Usage gives way to writes.
+	// usagePauses is the longest total time for which one scan pauses in favour of writes.
 	usagePauses = 20 * time.Second
 )
 
@@ -71,7 +71,8 @@ func (s *Store) Usage(ctx context.Context, prefix []byte, limit int) (PrefixUsag
 	return scanUsage(ctx, h.Database, h.State.Load(), prefix, limit)
 }
 
-// scanUsage measures a prefix as of st. The caller must hold a handle of d that it has acquired before it loaded st.
+// scanUsage measures a prefix at the revision st.Current. The caller must hold a handle of d that it has acquired before
+// it loaded st. That handle keeps a later compaction from purging the versions that the scan needs.
 func scanUsage(ctx context.Context, d *engine.Database, st *engine.State, prefix []byte, limit int) (PrefixUsage, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

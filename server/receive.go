@@ -17,14 +17,16 @@ import (
 // maxRetryPause is the longest time for which a refusal for lack of memory is held back.
 const maxRetryPause = 2 * time.Second
 
-// retriedRefusal is a refusal for lack of memory, in the form that etcd's Go client retries after only 25 ms.
+// retriedRefusal marks an error that refuses a request for lack of memory, and that etcd's Go client retries after
+// only 25 ms.
 type retriedRefusal struct{ error }
 
 // GRPCStatus returns the status for the client.
 func (e retriedRefusal) GRPCStatus() *status.Status { return status.Convert(e.error) }
 
-// limitedReceiver registers services whose unary requests use limited memory before and after the interceptors, which
-// see only requests that have been received completely.
+// limitedReceiver registers gRPC services, and wraps their handlers of Put and Txn. The wrapper limits how many requests
+// a connection receives at a time, and delays refusals. An interceptor can't do that: it runs only after a request has
+// been received completely, and keeps the request in memory.
 type limitedReceiver struct {
 	grpc.ServiceRegistrar
 	stopping context.Context //nolint:containedctx // ends with the server
@@ -52,7 +54,7 @@ func (r limitedReceiver) limit(handler grpc.MethodHandler) grpc.MethodHandler {
 	}
 }
 
-// delayRetry waits before a refusal is sent. Otherwise receiving the retries would take all of the member's time.
+// delayRetry waits before a refusal is sent. Otherwise the member would spend all its time receiving retries.
 func (r limitedReceiver) delayRetry(ctx context.Context) {
 	pause := maxRetryPause
 	if deadline, ok := ctx.Deadline(); ok {

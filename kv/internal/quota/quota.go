@@ -4,8 +4,8 @@
 // adds the effect of each later write. The leader meanwhile scans the prefix at any later revision. The scan's result
 // minus the usage at that revision is what the prefix held when the quota was set, and a second command adds it.
 //
-// Until then the usage is too low, and may be negative. So a write may be accepted that exceeds the quota, but none is
-// refused that fits.
+// Until that command is applied, the usage is too low, and may be negative. So the store may accept a write that
+// exceeds the quota, but never refuses a write that fits.
 package quota
 
 import (
@@ -16,7 +16,8 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 )
 
-// Amount is a number of keys and the length of these keys and their values, or a change of both.
+// Amount is a number of keys, and the total length of these keys and their values. It may also be the difference
+// between two amounts.
 type Amount struct{ Keys, Bytes int64 }
 
 // OfKey returns the amount of one key with a value of the given length.
@@ -32,7 +33,8 @@ func (a Amount) Minus(b Amount) Amount { return Amount{a.Keys - b.Keys, a.Bytes 
 type Record struct {
 	etcdsnap.Quota
 	Used Amount
-	// Uncounted is the revision at which Used started at zero. It is 0 once the keys of that revision are added.
+	// Uncounted is the revision at which Used started at zero. It is 0 once Used also includes the keys that existed
+	// at that revision.
 	Uncounted int64
 }
 
@@ -99,7 +101,7 @@ func (l List) Covers(key []byte) bool {
 	return false
 }
 
-// FirstUncounted returns the first record whose usage lacks the keys that are older than the quota, or nil.
+// FirstUncounted returns the first record whose existing keys have not been counted yet, or nil.
 func (l List) FirstUncounted() *Record {
 	for i := range l {
 		if l[i].Uncounted != 0 {

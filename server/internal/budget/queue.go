@@ -21,8 +21,8 @@ type queue struct {
 	least int64 // no waiter wants fewer bytes
 }
 
-// add adds a waiter for r. All waiters have the same cost, so that a new one never takes the place of the first, for
-// which memory is being kept.
+// add adds a waiter for r. All waiters have the same cost, so that a new waiter never becomes the first in the queue.
+// The budget is already keeping memory free for the first waiter.
 func (q *queue) add(r *Reservation) *waiter {
 	req := r.account.request
 	w := &waiter{admitted: make(chan struct{}), wants: r}

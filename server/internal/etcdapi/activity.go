@@ -17,7 +17,7 @@ import (
 // Activity returns the recorder of the server's requests and watch events, for `muster top`.
 func (s *Server) Activity() *top.Recorder { return s.recorder }
 
-// callActivity is what a call keeps until it is recorded.
+// callActivity holds the data about a call that `muster top` needs when the call ends.
 type callActivity struct {
 	start    time.Time
 	host     top.Host // read at the start, because the JSON gateway forgets a client that has given up

@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// unknownCost is the cost of a range write before a similar one was measured. A burst of them fills the log's
-	// window after a few.
+	// unknownCost is the estimated cost of a range write until a similar write has been measured. It is so high that,
+	// during an overload, only a few such writes enter the Raft log at a time.
 	unknownCost = 10 * time.Millisecond
-	// maxCost keeps one very slow write from delaying the next similar one for as long.
+	// maxCost limits an estimate, so that one very slow write doesn't make similar writes wait equally long.
 	maxCost = 100 * time.Millisecond
 
 	slowWrite      = 100 * time.Millisecond // a write that takes longer to apply is reported
@@ -36,7 +36,7 @@ type RangeWrite struct {
 	Lease  int64  // that is revoked
 }
 
-// rangeWriteOf describes a write. ok is false if it has only single keys.
+// rangeWriteOf returns the RangeWrite for a request. ok is false if the request touches only single keys.
 func rangeWriteOf(user string, req any) (w RangeWrite, ok bool) {
 	w.User, w.Kind = user, "transaction"
 	switch r := req.(type) {
@@ -104,7 +104,7 @@ type RangeWrites struct {
 
 // pendingWrites are equal writes whose callers wait at this member.
 type pendingWrites struct {
-	host  string // of the first
+	host  string // of the first caller
 	count int
 }
 
@@ -118,8 +118,8 @@ func NewRangeWrites(log *slog.Logger) *RangeWrites {
 	}
 }
 
-// costsOf returns the estimates for the prefix of w and for the level above it. The second one serves prefixes that are
-// used only once, as those of many locks are.
+// costsOf returns the cost estimates for the prefix of w and for its parent prefix. The parent's estimate is used for a
+// prefix that has not been measured, such as that of a new lock.
 func (r *RangeWrites) costsOf(w RangeWrite) (costs [2]*atomic.Int64) {
 	prefix := fair.Prefix([]byte(w.Prefix))
 	for i := range costs {
@@ -156,7 +156,8 @@ func (r *RangeWrites) remove(w RangeWrite) {
 	}
 }
 
-// OnExecute is for [kv.Options].
+// OnExecute starts timing req if it is a range write, and returns the function that ends the timing. It is the
+// callback for [kv.Options].
 func (r *RangeWrites) OnExecute(c kv.Caller, req proto.Message) (done func()) {
 	w, ok := rangeWriteOf(c.Name, req)
 	if !ok {

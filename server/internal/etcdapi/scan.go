@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// A scan is a read that may take long. Go's scheduler would give each scan 10 ms at a time, and a write, which passes
-// through several goroutines, would wait for all scans at each of them. So there is only one scan for each processor
-// at a time, and it lets other goroutines and flows run after each slice.
+// A scan is a read that may take long. Go's scheduler would run each scan for 10 ms at a time. A write passes through
+// several goroutines, and each of them would wait behind all scans. So a scan needs a slot, and there is one slot for
+// each processor. After each time slice, the scan lets other goroutines and flows run.
 const (
 	scanSlice = 500 * time.Microsecond
 	shortScan = 100 * time.Microsecond // the cost of a scan's first turn; a shorter scan doesn't yield
@@ -27,8 +27,7 @@ func newScanSlots(maxBytes int64) *budget.Slots {
 // WaitingForScans describes the reads that wait for a processor.
 func (s *Server) WaitingForScans() fair.Waiting { return s.scans.Waiting() }
 
-// rangeWithin calls the store's RangeWithin when it is the turn of the call of ctx. A small read of one key needs no
-// turn.
+// rangeWithin waits for a scan slot, and then calls the store's RangeWithin. A small read of one key needs no slot.
 func (s *Server) rangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
 	if len(r.GetRangeEnd()) == 0 && maxBytes <= budget.Small {
 		return s.cfg.Store.RangeWithin(ctx, r, maxBytes)
@@ -36,7 +35,7 @@ func (s *Server) rangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes i
 	return inTurn(ctx, func() (*pb.RangeResponse, error) { return s.cfg.Store.RangeWithin(ctx, r, maxBytes) })
 }
 
-// inTurn calls scan when the call of ctx has a processor.
+// inTurn waits for a scan slot, calls scan, and frees the slot. ctx must belong to a [call].
 func inTurn[T any](ctx context.Context, scan func() (T, error)) (none T, _ error) {
 	c := callOf(ctx)
 	if err := c.beginScan(); err != nil {
@@ -107,7 +106,8 @@ func (c *call) endSlice() {
 	took := time.Since(c.sliceStart)
 	c.readTime, c.sliceStart = c.readTime+took, time.Time{}
 	if took >= shortScan {
-		// The call keeps its slot meanwhile. So the scans that are only runnable find none, and join the fair queue.
+		// Let the goroutines of new requests run while this call still holds its slot. They then find no free slot, and
+		// wait in the fair queue instead of in Go's run queue.
 		runtime.Gosched()
 	}
 }

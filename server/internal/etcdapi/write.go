@@ -63,7 +63,8 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 	return resp, nil
 }
 
-// propose proposes the command of the call of ctx, and tells the node its cost.
+// propose proposes cmd. If ctx belongs to a client's call, propose first stores the command's estimated cost in that
+// call, where the node reads it.
 func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (statemachine.Result, error) {
 	c := callOf(ctx)
 	if c == nil {
@@ -94,8 +95,8 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 	return result, err
 }
 
-// goesFirst reports whether a write may be root's repair, such as a compaction or the removal of a user. Many
-// applications run as root, so only one delete of a range counts as a repair each second.
+// goesFirst reports whether a write skips the queue because root may be using it to end an overload. Examples are a
+// compaction and the removal of a user. Many applications run as root, so only one range delete each second goes first.
 func (s *Server) goesFirst(caller kv.Caller, req any) bool {
 	switch r := req.(type) {
 	case *pb.PutRequest, *pb.TxnRequest, *pb.LeaseGrantRequest, *pb.LeaseRevokeRequest:

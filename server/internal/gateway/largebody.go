@@ -14,8 +14,8 @@ const maxReadWait = 20 * time.Millisecond
 
 // largeBody is the body of a unary request that may be large.
 //
-// Decoding a megabyte of JSON takes milliseconds and several
-// megabytes, and comes before any queue of the gRPC server. So a large body is read only when the request has a slot.
+// Decoding a megabyte of JSON takes milliseconds and several megabytes of memory, and happens before the request
+// reaches any queue of the gRPC server. So a large body is read only while the request has a slot.
 type largeBody struct {
 	io.ReadCloser
 	request *http.Request

@@ -12,9 +12,10 @@ import (
 // minReceiving is the lowest value of Config.MaxReceiving.
 const minReceiving = 8
 
-// Receive calls receive(req) when the connection of the gRPC call of ctx is below Config.MaxReceiving.
+// Receive waits until the connection of the gRPC call is receiving fewer than Config.MaxReceiving requests, and then
+// calls receive(req). ctx is the context of that call.
 //
-// A client sends its requests interleaved, and gRPC accepts the whole of each request that a handler waits for. So
+// A client sends its requests interleaved, and gRPC buffers a whole request once its handler asks for it. So
 // a burst of large requests would be in memory at once, before any could be refused. Until receive is called, gRPC
 // accepts only one flow control window of the request.
 func Receive(ctx context.Context, receive func(any) error, req any) error {

@@ -171,7 +171,7 @@ func (h handler) propose(ctx context.Context, prefix string, maxKeys, maxBytes i
 func (h handler) countQuotas(ctx context.Context, _ uint64) {
 	var command []byte // kept after a failed proposal, because the scan is expensive
 	for h.Changes.Await(ctx, service.NoTimeout, h.Store.NeedsQuotaCount) {
-		// A program may have restored the store without requiring the feature.
+		// An embedding program may have restored a store with quotas without requiring the feature.
 		err := h.Node.Require(ctx, Feature)
 		if err == nil && command == nil {
 			command, err = h.Store.CountQuota(ctx)

@@ -10,9 +10,9 @@ import (
 const (
 	// prefixLevels is the number of levels that a prefix has at most, as in /registry/events/.
 	prefixLevels = 2
-	// minShare is the part that a prefix must have of the load of itself and all smaller prefixes with the same parent.
-	// Otherwise they all count as the parent. Without this rule, a client that writes to /jobs/ID/state would have
-	// thousands of small rows, and none would be listed.
+	// minShare is the fraction of its parent's load that a prefix needs for a row of its own. The load of heavier siblings
+	// is left out of that comparison. Prefixes below minShare are added to the parent's row. Without this rule, a client
+	// that writes to /jobs/ID/state would have thousands of small rows, and none would be listed.
 	minShare = 0.05
 )
 

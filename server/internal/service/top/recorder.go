@@ -57,7 +57,7 @@ type Request struct {
 
 	// Start is when the request arrived. It is needed only for reads and writes.
 	Start time.Time
-	// Others is the number of further requests or events that this one represents, if the caller has picked it at random.
+	// Others is the number of further events in a batch, if the caller records one random event for the whole batch.
 	Others int
 }
 
