@@ -2,6 +2,7 @@ package kv
 
 import (
 	"cmp"
+	"context"
 	"encoding/binary"
 	"fmt"
 	"maps"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/kv/internal/query"
@@ -104,15 +106,30 @@ func (s *Store) FollowLeases(f LeaseFollower) {
 
 // LeaseKeys returns the keys that are attached to a lease, sorted.
 func (s *Store) LeaseKeys(id int64) (keys [][]byte, err error) {
-	err = s.read(func(v *query.View) error {
-		lower, upper := mvcc.AttachmentBounds(id)
-		return engine.Scan(v.DB, lower, upper, func(key, _ []byte) error {
-			user, err := mvcc.AttachedKey(key)
-			keys = append(keys, slices.Clone(user))
-			return err
-		})
+	err = s.EachLeaseKey(context.Background(), id, func(key []byte) error {
+		keys = append(keys, slices.Clone(key))
+		return nil
 	})
 	return keys, err
+}
+
+// EachLeaseKey calls visit for each key that is attached to a lease, in sorted order. The key is valid only during the
+// call. EachLeaseKey stops at the first error of visit, or when ctx ends, and returns that error.
+func (s *Store) EachLeaseKey(ctx context.Context, id int64, visit func(key []byte) error) error {
+	return s.read(func(v *query.View) error {
+		lower, upper := mvcc.AttachmentBounds(id)
+		visited := 0
+		return engine.Scan(v.DB, lower, upper, func(attachment, _ []byte) error {
+			key, err := mvcc.AttachedKey(attachment)
+			if visited++; err == nil && visited%mvcc.WorkPerYield == 0 {
+				err = fair.Yield(ctx)
+			}
+			if err != nil {
+				return err
+			}
+			return visit(key)
+		})
+	})
 }
 
 // CountLeaseKeys returns the number of keys that are attached to a lease. It stops counting at limit, which must be

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -250,5 +252,24 @@ func BenchmarkLeaseLifecycle(b *testing.B) {
 			}
 			b.ReportMetric(float64(b.Elapsed().Microseconds())/float64(int64(b.N)*many), "µs/lease")
 		})
+	}
+}
+
+// The server passes the processor to other clients at the same points.
+func TestEachLeaseKeyStopsWithItsContext(t *testing.T) {
+	d := newDriver(t)
+	d.do(&pb.LeaseGrantRequest{ID: 7, TTL: 60})
+	for i := range 2 * mvcc.WorkPerYield {
+		d.do(&pb.PutRequest{Key: fmt.Append(nil, i), Lease: 7})
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	visited := 0
+	err := d.EachLeaseKey(ctx, 7, func([]byte) error {
+		visited++
+		cancel()
+		return nil
+	})
+	if !errors.Is(err, context.Canceled) || visited > mvcc.WorkPerYield {
+		t.Errorf("visited %d keys, and got the error %v", visited, err)
 	}
 }

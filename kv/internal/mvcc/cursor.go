@@ -123,7 +123,7 @@ func (c *Cursor) step(counting bool) bool {
 	}
 	c.state = partDone
 	for c.it.Valid() {
-		if c.r.work++; c.r.work >= workPerYield && !c.yield() {
+		if c.r.work++; c.r.work >= WorkPerYield && !c.yield() {
 			return false
 		}
 		at, ok := revisionOf(c.it.Key())
@@ -154,8 +154,8 @@ func (c *Cursor) step(counting bool) bool {
 	return false
 }
 
-// workPerYield is the number of versions, and of KiB in their values, after which a scan yields.
-const workPerYield = 256
+// WorkPerYield is the number of versions, and of KiB in their values, after which a scan yields.
+const WorkPerYield = 256
 
 // yield lets the reads of other clients run. It returns false if the context of the scan has ended.
 func (c *Cursor) yield() bool {

@@ -74,7 +74,7 @@ type Reader struct {
 
 	point  *pebble.Iterator // used by Get; opened on first use
 	cursor Cursor
-	work   int // of all scans since the last yield; see workPerYield
+	work   int // of all scans since the last yield; see WorkPerYield
 }
 
 // Buffers holds scratch space for keys, which a [Reader] reuses between calls.

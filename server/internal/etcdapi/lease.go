@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -46,16 +48,15 @@ func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) 
 // LeaseRevoke implements etcd's Lease.LeaseRevoke. The state machine checks the permission. But the lease can't be
 // renewed while a revocation waits for the applier, so a revocation that will be refused must not enter the log.
 func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	denied := func() bool {
-		return errors.Is(s.mayUseLeases(ctx, (*kv.Auth).MayWrite, r.GetID()), kv.ErrPermissionDenied)
-	}
-	if denied() {
+	err := s.mayUseLeases(ctx, (*kv.Auth).MayWrite, r.GetID())
+	if errors.Is(err, kv.ErrPermissionDenied) {
 		if err := s.readIndex(ctx); err != nil {
 			return nil, s.toGRPC(err)
 		}
-		if denied() {
-			return nil, kv.ErrPermissionDenied
-		}
+		err = s.mayUseLeases(ctx, (*kv.Auth).MayWrite, r.GetID())
+	}
+	if errors.Is(err, kv.ErrPermissionDenied) || errors.Is(err, fair.ErrFull) {
+		return nil, err
 	}
 	return write[*pb.LeaseRevokeResponse](ctx, s.Server, &pb.LeaseRevokeRequest{ID: r.GetID()}, kv.EncodeLeaseRevoke)
 }
@@ -96,8 +97,11 @@ func (s *leaseService) timeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequ
 	}
 	resp := &pb.LeaseTimeToLiveResponse{ID: r.GetID(), TTL: left, GrantedTTL: granted}
 	if r.GetKeys() {
-		// Check again: keys that the caller may not read may have been attached since.
-		if resp.Keys, err = inTurn(ctx, func() ([][]byte, error) { return s.cfg.Store.LeaseKeys(r.GetID()) }); err == nil {
+		err := s.eachLeaseKey(ctx, []int64{r.GetID()}, func(key []byte) error {
+			resp.Keys = append(resp.Keys, slices.Clone(key))
+			return nil
+		})
+		if err == nil { // check again: keys that the caller may not read may have been attached since
 			err = s.mayReadLeases(ctx, r.GetID())
 		}
 		if err != nil {
@@ -145,7 +149,7 @@ func (s *Server) mayRenew(ctx context.Context, o kv.AuthOutlook, lease int64) er
 	if _, exists := o.Auth.User(c.Name); o.Changes && c.Name != "" && !exists {
 		return kv.ErrPermissionDenied // the user is deleted, and the log may attach more keys to the lease
 	}
-	return s.mayUseKeysOf(o.Auth, c, (*kv.Auth).MayWrite, lease)
+	return s.mayUseKeysOf(ctx, o.Auth, c, (*kv.Auth).MayWrite, lease)
 }
 
 // mayReadLeases returns an error unless the caller may read all keys of the leases.
@@ -163,7 +167,7 @@ func (s *Server) mayUseLeases(ctx context.Context, may keyCheck, leases ...int64
 		return s.toGRPC(err)
 	}
 	auth := s.cfg.Store.Auth()
-	if err := s.mayUseKeysOf(auth, c, may, leases...); err != nil {
+	if err := s.mayUseKeysOf(ctx, auth, c, may, leases...); err != nil {
 		return s.toGRPC(err)
 	}
 	if auth.MayAdminister(c) != nil && s.cfg.Store.Auth().Revision() != auth.Revision() {
@@ -174,22 +178,30 @@ func (s *Server) mayUseLeases(ctx context.Context, may keyCheck, leases ...int64
 
 // mayUseKeysOf runs a permission check on each key that is attached to the leases. While authentication is enabled,
 // an anonymous caller is refused even if there are no keys.
-func (s *Server) mayUseKeysOf(auth *kv.Auth, c kv.Caller, may keyCheck, leases ...int64) error {
+func (s *Server) mayUseKeysOf(ctx context.Context, auth *kv.Auth, c kv.Caller, may keyCheck, leases ...int64) error {
 	switch {
 	case auth.MayAdminister(c) == nil:
 		return nil
 	case c == kv.Caller{}:
 		return kv.ErrUserEmpty
 	}
-	for _, id := range leases {
-		keys, err := s.cfg.Store.LeaseKeys(id)
-		if err != nil {
+	return s.eachLeaseKey(ctx, leases, func(key []byte) error { return may(auth, c, key, nil) })
+}
+
+// eachLeaseKey visits the keys of the leases. A unary call takes turns with other scans, but a keep-alive doesn't wait.
+func (s *Server) eachLeaseKey(ctx context.Context, leases []int64, visit func(key []byte) error) error {
+	if c := callOf(ctx); c != nil && len(leases) > 0 {
+		if err := c.beginScan(); err != nil {
 			return err
 		}
-		for _, key := range keys {
-			if err := may(auth, c, key, nil); err != nil {
-				return err
-			}
+		defer c.endScan()
+	}
+	for _, id := range leases {
+		if err := s.cfg.Store.EachLeaseKey(ctx, id, visit); err != nil {
+			return err
+		}
+		if err := fair.Yield(ctx); err != nil {
+			return err
 		}
 	}
 	return nil

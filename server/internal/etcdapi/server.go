@@ -52,7 +52,7 @@ type Store interface {
 	Purged(ctx context.Context) error
 	NewWatches() *kv.Watches
 	WatchStats() kv.WatchStats
-	LeaseKeys(id int64) ([][]byte, error)
+	EachLeaseKey(ctx context.Context, id int64, visit func(key []byte) error) error
 	Auth() *kv.Auth
 	AuthOutlook(through uint64) kv.AuthOutlook
 	Migration() *migrationstate.Record
