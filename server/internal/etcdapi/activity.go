@@ -91,9 +91,14 @@ func addOperation(r *top.Request, op any, result *pb.TxnResponse) {
 	}
 	r.Bytes += len(key)
 	if r.Key == nil {
-		if r.Key, r.Range = key, len(end) > 0; r.Range {
-			r.Key = prefixOf(key, end)
-		}
+		setKey(r, key, end)
+	}
+}
+
+// setKey sets r.Key and r.Range for a request for the keys from key to end.
+func setKey(r *top.Request, key, end []byte) {
+	if r.Key, r.Range = key, len(end) > 0; r.Range {
+		r.Key = prefixOf(key, end)
 	}
 }
 
@@ -144,11 +149,22 @@ func (ws *watchStream) record(b *kv.WatchBatch) {
 	}
 	e := b.Events[rand.IntN(len(b.Events))]
 	ws.recorder.Record(&top.Request{
-		User:        ws.user,
-		Host:        ws.host,
+		User:        ws.scan.user,
+		Host:        ws.scan.activity.host,
 		Key:         e.GetKv().GetKey(),
 		WatchEvents: len(b.IDs),
 		Bytes:       len(b.IDs) * keyValueBytes(e.GetKv(), e.GetPrevKv()),
 		Others:      len(b.Events) - 1,
 	})
+}
+
+// recordScan records the time that the stream has spent on history since the last call. The time counts under the keys
+// of the stream's first watch.
+func (ws *watchStream) recordScan() {
+	c := ws.scan
+	first := c.req.(*pb.WatchCreateRequest)
+	r := top.Request{User: c.user, Host: c.activity.host, ReadTime: c.readTime, Waited: c.Waited}
+	setKey(&r, first.GetKey(), first.GetRangeEnd())
+	ws.recorder.Record(&r)
+	c.readTime, c.Waited = 0, 0
 }

@@ -47,12 +47,16 @@ func inTurn[T any](ctx context.Context, scan func() (T, error)) (none T, _ error
 
 // pollInTurn returns the next batch of watch events. A stream that reads a long history takes turns with other scans.
 func (ws *watchStream) pollInTurn() (b *kv.WatchBatch, more bool, err error) {
-	if ws.slow && ws.scan.beginScan() == nil { // a refusal must not end the stream's watches
+	// A poll can't yield, so its turn costs as much as the previous poll.
+	if ws.pollTime > 0 && ws.scan.resumeScan(ws.pollTime) == nil { // after an error, the stream ends
+		defer ws.recordScan()
 		defer ws.scan.endScan()
 	}
 	began := time.Now()
 	b, more, err = ws.source.PollWithin(ws.memory.fits)
-	ws.slow = more && time.Since(began) >= shortScan
+	if ws.pollTime = time.Since(began); !more || ws.pollTime < shortScan {
+		ws.pollTime = 0
+	}
 	return b, more, err
 }
 
@@ -71,10 +75,11 @@ func (c *call) beginScan() (err error) {
 	return err
 }
 
-// resumeScan is like beginScan, for a scan that has paused to send a part of its response. It is never refused.
-func (c *call) resumeScan() error {
+// resumeScan is like beginScan, for a scan that has paused to send a part of its response. cost is the expected length
+// of its turn. The scan is never refused.
+func (c *call) resumeScan(cost time.Duration) error {
 	began := time.Now()
-	err := c.server.scans.Resume(c, c.Flow(), scanSlice)
+	err := c.server.scans.Resume(c, c.Flow(), cost)
 	if c.Waited += time.Since(began); err == nil {
 		c.sliceStart = time.Now()
 	}

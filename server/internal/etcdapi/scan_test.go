@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -12,11 +13,14 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/server/internal/budget"
+	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/service/top"
 )
 
 // timedStore scans for as many slices as the limit of a request says.
@@ -140,6 +144,52 @@ func TestStreamThatHasBegunIsNotRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if _, err := streamDuringScans(t, 0, func(*Server) {}); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestReadingTheKeysOfALeaseNeedsATurnExceptForKeepAlives(t *testing.T) {
+	r := newRig(t)
+	r.guard(t)
+	r.api.scans = budget.NewSlots(0, 0) // refuses all scans
+	r.tokens.Grant("ann.1", "ann")
+	ctx := metadata.AppendToOutgoingContext(testContext(t), "token", "ann.1")
+	leases := pb.NewLeaseClient(r.conn(t))
+	if _, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 7, TTL: 60}); err != nil {
+		t.Fatal(err)
+	}
+	_, readErr := leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 7, Keys: true})
+	// A revocation whose permission is unchecked would keep the lease's owner from renewing it.
+	_, revokeErr := leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: 7})
+	if status.Code(readErr) != codes.Unavailable || status.Code(revokeErr) != codes.Unavailable {
+		t.Errorf("reading the keys: %v; revoking: %v", readErr, revokeErr)
+	}
+	stream, err := leases.LeaseKeepAlive(ctx)
+	if err == nil {
+		err = stream.Send(&pb.LeaseKeepAliveRequest{ID: 7})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if resp, err := stream.Recv(); resp.GetTTL() != 60 {
+		t.Errorf("keep-alive: %v, %v", resp, err)
+	}
+}
+
+func TestTopCountsTheWaitOfALaggingWatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newRig(t).api
+		s.scans = budget.NewSlots(0, 0)
+		time.AfterFunc(time.Second, s.scans.Release)
+		ws := &watchStream{Server: s, source: s.cfg.Store.NewWatches(), pollTime: time.Millisecond}
+		defer ws.source.Close()
+		ws.scan = s.newCall(t.Context(), &pb.WatchCreateRequest{Key: []byte("a/"), RangeEnd: []byte("a0")})
+		if _, _, err := ws.pollInTurn(); err != nil {
+			t.Fatal(err)
+		}
+		recorded, err := top.Service(nil, s.recorder).Requests[service.TopRequest](t.Context(), 0, nil)
+		if want := `"Key":"YS8=","Range":true,"Amounts":[0,0,0,0,0,1000000000]`; !strings.Contains(string(recorded), want) {
+			t.Errorf("got %s and %v, want %s", recorded, err, want)
 		}
 	})
 }

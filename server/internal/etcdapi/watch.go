@@ -14,7 +14,6 @@ import (
 
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
-	"github.com/musterhq/muster/server/internal/service/top"
 )
 
 type watchService struct {
@@ -61,10 +60,8 @@ type watchStream struct {
 	requests   chan *pb.WatchRequest // closed after receiveErr is set
 	receiveErr error
 
-	scan *call    // takes turns for a processor while the stream is far behind
-	slow bool     // the last poll took long, and left events
-	user string   // set when the first watch is created
-	host top.Host // likewise
+	scan     *call         // takes turns for a processor while the stream is far behind; nil before the first watch
+	pollTime time.Duration // of the last poll, if it took long and left events; otherwise 0
 
 	source    *kv.Watches
 	watches   map[int64]*watch

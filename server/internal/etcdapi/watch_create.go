@@ -34,9 +34,8 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	}
 	if ws.memory.account == nil {
 		ws.memory.account = ws.Account(ctx, budget.Watch, spec.Key, spec.End)
-		ws.user, ws.host = ws.User(ctx), ws.hostOf(ctx)
 		ws.scan = ws.newCall(ctx, r)
-		ws.scan.user = ws.user
+		ws.scan.user = ws.User(ctx)
 	}
 	ws.watches[id] = &watch{
 		id: encodeWatchID(id), prefix: prefixOf(spec.Key, spec.End),
