@@ -31,6 +31,8 @@ const (
 	overloadTime = 200 * time.Millisecond // how long an overload lasts after its last sign
 	growthTime   = 500 * time.Millisecond // in this time without delays, a window grows by its own size
 
+	recentCommands = 10_000 // about so many commands show which part of the log a member has
+
 	slowSamples = 5                    // so many slow commands under a light load show that the cluster itself is slow
 	fastCluster = 6 * time.Millisecond // up to this time for a command, the smallest window allows enough throughput
 )
@@ -54,7 +56,8 @@ const (
 // delays by the commands of other members, so the members share the log without exchanging messages.
 //
 // A small window makes batches small, which costs throughput. So the window is below its normal size only during an
-// overload: while clients have more requests outstanding than that size, or while their requests take long.
+// overload: while the clients of all members have more requests outstanding than that size, or while their requests
+// take long.
 //
 // The zero value is ready to use. A Window is not safe for concurrent use.
 type Window struct {
@@ -68,6 +71,7 @@ type Window struct {
 	committed time.Duration   // the cost of all members' commands since the timed command was proposed
 	probing   bool            // the next command is timed alone; see estimateIdle
 	members   int
+	own, all  int64 // recently committed commands: of this member, and of all members
 
 	overloaded  bool
 	overloadEnd time.Time
@@ -96,9 +100,14 @@ func (w *Window) Size() time.Duration {
 	return normalWindow + max(w.size, 0)
 }
 
-// NoteWaiting records that commands of the given total cost wait at the time now.
+// NoteWaiting records that commands of the given total cost, which may be 0, wait at the time now.
 func (w *Window) NoteWaiting(cost time.Duration, now time.Time) {
-	if w.used+cost > normalWindow {
+	// A client may spread its flood over the members. Their parts of the log show how much they have outstanding.
+	outstanding := w.used + cost
+	if w.own > 0 {
+		outstanding = min(outstanding*time.Duration(w.all)/time.Duration(w.own), outstanding*time.Duration(w.members))
+	}
+	if outstanding > normalWindow {
 		w.overloaded, w.overloadEnd = true, now.Add(overloadTime)
 	}
 }
@@ -126,9 +135,18 @@ func (w *Window) TakeSpare(level int, cost time.Duration) (Share, bool) {
 	return Share{cost: cost, of: &w.spare[level]}, true
 }
 
-// Committed records that commands of any of the cluster's members were committed. cost follows from their size.
-func (w *Window) Committed(cost time.Duration, members int) {
-	w.committed, w.members = w.committed+cost, members
+// Commands describes commands that were committed together.
+type Commands struct {
+	All, Own int // Own counts those that this member has proposed
+	Bytes    int // of all
+}
+
+// Committed records that commands were committed in a cluster with the given number of members.
+func (w *Window) Committed(c Commands, members int) {
+	w.committed, w.members = w.committed+CostOf(c.All, c.Bytes), max(members, 1)
+	if w.own, w.all = w.own+int64(c.Own), w.all+int64(c.All); w.all > recentCommands {
+		w.own, w.all = w.own/2, w.all/2
+	}
 }
 
 // estimateIdle updates w.idle after a command of the given cost took the given time.
@@ -140,7 +158,7 @@ func (w *Window) estimateIdle(cost, took time.Duration) {
 	others := w.committed - cost
 	light := others > -minWindow && others <= 2*time.Duration(w.members)*minWindow+spareWindow && w.used <= 2*minWindow
 	switch took = max(0, took-ownTime(cost)); {
-	case w.appliedAt.IsZero():
+	case w.appliedAt.IsZero() && light:
 		w.idle = min(took, overloadDelay)
 	case w.probing:
 		w.idle, w.slower, w.probing = min(took, slices.Min(w.slower)), w.slower[:0], false

@@ -17,7 +17,7 @@ func floodWindow(w *Window, batchTime func(commands int) time.Duration) (largest
 			batch = append(batch, w.Take(commandCost, time.Time{}))
 		}
 		time.Sleep(batchTime(len(batch)))
-		w.Committed(CostOf(len(batch), 0), 3)
+		w.Committed(Commands{All: len(batch), Own: len(batch)}, 3)
 		for _, s := range batch {
 			w.Release(s, true)
 		}
@@ -43,5 +43,37 @@ func TestWindowShrinksOnlyIfThatShortensTheDelay(t *testing.T) {
 				t.Errorf("%s: the window allows %d commands, want %d to %d", name, got, c.least, c.most)
 			}
 		})
+	}
+}
+
+// Otherwise that member keeps a large window, and its commands delay the clients of all members.
+func TestFirstCommandDuringAFloodIsNotTakenForTheIdleTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var w Window
+		first := w.Take(commandCost, time.Time{})
+		time.Sleep(100 * time.Millisecond)
+		w.Committed(Commands{All: 2000, Own: 1}, 3)
+		if w.Release(first, true); w.idle != 0 {
+			t.Errorf("the idle time is %v", w.idle)
+		}
+	})
+}
+
+func TestOverloadCountsTheClientsOfAllMembers(t *testing.T) {
+	for name, c := range map[string]struct {
+		outstanding int
+		committed   Commands
+		want        bool
+	}{
+		"1000 on this member only": {1000, Commands{All: 900, Own: 900}, false},
+		"1000 on all members":      {333, Commands{All: 900, Own: 300}, false},
+		"1000 on each member":      {1000, Commands{All: 900, Own: 300}, true},
+		"a few beside a flood":     {10, Commands{All: 9000, Own: 1}, false},
+	} {
+		var w Window
+		w.Committed(c.committed, 3)
+		if w.NoteWaiting(CostOf(c.outstanding, 0), time.Now()); w.overloaded != c.want {
+			t.Errorf("%s: overloaded is %t", name, w.overloaded)
+		}
 	}
 }

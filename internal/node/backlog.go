@@ -141,7 +141,7 @@ func (b *backlog) release(share fair.Share, applied bool) {
 	if pause, held := b.window.Release(share, applied); pause > 0 {
 		time.AfterFunc(pause, func() { b.release(held, false) })
 	}
-	if share.Timed && b.callers.Len() > 0 {
+	if share.Timed {
 		b.window.NoteWaiting(time.Duration(b.callers.Cost()), time.Now())
 	}
 	b.admitWaitingLocked()
@@ -355,7 +355,7 @@ func (b *backlog) countCommitted(entries []*raftpb.Entry, w *waiters) {
 	b.uncommitted.Add(-own)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.window.Committed(fair.CostOf(int(all), size), len(b.live.View().Membership.Members))
+	b.window.Committed(fair.Commands{All: int(all), Own: int(own), Bytes: size}, len(b.live.View().Membership.Members))
 	b.admitWaitingLocked()
 }
 
