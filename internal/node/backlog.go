@@ -307,6 +307,16 @@ func (b *backlog) admitFirst() {
 	c.verdict <- nil
 }
 
+// clientsWait reports whether commands of a server's clients wait for their turn.
+func (b *backlog) clientsWait() bool {
+	if b.waiting.Load() == 0 {
+		return false
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.callers.Cost() > 0
+}
+
 // waitingCallers describes the queue.
 func (b *backlog) waitingCallers() fair.Waiting {
 	b.mu.Lock()
