@@ -52,6 +52,13 @@ func (s *Slots) TryAcquire() bool {
 	return true
 }
 
+// Full reports whether all slots are taken.
+func (s *Slots) Full() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.free == 0
+}
+
 // Acquire waits for a slot. The errors are [fair.ErrFull] and that of ctx.
 func (s *Slots) Acquire(ctx context.Context, t Turn) error {
 	w := t.waiter()

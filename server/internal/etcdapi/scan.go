@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/socket"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 )
@@ -110,9 +111,13 @@ func (c *call) endScan() {
 func (c *call) endSlice() {
 	took := time.Since(c.sliceStart)
 	c.readTime, c.sliceStart = c.readTime+took, time.Time{}
-	if took >= shortScan {
-		// Let the goroutines of new requests run while this call still holds its slot. They then find no free slot, and
-		// wait in the fair queue instead of in Go's run queue.
+	// Let the goroutines of new requests run while this call still holds its slot. They then find no free slot, and
+	// wait in the fair queue instead of in Go's run queue.
+	switch {
+	case took < shortScan:
+	case c.server.scans.Full(): // no processor is left to notice new requests and messages
+		socket.Yield()
+	default:
 		runtime.Gosched()
 	}
 }

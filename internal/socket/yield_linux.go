@@ -1,0 +1,43 @@
+package socket
+
+import (
+	"os"
+	"runtime"
+	"sync"
+	"syscall"
+)
+
+// wakeUp returns the two ends of the pipe through which Yield wakes its caller, or nil if it can't be created. The
+// process keeps the pipe until it exits.
+var wakeUp = sync.OnceValues(func() (syscall.RawConn, *os.File) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		return nil, nil
+	}
+	raw, _ := r.SyscallConn() // it fails only for a nil file
+	return raw, w
+})
+
+// Yield is like [runtime.Gosched], but also lets the goroutines run whose sockets have become ready.
+//
+// The runtime polls the sockets when a processor has nothing to run, and otherwise only every 10 ms. A goroutine that
+// calls Gosched stays runnable, so it never causes a poll. Yield instead waits for a byte that it has written to a
+// pipe, which only a poll reports.
+func Yield() {
+	r, w := wakeUp()
+	if r == nil {
+		runtime.Gosched()
+		return
+	}
+	var b [1]byte
+	written := false
+	_ = r.Read(func(fd uintptr) (done bool) { // after an error, the caller has only not yielded
+		if written {
+			_, _ = syscall.Read(int(fd), b[:])
+			return true
+		}
+		_, err := w.Write(b[:])
+		written = true
+		return err != nil
+	})
+}
