@@ -40,7 +40,7 @@ func afterNextGC(f func()) { runtime.AddCleanup(new([32]byte), func(f func()) { 
 type heap struct {
 	at        time.Time
 	live      float64
-	scanned   float64 // the part of live that has pointers
+	scanned   float64 // the part of live that has pointers; stacks count stackCost times
 	allocated float64 // since the program started
 }
 
@@ -51,11 +51,12 @@ func readHeap() heap {
 	metrics.Read(samples)
 	value := func(i int) float64 { return float64(samples[i].Value.Uint64()) }
 	stacks := value(0)
-	return heap{at: time.Now(), live: value(1) + stacks, scanned: value(2) + stacks, allocated: value(3)}
+	return heap{at: time.Now(), live: value(1) + stacks, scanned: value(2) + stackCost*stacks, allocated: value(3)}
 }
 
 const (
 	growthPerScanned = 2                      // bytes that may be allocated for each scanned byte
+	stackCost        = 3                      // scanning a byte of a stack takes about as long as so many bytes of the heap
 	minInterval      = 300 * time.Millisecond // desired minimum time between two collections
 	minPercent       = 20
 	maxPercent       = 100
