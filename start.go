@@ -134,8 +134,14 @@ func (s *starting) start() (*Node, error) {
 	s.cfg.SnapshotLogBytes = min(cfg.SnapshotLogBytes, limit)
 	var err error
 	s.disk, err = repair.Open(cfg.DataDir, repair.Options{
-		Dir:     datadir.Options{FS: s.fs, Name: cfg.Name, Room: s.room},
-		Log:     raftlog.Options{SegmentBytes: min(limit, maxSegmentBytes), Seed: cfg.Name, Room: s.room, OnSync: cfg.OnLogSync},
+		Dir: datadir.Options{FS: s.fs, Name: cfg.Name, Room: s.room},
+		Log: raftlog.Options{
+			SegmentBytes:      min(limit, maxSegmentBytes),
+			Seed:              cfg.Name,
+			Room:              s.room,
+			CloseInBackground: true,
+			OnSync:            cfg.OnLogSync,
+		},
 		Machine: s.machine,
 		Accept:  s.accept,
 		NoScrub: cfg.ScrubInterval < 0,

@@ -66,7 +66,11 @@ func (l *Log) removeBefore(needed uint32) error {
 		if err := l.removeFile(segmentName(s.number)); err != nil {
 			errs = append(errs, fmt.Errorf("remove raft log segment: %w", err))
 		}
-		s.release()
+		if l.opt.CloseInBackground {
+			l.closing.Go(s.release)
+		} else {
+			s.release()
+		}
 	}
 	return errors.Join(errs...)
 }

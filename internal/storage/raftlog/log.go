@@ -62,6 +62,10 @@ type Options struct {
 	// changes only what this Log returns, and Compact must not be called. The directory must exist.
 	ReadOnly bool
 
+	// CloseInBackground makes another goroutine close the segments that the log has deleted. Closing such a file frees
+	// its blocks and cached pages, which would delay the next Append by tens of milliseconds.
+	CloseInBackground bool
+
 	// OnSync, if not nil, is called with the duration of each sync by the goroutine
 	// that appends.
 	OnSync func(time.Duration)
@@ -109,6 +113,7 @@ type Log struct {
 	buf     []byte     // the record to be written
 	pending []location // of the entries in buf
 	summary summaryFile
+	closing sync.WaitGroup // see Options.CloseInBackground
 
 	meanRecord int // moving average of the sizes of records
 
@@ -212,6 +217,7 @@ func (l *Log) Close() error {
 		s.release()
 	}
 	l.summary.close()
+	l.closing.Wait()
 	return err
 }
 

@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 )
 
@@ -361,4 +364,28 @@ func TestOnDisk(t *testing.T) {
 		must(t, l.Compact(want.compacted))
 		must(t, l.Close())
 	}
+}
+
+type slowCloseFile struct{ fsys.File }
+
+func (f slowCloseFile) Close() error {
+	time.Sleep(time.Second)
+	return f.File.Close()
+}
+
+func TestCompactionDoesNotWaitUntilADeletedSegmentIsClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opt := small(crashfs.New())
+		opt.CloseInBackground = true
+		l := open(t, opt)
+		must(t, l.Append([]Batch{{Entries: run(1, 1, 10, 200)}}))
+		must(t, l.Append([]Batch{{Entries: run(11, 1, 10, 200)}}))
+		l.segments[0].file = slowCloseFile{l.segments[0].file}
+		began := time.Now()
+		must(t, l.Compact(20))
+		compacted := time.Since(began)
+		if must(t, l.Close()); compacted != 0 || time.Since(began) != time.Second {
+			t.Errorf("Compact returned after %v, and Close after %v", compacted, time.Since(began))
+		}
+	})
 }
