@@ -70,24 +70,31 @@ func (p *Plan) Apply(ctx context.Context, opt ApplyOptions) (Result, error) {
 	opt.Begin(before)
 	var batch []*Step
 	var size int
-	err = p.Steps(func(s *Step) error {
-		if s.Action == Skip {
-			return nil
-		}
-		if len(batch) >= a.maxSteps || size+s.size() > a.maxBytes {
-			if err := a.write(ctx, batch); err != nil {
-				return err
+	// Free space first. Otherwise a prefix could reach its quota on the way to a state that fits it.
+	for _, shrinking := range []bool{true, false} {
+		err := p.Steps(func(s *Step) error {
+			if s.Action == Skip || s.shrinks() != shrinking {
+				return nil
 			}
-			batch, size = nil, 0
+			if len(batch) >= a.maxSteps || size+s.size() > a.maxBytes {
+				if err := a.write(ctx, batch); err != nil {
+					return err
+				}
+				batch, size = nil, 0
+			}
+			batch, size = append(batch, s), size+s.size()
+			return nil
+		})
+		if err != nil {
+			return a.result, err
 		}
-		batch, size = append(batch, s), size+s.size()
-		return nil
-	})
-	if err == nil {
-		err = a.write(ctx, batch)
 	}
+	err = a.write(ctx, batch)
 	return a.result, err
 }
+
+// shrinks reports whether s deletes its key, or makes its value shorter.
+func (s *Step) shrinks() bool { return s.Action == Delete || len(s.Value) < s.CurrentSize }
 
 // size returns the bytes of keys and values that s adds to a transaction.
 func (s *Step) size() int { return 3*len(s.Key) + len(s.Value) }
