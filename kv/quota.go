@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -54,8 +55,11 @@ func (s *Store) Quotas() (quotas []Quota) {
 // member must check the caller's permission. Releases before 0.4.0 can't apply the command.
 func EncodeQuota(prefix string, maxKeys, maxBytes int64) ([]byte, error) {
 	r := quota.Record{Quota: etcdsnap.Quota{Prefix: prefix, MaxKeys: maxKeys, MaxBytes: maxBytes}}
-	if !r.Valid() {
-		return nil, fmt.Errorf("a quota needs a prefix of 1 to %d bytes, and no negative limit", etcdsnap.MaxQuotaPrefix)
+	switch {
+	case maxKeys < 0 || maxBytes < 0:
+		return nil, errors.New("a quota's limit can't be negative")
+	case !r.Valid():
+		return nil, fmt.Errorf("a quota needs a prefix of 1 to %d bytes", etcdsnap.MaxQuotaPrefix)
 	}
 	return r.Append([]byte{opQuota}), nil
 }

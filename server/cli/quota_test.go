@@ -34,6 +34,7 @@ func TestQuotaAndDuCommands(t *testing.T) {
 		o.try(exit.OK, "quota list", "11 B", "100%  "+escaped)
 		o.try(exit.OK, "du / --limit 1", "11 B", "10 B  "+escaped, "(1 more)")
 		o.try(exit.OK, "du / --output json", `"name_base64": "LxtbMkr/Ji8="`)
+		o.try(exit.OK, "quota set --keys 010 "+prefix, "10 keys")
 		o.try(exit.OK, "quota delete "+prefix)
 		o.try(exit.OK, "put "+prefix+"b 1")
 	})
@@ -100,5 +101,18 @@ func TestUndoStopsAtAFullQuota(t *testing.T) {
 		o.try(exit.OK, "put /a x")
 		o.try(exit.OK, "quota set /a --bytes 3")
 		o.try(exit.Failed, "backup undo --all --yes --at-revision 2", "would exceed its quota")
+	})
+}
+
+func TestUndoFreesAQuotaBeforeItFillsIt(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		o, _ := backedUp(t, t.TempDir(), "")
+		value := strings.Repeat("x", 300<<10) // an undo writes such a key in a transaction of its own
+		o.try(exit.OK, "put /a/1 "+value)
+		o.try(exit.OK, "del /a/1")
+		o.try(exit.OK, "put /a/2 x")
+		o.try(exit.OK, "quota set /a/ --keys 1")
+		o.try(exit.OK, "backup undo --all --yes --at-revision 2", "Wrote 2 of 2 keys")
 	})
 }

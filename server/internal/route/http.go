@@ -115,7 +115,7 @@ var Sections = []Section{
 		{Pattern: "GET /v1/quotas", Rule: Rule{Root, Latest, Read, Keep}, Command: "`quota list`",
 			Doc: "the [`quotas`](prefix-quotas.md) with their limits and usage"},
 		{Pattern: "POST /v1/quotas", Command: "`quota set`",
-			Doc: "sets the limits `?keys=` and `?bytes=` of `?prefix=`. 0 removes a limit; an omitted limit stays."},
+			Doc: "sets the limits `?keys=` and `?bytes=` of `?prefix=`. 0 removes a limit; an omitted limit stays. `?wait=0` responds before the keys are counted."},
 		{Pattern: "POST /v1/quotas/delete", Command: "`quota delete`",
 			Doc: "deletes the quota of `?prefix=`"},
 	}},

@@ -2,8 +2,10 @@ package spacecmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -22,6 +24,19 @@ func Quota(p *process.Process) *cobra.Command {
 	return usage.Group("quota", "Limit the number and the size of the keys with a prefix", setQuota(p), listQuotas(p), deleteQuota(p))
 }
 
+// decimal is the kind of a flag that reads 010 as ten. Package pflag would read it as eight.
+var decimal = config.Kind[int64]{
+	Name: "int",
+	Parse: func(text string) (int64, error) {
+		n, err := strconv.ParseInt(text, 10, 64)
+		if err != nil {
+			return 0, errors.New("want a whole number, such as 1000000")
+		}
+		return n, nil
+	},
+	Format: func(n int64) string { return strconv.FormatInt(n, 10) },
+}
+
 func setQuota(p *process.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set PREFIX",
@@ -36,7 +51,7 @@ cluster afterwards.`,
 		Args:    usage.Args(1, 1),
 	}
 	var maxKeys, maxBytes int64
-	cmd.Flags().Int64Var(&maxKeys, "keys", 0, "maximum number of keys; 0 removes this limit")
+	decimal.Var(cmd.Flags(), &maxKeys, "keys", "maximum number of keys; 0 removes this limit")
 	config.SizeVar(cmd.Flags(), &maxBytes, "bytes", 0, "maximum size of the keys and their current values; 0 removes this limit")
 	return session.ServerCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
 		var limits prefixes.Limits

@@ -64,6 +64,9 @@ func (c Client) SetQuota(ctx context.Context, prefix string, l Limits) (admin.Do
 			query.Set(name, fmt.Sprint(*limit))
 		}
 	}
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < 2*countWait {
+		query.Set("wait", "0") // otherwise the caller might not learn that the quota was set
+	}
 	return c.Admin.Post(ctx, "/v1/quotas?"+query.Encode(), nil)
 }
 
@@ -116,7 +119,10 @@ func (h handler) setQuota(ctx context.Context, r *http.Request) (any, error) {
 	if err := h.propose(ctx, prefix, maxKeys, maxBytes); err != nil {
 		return nil, err
 	}
-	h.Changes.Await(ctx, countWait, func() bool { return !h.Store.NeedsQuotaCount() })
+	h.Log.Info("a quota was set", "prefix", prefix, "keys", maxKeys, "bytes", maxBytes)
+	if query.Get("wait") != "0" {
+		h.Changes.Await(ctx, countWait, func() bool { return !h.Store.NeedsQuotaCount() })
+	}
 	done := fmt.Sprintf("the quota of %q is %s", prefix, describeLimits(maxKeys, maxBytes))
 	if q, _ := h.find(prefix); q.Counting {
 		done += "; the existing keys are still being counted, as `muster quota list` shows"
@@ -148,7 +154,11 @@ func (h handler) deleteQuota(ctx context.Context, r *http.Request) (any, error) 
 	if _, found := h.find(prefix); !found { // the store would refuse too, but only after the feature is required
 		return nil, fmt.Errorf("%w: the prefix %q has no quota; `muster quota list` shows all quotas", muster.ErrRefused, prefix)
 	}
-	return admin.Done{Done: fmt.Sprintf("the quota of %q is deleted", prefix)}, h.propose(ctx, prefix, 0, 0)
+	if err := h.propose(ctx, prefix, 0, 0); err != nil {
+		return nil, err
+	}
+	h.Log.Info("a quota was deleted", "prefix", prefix)
+	return admin.Done{Done: fmt.Sprintf("the quota of %q is deleted", prefix)}, nil
 }
 
 // propose replicates a command of [kv.EncodeQuota].

@@ -52,7 +52,11 @@ func (h handler) why() []event.Reason {
 	if !h.Store.Auth().Enabled() {
 		prefix = fmt.Sprintf("the prefix %q", q.Prefix)
 	}
-	reasons := []event.Reason{diagnose.PrefixQuotaFull(prefix, Percent(usedRatio(q)))}
+	used := Percent(usedRatio(q))
+	if q.Counting {
+		used = "at least " + used
+	}
+	reasons := []event.Reason{diagnose.PrefixQuotaFull(prefix, used)}
 	if h.Node.Glance().Leader == 0 {
 		diagnose.AfterElection(reasons)
 	}

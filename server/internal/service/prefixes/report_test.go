@@ -1,8 +1,10 @@
 package prefixes_test
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -40,5 +42,21 @@ func TestOnlyRootSeesPrefixesWhileAuthenticationIsEnabled(t *testing.T) {
 		expect("/v1/why", "a prefix uses 100%")
 		expect("/v1/du", "unauthenticated")
 		expect("/v1/quotas", "unauthenticated")
+	})
+}
+
+func TestCallerWithLittleTimeLearnsThatItsQuotaIsSet(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := c.Found(1, nil)[0]
+		client, limits := prefixes.Client{Admin: h.Admin()}, prefixes.Limits{Keys: new(int64(1))}
+		if _, err := client.SetQuota(t.Context(), "first", limits); err != nil { // it also requires the feature
+			t.Fatal(err)
+		}
+		h.SetApplyDelay(200 * time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		if done, err := client.SetQuota(ctx, "second", limits); err != nil || !strings.Contains(done.Done, "being counted") {
+			t.Errorf("got %q, %v", done.Done, err)
+		}
 	})
 }
