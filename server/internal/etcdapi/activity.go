@@ -91,15 +91,16 @@ func addOperation(r *top.Request, op any, result *pb.TxnResponse) {
 	}
 	r.Bytes += len(key)
 	if r.Key == nil {
-		setKey(r, key, end)
+		r.Key, r.Range = recordedKey(key, end)
 	}
 }
 
-// setKey sets r.Key and r.Range for a request for the keys from key to end.
-func setKey(r *top.Request, key, end []byte) {
-	if r.Key, r.Range = key, len(end) > 0; r.Range {
-		r.Key = prefixOf(key, end)
+// recordedKey returns the fields Key and Range of a [top.Request] for the keys from key to end.
+func recordedKey(key, end []byte) (_ []byte, isRange bool) {
+	if len(end) == 0 {
+		return key, false
 	}
+	return prefixOf(key, end), true
 }
 
 // addTxn adds the operations of a transaction to r. It counts the writes of both branches, because the log has to
@@ -158,13 +159,17 @@ func (ws *watchStream) record(b *kv.WatchBatch) {
 	})
 }
 
-// recordScan records the time that the stream has spent on history since the last call. The time counts under the keys
-// of the stream's first watch.
-func (ws *watchStream) recordScan() {
-	c := ws.scan
-	first := c.req.(*pb.WatchCreateRequest)
+// recordScan records the time that an unfinished call has spent scanning and waiting, so that `muster top` shows a long
+// scan while it runs. For a watch stream, the time counts under the keys of its first watch.
+func (c *call) recordScan() {
 	r := top.Request{User: c.user, Host: c.activity.host, ReadTime: c.readTime, Waited: c.Waited}
-	setKey(&r, first.GetKey(), first.GetRangeEnd())
-	ws.recorder.Record(&r)
+	req := c.req
+	if t, ok := req.(*pb.TxnRequest); ok {
+		req = firstRange(t)
+	}
+	if keys, ok := req.(keyRange); ok {
+		r.Key, r.Range = recordedKey(keys.GetKey(), keys.GetRangeEnd())
+	}
+	c.server.recorder.Record(&r)
 	c.readTime, c.Waited = 0, 0
 }

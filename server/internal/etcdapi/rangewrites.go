@@ -182,11 +182,35 @@ func (r *RangeWrites) executed() {
 	}
 	r.mu.Unlock()
 	if w.Took >= slowWrite {
-		r.lines.Do(func() {
-			r.log.Warn("a write took long to apply, and has delayed other writes", "kind", w.Kind,
-				"took", w.Took.Round(time.Millisecond), "prefix", w.Prefix, "lease", strconv.FormatInt(w.Lease, 16), "user", w.User, "host", w.Host)
-		})
+		r.lines.Do(func() { r.logSlow(w) })
 	}
+}
+
+func (r *RangeWrites) logSlow(w SlowWrite) {
+	args := []any{"kind", w.Kind, "took", w.Took.Round(time.Millisecond)}
+	if w.Lease != 0 {
+		args = append(args, "lease", strconv.FormatInt(w.Lease, 16))
+	} else {
+		args = append(args, "prefix", w.Prefix)
+	}
+	if w.User != "" {
+		args = append(args, "user", w.User)
+	}
+	if w.Host != "" {
+		args = append(args, "host", w.Host)
+	} else {
+		args = append(args, "hint", "if a client has sent it through another member, that member's log names the host")
+	}
+	r.log.Warn("a write took long to apply, and has delayed other writes", args...)
+}
+
+// timeOf returns how long the store has spent on the write w, which was proposed after the time since. It returns
+// estimate unless the write was slow.
+func (r *RangeWrites) timeOf(w RangeWrite, since time.Time, estimate time.Duration) time.Duration {
+	if slow, ok := r.Slow(); ok && slow.RangeWrite == w && !slow.Began.Before(since) {
+		return slow.Took
+	}
+	return estimate
 }
 
 // Slow returns the slow write that is being applied, or else one that has ended recently.

@@ -31,6 +31,9 @@ func TestSlowWriteIsNamedWithItsCaller(t *testing.T) {
 				t.Errorf("the log lacks %s: %s", want, &log)
 			}
 		}
+		if own, next := r.timeOf(w, time.Now().Add(-time.Second), 1), r.timeOf(w, time.Now(), 1); own != time.Second || next != 1 {
+			t.Errorf("muster top counts %v for the write, and %v for the next one", own, next)
+		}
 		_, after := r.Slow()
 		time.Sleep(slowWriteShown)
 		if _, later := r.Slow(); !after || later || len(r.hosts) > 0 {

@@ -19,6 +19,8 @@ import (
 const (
 	scanSlice = 500 * time.Microsecond
 	shortScan = 100 * time.Microsecond // the cost of a scan's first turn; a shorter scan doesn't yield
+
+	recordInterval = 200 * time.Millisecond // how often a running scan is recorded for `muster top`
 )
 
 func newScanSlots(maxBytes int64) *budget.Slots {
@@ -50,7 +52,7 @@ func inTurn[T any](ctx context.Context, scan func() (T, error)) (none T, _ error
 func (ws *watchStream) pollInTurn() (b *kv.WatchBatch, more bool, err error) {
 	// A poll can't yield, so its turn costs as much as the previous poll.
 	if ws.pollTime > 0 && ws.scan.resumeScan(ws.pollTime) == nil { // after an error, the stream ends
-		defer ws.recordScan()
+		defer ws.scan.recordScan()
 		defer ws.scan.endScan()
 	}
 	began := time.Now()
@@ -97,7 +99,9 @@ func (c *call) Yield() {
 	if c.server.scans.Yield(c, c.Flow(), scanSlice) == nil { // otherwise the context has ended, which ends the scan
 		c.sliceStart = time.Now()
 	}
-	c.Waited += time.Since(paused)
+	if c.Waited += time.Since(paused); c.readTime+c.Waited >= recordInterval {
+		c.recordScan()
+	}
 }
 
 // endScan frees the call's processor, if it has one.

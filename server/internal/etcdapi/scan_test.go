@@ -2,10 +2,10 @@ package etcdapi
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -187,9 +187,45 @@ func TestTopCountsTheWaitOfALaggingWatch(t *testing.T) {
 		if _, _, err := ws.pollInTurn(); err != nil {
 			t.Fatal(err)
 		}
-		recorded, err := top.Service(nil, s.recorder).Requests[service.TopRequest](t.Context(), 0, nil)
-		if want := `"Key":"YS8=","Range":true,"Amounts":[0,0,0,0,0,1000000000]`; !strings.Contains(string(recorded), want) {
-			t.Errorf("got %s and %v, want %s", recorded, err, want)
+		if got := recordedTotal(t, s); got.Waited != time.Second || got.Key != "a/" {
+			t.Errorf("recorded %+v", got)
 		}
 	})
+}
+
+func TestTopCountsAScanWhileItRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Server{cfg: Config{Store: timedStore{}}, scans: budget.NewSlots(1, 0), recorder: top.NewRecorder()}
+		r := &pb.RangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0"), Limit: int64(2 * time.Second / scanSlice)}
+		var scan sync.WaitGroup
+		scan.Go(func() {
+			c := s.newCall(t.Context(), r)
+			c.finish(s.rangeWithin(c, r, budget.Small))
+		})
+		time.Sleep(time.Second + recordInterval/2)
+		during := recordedTotal(t, s)
+		scan.Wait()
+		if after := recordedTotal(t, s); during.ReadTime != time.Second || during.Key != "a/" || after.ReadTime != 2*time.Second {
+			t.Errorf("recorded %+v during the scan, and %+v after it", during, after)
+		}
+	})
+}
+
+// recorded is a part of what a member reports for `muster top`.
+type recorded struct {
+	Key              string // of any request
+	ReadTime, Waited time.Duration
+}
+
+func recordedTotal(t *testing.T, s *Server) recorded {
+	t.Helper()
+	var activity struct {
+		Total  [6]float64
+		Usages []struct{ Key []byte }
+	}
+	text, err := top.Service(nil, s.recorder).Requests[service.TopRequest](t.Context(), 0, nil)
+	if err != nil || json.Unmarshal(text, &activity) != nil || len(activity.Usages) == 0 {
+		t.Fatalf("got %s, %v", text, err)
+	}
+	return recorded{string(activity.Usages[0].Key), time.Duration(activity.Total[3]), time.Duration(activity.Total[5])}
 }

@@ -2,6 +2,7 @@ package etcdapi
 
 import (
 	"context"
+	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
@@ -81,7 +83,8 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 			c.Cost += fair.CostOf(0, int(size))
 		}
 	})
-	if w, ok := rangeWriteOf(c.user, c.req); ok {
+	w, hasRange := rangeWriteOf(c.user, c.req)
+	if hasRange {
 		c.RangeCost = s.cfg.RangeWrites.add(w, c.host())
 		defer s.cfg.RangeWrites.remove(w)
 	}
@@ -89,8 +92,8 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 		ctx = fair.First(ctx)
 	}
 	result, err := s.cfg.Node.Propose(ctx, cmd)
-	if reply, _ := result.(kv.Reply); reply.Response != nil && c.RangeCost != nil {
-		c.readTime += c.RangeCost() // the estimate includes this write now
+	if reply, _ := result.(kv.Reply); hasRange && (reply.Response != nil || errors.Is(err, muster.ErrUnknownOutcome)) {
+		c.readTime += s.cfg.RangeWrites.timeOf(w, c.activity.start, c.RangeCost())
 	}
 	return result, err
 }
