@@ -15,6 +15,8 @@ import { currentRoute, folderOf, keyLink, prefixLink, quote } from "./route.js";
 
 /** The used part of a quota from which the view warns, as the alert does. */
 const warnRatio = 0.8;
+/** The used part from which a quota counts as full, as for `muster why`. A full quota usually has a few bytes left. */
+const fullRatio = 0.95;
 
 /** Cancels the request in flight, so that the member stops its scan. */
 let request = new AbortController();
@@ -32,7 +34,7 @@ export async function showSpace() {
   try {
     const usage = await api.getAsRoot(`v1/du?prefix=${quote(prefix)}`, signal);
     const { quotas } = await api.getAsRoot("v1/quotas", signal);
-    if (!signal.aborted) fill(content, quotaCard(prefix, quotas), usageCard(prefix, usage));
+    if (!signal.aborted) fill(content, usageCard(prefix, usage), quotaCard(prefix, quotas));
   } catch (error) {
     if (!signal.aborted) fill(content, failure(error));
   }
@@ -117,8 +119,8 @@ function quotaCard(prefix, quotas) {
 /** @param {Quota} quota */
 function quotaBadge({ counting, used_ratio }) {
   if (counting) return el("span", "badge", "Counting keys");
-  const percent = Math.round(100 * used_ratio); // a full quota usually has a few bytes left
-  const tone = percent >= 100 ? "bad" : used_ratio >= warnRatio ? "warn" : "";
+  const percent = Math.floor(100 * used_ratio + 1e-10); // as `muster quota list` does
+  const tone = used_ratio >= fullRatio ? "bad" : used_ratio >= warnRatio ? "warn" : "";
   return el("span", `badge ${tone}`, `${percent} % used`);
 }
 
