@@ -80,12 +80,12 @@ func (s *Server) heavyClients() (reasons []clientReason) {
 		}
 		kind, host := w.Kind, "the client at "+w.Host
 		if w.Host == "" {
-			host = "another member, or a client that has given up"
+			host = "a client of another member, or one that has given up"
 		}
 		if w.Lease != 0 {
 			kind = fmt.Sprintf("revocation of lease %x", w.Lease)
 			if w.Host == "" {
-				host = "the lease's expiry, " + host
+				host = "the lease's expiry, or from " + host
 			}
 		}
 		reasons = append(reasons, clientReason{reason(w.Kind, host), reason(kind, withNames(host, w.User, w.Prefix))})

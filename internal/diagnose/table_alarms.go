@@ -10,7 +10,7 @@ var (
 	AlarmNoSpace = reason[func(member string) Reason](event.CodeAlarmNoSpace,
 		"no member takes puts: {member} has reached its quota, or its disk is short of space (alarm NOSPACE)",
 		"compact the history, or delete keys and compact; or, if {member} reports disk_reserve, free some space on its disk; "+
-			"or, if a quota is set and reached, restart the members one at a time with a larger {--quota-backend-bytes}; "+
+			"or, if the store has a quota and has reached it, restart the members one at a time with a larger {--quota-backend-bytes}; "+
 			"then run `muster alarm disarm`")
 	AlarmNoSpaceGone = reason[func(member string) Reason](event.CodeAlarmNoSpace,
 		"no member takes puts: the alarm NOSPACE was raised for {member}, which is not in this cluster; "+

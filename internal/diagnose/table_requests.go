@@ -14,12 +14,12 @@ var (
 		"this member's log names the user and the keys of that client: stop it, or make it read in pages; or restart "+
 			"this member with more memory and a larger {--response-memory-bytes}")
 	RequestsQueued = reason[func(kind string, count int, time time.Duration, heavy int, client string) Reason](event.CodeRequestsQueued,
-		"{kind}s arrive faster than they are served, which has delayed {count:request} by up to {time}; the heaviest "+
-			"flow has {heavy}, and comes from {client}; other clients and prefixes are served in turn",
+		"{kind}s arrive faster than they are served, which has delayed {count:request} by up to {time}; the largest "+
+			"group, with {heavy} of them, comes from {client}; other clients and prefixes are served in turn",
 		"`muster top` shows what that client does; make it send less at a time, or give the members faster machines")
 	WriteSlow = reason[func(kind string, ago, time time.Duration, client string) Reason](event.CodeWriteSlow,
 		"a {kind} that began {ago} ago has delayed other writes and linearizable reads by {time}; it came from {client}",
-		"make that client read and change fewer keys with each request or lease")
+		"make the application read and change fewer keys with each request, and attach fewer keys to each lease")
 	PasswordsWaiting = reason[func(count int, time time.Duration) Reason](event.CodePasswordsWaiting,
 		"passwords arrive faster than they are checked, which has delayed {count:request} by up to {time}",
 		"wait; if it happens often, make the clients keep their login tokens, or give this member more processors")
