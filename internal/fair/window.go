@@ -92,6 +92,9 @@ type Share struct {
 // HasRoom reports whether another command may be proposed. The command may be larger than the room.
 func (w *Window) HasRoom() bool { return w.used == 0 || w.used < w.Size() && !w.probing }
 
+// Overloaded reports whether the window may be below its normal size.
+func (w *Window) Overloaded() bool { return w.overloaded }
+
 // Size returns the cost at which the window is full.
 func (w *Window) Size() time.Duration {
 	if w.overloaded {

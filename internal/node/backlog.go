@@ -307,14 +307,14 @@ func (b *backlog) admitFirst() {
 	c.verdict <- nil
 }
 
-// clientsWait reports whether commands of a server's clients wait for their turn.
-func (b *backlog) clientsWait() bool {
+// flooded reports whether commands wait because the window is small during an overload.
+func (b *backlog) flooded() bool {
 	if b.waiting.Load() == 0 {
 		return false
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.callers.Cost() > 0
+	return b.window.Overloaded() && b.callers.Cost() > 0
 }
 
 // waitingCallers describes the queue.

@@ -26,7 +26,7 @@ func (n *Node) loop() {
 		case <-ticker.C:
 			ticked = true
 		case <-n.in.wake:
-			if len(n.reading)+n.waiters.count() > 1 && !n.backlog.clientsWait() {
+			if len(n.reading)+n.waiters.count() > 1 && !n.backlog.flooded() {
 				// Go runs a woken goroutine next. Let the other runnable callers add
 				// their requests first, so that they share one round of messages. During an
 				// overload, each step of a write would wait for the handlers of the flood.
