@@ -50,7 +50,7 @@ func inTurn[T any](ctx context.Context, scan func() (T, error)) (none T, _ error
 
 // pollInTurn returns the next batch of watch events. A stream that reads a long history takes turns with other scans.
 func (ws *watchStream) pollInTurn() (b *kv.WatchBatch, more bool, err error) {
-	// A poll can't yield, so its turn costs as much as the previous poll.
+	// PollWithin can't be interrupted, so the stream's turn is charged with the duration of the previous call.
 	if ws.pollTime > 0 && ws.scan.resumeScan(ws.pollTime) == nil { // after an error, the stream ends
 		defer ws.scan.recordScan()
 		defer ws.scan.endScan()
@@ -80,9 +80,12 @@ func (c *call) beginScan() (err error) {
 
 // resumeScan is like beginScan, for a scan that has paused to send a part of its response. cost is the expected length
 // of its turn. The scan is never refused.
-func (c *call) resumeScan(cost time.Duration) error {
+func (c *call) resumeScan(cost time.Duration) error { return c.nextSlice(c.server.scans.Resume, cost) }
+
+// nextSlice calls await to get a slot, counts the wait, and starts a time slice unless await has failed.
+func (c *call) nextSlice(await func(context.Context, fair.Flow, time.Duration) error, cost time.Duration) error {
 	began := time.Now()
-	err := c.server.scans.Resume(c, c.Flow(), cost)
+	err := await(c, c.Flow(), cost)
 	if c.Waited += time.Since(began); err == nil {
 		c.sliceStart = time.Now()
 	}
@@ -95,11 +98,8 @@ func (c *call) Yield() {
 		return
 	}
 	c.endSlice()
-	paused := time.Now()
-	if c.server.scans.Yield(c, c.Flow(), scanSlice) == nil { // otherwise the context has ended, which ends the scan
-		c.sliceStart = time.Now()
-	}
-	if c.Waited += time.Since(paused); c.readTime+c.Waited >= recordInterval {
+	_ = c.nextSlice(c.server.scans.Yield, scanSlice) // it fails only if the context has ended, which ends the scan
+	if c.readTime+c.Waited >= recordInterval {
 		c.recordScan()
 	}
 }
