@@ -255,7 +255,7 @@ func BenchmarkLeaseLifecycle(b *testing.B) {
 	}
 }
 
-// The server passes the processor to other clients at the same points.
+// The checks of the context are also the points at which the server lets the reads of other clients run.
 func TestEachLeaseKeyStopsWithItsContext(t *testing.T) {
 	d := newDriver(t)
 	d.do(&pb.LeaseGrantRequest{ID: 7, TTL: 60})

@@ -46,7 +46,7 @@ func TestWindowShrinksOnlyIfThatShortensTheDelay(t *testing.T) {
 	}
 }
 
-// Otherwise that member keeps a large window, and its commands delay the clients of all members.
+// A member that overestimates the idle time keeps a large window, and its commands delay the clients of all members.
 func TestFirstCommandDuringAFloodIsNotTakenForTheIdleTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w Window

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// With runtime.Gosched, the reader waits for thousands of calls.
+// If Yield only called runtime.Gosched, the reading goroutine would run only after thousands of calls.
 func TestYieldLetsAReaderRun(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	a, b := connect(t)

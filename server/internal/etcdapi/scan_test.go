@@ -68,7 +68,7 @@ func TestLongScansGiveWayToAnotherFlow(t *testing.T) {
 	})
 }
 
-// Otherwise the responses of writes would bypass the memory budget just when the member is overloaded.
+// Without the refusal, the responses of writes would bypass the memory budget just when the member is overloaded.
 func TestWriteIsRefusedIfItsResponseCanNotBeMeasured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, _, _ := newMemoryRig(t)
@@ -139,7 +139,7 @@ func TestClientIsNotBlamedWhileItsStreamWaitsForAProcessor(t *testing.T) {
 	})
 }
 
-// The client would have to read the whole range again, which adds to the overload.
+// After a refusal, the client would have to read the whole range again, which adds to the overload.
 func TestStreamThatHasBegunIsNotRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if _, err := streamDuringScans(t, 0, func(*Server) {}); err != nil {
