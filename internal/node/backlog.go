@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/outcome"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // A command that is in the log must be applied, even if its caller has given up. If commands
@@ -94,8 +95,8 @@ func (b *backlog) unapplied() int64 {
 func (b *backlog) hasRoomFor(deadline time.Time) bool {
 	members := int64(max(1, len(b.live.View().Membership.Members)))
 	unapplied, uncommitted := b.unapplied(), b.uncommitted.Load()
-	wait := b.timeFor(unapplied + members*uncommitted)
-	return unapplied+uncommitted < b.limit.Load() && (wait <= shortBacklog || wait <= min(maxBacklog, patience(deadline)))
+	delay := b.timeFor(unapplied + members*uncommitted)
+	return unapplied+uncommitted < b.limit.Load() && (delay <= shortBacklog || delay <= min(maxBacklog, patience(deadline)))
 }
 
 // admit waits until a command of the given size may be proposed, and counts it as uncommitted. If r is not nil, the
@@ -159,6 +160,7 @@ func (b *backlog) await(ctx context.Context, c *caller) error {
 			recheck = time.After(min(max(patience(deadline)/3, time.Millisecond), 2*maxBacklog))
 		}
 		var check func(*caller) error
+		ctxDone, recheckCtx := wait.Done(ctx)
 		select {
 		case err := <-c.verdict:
 			return err
@@ -170,7 +172,9 @@ func (b *backlog) await(ctx context.Context, c *caller) error {
 			check = func(*caller) error { return outcome.ErrInApplier }
 		case <-recheck:
 			check = b.refuseIfLate
-		case <-ctx.Done():
+		case <-recheckCtx:
+			continue
+		case <-ctxDone:
 			check = func(*caller) error { return b.notProposed(ctx) }
 		case <-b.live.Context().Done():
 			check = func(*caller) error { return b.live.StoppedErr() }
@@ -268,10 +272,10 @@ func (b *backlog) refuseIfLate(c *caller) error {
 		return nil // c waits for something else, such as a quorum
 	}
 	commands := unapplied + b.uncommitted.Load() + int64(b.callers.Ahead(&c.Waiter))
-	if wait := b.timeFor(commands); wait > max(shortBacklog, patience(c.deadline)) {
+	if delay := b.timeFor(commands); delay > max(shortBacklog, patience(c.deadline)) {
 		b.refusedAt.Store(new(time.Now()))
 		return fmt.Errorf("%w: the state machine needs about %v for the %d commands before this one",
-			outcome.ErrOverloaded, wait.Round(time.Millisecond), commands)
+			outcome.ErrOverloaded, delay.Round(time.Millisecond), commands)
 	}
 	return nil
 }

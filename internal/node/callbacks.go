@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // The node calls the program's functions on goroutines that it waits for. If such a callback
@@ -60,16 +61,19 @@ func (c *callbacks) checkApplier() {
 // awaitRequest waits until done signals the end of a proposal or read. It returns false if ctx or the node ends first,
 // or if it was called from within the state machine, where waiting would deadlock.
 func (c *callbacks) awaitRequest(ctx context.Context, done <-chan struct{}) bool {
-	for wake := c.alarm.Load().rung; ; wake = c.ended.Done() {
+	for wake := c.alarm.Load().rung; ; {
+		ctxDone, recheck := wait.Done(ctx)
 		select {
 		case <-done:
 			return true
-		case <-ctx.Done():
+		case <-ctxDone:
 			return false
+		case <-recheck:
 		case <-wake:
 			if c.ended.Err() != nil || c.inApplier() {
 				return false
 			}
+			wake = c.ended.Done()
 		}
 	}
 }

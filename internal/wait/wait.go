@@ -1,5 +1,5 @@
-// Package wait has a sleep that a context can end and the pauses between retries, and wakes goroutines
-// that wait on a channel.
+// Package wait has a sleep that a context can end, the pauses between retries and cheap timeouts, and wakes
+// goroutines that wait on a channel.
 package wait
 
 import (

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/server/internal/service/top"
@@ -170,6 +171,7 @@ type Server struct {
 	rootHash       func() []byte       // returns the hash of Authentication.RootPassword
 	held           *semaphore.Weighted // the memory of requests that wait in holdUntilMember
 	firstLeaderDue func() time.Time    // returns when the calls stop waiting for the first leader
+	timeouts       wait.Timeouts
 	ledCalls       ledCalls
 	ledRenewals    ledCalls                      // the keep-alive streams; see knowsLeader
 	lastEvents     atomic.Pointer[encodedEvents] // sent last on any watch stream
@@ -213,6 +215,7 @@ func New(cfg Config) *Server {
 		scans: newScanSlots(cfg.WaitingBytes), repairs: rate.NewLimiter(1, 1),
 		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
 		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond), held: semaphore.NewWeighted(maxHeldBytes),
+		timeouts: wait.Timeouts{Timeout: cfg.RequestTimeout},
 	}
 }
 
@@ -255,10 +258,7 @@ func (s *Server) EndStreams() {
 // etcd, the timeout applies even if the client's deadline is later, so that the client
 // can try another member.
 func (s *Server) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= s.cfg.RequestTimeout {
-		return ctx, func() {}
-	}
-	return context.WithTimeout(ctx, s.cfg.RequestTimeout)
+	return s.timeouts.With(ctx)
 }
 
 // withClientDeadline returns the context for membership changes. The request timeout

@@ -1,0 +1,118 @@
+package wait
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Timeouts creates contexts for requests that nearly always end long before their timeout. Such a context behaves like
+// one of [context.WithTimeout], but starts its timer only when its method Done is called. Code that waits for every
+// request calls the function [Done] instead, and saves the cost of the timer.
+type Timeouts struct {
+	Timeout time.Duration
+
+	period atomic.Pointer[period]
+}
+
+// period is a span of time, shorter than the timeout, that all contexts created in it share.
+type period struct {
+	end   time.Time
+	ended chan struct{}
+}
+
+// With returns a context that ends with parent, after the timeout, or when cancel is called.
+func (t *Timeouts) With(parent context.Context) (_ context.Context, cancel context.CancelFunc) {
+	now := time.Now()
+	deadline := now.Add(t.Timeout)
+	if d, ok := parent.Deadline(); ok && !d.After(deadline) {
+		return parent, func() {}
+	}
+	p := t.period.Load()
+	if p == nil || !now.Before(p.end) {
+		p = &period{end: now.Add(t.Timeout / 2), ended: make(chan struct{})}
+		time.AfterFunc(t.Timeout/2, func() { close(p.ended) })
+		t.period.Store(p)
+	}
+	c := &lazyTimeout{parent: parent, deadline: deadline, recheck: p.ended}
+	return c, c.cancel
+}
+
+// Done returns the channels on which to wait for the end of ctx. If done is closed, ctx has ended. If recheck is closed,
+// the caller must call Done again. recheck is nil unless ctx comes from [Timeouts.With].
+func Done(ctx context.Context) (done, recheck <-chan struct{}) {
+	if c, ok := ctx.(*lazyTimeout); ok && c.early() {
+		return c.parent.Done(), c.recheck
+	}
+	return ctx.Done(), nil
+}
+
+// lazyTimeout is the context of [Timeouts.With].
+type lazyTimeout struct {
+	parent   context.Context //nolint:containedctx // it is a context itself
+	deadline time.Time
+	recheck  <-chan struct{} // closed before the deadline
+
+	mu        sync.Mutex
+	canceled  bool
+	timed     context.Context //nolint:containedctx // nil until the timer is needed
+	stopTimer context.CancelFunc
+}
+
+// early reports whether only the parent can have ended c so far.
+func (c *lazyTimeout) early() bool {
+	select {
+	case <-c.recheck:
+		return false
+	default:
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !c.canceled && c.timed == nil
+}
+
+// withTimer returns the equivalent context of package context.
+func (c *lazyTimeout) withTimer() context.Context {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.timed == nil {
+		if c.timed, c.stopTimer = context.WithDeadline(c.parent, c.deadline); c.canceled {
+			c.stopTimer()
+		}
+	}
+	return c.timed
+}
+
+func (c *lazyTimeout) cancel() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.canceled = true; c.timed != nil {
+		c.stopTimer()
+	}
+}
+
+// Deadline implements context.Context.
+func (c *lazyTimeout) Deadline() (time.Time, bool) { return c.deadline, true }
+
+// Done implements context.Context.
+func (c *lazyTimeout) Done() <-chan struct{} { return c.withTimer().Done() }
+
+// Err implements context.Context.
+func (c *lazyTimeout) Err() error {
+	if c.early() && c.parent.Err() == nil {
+		return nil
+	}
+	return c.withTimer().Err()
+}
+
+// Value implements context.Context. Package context uses Value to find the cause of the end, so it must reach c.timed.
+func (c *lazyTimeout) Value(key any) any {
+	c.mu.Lock()
+	ctx := c.timed
+	c.mu.Unlock()
+	if ctx == nil {
+		ctx = c.parent
+	}
+	return ctx.Value(key)
+}
