@@ -5,15 +5,20 @@ import "github.com/musterhq/muster/cluster"
 // Survey is the result of one member asking all other members what they are waiting for and
 // which peers they can reach.
 type Survey struct {
-	Members []Witness `json:"members"` // the other members, sorted by name
-	Reasons []Reason  `json:"reasons"` // reasons that follow only from all reports together
+	Members []MemberReport `json:"members"` // the other members, sorted by name
+	Reasons []Reason       `json:"reasons"` // reasons that follow only from all reports together
 }
 
-// Witness is one member's response in a [Survey].
-type Witness struct {
+// MemberReport is one member's response in a [Survey].
+type MemberReport struct {
 	ID      cluster.NodeID `json:"id"`
 	Name    string         `json:"name"`
 	Err     string         `json:"err,omitempty"` // why the member could not be asked; the fields below are then empty
 	Reasons []Reason       `json:"reasons,omitempty"`
 	Reach   *cluster.Reach `json:"reach,omitempty"`
 }
+
+// Witness is the former name of [MemberReport]. It has nothing to do with [cluster.Witness].
+//
+// Deprecated: Use [MemberReport].
+type Witness = MemberReport

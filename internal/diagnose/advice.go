@@ -22,7 +22,7 @@ func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey)
 			running[r.Peer] = true
 		}
 	}
-	reports := append([]event.Witness{{ID: status.Self.ID, Name: status.Self.Name, Reasons: own}}, survey.Members...)
+	reports := append([]event.MemberReport{{ID: status.Self.ID, Name: status.Self.Name, Reasons: own}}, survey.Members...)
 	for _, w := range reports {
 		adviseRepair(status, w.Name, w.Reasons, running)
 		if has(w.Reasons, event.CodeDiskStalled) || has(w.Reasons, event.CodeDiskFull) {
@@ -33,7 +33,7 @@ func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey)
 
 // adviseDisk replaces the advice about a member that runs, but seems absent to the leader
 // because it can't write to its disk.
-func adviseDisk(member event.Witness, reports []event.Witness) {
+func adviseDisk(member event.MemberReport, reports []event.MemberReport) {
 	for _, w := range reports {
 		for i, r := range w.Reasons {
 			if r.Peer == member.ID && r.Code != event.CodePeerUnreachable && slices.Contains(absenceCodes, r.Code) {

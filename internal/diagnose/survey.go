@@ -11,7 +11,7 @@ import (
 // Survey compares this member's state with the reports of the other members, and explains
 // the problems that no member can see alone: broken connections, members that don't hear
 // the leader, and split votes.
-func Survey(s *State, reports []event.Witness) []event.Reason {
+func Survey(s *State, reports []event.MemberReport) []event.Reason {
 	if Halted(s.Core) {
 		return nil
 	}

@@ -72,12 +72,12 @@ const surveyTimeout = time.Second
 // It takes about a second at most.
 func (n *Node) Survey(ctx context.Context) event.Survey {
 	v := n.live.View()
-	out := event.Survey{Members: []event.Witness{}, Reasons: []event.Reason{}}
+	out := event.Survey{Members: []event.MemberReport{}, Reasons: []event.Reason{}}
 	if !v.InCluster() || n.ctx.Err() != nil {
 		return out
 	}
 	others := slices.DeleteFunc(n.state(v).MembersByName(), func(m cluster.Member) bool { return m.ID == v.Status.Self.ID })
-	out.Members = make([]event.Witness, len(others))
+	out.Members = make([]event.MemberReport, len(others))
 	var group sync.WaitGroup
 	for i, m := range others {
 		group.Go(func() { out.Members[i] = n.fetchReport(ctx, v.Addr(m), m) })
@@ -88,10 +88,10 @@ func (n *Node) Survey(ctx context.Context) event.Survey {
 }
 
 // fetchReport asks member m at addr what it waits for and which members it can reach.
-func (n *Node) fetchReport(ctx context.Context, addr string, m cluster.Member) event.Witness {
+func (n *Node) fetchReport(ctx context.Context, addr string, m cluster.Member) event.MemberReport {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	w := event.Witness{ID: m.ID, Name: m.Name}
+	w := event.MemberReport{ID: m.ID, Name: m.Name}
 	resp, _, err := n.tr.Call(ctx, addr, m.ID, wire.Request{Reach: &wire.Reach{}})
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):

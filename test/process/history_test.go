@@ -16,9 +16,9 @@ import (
 	"github.com/musterhq/muster/internal/testkit/history"
 )
 
-// witnesses are clients that read, write and compare-and-set a few keys through
+// checkedClients are clients that read, write and compare-and-set a few keys through
 // any member, and note what they see.
-type witnesses struct {
+type checkedClients struct {
 	t     *testing.T
 	begun time.Time
 	stop  chan struct{}
@@ -30,8 +30,8 @@ type witnesses struct {
 	seen    map[string]bool // values that anybody has seen in the store
 }
 
-func newWitnesses(t *testing.T, n int, ms ...*member) *witnesses {
-	w := &witnesses{t: t, begun: time.Now(), stop: make(chan struct{}), members: ms, seen: map[string]bool{}}
+func newCheckedClients(t *testing.T, n int, ms ...*member) *checkedClients {
+	w := &checkedClients{t: t, begun: time.Now(), stop: make(chan struct{}), members: ms, seen: map[string]bool{}}
 	for i := range n {
 		w.wg.Go(func() { w.run(i) })
 	}
@@ -39,7 +39,7 @@ func newWitnesses(t *testing.T, n int, ms ...*member) *witnesses {
 	return w
 }
 
-func (w *witnesses) end() {
+func (w *checkedClients) end() {
 	select {
 	case <-w.stop:
 	default:
@@ -48,14 +48,14 @@ func (w *witnesses) end() {
 	w.wg.Wait()
 }
 
-func (w *witnesses) through(ms ...*member) {
+func (w *checkedClients) through(ms ...*member) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.members = ms
 }
 
 // run is one client. It goes to another member after an error.
-func (w *witnesses) run(client int) {
+func (w *checkedClients) run(client int) {
 	for {
 		w.mu.Lock()
 		m := w.members[rand.IntN(len(w.members))]
@@ -81,7 +81,7 @@ func (w *witnesses) run(client int) {
 
 // act performs and records one random operation. The set of keys changes every second, so
 // that each key has few operations with an unknown outcome.
-func (w *witnesses) act(c *clientv3.Client, client int, last string) (value string, ok bool) {
+func (w *checkedClients) act(c *clientv3.Client, client int, last string) (value string, ok bool) {
 	o := history.Op{Client: client, Key: fmt.Sprintf("seen/%d/%d", int(time.Since(w.begun).Seconds()), rand.IntN(3))}
 	w.mu.Lock()
 	o.ID = len(w.ops) + 1
@@ -142,7 +142,7 @@ func compareAndSet(ctx context.Context, c *clientv3.Client, o *history.Op) (stri
 
 // check stops the clients and checks that their history is linearizable. A write without a
 // response counts as applied only if some client saw its value.
-func (w *witnesses) check() {
+func (w *checkedClients) check() {
 	w.t.Helper()
 	w.end()
 	unknown := 0

@@ -22,7 +22,7 @@ func TestGrowUnderLoad(t *testing.T) {
 	ms := []*member{n1}
 	n1.start()
 	ready(t, n1)
-	l, w := newLoad(t, 3, n1), newWitnesses(t, 4, n1)
+	l, w := newLoad(t, 3, n1), newCheckedClients(t, 4, n1)
 	for _, n := range []int{3, 5} {
 		for len(ms) < n {
 			m := newMember(t, fmt.Sprint("n", len(ms)+1), append(patient, "--join-only", "--seeds", n1.peer)...)

@@ -10,11 +10,11 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// forgetfulLeader returns a cluster in which only the witness has ten committed entries, and
+// forgetfulLeader returns a cluster in which only the holder has ten committed entries, and
 // is cut off from a leader that has lost them.
-func forgetfulLeader(t *testing.T) (w *world, leader, behind, witness *node) {
+func forgetfulLeader(t *testing.T) (w *world, leader, behind, holder *node) {
 	w = newWorld(t, 1, 3, 3)
-	leader, behind, witness = w.elect(1), w.nodes[2], w.nodes[3]
+	leader, behind, holder = w.elect(1), w.nodes[2], w.nodes[3]
 	w.ticks(2)
 	behind.crash()
 	old := *leader.log
@@ -26,7 +26,7 @@ func forgetfulLeader(t *testing.T) (w *world, leader, behind, witness *node) {
 	w.truth = newTruth()
 	leader.start()
 	behind.start()
-	return w, w.elect(1), behind, witness
+	return w, w.elect(1), behind, holder
 }
 
 func proposeMany(w *world, n *node, count int) {
@@ -58,47 +58,47 @@ func TestFollowerHaltsIfItsLeaderLacksCommittedEntries(t *testing.T) {
 		"earlier release, a snapshot": {written: 2, snapshot: true, earlyLeader: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w, leader, _, witness := forgetfulLeader(t)
+			w, leader, _, holder := forgetfulLeader(t)
 			proposeMany(w, leader, c.written)
 			if c.compacted {
-				witness.shoot(true)
+				holder.shoot(true)
 			}
 			if c.snapshot {
 				leader.shoot(true)
 			}
-			last := witness.rep.LogSummary().Last()
+			last := holder.rep.LogSummary().Last()
 			if w.heal(); c.earlyLeader {
 				w.lose = withoutSummaries
 			}
 			w.ticks(3)
-			if !witness.rep.terms.halted || witness.rep.LogSummary().Last() != last {
-				t.Fatalf("the witness has not halted with its log:\n%s", w)
+			if !holder.rep.terms.halted || holder.rep.LogSummary().Last() != last {
+				t.Fatalf("the holder has not halted with its log:\n%s", w)
 			}
-			if match := leader.rep.progress()[witness.self.ID].Match; match != 0 {
-				t.Errorf("the leader counts the witness at index %d", match)
+			if match := leader.rep.progress()[holder.self.ID].Match; match != 0 {
+				t.Errorf("the leader counts the holder at index %d", match)
 			}
 		})
 	}
 }
 
 func TestReadIndexOfAForgetfulLeaderIsRefused(t *testing.T) {
-	w, _, _, witness := forgetfulLeader(t)
+	w, _, _, holder := forgetfulLeader(t)
 	w.heal()
 	w.lose = func(_, _ cluster.NodeID, m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp }
-	token := witness.read()
+	token := holder.read()
 	w.ticks(5)
-	if _, done := witness.seen.reads[token]; done || !witness.rep.terms.halted {
+	if _, done := holder.seen.reads[token]; done || !holder.rep.terms.halted {
 		t.Fatalf("the read is done: %v\n%s", done, w)
 	}
 }
 
 // A follower of an earlier release acknowledges its commit index.
 func TestLeaderHaltsAtAnAcknowledgementBeyondItsLog(t *testing.T) {
-	_, leader, _, witness := forgetfulLeader(t)
+	_, leader, _, holder := forgetfulLeader(t)
 	r := leader.rep
 	r.Step(&raftpb.Message{
-		Type: raftpb.MsgAppResp.Enum(), From: new(uint64(witness.self.ID)), To: new(uint64(leader.self.ID)),
-		Term: new(r.basic.GetTerm()), Index: new(witness.rep.basic.GetCommit()),
+		Type: raftpb.MsgAppResp.Enum(), From: new(uint64(holder.self.ID)), To: new(uint64(leader.self.ID)),
+		Term: new(r.basic.GetTerm()), Index: new(holder.rep.basic.GetCommit()),
 	})
 	d := r.Effects().Diverged
 	if lead, _ := r.Leader(); d == nil || lead != 0 || !d.Log.Supersedes(r.LogSummary()) {
@@ -109,15 +109,15 @@ func TestLeaderHaltsAtAnAcknowledgementBeyondItsLog(t *testing.T) {
 // A leader that has committed nothing may only be deposed. Neither a burst of its messages nor a long
 // pause between two of them is a proof.
 func TestLeaderWithoutACommitIsDistrustedAfterAWhile(t *testing.T) {
-	_, leader, _, witness := forgetfulLeader(t)
-	r, log := witness.rep, leader.rep.LogSummary()
+	_, leader, _, holder := forgetfulLeader(t)
+	r, log := holder.rep, leader.rep.LogSummary()
 	log.Commit = leader.rep.termStart - 1
 	limit := suspectTimeouts * r.cfg.ElectionTicks
 	for i := 0; !r.terms.halted; i++ {
 		r.tick += uint64(limit)
 		for range 2 * limit {
 			r.Step(&raftpb.Message{
-				Type: raftpb.MsgApp.Enum(), From: new(uint64(leader.self.ID)), To: new(uint64(witness.self.ID)),
+				Type: raftpb.MsgApp.Enum(), From: new(uint64(leader.self.ID)), To: new(uint64(holder.self.ID)),
 				Term: new(log.Last().Term), Index: new(log.Commit), LogTerm: new(log.Committed().Last().Term), Context: log.Encode(),
 			})
 		}

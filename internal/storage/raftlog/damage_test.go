@@ -207,7 +207,7 @@ func TestBitFlipsUnderAnOpenLog(t *testing.T) {
 }
 
 // What stands behind the end and is no record of this place does not count,
-// though its sums are right: neither as a record nor as a witness.
+// though its sums are right: neither as a record nor as evidence of one.
 func TestRecordsOfElsewhereDoNotCount(t *testing.T) {
 	fs := crashfs.New()
 	l := open(t, Options{FS: fs})
@@ -227,7 +227,7 @@ func TestRecordsOfElsewhereDoNotCount(t *testing.T) {
 			h := h
 			h.offset, h.synced = h.offset+64*at, h.synced+64*at
 			if h.segment == 1 && h.offset == int64(start) && at > 0 {
-				continue // that is a witness indeed
+				continue // that is evidence indeed
 			}
 			bad = sealRecord(append(beginRecord(bad), appendEntry(nil, ent(3, 1, 5))...), start, h)
 			img := fs.Kill()

@@ -175,7 +175,7 @@ func learnerLagging(t *testing.T) admin.WhyAnswer {
 	var a admin.WhyAnswer
 	c.Until(t.Context(), "it says when n2 is there", func() bool {
 		a = ask(t, c.Member("n1"))
-		others := slices.ContainsFunc(a.Survey.Members, func(m event.Witness) bool { return len(m.Reasons) > 0 || m.Err != "" })
+		others := slices.ContainsFunc(a.Survey.Members, func(m event.MemberReport) bool { return len(m.Reasons) > 0 || m.Err != "" })
 		return !others && len(a.Survey.Reasons) == 0 && slices.ContainsFunc(a.Reasons, func(r event.Reason) bool {
 			return r.Code == "catching_up" && strings.Contains(r.Text, "it will catch up in about")
 		})

@@ -67,37 +67,37 @@ func start(t *testing.T, hosts ...*servertest.Host) {
 type rollback struct {
 	members    int
 	logBytes   int64 // between two snapshots; 0 for the default
-	elections  int   // among the witnesses, before they write
+	elections  int   // among the holders, before they write
 	written    int   // puts after the rollback
-	restart    bool  // the members that have lost the writes are restarted before the witnesses return
-	joined     bool  // the first witness is no founder, so its log doesn't reach back to the founding
-	removeThem bool  // they also remove the witnesses
+	restart    bool  // the members that have lost the writes are restarted before the holders return
+	joined     bool  // the first holder is no founder, so its log doesn't reach back to the founding
+	removeThem bool  // they also remove the holders
 }
 
 const lostPuts = 50
 
 func TestLostWritesHaltTheCluster(t *testing.T) {
 	for name, r := range map[string]rollback{
-		"shorter log":          {members: 3},
-		"longer log":           {members: 3, written: 2 * lostPuts},
-		"snapshot":             {members: 3, logBytes: 1000, written: 3 * lostPuts, restart: true},
-		"five members":         {members: 5, written: 5},
-		"same term":            {members: 3, elections: 1, written: 5},
-		"later term":           {members: 3, elections: 3, written: 5},
-		"witness was replaced": {members: 3, written: 5, removeThem: true},
+		"shorter log":         {members: 3},
+		"longer log":          {members: 3, written: 2 * lostPuts},
+		"snapshot":            {members: 3, logBytes: 1000, written: 3 * lostPuts, restart: true},
+		"five members":        {members: 5, written: 5},
+		"same term":           {members: 3, elections: 1, written: 5},
+		"later term":          {members: 3, elections: 3, written: 5},
+		"holder was replaced": {members: 3, written: 5, removeThem: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "shorter log" {
 				depth.Slow(t)
 			}
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
-				witnesses := r.create(t, c)
-				keep := checkHalted(t, c, witnesses)
+				holders := r.create(t, c)
+				keep := checkHalted(t, c, holders)
 				for _, h := range c.Hosts() {
 					h.PowerOff(crashfs.None)
 				}
 				start(t, c.Hosts()...)
-				if again := checkHalted(t, c, witnesses); again != keep {
+				if again := checkHalted(t, c, holders); again != keep {
 					t.Errorf("the member to keep was %s, and is %s after a restart", keep.Name, again.Name)
 				}
 				reform(t, c, keep)
@@ -131,17 +131,17 @@ func TestOnlyMemberIsPutBackToBeforeOthersJoined(t *testing.T) {
 }
 
 // A repair must not replace the last copy by the snapshot of a member that has lost writes.
-func TestDamagedWitnessKeepsItsLog(t *testing.T) {
+func TestDamagedHolderKeepsItsLog(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
-		witness := rollback{members: 3, logBytes: 1000, written: 3 * lostPuts, joined: true}.create(t, c)[0]
-		deleteStore(t, witness)
-		start(t, witness)
+		holder := rollback{members: 3, logBytes: 1000, written: 3 * lostPuts, joined: true}.create(t, c)[0]
+		deleteStore(t, holder)
+		start(t, holder)
 		time.Sleep(15 * time.Second)
 		for _, h := range c.Hosts() {
-			if h == witness {
+			if h == holder {
 				continue
 			}
-			if why := h.Server().Why(); len(why) != 1 || !strings.HasPrefix(why[0].WayOut, "keep the data directory of "+witness.Name) {
+			if why := h.Server().Why(); len(why) != 1 || !strings.HasPrefix(why[0].WayOut, "keep the data directory of "+holder.Name) {
 				t.Errorf("%s reports %v", h.Name, why)
 			}
 		}
@@ -149,14 +149,14 @@ func TestDamagedWitnessKeepsItsLog(t *testing.T) {
 }
 
 // create returns the members that have the lost writes.
-func (r rollback) create(t *testing.T, c *servertest.Cluster) (witnesses []*servertest.Host) {
+func (r rollback) create(t *testing.T, c *servertest.Cluster) (holders []*servertest.Host) {
 	c.Found(r.members, func(h *servertest.Host) { h.Config.Node.SnapshotLogBytes = r.logBytes })
 	time.Sleep(time.Second)
 	leader, followers := c.Leader(), c.Followers()
-	behind, witnesses := followers[:r.members/2], followers[r.members/2:]
+	behind, holders := followers[:r.members/2], followers[r.members/2:]
 	if r.joined {
-		witnesses[0].Rejoin()
-		start(t, witnesses[0])
+		holders[0].Rejoin()
+		start(t, holders[0])
 		time.Sleep(10 * time.Second) // until it votes
 	}
 	for _, h := range behind {
@@ -164,7 +164,7 @@ func (r rollback) create(t *testing.T, c *servertest.Cluster) (witnesses []*serv
 	}
 	old := leader.Disk().Kill()
 	for i := range r.elections {
-		from, to := leader, witnesses[0]
+		from, to := leader, holders[0]
 		if i%2 == 1 {
 			from, to = to, from
 		}
@@ -173,7 +173,7 @@ func (r rollback) create(t *testing.T, c *servertest.Cluster) (witnesses []*serv
 	}
 	putMany(t, leader, "lost", lostPuts, 100)
 	forgetful := append(slices.Clip(behind), leader)
-	for _, a := range witnesses {
+	for _, a := range holders {
 		for _, b := range forgetful {
 			c.Net.Block(a.Name, b.Name)
 			c.Net.Block(b.Name, a.Name)
@@ -191,14 +191,14 @@ func (r rollback) create(t *testing.T, c *servertest.Cluster) (witnesses []*serv
 		c.WaitReady(forgetful...)
 	}
 	if r.removeThem {
-		check(t, leader.Server().RemoveBelowFloor(t.Context(), witnesses[0].Server().Status().Self.ID))
+		check(t, leader.Server().RemoveBelowFloor(t.Context(), holders[0].Server().Status().Self.ID))
 	}
 	c.Net.Heal()
-	return witnesses
+	return holders
 }
 
 // checkHalted checks that no member serves, and returns the member that all of them say to keep.
-func checkHalted(t *testing.T, c *servertest.Cluster, witnesses []*servertest.Host) (keep *servertest.Host) {
+func checkHalted(t *testing.T, c *servertest.Cluster, holders []*servertest.Host) (keep *servertest.Host) {
 	t.Helper()
 	time.Sleep(15 * time.Second) // the hash check would have reported a difference by now
 	for _, h := range c.Hosts() {
@@ -209,13 +209,13 @@ func checkHalted(t *testing.T, c *servertest.Cluster, witnesses []*servertest.Ho
 		if len(why) != 1 || why[0].Code != event.CodeConflictLogsDiffer {
 			t.Fatalf("%s reports %v", h.Name, why)
 		}
-		i := slices.IndexFunc(witnesses, func(w *servertest.Host) bool {
+		i := slices.IndexFunc(holders, func(w *servertest.Host) bool {
 			return strings.HasPrefix(why[0].WayOut, "keep the data directory of "+w.Name)
 		})
-		if i < 0 || keep != nil && keep != witnesses[i] {
+		if i < 0 || keep != nil && keep != holders[i] {
 			t.Fatalf("%s says to keep another member: %v", h.Name, why)
 		}
-		keep = witnesses[i]
+		keep = holders[i]
 		if put(t.Context(), pb.NewKVClient(h.Conn()), "late", 1) == nil {
 			t.Errorf("%s takes a put", h.Name)
 		}

@@ -60,10 +60,10 @@ func whySections(why admin.WhyAnswer) []section {
 			printed = append(printed, rest...)
 		}
 	}
-	var others []event.Witness
+	var others []event.MemberReport
 	if s := why.Survey; s != nil {
 		others = s.Members
-		if slices.ContainsFunc(others, func(m event.Witness) bool { return m.Err == "" }) {
+		if slices.ContainsFunc(others, func(m event.MemberReport) bool { return m.Err == "" }) {
 			links = s.Reasons // otherwise they only repeat this node's reasons
 		}
 	}
@@ -80,7 +80,7 @@ func whySections(why admin.WhyAnswer) []section {
 	return out
 }
 
-func idOf(name string, ms []event.Witness) cluster.NodeID {
+func idOf(name string, ms []event.MemberReport) cluster.NodeID {
 	for _, m := range ms {
 		if m.Name == name {
 			return m.ID

@@ -53,9 +53,9 @@ func (w *World) restartProxy(n *node, d instant) {
 	}
 }
 
-// feignCrash makes n look crashed to the nodes in witnesses for the time d.
-func (w *World) feignCrash(n *node, witnesses []*node, d instant) {
-	for _, o := range witnesses {
+// feignCrash makes n look crashed to the nodes in observers for the time d.
+func (w *World) feignCrash(n *node, observers []*node, d instant) {
+	for _, o := range observers {
 		w.net.reject(o, n, d)
 		w.net.reject(n, o, d)
 	}
