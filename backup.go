@@ -22,7 +22,7 @@ type BackupInfo struct {
 
 // Backup writes a snapshot file of the state machine to w, for [RestoreFrom]. That is a single copy, unlike the
 // backups that the server keeps by itself. The file contains every command that was committed before the call.
-// Any member that reaches a quorum can write it, and several calls may run at the same time.
+// Any member with data that reaches a quorum can write it, and several calls may run at the same time.
 //
 // The member takes a snapshot, unless its last one is new enough, verifies it, and copies its
 // files to w. A slow w delays nothing else, but keeps that snapshot on disk. The file has
@@ -37,6 +37,9 @@ type BackupInfo struct {
 // ErrRefused if this member's state is known to differ from that of the majority. Like
 // [Node.TakeSnapshot], Backup returns [statemachine.ErrUnsavable] after two failed attempts.
 func (n *Node) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
+	if err := n.node().CheckHasData(); err != nil {
+		return BackupInfo{}, err
+	}
 	meta, size, err := n.node().Backup(ctx, w)
 	switch {
 	case errors.Is(err, snapshot.ErrDamaged):

@@ -159,7 +159,7 @@ func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (r
 	}
 	// The certificate is either revoked, or newer than this node's list. If that can't be decided, it counts as
 	// revoked.
-	if _, err := a.node.ReadAhead(ctx); err != nil { // unlike Keyring.Sync, it doesn't wait for a busy state machine
+	if _, err := a.node.node().ReadAhead(ctx); err != nil { // unlike Keyring.Sync, it doesn't wait for a busy state machine
 		return true, err
 	}
 	a.node.node().Keyring.Update()

@@ -62,6 +62,11 @@ type Config struct {
 	ClientAdvertise string
 	// Zone is the name of the failure domain in which the node runs.
 	Zone string
+	// Role says whether the node stores the data and may vote. A [cluster.Witness] lets two data nodes survive the
+	// failure of either; see docs/witness.md. Start doesn't use its state machine, which may be nil. A read replica
+	// may later be restarted as a data node. Any other change of the role needs an empty DataDir.
+	// Default: [cluster.DataNode].
+	Role cluster.NodeRole
 
 	// Seeds are peer addresses of other nodes. Without JoinOnly and Expect, the nodes at these
 	// addresses found the cluster together, each with the same list, and nodes that start later

@@ -40,6 +40,13 @@ var (
 	// request did not happen. The member accepts writes again when there is space.
 	ErrDiskFull = outcome.ErrDiskFull
 
+	// ErrTooFewCopies means that a member with data is down or behind, and [cluster.Policy.MinCopies] forbids
+	// writes without it. The request did not happen.
+	ErrTooFewCopies = outcome.ErrTooFewCopies
+
+	// ErrWitness means that the request needs the state machine, and this node is a witness. It did not happen.
+	ErrWitness = outcome.ErrWitness
+
 	// ErrInCallback means that the state machine has called a method that would wait for the
 	// state machine, such as Propose. The request did not happen, unless the error is also an
 	// ErrUnknownOutcome: a node notices the first such Propose only when it has blocked the state
@@ -66,7 +73,7 @@ var (
 	ErrNoWay = errNoWay
 
 	// ErrData means that the data directory can't be used. It is in use, belongs to another node
-	// or program, is damaged or incomplete, or requires a feature that this program lacks; or the
+	// or program, is damaged or incomplete, has another role, or requires a feature that this program lacks; or the
 	// error is also an ErrRolledBack or an ErrOldGeneration. The directory was not changed.
 	// A node also stops with ErrData if a changed program replays the log to another state.
 	ErrData = errors.New("data directory refused")
@@ -142,7 +149,7 @@ func classify(err error) error {
 	case errors.As(err, &corrupt), is(member.ErrCorrupt, snapshot.ErrDamaged, snapshot.ErrInvalid,
 		statemachine.ErrDamaged, damage.ErrRecurring, statehash.ErrReplayDiffers,
 		datadir.ErrInUse, datadir.ErrForeign, datadir.ErrOtherNode, datadir.ErrDamaged, datadir.ErrAssembling, datadir.ErrOccupied,
-		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, member.ErrPin, member.ErrUnsupported):
+		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, member.ErrPin, member.ErrUnsupported, member.ErrOtherRole):
 		return fmt.Errorf("%w: %w", ErrData, err)
 	case is(datadir.ErrPinPlace):
 		return fmt.Errorf("%w: %w", ErrConfig, err)

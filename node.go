@@ -20,8 +20,8 @@ type Node struct {
 }
 
 // Ready waits until this node is a member of a cluster, knows the leader, and has applied
-// everything that was committed at that time. If ctx ends first, the error says what the
-// node waits for.
+// everything that was committed at that time. It also waits while a witness votes in place of
+// this node. If ctx ends first, the error says what the node waits for.
 func (n *Node) Ready(ctx context.Context) error {
 	asked := n.node()
 	err := asked.Ready(ctx)
@@ -42,7 +42,7 @@ func (n *Node) Ready(ctx context.Context) error {
 //
 // Errors: with ErrUnknownOutcome the outcome is unknown. With any other error the command was
 // not applied and will not be: ErrNotMember, ErrNotLeader, ErrOverloaded, ErrDiskFull,
-// ErrTooLarge, ErrInCallback, ErrStopped, or only the error of ctx.
+// ErrTooFewCopies, ErrTooLarge, ErrWitness, ErrInCallback, ErrStopped, or only the error of ctx.
 func (n *Node) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
 	return n.node().Propose(ctx, command)
 }
@@ -50,15 +50,25 @@ func (n *Node) Propose(ctx context.Context, command []byte) (statemachine.Result
 // ReadIndex waits until this member's state machine has applied everything that was committed
 // in the cluster before the call. A read of the state machine after it is linearizable (Raft
 // thesis, section 6.4). It writes nothing to the log. It returns the applied index. Errors:
-// ErrNotMember, ErrNotLeader, ErrInCallback, ErrStopped, and the error of ctx.
-func (n *Node) ReadIndex(ctx context.Context) (uint64, error) { return n.node().ReadIndex(ctx) }
+// ErrNotMember, ErrNotLeader, ErrWitness, ErrInCallback, ErrStopped, and the error of ctx.
+func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
+	if err := n.node().CheckHasData(); err != nil {
+		return 0, err
+	}
+	return n.node().ReadIndex(ctx)
+}
 
 // ReadAhead is like [Node.ReadIndex], but doesn't wait for a state machine that is busy. It returns a committed log
 // index that is at least the commit index at the time of the call. The commands up to that index have been applied,
 // or passed to the machine's [statemachine.Previewer], and the [Authority] knows the certificates that were issued
 // and revoked up to it. On a member that leads before and after the call in the same term, a quorum has confirmed the
 // leadership.
-func (n *Node) ReadAhead(ctx context.Context) (uint64, error) { return n.node().ReadAhead(ctx) }
+func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
+	if err := n.node().CheckHasData(); err != nil {
+		return 0, err
+	}
+	return n.node().ReadAhead(ctx)
+}
 
 // Commit is like [Node.Propose], but returns the command's log index as soon as the command is committed.
 // The result of the state machine is discarded. If the leader changes meanwhile, Commit may return
@@ -211,7 +221,7 @@ func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 }
 
 // HandOver prepares this node to stop. It transfers leadership to another voter, and has an
-// up-to-date learner replace this node as a voter. A step is skipped if there is no
+// up-to-date learner replace this node as a voter, even as the only one. A step is skipped if there is no
 // suitable member or ctx has ended. [Node.Stop] calls HandOver and then Close; call
 // HandOver directly to do other work before Close.
 func (n *Node) HandOver(ctx context.Context) { n.node().HandOver(ctx) }

@@ -27,6 +27,8 @@ type Inspection struct {
 	// Restored is true if [Restore] has created the directory, and the node has not yet founded or
 	// joined a cluster.
 	Restored bool `json:"restored,omitempty"`
+	// NodeRole is the role with which the node runs. The log of a witness has no data.
+	NodeRole cluster.NodeRole `json:"node_role,omitempty"`
 
 	Term      uint64 `json:"term"` // the highest known term
 	LastTerm  uint64 `json:"last_term"`
@@ -74,6 +76,7 @@ func (r *Inspection) LacksWrites() bool { return (*recovery.Report)(r).LacksWrit
 // Compare returns a positive number if r is the better member to re-form the cluster
 // around, because its log is more up to date (Raft thesis, section 3.6.1). Within a generation,
 // BestCopy and LacksWrites count for more than the logs. If the logs are equal, a member without Damage is better.
+// A witness is worse than any other member.
 func (r *Inspection) Compare(o *Inspection) int {
 	rank := func(r *Inspection) int {
 		switch {
@@ -90,7 +93,13 @@ func (r *Inspection) Compare(o *Inspection) int {
 		}
 		return 0
 	}
-	return cmp.Or(cmp.Compare(r.Generation, o.Generation), rank(r)-rank(o),
+	hasData := func(r *Inspection) int {
+		if r.NodeRole == cluster.Witness {
+			return 0
+		}
+		return 1
+	}
+	return cmp.Or(hasData(r)-hasData(o), cmp.Compare(r.Generation, o.Generation), rank(r)-rank(o),
 		cmp.Compare(r.LastTerm, o.LastTerm), cmp.Compare(r.LastIndex, o.LastIndex), intact(r)-intact(o))
 }
 

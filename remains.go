@@ -60,7 +60,7 @@ type IndexRange struct {
 // if the directory is the last copy of the data, and both Start and ForceNew refuse it. Load the newest state that is
 // intact, bring it up to date with [Remains.Replay], and found a new cluster from it with [Restore].
 //
-// The caller must close the result. Errors: ErrData if the directory is in use, or is not that of a node.
+// The caller must close the result. Errors: ErrData if the directory is in use, or is not that of a node with data.
 func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
 	d, err := datadir.OpenDamaged(dir, fsys.FromContext(ctx))
 	if err != nil {
@@ -69,6 +69,10 @@ func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
 	read, err := salvage.Read(d)
 	if err != nil {
 		return nil, classify(errors.Join(err, d.Close()))
+	}
+	if self, _ := read.Self(); self.IsWitness() || read.State.NodeRole == cluster.Witness {
+		read.Close()
+		return nil, errors.Join(fmt.Errorf("%w: %s is the directory of a witness, which has no data", ErrData, dir), d.Close())
 	}
 	r := &Remains{
 		MachineDir: d.MachinePath(),

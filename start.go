@@ -65,6 +65,9 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if err != nil {
 		return nil, err
 	}
+	if cfg.Role == cluster.Witness {
+		machine = member.WitnessMachine{}
+	}
 	s := &starting{cfg: cfg, machine: machine, fs: fs, room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
 	s.guard, s.monitor = compare.FromContext(ctx), fair.MonitorOf(ctx)
 	s.peerPort, s.clock = peerPort, clock.FromContext(ctx)
@@ -81,6 +84,9 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	}
 	return n, nil
 }
+
+// witnessLogBytes is the most log that a witness writes between two snapshots, and the size of its log files.
+const witnessLogBytes = 1 << 20
 
 // slowStart is the duration after which a start that has not finished is logged.
 const slowStart = 10 * time.Second
@@ -131,6 +137,9 @@ func (s *starting) warnOfDoubt() {
 
 func (s *starting) start() (*Node, error) {
 	cfg, limit := s.cfg, logLimit(s.cfg, s.fs)
+	if cfg.Role == cluster.Witness {
+		limit = min(limit, witnessLogBytes)
+	}
 	s.cfg.SnapshotLogBytes = min(cfg.SnapshotLogBytes, limit)
 	var err error
 	s.disk, err = repair.Open(cfg.DataDir, repair.Options{
@@ -171,7 +180,7 @@ func (s *starting) start() (*Node, error) {
 	if nc.Listeners, err = s.listen(listen); err != nil {
 		return nil, err
 	}
-	nc.Self = wire.Identity{Name: cfg.Name, PeerAddr: cfg.PeerAdvertise, Zone: cfg.Zone}
+	nc.Self = wire.Identity{Name: cfg.Name, PeerAddr: cfg.PeerAdvertise, Zone: cfg.Zone, NodeRole: cfg.Role}
 	if cfg.PeerAdvertise == "" {
 		nc.Self.PeerAddr = withPortOf(listen[0], nc.Listeners[0])
 	}
@@ -196,7 +205,7 @@ func (s *starting) start() (*Node, error) {
 // accept returns an error if a node with this state must not start with the configuration.
 func (s *starting) accept(state *member.State) error {
 	// This runs before the log and the state machine are opened, so a program that lacks a feature changes neither.
-	if err := state.CheckFeatures(s.cfg.features()); err != nil {
+	if err := cmp.Or(state.CheckFeatures(s.cfg.features()), state.CheckRole(s.cfg.Role)); err != nil {
 		return err
 	}
 	if (state.Stage == "" || state.Stage == wire.Blank) && state.Restored == nil && s.cfg.noStartMode() {

@@ -55,6 +55,7 @@ func invalidFields(file string) []invalidValues {
 		{"Name", nil, []any{"a\xff", long}},
 		{"Cluster", nil, []any{"a\xff", long}},
 		{"Zone", nil, []any{"a\xff", long}},
+		{"Role", nil, []any{"arbiter", cluster.Witness, cluster.ReadReplica}}, // the last two exclude Single
 		{"DataDir", nil, []any{"", file, filepath.Join(file, "data"), "a\x00", long}},
 		{"PinFile", nil, []any{filepath.Dir(file), filepath.Join(file, "pin"), "a\x00"}},
 		{"PeerListen", nil, []any{"a", ":1", "a:65536", "*:1", "a:1,A:1", "a\xff:1", long + ":1"}},
@@ -71,6 +72,7 @@ func invalidFields(file string) []invalidValues {
 		{"ElectionTimeout", nil, []any{-time.Second, 499 * time.Millisecond, 24*time.Hour + 1, int64(math.MaxInt64)}},
 		{"Policy.TargetVoters", nil, []any{-1, 2}},
 		{"Policy.Floor", nil, []any{-1, 6}},
+		{"Policy.MinCopies", nil, []any{-1}},
 		{"Policy.Stability", nil, []any{cluster.Never}},
 		{"Policy.LeaderZones", nil, []any{[]string{""}, []string{"a", "a"}, []string{"a,b"}}},
 		{"Policy.Paused", nil, []any{"for a while"}},

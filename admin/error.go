@@ -38,8 +38,10 @@ const (
 	CodeRefused          = "refused"
 	CodeRemoved          = "removed"
 	CodeStopped          = "stopped"
+	CodeTooFewCopies     = "too_few_copies"
 	CodeUnauthenticated  = "unauthenticated"
 	CodeUnknownOutcome   = "unknown_outcome"
+	CodeWitness          = "witness"
 )
 
 // Error implements error.
@@ -66,6 +68,8 @@ func (h *Handler) errorResponse(err error) (int, *Error) {
 		{errNoAnswer, CodeNoLeader, http.StatusServiceUnavailable},
 		{muster.ErrOverloaded, CodeOverloaded, http.StatusTooManyRequests},
 		{muster.ErrDiskFull, CodeDiskFull, http.StatusInsufficientStorage},
+		{muster.ErrTooFewCopies, CodeTooFewCopies, http.StatusServiceUnavailable},
+		{muster.ErrWitness, CodeWitness, http.StatusMisdirectedRequest},
 		{muster.ErrRefused, CodeRefused, http.StatusConflict},
 		{muster.ErrConfig, CodeInvalid, http.StatusBadRequest},
 		{muster.ErrRemoved, CodeRemoved, http.StatusGone},

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"net/http"
+	"slices"
 
 	"github.com/musterhq/muster/cluster"
 )
@@ -23,29 +24,32 @@ type ClusterStatus struct {
 	Generation uint64 `json:"generation,omitempty"` // how often the cluster was re-formed
 	Paused     string `json:"paused,omitempty"`     // why the membership is not changed automatically; empty: it is
 
+	Degraded *cluster.Degraded `json:"degraded,omitempty"` // see cluster.Status
+
 	Protection Protection `json:"protection,omitzero"` // of all members
 }
 
 // MemberLine is one member in a [ClusterStatus].
 type MemberLine struct {
-	ID         cluster.NodeID `json:"id"`
-	Name       string         `json:"name"`
-	Role       cluster.Role   `json:"role"`
-	Leader     bool           `json:"leader"`
-	PeerAddr   string         `json:"peer_addr"`
-	ClientAddr string         `json:"client_addr"`
-	Zone       string         `json:"zone"`
-	Replaces   cluster.NodeID `json:"replaces,omitempty"` // see cluster.Member
-	Term       uint64         `json:"term"`
-	Match      uint64         `json:"match"` // from the leader; 0 if the leader doesn't respond
-	Committed  uint64         `json:"committed"`
-	Applied    uint64         `json:"applied"`
-	First      uint64         `json:"first"`
-	LogBytes   int64          `json:"log_bytes"`
-	Progress   string         `json:"progress,omitempty"`       // from the leader
-	Sent       int64          `json:"snapshot_sent,omitempty"`  // bytes
-	Total      int64          `json:"snapshot_total,omitempty"` // bytes
-	Err        string         `json:"err,omitempty"`            // why the member's own status is missing
+	ID         cluster.NodeID   `json:"id"`
+	Name       string           `json:"name"`
+	Role       cluster.Role     `json:"role"`
+	NodeRole   cluster.NodeRole `json:"node_role,omitempty"`
+	Leader     bool             `json:"leader"`
+	PeerAddr   string           `json:"peer_addr"`
+	ClientAddr string           `json:"client_addr"`
+	Zone       string           `json:"zone"`
+	Replaces   cluster.NodeID   `json:"replaces,omitempty"` // see cluster.Member
+	Term       uint64           `json:"term"`
+	Match      uint64           `json:"match"` // from the leader; 0 if the leader doesn't respond
+	Committed  uint64           `json:"committed"`
+	Applied    uint64           `json:"applied"`
+	First      uint64           `json:"first"`
+	LogBytes   int64            `json:"log_bytes"`
+	Progress   string           `json:"progress,omitempty"`       // from the leader
+	Sent       int64            `json:"snapshot_sent,omitempty"`  // bytes
+	Total      int64            `json:"snapshot_total,omitempty"` // bytes
+	Err        string           `json:"err,omitempty"`            // why the member's own status is missing
 
 	// For how many milliseconds the member's disk or store has been stalled, according
 	// to the member or the leader. See cluster.MemberStatus.
@@ -107,9 +111,10 @@ func merge(st *cluster.Status, views []memberStatus, errs []error) ClusterStatus
 			out.Leader, out.Term = v.Leader, v.Term
 		}
 	}
+	out.Degraded = leader.Degraded
 	for i, m := range st.Members {
 		line := MemberLine{
-			ID: m.ID, Name: m.Name, Role: m.Role, Leader: m.ID == out.Leader,
+			ID: m.ID, Name: m.Name, Role: m.Role, NodeRole: m.NodeRole, Leader: m.ID == out.Leader,
 			PeerAddr: m.PeerAddr, ClientAddr: m.ClientAddr, Zone: m.Zone, Replaces: m.Replaces,
 		}
 		if line.Leader {
@@ -129,7 +134,8 @@ func merge(st *cluster.Status, views []memberStatus, errs []error) ClusterStatus
 		}
 		out.Members = append(out.Members, line)
 	}
-	out.Protection.Clients = summarize(out.Members, func(p Protection) PortProtection { return p.Clients })
+	withData := slices.DeleteFunc(slices.Clone(out.Members), func(m MemberLine) bool { return m.NodeRole == cluster.Witness })
+	out.Protection.Clients = summarize(withData, func(p Protection) PortProtection { return p.Clients })
 	out.Protection.Peers = summarize(out.Members, func(p Protection) PortProtection { return p.Peers })
 	return out
 }

@@ -62,6 +62,7 @@ type Member struct {
 	ClientMore  string      `json:"client_more,omitempty"` // more addresses, separated by commas: a slice would forbid ==
 	Zone        string      `json:"zone,omitempty"`
 	Role        Role        `json:"role"`
+	NodeRole    NodeRole    `json:"node_role,omitempty"`
 
 	// Replaces is the ID of this member's predecessor: a member with the same name that lost its
 	// disk, or was silent for [Policy.DeadAfter]. Replaces is 0 if there is no predecessor, or
@@ -94,7 +95,7 @@ func (m Member) KnownAs() NodeID {
 func (m Member) Awaits() bool { return m.Role == Learner && m.Wanted != Voter }
 
 // Renewed returns a copy of m with the name, addresses and zone taken from the argument,
-// which is the member's latest description of itself.
+// which is the member's latest description of itself. A read replica may also become a data node.
 //
 // Deprecated: Only muster itself can use it: it applies a change that muster has logged.
 func (m Member) Renewed(reported Member) Member {
@@ -102,6 +103,9 @@ func (m Member) Renewed(reported Member) Member {
 	m.ClientAddr, m.ClientMore = reported.ClientAddr, reported.ClientMore
 	if sameAddr(m.MovesTo, m.PeerAddr) {
 		m.MovesTo = ""
+	}
+	if m.NodeRole == ReadReplica && reported.NodeRole == DataNode {
+		m.NodeRole = DataNode
 	}
 	return m
 }
@@ -259,7 +263,7 @@ func (m *Membership) Reform(only Member, generation, index uint64) {
 			m.Remove(mem.ID, index)
 		}
 	}
-	only.Role, only.Replaces = Voter, 0
+	only.Role, only.NodeRole, only.Replaces = Voter, DataNode, 0
 	if only.Wanted == Learner {
 		only.Wanted = Voter
 	}

@@ -46,11 +46,14 @@ type Policy struct {
 	// confidential (see Config.Confidential in package muster) and the node has not shown a
 	// token or a certificate that only members get. See also ListedOnly.
 	Join JoinPolicy `json:"join,omitempty"`
+	// MinCopies is the number of voters with data that writes need. Writes are refused while the cluster has
+	// fewer, or while a witness votes in place of so many that fewer remain. The default is 1.
+	MinCopies int `json:"min_copies,omitempty"`
 
 	// AllVote gives every member a vote, as in etcd, even if the number of voters is then even.
-	// Only the second member of a cluster of one remains a learner, because its failure would
-	// stop the cluster. AllVote has no effect while TargetVoters is set. Unlike the other
-	// fields, it is not stored in the log: set it in the configuration of every node.
+	// So a cluster of two stops if either member fails. AllVote doesn't apply to witnesses and
+	// read replicas, and has no effect while TargetVoters is set. Unlike the other fields, it is
+	// not stored in the log: set it in the configuration of every node.
 	AllVote bool `json:"-"`
 	// ListedOnly adds only nodes that the member list shows, as etcd does: a node that was announced,
 	// or has the name of a member. The seeds with which a restored cluster was founded count as
@@ -109,7 +112,9 @@ func (d *Duration) UnmarshalText(b []byte) error {
 
 // PolicyKeys returns the keys of all settings, sorted.
 func PolicyKeys() []string {
-	return []string{"dead-after", "floor", "join", "join-expiry", "leader-zones", "paused", "remove-after", "stability", "target-voters"}
+	return []string{
+		"dead-after", "floor", "join", "join-expiry", "leader-zones", "min-copies", "paused", "remove-after", "stability", "target-voters",
+	}
 }
 
 // Set changes one setting. An empty value restores the default. After an error
@@ -126,6 +131,8 @@ func (p *Policy) Set(key, value string) error {
 		}
 	case "floor":
 		next.Floor, err = number(value)
+	case "min-copies":
+		next.MinCopies, err = number(value)
 	case "stability":
 		if next.Stability, err = duration(value); next.Stability < 0 {
 			err = errors.New("never: want a duration, or else no learner would ever be promoted")
@@ -162,6 +169,8 @@ func (p *Policy) Get(key string) string {
 		return nonzero(p.TargetVoters)
 	case "floor":
 		return nonzero(p.Floor)
+	case "min-copies":
+		return nonzero(p.MinCopies)
 	case "stability":
 		return nonzero(p.Stability)
 	case "dead-after":

@@ -26,6 +26,7 @@ type Status struct {
 
 	Announced []Announced `json:"announced,omitempty"` // members announced but not joined yet; sorted by ID
 	Features  Features    `json:"features,omitempty"`  // the features that the cluster requires
+	Degraded  *Degraded   `json:"degraded,omitempty"`  // nil unless a witness confirms writes in place of other voters
 }
 
 // Glance is the part of a [Status] that is sent with every response to a

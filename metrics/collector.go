@@ -92,6 +92,7 @@ func (s scrape) addStatus() {
 	s.add(hasLeader, flag(st.Leader != 0))
 	s.add(isLeader, flag(s.leads()))
 	s.add(isLearner, flag(st.Self.Role == cluster.Learner))
+	s.add(isWitness, flag(st.Self.IsWitness()))
 	s.add(appVersion, float64(st.Features.AppVersion()))
 	s.add(term, float64(st.Term))
 	s.add(committed, float64(st.Committed))
@@ -125,7 +126,9 @@ func (s scrape) addMembers() {
 		s.add(peerConnected, flag(m.Connected), id, m.Name)
 		if s.leads() {
 			s.add(peerActive, flag(m.Active), id, m.Name)
-			s.add(peerLag, float64(st.Committed-min(m.Match, st.Committed)), id, m.Name)
+			if !m.IsWitness() { // it gets the entries late on purpose
+				s.add(peerLag, float64(st.Committed-min(m.Match, st.Committed)), id, m.Name)
+			}
 			s.add(peerMatch, float64(m.Match), id, m.Name)
 			s.add(peerDiskStalled, float64(m.DiskStalled)/1000, id, m.Name)
 		}

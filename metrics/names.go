@@ -43,6 +43,8 @@ var (
 		"Whether or not this member is a leader. 1 if is, 0 otherwise.")
 	isLearner = gauge("etcd_server_is_learner",
 		"Whether or not this member is a learner. 1 if is, 0 otherwise.")
+	isWitness = gauge("muster_witness",
+		"Whether this node is a witness, which stores no data: 1, or 0.")
 	term = gauge("muster_term",
 		"The raft term.")
 	committed = gauge("etcd_server_proposals_committed_total",
@@ -98,7 +100,7 @@ var (
 	peerActive = gauge("muster_peer_active",
 		"Leader only: whether the member responds and, as a voter, makes progress: 1, or 0.", "id", "name")
 	peerLag = gauge("muster_peer_lag_entries",
-		"Leader only: committed log entries that are not known to be on the member's disk.", "id", "name")
+		"Leader only: committed log entries that are not known to be on the member's disk. Absent for a witness.", "id", "name")
 	peerMatch = gauge("muster_peer_match_index",
 		"Leader only: the last log index known to be on the member's disk.", "id", "name")
 	peerDiskStalled = gauge("muster_peer_disk_stalled_seconds",

@@ -40,5 +40,5 @@ var (
 // nodeErrors are the errors of muster that a submission may return.
 var nodeErrors = []error{
 	muster.ErrUnknownOutcome, muster.ErrNotLeader, muster.ErrOverloaded, muster.ErrDiskFull, muster.ErrNotMember,
-	muster.ErrRefused, muster.ErrStopped, muster.ErrTooLarge, muster.ErrConfig,
+	muster.ErrRefused, muster.ErrStopped, muster.ErrTooLarge, muster.ErrConfig, muster.ErrTooFewCopies, muster.ErrWitness,
 }

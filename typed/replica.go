@@ -213,7 +213,7 @@ func (r *Replica[S, C, R]) catchUp(ctx context.Context) error {
 
 // ReadStale calls read with this member's state at once. It needs no other member, and the
 // state may be arbitrarily old. It contains the commands that were submitted to this replica
-// successfully.
+// successfully. On a witness, the state is always empty.
 //
 // No command is applied until read returns, so read should be quick, and must not call the
 // replica or its node. It must not change the state. It must copy the maps, slices and pointed-to

@@ -204,7 +204,7 @@ func isTemporary(err error) bool {
 		return false
 	}
 	return errors.Is(err, muster.ErrUnknownOutcome) || errors.Is(err, muster.ErrNotLeader) || errors.Is(err, muster.ErrNotMember) ||
-		errors.Is(err, muster.ErrOverloaded) || errors.Is(err, muster.ErrDiskFull)
+		errors.Is(err, muster.ErrOverloaded) || errors.Is(err, muster.ErrDiskFull) || errors.Is(err, muster.ErrTooFewCopies)
 }
 
 // retry calls request until it succeeds, fails for good, or ctx ends.

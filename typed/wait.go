@@ -41,6 +41,9 @@ type topical[C, R any] interface{ Topics(C, R) []string }
 
 func (r *Replica[S, C, R]) wait(ctx context.Context, about subject, done func(*S) bool) error {
 	node, err := r.waitForNode(ctx)
+	if err == nil && node.Status().Self.IsWitness() {
+		return muster.ErrWitness
+	}
 	for waiters := &r.machine.waiters; err == nil && ctx.Err() == nil; {
 		var s *signal
 		r.ReadStale(func(state *S) {

@@ -36,12 +36,15 @@ func whyNoLeader(s *State) []event.Reason {
 		r = NoQuorumReachableRefused(since, e.Term, up, voters, need, missingText)
 	case up < need:
 		r = NoQuorumReachable(since, e.Term, up, voters, need, missingText, need-up, s.Status.Cluster)
-	case has(s.Core, event.CodeLogInDoubt):
+	case has(s.Core, event.CodeLogInDoubt), has(s.Core, event.CodeWitnessAhead):
 		return nil // that reason says why the elections fail
 	case e.Leaderless > stuckElection:
 		r = NoLeaderStuck(since, e.Term, up, voters, need)
 	default:
 		r = NoLeader(since, e.Term, up, voters, need)
+	}
+	if self.IsWitness() && refused < len(missing) { // it can neither lead nor be re-formed
+		r.WayOut = string(WitnessWaits())
 	}
 	r.Text += votesText(e, self.ID, s.name)
 	if up < need {

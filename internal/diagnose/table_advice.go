@@ -13,8 +13,10 @@ var (
 	diskFirst   = advice[func(name string) Advice]("{name} is running, but can't write: follow the advice for its disk")
 	leaderFirst = Advice("nothing can be done about this without a leader: follow the advice for the missing leader first")
 
-	StartAgain  = Advice("start it again")
-	RepairDisk  = advice[func(name string) Advice]("repair the disk of {name}")
+	StartAgain   = Advice("start it again")
+	RepairDisk   = advice[func(name string) Advice]("repair the disk of {name}")
+	WitnessWaits = advice[func() Advice]("start the members with data or repair the network, and run `muster why` on one of " +
+		"them. If all their data is lost, restore a backup, and start this witness with an empty data directory")
 	RepairStuck = advice[func(name string) Advice](
 		"wait if {name} is receiving a snapshot; otherwise repair its disk, or the network from the leader to it")
 
@@ -44,7 +46,7 @@ func Fix(code wire.RefusalCode, name string) Advice {
 var fixes = map[wire.RefusalCode]string{
 	wire.RefusedGenerationConflict: "keep one of the two clusters: stop all members of the other, and start each with " +
 		emptyAndJoin + "; what was acknowledged there is lost",
-	wire.RefusedFeature:       "start {name} with the release that the other members run",
+	wire.RefusedFeature:       "start the node that lacks the feature or version with the release that the others run",
 	wire.RefusedToken:         "start all nodes of the cluster with the same join token ({--join-token-file})",
 	wire.RefusedOldGeneration: oldGeneration,
 	wire.RefusedNewGeneration: oldGeneration,

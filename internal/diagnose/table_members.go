@@ -14,7 +14,8 @@ var (
 		"{member} stays a learner: it was announced as one, and nobody has promoted it yet",
 		"run `muster promote {name or ID}`")
 	NeedsMember = reason[func(member string) Reason](event.CodeNeedsMember,
-		"{member} stays a learner: two voters would survive no more failures than one", "add a third member")
+		"{member} stays a learner, because two voters would survive no more failures than one: the cluster survives the "+
+			"failure of {member}, but if the voter fails, it stops and may lose the latest writes", addWitness)
 	NeedsPair = reason[func(member string) Reason](event.CodeNeedsPair,
 		"{member} is ready to vote, but voters are added in pairs, so that their number stays odd, and no other learner is ready",
 		"add a member, or find out below why the other learners are not ready")
@@ -116,7 +117,7 @@ var (
 		"{member} should lead, because {zone} is preferred, but it {is not ready}",
 		"make sure that {name} runs and keeps up; it then becomes the leader by itself")
 	LeaderZoneEmpty = reason[func(member, zone, preferred string) Reason](event.CodeLeaderZoneEmpty,
-		"{member} leads from {zone}, because there is no voter in {preferred}",
+		"{member} leads from {zone}, because no voter in {preferred} can lead",
 		"change leader-zones with `muster policy set`; or add a member there and, if it stays a learner, remove "+
 			"a voter to make room for it")
 	ChangePending = reason[func() Reason](event.CodeChangePending,

@@ -10,7 +10,7 @@ var (
 	Promoting = reason[func(member string, voters, target int) Reason](event.CodePromoting,
 		"{member} becomes a voter: the cluster has {voters} of {target:voter}", "")
 	Demoting = reason[func(member string, voters, target int) Reason](event.CodeDemoting,
-		"{member} becomes a learner: there are {voters:voter}, and {target} are enough", "")
+		"{member} becomes a learner: there are {voters:voter}, and the cluster needs {target}", "")
 	DemotingDead = reason[func(member, doesNotRespond string) Reason](event.CodeDemotingDead,
 		"{member} becomes a learner: it {does not respond}, and the quorum is easier to reach without it", "")
 	ReplacingDead = reason[func(member, other string) Reason](event.CodeReplacingDead,

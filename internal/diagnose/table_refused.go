@@ -12,7 +12,7 @@ var (
 	AlreadyRemoved = reason[func(id cluster.NodeID) Reason](event.CodeAlreadyRemoved,
 		"member {ID} was removed already", "run `muster members` to see the current members")
 	LastVoter = reason[func(member string) Reason](event.CodeLastVoter,
-		"{member} is the only voter, and no other member is ready to take its place",
+		"{member} is the only voter with the data, and no other member is ready to take its place",
 		"start a learner and wait until it has caught up, or stop the cluster instead")
 	LastVoterSecond = reason[func(member string) Reason](event.CodeLastVoter,
 		"without {member}, one voter would be left, because no learner is ready to take its place yet",

@@ -46,6 +46,13 @@ var (
 			"directories of the others aside, because they hold what was written since, and start each with "+emptyAndJoin+
 			". Only if the data directory of {keep} is lost, run "+
 			"`muster recover force-new --outdated --data-dir DIR --cluster {cluster name}` on another member instead")
+	ConflictLogsDifferWitness = reason[func(witness string, first, last uint64, clusterName, keep string) Reason](
+		event.CodeConflictLogsDiffer,
+		"the cluster has stopped, because acknowledged writes were lost, as when a disk is put back to an older state: "+
+			"the witness {witness} has confirmed the log entries {first} to {last}, which no running member with data has",
+		"start any member that is down, because it may have those writes. Otherwise they are only in a backup, or in a newer "+
+			"copy of a disk. To continue without them, stop all members, run `muster recover force-new --data-dir DIR "+
+			"--cluster {cluster name}` on {keep}, start it, and start each of the others with "+emptyAndJoin)
 	DataDiffers = reason[func(member string) Reason](event.CodeDataDiffers,
 		"the data of {member} differs from that of the other members, so its clients may read wrong values",
 		"make sure that the other voters run and are a majority, and add voters first if they are not; then stop "+

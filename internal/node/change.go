@@ -5,6 +5,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
@@ -98,18 +100,32 @@ func membershipErr(v *member.View) error {
 
 // SetPolicy changes settings of the cluster's policy; see cluster.PolicyKeys.
 func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why string) error {
-	if _, ok := edits["join"]; ok {
+	for _, key := range slices.Sorted(maps.Keys(edits)) {
+		feature, ok := wire.SettingFeatures[key]
+		if !ok {
+			continue
+		}
 		// Invalid settings must not make the cluster require the feature.
 		if _, err := n.live.View().Membership.Policy.Edited(edits); err != nil {
 			return n.cfg.RefusedError(event.CodeInvalid, err.Error())
 		}
 		// The feature comes first, because a member of an earlier release would not enforce the setting.
-		if err := n.Features.Require(ctx, wire.FeatureJoinPolicy); err != nil {
+		if err := n.Features.Require(ctx, feature); err != nil {
 			return err
 		}
 	}
 	_, err := n.Change(ctx, wire.Change{Policy: edits, Why: why})
 	return err
+}
+
+// requireInBackground implements member.Config.Require.
+func (n *Node) requireInBackground(f cluster.Feature, done func(error)) {
+	n.live.Go(func() {
+		ctx, cancel := context.WithTimeout(n.ctx, 3*member.CallTimeout)
+		defer cancel()
+		err := n.Features.Require(ctx, f)
+		n.call(func() { done(err) })
+	})
 }
 
 // Forecast returns the membership changes that the leader would make. The string

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
 )
@@ -23,6 +24,10 @@ func (n *Node) HandOver(ctx context.Context) {
 		return
 	}
 	n.awaitPromotion(ctx)
+	if v := n.live.View(); live.LedTerm(v) != 0 && len(v.Membership.Voters()) == 1 {
+		n.handOverAlone(ctx)
+		return
+	}
 	var steps []wire.Step
 	for ctx.Err() == nil && n.leads(n.live.View()) {
 		steps, _ = onLoop(ctx, n, n.m.StandDown) // empty if ctx has ended
@@ -37,6 +42,22 @@ func (n *Node) HandOver(ctx context.Context) {
 		cancel()
 	}
 	n.standDown(ctx, steps)
+}
+
+// handOverAlone lets a learner take over from this node, which is the only voter. The learner is promoted, becomes the
+// leader, and demotes this node.
+func (n *Node) handOverAlone(ctx context.Context) {
+	steps, _ := onLoop(ctx, n, n.m.StandDown) // empty if ctx has ended
+	if len(steps) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 4*n.live.ElectionTimeout)
+	defer cancel()
+	if _, err := n.Change(ctx, wire.Change{Steps: steps, Why: "it stops"}); err != nil {
+		n.log.Warn("no learner took over this member's vote, so the cluster stops with it", "err", err)
+		return
+	}
+	n.log.Info("a learner took over this member's vote")
 }
 
 // awaitPromotion delays the stop of this voter while a connected learner is about to be promoted, for at most two

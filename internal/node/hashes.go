@@ -27,7 +27,7 @@ func newHashes(n *Node) *statehash.Hashes {
 }
 
 func (h hashedNode) Status() cluster.Status {
-	st := h.n.live.View().Status
+	st := *h.n.live.View().Status.WithoutWitnesses()
 	st.Committed = h.n.live.Committed.Load()
 	return st
 }
@@ -39,6 +39,9 @@ func (h hashedNode) ProposeHashPoint() { h.n.call(h.n.m.ProposeHashPoint) }
 func (h hashedNode) SendHash(own wire.StateHash) {
 	n := h.n
 	for _, p := range n.tr.Peers() {
+		if m, _ := n.live.View().Membership.Member(p.ID); m.IsWitness() {
+			continue
+		}
 		n.live.Go(func() {
 			ctx, cancel := context.WithTimeout(n.ctx, member.CallTimeout)
 			defer cancel()

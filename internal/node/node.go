@@ -30,6 +30,7 @@ import (
 	"github.com/musterhq/muster/internal/node/keyring"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/node/scrub"
 	"github.com/musterhq/muster/internal/node/statehash"
 	"github.com/musterhq/muster/internal/setting"
@@ -43,7 +44,7 @@ import (
 // Config configures a node. All fields must be valid. The node closes the fields whose
 // comments mark them as owned.
 type Config struct {
-	member.Config // Disk.Log and Disk.Machine are owned; Start sets Logger, Discovers and Surroundings
+	member.Config // Disk.Log and Disk.Machine are owned; Start sets Logger, Discovers, Require and Surroundings
 
 	SnapshotRate    int64                                 // limit for sending snapshots, in bytes per second; 0: no limit
 	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes
@@ -157,6 +158,7 @@ func newNode(cfg Config) *Node {
 	n.ctx = n.live.Context()
 	n.cfg.Guard = cmp.Or(cfg.Guard, compare.NewGuard())
 	n.cfg.IsWrong = n.cfg.Guard.IsWrong
+	n.cfg.Require = n.requireInBackground
 	n.hashes = newHashes(n)
 	n.cfg.Config.Logger = func(text string) { n.log.Debug("raft: " + text) } // events report what matters to operators
 	n.cfg.Discovers = len(cfg.Discovery) > 0
@@ -248,6 +250,14 @@ func (n *Node) Err() error {
 	return nil
 }
 
+// CheckHasData returns ErrWitness if this node is a witness.
+func (n *Node) CheckHasData() error {
+	if n.cfg.Self.IsWitness() {
+		return outcome.ErrWitness
+	}
+	return nil
+}
+
 // emit logs an event and queues it for Config.OnEvent. Any goroutine may call it.
 func (n *Node) emit(e event.Event) {
 	n.log.Log(context.Background(), logLevel(e), e.Text(), "event", e.Kind())
@@ -276,6 +286,10 @@ func logLevel(e event.Event) slog.Level {
 	switch e := e.(type) {
 	case event.TwoClusters, event.ReformedTwice, event.LogsDiffer, event.DamageFound:
 		return slog.LevelError
+	case event.CopiesChanged:
+		if e.Degraded != nil {
+			return slog.LevelWarn
+		}
 	case event.Forming:
 		if slices.ContainsFunc(e.Reasons, diagnose.IsConflict) {
 			return slog.LevelError

@@ -104,6 +104,9 @@ func (n *Node) checkCommand(ctx context.Context, cmd []byte) error {
 	if err := n.checkRequest(ctx); err != nil {
 		return err
 	}
+	if err := n.CheckHasData(); err != nil {
+		return err
+	}
 	if len(cmd) > n.cfg.MaxCommandBytes {
 		return fmt.Errorf("%w: %d bytes, at most %d", outcome.ErrTooLarge, len(cmd), n.cfg.MaxCommandBytes)
 	}

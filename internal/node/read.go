@@ -132,6 +132,10 @@ func (n *Node) Ready(ctx context.Context) error {
 		// Knowing the leader is not enough: this member may still be far behind.
 		_, err = n.ReadIndex(ctx)
 	}
+	if err == nil {
+		// While the witness votes in place of this member, this member could not take over from the leader.
+		err = n.live.Wait(ctx, func(v *member.View) bool { return !v.Status.Degraded.Lacks(n.cfg.Self.NodeID) })
+	}
 	if err != nil && ctx.Err() != nil {
 		if why := n.Why(); len(why) > 0 {
 			return fmt.Errorf("not ready: %s: %w", why[0].Text, ctx.Err())

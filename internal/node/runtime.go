@@ -104,6 +104,8 @@ func (b *runtime) Dropped(d replica.Dropped) {
 	err := errRejected
 	if d.Overloaded {
 		err = outcome.ErrOverloaded
+	} else if d.TooFewCopies {
+		err = outcome.ErrTooFewCopies
 	}
 	for i := range d.Count {
 		if p := b.waiters.take(d.First + i); p != nil {
@@ -114,9 +116,12 @@ func (b *runtime) Dropped(d replica.Dropped) {
 
 // Unknown implements member.Watcher.
 func (b *runtime) Unknown(seq uint64) {
+	cause := "this member has skipped to a snapshot, which may contain the command"
+	if d := b.m.Degraded(); d != nil && d.Refused {
+		cause = "the command may be on fewer disks than the policy's min-copies"
+	}
 	if p := b.waiters.take(seq); p != nil {
-		p.Finish(nil, fmt.Errorf("%w: this member has skipped to a snapshot, which may contain the command",
-			outcome.ErrUnknownOutcome))
+		p.Finish(nil, fmt.Errorf("%w: %s", outcome.ErrUnknownOutcome, cause))
 	}
 }
 

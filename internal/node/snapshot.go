@@ -106,6 +106,9 @@ func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) 
 		n.serveFetch(ctx, peer, conn)
 		return
 	}
+	if n.cfg.Self.IsWitness() {
+		return // its snapshots have no files, and arrive among the other messages
+	}
 	from := peer.Self.NodeID
 	throttle, index := eventThrottle{last: -1}, uint64(0)
 	received := func(meta snapshot.Meta, have, total int64) {
@@ -200,10 +203,10 @@ func (n *Node) serveFetch(ctx context.Context, peer wire.Hello, conn net.Conn) {
 	err := snapshot.Serve(ctx, conn, func(index uint64) (*snapshot.Snapshot, error) {
 		// A snapshot holds all data, and nodes that were never admitted can connect too.
 		m, ok := n.live.View().Membership.Member(peer.Self.NodeID)
-		if !ok || m.Incarnation != peer.Self.Incarnation {
-			return nil, errors.New("only members may ask for a snapshot")
+		if !ok || m.Incarnation != peer.Self.Incarnation || m.IsWitness() {
+			return nil, errors.New("only members with data may ask for a snapshot")
 		}
-		if err := n.cfg.Guard.Check(n.cfg.Self.NodeID); err != nil {
+		if err := cmp.Or(n.CheckHasData(), n.cfg.Guard.Check(n.cfg.Self.NodeID)); err != nil {
 			return nil, err
 		}
 		type held struct {

@@ -10,7 +10,8 @@
 //     from the copy of the manifest, or from its state machine.
 //   - A damaged snapshot is replaced by the empty first snapshot, if the log is still complete, or
 //     by a snapshot of any other member. A snapshot holds only committed entries, so no quorum is
-//     needed. The member keeps its log, its vote and its identity.
+//     needed. The member keeps its log, its vote and its identity. A witness takes no such snapshot,
+//     and uses the next method.
 //   - With any other damage to the log, state or identity, the member may have forgotten a vote
 //     or an acknowledgement, so its identity must never be used again. The node asks to join its
 //     cluster under a new identity.

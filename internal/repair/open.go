@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
@@ -170,7 +171,7 @@ func (d *Disk) loadState() error {
 		err = d.Dir.Verify(datadir.PartState) // the state is saved before the first snapshot
 	}
 	if salvage.IsDamage(err) && snap != nil && !snap.Membership.ID.IsZero() {
-		d.state = member.JoinedState(&snap.Membership)
+		d.state = member.JoinedState(&snap.Membership, d.opt.Dir.Name)
 	}
 	return err
 }
@@ -363,5 +364,8 @@ func (d *Disk) require(n need, part datadir.Part, cause error) error {
 		return withAdvice(d.Dir.Path(), cause)
 	}
 	d.need, d.peers = n, peers
+	if d.state.NodeRole == cluster.Witness {
+		d.need = needIdentity // the snapshots of the other members have data
+	}
 	return d.Repairs.Found(part, cause)
 }

@@ -102,7 +102,7 @@ func (d *Disk) replaceIdentity(id datadir.Identity, joined *wire.JoinReply) erro
 	d.Stale = d.Stale || d.Opened > 0
 	// This setting is not in the membership. If it were lost, this member could admit unapproved nodes as a leader.
 	approval := d.state.ApprovalByDefault
-	d.Identity, d.Log, d.Opened, d.state = id, nil, 0, member.JoinedState(joined.Membership)
+	d.Identity, d.Log, d.Opened, d.state = id, nil, 0, member.JoinedState(joined.Membership, id.Name)
 	d.state.ApprovalByDefault = approval
 	update := func(change func(*damage.Repair)) func() error {
 		return func() error { return d.Repairs.Update(func(r *damage.Record) { change(&r.Repair) }) }

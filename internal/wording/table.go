@@ -19,6 +19,8 @@ var settings = []names{
 	{"--data-dir", "Config.DataDir", same},
 	{"--cluster", "Config.Cluster", "--initial-cluster-token"},
 	{"--zone", "Config.Zone", variable},
+	{"--role", "Config.Role", variable},
+	{"--witness", "Config.Role = cluster.Witness", same},
 	{"--pin-file", "Config.PinFile", variable},
 	{"--single", "Config.Single", "an --initial-cluster of one member (or MUSTER_SINGLE)"},
 	{"--seeds", "Config.Seeds", "--initial-cluster"},

@@ -72,7 +72,7 @@ func (f *Formation) checkPrepare(h wire.Hello, r wire.Prepare) (code, why string
 		return code, why
 	}
 	self := f.cfg.Self.Incarnation
-	named := func(i wire.Identity) bool { return i.Incarnation == self }
+	named := func(i wire.Identity) bool { return i.Incarnation == self && i.NodeRole == f.cfg.Self.NodeRole }
 	sorted := slices.IsSortedFunc(r.Founders, func(a, b wire.Identity) int { return a.Incarnation.Compare(b.Incarnation) })
 	switch {
 	case r.To != self:

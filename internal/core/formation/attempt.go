@@ -108,7 +108,7 @@ func (f *Formation) resetWaits(q requestKind) {
 
 // attemptOutdated reports whether the founders have changed since the current founding
 // attempt began. In Static mode the founders are fixed, and it checks only whether a node with
-// another data directory has responded at a founder's address. In other modes they are not
+// another data directory or role has responded at a founder's address. In other modes they are not
 // fixed until the Accept round, so before that round it selects them again and compares.
 func (f *Formation) attemptOutdated() bool {
 	if f.cfg.Mode != Static && f.attempt.genesis == nil {
@@ -117,7 +117,7 @@ func (f *Formation) attemptOutdated() bool {
 	}
 	return slices.ContainsFunc(f.attempt.founders, func(x founder) bool {
 		p := f.find(x.addr)
-		return p != nil && p.hasHello && p.hello.Self.Incarnation != x.id.Incarnation
+		return p != nil && p.hasHello && (p.hello.Self.Incarnation != x.id.Incarnation || p.hello.Self.NodeRole != x.id.NodeRole)
 	})
 }
 
@@ -289,7 +289,7 @@ func foundersOf(geneses [][]byte) (all []wire.Identity) {
 // founders of the proposal that blocks the attempt.
 //
 // The proposal's founders that still respond have all just promised, so they are in no
-// cluster. Its missing founders must be fewer than a majority, so that they can't have
+// cluster. Its missing voters must be fewer than a majority, so that they can't have
 // committed anything on their own. Other nodes must have taken their places: in Static
 // mode at the seed addresses, in Dynamic mode at the addresses of the missing
 // founders.
@@ -301,7 +301,7 @@ func (f *Formation) blockingFounders(old wire.Genesis) []wire.Identity {
 	for _, founders := range slices.Concat(old.Instead, [][]wire.Identity{old.Founders}) {
 		// A missing majority may be running as a cluster. A missing minority needs one of the present founders for a
 		// quorum, and that founder ignores the old genesis record once it has accepted the new one.
-		if len(missing(founders, f.attempt.founders)) >= len(founders)/2+1 {
+		if voters := wire.FirstVoters(founders); len(missing(voters, f.attempt.founders)) >= len(voters)/2+1 {
 			return founders
 		}
 	}
@@ -332,7 +332,7 @@ func (f *Formation) blockedFor(now []founder) bool {
 }
 
 func sameFounders(a, b []founder) bool {
-	return slices.EqualFunc(a, b, func(x, y founder) bool { return sameIncarnation(x.id, y.id) })
+	return slices.EqualFunc(a, b, func(x, y founder) bool { return sameIncarnation(x.id, y.id) && x.id.NodeRole == y.id.NodeRole })
 }
 
 func sameFounder(i wire.Identity, x founder) bool { return i.Incarnation == x.id.Incarnation }

@@ -154,6 +154,9 @@ func (f *Formation) checkDistinct(founders []founder, problems []problem) ([]fou
 	if len(problems) > 0 {
 		return nil, problems
 	}
+	if len(wire.FirstVoters(identities(founders))) == 0 {
+		return nil, []problem{{kind: whyNoData, names: names(identities(founders))}}
+	}
 	slices.SortFunc(founders, func(a, b founder) int { return a.id.Incarnation.Compare(b.id.Incarnation) })
 	return founders, nil
 }

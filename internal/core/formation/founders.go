@@ -21,6 +21,7 @@ const (
 	whyNotASeed
 	whyOneSeed
 	whyPeerPinned
+	whyNoData
 
 	// only with Dynamic
 	whyExpectDiffers
@@ -49,6 +50,7 @@ type problem struct {
 	peer    *peer         // the peer it is about; nil if it is about no single one
 	other   *peer         // for whySameNode, whySameName and whySameAddress: the other peer
 	missing wire.Identity // for whyCoFounder and whyRestoredMissing: the missing founder
+	names   string        // for whyNoData: the founders
 }
 
 // founders returns the nodes that can found a cluster now, sorted by data directory ID, or

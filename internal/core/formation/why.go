@@ -81,6 +81,8 @@ func (f *Formation) explain(x problem) event.Reason {
 		return diagnose.NotASeed(f.cfg.Seeds)
 	case whyOneSeed:
 		return diagnose.OneSeed(f.cfg.Seeds)
+	case whyNoData:
+		return diagnose.NoDataFounder(x.names)
 	case whyNoAddress:
 		return diagnose.NoClusterFoundNoAddress(f.cfg.Cluster)
 	case whyTooMany:

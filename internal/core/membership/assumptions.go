@@ -12,7 +12,10 @@ import (
 // assumption is a hypothetical event for [Forecast], such as "fail n2".
 type assumption struct{ verb, object string }
 
-const assumptionForms = "remove NAME, fail NAME, recover NAME, add [ZONE], set KEY=VALUE; several separated by commas"
+const assumptionForms = "remove NAME, fail NAME, recover NAME, add [ZONE], add-witness [ZONE], set KEY=VALUE; " +
+	"several separated by commas"
+
+var verbs = []string{"remove", "fail", "recover", "add", "add-witness", "set"}
 
 // parseAssumptions parses a list of assumptions. Text after a comma that begins with
 // no known verb belongs to the value of the setting before it, because the value of
@@ -25,7 +28,7 @@ func parseAssumptions(text string) ([]assumption, error) {
 	for part := range strings.SplitSeq(text, ",") {
 		verb, object, _ := strings.Cut(strings.TrimSpace(part), " ")
 		a := assumption{verb, strings.TrimSpace(object)}
-		if n := len(all); n > 0 && all[n-1].verb == "set" && !slices.Contains([]string{"remove", "fail", "recover", "add", "set"}, verb) {
+		if n := len(all); n > 0 && all[n-1].verb == "set" && !slices.Contains(verbs, verb) {
 			all[n-1].object += "," + part
 			continue
 		}
@@ -41,7 +44,7 @@ func (a assumption) valid() bool {
 	switch a.verb {
 	case "remove", "fail", "recover":
 		return a.object != ""
-	case "add":
+	case "add", "add-witness":
 		return true
 	case "set":
 		key, _, ok := strings.Cut(a.object, "=")
@@ -75,7 +78,10 @@ func (x *simulation) assume(a assumption) error {
 	case "set":
 		return nil
 	case "add":
-		x.add(a.object)
+		x.add(a.object, cluster.DataNode)
+		return nil
+	case "add-witness":
+		x.add(a.object, cluster.Witness)
 		return nil
 	}
 	i, err := x.findMember(a.object)
@@ -110,8 +116,8 @@ func (x *simulation) remove(m MemberState) {
 	}
 }
 
-func (x *simulation) add(zone string) {
-	m := cluster.Member{ID: 1, Name: "new", Zone: zone, Role: cluster.Learner}
+func (x *simulation) add(zone string, role cluster.NodeRole) {
+	m := cluster.Member{ID: 1, Name: "new", Zone: zone, Role: cluster.Learner, NodeRole: role}
 	for n := 2; slices.ContainsFunc(x.Members, func(o MemberState) bool { return o.Member.Name == m.Name }); n++ {
 		m.Name = fmt.Sprintf("new-%d", n)
 	}

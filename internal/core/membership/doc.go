@@ -22,6 +22,7 @@
 //     impossible, and there one of the two new voters may fail.
 //     A learner that fills a vacancy is promoted as soon as it has caught up
 //     (vacancy.go).
+//   - At most one witness votes, and a read replica never does (witness.go).
 //   - It never demotes the leader.
 //   - It never goes below the minimum number of voters.
 //   - The same state gives the same change. If nothing changes from outside, the
@@ -39,7 +40,8 @@
 //     is ready, a dead voter keeps its vote, unless the minimum number of voters
 //     allows two of them to be demoted. With [Policy.AllVote], a standby that
 //     replaces nobody is promoted before that demotion.
-//  4. Move votes from crowded zones to emptier ones (zones.go).
+//  4. Move votes from crowded zones to emptier ones, and from a witness to a
+//     learner with data (zones.go).
 //  5. Remove learners that have been silent for long, if nothing depends on them
 //     (remove_learner.go).
 //  6. Move leadership to a preferred zone (leader_zone.go).
@@ -48,6 +50,6 @@
 //
 // Each change makes one of these numbers smaller, and none before it larger: the
 // number of members; of voters above the target; of dead voters; of missing voters;
-// the sum over all zones of the square of the number of their voters; the rank of
-// the leader's zone.
+// the sum over all zones of the square of the number of their voters; the number
+// of voting witnesses; the rank of the leader's zone.
 package membership

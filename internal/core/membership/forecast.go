@@ -15,6 +15,7 @@ import (
 //	fail NAME          the member stops responding for good
 //	recover NAME       the member responds again and is caught up
 //	add [ZONE]         a new member joins, in that zone, and catches up
+//	add-witness [ZONE] the same for a witness
 //	set KEY=VALUE      a setting of the policy is changed, see cluster.PolicyKeys
 //
 // Settings are changed first, the other assumptions apply in the given order. Time
@@ -46,6 +47,8 @@ func Forecast(s State, p cluster.Policy, tick cluster.Duration, suppose string) 
 		}
 	}
 	x.run()
+	after := newView(x.State, x.policy)
+	x.waiting = slices.Concat(after.whyDegraded(x.settings.MinCopies), x.waiting)
 	f.Changes, f.Waiting, f.After = append(f.Changes, x.steps...), append(f.Waiting, x.waiting...), strength(x.State)
 	return f, nil
 }
@@ -143,7 +146,7 @@ func (x *simulation) elect() {
 // and the members that c affects.
 func (x *simulation) bestCandidate(c Change) (best MemberState) {
 	for _, m := range x.Members {
-		if m.Member.Role == cluster.Voter && m.Active && m.Member.ID != x.Leader && !c.affects(m.Member.ID) &&
+		if m.Member.Role == cluster.Voter && hasData(m) && m.Active && m.Member.ID != x.Leader && !c.affects(m.Member.ID) &&
 			(best.Member.ID == 0 || m.Match > best.Match) {
 			best = m
 		}

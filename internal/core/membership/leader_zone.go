@@ -24,10 +24,10 @@ func (v *view) moveLeader() (Change, Why) {
 	return Change{Lead: best.Member.ID}, Why{about(best, diagnose.LeaderZone(v.label(best), zoneText(best), zoneText(v.leader())))}
 }
 
-// votersInBetterZones returns the voters whose zone is preferred to the leader's,
+// votersInBetterZones returns the voters with data whose zone is preferred to the leader's,
 // sorted by ID.
 func (v *view) votersInBetterZones() []MemberState {
-	return where(v.voters, func(m MemberState) bool { return v.zoneRank(m) < v.zoneRank(v.leader()) })
+	return where(v.voters, func(m MemberState) bool { return hasData(m) && v.zoneRank(m) < v.zoneRank(v.leader()) })
 }
 
 func (v *view) zoneRank(m MemberState) int { return v.policy.ZoneRank(m.Member.Zone) }

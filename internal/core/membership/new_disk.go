@@ -72,10 +72,16 @@ func (v *view) blockedByPair(m MemberState, besides cluster.NodeID) bool {
 // substitutes returns the learners that are ready to be promoted in place of the given
 // voter.
 func (v *view) substitutes(out MemberState) []MemberState {
-	return slices.DeleteFunc(slices.Clone(v.learners), func(m MemberState) bool {
+	return withOneWitness(v.candidates(out.Member.ID, out.Member.ID))
+}
+
+// candidates returns the learners that may be promoted in place of the voter out. A learner that is paired with a voter
+// is among them only if that voter has the ID lost. Both IDs may be 0.
+func (v *view) candidates(out, lost cluster.NodeID) []MemberState {
+	return where(v.learners, func(m MemberState) bool {
 		// A learner that replaces a wiped voter must catch up like any other. It may take only that voter's place:
 		// beside it, the quorum would count a disk that no longer exists.
-		return v.promotionBlocker(m) != "" || v.blockedByPair(m, out.Member.ID)
+		return v.promotionBlocker(m) == "" && !v.blockedByPair(m, lost) && v.mayVote(m, out)
 	})
 }
 

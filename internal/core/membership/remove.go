@@ -42,13 +42,17 @@ func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 	// Keep the present number of voters if enough members remain, so that writes stay on as many disks as before.
 	want := max(Target(members, v.policy), min(len(v.voters), members, v.maxVoters()))
 	ready := v.substitutes(gone)
+	keepsData := slices.ContainsFunc(kept, hasData)
+	if !keepsData {
+		ready = where(ready, hasData)
+	}
 	n := min(len(ready), max(0, want-len(kept)))
 	// Each promotion may raise the quorum. Promote fewer learners rather than depend on them for it.
 	for n > 0 && !mayPromoteInRemoval(kept, n) {
 		n--
 	}
 	switch left := len(kept) + n; {
-	case left == 0:
+	case n == 0 && !keepsData:
 		return refuse(gone, diagnose.LastVoter(v.label(gone)))
 	case n == 0 && !keepsQuorum(kept, 0):
 		// Without a quorum among the remaining voters, no later change could repair the cluster.

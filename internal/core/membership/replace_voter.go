@@ -1,6 +1,8 @@
 package membership
 
 import (
+	"slices"
+
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 )
@@ -50,6 +52,9 @@ func (v *view) bestReplacement(zones zoneVotes, used []MemberState) (best swap, 
 			continue
 		}
 		for _, in := range without(v.substitutes(out), used) {
+			if isWitness(in) && slices.ContainsFunc(used, isWitness) {
+				continue // the vote of a witness moves at most once in a change
+			}
 			s := swap{out, in}
 			gain := zones.gain(s) - zones.gain(best)
 			if !found || gain > 0 || gain == 0 && s.withinPair() && !best.withinPair() {

@@ -33,6 +33,8 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 		return Change{}, r
 	case m.Member.Role == cluster.Voter:
 		return refuse(m, diagnose.NotLearner(v.label(m)))
+	case m.Member.NodeRole == cluster.ReadReplica:
+		return refuse(m, diagnose.ReadReplica(v.label(m), name(m)))
 	case requested:
 		return refuse(m, diagnose.NotLearnerWanted(v.label(m)))
 	}
@@ -56,14 +58,16 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 // otherwise takes the place of a follower. [Plan] doesn't lower the number of voters afterwards.
 // If the member can't get a vote now, PlanLead returns the reason and an empty change.
 //
-// This is the only way in which a single voter gets a second one and keeps its own vote. The
-// cluster then survives the failure of neither, but no other change lets the second member lead.
+// A single voter gets a second one, and keeps its own vote. The cluster then survives the failure
+// of neither, but no other change lets the second member lead.
 func PlanLead(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	v := newView(s, p)
 	m, r := v.findForChange(id)
 	switch {
 	case r != nil:
 		return Change{}, r
+	case isWitness(m):
+		return refuse(m, diagnose.WitnessNeverLeads(v.label(m)))
 	case m.Member.Role == cluster.Voter:
 		return refuse(m, diagnose.NotLearner(v.label(m)))
 	case v.promotionBlocker(m) != "":
@@ -95,6 +99,9 @@ func NotJoined(id cluster.NodeID, a cluster.Announced) *event.Reason {
 // returns the reason and an empty change. The caller must set [MemberState.Stopping],
 // so that the member isn't promoted again before it stops.
 //
+// The voter must not be the leader, unless it is the only one. The leader then promotes the
+// standby first, and transfers leadership to it.
+//
 // The reason's code is not_voter, is_leader, no_standby, or any code of [PlanRemove]
 // other than below_floor.
 func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
@@ -103,13 +110,16 @@ func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason)
 	if r != nil {
 		return Change{}, r
 	}
-	kept := without(v.voters, []MemberState{m})
+	kept, standbys := without(v.voters, []MemberState{m}), v.standbys
+	if len(kept) == 0 {
+		standbys = where(standbys, hasData)
+	}
 	switch {
 	case m.Member.Role != cluster.Voter:
 		return refuse(m, diagnose.NotVoter(v.label(m)))
-	case id == v.Leader:
+	case id == v.Leader && len(kept) > 0:
 		return refuse(m, diagnose.IsLeader(v.label(m)))
-	case len(v.standbys) == 0:
+	case len(standbys) == 0:
 		// Without a replacement the voter keeps its vote. Otherwise a rolling restart would shrink the quorum.
 		return refuse(m, diagnose.NoStandbyStop(v.label(m), name(m)))
 	case !keepsQuorum(kept, 1):
@@ -117,5 +127,5 @@ func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason)
 		// help.
 		return refuse(m, diagnose.WouldLoseQuorumStop(v.label(m), countActive(kept), len(v.voters)))
 	}
-	return Change{Promote: ids(countZoneVotes(kept).pickPromoted(v.standbys, 1)), Demote: []cluster.NodeID{id}}, nil
+	return Change{Promote: ids(countZoneVotes(kept).pickPromoted(standbys, 1)), Demote: []cluster.NodeID{id}}, nil
 }

@@ -81,11 +81,13 @@ func newView(s State, p Policy) view {
 
 // countMembers returns the number of members from which the target number of voters is
 // derived. A node that is listed with both its old and its new disk counts once. A
-// member that an operator keeps as a learner doesn't count.
+// member that an operator keeps as a learner doesn't count, nor does a read replica or a
+// second witness.
 func countMembers(ms []MemberState) int {
-	return len(where(ms, func(m MemberState) bool {
-		return m.Member.Role == cluster.Voter || !blockedByPair(ms, m, 0) && m.Member.Wanted != cluster.Learner
-	}))
+	return len(withOneWitness(where(ms, func(m MemberState) bool {
+		eligible := m.Member.Wanted != cluster.Learner && m.Member.NodeRole != cluster.ReadReplica
+		return m.Member.Role == cluster.Voter || !blockedByPair(ms, m, 0) && eligible
+	})))
 }
 
 // promotionBlocker returns the code of the reason why the learner m can't be
@@ -94,6 +96,8 @@ func (v *view) promotionBlocker(m MemberState) string {
 	switch {
 	case !m.Active:
 		return event.CodeNotActive
+	case m.Member.NodeRole == cluster.ReadReplica:
+		return event.CodeReadReplica
 	case m.Stopping:
 		return event.CodeStopping
 	case m.Snapshotting:

@@ -16,7 +16,7 @@ import (
 //
 //	NAME voter|learner [leader] [down[=TICKS]] [ticks=N] [behind[=N]] [match=N] [snapshot]
 //	     [unseen] [stopping] [zone=Z] [replaces=NUMBER] [name=N] [announced] [wanted]
-//	     [addr=A] [moves-to=A] [stuck=TICKS]
+//	     [addr=A] [moves-to=A] [stuck=TICKS] [witness] [replica]
 //
 // A member is active for 100 ticks and caught up unless its line says
 // otherwise; its ID is its number. Commands, with members as input:
@@ -129,6 +129,8 @@ func parse(t *testing.T, d *datadriven.TestData) (State, Policy) {
 				m.Member.Role = cluster.Voter
 			case "learner":
 				m.Member.Role = cluster.Learner
+			case "witness", "replica":
+				m.Member.NodeRole = cluster.NodeRole(key)
 			case "leader":
 				s.Leader = m.Member.ID
 			case "down":

@@ -16,9 +16,9 @@ import (
 // Such a promotion doesn't raise the quorum.
 func (v *view) fillsVacancy(m MemberState) bool {
 	if old, ok := find(v.voters, m.Member.Replaces); ok {
-		return v.mayReplace(m, old)
+		return v.mayReplace(m, old) && v.mayVote(m, old.Member.ID)
 	}
-	return len(v.voters)%2 == 0 && len(v.voters) < v.target && !v.blockedByPair(m, 0)
+	return len(v.voters)%2 == 0 && len(v.voters) < v.target && !v.blockedByPair(m, 0) && v.mayVote(m, 0)
 }
 
 // DueToVote returns the learners that can take the place of a removed or wiped voter, and need only catch up to be

@@ -24,12 +24,14 @@ func (v *view) promoteMissing() (Change, Why) {
 }
 
 // promoteLast promotes the last standby if [Policy.AllVote] is set, although the number of voters
-// then becomes even. It never goes from one voter to two, because keepsQuorum forbids that.
+// then becomes even. It also goes from one voter to two, which no quorum survives without the new one. Clients
+// of etcd's API see that member as a voter, and expect each write to be on both disks.
 func (v *view) promoteLast() (Change, Why) {
-	if !v.policy.AllVote || len(v.standbys) == 0 || !keepsQuorum(v.voters, 1) {
+	standbys := where(v.standbys, hasData)
+	if !v.policy.AllVote || len(standbys) == 0 || len(v.voters) > 1 && !keepsQuorum(v.voters, 1) {
 		return Change{}, nil
 	}
-	chosen := countZoneVotes(v.voters).pickPromoted(v.standbys, 1)
+	chosen := countZoneVotes(v.voters).pickPromoted(standbys, 1)
 	return Change{Promote: ids(chosen)}, aboutEach(chosen, func(m MemberState) event.Reason {
 		return diagnose.Promoting(v.label(m), len(v.voters), max(v.memberCount, len(v.voters)+1))
 	})
@@ -48,9 +50,12 @@ func (v *view) maxVoters() int {
 //
 // The target falls when a member is removed, but that doesn't make another voter surplus:
 // without it, writes would be stored on fewer disks than before. Only in a cluster that was
-// founded with an even number does a voter become a standby. Two voters always stay two.
+// founded with an even number does a voter become a standby. Two voters with data always stay two.
 // Once an operator has added or promoted a voter, an even number counts as intended.
 func (v *view) hasSurplus() bool {
+	if v.hasLoneWitness() {
+		return true
+	}
 	if len(v.voters) <= max(2, v.target) || v.policy.AllVote {
 		return false
 	}

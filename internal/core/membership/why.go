@@ -3,6 +3,7 @@ package membership
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -32,7 +33,7 @@ func (v *view) whyUnchanged(c Change) Why {
 		}
 	}
 	if c.Empty() {
-		why = append(append(why, v.whyZoneHasHalf()...), v.whyLeaderZone()...)
+		why = slices.Concat(why, v.whyTwoVoters(), v.whyZoneHasHalf(), v.whyLeaderZone())
 	}
 	return why
 }
@@ -47,8 +48,10 @@ func (v *view) whyLearner(m MemberState, c Change) event.Reason {
 		return diagnose.ReplacesLiving(who, partner.Member.ID, m.Member.ID)
 	case v.silentTooLong(m):
 		return diagnose.RemovalWaits(who, v.absence(m), v.neededFor(m), restartAdvice(m), v.nameOrID(m))
-	case !m.Active, unready == event.CodeAnnouncedLearner:
+	case !m.Active, unready == event.CodeAnnouncedLearner, unready == event.CodeReadReplica:
 		return v.whyNotReady(m)
+	case isWitness(m) && !keptLearner && (!v.mayVote(m, m.Member.Replaces) || !tooFew && !paired && !v.improvesZones(m)):
+		return diagnose.WitnessOnStandby(who)
 	case keptLearner && !tooFew && !paired:
 		return diagnose.AnnouncedLearner(who, v.nameOrID(m))
 	case unready != "" && (tooFew || paired || len(v.dead()) > len(c.Demote)):
@@ -73,6 +76,8 @@ func (v *view) whyLearner(m MemberState, c Change) event.Reason {
 func (v *view) whyNotReady(m MemberState) event.Reason {
 	namesake, shared := first(v.Members, func(o MemberState) bool { return replaces(o, m) })
 	switch who, code := v.label(m), v.promotionBlocker(m); {
+	case code == event.CodeReadReplica:
+		return diagnose.ReadReplica(who, name(m))
 	case code == event.CodeStopping:
 		return diagnose.Stopping(who)
 	case code == event.CodeReceivingSnapshot:

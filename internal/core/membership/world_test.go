@@ -131,7 +131,7 @@ func described(s State, p Policy) string {
 			{m.Member.ID == s.Leader, "leader"}, {!m.Active, fmt.Sprint("down=", m.SilentTicks)},
 			{m.Active, fmt.Sprint("ticks=", m.ActiveTicks)},
 			{!m.CaughtUp, "behind"}, {true, fmt.Sprint("match=", m.Match)}, {m.Snapshotting, "snapshot"},
-			{m.Unseen, "unseen"}, {m.Stopping, "stopping"},
+			{m.Member.NodeRole != cluster.DataNode, m.Member.NodeRole.String()}, {m.Unseen, "unseen"}, {m.Stopping, "stopping"},
 			{m.Member.Wanted == cluster.Learner, "announced"}, {m.Member.PeerAddr != "", "addr=" + m.Member.PeerAddr},
 			{m.Member.Zone != "", "zone=" + m.Member.Zone}, {m.Member.Replaces != 0, fmt.Sprint("replaces=", uint64(m.Member.Replaces))},
 		} {
@@ -160,7 +160,7 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 		return "an even number of voters"
 	case fewerCopies(before, after, c):
 		return "writes are stored on fewer disks, and nobody asked for that"
-	case slices.Contains(c.Demote, s.Leader):
+	case slices.Contains(c.Demote, s.Leader) && !(asked && len(before.voters) == 1):
 		return "the leader is demoted"
 	case len(after.voters) < min(len(before.voters), floorOf(s, p)) && !asked:
 		return "fewer voters than the floor"
@@ -171,7 +171,8 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 	})):
 		return "leadership goes to nobody that could lead, or not alone"
 	}
-	if bad := losesQuorum(after, c); bad != "" && !(asked && len(before.voters) == 2 && countActive(after.voters) == 2) {
+	second := p.AllVote && len(before.voters) == 1 && len(after.voters) == 2 // as in etcd
+	if bad := losesQuorum(after, c); bad != "" && !second && !(asked && len(before.voters) == 2 && countActive(after.voters) == 2) {
 		return bad
 	}
 	for _, m := range s.Members {

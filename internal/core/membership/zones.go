@@ -9,14 +9,22 @@ import (
 )
 
 // spreadZones demotes a voter in a zone with many voters, and promotes a learner in a
-// zone with fewer. It does nothing while other promotions are expected.
+// zone with fewer. If the zones allow it, it also gives the vote of a witness to a learner
+// with data. It does nothing while other promotions are expected.
 func (v *view) spreadZones() (Change, Why) {
 	s, ok := v.bestZoneSwap()
 	if !ok || !v.promotionsDone() {
 		return Change{}, nil
 	}
-	votes := countZoneVotes(v.voters)[zone(s.out)]
-	return Change{Promote: []cluster.NodeID{s.in.Member.ID}, Demote: []cluster.NodeID{s.out.Member.ID}}, Why{
+	c, zones := Change{Promote: []cluster.NodeID{s.in.Member.ID}, Demote: []cluster.NodeID{s.out.Member.ID}}, countZoneVotes(v.voters)
+	if zones.spreadGain(s) == 0 {
+		return c, Why{
+			about(s.in, diagnose.ReplacingWitness(v.label(s.in), name(s.out))),
+			about(s.out, diagnose.ReplacingWitnessOut(v.label(s.out), name(s.in))),
+		}
+	}
+	votes := zones[zone(s.out)]
+	return c, Why{
 		about(s.in, diagnose.SpreadingZones(v.label(s.in), name(s.out), zoneText(s.out), votes, len(v.voters))),
 		about(s.out, diagnose.SpreadingZonesOut(v.label(s.out), zoneText(s.out), votes, len(v.voters), name(s.in))),
 	}
@@ -27,7 +35,7 @@ func (v *view) spreadZones() (Change, Why) {
 // promotion.
 func (v *view) promotionsDone() bool {
 	return len(v.voters) >= v.target || !slices.ContainsFunc(v.learners, func(m MemberState) bool {
-		return m.Active && v.promotionBlocker(m) != ""
+		return m.Active && v.mayVote(m, m.Member.Replaces) && v.promotionBlocker(m) != ""
 	})
 }
 
@@ -41,11 +49,11 @@ func (v *view) bestZoneSwap() (best swap, found bool) {
 		if !keepsQuorum(without(v.voters, []MemberState{out}), 1) {
 			continue
 		}
-		substitutes := v.standbys
+		var lost cluster.NodeID
 		if v.isDead(out) || v.replacementReady(out) {
-			substitutes = v.substitutes(out)
+			lost = out.Member.ID
 		}
-		for _, in := range substitutes {
+		for _, in := range v.candidates(out.Member.ID, lost) {
 			s := swap{out, in}
 			better := cmp.Or(zones.gain(best)-zones.gain(s), compareActive(out, best.out), compareForDemotion(out, best.out)) < 0
 			// Only a strict gain counts. Otherwise votes would move back and forth between equal zones for ever.
@@ -63,7 +71,7 @@ func (v *view) improvesZones(m MemberState) bool {
 	zones := countZoneVotes(v.voters)
 	_, ready := find(v.standbys, m.Member.ID)
 	return ready && slices.ContainsFunc(v.voters, func(out MemberState) bool {
-		return out.Member.ID != v.Leader && zones.gain(swap{out, m}) > 0
+		return out.Member.ID != v.Leader && zones.spreadGain(swap{out, m}) > 0
 	})
 }
 
@@ -104,9 +112,15 @@ func zone(m MemberState) string {
 // swap is a voter to demote (out) and the learner to promote in its place (in).
 type swap struct{ out, in MemberState }
 
-// gain returns by how much the swap reduces the sum of the squares of the votes in each
-// zone. The smaller this sum is, the more evenly the votes are distributed.
+// gain returns how much the swap improves the voters. The zones count most. Among swaps that spread the votes equally
+// well, a voter with data is better than a witness.
 func (z zoneVotes) gain(s swap) int {
+	return 2*z.spreadGain(s) + witnessCost(s.out) - witnessCost(s.in)
+}
+
+// spreadGain returns by how much the swap reduces the sum of the squares of the votes in each
+// zone. The smaller this sum is, the more evenly the votes are distributed.
+func (z zoneVotes) spreadGain(s swap) int {
 	if zone(s.out) == zone(s.in) {
 		return 0
 	}
@@ -119,7 +133,7 @@ func (z zoneVotes) pickPromoted(candidates []MemberState, n int) []MemberState {
 	var chosen []MemberState
 	for len(chosen) < n {
 		best := slices.MinFunc(without(candidates, chosen), func(a, b MemberState) int {
-			return cmp.Or(cmp.Compare(z[zone(a)], z[zone(b)]), cmp.Compare(a.Member.ID, b.Member.ID))
+			return cmp.Or(cmp.Compare(z[zone(a)], z[zone(b)]), witnessCost(a)-witnessCost(b), cmp.Compare(a.Member.ID, b.Member.ID))
 		})
 		chosen = append(chosen, best)
 		z[zone(best)]++
@@ -154,8 +168,8 @@ func compareActive(a, b MemberState) int {
 	return 1
 }
 
-// compareForDemotion orders voters by how far their logs lag, and then by ID, the
-// highest first.
+// compareForDemotion puts a witness first. It orders other voters by how far their logs lag,
+// and then by ID, the highest first.
 func compareForDemotion(a, b MemberState) int {
-	return cmp.Or(cmp.Compare(a.Match, b.Match), cmp.Compare(b.Member.ID, a.Member.ID))
+	return cmp.Or(witnessCost(b)-witnessCost(a), cmp.Compare(a.Match, b.Match), cmp.Compare(b.Member.ID, a.Member.ID))
 }

@@ -63,6 +63,7 @@ func (r *Replica) applyConf(e *raftpb.Entry) error {
 	r.storage.conf = e.GetIndex()
 	r.finishRemovals()
 	r.finishChange(e.GetIndex())
+	r.watchDataVoters()
 	return nil
 }
 
@@ -95,6 +96,7 @@ func (r *Replica) applyChange(index uint64, c wire.Change) bool {
 	if len(c.Policy) > 0 {
 		m.Policy, _ = m.Policy.Edited(c.Policy) // check has made sure that it is valid
 		r.eventAt(index, event.PolicyChanged{Settings: c.Policy, Why: c.Why, Index: index})
+		r.watchDataVoters() // min-copies must hold for the next write
 	}
 	m.Record(cluster.Outcome{Request: c.Request, Index: index})
 	r.out.MembershipChanged = true
@@ -107,6 +109,7 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 	switch s.Op {
 	case wire.OpAdd:
 		s.Member = m.Admit(s.Member)
+		r.noteWitnesses()
 		// Only the leader that adds a member can know that the member has never responded. A later leader must not
 		// expire a learner as unseen that may hold data.
 		if r.termStart > 0 {

@@ -33,16 +33,20 @@ func (p *peer) endRound(tick uint64, electionTicks int, match, last uint64) bool
 }
 
 // fillVacancy promotes a learner as soon as an acknowledgement shows that it has caught up, if the cluster is short
-// of a voter. It doesn't wait for the next tick: the learner serves clients from now on, so an operator may stop
-// another member at any moment.
+// of a voter, or has only one with [cluster.Policy.AllVote]. It doesn't wait for the next tick: the learner serves
+// clients from now on, so an operator may stop another member at any moment.
 func (r *Replica) fillVacancy(id cluster.NodeID) {
 	p := r.peers.known[id]
-	if r.termStart == 0 || p == nil || p.caughtUp || !slices.Contains(r.dueToVote(), id) {
+	if r.termStart == 0 || p == nil || p.caughtUp {
 		return
 	}
-	match := r.progress()[id].Match
-	p.endRound(r.tick, r.cfg.ElectionTicks, match, r.last)
-	if p.caughtUp = p.caughtUp || match >= r.last; p.caughtUp {
+	needsSecondVoter := r.cfg.Policy.AllVote && len(r.conf.GetVoters()) == 1
+	if !needsSecondVoter && !slices.Contains(r.dueToVote(), id) {
+		return
+	}
+	match, last := r.progress()[id].Match, r.expected(id)
+	p.endRound(r.tick, r.cfg.ElectionTicks, match, last)
+	if p.caughtUp = p.caughtUp || match >= last; p.caughtUp {
 		r.plan()
 	}
 }

@@ -123,6 +123,11 @@ func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 		reply := outcomeReply(o)
 		return c, &reply
 	}
+	// The only voter gives its vote away in two changes; see handOverFirst. If the first is done, the second remains.
+	if s := c.Steps; len(s) == 2 && s[0].Op == wire.OpPromote && s[1].Op == wire.OpDemote &&
+		len(r.membership.Voters()) == 2 && r.isVoter(s[0].Member.ID) {
+		c.Steps = s[1:]
+	}
 	if len(c.Steps) == 1 {
 		s := r.resolveID(c.Steps[0])
 		c.Steps = []wire.Step{s}

@@ -32,14 +32,19 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		if !maps.Equal(c.Policy, setting.Portable(c.Policy)) {
 			return event.CodeInvalid, "the member that got this request can't read the duration; write it as in 90s or 168h"
 		}
-		// An earlier release would refuse the unknown setting while this one applies it, and the memberships would
-		// differ.
-		if _, ok := c.Policy["join"]; ok && !m.Features.Has(wire.FeatureJoinPolicy) {
-			return event.CodeInvalid, "the setting join needs a newer release on every member"
+		for _, key := range slices.Sorted(maps.Keys(c.Policy)) { // order-free: sorted
+			if f, ok := wire.SettingFeatures[key]; ok && !m.Features.Has(f) {
+				return event.CodeInvalid, "the setting " + key + " needs a newer release on every member"
+			}
 		}
 		return "", ""
 	}
-	voters := len(m.Voters())
+	voters := map[cluster.NodeRole]int{}
+	for _, mem := range m.Members {
+		if mem.Role == cluster.Voter {
+			voters[mem.NodeRole]++
+		}
+	}
 	for i, s := range c.Steps {
 		// Each step is checked against the membership before the change. That is valid only if no other step affects
 		// the same member.
@@ -55,14 +60,16 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		have, _ := m.Member(s.Member.ID)
 		switch {
 		case s.Op == wire.OpPromote:
-			voters++
+			voters[have.NodeRole]++
 		case have.Role == cluster.Voter && (s.Op == wire.OpDemote || s.Op == wire.OpRemove):
-			voters--
+			voters[have.NodeRole]--
 		}
 	}
-	// Without a voter nothing can be committed, not even a change that adds one.
-	if voters == 0 {
+	switch {
+	case voters[cluster.DataNode] == 0: // nothing could be committed, not even a change that adds a voter
 		return event.CodeInvalid, "the last voter can't be removed or demoted"
+	case voters[cluster.Witness] > 1, voters[cluster.ReadReplica] > 0:
+		return event.CodeInvalid, "at most one witness may vote, and no read replica"
 	}
 	return "", ""
 }
@@ -100,6 +107,8 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 		why = unknown
 	case s.Op == wire.OpAdd && isMember:
 		why = fmt.Sprintf("%s is already a member", id)
+	case s.Op == wire.OpAdd && !knowsRole(m, s.Member.NodeRole):
+		why = fmt.Sprintf("the members don't support the role %.100q", s.Member.NodeRole)
 	case s.Op == wire.OpPromote && mem.Role != cluster.Learner,
 		s.Op == wire.OpWant && (mem.Role == cluster.Voter || s.Member.Wanted != cluster.Voter):
 		why = fmt.Sprintf("member %s (%s) is not a learner", id, mem.Name)
@@ -111,6 +120,11 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 		return "", ""
 	}
 	return event.CodeInvalid, why
+}
+
+// knowsRole reports whether all members understand a node role.
+func knowsRole(m *cluster.Membership, role cluster.NodeRole) bool {
+	return role == cluster.DataNode || m.Features.Has(wire.FeatureNodeRoles) && (role == cluster.Witness || role == cluster.ReadReplica)
 }
 
 func checkAddrs(m *cluster.Membership, s wire.Step, isMember bool) (code, why string) {

@@ -177,7 +177,7 @@ func (r *Replica) stepRaft(m *raftpb.Message) {
 }
 
 func (r *Replica) noteVoteRequest(m *raftpb.Message) {
-	d, from := &r.doubts, cluster.NodeID(m.GetFrom())
+	d := &r.doubts
 	if r.InDoubt() {
 		delete(d.covered, m.GetFrom())
 		// This is Raft's election restriction, applied to the longest log that this member can have had. A candidate
@@ -186,12 +186,44 @@ func (r *Replica) noteVoteRequest(m *raftpb.Message) {
 			d.covered[m.GetFrom()] = m.GetTerm()
 		}
 	}
-	if _, ok := r.membership.Member(from); ok && m.GetType() == raftpb.MsgPreVote {
-		if d.logs == nil {
-			d.logs = map[cluster.NodeID]reportedLog{}
-		}
-		d.logs[from] = reportedLog{term: m.GetLogTerm(), index: m.GetIndex(), mark: markOf(m), tick: r.tick}
+	if m.GetType() == raftpb.MsgPreVote {
+		r.noteLog(m)
 	}
+}
+
+// noteLog records the end of a member's log, from its pre-vote request or, for a witness, from its response to one.
+func (r *Replica) noteLog(m *raftpb.Message) {
+	d, from := &r.doubts, cluster.NodeID(m.GetFrom())
+	if _, ok := r.membership.Member(from); !ok {
+		return
+	}
+	if d.logs == nil {
+		d.logs = map[cluster.NodeID]reportedLog{}
+	}
+	d.logs[from] = reportedLog{term: m.GetLogTerm(), index: m.GetIndex(), mark: markOf(m), tick: r.tick}
+}
+
+// ownLog returns the end of this member's log.
+func (r *Replica) ownLog() reportedLog {
+	lastTerm, _ := r.storage.Term(r.storage.log.LastIndex()) // the last entry always has a term
+	return reportedLog{term: lastTerm, index: r.last, mark: r.doubts.own.mark(), tick: r.tick}
+}
+
+// logOf returns the end of a member's log, if the member has reported it lately and since the leader was lost.
+func (r *Replica) logOf(id cluster.NodeID) (_ reportedLog, ok bool) {
+	if id == r.cfg.Self.ID {
+		return r.ownLog(), true
+	}
+	l, ok := r.doubts.logs[id]
+	if !ok || l.tick < r.election.since || r.tick-l.tick > uint64(ballotTimeouts*r.cfg.ElectionTicks) {
+		return reportedLog{}, false
+	}
+	return l, true
+}
+
+// longLeaderless reports whether this member has been without a leader for longer than elections usually take.
+func (r *Replica) longLeaderless() bool {
+	return r.basic.Lead == raft.None && r.tick-r.election.since >= uint64(doubtReportTimeouts*r.cfg.ElectionTicks)
 }
 
 // countGrant handles a vote or a pre-vote for this member.
@@ -256,29 +288,24 @@ const doubtReportTimeouts = 3
 // whyDoubts returns a reason if a quorum of the voters runs, but can't elect a leader because too many of their logs
 // may lack acknowledged entries.
 func (r *Replica) whyDoubts() []event.Reason {
-	voters, timeout := r.membership.Voters(), uint64(r.cfg.ElectionTicks)
-	if r.basic.Lead != raft.None || r.tick-r.election.since < doubtReportTimeouts*timeout && len(voters) > 1 {
+	voters := r.membership.Voters()
+	if r.basic.Lead != raft.None || !r.longLeaderless() && len(voters) > 1 {
 		return nil
 	}
-	lastTerm, _ := r.storage.Term(r.storage.log.LastIndex()) // the last entry always has a term
-	own := reportedLog{term: lastTerm, index: r.last, mark: r.doubts.own.mark(), tick: r.tick}
 	var doubtful, silent []string
 	var best reportedLog
 	var bestName string
 	for _, id := range voters {
 		m, _ := r.membership.Member(id)
-		l, ok := r.doubts.logs[id]
-		if id == r.cfg.Self.ID {
-			l, ok = own, true
-		}
-		if !ok || l.tick < r.election.since || r.tick-l.tick > ballotTimeouts*timeout {
+		l, ok := r.logOf(id)
+		if !ok {
 			silent = append(silent, m.Name)
 			continue
 		}
 		if l.mark != sureVote {
 			doubtful = append(doubtful, m.Name)
 		}
-		if cmp.Or(cmp.Compare(l.term, best.term), cmp.Compare(l.index, best.index), cmp.Compare(bestName, m.Name)) > 0 {
+		if !m.IsWitness() && cmp.Or(cmp.Compare(l.term, best.term), cmp.Compare(l.index, best.index), cmp.Compare(bestName, m.Name)) > 0 {
 			best, bestName = l, m.Name
 		}
 	}
@@ -292,7 +319,7 @@ func (r *Replica) whyDoubts() []event.Reason {
 		return []event.Reason{diagnose.LogInDoubt(silent, doubtful, bestName, r.membership.Cluster)}
 	case len(voters) > 1:
 		return []event.Reason{diagnose.LogInDoubtAll(doubtful, bestName, r.membership.Cluster)}
-	case own.mark == damagedVote:
+	case r.doubts.own.mark() == damagedVote:
 		return []event.Reason{diagnose.LogInDoubtAlone(r.last, r.membership.Cluster)}
 	}
 	return nil

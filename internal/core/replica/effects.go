@@ -16,7 +16,7 @@ type Effects struct {
 	Apply     []Apply           // for the applier
 	Snapshots []*raftpb.Message // MsgSnap: send the snapshot, then call SnapshotSent
 	Dropped   []Dropped         // commands that were not applied and never will be
-	Unknown   []uint64          // numbers of commands that will get no result, but that a snapshot may contain
+	Unknown   []uint64          // numbers of commands that must get no result, but may be applied; handle before Apply
 	Reads     []ReadDone
 	Replies   []Reply
 	// OwnChanges are membership changes about this member itself, to be sent to the
@@ -76,6 +76,8 @@ type Dropped struct {
 	First      uint64
 	Count      uint64
 	Overloaded bool // the leader had too many commands waiting
+
+	TooFewCopies bool // the policy refuses writes; see [cluster.Policy.MinCopies]
 }
 
 // ReadDone reports that a linearizable read may proceed: the state machine has applied

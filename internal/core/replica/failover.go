@@ -54,6 +54,8 @@ type link struct {
 	open    int  // connections that the peer has dialled
 	hungUp  bool // the last of them was closed or reset, and did not time out
 	refused bool // this member's last attempt that had a result was refused
+
+	downAt uint64 // tick since which down has returned true
 }
 
 // down reports whether the peer's process seems to have ended.
@@ -87,6 +89,9 @@ func (r *Replica) LinkChanged(id cluster.NodeID, e wire.LinkEvent) {
 		l.open, l.hungUp = l.open-1, e == wire.PeerHungUp
 	case wire.DialRefused, wire.DialAnswered:
 		l.refused = e == wire.DialRefused
+	}
+	if !r.links[id].down() {
+		l.downAt = r.tick
 	}
 	r.links[id] = l
 	r.watchLeaderLink()
@@ -181,15 +186,15 @@ func (r *Replica) hasTurn() bool {
 	return turn%len(order) == slices.Index(order, r.cfg.Self.ID)
 }
 
-// successors returns the voters other than the crashed leader, in the order in which they
-// campaign. Voters in the policy's leader zones come first, to save a later transfer.
+// successors returns the voters with data other than the crashed leader, in the order in which
+// they campaign. Voters in the policy's leader zones come first, to save a later transfer.
 func (r *Replica) successors() []cluster.NodeID {
 	policy := r.policy()
 	rank := func(id cluster.NodeID) int {
 		m, _ := r.membership.Member(id)
 		return policy.ZoneRank(m.Zone)
 	}
-	ids := slices.DeleteFunc(r.membership.Voters(), func(id cluster.NodeID) bool { return id == r.failover.leader })
+	ids := slices.DeleteFunc(r.membership.Voters(), func(id cluster.NodeID) bool { return id == r.failover.leader || r.isWitness(id) })
 	slices.SortFunc(ids, func(a, b cluster.NodeID) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b)) })
 	return ids
 }

@@ -18,7 +18,8 @@ type Follower struct {
 	SilentTicks uint64
 }
 
-// Followers returns the other members. It returns nil unless this member leads.
+// Followers returns the other members, except witnesses, which need nothing from the log.
+// It returns nil unless this member leads.
 func (r *Replica) Followers() (out []Follower) {
 	if r.termStart == 0 {
 		return nil
@@ -26,7 +27,7 @@ func (r *Replica) Followers() (out []Follower) {
 	progress := r.progress()
 	for _, m := range r.membership.Members {
 		pr, ok := progress[m.ID]
-		if !ok || m.ID == r.cfg.Self.ID {
+		if !ok || m.ID == r.cfg.Self.ID || m.IsWitness() {
 			continue
 		}
 		silence, _ := r.peers.silence(m.ID, r.tick)

@@ -113,6 +113,16 @@ func (r *Replica) reportDropped(spans []span, overloaded bool) {
 	}
 }
 
+// abandonInFlight reports the outcome of all commands in flight as unknown.
+func (r *Replica) abandonInFlight() {
+	for _, s := range r.proposals.inFlight.spans {
+		for seq := s.first; seq < s.end; seq++ {
+			r.out.Unknown = append(r.out.Unknown, seq)
+		}
+	}
+	r.proposals.inFlight.spans = nil
+}
+
 // skipInFlight records that the commands in flight may be contained in a snapshot that is being installed, so that
 // they are never reported as dropped. term is the term of the snapshot's last entry.
 func (r *Replica) skipInFlight(term uint64) {

@@ -38,6 +38,9 @@ func (r *Replica) updateLeader(rd raft.Ready) {
 	if was.Lead == now.Lead && was.GetTerm() == now.GetTerm() {
 		return
 	}
+	if now.Lead == raft.None || was.RaftState == raft.StateLeader && r.termStart == 0 {
+		r.degraded = degraded{}
+	}
 	// Raft forgets its pending ReadIndex requests when the term or the role changes.
 	r.reads.resend = true
 	r.leaderAt = r.tick
@@ -73,7 +76,11 @@ func (r *Replica) startTerm(entries []*raftpb.Entry) {
 	// What this member saw as an earlier leader is outdated. No peer may be promoted, or replaced as dead, because of
 	// it.
 	r.peers.startTerm(r.tick)
-	r.slowWrites = slowWrites{}
+	r.slowWrites, r.degraded = slowWrites{}, degraded{}
+	for _, f := range r.witnesses.feeds { // order-free: each is reset
+		*f = feed{commit: f.commit}
+	}
+	r.watchDataVoters() // min-copies must hold for the first write
 }
 
 // leads reports whether this member leads and has committed an entry of its term. Only
@@ -95,9 +102,10 @@ func (r *Replica) CampaignAtStart() {
 	}
 }
 
-// CampaignAsFounder starts an election if this member is the first voter. The caller knows that there is no leader.
+// CampaignAsFounder starts an election if this member is the first voter with data. The caller knows that there is no
+// leader.
 func (r *Replica) CampaignAsFounder() {
-	voters := r.membership.Voters()
+	voters := slices.DeleteFunc(r.membership.Voters(), r.isWitness)
 	// Halt stops only ticks and incoming messages. A halted sole voter needs neither to win, and would write to its
 	// log.
 	if len(voters) > 0 && voters[0] == r.cfg.Self.ID && !r.terms.halted && !r.joint() {

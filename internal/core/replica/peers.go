@@ -68,7 +68,9 @@ func (p *peers) silence(id cluster.NodeID, tick uint64) (ticks int, unseen bool)
 // peerHeard records that the message m has arrived.
 func (r *Replica) peerHeard(m *raftpb.Message) {
 	from := cluster.NodeID(m.GetFrom())
-	if from == cluster.NodeID(r.basic.Lead) {
+	if r.cfg.Self.IsWitness() {
+		r.noteAsWitness(m)
+	} else if from == cluster.NodeID(r.basic.Lead) {
 		r.leaderAt = r.tick
 	}
 	// Only a response shows that this leader's messages arrive. A member behind a firewall
@@ -105,8 +107,8 @@ func (r *Replica) watchPeers() {
 	}
 	progress := r.progress()
 	for _, m := range r.membership.Members {
-		p, c := r.peers.known[m.ID], r.peers.catchUpOf(m.ID)
-		c.noteProgress(r.tick, progress[m.ID].Match, r.last)
+		p, c, last := r.peers.known[m.ID], r.peers.catchUpOf(m.ID), r.expected(m.ID)
+		c.noteProgress(r.tick, progress[m.ID].Match, last)
 		if p == nil {
 			continue
 		}
@@ -114,12 +116,12 @@ func (r *Replica) watchPeers() {
 			p.disconnect(c, r.tick)
 			continue
 		}
-		p.noteAcks(r.tick, progress[m.ID], r.last)
+		p.noteAcks(r.tick, progress[m.ID], last)
 		match := progress[m.ID].Match
-		if p.endRound(r.tick, r.cfg.ElectionTicks, match, r.last) {
+		if p.endRound(r.tick, r.cfg.ElectionTicks, match, last) {
 			c.rounds++
 		}
-		c.addSample(sample{r.tick, match, r.last})
+		c.addSample(sample{r.tick, match, last})
 	}
 }
 

@@ -145,6 +145,9 @@ const stopTimeouts = 10
 func (r *Replica) progress() map[cluster.NodeID]tracker.Progress {
 	out := make(map[cluster.NodeID]tracker.Progress, len(r.membership.Members))
 	r.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		if f := r.witnesses.feeds[cluster.NodeID(id)]; f != nil {
+			pr.State = f.state() // raft's own messages are never sent
+		}
 		out[cluster.NodeID(id)] = pr
 	})
 	return out

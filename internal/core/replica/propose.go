@@ -113,7 +113,7 @@ func (r *Replica) HandleForward(from cluster.NodeID, f wire.Forward) {
 	p.forwarded[from] = f.First.Seq + uint64(len(f.Cmds)) - 1
 	_, isMember := r.membership.Member(from)
 	switch {
-	case !isMember: // a command of a node that was never admitted could give it access to the data
+	case !isMember || r.isWitness(from): // a command of a node that was never admitted could give it access to the data
 		r.reject(f.First, len(f.Cmds), false)
 		return
 	case r.termStart == 0 || f.Term != r.basic.GetTerm():
@@ -165,7 +165,7 @@ func (r *Replica) rejectWaiting(match func(proposal) bool) {
 		}
 		p.bytes -= int64(len(w.cmd))
 		if w.id.Origin == r.cfg.Self.ID {
-			r.out.Dropped = append(r.out.Dropped, Dropped{First: w.id.Seq, Count: 1})
+			r.out.Dropped = append(r.out.Dropped, Dropped{First: w.id.Seq, Count: 1, TooFewCopies: r.refusesWrites()})
 		} else {
 			r.reject(w.id, 1, false)
 		}
@@ -176,6 +176,9 @@ func (r *Replica) rejectWaiting(match func(proposal) bool) {
 // flush proposes or forwards the queued commands and membership changes, and sends the queued reads, as far as
 // possible.
 func (r *Replica) flush() {
+	if r.refusesWrites() {
+		r.rejectWaiting(func(proposal) bool { return true })
+	}
 	if r.termStart > 0 {
 		r.proposeChange()
 		r.proposeGroup()
@@ -202,7 +205,7 @@ const maxAppends = 2
 // are in flight. So under load many commands share one entry and one sync.
 func (r *Replica) proposeGroup() {
 	p := &r.proposals
-	if len(p.waiting) == 0 || r.appends >= maxAppends || r.mayLoseVote() || r.transferring() {
+	if len(p.waiting) == 0 || r.appends >= maxAppends || r.mayLoseVote() || r.transferring() || r.mayLackPolicy() {
 		return
 	}
 	n, size := r.groupLen(p.waiting)

@@ -21,6 +21,9 @@ func (r *Replica) Effects() Effects {
 		r.ready(r.raft.Ready())
 		r.flush()
 	}
+	if r.termStart > 0 {
+		r.feedWitnesses()
+	}
 	r.releaseReads()
 	// Messages carry the commit index. None may tell a peer that a configuration change is committed while a crash
 	// could still make this member forget that; see confirmsConfChange.
@@ -39,8 +42,10 @@ func (r *Replica) Effects() Effects {
 // ready translates rd into Effects.
 func (r *Replica) ready(rd raft.Ready) {
 	if !raft.IsEmptySnap(rd.Snapshot) {
-		r.last = rd.Snapshot.GetMetadata().GetIndex()
+		meta := rd.Snapshot.GetMetadata()
+		r.last, r.witnesses.outline = meta.GetIndex(), outline{after: meta.GetIndex(), afterTerm: meta.GetTerm()}
 	}
+	r.witnesses.outline.add(rd.Entries)
 	// The steps below need the term and the commit index of this Ready, which updateLeader copies to r.basic.
 	r.updateLeader(rd)
 	r.recordTerms(rd)
@@ -51,6 +56,9 @@ func (r *Replica) ready(rd raft.Ready) {
 	// Requests for votes wait until the candidate has stored its own term and vote; see sendVoteRequests.
 	var votes outbox
 	for _, m := range rd.Messages {
+		if r.withholds(m) {
+			continue
+		}
 		r.attachSummary(m)
 		switch {
 		case m.GetTo() == raft.LocalAppendThread:
@@ -73,6 +81,8 @@ func (r *Replica) ready(rd raft.Ready) {
 			r.markUnlisted(m)
 			r.noteVoteSent(m)
 			r.markVote(m)
+			r.markDegraded(m)
+			r.describeLog(m)
 			// Raft attaches votes and acknowledgements to the write that they depend on. What is left may be sent at
 			// once, even a leader's entries that it has not stored itself (Raft thesis, section 10.2.1).
 			r.sends.raft(m)
@@ -149,6 +159,7 @@ func (r *Replica) appendJob(m *raftpb.Message, mustSync bool) Append {
 	for _, resp := range m.GetResponses() {
 		r.noteVoteSent(resp)
 		r.markVote(resp)
+		r.describeLog(resp)
 		a.vote = a.vote || resp.GetType() == raftpb.MsgVoteResp
 		switch {
 		case resp.GetTo() == uint64(r.cfg.Self.ID):

@@ -72,6 +72,8 @@ type Replica struct {
 	failover   failover
 	workers    workers
 	slowWrites slowWrites
+	witnesses  witnesses
+	degraded   degraded
 	out        Effects
 	sends      outbox
 }
@@ -88,6 +90,7 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 		newest = &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{}}
 	}
 	r := &Replica{cfg: cfg, storage: &storage{log: log, newest: newest}}
+	r.witnesses.feeds, r.witnesses.heard = map[cluster.NodeID]*feed{}, map[cluster.NodeID]uint64{}
 	if err := r.storage.check(); err != nil {
 		return nil, err
 	}
@@ -129,30 +132,33 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 	r.startCommit = r.basic.GetCommit()
 	r.terms.own = SummarizeLog(log, cfg.Earlier)
 	r.terms.own.Commit = max(r.terms.own.Commit, r.startCommit, cfg.Committed)
-	// A configuration change from before the restart may be committed elsewhere. confirmsConfChange and
-	// mayCountDoubtful must know of it.
-	if r.confs, err = uncommittedConfs(log, r.startCommit); err != nil {
+	if err := r.readUncommitted(); err != nil {
 		return nil, fmt.Errorf("start raft: %w", err)
 	}
 	return r, nil
 }
 
-// uncommittedConfs returns the indexes of the configuration changes above the commit
-// index.
-func uncommittedConfs(log Log, commit uint64) (confs []uint64, err error) {
-	for next := commit + 1; next <= log.LastIndex(); {
+// readUncommitted reads the stored entries above the commit index into r.confs and the outline.
+func (r *Replica) readUncommitted() error {
+	log := r.storage.log
+	term, _ := r.storage.Term(r.startCommit) // raft has checked that the index is in the log
+	r.witnesses.outline = outline{after: r.startCommit, afterTerm: term}
+	for next := r.startCommit + 1; next <= log.LastIndex(); {
 		entries, err := log.Entries(next, log.LastIndex()+1, 1<<20)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		for _, e := range entries {
+			// A configuration change from before the restart may be committed elsewhere. confirmsConfChange and
+			// mayCountDoubtful must know of it.
 			if isConfChange(e) {
-				confs = append(confs, e.GetIndex())
+				r.confs = append(r.confs, e.GetIndex())
 			}
 		}
+		r.witnesses.outline.add(entries)
 		next += uint64(len(entries))
 	}
-	return confs, nil
+	return nil
 }
 
 // Tick advances the time by one tick.
@@ -163,11 +169,15 @@ func (r *Replica) Tick() {
 	}
 	// Without ticks raft never campaigns. A halted member must not, and an election whose votes are still being
 	// written must not be replaced by the next one.
-	if !r.terms.halted && (r.basic.Lead != raft.None || !r.votesPending()) {
+	if r.cfg.Self.IsWitness() {
+		r.watchLeaderAsWitness()
+	} else if !r.terms.halted && (r.basic.Lead != raft.None || !r.votesPending()) {
 		r.raft.Tick()
 	}
 	r.retryReads()
 	r.watchPeers()
+	r.watchDataVoters()
+	r.witnesses.outline.trim(r.applied)
 	r.watchWorkers()
 	r.watchLeader()
 	r.watchDoubt()
@@ -182,6 +192,9 @@ func (r *Replica) Tick() {
 // from the node in From, is for this member, and that both are in the same cluster.
 func (r *Replica) Step(m *raftpb.Message) {
 	m = withReceiver(m)
+	if r.noteForWitnesses(m) {
+		return
+	}
 	m = unwrapVote(m)
 	switch {
 	case !r.admitLog(m), r.lacksAcknowledged(m), r.rejectsMatched(m):
@@ -203,19 +216,25 @@ func (r *Replica) Step(m *raftpb.Message) {
 	r.noteUnlisted(m)
 	r.noteVoteMessage(m)
 	r.peerHeard(m)
+	r.noteDegraded(m)
 	if m.GetType() == raftpb.MsgReadIndex && r.confirmRead(m) {
 		return
 	}
 	r.stepRaft(m)
 	if m.GetType() == raftpb.MsgAppResp && !m.GetReject() {
 		r.fillVacancy(cluster.NodeID(m.GetFrom()))
+		if r.degraded.status.Lacks(cluster.NodeID(m.GetFrom())) {
+			r.watchDataVoters()
+		}
 	}
 }
 
 // Unreachable records that messages to the peer were lost. The peer counts as silent
 // until it responds again.
 func (r *Replica) Unreachable(id cluster.NodeID) {
-	r.raft.ReportUnreachable(uint64(id))
+	if !r.isWitness(id) { // raft would read entries for it again, which are never sent
+		r.raft.ReportUnreachable(uint64(id))
+	}
 	if p := r.peers.known[id]; p != nil {
 		p.disconnect(r.peers.catchUpOf(id), r.tick)
 	}

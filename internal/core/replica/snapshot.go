@@ -30,6 +30,7 @@ func (r *Replica) adopt(s *raftpb.Snapshot) error {
 			return fmt.Errorf("membership in the snapshot at index %d: %w", meta.GetIndex(), err)
 		}
 	}
+	r.noteWitnesses()
 	r.storage.newest, r.storage.wanted = s, false
 	r.storage.conf = meta.GetIndex()
 	r.conf = raftpb.EnsureConfState(meta.GetConfState())

@@ -207,7 +207,9 @@ func (r *Replica) transferIfStalled() {
 // member has unwritten entries, have stored more of the log than this member. If they
 // have not, their disks have stalled too, perhaps on shared storage.
 func (r *Replica) othersCanLead() bool {
-	if stored := r.storage.log.LastIndex(); stored < r.last && !r.othersStored(stored+1) {
+	// A witness gets no entry that this member has not stored. It will get them from the next leader.
+	stored, progress := r.storage.log.LastIndex(), r.progress()
+	if stored < r.last && !r.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match > stored || r.isWitness(id) }) {
 		return false
 	}
 	works := map[cluster.NodeID]bool{}
@@ -257,10 +259,12 @@ func (r *Replica) delaysCampaign() bool {
 		log.stalled && (r.basic.Lead != raft.None || r.tick-r.election.since < campaignDelayTimeouts*uint64(r.cfg.ElectionTicks))
 }
 
-// refusesLeadership reports whether m is a leadership transfer that this member must ignore, because its disk has
-// stalled, its state machine hangs, or its log may lack acknowledged entries. The leader then goes on leading.
+// refusesLeadership reports whether m is a leadership transfer that this member must ignore, because it is a witness,
+// its disk has stalled, its state machine hangs, or its log may lack acknowledged entries. The leader then goes on
+// leading.
 func (r *Replica) refusesLeadership(m *raftpb.Message) bool {
-	return m.GetType() == raftpb.MsgTimeoutNow && (r.workers.log.stalled || r.workers.apply.hangs(r.tick) || r.InDoubt())
+	return m.GetType() == raftpb.MsgTimeoutNow &&
+		(r.cfg.Self.IsWitness() || r.workers.log.stalled || r.workers.apply.hangs(r.tick) || r.InDoubt())
 }
 
 // stall holds for how many ticks a peer's log writer and applier have been stalled.

@@ -27,6 +27,7 @@ func (r *Replica) Status() cluster.Status {
 		Committed: r.basic.GetCommit(), Applied: r.applied,
 		First: r.storage.log.FirstIndex(), Last: r.last,
 		Joint: r.joint(), Policy: r.membership.Policy, Announced: slices.Clone(r.membership.Announced),
+		Degraded: r.degraded.status,
 	}
 	progress, due := r.progress(), r.dueToVote()
 	for _, m := range r.membership.Members {
@@ -66,10 +67,11 @@ func (r *Replica) Leader() (cluster.NodeID, uint64) {
 	return cluster.NodeID(r.basic.Lead), r.basic.GetTerm()
 }
 
-// Why returns what the leader waits for before it changes the membership. Other members return a reason only if logs
-// that may lack acknowledged entries prevent an election.
+// Why returns what the leader waits for before it changes the membership, and whether the cluster is degraded. Other
+// members return a reason only if logs that may lack acknowledged entries prevent an election.
 func (r *Replica) Why() []event.Reason {
-	return slices.Concat(r.whyDoubts(), r.whyJoinsWait(), r.whyNamesakes(), r.whyAnnounced(), r.whyNotPlanned())
+	return slices.Concat(r.whyWitnessAhead(), r.whyDoubts(), r.whyDegraded(), r.whyJoinsWait(), r.whyNamesakes(), r.whyAnnounced(),
+		r.whyNotPlanned())
 }
 
 func (r *Replica) whyAnnounced() []event.Reason {

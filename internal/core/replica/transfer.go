@@ -25,9 +25,13 @@ func (r *Replica) Transfer(to cluster.NodeID) *event.Reason {
 		return nil // another voter may have started its election already
 	}
 	best := r.nextLeader(func(m membership.MemberState) bool { return to == 0 || m.Member.ID == to })
-	switch {
+	switch m, _ := r.membership.Member(to); {
 	case to == r.cfg.Self.ID:
 		return nil
+	case m.IsWitness():
+		return new(diagnose.About(to, "", diagnose.WitnessNeverLeads(m.Name)))
+	case m.NodeRole == cluster.ReadReplica:
+		return new(diagnose.About(to, "", diagnose.ReadReplica(m.Name, m.Name)))
 	case best.ID == 0 && to == 0:
 		return new(diagnose.NoCandidate())
 	case best.ID == 0:
@@ -80,12 +84,13 @@ func (r *Replica) transferring() bool {
 }
 
 // nextLeader returns the best voter to transfer leadership to, or the zero Member. It
-// considers the voters that respond, whose disk has not stalled lately, and for which
+// considers the voters with data that respond, whose disk has not stalled lately, and for which
 // ok returns true. In order of priority, the best voter has no stalled state machine,
 // was not the target of this term's last transfer, and has the longest log.
 func (r *Replica) nextLeader(ok func(membership.MemberState) bool) cluster.Member {
 	candidates := slices.DeleteFunc(r.clusterState().Members, func(m membership.MemberState) bool {
-		return m.Member.Role != cluster.Voter || m.Member.ID == r.cfg.Self.ID || !m.Active || m.Stalled || !ok(m)
+		unfit := m.Member.Role != cluster.Voter || m.Member.IsWitness() || !m.Active || m.Stalled
+		return unfit || m.Member.ID == r.cfg.Self.ID || !ok(m)
 	})
 	if len(candidates) == 0 {
 		return cluster.Member{}
@@ -168,7 +173,9 @@ func (r *Replica) StandDown() []wire.Step {
 		return nil
 	}
 	seen := r.plannerState()
-	seen.Leader = r.nextLeader(func(membership.MemberState) bool { return true }).ID
+	if len(r.membership.Voters()) > 1 {
+		seen.Leader = r.nextLeader(func(membership.MemberState) bool { return true }).ID
+	}
 	plan, _ := membership.PlanStandDown(seen, r.policy(), r.cfg.Self.ID)
 	return steps(plan)
 }

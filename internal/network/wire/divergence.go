@@ -18,6 +18,8 @@ type MemberLog struct {
 	Name string         `json:"name"`
 	Addr string         `json:"addr"`
 	Log  LogSummary     `json:"log"`
+
+	Witness bool `json:"witness,omitempty"` // the log has no commands, so the cluster can't continue from it
 }
 
 // maxMemberLogs limits the number of members whose logs a [Divergence] describes.
@@ -52,8 +54,18 @@ func compareEnds(a, b LogSummary) int {
 }
 
 // Keep returns the log from which the cluster should continue: the most up-to-date log that has the
-// lost entries. d must not be empty.
+// lost entries. If only a witness has them, Keep chooses among the other logs. d must not be empty.
 func (d Divergence) Keep() MemberLog {
+	best := d.WithLostEntries()
+	if withData := slices.DeleteFunc(slices.Clone(d), func(x MemberLog) bool { return x.Witness }); best.Witness && len(withData) > 0 {
+		return withData.WithLostEntries()
+	}
+	return best
+}
+
+// WithLostEntries returns the most up-to-date log that has the lost entries. It is that of a witness only if no other log has
+// them. d must not be empty.
+func (d Divergence) WithLostEntries() MemberLog {
 	// The last term can't decide alone. Members that have lost entries elect a new leader, and so look more up to
 	// date.
 	best := d.original()
@@ -61,7 +73,8 @@ func (d Divergence) Keep() MemberLog {
 	for _, x := range d {
 		// The last committed entry implies all earlier ones (Raft thesis, section 3.5).
 		have, want := x.Log.Through(committed.Commit).Last(), committed.Last()
-		if have.Last == want.Last && have.Term == want.Term && committed.DiffersAt(x.Log) == 0 && compareEnds(x.Log, best.Log) > 0 {
+		better := !x.Witness && (best.Witness || compareEnds(x.Log, best.Log) > 0)
+		if have.Last == want.Last && have.Term == want.Term && committed.DiffersAt(x.Log) == 0 && better {
 			best = x
 			best.Log.Commit = max(best.Log.Commit, committed.Commit)
 		}

@@ -20,9 +20,17 @@ const FeatureRevocation cluster.Feature = "muster/certificate-revocation"
 // because programs that call typed.New write their Config themselves.
 const FeatureTypedFormat cluster.Feature = "muster/typed-format-2"
 
+// FeatureNodeRoles means that members understand witnesses and read replicas, and the setting "min-copies" of the
+// membership policy.
+const FeatureNodeRoles cluster.Feature = "muster/node-roles"
+
+// SettingFeatures holds the feature that a setting of the membership policy needs, if any. An earlier release would
+// refuse such a setting while this one applies it, and the memberships would differ.
+var SettingFeatures = map[string]cluster.Feature{"join": FeatureJoinPolicy, "min-copies": FeatureNodeRoles}
+
 // LibraryFeatures lists the features that this build supports with any state machine. A
 // new feature also gets a line in test/repo/formats_test.go.
-var LibraryFeatures = cluster.Features{FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat}
+var LibraryFeatures = cluster.Features{FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat, FeatureNodeRoles}
 
 // Describe returns the name of f for a message, such as `the feature "migration"` or
 // `application version 3`.

@@ -42,8 +42,8 @@ func DecodeGenesis(b []byte) (Genesis, error) {
 	if err := json.Unmarshal(b, &g); err != nil {
 		return Genesis{}, fmt.Errorf("decode genesis: %w", err)
 	}
-	if len(g.Founders) == 0 {
-		return Genesis{}, fmt.Errorf("decode genesis: no founders")
+	if len(FirstVoters(g.Founders)) == 0 {
+		return Genesis{}, fmt.Errorf("decode genesis: no founders with data")
 	}
 	for i, f := range g.Founders {
 		if f.Incarnation.IsZero() || f.NodeID != f.Incarnation.NodeID() {
@@ -62,13 +62,34 @@ func GenesisID(b []byte) cluster.ClusterID {
 	return cluster.ClusterID(sum[:16])
 }
 
-// Membership returns the members at index 1: all founders, as voters.
+// Membership returns the members at index 1: all founders, with the roles that [FirstVoters] gives them.
 func (g Genesis) Membership(id cluster.ClusterID) cluster.Membership {
 	m := cluster.Membership{Cluster: g.Cluster, ID: id}
 	for _, f := range g.Founders {
+		m.Put(f.Member(cluster.Learner))
+	}
+	for _, f := range FirstVoters(g.Founders) {
 		m.Put(f.Member(cluster.Voter))
 	}
+	if g.HasNodeRoles() {
+		m.Features = cluster.Features{FeatureNodeRoles}
+	}
 	return m
+}
+
+// FirstVoters returns the founders that vote in a new cluster: the data nodes and, if their number is even, the first
+// witness. The result is empty if there is no data node.
+func FirstVoters(founders []Identity) []Identity {
+	voters := slices.DeleteFunc(slices.Clone(founders), func(f Identity) bool { return f.NodeRole != cluster.DataNode })
+	if i := slices.IndexFunc(founders, Identity.IsWitness); i >= 0 && len(voters) > 0 && len(voters)%2 == 0 {
+		voters = append(voters, founders[i])
+	}
+	return voters
+}
+
+// HasNodeRoles reports whether a founder is a witness or a read replica.
+func (g Genesis) HasNodeRoles() bool {
+	return slices.ContainsFunc(g.Founders, func(f Identity) bool { return f.NodeRole != cluster.DataNode })
 }
 
 // Has reports whether the node with the given data directory ID is one of the founders.
@@ -80,6 +101,6 @@ func (g Genesis) Has(inc cluster.Incarnation) bool {
 func (i Identity) Member(role cluster.Role) cluster.Member {
 	return cluster.Member{
 		ID: i.NodeID, Incarnation: i.Incarnation, Name: i.Name,
-		PeerAddr: i.PeerAddr, ClientAddr: i.ClientAddr, ClientMore: i.ClientMore, Zone: i.Zone, Role: role,
+		PeerAddr: i.PeerAddr, ClientAddr: i.ClientAddr, ClientMore: i.ClientMore, Zone: i.Zone, Role: role, NodeRole: i.NodeRole,
 	}
 }

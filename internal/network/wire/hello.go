@@ -48,7 +48,11 @@ type Identity struct {
 	ClientAddr  string              `json:"client_addr,omitempty"`
 	ClientMore  string              `json:"client_more,omitempty"`
 	Zone        string              `json:"zone,omitempty"`
+	NodeRole    cluster.NodeRole    `json:"node_role,omitempty"` // needs FeatureNodeRoles
 }
+
+// IsWitness reports whether the node stores no data.
+func (i Identity) IsWitness() bool { return i.NodeRole == cluster.Witness }
 
 // Hello is the first frame of every connection, in both directions.
 type Hello struct {

@@ -92,7 +92,10 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		if inbound && !control {
 			return wire.RefusedNotMember, "this node is in no cluster yet", 0
 		}
-		return "", "", 0
+		if self.NodeRole != cluster.DataNode {
+			code, why = v.checkFeatures(peer)
+		}
+		return code, why, 0
 	}
 	// Check whether the cluster was re-formed before checking whether the peer was removed. A member that the
 	// re-forming has dropped also counts as removed, but must learn that its disk may hold the only copy of some

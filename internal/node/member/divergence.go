@@ -66,7 +66,7 @@ func (v *View) evidenceIn(peer wire.Hello) []wire.MemberLog {
 	if run, _ := v.checkRun(peer); generation != "" || run != "" {
 		return nil
 	}
-	own := wire.MemberLog{ID: peer.Self.NodeID, Name: peer.Self.Name, Addr: peer.Self.PeerAddr, Log: peer.Log}
+	own := wire.MemberLog{ID: peer.Self.NodeID, Name: peer.Self.Name, Addr: peer.Self.PeerAddr, Log: peer.Log, Witness: peer.Self.IsWitness()}
 	return append(slices.Clip(peer.Diverged), own)
 }
 
@@ -84,7 +84,8 @@ func (v *View) divergedText() string {
 // or is nil. It also saves the summary of the log once an entry of a new term is applied.
 func (m *Member) checkLogs(d *replica.Diverged) {
 	if d != nil {
-		m.halt(wire.MemberLog{ID: d.Peer, Name: m.view.Name(d.Peer), Addr: m.peers()[d.Peer], Log: d.Log})
+		peer, _ := m.view.Membership.Member(d.Peer)
+		m.halt(wire.MemberLog{ID: d.Peer, Name: m.view.Name(d.Peer), Addr: m.peers()[d.Peer], Log: d.Log, Witness: peer.IsWitness()})
 	}
 	// Only applied entries are saved: a committed entry may not be in this member's stored log yet.
 	if m.rep.AppliedTerm() > m.runs.log.Last().Term && !m.failed {
@@ -101,7 +102,7 @@ func (m *Member) halt(logs ...wire.MemberLog) {
 	// Halt first, so that the log stays as it is even if the state can't be saved.
 	m.rep.Halt()
 	self, next, first := m.cfg.Self, m.state, len(m.state.Diverged) == 0
-	own := wire.MemberLog{ID: self.NodeID, Name: self.Name, Addr: self.PeerAddr, Log: m.rep.LogSummary()}
+	own := wire.MemberLog{ID: self.NodeID, Name: self.Name, Addr: self.PeerAddr, Log: m.rep.LogSummary(), Witness: self.IsWitness()}
 	var changed bool
 	// The saved summaries keep the member halted after a restart, when the peer that has shown the difference may be
 	// down.
@@ -161,16 +162,19 @@ func (m *Member) whyDiverged() []event.Reason {
 	if len(d) == 0 {
 		return nil
 	}
-	keep := d.Keep()
+	keep, complete := d.Keep(), d.WithLostEntries()
 	var names []string
-	index, theirs := keep.Log.Commit, uint64(0)
+	index, theirs := complete.Log.Commit, uint64(0)
 	for _, x := range d {
-		if at := keep.Log.DiffersAt(x.Log); x.Log.Contradicts(keep.Log) || at > 0 && at <= keep.Log.Commit {
+		if at := complete.Log.DiffersAt(x.Log); x.Log.Contradicts(complete.Log) || at > 0 && at <= complete.Log.Commit {
 			names, index, theirs = append(names, x.Name), min(index, at), max(theirs, x.Log.Commit)
 		}
 	}
 	slices.Sort(names)
 	why := diagnose.ConflictLogsDiffer(keep.Name, index, keep.Log.Commit, names, theirs, m.cfg.Cluster)
+	if complete.Witness {
+		why = diagnose.ConflictLogsDifferWitness(complete.Name, index, complete.Log.Commit, m.cfg.Cluster, keep.Name)
+	}
 	return []event.Reason{diagnose.About(keep.ID, keep.Addr, why)}
 }
 

@@ -96,6 +96,10 @@ func (m *Member) joinAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 		m.addLearner(j, reply)
 		return
 	}
+	if refusal := m.checkSameRole(j.Self); refusal != nil {
+		reply(*refusal)
+		return
+	}
 	if wait := m.rep.EnqueueJoin(j.Self.Member(cluster.Learner)); wait != nil {
 		reply(wire.JoinReply{Status: wire.JoinPending, Code: wait.Code, Reason: wait.Reason, Leader: m.cfg.Self.NodeID})
 		return
@@ -111,7 +115,9 @@ func (m *Member) joinAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 			wait.Reason = fmt.Sprintf("another node (%s) responds at its advertised address %s", hello.Self.Name, j.Self.PeerAddr)
 		default:
 			// Decide only now: the policy or the membership may have changed while the probe was in flight.
-			wait = m.checkApproval(j)
+			if wait = m.checkApproval(j); wait == nil {
+				wait = m.awaitNodeRoles(j.Self)
+			}
 		}
 		if wait == nil {
 			m.addLearner(j, reply)

@@ -52,6 +52,9 @@ func (m *Member) startAppend(a replica.Append) (done bool) {
 	for _, e := range a.Entries {
 		m.snapshots.loggedBytes += int64(len(e.GetData()))
 	}
+	if m.cfg.Self.IsWitness() {
+		m.snapshots.loggedBytes += witnessEntryBytes * int64(len(a.Entries))
+	}
 	if a.Snapshot != nil {
 		j.Received = m.snapshots.received.snap
 		if j.Received == nil || j.Received.Index != a.Snapshot.GetMetadata().GetIndex() {

@@ -56,6 +56,9 @@ type Config struct {
 	// IsWrong reports whether a member's data is known to differ from that of a majority. It may be nil.
 	IsWrong func(cluster.NodeID) bool
 
+	// Require makes the cluster require a feature, and calls done on the event loop. It must not block.
+	Require func(f cluster.Feature, done func(error))
+
 	Disk   Disk
 	Logger replica.Logger
 }
@@ -94,6 +97,8 @@ type Member struct {
 	commit     *raftpb.HardState // not written yet, because only its commit index is new
 	view       *View             // as last published
 	failed     bool
+
+	roleRequirement roleRequirement
 }
 
 // New starts a node from its data directory. It sends nothing before the first
@@ -116,6 +121,11 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	}
 	if err := m.loadBackup(); err != nil {
 		return nil, err
+	}
+	if m.state.isMember() && m.state.NodeRole != cfg.Self.NodeRole { // a read replica has become a data node
+		if err := m.store(m.state); err != nil {
+			return nil, err
+		}
 	}
 	if m.state.Stage == wire.InCluster {
 		if err := m.becomeMember(); err != nil {
@@ -199,7 +209,11 @@ func (m *Member) Messages(from cluster.NodeID, b *wire.Batch) {
 	for _, x := range b.Raft {
 		// Only the connection's peer has passed CheckPeer. Raft believes From, and would count a vote or an
 		// acknowledgement for whichever member it names.
-		if x.GetFrom() == uint64(from) && x.GetTo() == uint64(m.cfg.Self.NodeID) {
+		switch {
+		case x.GetFrom() != uint64(from) || x.GetTo() != uint64(m.cfg.Self.NodeID):
+		case x.GetType() == raftpb.MsgSnap:
+			m.storeWitnessSnapshot(x)
+		default:
 			m.rep.Step(x)
 		}
 	}
@@ -235,6 +249,7 @@ func (m *Member) Propose(cmd []byte) (seq uint64)  { return m.rep.Propose(cmd) }
 func (m *Member) CancelProposal(seq uint64) bool   { return m.rep.CancelProposal(seq) }
 func (m *Member) CancelRead(token uint64)          { m.rep.CancelRead(token) }
 func (m *Member) Leader() (cluster.NodeID, uint64) { return m.rep.Leader() }
+func (m *Member) Degraded() *cluster.Degraded      { return m.rep.Degraded() }
 func (m *Member) ProposeHashPoint()                { m.rep.ProposeHashPoint() }
 
 // ProposeInTerm queues a command that is dropped unless this member leads the given term; see
@@ -309,6 +324,9 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 			more = true
 		}
 	}
+	for _, seq := range eff.Unknown { // before the applier can give these commands a result
+		m.runtime.Unknown(seq)
+	}
 	// The replica is told only in Completed, when the state machine has the entries. Until then no read may rely on
 	// them.
 	for i := range eff.Apply {
@@ -319,9 +337,6 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 	}
 	for _, d := range eff.Dropped {
 		m.runtime.Dropped(d)
-	}
-	for _, seq := range eff.Unknown {
-		m.runtime.Unknown(seq)
 	}
 	if eff.MembershipChanged && len(eff.Reads)+len(eff.Replies) > 0 {
 		m.publish() // the callers may read the membership as soon as they continue
@@ -361,7 +376,8 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 		m.setPeers()
 	}
 	leader, term := m.rep.Leader()
-	if s := &m.view.Status; eff.MembershipChanged || s.Leader != leader || s.Term != term {
+	s, degraded, self := &m.view.Status, m.rep.Degraded(), m.cfg.Self.NodeID
+	if eff.MembershipChanged || s.Leader != leader || s.Term != term || s.Degraded.Lacks(self) != degraded.Lacks(self) {
 		m.publish()
 	}
 	return more

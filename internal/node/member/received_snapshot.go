@@ -37,10 +37,13 @@ func (m *Member) SnapshotReceived(peer wire.Hello, snap *snapshot.Snapshot, rele
 // to raft unchanged. Otherwise raft has ignored the newer snapshot, which came from a
 // deposed leader, and SnapshotRefused installs that snapshot now.
 func (m *Member) SnapshotRefused(peer wire.Hello, message []byte) {
-	x := m.snapshotMessage(peer, message)
-	if x == nil || m.rep == nil {
-		return
+	if x := m.snapshotMessage(peer, message); x != nil && m.rep != nil {
+		m.offerNewest(x)
 	}
+}
+
+// offerNewest implements SnapshotRefused for the decoded message x.
+func (m *Member) offerNewest(x *raftpb.Message) {
 	index := x.GetSnapshot().GetMetadata().GetIndex()
 	if _, committed := m.rep.Indexes(); index <= committed {
 		// Raft installs no snapshot at or below its commit index, and only responds. So the files are not needed.

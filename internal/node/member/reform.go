@@ -104,8 +104,8 @@ func (r *Recovered) DecideReform(self cluster.NodeID, now time.Time, docs StateS
 	// A rolled-back disk is safe to use again: the new generation excludes all members that may hold
 	// votes or entries that this disk has lost.
 	next.Outdated, next.Newer, next.RolledBack, next.Restored = "", 0, "", nil
-	next.Diverged = nil
-	known := max(r.Term, r.Doubt.Term) // an entry of a higher term ends the doubt
+	next.Diverged, next.NodeRole = nil, cluster.DataNode // a read replica becomes the only voter
+	known := max(r.Term, r.Doubt.Term)                   // an entry of a higher term ends the doubt
 	if r.State.Restored != nil {
 		known = max(known, r.State.Restored.Term)
 	}

@@ -20,6 +20,7 @@ type snapshots struct {
 	received   heldSnapshot   // received from a peer and offered to raft
 	sender     cluster.NodeID // of the last snapshot that was installed; 0 if there was none
 	installing bool           // raft installs the received one
+	storing    bool           // see storeWitnessSnapshot
 
 	taking      bool
 	began       uint64 // tick at which taking was set

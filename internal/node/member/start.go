@@ -167,11 +167,15 @@ func GenesisMeta(genesis []byte, id cluster.ClusterID) (snapshot.Meta, error) {
 	if err != nil {
 		return snapshot.Meta{}, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	conf := &raftpb.ConfState{}
+	conf, all := &raftpb.ConfState{}, g.Membership(id)
 	for _, f := range g.Founders {
-		conf.Voters = append(conf.Voters, uint64(f.NodeID))
+		if m, _ := all.Member(f.NodeID); m.Role == cluster.Voter {
+			conf.Voters = append(conf.Voters, uint64(f.NodeID))
+		} else {
+			conf.Learners = append(conf.Learners, uint64(f.NodeID))
+		}
 	}
-	return snapshot.Meta{Index: GenesisIndex, Term: GenesisTerm, ConfState: conf, Membership: g.Membership(id)}, nil
+	return snapshot.Meta{Index: GenesisIndex, Term: GenesisTerm, ConfState: conf, Membership: all}, nil
 }
 
 // bootBits is the number of low bits of a request number that hold a counter, which is

@@ -81,6 +81,8 @@ type State struct {
 	// admitted every node. It is never cleared, and members learn it from each other's Hello.
 	// It is not in the log, so that members can still go back to the earlier release.
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"`
+	// NodeRole is the role with which the node has promised to found a cluster, or has joined one; see CheckRole.
+	NodeRole cluster.NodeRole `json:"node_role,omitempty"`
 	// PeerMode is recorded only by a member that may move to TLS. Earlier releases ignore it.
 	PeerMode PeerMode `json:"peer_mode,omitempty"`
 }
@@ -111,6 +113,7 @@ func (m *Member) store(next State) error {
 	if m.cfg.ConfiguredCluster != "" && next.Stage == wire.InCluster && (!m.state.Begun || m.state.Restored != nil) {
 		next.Cluster = m.cfg.Cluster
 	}
+	next = m.withRole(next)
 	if err := m.disk.State.SaveState(next); err != nil {
 		return err
 	}

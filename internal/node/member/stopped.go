@@ -29,9 +29,11 @@ func JoiningView(cfg Config, id cluster.ClusterID) *View {
 	return v
 }
 
-// JoinedState returns the State of a node that was just added to a cluster with this membership.
-func JoinedState(all *cluster.Membership) State {
+// JoinedState returns the State of the node with the given name, which was just added to a cluster with this membership.
+func JoinedState(all *cluster.Membership, name string) State {
+	self, _ := all.ByName(name)
 	return State{
+		NodeRole:   self.NodeRole,
 		Durable:    formation.Durable{Stage: wire.InCluster, ClusterID: all.ID},
 		Hint:       all,
 		Generation: all.Generation,

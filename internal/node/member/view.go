@@ -111,6 +111,10 @@ func (m *Member) newView() *View {
 	v.Status.Cluster, v.Status.ClusterID, v.Status.Stage = m.cfg.Cluster, m.state.ClusterID, string(v.Stage)
 	v.Status.Generation, v.reformedBy = m.generation(&v.Membership)
 	v.Status.Features, v.required = v.Membership.Features, m.state.Features
+	if m.cfg.Self.NodeRole != cluster.DataNode && !v.required.Has(wire.FeatureNodeRoles) {
+		// An earlier release would ignore this node's role, so the two must not found a cluster together.
+		v.required = append(slices.Clip(v.required), wire.FeatureNodeRoles)
+	}
 	v.approvalByDefault = m.state.ApprovalByDefault
 	v.backup, v.TokenOnly = m.state.Backup, m.state.TokenOnly()
 	if m.disk.Log != nil {

@@ -20,6 +20,8 @@ var (
 	ErrStalled        = errors.New("the disk has stalled")
 	ErrStopped        = errors.New("the node has stopped")
 	ErrTooLarge       = errors.New("command too large")
+	ErrTooFewCopies   = errors.New("writes are refused while they would be on fewer disks than the policy's min-copies")
+	ErrWitness        = errors.New("this node is a witness, and has no data")
 	ErrUnreachable    = errors.New("member unreachable")
 )
 

@@ -47,6 +47,7 @@ type Report struct {
 	Generation  uint64
 	Stage       string
 	Restored    bool
+	NodeRole    cluster.NodeRole
 
 	Term, LastTerm, LastIndex, First, Committed, Snapshot uint64
 
@@ -65,6 +66,9 @@ func (r *Report) Role() cluster.Role {
 	self, _ := m.Member(r.ID)
 	return self.Role
 }
+
+// IsWitness reports whether the directory is that of a witness.
+func (r *Report) IsWitness() bool { return r.NodeRole == cluster.Witness }
 
 // Outcome is the result of [ForceNew]; see muster.Reformation.
 type Outcome struct {
@@ -212,7 +216,7 @@ func (p *stopped) report() Report {
 	r := Report{
 		Dir: p.dir.Path(), Name: p.self.Name, ID: p.self.NodeID, Incarnation: p.self.Incarnation, Epoch: id.Epoch,
 		Cluster: all.Cluster, ClusterID: h.State.ClusterID, Generation: max(all.Generation, h.State.Generation),
-		Stage: string(cmp.Or(h.State.Stage, wire.Blank)), Restored: h.State.Restored != nil,
+		Stage: string(cmp.Or(h.State.Stage, wire.Blank)), Restored: h.State.Restored != nil, NodeRole: h.State.NodeRole,
 		Term: h.Term, LastTerm: h.LastTerm, LastIndex: h.Last, First: h.First, Committed: h.Commit, Snapshot: h.SnapshotIndex,
 		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint, Damage: p.damage,
 		LogInDoubt: h.Doubt != raftlog.Doubt{},
@@ -253,6 +257,8 @@ func (p *stopped) unfit(r *Report) string {
 		return fmt.Sprintf("it was removed from the cluster at index %d: take another member's", h.State.Tombstone)
 	case h.State.Stage != wire.InCluster:
 		return "it was never a member of a cluster, so there is nothing to keep: start it anew"
+	case r.IsWitness():
+		return "it is a witness, which has no data: take another member's"
 	case h.SnapshotIndex == 0:
 		return "it holds no snapshot and no log, so it knows nothing of what the cluster held: take another member's"
 	case h.Replayed.Removed != nil || r.Role() == 0:

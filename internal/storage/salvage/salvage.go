@@ -159,7 +159,8 @@ func (r *Remains) findMembers() error {
 	// Derive a lost state from the membership, but not for a restored node that has never run. That node still has to
 	// found its cluster with the others, which only its state recorded.
 	if r.StateErr != nil && r.Exact && r.HardState().GetTerm() > member.GenesisTerm {
-		r.State = member.JoinedState(new(r.Membership.Clone()))
+		self, _ := r.Self()
+		r.State = member.JoinedState(new(r.Membership.Clone()), self.Name)
 		// The lost file may have required approval of new nodes, so assume the stricter setting.
 		r.State.Begun, r.State.ApprovalByDefault = true, true
 	}

@@ -1,0 +1,34 @@
+package event
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// CopiesChanged reports that the cluster has become degraded, or is no longer so; see [cluster.Degraded]. Only the
+// leader emits it.
+type CopiesChanged struct {
+	Degraded *cluster.Degraded `json:"degraded,omitempty"` // nil if writes are on the usual number of disks again
+	Lacking  []string          `json:"lacking,omitempty"`  // the names of Degraded.Lacking
+}
+
+// Kind implements [Event].
+func (CopiesChanged) Kind() string { return "copies_changed" }
+
+// Text implements [Event].
+func (e CopiesChanged) Text() string {
+	if e.Degraded == nil {
+		return "each write is on the usual number of disks again"
+	}
+	text := "each write is on only " + Count(e.Degraded.Copies, "disk")
+	if e.Degraded.Refused {
+		text = "writes are refused, because they would be on only " + Count(e.Degraded.Copies, "disk")
+	}
+	if len(e.Lacking) == 0 {
+		return text
+	}
+	return fmt.Sprintf("%s: the witness votes in place of %s", text, strings.Join(slices.Sorted(slices.Values(e.Lacking)), " and "))
+}

@@ -1,0 +1,86 @@
+package replica
+
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// outline is the end of the log without its commands, which is all that a witness gets. It is kept in memory, so that a
+// leader reads nothing from its log for a witness.
+type outline struct {
+	after, afterTerm uint64 // the outline describes the entries above this one
+
+	// control holds, in order, the entries that a witness gets unchanged, such as changes of the membership. It also
+	// holds the first entry of each term, which is empty. So it gives the terms of all other entries.
+	control []*raftpb.Entry
+}
+
+// maxControl is the number of control entries above which an outline forgets applied ones.
+const maxControl = 64
+
+// add adds entries that are appended to the log. They replace the entries at and above their first index.
+func (o *outline) add(entries []*raftpb.Entry) {
+	if len(entries) == 0 {
+		return
+	}
+	o.control = o.control[:o.count(entries[0].GetIndex()-1)]
+	for _, e := range entries {
+		if isControl(e) || len(e.GetData()) == 0 && e.GetTerm() != o.term(e.GetIndex()) {
+			o.control = append(o.control, e)
+		}
+	}
+}
+
+// trim bounds the memory of the outline. A witness that is behind its beginning gets a snapshot at the applied index.
+func (o *outline) trim(applied uint64) {
+	if n := min(len(o.control)-maxControl, o.count(applied)); n > 0 {
+		o.after, o.afterTerm = o.control[n-1].GetIndex(), o.control[n-1].GetTerm()
+		o.control = slices.Delete(o.control, 0, n)
+	}
+}
+
+// isControl reports whether an entry has content other than commands.
+func isControl(e *raftpb.Entry) bool {
+	data := e.GetData()
+	return e.GetType() != raftpb.EntryNormal || len(data) > 0 && wire.EntryKind(data[0]) != wire.EntryCommands
+}
+
+// mayHaveControl reports whether an entry in the range (after, last] may have content other than commands.
+func (o *outline) mayHaveControl(after, last uint64) bool {
+	return after < last && (after < o.after || slices.ContainsFunc(o.control[o.count(after):o.count(last)], isControl))
+}
+
+// count returns the number of entries in o.control up to the given index.
+func (o *outline) count(index uint64) int {
+	n := len(o.control)
+	for n > 0 && o.control[n-1].GetIndex() > index {
+		n--
+	}
+	return n
+}
+
+// term returns the term of an entry. index must be at least o.after.
+func (o *outline) term(index uint64) uint64 {
+	if n := o.count(index); n > 0 {
+		return o.control[n-1].GetTerm()
+	}
+	return o.afterTerm
+}
+
+// entries returns the entries in the range (after, last]. Those with commands are empty.
+func (o *outline) entries(after, last uint64) []*raftpb.Entry {
+	out := make([]*raftpb.Entry, 0, last-after)
+	control, term := o.control[o.count(after):], new(o.term(after))
+	for index := after + 1; index <= last; index++ {
+		if len(control) > 0 && control[0].GetIndex() == index {
+			out, term = append(out, control[0]), control[0].Term
+			control = control[1:]
+		} else {
+			out = append(out, &raftpb.Entry{Index: new(index), Term: term})
+		}
+	}
+	return out
+}

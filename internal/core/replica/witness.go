@@ -1,0 +1,134 @@
+package replica
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+)
+
+// A witness is a voter whose log has the index and the term of each entry, but no commands. It never campaigns, so it
+// never has to send its log to anybody. docs/internals/witness.md argues why that is safe, and why it can't keep the
+// remaining data member from being elected.
+//
+// This file has what a witness does differently from other followers. witness_feed.go has what a leader sends it, and
+// degraded.go decides when its acknowledgements may count.
+
+// witnesses is a member's state about the witnesses of its cluster.
+type witnesses struct {
+	// feeds has an element for each witness that this process has known. A removed witness stays, because raft may
+	// still have a message with commands for it.
+	feeds   map[cluster.NodeID]*feed
+	heard   map[cluster.NodeID]uint64 // tick of each peer's last message; empty until there is a witness
+	outline outline
+
+	heldPreVote *raftpb.Message // on a witness; see watchLeaderAsWitness
+}
+
+// isWitness reports whether the member with the given ID, which may be this one, is or was a witness.
+func (r *Replica) isWitness(id cluster.NodeID) bool { return r.witnesses.feeds[id] != nil }
+
+// noteWitnesses must be called when members are added.
+func (r *Replica) noteWitnesses() {
+	for _, m := range slices.Concat(r.membership.Members, r.membership.Leaving) {
+		if m.IsWitness() && !r.isWitness(m.ID) {
+			r.witnesses.feeds[m.ID] = &feed{}
+		}
+	}
+}
+
+// watchLeaderAsWitness runs at each tick on a witness. Raft gets no ticks there, because it would campaign. So it
+// would ignore all requests for votes, unless it is told to forget a silent leader.
+func (r *Replica) watchLeaderAsWitness() {
+	if r.basic.Lead == raft.None || r.tick-r.leaderAt < uint64(r.cfg.ElectionTicks) {
+		return
+	}
+	_ = r.raft.ForgetLeader() // never fails on a follower
+	// The timer of the only candidate may have run out a moment before this one. Its next request would take up to
+	// two more election timeouts.
+	if m := r.witnesses.heldPreVote; m != nil {
+		r.witnesses.heldPreVote = nil
+		r.stepRaft(m)
+	}
+}
+
+// noteAsWitness records a message that this witness has received.
+func (r *Replica) noteAsWitness(m *raftpb.Message) {
+	switch m.GetType() {
+	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
+		// Other messages don't count. A former leader sends requests for votes, and must not be refused for ever.
+		if m.GetTerm() >= r.basic.GetTerm() {
+			r.leaderAt, r.witnesses.heldPreVote = r.tick, nil
+		}
+	case raftpb.MsgPreVote:
+		if r.basic.Lead != raft.None {
+			r.witnesses.heldPreVote = m
+		}
+	}
+}
+
+// describeLog adds the state of this witness's log to a response, in fields that raft doesn't use there. The commit
+// index tells a leader from where to send entries. The last entry tells a candidate why it is refused.
+func (r *Replica) describeLog(m *raftpb.Message) {
+	if !r.cfg.Self.IsWitness() {
+		return
+	}
+	switch m.GetType() {
+	case raftpb.MsgPreVoteResp:
+		m.Index, m.LogTerm = new(r.last), new(r.witnesses.outline.term(r.last))
+		fallthrough
+	case raftpb.MsgVoteResp, raftpb.MsgHeartbeatResp, raftpb.MsgAppResp:
+		m.Commit = new(r.basic.GetCommit())
+	}
+}
+
+// whyWitnessAhead returns a reason if no leader is elected because a witness has confirmed entries that no running data
+// member has. Only the running member with the most recent log returns it.
+func (r *Replica) whyWitnessAhead() []event.Reason {
+	if len(r.witnesses.feeds) == 0 || r.cfg.Self.IsWitness() || !r.longLeaderless() {
+		return nil
+	}
+	own := r.ownLog()
+	var witness cluster.Member
+	var ahead reportedLog
+	var silent []string
+	for _, m := range r.membership.Members {
+		l, ok := r.logOf(m.ID)
+		switch later := cmp.Or(cmp.Compare(l.term, own.term), cmp.Compare(l.index, own.index)) > 0; {
+		case m.Role != cluster.Voter:
+		case !ok && !m.IsWitness():
+			silent = append(silent, m.Name)
+		case later && m.IsWitness():
+			witness, ahead = m, l
+		case later:
+			return nil
+		}
+	}
+	if witness.ID == 0 {
+		return nil
+	}
+	// The two logs agree up to the end of this one if they end in the same term, and otherwise at least up to the
+	// commit index.
+	shared := min(r.basic.GetCommit(), ahead.index-1)
+	if own.term == ahead.term {
+		shared = own.index
+	}
+	entries := fmt.Sprintf("the log entries %d to %d", shared+1, ahead.index)
+	if len(silent) > len(r.membership.Voters())/2 { // they may have committed more without the witness
+		entries = fmt.Sprintf("the log entries from %d on", shared+1)
+	} else if shared+1 == ahead.index {
+		entries = fmt.Sprint("the log entry ", ahead.index)
+	}
+	self := r.cfg.Self.Name
+	if len(silent) == 0 {
+		return []event.Reason{diagnose.WitnessAheadOfAll(self, witness.Name, entries, r.membership.Cluster)}
+	}
+	slices.Sort(silent)
+	return []event.Reason{diagnose.WitnessAhead(silent, self, witness.Name, entries, r.membership.Cluster)}
+}
