@@ -98,7 +98,9 @@ func (w *World) checkFewerVoters(c wire.Change, at uint64, before *cluster.Membe
 	old, policy := len(before.Voters()), before.Policy.Or(w.plan.policy)
 	if c.Why == whyRoster {
 		foundedEven := len(before.Removed) == 0 && old == 4 && now == 3
-		if now < policy.TargetVoters && policy.Floor == 0 && !foundedEven {
+		demoted, _ := before.Member(c.Steps[0].Member.ID)
+		loneWitness := old == 2 && demoted.IsWitness()
+		if now < policy.TargetVoters && policy.Floor == 0 && !foundedEven && !loneWitness {
 			w.fail("the change at index %d leaves %d of %d voters, and the policy wants %d", at, now, old, policy.TargetVoters)
 		}
 		return
@@ -149,13 +151,14 @@ func (w *World) floorOf(m *cluster.Membership) int {
 
 // targetOf returns how many voters there should be.
 func (w *World) targetOf(m *cluster.Membership) int {
-	heads := 0
+	heads := map[cluster.NodeRole]int{}
 	for _, x := range m.Members {
 		if _, pair := m.Member(x.Replaces); !pair && x.Wanted != cluster.Learner {
-			heads++
+			heads[x.NodeRole]++
 		}
 	}
-	return membership.Target(heads, membership.Policy{TargetVoters: m.Policy.Or(w.plan.policy).TargetVoters})
+	eligible := heads[cluster.DataNode] + min(heads[cluster.Witness], 1)
+	return membership.Target(eligible, membership.Policy{TargetVoters: m.Policy.Or(w.plan.policy).TargetVoters})
 }
 
 // countChange counts the automatic changes by kind.

@@ -15,13 +15,16 @@ import (
 // checker observes all members and checks invariants that no single member can
 // check.
 type checker struct {
-	leaders map[uint64]cluster.NodeID // leader by term, as any member has seen it
-	entries map[entryID]uint64        // hash of each entry that any member has appended
-	log     []entrySum                // committed entries, starting at index first
-	first   uint64                    // index of log[0]
-	model   state                     // state of the registers after the committed entries
-	keys    keyChecker                // the same for an etcd-compatible store
-	applied map[int]outcome           // result by the number of the operation
+	leaders        map[uint64]cluster.NodeID // leader by term, as any member has seen it
+	entries        map[entryID]uint64        // hash of each entry that any member has appended
+	log            []entrySum                // committed entries, starting at index first
+	first          uint64                    // index of log[0]
+	model          state                     // state of the registers after the committed entries
+	keys           keyChecker                // the same for an etcd-compatible store
+	copies         map[entryID]copies        // only in runs with a witness
+	witnesses      map[cluster.NodeID]bool
+	lastConfChange uint64          // index of the last committed change of raft's configuration
+	applied        map[int]outcome // result by the number of the operation
 
 	members        map[uint64]uint64                         // hash of the membership, by the index at which it was applied
 	ever           map[cluster.NodeID]cluster.Incarnation    // all nodes that have ever been members
@@ -58,6 +61,7 @@ type outcome struct {
 func newChecker() checker {
 	return checker{
 		leaders: map[uint64]cluster.NodeID{}, entries: map[entryID]uint64{},
+		copies: map[entryID]copies{}, witnesses: map[cluster.NodeID]bool{},
 		first: 2, model: state{Values: map[string]string{}}, applied: map[int]outcome{},
 		members: map[uint64]uint64{}, ever: map[cluster.NodeID]cluster.Incarnation{}, removed: map[cluster.NodeID]uint64{},
 		added: map[cluster.NodeID]uint64{}, changes: map[uint64]wire.Change{},
@@ -91,7 +95,7 @@ func (t *checker) appending(p *process, j member.AppendJob) {
 	}
 	for _, e := range j.Append.Entries {
 		id := entryID{e.GetIndex(), e.GetTerm()}
-		sum := sumOf(e)
+		sum := sumOf(t.withCommands(p, e))
 		if have, ok := t.entries[id]; ok && have != sum {
 			w.fail("%s appends another entry %d of term %d than was appended elsewhere", p, id.index, id.term)
 		}
@@ -126,7 +130,7 @@ func (t *checker) applying(p *process, j member.ApplyJob) {
 		if p.applied > 0 && index != p.applied+1 {
 			w.fail("%s is to apply entry %d after %d", p, index, p.applied)
 		}
-		p.applied = index
+		p.applied, e = index, t.withCommands(p, e)
 		s := entrySum{term: e.GetTerm(), sum: sumOf(e), by: max(t.term, e.GetTerm()), entry: e}
 		switch have, ok := t.at(index); {
 		case ok && (have.term != s.term || have.sum != s.sum):
@@ -135,6 +139,7 @@ func (t *checker) applying(p *process, j member.ApplyJob) {
 		case index != t.committed()+1:
 			w.fail("%s applies entry %d, but nobody applied %d", p, index, t.committed()+1)
 		default:
+			t.checkCopies(p, e)
 			t.commit(w, e, s)
 		}
 	}
@@ -147,11 +152,13 @@ func (t *checker) commit(w *World, e *raftpb.Entry, s entrySum) {
 	if c, ok := changeIn(e); ok {
 		t.changes[index] = c
 	}
-	data := e.GetData()
-	if e.GetType() != raftpb.EntryNormal || len(data) == 0 || wire.EntryKind(data[0]) != wire.EntryCommands {
+	if e.GetType() != raftpb.EntryNormal {
+		t.lastConfChange = index
+	}
+	if !hasCommands(e) {
 		return
 	}
-	err := wire.ReadCommands(data, func(_ wire.RequestID, cmd []byte) {
+	err := wire.ReadCommands(e.GetData(), func(_ wire.RequestID, cmd []byte) {
 		if w.plan.keyspace {
 			t.commitKeys(w, index, cmd)
 			return
@@ -196,6 +203,9 @@ func (t *checker) progress(p *process, applied, committed uint64) {
 // changed checks the status that a member publishes.
 func (t *checker) changed(p *process, v *member.View) {
 	w, s := p.node.w, &v.Status
+	if p.node.isWitness() && (s.State == "leader" || s.State == "candidate") {
+		w.fail("the witness %s is a %s", p, s.State)
+	}
 	if p.node.givenUp || w.rollbacks != nil {
 		return
 	}
@@ -277,7 +287,9 @@ func (t *checker) membership(p *process, at uint64, m cluster.Membership) {
 			w.fail("the ID %s belongs to two disks", mem.ID)
 		}
 		if _, ok := t.ever[mem.ID]; !ok {
-			t.added[mem.ID] = at
+			if t.added[mem.ID] = at; mem.IsWitness() && len(t.ever) >= w.plan.founders {
+				w.saw(witnessJoined)
+			}
 		}
 		t.ever[mem.ID] = mem.Incarnation
 		if index, ok := t.removed[mem.ID]; ok {
@@ -298,7 +310,7 @@ func (t *checker) identity(w *World, n *node, id wire.Identity) {
 	if have := t.owners[id.Incarnation]; have != nil && have != n {
 		w.fail("%s and %s have the same incarnation", have.host, n.host)
 	}
-	t.owners[id.Incarnation] = n
+	t.owners[id.Incarnation], t.witnesses[id.NodeID] = n, id.IsWitness()
 }
 
 // arrived checks a Raft message delivered to the process far. The message's destination,

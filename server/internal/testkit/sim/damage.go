@@ -64,11 +64,17 @@ func (w *World) damageAfter(index uint64, f Fault, until instant) {
 	var holders []*node
 	for i, n := range w.nodes {
 		n.crash(crashfs.Mode(f.N%uint64(crashfs.Modes)), f.N+uint64(i))
-		if _, ok := w.checker.latest.Member(n.inc.NodeID()); ok && lastIndex(n.fs) >= index {
+		m, ok := w.checker.latest.Member(n.inc.NodeID())
+		if w.plan.hasWitness() { // it may have confirmed an entry that only one voter has
+			c, _ := w.checker.at(index)
+			ok = m.Role == cluster.Voter && slices.Contains(w.checker.copies[entryID{index, c.term}].disks, n)
+		}
+		if ok && lastIndex(n.fs) >= index {
 			holders = append(holders, n)
 		}
 	}
-	if len(holders) < 2 {
+	// A witness may have confirmed a later entry that is on only one disk.
+	if len(holders) < 2 || slices.ContainsFunc(w.nodes, func(n *node) bool { return n.isWitness() && lastIndex(n.fs) > index }) {
 		return
 	}
 	victim := holders[f.A%len(holders)]
@@ -118,7 +124,7 @@ func (n *node) damageTail(damage tailDamage, random uint64) bool {
 	if err != nil || len(records) < 2 || fs.WriteFile(path, damage(b, records, random)) != nil {
 		return false
 	}
-	machine := n.w.newMachine(fs.Kill())
+	machine := n.newMachine(fs.Kill())
 	opened, err := machine.Open(dataDir + "/machine")
 	if err != nil || machine.Close() != nil || lastIndex(fs) < max(opened, 1) {
 		return false

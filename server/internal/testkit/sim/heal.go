@@ -66,6 +66,7 @@ func (w *World) await(most instant, cond func() string) {
 		w.updateSeeds()
 		w.resolveNames()
 		w.resolveDoubts()
+		w.allowFewerCopies()
 		w.startAll() // processes may still end because of earlier faults
 	}
 }
@@ -172,7 +173,7 @@ func (w *World) unsettled(n *node, l *process) string {
 		return fmt.Sprintf("has applied %d of %d", p.view.Status.Applied, l.view.Status.Applied)
 	case p.view.Status.Leader != l.self.NodeID:
 		return "follows another leader"
-	case p.machine.at() != w.checker.committed():
+	case !n.isWitness() && p.machine.at() != w.checker.committed():
 		return fmt.Sprintf("has a machine at %d of %d", p.machine.at(), w.checker.committed())
 	case p.machine.differs(&w.checker) != "":
 		w.fail("%s has another state than the log makes: %s", p, p.machine.differs(&w.checker))
@@ -230,7 +231,7 @@ func (w *World) unfinished(l *process) string {
 		}
 	}
 	for _, x := range m.Members {
-		if x.Wanted == cluster.Learner {
+		if x.Wanted == cluster.Learner && x.NodeRole != cluster.ReadReplica {
 			if w.ops.waiting() == 0 {
 				w.ops.promote(l, x)
 			}
@@ -239,6 +240,9 @@ func (w *World) unfinished(l *process) string {
 		if _, isMember := m.Member(x.Replaces); isMember {
 			return fmt.Sprintf("%s replaces a member that is still there", x.Name)
 		}
+	}
+	if d := l.view.Status.Degraded; d != nil && len(d.Lacking) > 0 {
+		return "the cluster is degraded"
 	}
 	return cmp.Or(w.checkVoterCount(m), w.checkZones(l, m), w.checkLeaderZone(l, m), w.checkNoPlan(l))
 }
@@ -272,7 +276,13 @@ func (w *World) checkZones(l *process, m *cluster.Membership) string {
 	}
 	for _, out := range m.Members {
 		for _, in := range m.Members {
-			if out.Role == cluster.Voter && out.ID != l.self.NodeID && in.Role == cluster.Learner && votes[zone(out)] > votes[zone(in)]+1 {
+			if out.Role != cluster.Voter || out.ID == l.self.NodeID || in.Role != cluster.Learner || !mayVote(m, in, out) {
+				continue
+			}
+			if out.IsWitness() && !in.IsWitness() && (zone(out) == zone(in) || votes[zone(out)] > votes[zone(in)]) {
+				return fmt.Sprintf("the witness %s votes, and %s, which has the data, doesn't", out.Name, in.Name)
+			}
+			if votes[zone(out)] > votes[zone(in)]+1 {
 				return fmt.Sprintf("%s, in a zone with %d votes, votes, and %s, in one with %d, doesn't", out.Name, votes[zone(out)], in.Name, votes[zone(in)])
 			}
 		}
@@ -292,7 +302,7 @@ func (w *World) checkLeaderZone(l *process, m *cluster.Membership) string {
 	}
 	self, _ := m.Member(l.self.NodeID)
 	for _, x := range m.Members {
-		if x.Role == cluster.Voter && rank(x) < rank(self) {
+		if x.Role == cluster.Voter && !x.IsWitness() && rank(x) < rank(self) {
 			return fmt.Sprintf("%s leads from zone %q, and %s in %q votes", self.Name, self.Zone, x.Name, x.Zone)
 		}
 	}

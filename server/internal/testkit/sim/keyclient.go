@@ -183,7 +183,7 @@ func (w *World) randomCompare(key string) *pb.Compare {
 func (w *World) compact(f Fault) {
 	p := w.node(f.A).member()
 	rev := w.checker.keys.now.Rev - int64(f.N%25)
-	if p == nil || rev < 1 {
+	if p == nil || p.node.isWitness() || rev < 1 {
 		return
 	}
 	w.clients.ask(operatorClient, p, &pb.CompactionRequest{Revision: rev}, func(a *attempt) {

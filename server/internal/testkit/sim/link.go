@@ -98,6 +98,9 @@ func (p *process) send(to cluster.NodeID, b *wire.Batch) {
 		if leads := x.GetType() == raftpb.MsgApp || x.GetType() == raftpb.MsgHeartbeat; leads && x.GetCommit() > p.progress.committed {
 			p.node.w.fail("%s tells %s that %d is committed, and shows that %d is", p, to, x.GetCommit(), p.progress.committed)
 		}
+		if p.node.w.checker.witnesses[to] {
+			p.node.w.checker.checkWitnessGets(p, x)
+		}
 	}
 	enc, err := wire.AppendBatch(nil, b)
 	if err != nil {
@@ -233,7 +236,7 @@ func (l *link) transmit(k packet) {
 		x.w.saw(messageLost)
 		return
 	}
-	at := x.w.now + x.transit()
+	at := x.w.now + x.transit() + x.distant[l.from.node.host] + x.distant[far.node.host]
 	if !x.chance(x.reorder) {
 		at = max(at, l.last)
 		l.last = at

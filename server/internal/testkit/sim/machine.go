@@ -164,7 +164,11 @@ type machineState interface {
 }
 
 // newMachine returns the state machine for a process that starts.
-func (w *World) newMachine(fs *crashfs.FS) machineState {
+func (n *node) newMachine(fs *crashfs.FS) machineState {
+	if n.isWitness() {
+		return witnessMachine{}
+	}
+	w := n.w
 	r := registers{w: w, fs: fs, every: uint64(5 + w.rng.IntN(60))}
 	if w.plan.keyspace {
 		return newKeyspace(r)

@@ -27,7 +27,7 @@ func (w *World) namesake(n *node) *node {
 	}
 	c := w.add(formation.JoinOnly, w.hosts())
 	w.logf("%s is to join with the name %s", c.host, n.name)
-	c.name = n.name
+	c.name, c.role = n.name, n.role
 	c.start()
 	return c
 }

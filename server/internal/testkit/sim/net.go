@@ -24,6 +24,8 @@ type network struct {
 
 	rejectedUntil map[[2]string]instant // until when connections from the first host to the second are refused
 
+	distant map[string]instant // the additional time that messages from and to a host take
+
 	loss    float64 // probability that a message is lost
 	twice   float64 // probability that it arrives twice
 	reorder float64 // probability that it may overtake others

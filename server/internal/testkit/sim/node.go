@@ -23,6 +23,7 @@ type node struct {
 	host   string // address
 	name   string // of the member: its first host, except for a copied disk and a namesake
 	zone   string
+	role   cluster.NodeRole
 	mode   formation.Mode
 	seeds  []string
 	tokens [][]byte // join tokens; set only by scenarios
@@ -205,7 +206,7 @@ func (p *process) boot() error {
 	p.dir = dir
 	id := dir.Identity()
 	n.inc = id.Incarnation
-	p.self = wire.Identity{Incarnation: id.Incarnation, NodeID: id.Incarnation.NodeID(), Name: n.name, PeerAddr: n.host, Zone: n.zone}
+	p.self = wire.Identity{Incarnation: id.Incarnation, NodeID: id.Incarnation.NodeID(), Name: n.name, PeerAddr: n.host, Zone: n.zone, NodeRole: n.role}
 	w.checker.identity(w, n, p.self)
 	if p.log, err = raftlog.Open(dir.LogPath(), raftlog.Options{FS: n.fs, SegmentBytes: segmentBytes, CacheBytes: cacheBytes}); err != nil {
 		return err
@@ -213,10 +214,11 @@ func (p *process) boot() error {
 	if p.log.Doubt() != (raftlog.Doubt{}) {
 		w.saw(startedInDoubt)
 	}
+	w.checker.reopened(p)
 	if p.store, err = snapshot.Open(dir.SnapshotPath(), n.fs); err != nil {
 		return err
 	}
-	p.machine = w.newMachine(n.fs)
+	p.machine = n.newMachine(n.fs)
 	opened, err := p.machine.Open(dir.MachinePath())
 	if err != nil {
 		return err
@@ -225,7 +227,7 @@ func (p *process) boot() error {
 	m, err := member.New(member.Config{
 		Self: p.self, Epoch: id.Epoch, Boots: id.Boots, Cluster: clusterName, Mode: n.mode, Seeds: n.seeds, Expect: n.w.plan.expect, Nonce: nonce[:16], Version: "sim",
 		Heartbeat: heartbeat, ElectionTicks: electionTicks, ListenFor: listenFor, Tokens: n.tokens,
-		Policy:           w.plan.policy,
+		Policy: w.plan.policy, Features: wire.LibraryFeatures, Require: p.require,
 		SnapshotLogBytes: w.plan.snapshotBytes, MaxPendingBytes: 1 << 20,
 		Disk: member.Disk{Log: p.log, Snapshots: p.store, State: dir, Machine: p.machine, Opened: opened},
 	}, p)

@@ -133,7 +133,7 @@ func (w *World) clone(f Fault) {
 	w.saw(diskCloned)
 	c := w.add(formation.JoinOnly, w.hosts())
 	w.logf("%s is a clone of %s, epoch %d", c.host, n.host, img.epoch)
-	c.name, c.zone, c.twin, c.fs = n.name, n.zone, n, img.fs.Kill()
+	c.name, c.zone, c.role, c.twin, c.fs = n.name, n.zone, n.role, n, img.fs.Kill()
 	c.start()
 }
 

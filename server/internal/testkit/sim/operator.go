@@ -191,7 +191,11 @@ func (o *operators) mayWipe(n *node) bool {
 			return false
 		}
 		s := x.proc.view.Status
-		if s.Joint || s.Applied != t.committed() || s.Last != t.committed() || s.Leader == 0 {
+		applied := s.Applied == t.committed() && s.Last == t.committed()
+		if x.isWitness() {
+			applied = s.Applied >= t.lastConfChange && s.Last <= t.committed()
+		}
+		if s.Joint || !applied || s.Leader == 0 {
 			return false
 		}
 	}

@@ -41,15 +41,19 @@ func (p *process) checkHealthy() {
 	w, s := p.node.w, &p.view.Status
 	for _, m := range s.Members {
 		e := p.evidence[m.ID]
-		if e.term != s.Term || e.match != m.Match || m.Match >= s.Last {
+		if e.term != s.Term || e.match != m.Match || m.Match >= s.Last || m.IsWitness() && m.Match >= s.Committed {
 			e.term, e.match, e.advanced = s.Term, m.Match, p.ticks
 			p.evidence[m.ID] = e
+		}
+		limit := maxStuckTicks
+		if m.IsWitness() {
+			limit += 10*electionTicks + 2 // the time between two batches, and the ticks until the next one counts
 		}
 		switch {
 		case m.ID == p.self.NodeID || !m.Active:
 		case p.ticks-e.responded > electionTicks:
 			w.fail("%s counts on %s, which has not responded for %d ticks", p, m.Name, p.ticks-e.responded)
-		case m.Role == cluster.Voter && p.ticks-e.advanced > maxStuckTicks:
+		case m.Role == cluster.Voter && p.ticks-e.advanced > limit:
 			w.fail("%s counts on %s, which has been at index %d of %d for %d ticks",
 				p, m.Name, m.Match, s.Last, p.ticks-e.advanced)
 		}

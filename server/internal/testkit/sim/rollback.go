@@ -133,7 +133,7 @@ func (r *rollbacks) appending(p *process, entries []*raftpb.Entry) {
 
 func (r *rollbacks) applying(p *process, entries []*raftpb.Entry) {
 	s := &p.view.Status
-	if s.State != "leader" || s.Joint || len(p.view.Membership.Voters()) < 3 {
+	if s.State != "leader" || s.Joint || len(p.view.Membership.Voters()) < 3 || p.m.Degraded() != nil {
 		return
 	}
 	for _, e := range entries {
@@ -145,6 +145,9 @@ func (r *rollbacks) applying(p *process, entries []*raftpb.Entry) {
 
 // checkHeld fails the simulation if p has lost a key that its node had applied earlier.
 func (r *rollbacks) checkHeld(p *process) {
+	if p.node.isWitness() {
+		return
+	}
 	n, state := p.node, &p.machine.(*registers).state
 	last, running := r.checked[p]
 	if running && last == state.Applied {
@@ -220,6 +223,9 @@ func (w *World) sameData() string {
 	}
 	want := &l.machine.(*registers).state
 	for _, p := range w.running() {
+		if p.node.isWitness() {
+			continue
+		}
 		switch got := &p.machine.(*registers).state; {
 		case got.Applied != want.Applied || got.Applied != l.view.Status.Last:
 			return fmt.Sprintf("%s has applied %d of %d", p, got.Applied, l.view.Status.Last)

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/testkit/history"
 )
 
 // A process provides the runtime of its member: the clock, the disk and the network.
@@ -75,6 +76,7 @@ func (p *process) onDisk(done func()) {
 // scheduled to happen just after a vote or log entries are written.
 func (p *process) written(jobs []member.AppendJob) {
 	for _, j := range jobs {
+		p.node.w.checker.stored(p, j.Append.Entries)
 		if hs := j.Append.HardState; hs.GetVote() != 0 && j.Append.Sync && len(j.Append.Durable) > 0 && len(j.Append.Entries) == 0 {
 			p.node.w.reached(onVote, p)
 		}
@@ -201,13 +203,21 @@ func (p *process) Dropped(d replica.Dropped) {
 	for i := range d.Count {
 		if a := p.waiting[d.First+i]; a != nil {
 			delete(p.waiting, d.First+i)
-			a.rejected(d.Overloaded)
+			if d.TooFewCopies {
+				p.node.w.saw(writeRefused)
+			}
+			a.rejected(d.Overloaded || d.TooFewCopies)
 		}
 	}
 }
 
-// Unknown implements member.Watcher. The client records the unknown outcome at its timeout.
-func (p *process) Unknown(uint64) {}
+// Unknown implements member.Watcher. After a snapshot, the client records the unknown outcome at its timeout.
+func (p *process) Unknown(seq uint64) {
+	if a, d := p.waiting[seq], p.m.Degraded(); a != nil && d != nil && d.Refused {
+		delete(p.waiting, seq)
+		a.end(history.Unknown)
+	}
+}
 
 // ReadDone implements member.Watcher.
 func (p *process) ReadDone(r replica.ReadDone) {

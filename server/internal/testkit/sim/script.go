@@ -115,6 +115,9 @@ func newScript(seed uint64, p plan) Script {
 	if p.keyspace {
 		kinds = slices.Concat(kinds, keyKinds)
 	}
+	if p.hasWitness() {
+		kinds = slices.Concat(kinds, witnessKinds)
+	}
 	r := rand.New(rand.NewPCG(seed, 4))
 	total := 0
 	for _, k := range kinds {
@@ -138,7 +141,7 @@ func newScript(seed uint64, p plan) Script {
 // runFault carries out one fault or operator command of the run's script.
 func (w *World) runFault(f Fault) {
 	w.logf("fault: %s", f)
-	for _, k := range slices.Concat(kinds, keyKinds) {
+	for _, k := range slices.Concat(kinds, keyKinds, witnessKinds) {
 		if k.kind == f.Kind {
 			k.do(w, f)
 			break

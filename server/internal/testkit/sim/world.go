@@ -70,10 +70,11 @@ type plan struct {
 	snapshotBytes int64
 	trouble       instant // duration of the faults
 	clients       int
-	zones         int            // number of zones; 0 means that nodes have none
-	policy        cluster.Policy // policy in the configuration of every node
-	keyspace      bool           // the state machine is an etcd-compatible store
-	defaultGrace  bool           // the lessors use the times of real members; set only by scenarios
+	zones         int                        // number of zones; 0 means that nodes have none
+	policy        cluster.Policy             // policy in the configuration of every node
+	keyspace      bool                       // the state machine is an etcd-compatible store
+	roles         [maxNodes]cluster.NodeRole // of the machines
+	defaultGrace  bool                       // the lessors use the times of real members; set only by scenarios
 }
 
 // keyspaces sets how often the etcd-compatible store is simulated: in one of this many
@@ -104,8 +105,11 @@ func newPlan(seed uint64) plan {
 	if r.IntN(4) > 0 {
 		p.policy.DeadAfter = cluster.Duration(2+r.IntN(5)) * cluster.Duration(time.Second)
 	}
+	p.roles = drawRoles(seed, p.founders)
 	return p
 }
+
+func (p plan) hasWitness() bool { return slices.Contains(p.roles[:], cluster.Witness) }
 
 // basePolicy returns the policy that all nodes are configured with. The policy never
 // removes a silent member, unless a simulated operator changes it.
@@ -143,7 +147,7 @@ func host(i int) string { return fmt.Sprintf("n%d", i+1) }
 // add creates a machine with an empty disk, without starting it.
 func (w *World) add(mode formation.Mode, seeds []string) *node {
 	n := newNode(w, host(len(w.nodes)), mode, seeds)
-	n.zone = w.zoneOf(len(w.nodes))
+	n.zone, n.role = w.zoneOf(len(w.nodes)), w.plan.roles[len(w.nodes)%maxNodes]
 	w.nodes = append(w.nodes, n)
 	return n
 }
@@ -216,9 +220,9 @@ func (w *World) checkHistories() {
 	}
 }
 
-// randomMember returns a random member that accepts requests, or nil.
+// randomMember returns a random member with data that accepts requests, or nil.
 func (w *World) randomMember() *process {
-	up := slices.DeleteFunc(w.running(), func(p *process) bool { return !p.m.InCluster() || p.node.paused() })
+	up := slices.DeleteFunc(w.running(), func(p *process) bool { return !p.m.InCluster() || p.node.paused() || p.node.isWitness() })
 	if len(up) == 0 {
 		return nil
 	}

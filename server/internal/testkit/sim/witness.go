@@ -1,0 +1,186 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+)
+
+// This file has the clusters with witnesses and read replicas, and their invariants:
+//
+//   - A witness never campaigns, and gets no command.
+//   - A witness gets no entry before a member with data has stored it.
+//   - A leader that commits an entry on fewer disks than a quorum says that the cluster is degraded.
+
+var (
+	witnessCommitted = expect("a witness confirmed a write in place of a member with data")
+	witnessJoined    = expect("a witness joined a running cluster")
+	writeRefused     = expect("a write was refused for too few copies")
+)
+
+// witnessRuns sets how often a cluster has a witness: in one of this many runs.
+const witnessRuns = 3
+
+// drawRoles returns the role of each machine. The third machine is a witness, so three founders are two data nodes and a
+// witness, and five are two in each of two zones and a witness in the third. Few machines that join later may vote
+// with data, because they would replace the witness.
+func drawRoles(seed uint64, founders int) (roles [maxNodes]cluster.NodeRole) {
+	r := rand.New(rand.NewPCG(seed, 5))
+	if r.IntN(witnessRuns) > 0 {
+		return roles
+	}
+	roles[2] = cluster.Witness
+	later := []cluster.NodeRole{cluster.ReadReplica, cluster.ReadReplica, cluster.Witness, cluster.Witness, cluster.DataNode}
+	for i := max(founders, 3); i < maxNodes; i++ {
+		roles[i] = later[r.IntN(len(later))]
+	}
+	return roles
+}
+
+// witnessKinds lists further faults for runs with a witness.
+var witnessKinds = []kind{
+	{"min-copies", 5, (*World).setMinCopies},
+	{"kill a follower with data", 8, func(w *World, f Fault) {
+		w.onLeader(func(leader *node) {
+			if n := w.node(f.A % 2); n != leader {
+				n.kill()
+			}
+		})
+	}},
+}
+
+func (w *World) setMinCopies(f Fault) {
+	w.ops.set(w.node(f.A).member(), map[string]string{"min-copies": fmt.Sprint(1 + f.N%2)})
+}
+
+// allowFewerCopies acts as an operator whose cluster has fewer voters with data than min-copies.
+func (w *World) allowFewerCopies() {
+	if l := w.leader(); l != nil && w.ops.waiting() == 0 {
+		if d := l.view.Status.Degraded; d != nil && d.Refused && len(d.Lacking) == 0 {
+			w.ops.set(l.node.member(), map[string]string{"min-copies": ""})
+		}
+	}
+}
+
+func (n *node) isWitness() bool { return n.role == cluster.Witness }
+
+// require implements member.Config.Require. All simulated nodes support the feature, so it doesn't ask them.
+func (p *process) require(f cluster.Feature, done func(error)) {
+	p.input("require", millisecond, func() {
+		r := wire.Requirement{Feature: f}
+		for _, m := range p.view.Membership.Members {
+			r.RecordedBy = append(r.RecordedBy, m.ID)
+		}
+		c := wire.Change{Request: fmt.Sprintf("require-%s-%d", p, p.node.w.now), Require: &r, Why: whyAsked}
+		ended := false
+		end := func(err error) {
+			if !ended {
+				ended = true
+				done(err)
+			}
+		}
+		p.m.Change(c, func(wire.ChangeReply) { end(nil) })
+		p.input("require's timeout", 3*second, func() { end(errors.New("no answer in time")) })
+	})
+}
+
+// witnessMachine is the state machine of a witness.
+type witnessMachine struct{ member.WitnessMachine }
+
+func (witnessMachine) at() uint64              { return 0 }
+func (witnessMachine) differs(*checker) string { return "" }
+func (witnessMachine) get(*attempt) bool       { return false }
+
+func hasCommands(e *raftpb.Entry) bool {
+	data := e.GetData()
+	return e.GetType() == raftpb.EntryNormal && len(data) > 0 && wire.EntryKind(data[0]) == wire.EntryCommands
+}
+
+// copies records on which disks an entry was stored.
+type copies struct {
+	entry *raftpb.Entry
+	disks []*node // of members with data
+}
+
+// stored records that entries are on the disk of p.
+func (t *checker) stored(p *process, entries []*raftpb.Entry) {
+	if p.node.isWitness() || !p.node.w.plan.hasWitness() {
+		return
+	}
+	for _, e := range entries {
+		id := entryID{e.GetIndex(), e.GetTerm()}
+		if c := t.copies[id]; !slices.Contains(c.disks, p.node) {
+			t.copies[id] = copies{e, append(c.disks, p.node)}
+		}
+	}
+}
+
+// reopened records the entries that p finds in its log. The previous process may have ended while it wrote them.
+func (t *checker) reopened(p *process) {
+	if first, last := p.log.FirstIndex(), p.log.LastIndex(); p.node.w.plan.hasWitness() && first <= last {
+		entries, _ := p.log.Entries(first, last+1, math.MaxInt32) // an injected fault ends the process anyway
+		t.stored(p, entries)
+	}
+}
+
+// withCommands returns an entry of p's log as the members with data have it.
+func (t *checker) withCommands(p *process, e *raftpb.Entry) *raftpb.Entry {
+	if !p.node.isWitness() {
+		return e
+	}
+	switch c, ok := t.copies[entryID{e.GetIndex(), e.GetTerm()}]; {
+	case len(e.GetData()) > 0 && !hasCommands(e):
+	case len(e.GetData()) > 0:
+		p.node.w.fail("the witness %s gets the commands of entry %d", p, e.GetIndex())
+	case ok && hasCommands(c.entry):
+		return c.entry
+	}
+	return e
+}
+
+// checkWitnessGets checks a message that is sent to a witness.
+func (t *checker) checkWitnessGets(from *process, m *raftpb.Message) {
+	w := from.node.w
+	if m.GetType() == raftpb.MsgTimeoutNow {
+		w.fail("%s hands the leadership to a witness", from)
+	}
+	for _, e := range m.GetEntries() {
+		switch _, stored := t.copies[entryID{e.GetIndex(), e.GetTerm()}]; {
+		case m.GetType() != raftpb.MsgApp:
+		case hasCommands(e):
+			w.fail("%s sends the commands of entry %d to a witness", from, e.GetIndex())
+		case !stored && e.GetIndex() > m.GetCommit():
+			w.fail("%s sends entry %d to a witness before a member with data has stored it", from, e.GetIndex())
+		}
+	}
+}
+
+// checkCopies checks an entry that the leader p is the first to apply.
+func (t *checker) checkCopies(p *process, e *raftpb.Entry) {
+	w, s := p.node.w, &p.view.Status
+	if !w.plan.hasWitness() || !p.leads() || s.Joint || e.GetTerm() != s.Term || !hasCommands(e) || t.lastConfChange > s.Applied {
+		return
+	}
+	voters, disks := p.view.Membership.Voters(), t.copies[entryID{e.GetIndex(), e.GetTerm()}].disks
+	switch {
+	case len(disks) > len(voters)/2:
+	case p.m.Degraded() == nil:
+		w.fail("%s commits entry %d on %d disks with %d voters, and doesn't say so", p, e.GetIndex(), len(disks), len(voters))
+	default:
+		w.saw(witnessCommitted)
+	}
+}
+
+// mayVote reports whether the learner in may replace the voter out, given the roles of the nodes.
+func mayVote(m *cluster.Membership, in, out cluster.Member) bool {
+	otherWitness := func(x cluster.Member) bool { return x.IsWitness() && x.Role == cluster.Voter && x.ID != out.ID }
+	return in.NodeRole == cluster.DataNode || in.IsWitness() && !slices.ContainsFunc(m.Members, otherWitness)
+}
