@@ -72,6 +72,9 @@ var errNotOwnCertificate = status.Error(codes.Unauthenticated,
 // admit calls next if the sender of a request has the permission that its route needs. Otherwise it responds.
 func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	req := route.RequestOf(r.Context())
+	if s.refusesAsWitness(w, r, req.Rule) {
+		return
+	}
 	restricted := req.Permission == route.Root || req.Permission == route.Certificate
 	if restricted {
 		// Otherwise a client could pass the checks now, and send the body when it has lost its permission.

@@ -60,6 +60,11 @@ func (c *callbacks) addTo(cfg *muster.Config) {
 		if answer != nil && len(request) > 0 && request[0] >= firstProgramRequest {
 			return answer(ctx, from, request)
 		}
+		if s := c.server.Load(); s != nil {
+			if err := s.checkRequester(from, request); err != nil {
+				return nil, err
+			}
+		}
 		return c.requests.Answer(ctx, from, request)
 	}
 }

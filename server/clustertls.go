@@ -87,10 +87,14 @@ func (s *Server) newGate() *gate.Gate {
 	if !s.cfg.clusterTLS() {
 		return nil
 	}
-	return &gate.Gate{
+	g := &gate.Gate{
 		Trusts: s.authority.Trusts, Revocations: s.authority, Gateway: s.gateway, Clock: s.services.Clock,
 		Users: s.api, UsersAhead: etcdapi.UsersAhead{Server: s.api},
 	}
+	if s.cfg.isWitness() {
+		g.Users, g.UsersAhead = noUsers{}, noUsers{}
+	}
+	return g
 }
 
 // relayedTLS returns the TLS state of the HTTP request that the JSON gateway has turned into the call of ctx. It

@@ -58,7 +58,11 @@ func (s *Server) newGRPC() *grpc.Server {
 	if len(s.custom.services) > 0 {
 		counting = append(counting, grpc.ChainUnaryInterceptor(s.countCustomCall))
 	}
-	checks := slices.Concat(s.audit.Around(slices.Concat(s.gate.Options(), s.redirect.options(), s.api.Options())), s.gate.ConfirmOptions())
+	admission := slices.Concat(s.gate.Options(), s.redirect.options(), s.api.Options())
+	if s.cfg.isWitness() {
+		admission = slices.Concat(s.witnessOptions(), s.gate.Options())
+	}
+	checks := slices.Concat(s.audit.Around(admission), s.gate.ConfirmOptions())
 	renewals := []grpc.ServerOption{grpc.ChainStreamInterceptor(refuseAfterFirstRenewal)}
 	g := grpc.NewServer(slices.Concat(renewals, traces, s.metrics.Calls.Options(), listener.TrackCalls(), checks, counting, []grpc.ServerOption{
 		grpc.Creds(listener.Credentials()),

@@ -88,10 +88,16 @@ func (s *Server) checkHealth(ctx context.Context, serializable bool, counts func
 }
 
 // tryRead reads one key, to find faults that [Server.obstacles] doesn't know of yet. Its error messages use etcd's
-// prefixes.
+// prefixes. A witness only checks that it follows a leader.
 func (s *Server) tryRead(ctx context.Context, serializable bool) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
+	if s.cfg.isWitness() {
+		if serializable {
+			return nil
+		}
+		return s.node.Ready(ctx)
+	}
 	if !serializable {
 		if _, err := s.node.ReadIndex(ctx); err != nil {
 			return fmt.Errorf("READ INDEX ERROR:%w", err)

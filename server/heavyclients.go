@@ -142,7 +142,10 @@ func (s *Server) explain(r *http.Request, all bool) admin.WhyAnswer {
 
 // heavyClientsByMember returns the reasons about heavy clients of this member, or of all members that respond.
 func (s *Server) heavyClientsByMember(ctx context.Context, all bool) map[cluster.NodeID][]clientReason {
-	st := s.node.Status()
+	if s.cfg.isWitness() {
+		return nil // the reasons contain keys
+	}
+	st := s.services.Node.Status()
 	heavy := map[cluster.NodeID][]clientReason{st.Self.ID: s.heavyClients()}
 	var others []cluster.NodeID
 	for _, m := range st.Members {

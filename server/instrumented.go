@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -30,6 +31,11 @@ func (n instrumentedNode) Why() []event.Reason {
 	own := n.member.Why()
 	if diagnose.Halted(own) {
 		return own
+	}
+	if i := slices.IndexFunc(own, func(r event.Reason) bool { return r.Code == event.CodeWitnessAhead }); i >= 0 {
+		revision, _ := n.services.Store.Revision()
+		own = slices.Clone(own)
+		own[i].Text += fmt.Sprintf("; it has all writes at least up to revision %d", revision)
 	}
 	return slices.Concat(own, n.services.Why())
 }

@@ -17,7 +17,7 @@ type peerMember struct {
 	PeerURLs   []string `json:"peerURLs"`
 	IsLearner  bool     `json:"isLearner,omitempty"`
 	Name       string   `json:"name,omitempty"`
-	ClientURLs []string `json:"clientURLs,omitempty"`
+	ClientURLs []string `json:"clientURLs,omitzero"`
 }
 
 // servePeerHTTP implements [muster.Config.PeerHTTP]. It answers GET /members and GET /version as
@@ -69,6 +69,9 @@ func toPeerMembers(members []*pb.Member) []peerMember {
 	out := make([]peerMember, len(members))
 	for i, m := range members {
 		out[i] = peerMember{m.ID, m.PeerURLs, m.IsLearner, m.Name, m.ClientURLs}
+		if m.Name != "" && len(m.ClientURLs) == 0 {
+			out[i].ClientURLs = []string{} // Patroni fails without the field, and a witness has no address
+		}
 	}
 	return out
 }

@@ -115,7 +115,7 @@ func (r *redirect) log(cause error) {
 
 // decide returns why clients should use another member, or nil.
 func (r *redirect) decide(ctx context.Context) error {
-	st := r.s.node.Status()
+	st := r.s.services.Node.Status()
 	if st.ClusterID.IsZero() {
 		return r.decideOutsideCluster()
 	}

@@ -83,7 +83,7 @@ type Server struct {
 	tracer    *tracing.Tracer // nil: tracing is off
 	audit     *audit.Log      // nil: there is no audit log
 	budget    *budget.Budget
-	reserve   *reserve.Reserve // nil if the node has no disk
+	reserve   *reserve.Reserve // nil if the node has no disk or no store
 	redirect  *redirect
 	nodeWhy   func() []event.Reason // without the reasons of the services
 	admin     *admin.Handler
@@ -153,6 +153,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2, prefixes.Feature,
 	}, nc.Features...)
 	nc.ClientAdvertise = advertised
+	if cfg.isWitness() {
+		nc.ClientAdvertise = "" // clients that read the member list would send their requests there
+	}
 	nc.Confidential = func() bool { return cfg.confidential(store) }
 	cfg.guardSharedAuthority(&nc, store, cb)
 	cb.addTo(&nc)
@@ -213,13 +216,13 @@ func newServer(
 		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(), Guard: cb.guard, Changes: &cb.changes,
 	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())
-	if n, ok := untraced.(reserve.Node); ok {
+	if n, ok := untraced.(reserve.Node); ok && !cfg.isWitness() {
 		s.reserve = reserve.New(s.services, n)
 	}
 	s.redirect, s.nodeWhy = newRedirect(s), node.Why
 	instrumented := instrumentedNode{reservingNode{node, s.reserve}, cb.metrics, s.services}
 	s.node = instrumented
-	s.services.Node = s.node
+	s.services.Node = dataNode{s.node}
 	s.audit = s.newAudit()
 	s.inProcess = gateway.NewInProcess(s.audit.DialOptions()...)
 	s.admin = s.newAdmin(address.NetworkOf(ctx))
@@ -231,7 +234,7 @@ func newServer(
 	if auth.JWT != nil {
 		auth.JWT.Clock = s.services.Clock
 	}
-	auth.MayHashTokens = tokenhash.NewSurvey(s.node).AllAccept
+	auth.MayHashTokens = tokenhash.NewSurvey(dataNode{s.node}).AllAccept
 	api := etcdapi.Config{
 		Node: s.node, Store: reads, Size: store.Size,
 		Version: EtcdVersion, RequestTimeout: cfg.RequestTimeout,
@@ -243,6 +246,9 @@ func newServer(
 		PeerScheme: cfg.peerScheme(), MovingToTLS: node.MovingToTLS,
 		Budget: s.budget, WaitingBytes: cfg.waitingBytes(), RangeWrites: cb.rangeWrites,
 		Relay: s.relay, Exempt: added.hasMethod,
+	}
+	if cfg.isWitness() {
+		api.Size = s.witnessSize
 	}
 	var space *quota.Quota
 	if cfg.Limits.QuotaBytes > 0 {

@@ -22,6 +22,9 @@ import (
 // is nil without a quota.
 func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []service.Service {
 	m, cfg := s.services, s.cfg
+	if cfg.isWitness() {
+		return s.witnessServices()
+	}
 	return []service.Service{
 		leases.Service(),
 		space.Service(m),

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
@@ -35,6 +36,7 @@ const (
 	checkCluster      = "cluster"
 	checkDisk         = "disk"
 	checkVote         = "vote"
+	checkCopies       = "min_copies"
 	checkSerializable = "serializable_read"
 	checkLinearizable = "linearizable_read"
 )
@@ -131,6 +133,14 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	if self.DueToVote || st.Joint && self.Replaces != 0 {
 		add(obstacle{check: checkVote, err: errors.New("this member replaces a voter, and doesn't vote yet"), unexplained: true})
 	}
+	// The same holds for a member that has missed writes, because it can't take over from the leader.
+	if st.Degraded.Lacks(st.Self.ID) {
+		err := errors.New("this member lacks the latest writes, and the witness votes in its place")
+		add(obstacle{check: checkVote, err: err, unexplained: true})
+	}
+	if st.Degraded != nil && st.Degraded.Refused {
+		add(obstacle{check: checkCopies, err: muster.ErrTooFewCopies})
+	}
 	switch {
 	case s.leaving.Load():
 		add(obstacle{check: checkStopping, err: errors.New("the server is stopping"), unexplained: s.node.Err() == nil})
@@ -141,8 +151,11 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 }
 
 // makesUnready reports whether clients should use another member because of o. That is not so for the alarm NOSPACE:
-// it affects all members alike, and clients must still connect to free space and clear it.
-func (o obstacle) makesUnready() bool { return o.check != pb.AlarmType_NOSPACE.String() }
+// it affects all members alike, and clients must still connect to free space and clear it. Nor is it so while
+// the policy refuses writes.
+func (o obstacle) makesUnready() bool {
+	return o.check != pb.AlarmType_NOSPACE.String() && o.check != checkCopies
+}
 
 // isServing reports whether clients should use this member.
 func (s *Server) isServing() bool {

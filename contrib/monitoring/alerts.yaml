@@ -53,6 +53,31 @@ groups:
             Do not restart any running member. Run `muster why`, and start the missing voters or add new
             members to replace them.
 
+      - alert: MusterFewerCopies
+        expr: |
+          group by (cluster, namespace, job) (muster_why{job=~".*muster.*", code="degraded"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Writes are on fewer disks than usual.
+          description: "The witness of {{ $labels.job }} confirms writes in place of a member with data."
+          runbook: >-
+            Do not restart the leader. Run `muster why`, and start or replace the member that it names.
+
+      - alert: MusterWritesRefused
+        expr: |
+          group by (cluster, namespace, job) (muster_why{job=~".*muster.*", code=~"writes_refused|witness_ahead"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The cluster takes no writes without a member with data.
+          description: "{{ $labels.job }} has a quorum only with its witness, and waits for a member with data."
+          runbook: >-
+            Run `muster why`, and start the member that it names. The command also says what to do if that
+            member is lost.
+
       - alert: MusterMemberDown
         expr: |
           max by (cluster, namespace, job, name) (muster_peer_active{job=~".*muster.*"}) == 0

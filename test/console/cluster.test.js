@@ -115,3 +115,15 @@ test("a cluster of three", async (t) => {
     await see(page, "dialog", "unknown whether the change was made");
   });
 });
+
+test("two members and a witness", async (t) => {
+  const [n1, n2, witness] = await newMembers(t, 3);
+  await Promise.all([n1.start(), n2.start(), witness.start("--witness")]);
+  const page = await open(t, n1);
+  await see(page, "#health", allUp);
+  await see(page, '#members tr:has(th:has-text("n3"))', /witness.*stores no data/);
+  await n2.kill();
+  await see(page, "#health", "Degraded");
+  await see(page, "#reasons", "only 1 disk");
+  await screenshot(page, "degraded");
+});

@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 
 func adviceCases() []adviceCase {
 	return slices.Concat(foundingAdvice, joiningAdvice, memberAdvice, refusalAdvice, networkAdvice, connectionAdvice,
-		alarmAdvice, requestAdvice, descriptorAdvice, diskAdvice, logAdvice, doubtAdvice)
+		alarmAdvice, requestAdvice, descriptorAdvice, diskAdvice, logAdvice, doubtAdvice, witnessAdvice)
 }
 
 // TestAdviceEndsTheWait creates each situation and takes each step. Afterwards the reason must

@@ -372,6 +372,10 @@ func (w *world) put(at, key string, size int) error {
 func (w *world) checkServing() {
 	w.t.Helper()
 	for _, name := range w.running() {
+		if w.isWitness(name) {
+			w.ready(name)
+			continue
+		}
 		w.until(name+" takes a write", func() bool { return w.put(name, "check", 1) == nil })
 		if w.twoClusters {
 			continue

@@ -110,6 +110,9 @@ func (s *authService) grantToken(ctx context.Context, c kv.Caller) (*pb.Authenti
 	for errors.Is(err, muster.ErrUnknownOutcome) && wait.Sleep(ctx, replayPoll) == nil { // the leader has changed
 		index, err = s.cfg.Node.Commit(ctx, command)
 	}
+	if errors.Is(err, muster.ErrTooFewCopies) {
+		return s.grantLocalToken(ctx, c, secret)
+	}
 	if err != nil {
 		return nil, s.toGRPC(err)
 	}
@@ -122,6 +125,21 @@ func (s *authService) grantToken(ctx context.Context, c kv.Caller) (*pb.Authenti
 		return nil, kv.ErrAuthOldRevision
 	}
 	return &pb.AuthenticateResponse{Header: s.header(), Token: token}, nil
+}
+
+// grantLocalToken returns a login token that only this member knows. So users can still read while the policy refuses
+// writes. A client whose token another member refuses logs in again.
+func (s *authService) grantLocalToken(ctx context.Context, c kv.Caller, secret string) (*pb.AuthenticateResponse, error) {
+	applied, err := s.cfg.Node.ReadIndex(ctx)
+	if err != nil {
+		return nil, s.toGRPC(err)
+	}
+	s.cfg.Auth.Tokens.Grant(fmt.Sprintf("%s.%d", hashSecret(secret), applied), c.Name)
+	// A change of the user that is applied from now on revokes the token. An earlier one is in the log already.
+	if s.cfg.Store.AuthOutlook(wholeLog).Auth.Revision() != c.Revision {
+		return nil, kv.ErrAuthOldRevision
+	}
+	return &pb.AuthenticateResponse{Header: s.header(), Token: fmt.Sprintf("%s.%d", secret, applied)}, nil
 }
 
 func (s *authService) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb.AuthUserAddResponse, error) {

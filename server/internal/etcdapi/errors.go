@@ -40,6 +40,8 @@ func (s *Server) toGRPC(err error) error {
 	case is(muster.ErrDiskFull):
 		// This is the code of etcd's error for an exceeded quota.
 		return nodeError{status.Newf(codes.ResourceExhausted, "muster: %v", err), muster.ErrDiskFull}
+	case is(muster.ErrTooFewCopies):
+		return status.Errorf(codes.Unavailable, "muster: %v; nothing was changed, `muster why` says more", muster.ErrTooFewCopies)
 	case is(muster.ErrNotMember):
 		return s.NotMember()
 	case is(muster.ErrRemoved):

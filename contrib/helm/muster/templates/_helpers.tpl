@@ -36,6 +36,8 @@ metadata:
 {{- range $flag, $value := .Values.config }}
 {{- if has $flag $reserved }}
 {{- fail (printf "config.%s can't be set, because the chart manages this flag" $flag) }}
+{{- else if has $flag (list "role" "witness") }}
+{{- fail (printf "config.%s can't be set: all pods have the same flags, so none would vote with the data; use 3 replicas" $flag) }}
 {{- else if hasPrefix "backup-" $flag }}
 {{- fail (printf "config.%s can't be set; use the values under backup" $flag) }}
 {{- end }}

@@ -18,6 +18,7 @@ package etcddata
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -96,6 +97,9 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 	switch {
 	case r.describes(now) && hasNode(dir):
 		return r.confirm(dir, now)
+	case s.Node.Role != cluster.DataNode:
+		return fmt.Errorf("%w: %s has etcd's data, which a %s doesn't import; give it an empty data directory",
+			muster.ErrData, dir, s.Node.Role)
 	case r.describes(now) && !r.Importing:
 		return s.refuseOutdated()
 	}

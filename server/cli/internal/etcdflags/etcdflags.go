@@ -97,7 +97,8 @@ func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func
 	}
 	file := set.String("config-file", env["ETCD_CONFIG_FILE"], "")
 	version := set.Bool("version", false, "")
-	joinOnly := set.Bool("join-only", false, "") // not a flag of etcd, but muster's messages often advise it
+	// These are not flags of etcd, but muster's messages advise them.
+	joinOnly, witness := set.Bool("join-only", false, ""), set.Bool("witness", false, "")
 	err := set.Parse(args)
 	switch {
 	case err != nil:
@@ -123,6 +124,9 @@ func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func
 	if *joinOnly {
 		t.given["initial-cluster-state"] = "existing"
 		t.set("join-only", "true")
+	}
+	if *witness {
+		t.set("witness", "true")
 	}
 	if len(t.errs) == 0 {
 		t.translate()

@@ -31,6 +31,7 @@ var settings = map[string]struct{ meaning, def string }{
 		"approved with --etcd-flags, or with users and no cluster token, join token or authority for members only"},
 	"join-expiry":  {"how long a new member may take to respond for the first time before it is removed", "10m"},
 	"leader-zones": {"preferred zones of the leader, best first, separated by commas", "any"},
+	"min-copies":   {"how many voters with data writes need, not counting those in whose place a witness votes", "1"},
 	"paused":       {"why automatic changes are paused; `muster pause` sets it", "not paused"},
 }
 
@@ -82,7 +83,8 @@ func policySetCommand(p *process.Process) *cobra.Command {
 value restores the default. ` + "`muster plan --if 'set KEY=VALUE'`" + ` shows the effect
 without changing anything.
 
-The setting join ` + usage.EndsWayBack("0.3.0") + `.
+The setting join ` + usage.EndsWayBack("0.3.0") + `,
+and min-copies to those before 0.4.0.
 
 ` + settingsHelp(),
 		Example: "  muster policy set target-voters=3\n  muster policy set dead-after=2m remove-after=never\n  muster policy set floor=",

@@ -138,6 +138,7 @@ Next:
   2. Move the data directories of the other members away, if you may need them.
   3. Start the other members with empty data directories, and with --join-only and
      --seeds with the peer address of %[1]s. They join, and vote when they are up to date.
+     Keep their other flags, such as --witness.
      With --etcd-flags, list %[1]s in --initial-cluster instead of --seeds.
   4. With --etcd-flags, or if the cluster needs approval for new nodes, run
      "muster approve PEER-ADDRESS" for each of the other members.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -71,7 +72,7 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *survivor.Backup
 			map[bool]string{true: ", during a change of the voters"}[r.Joint])
 		var rows [][]string
 		for _, m := range r.Members {
-			rows = append(rows, []string{m.ID.String(), m.Name, m.Role.String(), m.PeerAddr, output.Dash(m.Zone)})
+			rows = append(rows, []string{m.ID.String(), m.Name, output.Role(m.Role, m.NodeRole, false), m.PeerAddr, output.Dash(m.Zone)})
 		}
 		output.Table(w, []string{"ID", "NAME", "ROLE", "PEERS", "ZONE"}, rows)
 	}
@@ -100,6 +101,9 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *survivor.Backup
 	if r.Damage != "" {
 		fmt.Fprintln(w,
 			"This member repairs its damage when it starts after force-new. Prefer an intact member with the same numbers.")
+	}
+	if slices.ContainsFunc(r.Members, cluster.Member.IsWitness) {
+		fmt.Fprintln(w, "The cluster has a witness. If this member failed before the others, it lacks the writes since then.")
 	}
 	if r.Role() == cluster.Learner {
 		fmt.Fprintln(w, "This member is a learner: it may lack the newest committed entries.")

@@ -12,12 +12,14 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/discovery/spec"
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/memory"
+	"github.com/musterhq/muster/server/cli/internal/usage"
 )
 
 // Flags holds the values of the flags. Each flag can also be set by an environment
@@ -38,6 +40,8 @@ type Flags struct {
 	tokenFile     string
 	token         string
 	podToken      bool
+	role          string
+	witness       bool
 	gateway       bool
 	auditReads    bool
 	compaction    struct{ mode, retention string }
@@ -78,6 +82,10 @@ func (f *Flags) registerIdentity(set *pflag.FlagSet) {
 		"directory for this node's data and identity; not to be shared or copied (default: NAME.muster)")
 	set.StringVar(&n.Cluster, "cluster", "muster", "name of the cluster; nodes of a cluster with another name are refused")
 	set.StringVar(&n.Zone, "zone", "", "failure domain of this node, such as its rack or data center")
+	set.StringVar(&f.role, "role", "data",
+		"data to store the data and vote; replica to store it and never vote; witness to vote without it (docs/witness.md); "+
+			"any role but data "+usage.EndsWayBack("0.4.0"))
+	set.BoolVar(&f.witness, "witness", false, "the same as --role witness: be the third vote for two members, and store no keys")
 	set.StringVar(&n.PinFile, "pin-file", "",
 		"file outside --data-dir that stores the ID of the cluster, "+
 			"so that a node that lost its disk can't join or found another one (default: none)")
@@ -295,6 +303,9 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	if err != nil {
 		return cfg, err
 	}
+	if n.Role, err = f.nodeRole(); err != nil {
+		return cfg, err
+	}
 	if n.Name, n.DataDir, err = Defaults(n.Name, n.DataDir); err != nil {
 		return cfg, err
 	}
@@ -313,6 +324,23 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	}
 	cfg.AutoCompaction, err = server.ParseAutoCompaction(f.compaction.mode, f.compaction.retention)
 	return cfg, err
+}
+
+// nodeRole returns the role that --role or --witness sets.
+func (f *Flags) nodeRole() (cluster.NodeRole, error) {
+	role, err := cluster.ParseNodeRole(f.role)
+	switch {
+	case err != nil:
+		return role, wording.Errorf("{--role} %w", err)
+	case f.witness && role != cluster.Witness && f.set.Changed("role"):
+		return role, wording.Errorf("both {--witness} and {--role} %s: choose one", role)
+	case f.witness:
+		role = cluster.Witness
+	}
+	if f.StatefulSet && role != cluster.DataNode {
+		return role, wording.Errorf("{--statefulset} can't run a %s: all pods have the same flags, so none would vote with the data", role)
+	}
+	return role, nil
 }
 
 // NodeConfig returns the configuration of the node, for the fields that have no flag.

@@ -70,10 +70,7 @@ func PrintMembers(w io.Writer, st *cluster.Status) {
 	}
 	var rows [][]string
 	for _, m := range list {
-		role, note := m.Role.String(), replacementNote(m.ID, byID)
-		if m.Leader {
-			role = "leader"
-		}
+		role, note := output.Role(m.Role, m.NodeRole, m.Leader), replacementNote(m.ID, byID)
 		if m.Announced {
 			note = "has not joined yet"
 		} else if m.Alias != 0 && note == "" {

@@ -26,11 +26,12 @@ and with the reasons. The command changes nothing.
 With --if, it shows what would happen after one or more of these events, separated
 by commas:
 
-  remove NAME      an operator removes the member
-  fail NAME        the member stops responding for good
-  recover NAME     the member responds again and catches up
-  add [ZONE]       a new member joins, in this zone
-  set KEY=VALUE    an operator changes the policy`,
+  remove NAME         an operator removes the member
+  fail NAME           the member stops responding for good
+  recover NAME        the member responds again and catches up
+  add [ZONE]          a new member joins, in this zone
+  add-witness [ZONE]  a witness joins, in this zone
+  set KEY=VALUE       an operator changes the policy`,
 		Example: "  muster plan\n  muster plan --if 'remove n3'\n  muster plan --if 'fail n1, add eu-west'",
 		Args:    usage.NoArgs,
 	}, func(ctx context.Context, s *session.Session, _ []string) error {

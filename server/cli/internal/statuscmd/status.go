@@ -53,6 +53,15 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 	if st.Generation > 0 {
 		output.Printf(w, "generation %d: the cluster was formed again after it lost a majority\n", st.Generation)
 	}
+	if st.Degraded != nil {
+		e := event.CopiesChanged{Degraded: st.Degraded}
+		for _, m := range st.Members {
+			if st.Degraded.Lacks(m.ID) {
+				e.Lacking = append(e.Lacking, m.Name)
+			}
+		}
+		output.Printf(w, "degraded %s\n", e.Text())
+	}
 	if st.Joint {
 		fmt.Fprintln(w, "the voters are being changed")
 	}
@@ -75,12 +84,8 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 	}
 	var rows [][]string
 	for _, m := range st.Members {
-		role := m.Role.String()
-		if m.Leader {
-			role = "leader"
-		}
 		rows = append(rows, []string{
-			m.ID.String(), m.Name, role, output.Dash(m.ClientAddr), m.PeerAddr,
+			m.ID.String(), m.Name, output.Role(m.Role, m.NodeRole, m.Leader), output.Dash(m.ClientAddr), m.PeerAddr,
 			known(m.Match), known(m.Committed), known(m.Applied), memberNotes(m, replacementNote(m.ID, byID)),
 		})
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/archive"
@@ -53,6 +54,9 @@ const workDir = "compare-backups.tmp"
 // take as long as timeout.
 func CompareBackups(ctx context.Context, member *muster.Inspection, allowed *target.Allowlist, timeout time.Duration) Comparison {
 	c := Comparison{Verdict: NoBackups}
+	if member.NodeRole == cluster.Witness {
+		return c // it has no store
+	}
 	var targetErr error
 	readCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -7,6 +7,7 @@ import { count } from "./format.js";
  * @property {string} id
  * @property {string} name
  * @property {string} role
+ * @property {"witness" | "replica"} [node_role]
  * @property {boolean} leader
  * @property {string} zone
  * @property {string} client_addr
@@ -31,10 +32,11 @@ import { count } from "./format.js";
  * @property {string} stage
  * @property {Member[]} members
  * @property {Protection} [protection]
+ * @property {{copies: number, lacking?: string[], refused?: boolean}} [degraded]
  */
 /** @typedef {{code: string, text: string, way_out?: string, peer?: string}} Reason */
-/** @typedef {{id: string, name: string, err?: string, reasons?: Reason[]}} Witness */
-/** @typedef {{node: string, reasons: Reason[], survey: {members: Witness[], reasons: Reason[]}}} Why */
+/** @typedef {{id: string, name: string, err?: string, reasons?: Reason[]}} Report */
+/** @typedef {{node: string, reasons: Reason[], survey: {members: Report[], reasons: Reason[]}}} Why */
 /** @typedef {{status: Status, why: Why, offline: boolean}} View While offline, the responses are old. */
 /** @typedef {{tone: "good" | "warn" | "bad", label: string, detail?: string}} Health */
 
@@ -113,6 +115,8 @@ export function memberHealth(view, m) {
     return { tone: "warn", label: "Catching up", detail: `has ${percent}% of a snapshot` };
   }
   if (m.inactive_ms) return { tone: "warn", label: "Not following" };
+  if (view.status.degraded?.lacking?.includes(m.id))
+    return { tone: "warn", label: "Behind", detail: "the witness votes in its place" };
   return { tone: "good", label: "Up", detail: m.err && `client port: ${m.err}` };
 }
 
@@ -169,6 +173,12 @@ export function clusterHealth(view) {
   if (!leaderOf(view)) return { tone: "bad", label: "No leader", detail: "Writes wait until a leader is elected." };
   const alarm = why.reasons.find((r) => r.code.startsWith("alarm_"));
   if (alarm) return { tone: "bad", label: "Alarm", detail: alarm.text };
+  if (status.degraded) {
+    const disks = count(status.degraded.copies, "disk");
+    return status.degraded.refused
+      ? { tone: "bad", label: "Writes refused", detail: `Writes would be on only ${disks}, which the policy forbids.` }
+      : { tone: "warn", label: "Degraded", detail: `Each write is on only ${disks}, and confirmed by the witness.` };
+  }
 
   const impaired = status.members.filter((m) => memberHealth(view, m).tone !== "good");
   const spare = all - impaired.filter((m) => m.role === "voter").length - quorum;
@@ -189,5 +199,10 @@ export function clusterHealth(view) {
       detail,
     };
   if (impaired.length) return { tone: "warn", label: `${impaired.length} members impaired`, detail };
-  return { tone: "good", label: reasons(view).some((r) => r.code !== "standby") ? "Available" : "Healthy", detail };
+  const expected = ["standby", "read_replica"];
+  return {
+    tone: "good",
+    label: reasons(view).every((r) => expected.includes(r.code)) ? "Healthy" : "Available",
+    detail,
+  };
 }

@@ -66,7 +66,7 @@ function row(view, m, disk) {
   const unknown = () => el("span", "muted", "unknown");
   const cells = [
     [el("span", `badge dot ${health.tone}`, health.label), health.detail && el("small", {}, health.detail)],
-    [m === leaderOf(view) ? el("span", "badge info", "Leader") : el("span", "role", m.role)],
+    [m === leaderOf(view) ? el("span", "badge info", "Leader") : el("span", "role", roleText(m))],
     [m.zone || el("span", "muted", "none")],
     [
       behind === undefined ? unknown() : count(behind, "entry", "entries"),
@@ -80,6 +80,7 @@ function row(view, m, disk) {
         ]
       : [unknown()],
   ];
+  if (m.node_role === "witness") cells[3] = cells[4] = [el("span", "muted", "stores no data")];
   const name = m.id === view.status.from ? [m.name, " ", el("span", "badge", "this member")] : [consoleLink(m)];
   return el(
     "tr",
@@ -88,6 +89,10 @@ function row(view, m, disk) {
     ...cells.map((content, i) => el("td", { "data-label": columns[i + 1] }, ...content)),
   );
 }
+
+/** @param {Member} m */
+const roleText = (m) =>
+  m.node_role === "witness" && m.role !== "voter" ? "witness (learner)" : (m.node_role ?? m.role);
 
 /**
  * Returns a bar for the used space, or nothing if total is 0.

@@ -30,17 +30,28 @@ func (r *Reserve) answer(context.Context, cluster.NodeID, []byte) ([]byte, error
 // othersHaveRoom reports whether the cluster can take puts without this member. If so, it may also return a voter that
 // has free disk space.
 func (r *Reserve) othersHaveRoom(ctx context.Context) (ok bool, roomy cluster.NodeID) {
-	st := r.m.Node.Status()
+	st := r.node.Status()
 	if st.Self.Role != cluster.Voter {
 		return true, 0
 	}
 	var others []cluster.NodeID
+	var witness cluster.MemberStatus
 	for _, m := range st.Members {
-		if m.Role == cluster.Voter && m.ID != st.Self.ID {
+		switch {
+		case m.Role != cluster.Voter || m.ID == st.Self.ID:
+		case m.IsWitness():
+			witness = m
+		default:
 			others = append(others, m.ID)
 		}
 	}
 	missing := (len(others)+1)/2 + 1
+	if witness.ID != 0 {
+		missing = (len(others)+2)/2 + 1
+		if witness.Connected && st.Policy.MinCopies < missing {
+			missing-- // a witness needs no room for puts
+		}
+	}
 	if missing > len(others) {
 		return false, 0
 	}

@@ -31,6 +31,7 @@ type Node interface {
 	DiskSpace() (free, total int64, err error)
 	TakeSnapshot(ctx context.Context) error
 	Why() []event.Reason
+	Status() *cluster.Status // unlike that of a service, it lists witnesses
 }
 
 // Reserve decides whether the disk has room for puts. It implements etcdapi.Reserve.

@@ -340,6 +340,36 @@ tests:
     alert_rule_test:
       - {alertname: MusterMemberLagging, eval_time: 16m, exp_alerts: []}
 
+  - name: MusterFewerCopies and MusterWritesRefused fire for the affected clusters
+    interval: 1m
+    input_series:
+      - series: muster_why{job="muster-a", instance="n1", code="degraded"}
+        values: 1x90
+      - series: muster_why{job="muster-b", instance="n1", code="writes_refused"}
+        values: 1x90
+    alert_rule_test:
+      - {alertname: MusterFewerCopies, eval_time: 0m, exp_alerts: []}
+      - {alertname: MusterWritesRefused, eval_time: 0m, exp_alerts: []}
+      - alertname: MusterFewerCopies
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: muster-a, severity: critical}
+            exp_annotations:
+              summary: Writes are on fewer disks than usual.
+              description: The witness of muster-a confirms writes in place of a member with data.
+              runbook: >-
+                Do not restart the leader. Run `muster why`, and start or replace the member that it names.
+      - alertname: MusterWritesRefused
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: muster-b, severity: critical}
+            exp_annotations:
+              summary: The cluster takes no writes without a member with data.
+              description: muster-b has a quorum only with its witness, and waits for a member with data.
+              runbook: >-
+                Run `muster why`, and start the member that it names. The command also says what to do if that
+                member is lost.
+
   - name: MusterMembershipPaused fires for the affected cluster
     interval: 1m
     input_series:

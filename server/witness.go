@@ -1,0 +1,115 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/server/internal/gate"
+	"github.com/musterhq/muster/server/internal/route"
+	"github.com/musterhq/muster/server/internal/service"
+)
+
+// The server of a witness never opens its store. It serves the status, the health and the metrics, and refuses all other
+// requests. The other members leave it out of everything that concerns keys.
+
+func (c *Config) isWitness() bool { return c.Node.Role == cluster.Witness }
+
+// witnessServices is like [Server.listServices] for a witness.
+func (s *Server) witnessServices() []service.Service {
+	return []service.Service{
+		s.tracer.Service(),
+		s.audit.Service(),
+		{Requests: map[byte]muster.RequestHandler{service.AdminRequest: s.admin.Answer}},
+		{Run: s.awaitReady},
+		{Run: s.gate.Run},
+		s.servingService(),
+	}
+}
+
+// witnessSize returns the size of the log in place of that of the store. etcdctl divides by it, so it is never 0.
+func (s *Server) witnessSize() (total, used int64) {
+	size := max(s.node.Status().LogBytes, 1)
+	return size, size
+}
+
+// dataNode is a node whose status lists only the members that store data. Services use it, so they send no keys to a
+// witness, and expect no work from it.
+type dataNode struct{ member }
+
+// Status implements service.Node.
+func (n dataNode) Status() *cluster.Status { return n.member.Status().WithoutWitnesses() }
+
+// checkRequester returns an error if the sender of a request between members is a witness, and the response may
+// contain keys.
+func (s *Server) checkRequester(from cluster.NodeID, request []byte) error {
+	if m, _ := s.node.Status().Member(from); m.IsWitness() && (len(request) == 0 || request[0] != service.AdminRequest) {
+		return fmt.Errorf("%w: a witness may ask only for the status", muster.ErrRefused)
+	}
+	return nil
+}
+
+// witnessOptions returns the interceptors that refuse the gRPC calls that a witness doesn't serve. etcd's Go client
+// repeats such a call at its next endpoint.
+func (s *Server) witnessOptions() []grpc.ServerOption {
+	serves := func(method string) bool {
+		return method == pb.Maintenance_Status_FullMethodName || strings.HasPrefix(method, "/grpc.") || s.custom.hasMethod(method)
+	}
+	unary := func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		if !serves(info.FullMethod) {
+			return nil, sendAway(ctx, muster.ErrWitness)
+		}
+		return next(ctx, req)
+	}
+	stream := func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+		if !serves(info.FullMethod) {
+			return cannotServe(muster.ErrWitness)
+		}
+		return next(srv, stream)
+	}
+	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
+}
+
+// refusesAsWitness responds to an HTTP request and returns true, if this member is a witness and the request needs the
+// store. That includes each request that only some users may send, because the users are in the store.
+func (s *Server) refusesAsWitness(w http.ResponseWriter, r *http.Request, rule route.Rule) bool {
+	switch {
+	case !s.cfg.isWitness(), rule.Permission == route.Anyone, rule.Permission == route.Public, rule.Permission == route.AsRPC:
+		return false
+	case rule.State == route.LocalOrNoCluster && s.node.Glance().ClusterID.IsZero():
+		return false
+	}
+	serveWitnessError(w, r)
+	return true
+}
+
+// serveWitnessError responds that the request must be sent to another member.
+func serveWitnessError(w http.ResponseWriter, r *http.Request) {
+	message, code := muster.ErrWitness.Error()+"; ask another member", http.StatusMisdirectedRequest
+	if r.URL.Path == "/v1/leave" { // another member would remove itself
+		message, code = muster.ErrWitness.Error()+"; to remove it, run `muster remove NAME` on another member", http.StatusConflict
+	}
+	admin.WriteJSON(w, code, admin.Error{Code: admin.CodeWitness, Message: message, Outcome: admin.DidNotHappen})
+}
+
+// noUsers implements gate.HTTPUsers for a witness. It admits each valid certificate of the cluster, and no password.
+type noUsers struct{}
+
+func (noUsers) KnowsUsers() bool                         { return true }
+func (noUsers) AuthEnabled() bool                        { return false }
+func (noUsers) HasUser(string) bool                      { return false }
+func (noUsers) AwaitUsers(context.Context) error         { return nil }
+func (noUsers) SyncUsers(context.Context) error          { return nil }
+func (noUsers) LoggedIn(context.Context) (bool, error)   { return false, errNoPasswords }
+func (noUsers) LoggedInHTTP(*http.Request) (bool, error) { return false, errNoPasswords }
+
+var errNoPasswords = status.Error(codes.Unauthenticated, "muster: "+gate.NeedsCertificate+"; a witness knows no passwords")
