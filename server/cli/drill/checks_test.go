@@ -25,6 +25,7 @@ var finalChecks = []struct {
 	{"a lease that is not renewed ends", (*run).checkLeasesEnd},
 	{"backups are kept for their time, and no longer", (*run).checkRetention},
 	{"all members have all writes", (*run).checkMembersAgree},
+	{"a witness has no keys or values", (*run).checkWitnessHasNoData},
 	{"a quota counts exactly the keys of its prefix", (*run).checkQuotas},
 	{"an idle server holds nothing for past requests", (*run).checkIdle},
 	{"a restart doesn't change the hash", (*run).checkHashAcrossRestart},

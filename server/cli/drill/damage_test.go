@@ -27,7 +27,7 @@ func used(content []byte) int { return len(bytes.TrimRight(content, "\x00")) }
 
 // damageFile stops a member, and deletes, truncates or changes one of its files.
 func damageFile(e *episode, d dice) bool {
-	m, how := e.target(d), drawEnding(d)
+	m, how := e.anyTarget(d), drawEnding(d)
 	part := pick(d, "/log/", "/log/", ".sst", ".sst", "MANIFEST", "/snapshot/", "/machine/", "/identity", "/state", "/")
 	defer m.hold()()
 	e.end(m, how)
@@ -141,6 +141,9 @@ func damageTailAfterPowerLoss(e *episode, d dice) bool {
 	releases := e.powerOffAfterWrite(d)
 	repair()
 	e.destroyed.Store(true)
+	if e.hasWitness() { // it may have confirmed the write in place of a member that was cut off
+		e.mayLoseWrites.Store(true)
+	}
 	if segments := segmentsOn(m.Disk()); len(segments) > 0 {
 		name := segments[len(segments)-1]
 		content, _ := m.Disk().ReadFile(name)
@@ -155,7 +158,7 @@ func damageTailAfterPowerLoss(e *episode, d dice) bool {
 }
 
 func wipeDisk(e *episode, d dice) bool {
-	m := e.target(d)
+	m := e.anyTarget(d)
 	if e.voters < 3 {
 		return false
 	}
@@ -168,7 +171,7 @@ func wipeDisk(e *episode, d dice) bool {
 // putDiskBack copies the disk of a running member, and puts the copy back later, perhaps after a restart.
 // The copy may be that of a leader that was cut off, and have entries that the next leader overwrites.
 func putDiskBack(e *episode, d dice) bool {
-	m, restart, age := e.target(d), d.percent(30), d.between(0, 8*time.Second)
+	m, restart, age := e.anyTarget(d), d.percent(30), d.between(0, 8*time.Second)
 	if e.voters < 3 {
 		return false
 	}

@@ -45,6 +45,10 @@ func (r *run) playEpisode(actions ...action) {
 	e := &episode{run: r, voters: r.voters()}
 	r.episode.Store(e)
 	r.say("an episode begins with %d voters", e.voters)
+	// While another fault lets the witness replace a member, the destroyed disk may have the only copy of a write.
+	if e.hasWitness() && len(actions) > 1 && slices.ContainsFunc(actions, func(a action) bool { return a.kind == destructive }) {
+		e.mayLoseWrites.Store(true)
+	}
 	var playing sync.WaitGroup
 	for _, a := range actions {
 		d := r.dice.split()
@@ -106,9 +110,14 @@ func (r *run) voters() (n int) {
 	return n
 }
 
-// target returns the member that a fault hits. It is the leader more often than any other.
-func (e *episode) target(d dice) *member {
-	m := pick(d, e.all()...)
+// target returns the member with data that a fault hits. It is the leader more often than any other.
+func (e *episode) target(d dice) *member { return e.targetAmong(d, e.all()) }
+
+// anyTarget is like target, but may return a witness.
+func (e *episode) anyTarget(d dice) *member { return e.targetAmong(d, e.everyone()) }
+
+func (e *episode) targetAmong(d dice, members []*member) *member {
+	m := pick(d, members...)
 	if d.percent(30) {
 		return e.leader()
 	}

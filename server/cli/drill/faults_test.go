@@ -68,7 +68,7 @@ func (e *episode) end(m *member, how ending) {
 
 // crash ends a process, for a moment or for so long that the member needs a snapshot.
 func crash(e *episode, d dice) bool {
-	m, how, down := e.target(d), drawEnding(d), pick(d, 0, d.between(0, 3*time.Second), d.between(0, 25*time.Second))
+	m, how, down := e.anyTarget(d), drawEnding(d), pick(d, 0, d.between(0, 3*time.Second), d.between(0, 25*time.Second))
 	defer m.hold()()
 	e.say("%s crashes, and stays down for %v", m.Name, down)
 	e.end(m, how)
@@ -78,7 +78,7 @@ func crash(e *episode, d dice) bool {
 
 // stayDownForLong ends a process for so long that its certificate, login tokens and the policy's timeouts expire.
 func stayDownForLong(e *episode, d dice) bool {
-	m, how, down := e.target(d), drawEnding(d), d.between(time.Minute, 12*time.Minute)
+	m, how, down := e.anyTarget(d), drawEnding(d), d.between(time.Minute, 12*time.Minute)
 	defer m.hold()()
 	e.say("%s crashes, and stays down for %v", m.Name, down)
 	e.end(m, how)
@@ -90,7 +90,7 @@ func stayDownForLong(e *episode, d dice) bool {
 // losePowerAtOperation ends a member up to three times, each time just before some change of its disk. The
 // later times often hit the start that follows.
 func losePowerAtOperation(e *episode, d dice) bool {
-	m, how := e.target(d), drawEnding(d)
+	m, how := e.anyTarget(d), drawEnding(d)
 	var at []int64
 	for sum, n := int64(0), 1+d.IntN(3); len(at) < n; {
 		sum += 1 + d.Int64N(pick[int64](d, 15, 60, 200))
@@ -128,7 +128,7 @@ func (e *episode) powerOffAfterWrite(d dice) (releases []func()) {
 	mode := crashfs.Mode(d.IntN(crashfs.Modes))
 	err := within(e.ctx, 2*time.Second, func(ctx context.Context) error { return e.root.put(ctx, e.leader(), registerPrefix+"last", 600) })
 	e.say("all members lose power after a put; its error: %v", err)
-	for _, m := range e.all() {
+	for _, m := range e.everyone() {
 		releases = append(releases, m.hold())
 		e.end(m, ending{true, mode})
 	}
@@ -179,7 +179,7 @@ func (e *episode) cutOff(m *member, others []*member, outgoing, incoming bool) (
 
 // partition cuts a member off from all others or from one, in both directions or in one. Clients still reach it.
 func partition(e *episode, d dice) bool {
-	m, direction, partly, duration := e.target(d), d.IntN(4), d.percent(30), d.between(500*time.Millisecond, 12*time.Second)
+	m, direction, partly, duration := e.anyTarget(d), d.IntN(4), d.percent(30), d.between(500*time.Millisecond, 12*time.Second)
 	others := e.others(m)
 	if len(others) == 0 {
 		return false
@@ -196,7 +196,7 @@ func partition(e *episode, d dice) bool {
 
 // resetConnections resets the connections of a member with the others, several times.
 func resetConnections(e *episode, d dice) bool {
-	m := e.target(d)
+	m := e.anyTarget(d)
 	for range 5 {
 		e.say("the connections of %s are reset", m.Name)
 		for _, o := range e.others(m) {
@@ -208,7 +208,7 @@ func resetConnections(e *episode, d dice) bool {
 }
 
 func setWrongClock(e *episode, d dice) bool {
-	m, offset := e.target(d), pick(d, 3*time.Second, time.Hour, 30*24*time.Hour)*pick[time.Duration](d, 1, -1)
+	m, offset := e.anyTarget(d), pick(d, 3*time.Second, time.Hour, 30*24*time.Hour)*pick[time.Duration](d, 1, -1)
 	e.say("the clock of %s jumps by %v", m.Name, offset)
 	e.clockWasWrong.Store(true)
 	if e.options.token != "" && e.voters == 1 && offset.Abs() > time.Hour {
@@ -223,9 +223,9 @@ func setWrongClock(e *episode, d dice) bool {
 
 // slowDown changes one member or all, and changes them back after a while.
 func (e *episode) slowDown(d dice, what string, change, undo func(*member)) bool {
-	members := []*member{e.target(d)}
+	members := []*member{e.anyTarget(d)}
 	if d.percent(25) {
-		members = e.all()
+		members = e.everyone()
 	}
 	for _, m := range members {
 		e.say("on %s, %s", m.Name, what)

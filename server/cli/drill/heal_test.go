@@ -34,6 +34,7 @@ var advice = []struct {
 	{event.CodeAlarmNoSpace, time.Second, followRunbook},
 	{event.CodeConflictLogsDiffer, 10 * time.Second, reformAroundNamedMember},
 	{event.CodeLogInDoubt, 20 * time.Second, reformAroundNamedMember},
+	{event.CodeWitnessAhead, 20 * time.Second, reformAroundNamedMember},
 	{event.CodeRolledBack, 5 * time.Second, rejoinHere},
 	{event.CodeDataDiffers, 5 * time.Second, replaceNamedMember},
 	{event.CodeAlarmCorrupt, 5 * time.Second, replaceNamedMember},
@@ -49,6 +50,7 @@ func (e *episode) heal() {
 	for began := time.Now(); e.ctx.Err() == nil; e.sleep(time.Second) {
 		err := within(e.ctx, 10*time.Second, e.checkHealthy)
 		if err == nil {
+			e.degraded.endAll()
 			e.say("the cluster is healthy after %v", time.Since(began).Round(time.Second))
 			return
 		}
@@ -56,7 +58,7 @@ func (e *episode) heal() {
 			e.fail("the cluster has not healed: %v", err)
 		}
 		since = e.followWhy(since)
-		for _, m := range e.all() {
+		for _, m := range e.everyone() {
 			if err := m.refused(); m.leaving.Load() {
 				e.finishRemoval(m)
 			} else if err != nil {
@@ -69,7 +71,7 @@ func (e *episode) heal() {
 // checkHealthy returns an error unless the cluster has exactly the wanted members, each of them takes a
 // write, and the record has caught up.
 func (e *episode) checkHealthy(ctx context.Context) error {
-	members := e.all()
+	members := e.everyone()
 	for _, m := range members {
 		s := m.Server()
 		if s == nil || m.leaving.Load() {
@@ -82,6 +84,9 @@ func (e *episode) checkHealthy(ctx context.Context) error {
 	for _, m := range members {
 		if _, err := e.root.get(ctx, m, "/health"); err != nil {
 			return err
+		}
+		if m.isWitness() {
+			continue
 		}
 		if err := e.root.put(ctx, m, registerPrefix+"operator", 10); err != nil {
 			return fmt.Errorf("put at %s: %w", m.Name, err)
@@ -106,7 +111,7 @@ func (r *run) awaitRecord(ctx context.Context) error {
 func (e *episode) followWhy(since map[string]time.Time) map[string]time.Time {
 	now := map[string]time.Time{}
 	for _, a := range advice {
-		for _, m := range e.all() {
+		for _, m := range e.everyone() {
 			reason, ok := m.reason(a.code)
 			if !ok {
 				continue
@@ -213,7 +218,7 @@ func replaceNamedMember(e *episode, at *member, reason event.Reason) bool {
 }
 
 func (r *run) named(name string) *member {
-	all := r.all()
+	all := r.everyone()
 	return all[slices.IndexFunc(all, func(m *member) bool { return m.Name == name })]
 }
 
@@ -228,7 +233,7 @@ func reformIfAdvised(e *episode, _ *member, reason event.Reason) bool {
 	return true
 }
 
-var keepMember = regexp.MustCompile(`(?:keep the data directory of|stop) (n\d+)`)
+var keepMember = regexp.MustCompile(`(?:keep the data directory of|stop|--cluster \S+ on) (n\d+)`)
 
 func reformAroundNamedMember(e *episode, at *member, reason event.Reason) bool {
 	if !e.destroyed.Load() {
@@ -244,7 +249,7 @@ func reformAroundNamedMember(e *episode, at *member, reason event.Reason) bool {
 // stopAll stops all members until the returned function is called.
 func (r *run) stopAll() (release func()) {
 	var releases []func()
-	for _, m := range r.all() {
+	for _, m := range r.everyone() {
 		releases = append(releases, m.hold())
 		m.Stop()
 	}

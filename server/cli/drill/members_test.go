@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/etcdflags"
@@ -43,7 +44,7 @@ func (r *run) found(n int) {
 	for _, h := range founders {
 		r.addMember(h, false)
 	}
-	for _, m := range r.all() {
+	for _, m := range r.everyone() {
 		r.tasks.Go(m.supervise)
 		sleep(r.ctx, r.dice.between(0, 500*time.Millisecond))
 	}
@@ -74,7 +75,7 @@ func (r *run) addMember(h *servertest.Host, joinOnly bool) *member {
 }
 
 // wanted reports whether the run goes on, and the member has not been removed.
-func (m *member) wanted() bool { return m.run.ctx.Err() == nil && slices.Contains(m.run.all(), m) }
+func (m *member) wanted() bool { return m.run.ctx.Err() == nil && slices.Contains(m.run.everyone(), m) }
 
 // supervise starts the server whenever it is not running. It leaves a member to the operator if its data
 // directory was refused.
@@ -93,6 +94,7 @@ func (m *member) supervise() {
 		}
 		cfg, cfgErr := m.config()
 		cfg.Node.MaxPendingBytes = m.run.options.queueBytes
+		cfg.Node.OnEvent = func(e event.Event) { m.run.degraded.note(m.Name, e) }
 		m.Config = cfg
 		m.Launch()
 		m.mu.Unlock()
@@ -161,7 +163,7 @@ func (m *member) config() (server.Config, error) {
 	} else if err := set.Parse(m.musterArgs()); err != nil {
 		return server.Config{}, err
 	}
-	if err := set.Parse(o.flags); err != nil {
+	if err := set.Parse(append(slices.Clip(o.flags), fmt.Sprint("--witness=", m.isWitness()))); err != nil {
 		return server.Config{}, err
 	}
 	return flags.ServerConfig(nil)

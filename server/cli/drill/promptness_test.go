@@ -100,9 +100,9 @@ func forwardToFormerLeader(e *episode, d dice) bool {
 	if e.voters < 3 {
 		return false
 	}
-	follower := pick(d, e.others(leader)...)
+	follower := e.anotherWithData(d, leader)
 	before := e.sentToPeers(follower)
-	for _, m := range e.all() {
+	for _, m := range e.everyone() {
 		m.SetLatency(time.Millisecond) // without latency, a retry loop would stop virtual time
 		defer m.SetLatency(e.options.latency)
 	}

@@ -19,7 +19,7 @@ import (
 
 // write sends the Put or Txn request that build makes of a new value of about the given size.
 func (c *caller) write(ctx context.Context, m *member, size int, build func(value []byte) proto.Message) (err error) {
-	r, e := c.run, c.run.episode.Load()
+	r, e, began := c.run, c.run.episode.Load(), time.Now()
 	_, newest := r.history.revisions()
 	w, req := r.history.newWrite(size, build)
 	ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, "3.6") // as etcd's Go client does
@@ -33,7 +33,7 @@ func (c *caller) write(ctx context.Context, m *member, size int, build func(valu
 	switch {
 	case err == nil:
 		r.history.responded(m.Name, w.request, w, resp, newest)
-		if disks := r.history.disks(w); len(disks) < 2 && e.voters >= 3 && !e.reformed.Load() {
+		if disks := r.history.disks(w); len(disks) < 2 && e.voters >= 3 && !e.reformed.Load() && !r.degraded.since(began) {
 			r.fail("%s has acknowledged %s, which is only on the disks %v", m.Name, w.label, disks)
 		}
 	case didNotHappen(err):
@@ -129,7 +129,7 @@ func byRevision(events []*mvccpb.Event) (groups [][]*mvccpb.Event) {
 func (r *run) recordEvents(m *member) {
 	c := r.newCaller("root")
 	defer c.close()
-	for ; m.wanted() && r.recording.Err() == nil; sleep(r.recording, 300*time.Millisecond) {
+	for ; m.wanted() && !m.isWitness() && r.recording.Err() == nil; sleep(r.recording, 300*time.Millisecond) {
 		last, _ := r.history.revisions()
 		_ = c.watch(r.recording, m, last+1, 0) // a member that fails is watched again
 	}

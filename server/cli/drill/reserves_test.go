@@ -24,7 +24,7 @@ import (
 
 // fillDisk lets another program take the free bytes or inodes of a member's disk for a while.
 func fillDisk(e *episode, d dice) bool {
-	m, inodes, left := e.target(d), d.percent(25), pick[int64](d, 0, 1, 10)
+	m, inodes, left := e.anyTarget(d), d.percent(25), pick[int64](d, 0, 1, 10)
 	bytesUsed, inodesUsed := m.Disk().Used()
 	if inodes {
 		e.say("the disk of %s has %d free inodes", m.Name, left)
@@ -183,7 +183,7 @@ func joinSlowly(e *episode, d dice) bool {
 	if e.voters < 3 || !e.fillLarge(largePrefix, 20) {
 		return false
 	}
-	m := pick(d, e.others(e.leader())...)
+	m := e.anotherWithData(d, e.leader())
 	bytesUsed, _ := e.leader().Disk().Used()
 	rate := max(200_000, bytesUsed/30)
 	e.say("%s joins anew, with a limit of %d bytes per second", m.Name, rate)

@@ -181,7 +181,7 @@ func (e *episode) salvage(m *member) {
 	}
 	file, _ := m.Disk().ReadFile(path)
 	e.reformed.Store(true)
-	for _, m := range e.all() {
+	for _, m := range e.everyone() {
 		m.replaceDisk(nil)
 	}
 	m.restored()

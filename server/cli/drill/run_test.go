@@ -35,6 +35,7 @@ type run struct {
 	founders int
 	history  *clientHistory
 	root     *caller
+	degraded degradations
 	episode  atomic.Pointer[episode] // the current one, or the last
 	changes  atomic.Int64            // counts the lines of the script, so that a client can tell whether anything was done
 
@@ -54,6 +55,7 @@ func newRun(t *testing.T, c *servertest.Cluster, seed uint64, reached *situation
 	r := &run{Cluster: c, t: t, dice: dice{rand.New(rand.NewPCG(seed, 0))}, reached: reached, blocks: map[[2]string]int{}}
 	r.ctx, r.cancel = context.WithCancel(c.Context())
 	r.recording, r.stopRecording = context.WithCancel(r.ctx)
+	r.degraded.until = map[string]time.Time{}
 	r.history = newClientHistory(r.violation)
 	r.episode.Store(&episode{run: r})
 	return r
@@ -97,7 +99,7 @@ func (r *run) fail(format string, args ...any) {
 	}
 	r.t.Errorf(format, args...)
 	r.Logf("FAILED: "+format, args...)
-	for _, m := range r.all() {
+	for _, m := range r.everyone() {
 		if s := m.Server(); s != nil {
 			fmt.Fprintf(r.Log, "%s has the status %+v\n", m.Name, *s.Status())
 			for _, reason := range s.Why() {
@@ -123,8 +125,11 @@ func (r *run) violation(format string, args ...any) {
 
 func (r *run) reach(situation string) { r.reached.add(situation) }
 
-// all returns the members that the cluster should have.
-func (r *run) all() []*member {
+// all returns the members with data that the cluster should have.
+func (r *run) all() []*member { return slices.DeleteFunc(r.everyone(), (*member).isWitness) }
+
+// everyone is like all, but includes a witness.
+func (r *run) everyone() []*member {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.members)
@@ -136,9 +141,14 @@ func (r *run) leader() *member {
 	return all[max(0, slices.IndexFunc(all, func(m *member) bool { return m.Host == leader }))]
 }
 
-// others returns all members but one.
+// others returns all members but one, including a witness.
 func (r *run) others(not *member) []*member {
-	return slices.DeleteFunc(r.all(), func(m *member) bool { return m == not })
+	return slices.DeleteFunc(r.everyone(), func(m *member) bool { return m == not })
+}
+
+// anotherWithData returns a random member with data other than the given one.
+func (r *run) anotherWithData(d dice, not *member) *member {
+	return pick(d, slices.DeleteFunc(r.others(not), (*member).isWitness)...)
 }
 
 // sleep waits for the time d, and reports whether ctx has not ended.

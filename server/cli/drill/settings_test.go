@@ -22,6 +22,7 @@ type options struct {
 	etcdFlags       bool     // the members are started with etcd's flags
 	token           string
 	users           bool
+	witness         bool
 	quota           int // bytes; 0 for none
 	backups         bool
 	retention       bool  // backups expire during the run
@@ -79,6 +80,7 @@ var settings = []struct {
 	{"slow-elections", 15, func(_ *run, o *options, _ dice) { o.electionTimeout = 2 * time.Second }},
 	{"quota-and-retention", 12, setQuotaAndRetention},
 	{"small-queues", 60, func(_ *run, o *options, _ dice) { o.queueBytes = 1 << 20 }},
+	{"witness", 30, func(_ *run, o *options, _ dice) { o.witness = true }},
 }
 
 // drawOptions draws the settings of the run.

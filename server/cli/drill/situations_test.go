@@ -39,6 +39,7 @@ var required = []string{
 	event.CodeNoQuorumReachable, event.CodeNotApproved, event.CodeAlarmNoSpace, event.CodeDiskFull, event.CodeDiskStalled,
 	event.CodeApplyStalled, event.CodeSnapshotReceiving, event.CodeDamageRepaired, event.CodeResponsesWaiting,
 	event.CodeConflictLogsDiffer, event.CodeLogInDoubt, event.CodeDiskReserve, event.CodeDescriptorLimit, event.CodeNotServing,
+	event.CodeDegraded,
 }
 
 // situations counts how often each situation was reached in all runs.

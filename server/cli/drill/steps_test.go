@@ -30,7 +30,7 @@ func (r *run) try(what string, step func(ctx context.Context) error) bool {
 }
 
 func restartOneByOne(e *episode, d dice) bool {
-	for _, m := range e.all() {
+	for _, m := range e.everyone() {
 		e.say("the operator restarts %s", m.Name)
 		m.Stop()
 		e.sleep(d.between(500*time.Millisecond, 3*time.Second))
@@ -39,12 +39,12 @@ func restartOneByOne(e *episode, d dice) bool {
 }
 
 func transferLeadership(e *episode, d dice) bool {
-	at, to := pick(d, e.all()...), pick(d, e.all()...)
+	at, to := pick(d, e.all()...), pick(d, e.everyone()...)
 	return e.try("transfer "+to.Name, func(ctx context.Context) error { return errorOf(e.root.admin(at).Transfer(ctx, to.Name)) })
 }
 
 func addMember(e *episode, _ dice) bool {
-	if len(e.all()) >= 5 {
+	if len(e.everyone()) >= 5 {
 		return false
 	}
 	m := e.addMember(e.Add(), true)
@@ -56,8 +56,8 @@ func addMember(e *episode, _ dice) bool {
 
 // removeMember asks for the removal of a member. If that fails, the operator tries again during the healing.
 func removeMember(e *episode, d dice) bool {
-	m := e.target(d)
-	if len(e.all()) <= 3 || e.voters < 3 {
+	m := e.anyTarget(d)
+	if len(e.everyone()) <= 3 || e.voters < 3 {
 		return false
 	}
 	m.leaving.Store(true)
