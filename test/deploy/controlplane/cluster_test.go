@@ -24,22 +24,29 @@ import (
 type cluster struct {
 	*testkube.ControlPlane
 	t       *testing.T
-	program string   // the path of muster
+	program string // the path of muster
+	members []*testproc.Member
 	store   []string // the client URLs of the members
 }
 
-func startCluster(t *testing.T) *cluster {
+// startCluster starts the members and the control plane. If the third member gets flags, the API server doesn't use it.
+func startCluster(t *testing.T, third ...string) *cluster {
 	dir, addrs := t.TempDir(), loopback.Addrs(t, 7)
 	c := &cluster{t: t, program: filepath.Join(dir, "muster")}
 	check(t, testproc.Build(t.Context(), "../../..", c.program, "./cmd/muster"))
-	members := testproc.Members(dir, addrs[:6], "n1", "n2", "n3")
-	for _, m := range members {
-		check(t, m.Start(c.program, m.MusterArgs(members)...))
+	c.members = testproc.Members(dir, addrs[:6], "n1", "n2", "n3")
+	for i, m := range c.members {
+		args := m.MusterArgs(c.members)
+		if i == 2 && len(third) > 0 {
+			args = append(args, third...)
+		} else {
+			c.store = append(c.store, "http://"+m.Client)
+		}
+		check(t, m.Start(c.program, args...))
 		t.Cleanup(func() {
 			defer m.Kill()
 			check(t, m.Alive())
 		})
-		c.store = append(c.store, "http://"+m.Client)
 	}
 	for _, url := range c.store {
 		eventually.NoError(t, url+" is healthy", func() error { return errorOf(c.get(url + "/health")) })

@@ -1,0 +1,42 @@
+//go:build deploy && linux
+
+package controlplane
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+)
+
+// The second loss hits the leader, because the member that was lost first has returned as a follower.
+func TestControlPlaneSurvivesEitherMemberBesideAWitness(t *testing.T) {
+	c := startCluster(t, "--witness")
+	leaders := map[string]lease{}
+	for _, name := range []string{"kube-controller-manager", "kube-scheduler"} {
+		leaders[name] = c.awaitRenewal(name, time.Time{})
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	var load sync.WaitGroup
+	defer load.Wait()
+	defer stop()
+	renew := c.addNodeLease()
+	load.Go(func() { c.keepProbing(ctx, "renewing the lease of a node", renew) })
+
+	var created []string
+	for i, m := range c.members[:2] {
+		created = append(created, c.create(configMaps, anyName))
+		m.Kill()
+		created = append(created, c.create(configMaps, anyName))
+		for name, before := range leaders {
+			if after := c.awaitRenewal(name, time.Now().Add(3*time.Second)); after.HolderIdentity != before.HolderIdentity {
+				t.Errorf("without %s, the lease of %s has changed from %+v to %+v", m.Name, name, before, after)
+			}
+		}
+		check(t, m.Start(c.program, m.MusterArgs(c.members)...))
+		c.await(m.Name+" is ready", func(context.Context) error { return errorOf(c.get(c.store[i] + "/readyz")) })
+	}
+	for _, name := range created {
+		c.await(name+" exists", func(ctx context.Context) error { return c.Call(ctx, "GET", configMaps+"/"+name, "", nil) })
+	}
+}
