@@ -24,8 +24,6 @@ func (c *cachedState) raisedAlarms() []*pb.AlarmMember {
 	return nil
 }
 
-func alarmsKey() []byte { return mvcc.MetaKey("alarms") }
-
 // loadAlarms reads the alarms of a database that is being opened.
 func (a *applier) loadAlarms(d *engine.Database) error {
 	alarms, err := readAlarms(d.DB)
@@ -34,7 +32,7 @@ func (a *applier) loadAlarms(d *engine.Database) error {
 }
 
 func readAlarms(r pebble.Reader) ([]*pb.AlarmMember, error) {
-	stored, _, err := engine.Get(r, alarmsKey())
+	stored, _, err := engine.Get(r, mvcc.AlarmsKey())
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +89,7 @@ func (a *applier) setAlarms(list []*pb.AlarmMember) error {
 	}
 	old := a.cached.alarms.Load()
 	a.unversioned.onRollback(func() { a.cached.alarms.Store(old) })
-	a.setUnversioned(alarmsKey(), stored)
+	a.setUnversioned(mvcc.AlarmsKey(), stored)
 	a.cached.alarms.Store(&list)
 	return nil
 }

@@ -115,7 +115,7 @@ func (s *Store) prepareFounding(d *engine.Database, opt FoundingOptions) (uint64
 	}
 	deleted := [][]byte{leaseTermKey()}
 	if !opt.KeepAlarms {
-		deleted = append(deleted, alarmsKey())
+		deleted = append(deleted, mvcc.AlarmsKey())
 	}
 	if err := s.engine.Rewrite(d, st, deleted...); err != nil || !prune {
 		return st.Applied, err

@@ -17,6 +17,7 @@ import (
 //	Leases        bool       // leases may be missing or outdated
 //	Users         bool       // users, roles and whether authentication is enabled may be missing or outdated
 //	Quotas        bool       // quotas may be missing or outdated
+//	Alarms        bool       // alarms may be missing or outdated
 //	Applied       bool       // the applied index is lost, so no further log entry may be applied
 type Loss = salvage.Loss
 

@@ -8,6 +8,9 @@ import (
 // MetaKey returns the key of a record about the store itself.
 func MetaKey(name string) []byte { return append([]byte{metaSpace}, name...) }
 
+// AlarmsKey returns the key of the raised alarms.
+func AlarmsKey() []byte { return MetaKey("alarms") }
+
 // LeaseKey returns the key of a lease.
 func LeaseKey(id int64) []byte {
 	return binary.BigEndian.AppendUint64([]byte{leaseSpace}, uint64(id))
@@ -46,6 +49,9 @@ func AttachmentBounds(lease int64) (lower, upper []byte) {
 	}
 	return lower, AppendAttachment(nil, lease+1, nil)
 }
+
+// AllAttachmentBounds is like [AttachmentBounds] for all leases.
+func AllAttachmentBounds() (lower, upper []byte) { return []byte{attachSpace}, []byte{attachSpace + 1} }
 
 // AttachedKey extracts the user key from a Pebble key made by [AppendAttachment]. The
 // result aliases key.

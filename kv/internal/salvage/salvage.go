@@ -27,6 +27,7 @@ type Loss struct {
 	Leases        bool  `json:"leases,omitempty"`
 	Users         bool  `json:"users,omitempty"`
 	Quotas        bool  `json:"quotas,omitempty"`
+	Alarms        bool  `json:"alarms,omitempty"`
 	Applied       bool  `json:"applied_index,omitempty"`
 }
 
@@ -135,6 +136,7 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 	}
 	loss.Leases = s.lostIn(mvcc.LeaseBounds())
 	loss.Quotas = s.lostIn(mvcc.QuotaBounds())
+	loss.Alarms = slices.ContainsFunc(s.lost, func(l span) bool { return l.contains(mvcc.AlarmsKey()) })
 	loss.Users = s.lostIn(mvcc.AuthKey(0, ""), mvcc.AuthKey(0xff, ""))
 	if stale || s.history || len(loss.Ranges) > 0 { // a watch must not skip a change without an error
 		st.Compacted, loss.HistoryBefore = st.Current, st.Current
@@ -145,11 +147,42 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 			return loss, err
 		}
 	}
+	if err := s.repairAttachments(); err != nil {
+		return loss, err
+	}
 	lower, upper := mvcc.IndexBounds()
 	if err := s.to.DB.DeleteRange(lower, upper, pebble.NoSync); err != nil {
 		return loss, err
 	}
 	return loss, s.engine.Rewrite(s.to, *st, mvcc.IndexStateKey())
+}
+
+// repairAttachments derives the keys of each lease from the versions again, if damage may have hit either. Otherwise
+// a revocation in the log would delete other keys than it did, and all later revisions would differ.
+func (s *salvager) repairAttachments() error {
+	lower, upper := mvcc.AllAttachmentBounds()
+	if !s.lostIn(lower, upper) && !s.lostIn(mvcc.VersionBounds()) {
+		return nil
+	}
+	if err := s.batch.DeleteRange(lower, upper, nil); err != nil {
+		return err
+	}
+	var last []byte
+	lower, upper = mvcc.VersionBounds()
+	err := engine.Scan(s.to.DB, lower, upper, func(key, value []byte) error {
+		user, _, r, ok := mvcc.SplitVersion(key, nil)
+		m, _, valid := mvcc.SplitValue(value, r.Main)
+		if !ok || !valid {
+			return errors.New("damaged store: can't decode a version")
+		}
+		isNewest := !bytes.Equal(user, last) // the versions of a key are sorted newest first
+		last = append(last[:0], user...)
+		if !isNewest || m.Lease == 0 {
+			return nil
+		}
+		return s.set(mvcc.AppendAttachment(nil, m.Lease, user), nil)
+	})
+	return cmp.Or(err, s.flush())
 }
 
 // findMissing finds key versions that were lost to damage. The event log and the keys-only index both list versions,

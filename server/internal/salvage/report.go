@@ -70,6 +70,7 @@ func (r *Report) Missing() (lines []string) {
 	add(loss.Leases, "possibly leases; a key whose lease is missing never expires")
 	add(loss.Users, "possibly users, roles, and that authentication is enabled: check them before clients can connect")
 	add(loss.Quotas, "possibly quotas of prefixes: check them with `muster quota list`")
+	add(loss.Alarms, "possibly alarms; writes that they refused may have been applied from the log")
 	add(loss.HistoryBefore > 0, "the history before revision %d, which is marked as compacted", loss.HistoryBefore)
 	add((len(loss.Keys) > 0 || len(loss.Ranges) > 0) && r.Index > r.FromIndex,
 		"possibly results of the log entries %d to %d, if they depended on these keys", r.FromIndex+1, r.Index)
