@@ -15,16 +15,7 @@ import (
 var logAdvice = []adviceCase{
 	{"ConflictLogsDiffer", "n1", func(w *world) {
 		w.found("n1 n2 n3")
-		w.stop("n2")
-		w.copy("n1", "n1.old")
-		for i := range 50 {
-			w.check(w.put("n1", fmt.Sprint("key", i), 1))
-		}
-		w.cut("n3", "n1 n2")
-		w.startOld("n1")
-		w.start("n2")
-		w.ready("n1 n2")
-		w.repairNetwork()
+		leaveWritesOnlyOnN3(w)
 	}, steps{"keep the data directory of n3": func(w *world) {
 		w.stop("n1 n2 n3")
 		if out := w.run("n1", "recover inspect --data-dir "+w.path("n1")); !strings.Contains(out, "keep the data directory of n3") {
@@ -49,6 +40,22 @@ var logAdvice = []adviceCase{
 	{"LogNotKeptNoRoom", "n1", func(w *world) { outrunsJoiner(w, diskFault{low: true}) }, steps{
 		"free some space": func(w *world) { repairsDisks(w); w.start("n1", "--snapshot-send-rate=100000000") },
 	}},
+}
+
+// leaveWritesOnlyOnN3 commits writes on n1 and n3, and then puts an older copy of n1's disk back. n1 and n2 continue
+// without those writes until they meet n3 again.
+func leaveWritesOnlyOnN3(w *world) {
+	w.stop("n2")
+	w.copy("n1", "n1.old")
+	for i := range 50 {
+		w.check(w.put("n1", fmt.Sprint("key", i), 1))
+	}
+	time.Sleep(time.Second) // n3 learns that they are committed
+	w.cut("n3", "n1 n2")
+	w.startOld("n1")
+	w.start("n2")
+	w.ready("n1 n2")
+	w.repairNetwork()
 }
 
 // outrunsJoiner writes to n1 much faster than n1 sends its snapshot to n4.

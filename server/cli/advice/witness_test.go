@@ -1,9 +1,7 @@
 package advice
 
 import (
-	"fmt"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
 )
@@ -53,17 +51,7 @@ var witnessAdvice = []adviceCase{
 	}, steps{"muster recover force-new": reformAtBest("n1 n3")}},
 	{"ConflictLogsDifferWitness", "n1", func(w *world) {
 		withWitness(w)
-		w.stop("n2")
-		w.copy("n1", "n1.old")
-		for i := range 50 {
-			w.check(w.put("n1", fmt.Sprint("key", i), 1))
-		}
-		time.Sleep(time.Second)
-		w.cut("n3", "n1 n2")
-		w.startOld("n1")
-		w.start("n2")
-		w.ready("n1 n2")
-		w.repairNetwork()
+		leaveWritesOnlyOnN3(w)
 	}, steps{"muster recover force-new": func(w *world) {
 		keep, others := "n1", "n2 n3"
 		if strings.Contains(w.advice, " on n2,") {
