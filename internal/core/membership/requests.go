@@ -99,8 +99,8 @@ func NotJoined(id cluster.NodeID, a cluster.Announced) *event.Reason {
 // returns the reason and an empty change. The caller must set [MemberState.Stopping],
 // so that the member isn't promoted again before it stops.
 //
-// The voter must not be the leader, unless it is the only one. The leader then promotes the
-// standby first, and transfers leadership to it.
+// The voter may be the leader only if there is no other voter. In that case the leader first
+// promotes the standby, and then transfers leadership to it.
 //
 // The reason's code is not_voter, is_leader, no_standby, or any code of [PlanRemove]
 // other than below_floor.

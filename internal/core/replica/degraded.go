@@ -16,8 +16,8 @@ import (
 // A cluster is degraded while its leader sends uncommitted entries to the witness, because the data members that work
 // are no quorum. This file decides when that begins and ends, and tells the followers.
 //
-// Raft's safety doesn't depend on these decisions. If a data member is given up too early, writes are on fewer disks
-// for a moment. If it is given up too late, writes wait.
+// Raft's safety doesn't depend on these decisions. If the leader stops waiting for a data member too early, writes are
+// on fewer disks for a moment. If the leader waits too long, writes are delayed.
 
 // degraded is what a member knows about the use of the witness in the current term.
 type degraded struct {
@@ -42,8 +42,8 @@ func (r *Replica) isVoter(id cluster.NodeID) bool {
 	return slices.Contains(r.conf.GetVoters(), uint64(id)) || slices.Contains(r.conf.GetVotersOutgoing(), uint64(id))
 }
 
-// watchDataVoters decides for which voters commits wait, and whether the witness is needed. It runs at each tick, and
-// at each acknowledgement of a voter that lacks writes.
+// watchDataVoters decides for which voters commits wait, and whether the witness is needed. It runs at each tick,
+// when a term begins, when the voters or the policy change, and at each acknowledgement of a voter that lacks writes.
 func (r *Replica) watchDataVoters() {
 	if r.termStart == 0 {
 		return
@@ -52,7 +52,7 @@ func (r *Replica) watchDataVoters() {
 	if len(r.witnesses.feeds) > 0 {
 		d = r.decideOnWitness()
 	}
-	// The minimum also holds after a voter was removed, when no witness replaces it any more.
+	// min-copies also applies if the cluster has too few voters with data, as after the removal of a lost one.
 	if least := r.effectivePolicy().MinCopies; d == nil && least > 1 {
 		if copies := len(slices.DeleteFunc(r.membership.Voters(), r.isWitness)); copies < least {
 			d = &cluster.Degraded{Copies: copies, Refused: true}
@@ -69,7 +69,8 @@ func (r *Replica) decideOnWitness() *cluster.Degraded {
 		if m.IsWitness() || m.ID == r.cfg.Self.ID || !r.isVoter(m.ID) {
 			continue
 		}
-		// A voter counts again only when it has nearly caught up. Otherwise writes would stop until then.
+		// Commits wait for a skipped voter again only when it has nearly caught up. Otherwise they would stall
+		// throughout its catch-up.
 		pr, p := progress[m.ID], r.peers.known[m.ID]
 		current := p != nil && (p.caughtUp || pr.Match >= max(r.basic.GetCommit(), d.released))
 		if r.holdsUpCommits(m.ID, pr) || slices.Contains(d.skipped, m.ID) && !current {
@@ -150,8 +151,8 @@ func (r *Replica) setDegraded(now *cluster.Degraded) {
 	was := r.degraded.status
 	r.degraded.status = now
 	if r.refusesWrites() {
-		// The commands that are in the log must be committed, or nothing could follow them: no read index of a new
-		// leader, no replacement of the lost member. But their callers must not be told that they are safe.
+		// Commands that are in the log already must still be committed, or no later entry could be, such as the
+		// replacement of the lost member. They may be on too few disks, so their callers get an unknown outcome.
 		r.abandonInFlight()
 	}
 	if r.termStart > 0 && ((was == nil) != (now == nil) || now != nil && (was.Copies != now.Copies || was.Refused != now.Refused)) {
@@ -197,8 +198,8 @@ func (r *Replica) markDegraded(m *raftpb.Message) {
 	m.RejectHint = &hint
 }
 
-// noteDegraded records what a leader's message says about that. It must be called before raft gets the message, whose
-// commit index may complete a command of this member.
+// noteDegraded records whether a leader's message says that the cluster is degraded. It must be called before raft gets
+// the message, whose commit index may complete a command of this member.
 func (r *Replica) noteDegraded(m *raftpb.Message) {
 	if m.GetType() != raftpb.MsgApp && m.GetType() != raftpb.MsgHeartbeat || m.GetTerm() < r.basic.GetTerm() {
 		return

@@ -34,7 +34,7 @@ type witnesses struct {
 // isWitness reports whether the member with the given ID, which may be this one, is or was a witness.
 func (r *Replica) isWitness(id cluster.NodeID) bool { return r.witnesses.feeds[id] != nil }
 
-// noteWitnesses must be called when members are added.
+// noteWitnesses creates a feed for each new witness. It must be called when members are added.
 func (r *Replica) noteWitnesses() {
 	for _, m := range slices.Concat(r.membership.Members, r.membership.Leaving) {
 		if m.IsWitness() && !r.isWitness(m.ID) {
@@ -50,8 +50,8 @@ func (r *Replica) watchLeaderAsWitness() {
 		return
 	}
 	_ = r.raft.ForgetLeader() // never fails on a follower
-	// The timer of the only candidate may have run out a moment before this one. Its next request would take up to
-	// two more election timeouts.
+	// The only candidate may have asked for a pre-vote just before, which raft has ignored. Respond now, because the
+	// candidate would take up to two election timeouts to ask again.
 	if m := r.witnesses.heldPreVote; m != nil {
 		r.witnesses.heldPreVote = nil
 		r.stepRaft(m)
@@ -62,7 +62,8 @@ func (r *Replica) watchLeaderAsWitness() {
 func (r *Replica) noteAsWitness(m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
-		// Other messages don't count. A former leader sends requests for votes, and must not be refused for ever.
+		// Only these messages show that the sender leads. If a former leader's requests for votes counted too, this
+		// witness would never forget that leader, and would ignore the requests for ever.
 		if m.GetTerm() >= r.basic.GetTerm() {
 			r.leaderAt, r.witnesses.heldPreVote = r.tick, nil
 		}
@@ -113,8 +114,8 @@ func (r *Replica) whyWitnessAhead() []event.Reason {
 	if witness.ID == 0 {
 		return nil
 	}
-	// The two logs agree up to the end of this one if they end in the same term, and otherwise at least up to the
-	// commit index.
+	// If the witness's log and this member's log end in the same term, they agree up to this member's last index.
+	// Otherwise they agree at least up to this member's commit index.
 	shared := min(r.basic.GetCommit(), ahead.index-1)
 	if own.term == ahead.term {
 		shared = own.index

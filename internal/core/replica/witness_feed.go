@@ -154,7 +154,7 @@ func (r *Replica) sendDue(to cluster.NodeID, f *feed) {
 		// Committed entries are equal in all logs, so there is no need to search for the place where the logs agree.
 		f.started, f.snapshot, f.sent = true, false, max(f.match, min(f.commit, r.last))
 	}
-	// After a restart, even an append without entries is sent. Its acknowledgement tells raft what the witness has.
+	// When sending starts again, even an empty append is sent. Its acknowledgement tells raft what the witness has.
 	probes := restart && f.match < f.sent
 	if f.state() == tracker.StateSnapshot || f.sent >= f.due && !probes {
 		return
@@ -163,7 +163,7 @@ func (r *Replica) sendDue(to cluster.NodeID, f *feed) {
 		f.waitFrom = r.tick
 	}
 	m := &raftpb.Message{From: new(uint64(r.cfg.Self.ID)), To: new(uint64(to)), Term: new(r.basic.GetTerm())}
-	// A witness whose disk hangs keeps all entries in memory. Its commit index rises, but not its acknowledged one.
+	// A witness whose disk hangs keeps all entries in memory. So measure its lag by what it has acknowledged.
 	stored := cmp.Or(f.match, f.sent)
 	f.snapshot = f.sent < o.after || stored+maxWitnessLag < r.applied
 	if f.snapshot {

@@ -35,7 +35,7 @@ func (s *State) CheckRole(role cluster.NodeRole) error {
 }
 
 // checkSameRole returns the refusal for a node that would replace a witness by a member with data, or the reverse.
-// Otherwise it returns nil. A forgotten flag would else copy all data to the witness's machine.
+// Otherwise it returns nil. Without this check, a forgotten --witness would copy all data to the witness's machine.
 func (m *Member) checkSameRole(node wire.Identity) *wire.JoinReply {
 	old, ok := m.view.Membership.ByName(node.Name)
 	if !ok || old.IsWitness() == node.IsWitness() {

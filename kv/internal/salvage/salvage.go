@@ -157,8 +157,9 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 	return loss, s.engine.Rewrite(s.to, *st, mvcc.IndexStateKey())
 }
 
-// repairAttachments derives the keys of each lease from the versions again, if damage may have hit either. Otherwise
-// a revocation in the log would delete other keys than it did, and all later revisions would differ.
+// repairAttachments rebuilds the records that attach keys to leases from the keys' versions, if either may be damaged.
+// Otherwise a replayed revocation of a lease would delete other keys than it did on the member, and all later
+// revisions would differ.
 func (s *salvager) repairAttachments() error {
 	lower, upper := mvcc.AllAttachmentBounds()
 	if !s.lostIn(lower, upper) && !s.lostIn(mvcc.VersionBounds()) {

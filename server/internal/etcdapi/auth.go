@@ -135,7 +135,8 @@ func (s *authService) grantLocalToken(ctx context.Context, c kv.Caller, secret s
 		return nil, s.toGRPC(err)
 	}
 	s.cfg.Auth.Tokens.Grant(fmt.Sprintf("%s.%d", hashSecret(secret), applied), c.Name)
-	// A change of the user that is applied from now on revokes the token. An earlier one is in the log already.
+	// If the user is deleted or gets a new password after Grant, the store revokes the token. If that has happened
+	// since the password was checked, the log already shows a new revision of the users.
 	if s.cfg.Store.AuthOutlook(wholeLog).Auth.Revision() != c.Revision {
 		return nil, kv.ErrAuthOldRevision
 	}

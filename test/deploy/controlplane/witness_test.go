@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// The second loss hits the leader, because the member that was lost first has returned as a follower.
+// The test kills and restarts each member with data in turn. The second one is always the leader when it is killed,
+// because the first one has returned as a follower.
 func TestControlPlaneSurvivesEitherMemberBesideAWitness(t *testing.T) {
 	c := startCluster(t, "--witness")
 	leaders := map[string]lease{}

@@ -241,7 +241,8 @@ func TestTwoZonesAndAWitnessSurviveAnyZone(t *testing.T) {
 	}
 }
 
-// Three voters with data are a quorum without the witness, so its log doesn't bound the loss.
+// Three of five voters can commit writes that the witness never gets. So `muster why` must not name the witness's last
+// index as the last one that may be lost.
 func TestLossHasNoUpperBoundWithoutAQuorumOfCopies(t *testing.T) {
 	s := newWitnessScene(t, 1, 5)
 	leader, witness := s.leader().node, s.nodes[2]
