@@ -408,9 +408,7 @@ func TestAuthSurvivesRestartAndRestore(t *testing.T) {
 	check("as applied", one.Auth())
 	must(t, one.Checkpoint("image"))
 	must(t, one.Close())
-	if one.Auth().Enabled() {
-		t.Error("a closed store has users")
-	}
+	check("after Close", one.Auth())
 
 	again := New(smallOptions(disk))
 	_, err = again.Open("one")

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -168,5 +169,27 @@ func TestOutlookIsCertainUpToAGap(t *testing.T) {
 		if s.Preview(2, nil); !s.AuthOutlook(4).Certain {
 			t.Errorf("%s: the gap remains after its entries were replaced", name)
 		}
+	}
+}
+
+// A server receives requests while its node closes the store. They must not find a cluster without users or leases.
+func TestClosedStoreKeepsItsLastState(t *testing.T) {
+	d := newDriver(t)
+	d.do(&pb.LeaseGrantRequest{ID: 7, TTL: 60})
+	d.setQuota("/a/", 10, 0)
+	d.setJournal(journal.Command{On: true, Record: []byte("{}")})
+	next, version := d.Stats().Applied+1, d.Journal().State().Version
+	previewAuth(t, d.Store, next, enableAuthRequests...)
+	must(t, d.Close())
+
+	if !d.AuthOutlook(next).Auth.Enabled() {
+		t.Error("the committed command that enables authentication is forgotten")
+	}
+	if _, ok := d.Lease(7); !ok {
+		t.Error("the lease is gone")
+	}
+	d.expectQuotas(Quota{Prefix: "/a/", MaxKeys: 10})
+	if got := d.Journal().State().Version; got != version || got == 0 {
+		t.Errorf("the record of backups has version %d, want %d", got, version)
 	}
 }

@@ -2,7 +2,6 @@ package kv
 
 import (
 	"fmt"
-	"math"
 	"sync/atomic"
 
 	"github.com/musterhq/muster/kv/internal/engine"
@@ -140,7 +139,11 @@ func (s *Store) resetRecent() error {
 // revision below which history is compacted, or 0 if there was no compaction. Both
 // are 0 while the store is not open.
 func (s *Store) Revision() (current, compacted int64) {
-	st := s.engine.State()
+	d := s.engine.Live()
+	if d == nil {
+		return 0, 0
+	}
+	st := d.State.Load()
 	return st.Current, max(st.Compacted, 0)
 }
 
@@ -148,6 +151,9 @@ func (s *Store) Revision() (current, compacted int64) {
 // the database so that the next start has less of the log to apply. If the disk is
 // full and the engine is writing its manifest, Close waits until there is space.
 // Closing a closed store does nothing.
+//
+// A closed store still returns its last users, leases and quotas. A request that arrives during
+// Close is therefore checked against the same permissions as before.
 func (s *Store) Close() error {
 	s.hub.Close()
 	if s.engine.Live() == nil {
@@ -156,8 +162,5 @@ func (s *Store) Close() error {
 	err := s.engine.Close()
 	s.applier = applier{cached: &s.cached, hub: s.hub, counters: &s.counters}
 	s.cached.alarms.Store(nil)
-	s.cached.leases.replace(nil)
-	s.cached.auth = nil
-	s.preview.dropThrough(math.MaxUint64)
 	return err
 }

@@ -36,9 +36,11 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/route"
 	"github.com/musterhq/muster/server/internal/snapshot"
+	"github.com/musterhq/muster/statemachine"
 )
 
 // rank is how much a caller may do in a cluster with users. Each rank includes the lower ones.
@@ -149,6 +151,16 @@ var memberStates = map[string]func(c *virtualCluster) *Server{
 		<-c.servers["n3"].node.Done()
 		return c.servers["n3"]
 	},
+	"closing its store": func(c *virtualCluster) *Server {
+		closed := make(chan struct{})
+		c.storeHooks.Machine = func(s *kv.Store) statemachine.Machine { return slowToClose{s, closed, c.t.Context().Done()} }
+		c.stop("n3")
+		s := c.start("n3", nil)
+		c.must(nil, s.Ready(c.t.Context()))
+		c.must(nil, c.servers["n1"].RemoveBelowFloor(c.t.Context(), s.Status().Self.ID))
+		<-closed
+		return s
+	},
 	"without a quorum": func(c *virtualCluster) *Server {
 		c.stop("n1", "n2")
 		time.Sleep(5 * time.Second)
@@ -160,12 +172,27 @@ var memberStates = map[string]func(c *virtualCluster) *Server{
 	},
 }
 
+// slowToClose is a store whose Close blocks, as a flush on a failing disk may. If the node has stopped by itself,
+// the server's ports stay open meanwhile.
+type slowToClose struct {
+	*kv.Store
+	closed  chan<- struct{} // closed when the store no longer has a database
+	release <-chan struct{} // Close returns when this channel is closed
+}
+
+func (s slowToClose) Close() error {
+	err := s.Store.Close()
+	close(s.closed)
+	<-s.release
+	return err
+}
+
 // In no state does a member serve a request to a caller whom its cluster would refuse. A ready member refuses
 // nobody else, and root can always ask a running node what it waits for.
 func TestEveryRequestInEveryState(t *testing.T) {
 	for state, reach := range memberStates {
 		t.Run(state, func(t *testing.T) {
-			if state != "ready" && state != "catching up" {
+			if !listed("ready, catching up, closing its store", state) {
 				depth.Slow(t)
 			}
 			t.Parallel()

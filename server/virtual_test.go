@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/server/internal/storehook"
 )
 
 // virtualCluster is a cluster of whole servers on a network in memory, for tests in [bubble.Run]. It has a
@@ -29,7 +30,9 @@ type virtualCluster struct {
 	token   string
 	servers map[string]*Server
 
-	rootPassword string // for the servers that are started from now on
+	// These apply to the servers that are started from now on.
+	rootPassword string
+	storeHooks   storehook.Hooks
 }
 
 // newVirtualCluster founds a cluster of n1, n2 and n3 that has the key "secret". A new member needs several
@@ -79,7 +82,8 @@ func (c *virtualCluster) start(name string, change func(*muster.Config)) *Server
 		change(&cfg.Node)
 	}
 	cfg.Node.Network = c.net.Node(name)
-	s, err := Start(address.WithHost(c.t.Context(), cfg.Node.Network), cfg)
+	ctx := storehook.NewContext(c.t.Context(), c.storeHooks)
+	s, err := Start(address.WithHost(ctx, cfg.Node.Network), cfg)
 	c.must(nil, err)
 	c.t.Cleanup(func() { s.Close() })
 	c.servers[name] = s

@@ -33,6 +33,7 @@ type Engine struct {
 
 	mu      sync.RWMutex
 	live    *Database      // the current database; nil while the engine is not open
+	final   *State         // the state at the time of Close; nil before
 	retired sync.WaitGroup // databases that Restore has replaced and that still have readers
 
 	Purge          PurgeLimits
@@ -126,6 +127,7 @@ func (e *Engine) resetAfterDamage(err error) error {
 
 // Close waits for all readers, and flushes and closes the database. The engine must be open.
 func (e *Engine) Close() error {
+	e.final = e.State() // State reads this field only after setLive(nil)
 	d := e.setLive(nil)
 	e.retired.Wait()
 	d.readers.Wait()
@@ -149,11 +151,19 @@ func (e *Engine) Writable() error {
 	return ErrClosed
 }
 
-// State returns the applied index, the revisions and the other published state of the current database. While the
-// engine is not open, the state has no revisions, no users and no migration.
+// State returns the applied index, the revisions and the other published state of the current database. Before Open,
+// the state has no revisions, no users and no migration.
+//
+// After Close, State returns the last state. Requests may still arrive then, and an empty state would tell them that
+// authentication is disabled.
 func (e *Engine) State() *State {
-	if d := e.Live(); d != nil {
-		return d.State.Load()
+	e.mu.RLock()
+	defer e.mu.RUnlock()
+	switch {
+	case e.live != nil:
+		return e.live.State.Load()
+	case e.final != nil:
+		return e.final
 	}
 	return &State{Auth: auth.New(), Migration: &migrationstate.Record{}}
 }
