@@ -1,0 +1,24 @@
+package advice
+
+import (
+	"testing"
+	"time"
+)
+
+// Operators list all three nodes as endpoints, in any order.
+func TestCommandsPreferAMemberWithDataToAWitness(t *testing.T) {
+	inWorld(t, func(w *world) {
+		withWitness(w)
+		const witnessFirst = "n3:2379,n1"
+		w.run(witnessFirst, "put key value")
+		w.run(witnessFirst, "snapshot save "+w.path("first.db"))
+
+		w.stop("n2")
+		w.cut("n1", "n3")
+		time.Sleep(5 * time.Second) // until no member has a leader
+		w.run(witnessFirst, "snapshot save "+w.path("second.db"))
+
+		w.stop("n1")
+		w.run(witnessFirst, "why")
+	})
+}
