@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/hashicorp"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -228,6 +229,37 @@ func TestCommandThatWaitsForAQuorumHasACurrentTime(t *testing.T) {
 		writer.Wait()
 		if at := kvOf(m.Machine).applied()[1].AppendedAt; time.Since(at) > time.Minute {
 			t.Errorf("the time of the command is %v old", time.Since(at))
+		}
+	})
+}
+
+// A witness starts with the same code as the other members. Its FSM gets no command.
+func TestTwoMembersAndAWitness(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := mustertest.New(t, mustertest.Options{
+			Machine: func(string) statemachine.Machine { return hashicorp.NewMachine(new(kv), nil) },
+			State:   describe,
+			Config: func(name string, cfg *muster.Config) {
+				if name == "n3" {
+					cfg.Role = cluster.Witness
+				}
+			},
+		})
+		c.Start()
+		for i, pair := range [][2]string{{"n1", "n2"}, {"n2", "n1"}} {
+			lost, survivor := pair[0], pair[1]
+			c.Ready(ctx)
+			c.Crash(lost)
+			time.Sleep(5 * time.Second)
+			if r := apply(t, c.Member(survivor), "without="+lost); r.Index != uint64(i+1) {
+				t.Errorf("the command without %s has the index %d, want %d", lost, r.Index, i+1)
+			}
+			c.Start(lost)
+			c.Agree(ctx)
+		}
+		if logs := kvOf(c.Member("n3").Machine).applied(); len(logs) != 0 {
+			t.Errorf("the witness's FSM got %d commands", len(logs))
 		}
 	})
 }

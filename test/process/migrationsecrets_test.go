@@ -218,3 +218,29 @@ func TestUpgradeEncryptsCredentials(t *testing.T) {
 	source.expectCopied("upgraded", old)
 	old.awaitMigrate(0, "yes, compared", "finish", "--stop-writes", "--user", "root:"+sourcePassword)
 }
+
+// A witness gets neither the copied keys nor the key for etcd's credentials, and the migration doesn't wait for it.
+func TestMigrationWithAWitness(t *testing.T) {
+	depth.Slow(t)
+	t.Parallel()
+	source, ms := newProtectedSource(t), founders(t, 3)
+	data, witness := ms[:2], ms[2]
+	witness.args = append(slices.Clip(witness.args), "--witness")
+	for _, m := range ms {
+		m.start()
+	}
+	ready(t, ms...)
+	ms[0].awaitMigrate(0, "following", source.from()...)
+	awaitKeyFiles(t, true, data...)
+
+	lost := leader(t, data)
+	survivor := follower(data, lost)
+	lost.Kill()
+	source.expectCopied("while-degraded", survivor)
+	lost.start()
+	ready(t, ms...)
+	survivor.awaitMigrate(0, "yes, compared", "finish", "--stop-writes", "--user", "root:"+sourcePassword)
+
+	awaitKeyFiles(t, false, witness)
+	expectNoSecretsIn(t, append(source.secrets, "while-degraded"), witness)
+}
