@@ -46,7 +46,7 @@ func Fix(code wire.RefusalCode, name string) Advice {
 var fixes = map[wire.RefusalCode]string{
 	wire.RefusedGenerationConflict: "keep one of the two clusters: stop all members of the other, and start each with " +
 		emptyAndJoin + "; what was acknowledged there is lost",
-	wire.RefusedFeature:       "start the node that lacks the feature or version with the release that the others run",
+	wire.RefusedFeature:       "upgrade the node that lacks the feature or version to a release that has it",
 	wire.RefusedToken:         "start all nodes of the cluster with the same join token ({--join-token-file})",
 	wire.RefusedOldGeneration: oldGeneration,
 	wire.RefusedNewGeneration: oldGeneration,
