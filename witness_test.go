@@ -276,6 +276,28 @@ func TestMinCopiesHoldsOnALeaderThatHasNotAppliedIt(t *testing.T) {
 	})
 }
 
+// A member that was replaced while it was down doesn't know that two other members can commit without the witness.
+func TestLossHasNoUpperBoundAfterAMissedChangeOfVoters(t *testing.T) {
+	withRoles(t, 3, thirdIsWitness(), func(t *testing.T, c *mustertest.Cluster) {
+		leader := c.Leader(t.Context())
+		behind := c.Others(leader.Name, "n3")[0]
+		c.Crash(behind)
+		c.Join(t.Context(), "n4")
+		time.Sleep(2 * time.Minute)
+		awaitVoters(t, c, leader.Name, "n3", "n4")
+		mustPropose(t, leader, "not on the witness")
+
+		c.Crash(leader.Name, "n4")
+		c.Start(behind)
+		time.Sleep(15 * time.Second)
+		why := c.Member(behind).Why()
+		i := slices.IndexFunc(why, func(r event.Reason) bool { return r.Code == event.CodeWitnessAhead })
+		if i < 0 || !strings.Contains(why[i].Text, "the log entries from") {
+			t.Errorf("the reasons are %v", why)
+		}
+	})
+}
+
 func TestTypedReplicaOfAWitnessHasNoState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		replicas := map[string]*typed.Replica[int, int, int]{}

@@ -117,7 +117,7 @@ func (b *runtime) Dropped(d replica.Dropped) {
 // Unknown implements member.Watcher.
 func (b *runtime) Unknown(seq uint64) {
 	cause := "this member has skipped to a snapshot, which may contain the command"
-	if d := b.m.Degraded(); d != nil && d.Refused {
+	if b.m.Degraded() != nil {
 		cause = "the command may be on fewer disks than the policy's min-copies"
 	}
 	if p := b.waiters.take(seq); p != nil {

@@ -59,6 +59,9 @@ func (r *Replica) watchDataVoters() {
 		}
 	}
 	r.setDegraded(d)
+	if r.mayBreakPolicy() {
+		r.abandonInFlight(r.basic.GetTerm())
+	}
 }
 
 // decideOnWitness updates r.degraded, except for its status. It returns how the cluster is degraded, or nil.
@@ -153,7 +156,7 @@ func (r *Replica) setDegraded(now *cluster.Degraded) {
 	if r.refusesWrites() {
 		// Commands that are in the log already must still be committed, or no later entry could be, such as the
 		// replacement of the lost member. They may be on too few disks, so their callers get an unknown outcome.
-		r.abandonInFlight()
+		r.abandonInFlight(math.MaxUint64)
 	}
 	if r.termStart > 0 && ((was == nil) != (now == nil) || now != nil && (was.Copies != now.Copies || was.Refused != now.Refused)) {
 		e := event.CopiesChanged{Degraded: now}
@@ -174,11 +177,16 @@ func (r *Replica) mayLackPolicy() bool {
 		r.witnesses.outline.mayHaveControl(r.applied, r.termStart)
 }
 
+// mayBreakPolicy reports whether this leader may commit the entries of earlier terms on fewer disks than min-copies. It
+// can't hold them back like new writes, because the policy may be among them. So their callers get an unknown outcome.
+func (r *Replica) mayBreakPolicy() bool { return r.degraded.needsWitness && r.mayLackPolicy() }
+
 // A leader tells its followers that the cluster is degraded in the RejectHint of appends and heartbeats, where raft
 // doesn't use that field. The value is the number of copies times hintCopies, plus the flags.
 const (
 	hintLacking = 1 << iota // the receiver may lack acknowledged writes
 	hintRefused
+	hintMayBreakPolicy
 	hintCopies
 )
 
@@ -195,6 +203,9 @@ func (r *Replica) markDegraded(m *raftpb.Message) {
 	if d.Refused {
 		hint |= hintRefused
 	}
+	if r.mayBreakPolicy() {
+		hint |= hintMayBreakPolicy
+	}
 	m.RejectHint = &hint
 }
 
@@ -209,6 +220,9 @@ func (r *Replica) noteDegraded(m *raftpb.Message) {
 		d = &cluster.Degraded{Copies: int(min(hint/hintCopies, math.MaxInt32)), Refused: hint&hintRefused != 0}
 		if hint&hintLacking != 0 {
 			d.Lacking = []cluster.NodeID{r.cfg.Self.ID}
+		}
+		if hint&hintMayBreakPolicy != 0 {
+			r.abandonInFlight(m.GetTerm())
 		}
 	}
 	r.setDegraded(d)

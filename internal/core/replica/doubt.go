@@ -90,6 +90,7 @@ type doubts struct {
 type reportedLog struct {
 	term, index uint64
 	mark        voteMark
+	voters      uint64 // only from a witness; see votersChecksum
 	tick        uint64 // of the report
 }
 
@@ -200,7 +201,7 @@ func (r *Replica) noteLog(m *raftpb.Message) {
 	if d.logs == nil {
 		d.logs = map[cluster.NodeID]reportedLog{}
 	}
-	d.logs[from] = reportedLog{term: m.GetLogTerm(), index: m.GetIndex(), mark: markOf(m), tick: r.tick}
+	d.logs[from] = reportedLog{term: m.GetLogTerm(), index: m.GetIndex(), mark: markOf(m), voters: m.GetRejectHint(), tick: r.tick}
 }
 
 // ownLog returns the end of this member's log.

@@ -113,14 +113,13 @@ func (r *Replica) reportDropped(spans []span, overloaded bool) {
 	}
 }
 
-// abandonInFlight reports the outcome of all commands in flight as unknown.
-func (r *Replica) abandonInFlight() {
-	for _, s := range r.proposals.inFlight.spans {
+// abandonInFlight reports the outcome as unknown for the commands in flight that were proposed before the given term.
+func (r *Replica) abandonInFlight(term uint64) {
+	for _, s := range r.proposals.inFlight.takeBefore(term) {
 		for seq := s.first; seq < s.end; seq++ {
 			r.out.Unknown = append(r.out.Unknown, seq)
 		}
 	}
-	r.proposals.inFlight.spans = nil
 }
 
 // skipInFlight records that the commands in flight may be contained in a snapshot that is being installed, so that

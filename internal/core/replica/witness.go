@@ -75,7 +75,8 @@ func (r *Replica) noteAsWitness(m *raftpb.Message) {
 }
 
 // describeLog adds the state of this witness's log to a response, in fields that raft doesn't use there. The commit
-// index tells a leader from where to send entries. The last entry tells a candidate why it is refused.
+// index tells a leader from where to send entries. The last entry and the voters tell a candidate why it is
+// refused, and which writes it may lack.
 func (r *Replica) describeLog(m *raftpb.Message) {
 	if !r.cfg.Self.IsWitness() {
 		return
@@ -83,10 +84,22 @@ func (r *Replica) describeLog(m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgPreVoteResp:
 		m.Index, m.LogTerm = new(r.last), new(r.witnesses.outline.term(r.last))
+		m.RejectHint = new(r.votersChecksum())
 		fallthrough
 	case raftpb.MsgVoteResp, raftpb.MsgHeartbeatResp, raftpb.MsgAppResp:
 		m.Commit = new(r.basic.GetCommit())
 	}
+}
+
+// votersChecksum returns a checksum of the voters' IDs, which are random. It returns 0 while the voters may be changing.
+func (r *Replica) votersChecksum() (sum uint64) {
+	if len(r.confs) > 0 || len(r.conf.GetVotersOutgoing()) > 0 {
+		return 0
+	}
+	for _, id := range r.conf.GetVoters() {
+		sum += id
+	}
+	return sum
 }
 
 // whyWitnessAhead returns a reason if no leader is elected because a witness has confirmed entries that no running data
@@ -121,7 +134,9 @@ func (r *Replica) whyWitnessAhead() []event.Reason {
 		shared = own.index
 	}
 	entries := fmt.Sprintf("the log entries %d to %d", shared+1, ahead.index)
-	if len(silent) > len(r.membership.Voters())/2 { // they may have committed more without the witness
+	// The silent voters, or voters that this member doesn't know, may have committed more without the witness.
+	sameVoters := ahead.voters != 0 && ahead.voters == r.votersChecksum()
+	if !sameVoters || len(silent) > len(r.membership.Voters())/2 {
 		entries = fmt.Sprintf("the log entries from %d on", shared+1)
 	} else if shared+1 == ahead.index {
 		entries = fmt.Sprint("the log entry ", ahead.index)
