@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -37,6 +38,12 @@ func foundWithWitness(c *servertest.Cluster, prepare func(*servertest.Host)) (le
 		return hosts[0], hosts[1], hosts[2]
 	}
 	return hosts[1], hosts[0], hosts[2]
+}
+
+func needTwoCopies(t *testing.T, h *servertest.Host) {
+	t.Helper()
+	_, err := h.Admin().SetPolicy(t.Context(), admin.PolicyEdit{Settings: map[string]string{"min-copies": "2"}})
+	check(t, err)
 }
 
 func TestWitnessServesOnlyStatusHealthAndMetrics(t *testing.T) {
@@ -111,8 +118,7 @@ func TestDegradedClusterSaysSo(t *testing.T) {
 			t.Errorf("no metric for the alert; error: %v", err)
 		}
 
-		_, err := leader.Admin().SetPolicy(ctx, admin.PolicyEdit{Settings: map[string]string{"min-copies": "2"}})
-		check(t, err)
+		needTwoCopies(t, leader)
 		if err := put(ctx, kv, "refused", 1); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "min-copies") {
 			t.Errorf("a put with min-copies=2: %v", err)
 		}
@@ -135,11 +141,11 @@ func TestUsersLogInWhileWritesAreRefused(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		leader, follower, _ := foundWithWitness(c, nil)
 		ctx, auth := t.Context(), pb.NewAuthClient(leader.Conn())
-		_, policy := leader.Admin().SetPolicy(ctx, admin.PolicyEdit{Settings: map[string]string{"min-copies": "2"}})
+		needTwoCopies(t, leader)
 		_, add := auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "root"})
 		_, grant := auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
 		_, enable := auth.AuthEnable(ctx, &pb.AuthEnableRequest{})
-		check(t, errors.Join(policy, add, grant, enable))
+		check(t, errors.Join(add, grant, enable))
 		follower.Kill()
 		time.Sleep(time.Second)
 		login, err := auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "root"})
@@ -181,6 +187,59 @@ func TestWitnessDoesNotGrowWithTheData(t *testing.T) {
 		after, _ := w.Disk().Used()
 		if w.Kill(); after-before > 100<<10 || received > 100<<10 || syncs > 10 {
 			t.Errorf("for 10 MB, the witness has received %d bytes, stored %d and synced %d times", received, after-before, syncs)
+		}
+	})
+}
+
+// The survivor has the policy in its log, but has not applied it when it is elected. Its log also has a write that the
+// old leader has lost.
+func TestMinCopiesHoldsForAWriteInFlightAtTheElection(t *testing.T) {
+	for _, sentTo := range []string{"the survivor", "a read replica"} {
+		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+			leader, survivor, _ := foundWithWitness(c, nil)
+			ctx, receiver := t.Context(), survivor
+			if sentTo == "a read replica" {
+				receiver = c.Add()
+				receiver.Config.Node.Role = cluster.ReadReplica
+				start(t, receiver)
+				c.WaitReady(receiver)
+			}
+			time.Sleep(2 * time.Second)
+			survivor.SetApplyDelay(2 * time.Second)
+			check(t, put(ctx, pb.NewKVClient(leader.Conn()), "slow", 1))
+			time.Sleep(300 * time.Millisecond)
+			needTwoCopies(t, leader)
+
+			leader.SetSyncDelay(time.Second)
+			time.AfterFunc(100*time.Millisecond, func() { leader.PowerOff(crashfs.None) })
+			if _, err := pb.NewKVClient(receiver.Conn()).Put(ctx, &pb.PutRequest{Key: []byte("one copy")}); err == nil {
+				t.Errorf("%s has acknowledged the put", sentTo)
+			}
+		})
+	}
+}
+
+// A new leader needs a write to take the leases over.
+func TestLeasesAreServedByANewLeaderWhileWritesAreRefused(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		leader, survivor, _ := foundWithWitness(c, nil)
+		ctx, leases := t.Context(), pb.NewLeaseClient(survivor.Conn())
+		needTwoCopies(t, leader)
+		_, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 10})
+		check(t, err)
+		leader.Kill()
+		time.Sleep(time.Minute)
+
+		for id, want := range map[int64]int64{1: 10, 2: -1} {
+			if resp, err := leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id}); err != nil || resp.GetTTL() != want {
+				t.Errorf("lease %d has %d s left, want %d; error: %v", id, resp.GetTTL(), want, err)
+			}
+		}
+		renewals, err := leases.LeaseKeepAlive(ctx)
+		check(t, err)
+		check(t, renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+		if resp, err := renewals.Recv(); err != nil || resp.GetTTL() != 10 {
+			t.Errorf("the renewal returns %v, %v", resp, err)
 		}
 	})
 }

@@ -83,8 +83,8 @@ func (k *Keeper) RenewAtOnce(id int64) (ttl int64, ok bool) {
 // there is no such lease. If there is no leader in time, it returns muster.ErrNotLeader.
 func (k *Keeper) Left(ctx context.Context, id int64) (left, granted int64, ok bool, err error) {
 	if k.migrating() { // the time that was last copied from etcd
-		lease, ok := k.cfg.Store.Lease(id)
-		return min(cmp.Or(lease.Remaining, lease.TTL), lease.TTL), lease.TTL, ok, nil
+		left, granted, o := k.storedLeft(id)
+		return left, granted, o == Found, nil
 	}
 	err = k.retry(ctx, func(ctx context.Context, g cluster.Glance) (done bool, err error) {
 		var o Outcome
@@ -221,5 +221,24 @@ func (k *Keeper) leftAsLeader(ctx context.Context, term uint64, id int64) (left,
 		return 0, 0, Retry, err
 	}
 	d, granted, o := k.lessor.Remaining(term, id)
-	return int64(d.Seconds()), granted, o, k.checkLeader(term)
+	left = int64(d.Seconds())
+	if o == Retry && k.refusesWrites() { // taking the leases over needs a write, and no time counts before that
+		left, granted, o = k.storedLeft(id)
+	}
+	return left, granted, o, k.checkLeader(term)
+}
+
+// storedLeft is like leftAsLeader, but returns the remaining time that is recorded in the store.
+func (k *Keeper) storedLeft(id int64) (left, granted int64, o Outcome) {
+	lease, ok := k.cfg.Store.Lease(id)
+	if !ok {
+		return 0, 0, NotFound
+	}
+	return min(cmp.Or(lease.Remaining, lease.TTL), lease.TTL), lease.TTL, Found
+}
+
+// refusesWrites reports whether the cluster has fewer working copies than its policy requires for a write.
+func (k *Keeper) refusesWrites() bool {
+	d := k.cfg.Node.Status().Degraded
+	return d != nil && d.Refused
 }
