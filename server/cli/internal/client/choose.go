@@ -42,7 +42,7 @@ type probeResult struct {
 }
 
 // choose returns the endpoint to which a request should be sent: the first member that shows that it
-// has data and a quorum, or else the best that responds. A single endpoint is not probed.
+// has a quorum and is no witness, or else the best that responds. A single endpoint is not probed.
 //
 // A successful connection proves nothing, because the kernel accepts it for a stopped process too. And
 // a write that was sent to such a process can't be sent elsewhere: it is applied when the process continues.
