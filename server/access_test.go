@@ -36,11 +36,9 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/route"
 	"github.com/musterhq/muster/server/internal/snapshot"
-	"github.com/musterhq/muster/statemachine"
 )
 
 // rank is how much a caller may do in a cluster with users. Each rank includes the lower ones.
@@ -151,16 +149,7 @@ var memberStates = map[string]func(c *virtualCluster) *Server{
 		<-c.servers["n3"].node.Done()
 		return c.servers["n3"]
 	},
-	"closing its store": func(c *virtualCluster) *Server {
-		closed := make(chan struct{})
-		c.storeHooks.Machine = func(s *kv.Store) statemachine.Machine { return slowToClose{s, closed, c.t.Context().Done()} }
-		c.stop("n3")
-		s := c.start("n3", nil)
-		c.must(nil, s.Ready(c.t.Context()))
-		c.must(nil, c.servers["n1"].RemoveBelowFloor(c.t.Context(), s.Status().Self.ID))
-		<-closed
-		return s
-	},
+	"closing its store": func(c *virtualCluster) *Server { return c.removeWithSlowClose(nil) },
 	"without a quorum": func(c *virtualCluster) *Server {
 		c.stop("n1", "n2")
 		time.Sleep(5 * time.Second)
@@ -170,21 +159,6 @@ var memberStates = map[string]func(c *virtualCluster) *Server{
 		c.stop("n1", "n2", "n3")
 		return c.start("n3", nil)
 	},
-}
-
-// slowToClose is a store whose Close blocks, as a flush on a failing disk may. If the node has stopped by itself,
-// the server's ports stay open meanwhile.
-type slowToClose struct {
-	*kv.Store
-	closed  chan<- struct{} // closed when the store no longer has a database
-	release <-chan struct{} // Close returns when this channel is closed
-}
-
-func (s slowToClose) Close() error {
-	err := s.Store.Close()
-	close(s.closed)
-	<-s.release
-	return err
 }
 
 // In no state does a member serve a request to a caller whom its cluster would refuse. A ready member refuses

@@ -30,7 +30,7 @@ type virtualCluster struct {
 	token   string
 	servers map[string]*Server
 
-	// These apply to the servers that are started from now on.
+	// The following fields apply to the servers that are started from now on.
 	rootPassword string
 	storeHooks   storehook.Hooks
 }

@@ -36,9 +36,9 @@ func (s *Server) witnessServices() []service.Service {
 	}
 }
 
-// witnessSize returns the size of the log in place of that of the store. etcdctl divides by it, so it is never 0.
+// witnessSize returns the size of the log in place of that of the store.
 func (s *Server) witnessSize() (total, used int64) {
-	size := max(s.node.Status().LogBytes, 1)
+	size := s.node.Status().LogBytes
 	return size, size
 }
 

@@ -127,7 +127,7 @@ func (e *Engine) resetAfterDamage(err error) error {
 
 // Close waits for all readers, and flushes and closes the database. The engine must be open.
 func (e *Engine) Close() error {
-	e.final = e.State() // State reads this field only after setLive(nil)
+	e.final = e.State() // needs no lock, because State doesn't read the field while a database is open
 	d := e.setLive(nil)
 	e.retired.Wait()
 	d.readers.Wait()

@@ -24,12 +24,15 @@ type maintenanceService struct {
 // Status implements etcd's Maintenance.Status. If the member knows no leader, Errors says
 // what the member is waiting for.
 func (s *maintenanceService) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
-	st := s.cfg.Node.Status()
 	total, used := s.cfg.Size()
+	st := s.cfg.Node.Status()
+	if st.State == "stopped" { // the store is being closed, and the status still names the last leader
+		return nil, rpctypes.ErrGRPCStopped
+	}
 	resp := &pb.StatusResponse{
 		Header:           s.header(),
 		Version:          s.cfg.Version,
-		DbSize:           total,
+		DbSize:           max(total, 1), // etcdctl divides by it, also while the store is not open
 		DbSizeInUse:      used,
 		Leader:           s.knownAs(uint64(st.Leader)),
 		RaftIndex:        st.Committed,

@@ -117,6 +117,9 @@ func propose(ctx context.Context, m *service.Member, action pb.AlarmRequest_Alar
 // member. It takes the alarms of the last call and returns the current ones.
 func logChanges(m *service.Member, last []*pb.AlarmMember) []*pb.AlarmMember {
 	now := m.Store.Alarms()
+	if revision, _ := m.Store.Revision(); revision == 0 { // the store is not open, so it reports no alarms
+		return last
+	}
 	for _, a := range now {
 		if !contains(last, a) {
 			r := Why(m.Node.Status(), []*pb.AlarmMember{a})[0]
