@@ -172,7 +172,8 @@ func TestOutlookIsCertainUpToAGap(t *testing.T) {
 	}
 }
 
-// A server receives requests while its node closes the store. They must not find a cluster without users or leases.
+// A server receives requests while its node closes the store. To those requests, the cluster must not
+// appear to have no users or leases.
 func TestClosedStoreKeepsItsLastState(t *testing.T) {
 	d := newDriver(t)
 	d.do(&pb.LeaseGrantRequest{ID: 7, TTL: 60})

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// The first block of a table says which keys a lease has. Without it, a revocation in the log would delete other keys
-// than it did on the member.
+// The test damages the first block of each table, which holds the records that attach keys to leases. Unless Copy
+// rebuilds those records, replaying the revocation of a lease leaves some of its keys behind.
 func TestCopyOfADamagedStoreKnowsTheKeysOfALease(t *testing.T) {
 	const keys, lease = 2000, 7
 	check := func(err error) {

@@ -33,8 +33,8 @@ func (s slowToClose) Close() error {
 	return err
 }
 
-// removeWithSlowClose restarts n3 with a [slowToClose] store, and removes it from the cluster. It returns the server
-// of n3 while that is closing its store. change may be nil.
+// removeWithSlowClose restarts n3 with a [slowToClose] store, and removes it from the cluster. It returns n3's
+// server while the store's Close is blocked. change edits the configuration of n3, and may be nil.
 func (c *virtualCluster) removeWithSlowClose(change func(*muster.Config)) *Server {
 	ctx, closed := c.t.Context(), make(chan struct{})
 	c.storeHooks.Machine = func(s *kv.Store) statemachine.Machine { return slowToClose{s, closed, ctx.Done()} }
@@ -47,7 +47,8 @@ func (c *virtualCluster) removeWithSlowClose(change func(*muster.Config)) *Serve
 	return s
 }
 
-// A closed store reports no alarms, no revision and no size.
+// A closed store returns no alarms, revision 0 and size 0. The server must not pass these values on to clients, or log
+// that the alarms were cleared.
 func TestClosedStoreIsNotReportedAsEmpty(t *testing.T) {
 	bubble.Run(t, func(t *testing.T) {
 		c := newVirtualCluster(t)

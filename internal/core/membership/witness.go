@@ -54,7 +54,7 @@ func (v *view) whyTwoVoters() Why {
 }
 
 // whyDegraded returns a reason if the active voters need the witness for a quorum, or are too few for minCopies.
-// Only a forecast uses it. A running leader gets this reason from package replica.
+// It serves only [Forecast]. For the actual state of the cluster, package replica computes the same reason.
 func (v *view) whyDegraded(minCopies int) []event.Reason {
 	data, quorum := where(v.voters, hasData), majority(len(v.voters))
 	copies := countActive(data)

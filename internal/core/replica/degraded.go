@@ -154,8 +154,9 @@ func (r *Replica) setDegraded(now *cluster.Degraded) {
 	was := r.degraded.status
 	r.degraded.status = now
 	if r.refusesWrites() {
-		// Commands that are in the log already must still be committed, or no later entry could be, such as the
-		// replacement of the lost member. They may be on too few disks, so their callers get an unknown outcome.
+		// Commands that are already in the log are still committed. Otherwise they would block all later entries, such
+		// as the one that replaces the lost member. They may be on too few disks, so their callers get an unknown
+		// outcome.
 		r.abandonInFlight(math.MaxUint64)
 	}
 	if r.termStart > 0 && ((was == nil) != (now == nil) || now != nil && (was.Copies != now.Copies || was.Refused != now.Refused)) {
@@ -177,8 +178,9 @@ func (r *Replica) mayLackPolicy() bool {
 		r.witnesses.outline.mayHaveControl(r.applied, r.termStart)
 }
 
-// mayBreakPolicy reports whether this leader may commit the entries of earlier terms on fewer disks than min-copies. It
-// can't hold them back like new writes, because the policy may be among them. So their callers get an unknown outcome.
+// mayBreakPolicy reports whether this leader may commit entries of earlier terms on fewer disks than min-copies
+// requires. The leader can't delay that commit until it knows the policy, because one of those entries may set the
+// policy. Instead, the callers who wait for those entries get an unknown outcome.
 func (r *Replica) mayBreakPolicy() bool { return r.degraded.needsWitness && r.mayLackPolicy() }
 
 // A leader tells its followers that the cluster is degraded in the RejectHint of appends and heartbeats, where raft

@@ -75,8 +75,8 @@ func (r *Replica) noteAsWitness(m *raftpb.Message) {
 }
 
 // describeLog adds the state of this witness's log to a response, in fields that raft doesn't use there. The commit
-// index tells a leader from where to send entries. The last entry and the voters tell a candidate why it is
-// refused, and which writes it may lack.
+// index tells a leader from where to send entries. From the last entry and the checksum of the voters, a
+// candidate learns why its pre-vote is rejected, and which writes it may lack.
 func (r *Replica) describeLog(m *raftpb.Message) {
 	if !r.cfg.Self.IsWitness() {
 		return

@@ -154,8 +154,8 @@ func (e *Engine) Writable() error {
 // State returns the applied index, the revisions and the other published state of the current database. Before Open,
 // the state has no revisions, no users and no migration.
 //
-// After Close, State returns the last state. Requests may still arrive then, and an empty state would tell them that
-// authentication is disabled.
+// After Close, State returns the last state. The server may still get requests then, and would conclude from an empty
+// state that authentication is disabled.
 func (e *Engine) State() *State {
 	e.mu.RLock()
 	defer e.mu.RUnlock()

@@ -157,9 +157,9 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 	return loss, s.engine.Rewrite(s.to, *st, mvcc.IndexStateKey())
 }
 
-// repairAttachments rebuilds the records that attach keys to leases from the keys' versions, if either may be damaged.
-// Otherwise a replayed revocation of a lease would delete other keys than it did on the member, and all later
-// revisions would differ.
+// repairAttachments rebuilds the records that attach keys to leases, using the newest version of each key. It does
+// nothing unless such records or versions may be lost. With wrong records, replaying the revocation of a lease would
+// delete a different set of keys than the original revocation did, and later revisions could differ.
 func (s *salvager) repairAttachments() error {
 	lower, upper := mvcc.AllAttachmentBounds()
 	if !s.lostIn(lower, upper) && !s.lostIn(mvcc.VersionBounds()) {

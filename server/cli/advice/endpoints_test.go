@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Operators list all three nodes as endpoints, in any order.
+// An operator may list the witness first in --endpoint. Commands that need data must then use a later endpoint.
 func TestCommandsPreferAMemberWithDataToAWitness(t *testing.T) {
 	inWorld(t, func(w *world) {
 		withWitness(w)

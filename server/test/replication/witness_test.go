@@ -191,8 +191,8 @@ func TestWitnessDoesNotGrowWithTheData(t *testing.T) {
 	})
 }
 
-// The survivor has the policy in its log, but has not applied it when it is elected. Its log also has a write that the
-// old leader has lost.
+// The new leader's log has the entry that sets min-copies=2, but the new leader has not applied that entry when it is
+// elected. The log also has a put that the old leader never synced. That put must not be acknowledged.
 func TestMinCopiesHoldsForAWriteInFlightAtTheElection(t *testing.T) {
 	for _, sentTo := range []string{"the survivor", "a read replica"} {
 		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
@@ -219,7 +219,8 @@ func TestMinCopiesHoldsForAWriteInFlightAtTheElection(t *testing.T) {
 	}
 }
 
-// A new leader needs a write to take the leases over.
+// A new leader commits a command before it begins to count the time of leases. If min-copies refuses that command, the
+// leader must still renew leases and report their TTLs.
 func TestLeasesAreServedByANewLeaderWhileWritesAreRefused(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		leader, survivor, _ := foundWithWitness(c, nil)

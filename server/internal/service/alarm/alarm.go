@@ -117,7 +117,8 @@ func propose(ctx context.Context, m *service.Member, action pb.AlarmRequest_Alar
 // member. It takes the alarms of the last call and returns the current ones.
 func logChanges(m *service.Member, last []*pb.AlarmMember) []*pb.AlarmMember {
 	now := m.Store.Alarms()
-	if revision, _ := m.Store.Revision(); revision == 0 { // the store is not open, so it reports no alarms
+	// A store that is not open returns no alarms. Check that afterwards, because the store may be closed at any time.
+	if revision, _ := m.Store.Revision(); revision == 0 {
 		return last
 	}
 	for _, a := range now {

@@ -222,13 +222,14 @@ func (k *Keeper) leftAsLeader(ctx context.Context, term uint64, id int64) (left,
 	}
 	d, granted, o := k.lessor.Remaining(term, id)
 	left = int64(d.Seconds())
-	if o == Retry && k.refusesWrites() { // taking the leases over needs a write, and no time counts before that
+	// A new leader counts no time until its first lease command is applied, and min-copies may refuse that command.
+	if o == Retry && k.refusesWrites() {
 		left, granted, o = k.storedLeft(id)
 	}
 	return left, granted, o, k.checkLeader(term)
 }
 
-// storedLeft is like leftAsLeader, but returns the remaining time that is recorded in the store.
+// storedLeft returns the remaining and the granted TTL of a lease in seconds, as they are recorded in the store.
 func (k *Keeper) storedLeft(id int64) (left, granted int64, o Outcome) {
 	lease, ok := k.cfg.Store.Lease(id)
 	if !ok {
