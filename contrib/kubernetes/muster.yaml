@@ -207,7 +207,7 @@ metadata:
     app.kubernetes.io/name: muster
     app.kubernetes.io/instance: "muster"
   annotations:
-    checksum/pod-template: "dd0bf1182df6817886b0c3bb01636dd48b6e8597f9f4920cc7553e73407de7de"
+    checksum/pod-template: "39f5312b730782600fc96fffedecdccebf98a315beb7e12640d961bc2d11a50e"
 spec:
   replicas: 3
   serviceName: muster-headless
@@ -256,7 +256,7 @@ spec:
               app.kubernetes.io/instance: "muster"
       containers:
         - name: muster
-          image: "ghcr.io/musterhq/muster:0.4.0"
+          image: "ghcr.io/musterhq/muster:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [muster, serve]
           args:
