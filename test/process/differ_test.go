@@ -96,13 +96,19 @@ func TestStoreOfReleaseDoesNotDiffer(t *testing.T) {
 func TestWrongLeaderResignsBesideReleasedMembers(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
-	for name, wrongIsReleased := range map[string]bool{"0.3.0 is wrong": true, "today's build is wrong": false} {
+	for _, release := range depth.Pick([]testproc.Release{testproc.LastRelease}, testproc.ReleasesWithFeatures) {
+		t.Run(string(release), func(t *testing.T) { wrongLeaderResigns(t, release) })
+	}
+}
+
+func wrongLeaderResigns(t *testing.T, release testproc.Release) {
+	for name, wrongIsReleased := range map[string]bool{"the release is wrong": true, "today's build is wrong": false} {
 		t.Run(name, func(t *testing.T) {
 			ms := founders(t, 3)
 			bad := ms[2]
 			for _, m := range ms {
 				if (m == bad) == wrongIsReleased {
-					m.binary = testproc.V03.Muster(t)
+					m.binary = release.Muster(t)
 				}
 				m.start()
 			}

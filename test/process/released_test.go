@@ -102,8 +102,7 @@ func TestReleasedLibraryDirectory(t *testing.T) {
 // returns its output.
 func runWithReleasedLibrary(t *testing.T, program string, args ...string) []byte {
 	t.Helper()
-	source := t.TempDir()
-	testproc.LastRelease.Files(t, source)
+	source := releasedSource(t, testproc.LastRelease)
 	if err := os.CopyFS(filepath.Join(source, "program"), os.DirFS(filepath.Join(releasedData, program))); err != nil {
 		t.Fatal(err)
 	}
@@ -183,6 +182,10 @@ func TestMakeReleased(t *testing.T) {
 	makeTypedFiles(t, out)
 	makeTokenDirectory(t, program, out)
 	makeBackupTarget(t, program, out)
+	makeQuotaFiles(t, program, out)
+	makeWitnessDirectories(t, program, out)
+	makeTypedOutcomes(t, out)
+	makeHashicorpFiles(t, out)
 }
 
 // writeReleased writes every kind of data to a store, and enough of it to force a snapshot.
@@ -331,9 +334,17 @@ func releases(t *testing.T) []string {
 	return all
 }
 
-// pack writes a directory to a compressed archive.
+// pack writes a directory to a compressed archive. It first deletes the files that only reserve disk space, in the
+// directory and in the data directories directly below it: they are megabytes of random bytes.
 func pack(t *testing.T, dir, file string) {
 	t.Helper()
+	own, _ := filepath.Glob(filepath.Join(dir, "reserve", "*.ballast"))
+	below, _ := filepath.Glob(filepath.Join(dir, "*", "reserve", "*.ballast"))
+	for _, ballast := range append(own, below...) {
+		if err := os.Remove(ballast); err != nil {
+			t.Fatal(err)
+		}
+	}
 	f, err := os.Create(file)
 	if err != nil {
 		t.Fatal(err)

@@ -77,6 +77,8 @@ var paths = strings.Fields(`
 	/v1/approve /v1/migration/back
 	/v1/backup /v1/backup/off /v1/backup/now /v1/backup/verify /v1/backup/dismiss /v1/backup/list /v1/backup/files /v1/backup/file
 	/v1/trust /v1/trust/authorities /v1/trust/certificates /v1/trust/rotate /v1/trust/retire /v1/trust/tokens /v1/trust/tokens/0/revoke
+	/v1/backup/hold /v1/backup/release /v1/backup/ship /v1/du /v1/quotas /v1/quotas/delete /v1/top
+	/v1/trust/renew /v1/trust/certificates/revoke-all /v1/trust/certificates/0/revoke
 	/v3/auth/authenticate /v3/auth/disable /v3/auth/enable /v3/auth/status
 	/v3/auth/role/add /v3/auth/role/delete /v3/auth/role/get /v3/auth/role/grant /v3/auth/role/list /v3/auth/role/revoke
 	/v3/auth/user/add /v3/auth/user/changepw /v3/auth/user/delete /v3/auth/user/get /v3/auth/user/grant /v3/auth/user/list /v3/auth/user/revoke

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -17,21 +16,20 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// A program with package typed serves beside the same program with the library of 0.3.0. It can go back until
-// its state needs format 2.
+// A program with package typed serves beside the same program with a released library, and can go back to it.
+// It can go back to 0.3.0 only until its state needs format 2.
 func TestTypedRollingUpgrade(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
-	dir, source, program := t.TempDir(), t.TempDir(), "./"+releasedData+"/typedmember"
-	released, current := filepath.Join(dir, "released"), filepath.Join(dir, "current")
-	testproc.LastRelease.Files(t, source)
-	err := errors.Join(
-		os.CopyFS(filepath.Join(source, "program"), os.DirFS(program)),
-		testproc.Build(t.Context(), source, released, "./program"),
-		testproc.Build(t.Context(), ".", current, program))
-	if err != nil {
-		t.Fatal(err)
+	current := buildProgram(t, ".", "typedmember")
+	for _, release := range []testproc.Release{testproc.V03, testproc.LastRelease} {
+		t.Run(string(release), func(t *testing.T) { typedRollingUpgrade(t, release, current) })
 	}
+}
+
+func typedRollingUpgrade(t *testing.T, release testproc.Release, current string) {
+	t.Parallel()
+	dir, released := t.TempDir(), buildProgram(t, releasedSource(t, release), "typedmember")
 	clients, peers := loopback.Addrs(t, 3), loopback.Addrs(t, 3)
 	var members [3]*testproc.Process
 	run := func(binary string, indexes ...int) {
@@ -84,6 +82,12 @@ func TestTypedRollingUpgrade(t *testing.T) {
 	useAll()
 
 	get(0, "/raw?raw", "[1]")
+	if release != testproc.V03 { // the cluster has had format 2 from its start
+		get(0, "/backup", "<nil>")
+		run(released, 0, 1)
+		useAll()
+		return
+	}
 	get(0, "/backup", "Raw[0]")
 	run(current, 2)
 	useAll()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -154,7 +155,7 @@ func rollingUpgrade(t *testing.T, release testproc.Release) {
 		binary string
 	}
 	steps := []restart{{0, today}, {1, today}, {1, released}, {1, today}, {2, today}}
-	if release == testproc.LastRelease { // a complete upgrade must not close the way back
+	if slices.Contains(testproc.ReleasesWithFeatures, release) { // a complete upgrade must not close the way back
 		steps = append(steps, restart{0, released}, restart{0, today})
 	}
 	for step, s := range steps {

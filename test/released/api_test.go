@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -32,6 +33,8 @@ var exceptions = map[testproc.Release][]string{
 
 func listingFile(r testproc.Release) string { return filepath.Join("testdata", string(r)+".txt") }
 
+func adapterListingFile(r testproc.Release) string { return listingFile(r + "-hashicorp") }
+
 // Programs that were written for a release compile with today's packages. To rename or
 // move something, keep the old name as an alias or a deprecated function.
 func TestReleasedAPI(t *testing.T) {
@@ -41,7 +44,7 @@ func TestReleasedAPI(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		changes := incompatible(t, apidiff, released, today)
+		changes := incompatible(t, apidiff, ".", released, today)
 		remove := func(prefix string) (found bool) {
 			before := len(changes)
 			changes = slices.DeleteFunc(changes, func(change string) bool { return strings.HasPrefix(change, prefix) })
@@ -55,6 +58,22 @@ func TestReleasedAPI(t *testing.T) {
 		}
 		for _, change := range changes {
 			t.Errorf("incompatible with release %s: %s", release, change)
+		}
+	}
+}
+
+// The adapter for hashicorp/raft is a module of its own, which releases have had since 0.4.0.
+func TestReleasedAPIOfAdapter(t *testing.T) {
+	depth.Slow(t)
+	const adapter = "../../hashicorp"
+	files, err := filepath.Glob(adapterListingFile("*"))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no release has a listing of the adapter: %v", err)
+	}
+	apidiff, today := buildAPIDiff(t), listAPI(publicPackages(t, adapter))
+	for _, file := range files {
+		for _, change := range incompatible(t, apidiff, adapter, []byte(readText(t, file)), today) {
+			t.Errorf("incompatible with %s: %s", file, change)
 		}
 	}
 }
@@ -113,7 +132,7 @@ func TestAPIComparison(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			changes := incompatible(t, apidiff, c.old.list(t), c.new.list(t))
+			changes := incompatible(t, apidiff, ".", c.old.list(t), c.new.list(t))
 			if (c.want == "") != (len(changes) == 0) || len(changes) > 0 && !strings.Contains(changes[0], c.want) {
 				t.Errorf("changes: %q, want %q", changes, c.want)
 			}
@@ -166,8 +185,9 @@ func buildAPIDiff(t *testing.T) string {
 	return program
 }
 
-// incompatible returns the incompatible changes between two results of listAPI.
-func incompatible(t *testing.T, apidiff string, before, after []byte) (changes []string) {
+// incompatible returns the incompatible changes between two results of listAPI. Their imports are resolved in the
+// module that contains moduleDir.
+func incompatible(t *testing.T, apidiff, moduleDir string, before, after []byte) (changes []string) {
 	t.Helper()
 	dir := t.TempDir()
 	files := []string{filepath.Join(dir, "old"), filepath.Join(dir, "new")}
@@ -178,7 +198,7 @@ func incompatible(t *testing.T, apidiff string, before, after []byte) (changes [
 	}
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(t.Context(), apidiff, files...)
-	cmd.Stderr = &stderr
+	cmd.Dir, cmd.Stderr = moduleDir, &stderr
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("apidiff: %v: %s", err, &stderr)

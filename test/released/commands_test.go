@@ -38,10 +38,14 @@ func TestReleasedCommands(t *testing.T) {
 	// The tests mostly wait, so all releases run at once. t.Parallel would allow only one for each core.
 	var releases sync.WaitGroup
 	for _, release := range testproc.Releases {
+		if release == testproc.V03 && !depth.Full() {
+			continue // 0.4.0 has later versions of nearly all of its tests
+		}
 		releases.Go(func() {
 			t.Run(string(release), func(t *testing.T) {
 				source, env := editedSource(t, release), isolatedEnv(t, program)
-				runReleasedTests(t, filepath.Join(source, "cmd/muster"), env, "-test.skip="+skipped)
+				runReleasedTests(t, filepath.Join(source, commandsDir(source)), env, "-test.skip="+skipped)
+				env = append(env, "TEST_SLOW=1") // since 0.4.0, two of processTests need it
 				runReleasedTests(t, filepath.Join(source, "test/process"), env, "-test.run="+processTests)
 			})
 		})

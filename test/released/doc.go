@@ -5,16 +5,16 @@
 //     compares each listing with today's packages, using golang.org/x/exp/apidiff.
 //   - The examples of each release are compiled with today's library and run.
 //   - TestReleasedCommands runs each release's own tests of its commands against
-//     today's program.
+//     today's program. Those of 0.3.0 run only at full depth.
 //   - server/cli/testdata/released lists the commands, flags, variables,
 //     configuration keys and JSON fields; a test in server/cli looks for them.
 //   - test/process/testdata/released has what a release wrote to disk, its metrics
 //     and its HTTP paths; tests in test/process read them, and upgrade a running
-//     cluster of the release, with and without a token.
+//     cluster of the release, with and without a token, and with a witness and quotas.
 //
 // # If a release's test of a command fails
 //
-//	TEST_SLOW=1 go test ./test/released -run TestReleasedCommands/a3e23442
+//	TEST_SLOW=1 go test ./test/released -run TestReleasedCommands/cba57176
 //
 // A failure means that a user's script may break, so fix the program if you can.
 // Otherwise change the single expectation, in one of the files in testdata/commands.
@@ -42,8 +42,6 @@
 //
 // Then add its commit to the edits in harness.txt that it needs: first those that run
 // today's program, and those that keep tests away from addresses that aren't theirs.
-// List the tests that never start the program in skipped.txt. After 0.3.0, the tests
-// of commands are in server/cli, so that package needs program.go and must be the one
-// that is run. Its tests also need an edit that makes bubble.Loopback use real time
-// and real ports.
+// The edits of 0.4.0 are the model, because its tests are in server/cli and use virtual
+// time. List the tests that never start the program in skipped.txt.
 package released

@@ -17,12 +17,24 @@ type edit struct {
 	from, to []string // lines
 }
 
+// commandsDir returns the directory that has the commands and their tests, relative to the source of a release.
+func commandsDir(source string) string {
+	if _, err := os.Stat(filepath.Join(source, "server/cli")); err != nil {
+		return "cmd/muster" // up to 0.3.0
+	}
+	return "server/cli"
+}
+
 // editedSource returns a directory with the source of a release, whose tests run today's program.
 func editedSource(t *testing.T, release testproc.Release) string {
 	t.Helper()
 	source := t.TempDir()
 	release.Files(t, source)
-	writeText(t, filepath.Join(source, "cmd/muster/program.go"), readText(t, "testdata/commands/program.go"))
+	program, commands := readText(t, "testdata/commands/program.go"), commandsDir(source)
+	if commands != "cmd/muster" {
+		program = strings.Replace(program, "package main", "package "+filepath.Base(commands), 1)
+	}
+	writeText(t, filepath.Join(source, commands, "program.go"), program)
 	for _, name := range []string{"harness.txt", "wording.txt", "behaviour.txt"} {
 		for _, e := range readEdits(t, name) {
 			if slices.Contains(e.releases, string(release)) {

@@ -1,9 +1,7 @@
 package released
 
 import (
-	"errors"
 	"flag"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,21 +24,19 @@ func TestMakeReleased(t *testing.T) {
 	if err := os.WriteFile(listingFile(testproc.LastRelease), listAPI(publicPackages(t, source)), 0o644); err != nil {
 		t.Fatal(err)
 	}
+	adapter := listAPI(publicPackages(t, filepath.Join(source, "hashicorp")))
+	writeText(t, adapterListingFile(testproc.LastRelease), string(adapter))
 	makeInterface(t, source)
 }
 
 // makeInterface lets the release's own released_test.go list the names.
 func makeInterface(t *testing.T, source string) {
 	t.Helper()
-	command := "server/cli"
-	if _, err := os.Stat(filepath.Join(source, command)); errors.Is(err, fs.ErrNotExist) {
-		command = "cmd/muster" // where earlier releases have their commands
-	}
 	out, err := filepath.Abs(filepath.Join("../../server/cli/testdata/released", string(testproc.LastRelease)+".txt"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), "go", "test", "./"+command, "-run", "TestReleasedInterface", "-list-interface", out)
+	cmd := exec.CommandContext(t.Context(), "go", "test", "./"+commandsDir(source), "-run", "TestReleasedInterface", "-list-interface", out)
 	cmd.Dir = source
 	if said, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, said)

@@ -24,17 +24,21 @@ const (
 	V01 Release = "cfc75f0"  // 0.1.0
 	V02 Release = "1e92715"  // 0.2.0
 	V03 Release = "a3e23442" // 0.3.0
+	V04 Release = "cba57176" // 0.4.0
 )
 
 // LastRelease is the newest of [Releases].
-const LastRelease = V03
+const LastRelease = V04
 
 // Releases lists all releases, oldest first.
-var Releases = []Release{V01, V02, V03}
+var Releases = []Release{V01, V02, V03, V04}
 
 // ReleasesWithoutFeatures lists the releases that know nothing of required features, and so refuse
 // every data directory and every cluster that requires one.
 var ReleasesWithoutFeatures = []Release{V01, V02}
+
+// ReleasesWithFeatures lists the other releases. They also have cluster tokens, backups and package typed.
+var ReleasesWithFeatures = Releases[len(ReleasesWithoutFeatures):]
 
 // Muster returns the path of muster as the release builds it, without
 // the race detector. Building takes half a minute of CPU time; the program is

@@ -21,7 +21,7 @@ var (
 	refusingPort         = strings.TrimPrefix(refusingA, "127.0.0.1:")
 )
 
-// runTodaysProgram replaces app.run in the source of a release. It runs today's program as a process, and returns its
+// runTodaysProgram replaces run in the source of a release. It runs today's program as a process, and returns its
 // exit code. The types of env and of the signals differ between releases.
 func runTodaysProgram[S any](args []string, in io.Reader, out, stderr io.Writer, env any, signals chan S) int {
 	cmd := exec.Command(os.Getenv("TODAYS_PROGRAM"), args...)
@@ -38,7 +38,7 @@ func runTodaysProgram[S any](args []string, in io.Reader, out, stderr io.Writer,
 			cmd.Env = append(cmd.Env, name+"="+value)
 		}
 	}
-	if fmt.Sprintf("%T", out) == "main.fullDisk" { // a pipe would accept the output
+	if strings.HasSuffix(fmt.Sprintf("%T", out), ".fullDisk") { // a pipe would accept the output
 		full := mustSucceed(os.OpenFile("/dev/full", os.O_WRONLY, 0))
 		defer full.Close()
 		cmd.Stdout = full
