@@ -1,5 +1,7 @@
 package cluster
 
+import "time"
+
 // Status is the state of one member at one moment. The slices in it must not be
 // modified.
 type Status struct {
@@ -40,6 +42,10 @@ type Glance struct {
 	Committed uint64 // log index; on a leader at least the highest that other members have learned from it
 	Applied   uint64 // log index, read after Committed
 	Previewed uint64 // highest committed index whose commands were passed to statemachine.Previewer
+
+	// Leaderless is the time for which Self has known no leader, in whole heartbeat intervals but at least 1 ms.
+	// It is 0 if Self knows one, even if its disk has stalled, and before Self is a member.
+	Leaderless time.Duration
 }
 
 // KnownAs returns the ID by which clients of the etcd API know the member g.Self.

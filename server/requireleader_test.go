@@ -134,3 +134,33 @@ func TestNoLeaderSinceTheStart(t *testing.T) {
 		}
 	})
 }
+
+// The clients of a crashed leader reconnect during the election. "No leader" would end their watches for good.
+func TestCallsWaitForAnElection(t *testing.T) {
+	for _, delay := range []time.Duration{0, time.Millisecond, 30 * time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond} {
+		t.Run(delay.String(), func(t *testing.T) {
+			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+				for _, h := range c.Found(3, nil) {
+					h.SetSyncDelay(100 * time.Millisecond)
+				}
+				time.Sleep(time.Second)
+				survivors := c.Followers()
+				c.Leader().Kill()
+				time.Sleep(delay)
+				ctx, cancel := context.WithCancel(requireLeader(t.Context()))
+				defer time.AfterFunc(10*time.Second, cancel).Stop() // ends the streams
+				var wg sync.WaitGroup
+				for _, h := range survivors {
+					for name, call := range callsOfEachKind(ctx, h.Conn()) {
+						wg.Go(func() {
+							if err := call(); errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+								t.Errorf("%s at %s: %v", name, h.Name, err)
+							}
+						})
+					}
+				}
+				wg.Wait()
+			})
+		})
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/transport"
@@ -61,6 +62,7 @@ func (n *Node) Glance() cluster.Glance {
 	g.Committed = n.live.Committed.Load()
 	g.Applied = n.live.Applied.Load()
 	g.Previewed = n.preview.committed.Load()
+	g.Leaderless = time.Duration(v.Election.Leaderless) * time.Millisecond
 	if v.CutOff {
 		g.Leader = 0 // so that clients that need a leader use another member
 	}

@@ -69,7 +69,7 @@ func (s *Server) requireLeaderUnary(ctx context.Context, method string, req any,
 		return next(ctx)
 	}
 	s.awaitConnected(ctx)
-	if s.awaitFirstLeader(ctx, method, s.hasLeader); !s.hasLeader() {
+	if s.awaitLeader(ctx, method, s.hasLeader); !s.hasLeader() {
 		return nil, rpctypes.ErrGRPCNoLeader
 	}
 	rule := route.OfRPC(method, req)
@@ -91,10 +91,8 @@ func (s *Server) requireLeaderUnary(ctx context.Context, method string, req any,
 	return resp, err
 }
 
-// requireLeaderStream returns an error if the client requires a leader and this member
-// knows none. It also ends the stream when the leader is lost later. A member that was just
-// started first waits for a leader: etcd's client ends a watch on a "no leader" error, and
-// Kubernetes would then list all objects again.
+// requireLeaderStream returns an error if the client requires a leader, and this member knows none even after
+// [Server.awaitLeader]. It also ends the stream when the leader is lost later.
 func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if !requiresLeader(stream.Context()) || s.cfg.Exempt(info.FullMethod) {
 		return next(srv, stream)
@@ -109,7 +107,7 @@ func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *gr
 		}
 	}
 	s.awaitConnected(stream.Context())
-	if s.awaitFirstLeader(stream.Context(), info.FullMethod, hasLeader); !hasLeader() {
+	if s.awaitLeader(stream.Context(), info.FullMethod, hasLeader); !hasLeader() {
 		return rpctypes.ErrGRPCNoLeader
 	}
 	ctx, end := calls.begin(stream.Context(), s.leaderCheckInterval(), hasLeader)
@@ -130,17 +128,29 @@ func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *gr
 // firstLeaderTimeouts is the number of election timeouts for which calls wait for the first leader of a member.
 const firstLeaderTimeouts = 4
 
-// awaitFirstLeader waits until hasLeader returns true, if this member has not caught up since its start. The time
-// counts from the first call that has to wait, so later calls fail at once if the cluster has no quorum.
-func (s *Server) awaitFirstLeader(ctx context.Context, method string, hasLeader func() bool) {
-	if s.caughtUp.Load() || hasLeader() || !s.isMember() {
+// awaitLeader waits until hasLeader returns true, for as long as an election may take.
+//
+// "No leader" ends a watch of etcd's client for good, and Kubernetes then lists all objects again. The clients of a
+// crashed leader reconnect at once, and muster notices the crash at once too. So they arrive during the election.
+//
+// The time counts from the loss of the leader, or after a start from the first call that has to wait. So later calls
+// fail at once if the cluster has no quorum.
+func (s *Server) awaitLeader(ctx context.Context, method string, hasLeader func() bool) {
+	if hasLeader() || !s.isMember() {
 		return
 	}
 	ctx, cancel := s.withHoldDeadline(ctx, method)
 	defer cancel()
-	ctx, cancel = context.WithDeadline(ctx, s.firstLeaderDue())
-	defer cancel()
-	_ = s.await(ctx, hasLeader) // the caller checks again
+	done := func() bool {
+		lost := s.cfg.Node.Glance().Leaderless
+		return lost == 0 || lost >= maxLeaderless*s.leaderCheckInterval()
+	}
+	if !s.caughtUp.Load() {
+		ctx, cancel = context.WithDeadline(ctx, s.firstLeaderDue())
+		defer cancel()
+		done = hasLeader
+	}
+	_ = s.await(ctx, done) // the caller checks again
 }
 
 func (s *Server) waitUntilReady(ctx context.Context) error {
