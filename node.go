@@ -36,9 +36,9 @@ func (n *Node) Ready(ctx context.Context) error {
 // from [Node.Lead], the command is limited to that term.
 //
 // ctx should have a deadline, because a command or its result can be lost between members.
-// While the state machine has more than a second of work, new commands wait before they enter
-// the log. A command whose wait would use up two thirds of the time until the deadline of ctx is refused
-// with ErrOverloaded.
+// New commands wait outside the log, so that the state machine has at most about a second of work.
+// A command that still waits behind others shortly before the deadline of ctx, at the earliest after
+// half of its time, is refused with ErrOverloaded.
 //
 // Errors: with ErrUnknownOutcome the outcome is unknown. With any other error the command was
 // not applied and will not be: ErrNotMember, ErrNotLeader, ErrOverloaded, ErrDiskFull,

@@ -43,8 +43,8 @@ type Glance struct {
 	Applied   uint64 // log index, read after Committed
 	Previewed uint64 // highest committed index whose commands were passed to statemachine.Previewer
 
-	// Leaderless is the time for which Self has known no leader, in whole heartbeat intervals but at least 1 ms.
-	// It is 0 if Self knows one, even if its disk has stalled, and before Self is a member.
+	// Leaderless is how long Self has known no leader, in whole heartbeat intervals but at least 1 ms. It is 0
+	// while Self knows a leader or is no member. A stalled disk doesn't count as the loss of the leader.
 	Leaderless time.Duration
 }
 

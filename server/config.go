@@ -26,8 +26,8 @@ type Config struct {
 	// Node configures the member. The server sets ClientAdvertise and Confidential itself. Answer
 	// gets only the requests whose first byte is 0x80 or more; the other types are the server's.
 	// The default of PeerHTTP answers GET /members and GET /version, as etcd's peer port does.
-	// MaxPendingBytes limits the memory of the writes that wait for their turn, and likewise of the
-	// reads; its default is an eighth of GOMEMLIMIT, from 8 to 160 MiB.
+	// MaxPendingBytes limits the memory of the requests above 32 KiB that are being served; further ones
+	// wait. Its default is an eighth of GOMEMLIMIT, from 8 to 160 MiB.
 	Node muster.Config
 
 	// Listen is the address for clients, host:port. Several addresses are separated by

@@ -73,7 +73,7 @@ func (s *Server) newGRPC() *grpc.Server {
 		}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: cfg.KeepaliveInterval, Timeout: cfg.KeepaliveTimeout}),
 	})...)
-	s.api.Register(limitedReceiver{g, s.stopping})
+	s.api.Register(g)
 	s.locks.Register(g)
 	healthpb.RegisterHealthServer(g, &grpcHealth{serving: s.isServing, ready: s.begun, stopping: s.stopping.Done()})
 	if cfg.Reflection {

@@ -42,7 +42,7 @@ func (s *Server) heavyClientsService() service.Service {
 		Requests: map[byte]muster.RequestHandler{service.HeavyClientsRequest: respond},
 		Gauges: func(gauge service.Gauge) {
 			for _, q := range s.queues() {
-				gauge("muster_queued_requests", "Requests that wait for their turn, by kind: write or read.",
+				gauge("muster_queued_requests", "Requests that wait for their turn, by kind: write, read or large request.",
 					float64(q.Requests), "kind", q.kind)
 				gauge("muster_queued_longest_seconds", "How long the oldest request has waited for its turn, by kind.",
 					q.Longest.Seconds(), "kind", q.kind)
@@ -58,7 +58,9 @@ type queue struct {
 }
 
 func (s *Server) queues() []queue {
-	return []queue{{"write", s.callbacks.backlog.Waiting()}, {"read", s.api.WaitingForScans()}}
+	unread := s.intake.Waiting()
+	unread.Stalled = s.node.Glance().Leader == 0
+	return []queue{{"write", s.callbacks.backlog.Waiting()}, {"read", s.api.WaitingForScans()}, {"large request", unread}}
 }
 
 // heavyClients returns the reasons about the clients that cause waits on this member.

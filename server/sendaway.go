@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/route"
 )
@@ -62,12 +61,6 @@ func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInf
 		}
 	}
 	resp, err := next(ctx, req)
-	if errors.Is(err, fair.ErrFull) {
-		if retried := sendAway(ctx, fair.ErrFull); errors.Is(retried, notSent) {
-			err = retriedRefusal{retried}
-		}
-		return nil, err
-	}
 	if err == nil || rule == route.Keep {
 		return resp, err
 	}

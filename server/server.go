@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -83,6 +84,7 @@ type Server struct {
 	tracer    *tracing.Tracer // nil: tracing is off
 	audit     *audit.Log      // nil: there is no audit log
 	budget    *budget.Budget
+	intake    *budget.Intake
 	reserve   *reserve.Reserve // nil if the node has no disk or no store
 	redirect  *redirect
 	nodeWhy   func() []event.Reason // without the reasons of the services
@@ -235,6 +237,7 @@ func newServer(
 		auth.JWT.Clock = s.services.Clock
 	}
 	auth.MayHashTokens = tokenhash.NewSurvey(dataNode{s.node}).AllAccept
+	s.intake = budget.NewIntake(cfg.waitingBytes(), debug.SetMemoryLimit(-1)/2)
 	api := etcdapi.Config{
 		Node: s.node, Store: reads, Size: store.Size,
 		Version: EtcdVersion, RequestTimeout: cfg.RequestTimeout,
@@ -244,7 +247,7 @@ func newServer(
 		CheckData: instrumented.checkData, RelayedTLS: s.relayedTLS, LeaderAgrees: s.leaderAgrees,
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,
 		PeerScheme: cfg.peerScheme(), MovingToTLS: node.MovingToTLS,
-		Budget: s.budget, WaitingBytes: cfg.waitingBytes(), RangeWrites: cb.rangeWrites,
+		Budget: s.budget, Intake: s.intake, Log: log, RangeWrites: cb.rangeWrites,
 		Relay: s.relay, Exempt: added.hasMethod,
 	}
 	if cfg.isWitness() {
@@ -260,7 +263,7 @@ func newServer(
 	}
 	s.api = etcdapi.New(api)
 	s.locks = lockapi.New(s.inProcess.Conn, s.onBehalf)
-	s.gateway = gateway.New(s.inProcess.Conn, s.api.MaxMessageBytes())
+	s.gateway = gateway.New(s.inProcess.Conn, s.api.MaxMessageBytes(), s.intake)
 	s.gate = s.newGate()
 	s.services.Services = s.listServices(leases, space)
 	s.grpc = s.newGRPC()
@@ -299,7 +302,7 @@ func (s *Server) serve(clients, monitoring []*endpoint) {
 	s.ports = append(listeners(clients), s.local)
 	s.listener = listener.Split(listener.Config{
 		Log: s.log, MaxStreams: s.cfg.GRPC.MaxConcurrentStreams, GRPCBytes: &s.grpcBytes, HTTPBytes: &s.httpBytes,
-		Refused: s.audit.HandshakeFailed, MaxReceiving: int(s.cfg.waitingBytes() / int64(s.api.MaxMessageBytes())),
+		Refused: s.audit.HandshakeFailed,
 	}, s.ports...)
 	run := func(protocol string, serve func(net.Listener) error, l net.Listener) {
 		s.group.Go(func() {

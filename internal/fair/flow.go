@@ -11,7 +11,7 @@ const (
 	maxPrefixBytes = 100 // keys may be as long as a request
 )
 
-// Flow identifies the requests that wait in the order of their arrival. The zero Flow is that of the member itself.
+// Flow identifies the requests that share a turn in a [Queue]. The zero Flow is that of the member itself.
 type Flow struct {
 	User   string // empty without authentication
 	Host   string // it tells clients apart only if User is empty
@@ -38,7 +38,6 @@ func Prefix(key []byte) []byte {
 type Request struct {
 	Handler
 	Cost   time.Duration // the estimated time to apply its command, in addition to what the command's size suggests
-	Bytes  int64         // the memory that it holds, in addition to its command
 	Waited time.Duration // how long it has waited in queues
 
 	// RangeCost returns a further cost, whose estimate may change while the request waits. It may be nil. Any
@@ -46,10 +45,10 @@ type Request struct {
 	RangeCost func() time.Duration
 }
 
-// CommandCost returns the cost of the request's command, which has the given size. It returns 0 if r is nil.
+// CommandCost returns the cost of the request's command, which has the given size. r may be nil.
 func (r *Request) CommandCost(size int) time.Duration {
 	if r == nil {
-		return 0
+		return CostOf(1, size)
 	}
 	cost := CostOf(1, size) + r.Cost
 	if r.RangeCost != nil {

@@ -2,26 +2,9 @@ package fair
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 	"time"
 )
-
-// ErrFull is the error of a request that was refused because the waiting requests hold too much memory.
-var ErrFull = errors.New("too many requests are waiting")
-
-// Excess returns the waiter to refuse if the waiters hold too much memory: the newest one of the flow that holds the
-// most. It returns nil if the queue is empty.
-func (q *Queue[T]) Excess() *Waiter[T] {
-	if q.Len() == 0 {
-		return nil
-	}
-	g := &q.root
-	for !g.key.leaf {
-		g = slices.MaxFunc(g.order, func(a, b *group[T]) int { return cmp.Compare(a.bytes, b.bytes) })
-	}
-	return g.waiters.Back().Value.(*Waiter[T])
-}
 
 // Waiting describes the requests that are waiting now.
 type Waiting struct {

@@ -20,17 +20,12 @@ const (
 type Waiter[T any] struct {
 	Flow  Flow
 	Cost  int64 // in any unit; a flow whose requests cost 0 is served first
-	Bytes int64 // the memory that the request holds while it waits
 	Since time.Time
 	Value T
 
-	group  *group[T] // nil while the waiter is in no queue
-	place  *list.Element
-	number int // one more than that of the waiter before it in the group
+	group *group[T] // nil while the waiter is in no queue
+	place *list.Element
 }
-
-// Waits reports whether w is in a queue.
-func (w *Waiter[T]) Waits() bool { return w.group != nil }
 
 // Queue orders waiting requests so that clients are served equal costs. A client's share is divided among its
 // prefixes, level by level, and a prefix's share among its connections. So more prefixes or connections don't
@@ -59,9 +54,9 @@ type group[T any] struct {
 	prefixes int          // the number of children that have children
 	waiters  list.List
 
-	first       *Waiter[T] // the next to be served
-	len         int
-	cost, bytes int64
+	first *Waiter[T] // the next to be served
+	len   int
+	cost  int64
 
 	now           int64 // the virtual time: the latest finish of a child that was served
 	start, finish int64 // of first, in the virtual time of the parent
@@ -103,18 +98,12 @@ func (q *Queue[T]) Len() int { return q.root.len }
 // Cost returns the sum of the waiters' costs.
 func (q *Queue[T]) Cost() int64 { return q.root.cost }
 
-// Bytes returns the memory that the waiters hold.
-func (q *Queue[T]) Bytes() int64 { return q.root.bytes }
-
 // First returns the waiter whose turn it is, or nil.
 func (q *Queue[T]) First() *Waiter[T] { return q.root.first }
 
 // Add adds w behind the other waiters of its flow.
 func (q *Queue[T]) Add(w *Waiter[T]) {
 	g := q.groupOf(w.Flow)
-	if last := g.waiters.Back(); last != nil {
-		w.number = last.Value.(*Waiter[T]).number + 1
-	}
 	w.group, w.place = g, g.waiters.PushBack(w)
 	g.count(w, 1)
 }
@@ -122,9 +111,6 @@ func (q *Queue[T]) Add(w *Waiter[T]) {
 // AddFront adds w before the other waiters of its flow. It is for a request that needs another turn.
 func (q *Queue[T]) AddFront(w *Waiter[T]) {
 	g := q.groupOf(w.Flow)
-	if g.first != nil {
-		w.number = g.first.number - 1
-	}
 	w.group, w.place = g, g.waiters.PushFront(w)
 	g.count(w, 1)
 }
@@ -179,7 +165,7 @@ func (*Queue[T]) Remove(w *Waiter[T]) bool {
 // count updates g and its ancestors after w was added (sign 1) or removed (sign -1).
 func (g *group[T]) count(w *Waiter[T], sign int64) {
 	for ; g != nil; g = g.parent {
-		g.len, g.cost, g.bytes = g.len+int(sign), g.cost+sign*w.Cost, g.bytes+sign*w.Bytes
+		g.len, g.cost = g.len+int(sign), g.cost+sign*w.Cost
 		switch {
 		case g.len == 0:
 			g.first, g.now = nil, 0
@@ -203,28 +189,21 @@ func (g *group[T]) count(w *Waiter[T], sign int64) {
 	}
 }
 
-// NewAt returns the first level, counted from 0, on which f differs from the flows of all waiters. ok is false if a
-// request of f would wait behind another one.
-func (q *Queue[T]) NewAt(f Flow) (level int, ok bool) {
+// NewAt returns the first level, counted from 0, on which f differs from the flows of all waiters. others is the
+// average number of waiters of the groups with which f would take turns there. ok is false if a request of f would wait
+// behind another one.
+func (q *Queue[T]) NewAt(f Flow) (level, others int, ok bool) {
 	for g := &q.root; !g.key.leaf; level++ {
 		key := g.keyOf(f)
-		if g = g.children[key]; g == nil && key.leaf {
-			return Levels - 1, true
-		} else if g == nil {
-			return level, true
+		if g.children[key] == nil {
+			if key.leaf {
+				level = Levels - 1
+			}
+			return level, g.len / max(len(g.order), 1), true
 		}
+		g = g.children[key]
 	}
-	return 0, false
-}
-
-// Ahead estimates how many waiters are served before w, if all cost the same.
-func (*Queue[T]) Ahead(w *Waiter[T]) int {
-	g := w.group
-	n := min(w.number-g.first.number, g.len-1)
-	for ; g.parent != nil; g = g.parent {
-		n += min(n*(len(g.parent.order)-1), g.parent.len-g.len)
-	}
-	return n
+	return 0, 0, false
 }
 
 // All yields the waiters, beginning with the first. The queue must not change meanwhile.

@@ -76,26 +76,20 @@ func TestNewFlowsDoNotStarveAnExpensiveRequest(t *testing.T) {
 		q.Add(&Waiter[int]{Flow: Flow{Host: fmt.Sprint(n)}, Cost: 1})
 		q.Serve()
 	}
-	if large.Waits() {
+	if large.group != nil {
 		t.Error("the request still waits after others were served as much as it costs")
 	}
 }
 
-func TestHeaviestFlowIsNamedAndRefused(t *testing.T) {
+func TestHeaviestFlowIsNamed(t *testing.T) {
 	var q Queue[int]
 	for n := range 90 {
-		q.Add(&Waiter[int]{Flow: Flow{User: "u", Host: "h", Prefix: fmt.Sprintf("/r/events/%d/", n%30)}, Cost: 1, Bytes: 1})
+		q.Add(&Waiter[int]{Flow: Flow{User: "u", Host: "h", Prefix: fmt.Sprintf("/r/events/%d/", n%30)}, Cost: 1})
 	}
-	modest := &Waiter[int]{Flow: Flow{User: "u", Host: "g", Prefix: "/r/leases/"}, Cost: 10, Bytes: 10}
+	modest := &Waiter[int]{Flow: Flow{User: "u", Host: "g", Prefix: "/r/leases/"}, Cost: 10}
 	q.Add(modest)
 	if w := q.Waiting(); w.Heaviest != (Flow{User: "u", Host: "h", Prefix: "/r/events/"}) || w.OfHeaviest != 90 || w.Requests != 91 {
 		t.Errorf("got %+v", w)
-	}
-	for q.Bytes() > 21 {
-		q.Remove(q.Excess())
-	}
-	if !modest.Waits() || q.Ahead(modest) != 0 {
-		t.Error("the modest request was refused, or is not the first of its flow")
 	}
 }
 
@@ -108,20 +102,20 @@ func TestQueueKeepsItsWaitersAndNothingElse(t *testing.T) {
 		case n < 5000 && (step < 5 || len(want) == 0):
 			key := fmt.Appendf(nil, "/%d//%d/a/b", random.IntN(200), random.IntN(2))
 			f := Flow{Host: fmt.Sprint(random.IntN(2)), Prefix: string(Prefix(key[:random.IntN(len(key))])), Conn: random.IntN(2)}
-			if level, _ := q.NewAt(f); level >= Levels {
+			if level, _, _ := q.NewAt(f); level >= Levels {
 				t.Fatalf("%+v is new at level %d", f, level)
 			}
-			want = append(want, &Waiter[int]{Flow: f, Cost: random.Int64N(9), Bytes: 2})
+			want = append(want, &Waiter[int]{Flow: f, Cost: random.Int64N(9)})
 			q.Add(want[len(want)-1])
 		case step < 8:
 			q.Serve()
 		default:
 			q.Remove(want[random.IntN(len(want))])
 		}
-		want = slices.DeleteFunc(want, func(w *Waiter[int]) bool { return !w.Waits() })
+		want = slices.DeleteFunc(want, func(w *Waiter[int]) bool { return w.group == nil })
 		all := slices.Collect(q.All())
-		if q.Len() != len(want) || len(all) != len(want) || q.Bytes() != int64(2*len(want)) || len(all) > 0 && all[0] != q.First() {
-			t.Fatalf("step %d: %d waiters of %d bytes, %d listed; want %d", n, q.Len(), q.Bytes(), len(all), len(want))
+		if q.Len() != len(want) || len(all) != len(want) || len(all) > 0 && all[0] != q.First() {
+			t.Fatalf("step %d: %d waiters, %d listed; want %d", n, q.Len(), len(all), len(want))
 		}
 	}
 	if len(q.root.children) > 0 || q.Cost() != 0 {

@@ -2,13 +2,11 @@ package fair
 
 import (
 	"cmp"
-	"math/rand/v2"
-	"slices"
 	"time"
 )
 
-// The cost of a command is the time that a cluster is assumed to need for it. Only the ratios must be about right,
-// because a Window adapts to the real speed.
+// The cost of a command is the time that a fast cluster needs for it. Only the ratios must be about right, because a
+// Window measures the real speed.
 const (
 	commandCost = 20 * time.Microsecond
 	byteCost    = 10 * time.Nanosecond
@@ -23,220 +21,194 @@ func CostOf(commands, bytes int) time.Duration {
 	return time.Duration(commands)*commandCost + time.Duration(bytes)*byteCost
 }
 
+// Target is the time that commands should spend in the log, from their proposal until they are applied. It is Delay
+// plus Bases times the base time, which is the time of one command in an idle cluster. So a cluster with slow syncs or
+// a distant quorum keeps its large batches.
+type Target struct {
+	Delay time.Duration
+	Bases int
+	// Growth is the largest factor by which the window may exceed the load that was measured. A few cheap commands
+	// must not let a large burst of expensive ones into the log.
+	Growth int
+}
+
 const (
-	// A command's delay is the time that it takes beyond twice the time in an idle cluster.
-	targetDelay   = 12 * time.Millisecond  // in the log, during an overload
-	overloadDelay = 130 * time.Millisecond // in the queue and the log together, above which there is an overload
-
-	overloadTime = 200 * time.Millisecond // how long an overload lasts after its last sign
-	growthTime   = 500 * time.Millisecond // in this time without delays, a window grows by its own size
-
-	recentCommands = 10_000 // about so many commands show which part of the log a member has
-
-	slowSamples = 5                    // so many slow commands under a light load show that the cluster itself is slow
-	fastCluster = 6 * time.Millisecond // up to this time for a command, the smallest window allows enough throughput
+	// spareCost is the size of the room outside the window; see [Window.TakeSpare].
+	spareCost = time.Millisecond
+	// baseRounds is the number of consecutive rounds with a light load from which the base time is measured.
+	baseRounds = 4
+	// maxSlowdown is how many times longer than its cost a load is assumed to take at most; see [Window.IsSmall].
+	maxSlowdown = 10
 )
 
-// The pause after a large command is about pauseRatio times as long as the command was delayed.
-const (
-	pauseRatio = 6
-	maxPause   = 120 * time.Millisecond
-)
-
-// The sizes of a window, as costs.
-const (
-	minWindow    = 750 * time.Microsecond
-	normalWindow = 36 * time.Millisecond  // 1,000 small transactions, or 3.6 MB
-	maxWindow    = 640 * time.Millisecond // 64 MB
-	spareWindow  = time.Millisecond       // see Window.TakeSpare
-)
-
-// Window limits the cost of a member's commands that are proposed but not applied. Like a congestion window of TCP,
-// it times one command at a time, and shrinks when commands take longer than in an idle cluster. That includes
-// delays by the commands of other members, so the members share the log without exchanging messages.
+// Window limits the cost of a member's commands that are proposed but not applied. It is the only estimator of
+// the cluster's speed.
 //
-// A small window makes batches small, which costs throughput. So the window is below its normal size only during an
-// overload: while the clients of all members have more requests outstanding than that size, or while their requests
-// take long.
+// The load of a command is its own cost plus that of the member's earlier commands in the log. When the command is
+// applied, so is its whole load, which shows a speed. The window is that speed times a [Target], as in TCP's BBR. The
+// commands of other members lower the speed, so the members share the log without exchanging messages.
 //
 // The zero value is ready to use. A Window is not safe for concurrent use.
 type Window struct {
-	size  time.Duration // minus normalWindow
-	used  time.Duration
-	peak  time.Duration // the most that was used while the current command was timed
-	spare [Levels]time.Duration
+	used   time.Duration // by commands that were admitted in turn
+	spare  [Levels]time.Duration
+	total  time.Duration // used and spare
+	oldest time.Time     // about when the oldest command in the log was proposed
 
-	idle      time.Duration   // how long a command takes in an idle cluster
-	slower    []time.Duration // the times of the latest commands under a light load, if all were above idle
-	committed time.Duration   // the cost of all members' commands since the timed command was proposed
-	probing   bool            // the next command is timed alone; see estimateIdle
+	committed tally // the commands of all members, since the start
 	members   int
-	own, all  int64 // recently committed commands: of this member, and of all members
 
-	overloaded  bool
-	overloadEnd time.Time
-	delay       time.Duration // the recent average of the time that a command waits and is in the log
+	// A round ends when a command that was proposed during that round is applied.
+	rounds        uint64
+	current, last round
 
-	timedWait time.Duration // before the command was proposed
-	timedAt   time.Time     // zero if no command is being timed
-	appliedAt time.Time     // of the last command that was timed
+	base        time.Duration // see Target; 0 until it is measured
+	nextBase    time.Duration // the lowest round.base of the latest light rounds
+	lightRounds int
+}
+
+// tally counts commands and their bytes.
+type tally struct{ commands, bytes int }
+
+// round is what a [Window] has measured for the commands that were applied in one round.
+type round struct {
+	load, took time.Duration // of the command with the highest load
+	allLoad    time.Duration // the highest load if the commands of all members are counted
+	base       time.Duration // the lowest estimate of the base time
+	grown      bool          // the window was above its smallest size
 }
 
 // Share is the part of a [Window] that one command uses.
 type Share struct {
-	Timed bool // the window times this command
-	cost  time.Duration
-	of    *time.Duration
+	Taken time.Time
+
+	of         *time.Duration
+	cost, load time.Duration
+	loadAge    time.Duration // the age of the oldest command in the load, at the time Taken
+	applied    tally         // the commands that were applied at the time Taken
+	round      uint64
+	grown      bool // see round
+	first      bool // the member was idle
 }
+
+// IsLarge reports whether the command is too large for the spare room.
+func (s Share) IsLarge() bool { return s.cost > spareCost }
+
+// Used returns the cost of the commands in the log.
+func (w *Window) Used() time.Duration { return w.total }
+
+// Time returns the duration of t at the current base time.
+func (w *Window) Time(t Target) time.Duration { return t.Delay + time.Duration(t.Bases)*w.base }
 
 // HasRoom reports whether another command may be proposed. The command may be larger than the room.
-func (w *Window) HasRoom() bool { return w.used == 0 || w.used < w.Size() && !w.probing }
-
-// Overloaded reports whether the window may be below its normal size.
-func (w *Window) Overloaded() bool { return w.overloaded }
-
-// Size returns the cost at which the window is full.
-func (w *Window) Size() time.Duration {
-	if w.overloaded {
-		return normalWindow + w.size
+func (w *Window) HasRoom(t Target) bool {
+	if w.current.load == 0 {
+		return w.used < CostOf(t.Growth, 0)
 	}
-	return normalWindow + max(w.size, 0)
+	// Only the time beyond the base time depends on the load.
+	size := func(r round) float64 {
+		return float64(r.load) * min(float64(w.Time(t)-w.base)/float64(max(r.took-w.base, 1)), float64(t.Growth))
+	}
+	return w.hasMinimalRoom() || float64(w.used) < max(size(w.current), size(w.last))
 }
 
-// NoteWaiting records that commands of the given total cost, which may be 0, wait at the time now.
-func (w *Window) NoteWaiting(cost time.Duration, now time.Time) {
-	// A client may spread its flood over the members. Their parts of the log show how much they have outstanding.
-	outstanding := w.used + cost
-	if w.own > 0 {
-		outstanding = min(outstanding*time.Duration(w.all)/time.Duration(w.own), outstanding*time.Duration(w.members))
-	}
-	if outstanding > normalWindow {
-		w.overloaded, w.overloadEnd = true, now.Add(overloadTime)
-	}
+// IsSmall reports whether the log holds too little to explain the time that commands take. Then a smaller window would
+// probably only cost throughput, as after the disk has become slow.
+func (w *Window) IsSmall() bool {
+	r := w.last
+	return float64(w.used)*float64(r.allLoad)*maxSlowdown < float64(r.load)*float64(r.took)
 }
 
-// Take returns a share for a command that is proposed now. since is the start of its wait, or zero.
-func (w *Window) Take(cost time.Duration, since time.Time) Share {
-	s := Share{Timed: w.timedAt.IsZero(), cost: cost, of: &w.used}
-	if s.Timed {
-		w.timedAt, w.committed, w.peak = time.Now(), 0, 0
-		w.timedWait = w.timedAt.Sub(cmp.Or(since, w.timedAt))
-		w.overloaded = w.timedAt.Before(w.overloadEnd)
-	}
-	w.used += cost
-	w.peak = max(w.peak, w.used)
+// hasMinimalRoom reports whether the smallest window has room. It holds one command, or as much as is in the spare room.
+// Otherwise the commands in the spare room could starve the waiting ones.
+func (w *Window) hasMinimalRoom() bool { return w.used <= w.total-w.used }
+
+// Take returns a share for a command that is proposed at the time now. unapplied is the number of committed commands
+// that are not applied yet. waited says whether the command has waited for room.
+func (w *Window) Take(cost time.Duration, unapplied int, now time.Time, waited bool) Share {
+	grown := !w.hasMinimalRoom() && w.used > cost
+	s := w.take(&w.used, cost, unapplied, now)
+	s.grown, s.first = grown, s.load == cost && !waited
 	return s
 }
 
-// TakeSpare tries to take a share outside a full window, for a flow that has no waiting requests. level is the result
-// of [Queue.NewAt]. Each level has its own room, so a client with many prefixes can't use up that for other clients.
-func (w *Window) TakeSpare(level int, cost time.Duration) (Share, bool) {
-	if w.spare[level]+cost > spareWindow || w.probing && w.spare[level] > 2*commandCost {
+// TakeSpare is like Take, but uses room outside the window. It is for a flow that has no waiting requests, and reports
+// whether there was enough room. level is the result of [Queue.NewAt]. Each level has its own room, so a client with
+// many prefixes can't use up that for other clients.
+func (w *Window) TakeSpare(level int, cost time.Duration, unapplied int, now time.Time) (Share, bool) {
+	if w.spare[level]+cost > spareCost {
 		return Share{}, false
 	}
-	w.spare[level] += cost
-	return Share{cost: cost, of: &w.spare[level]}, true
+	return w.take(&w.spare[level], cost, unapplied, now), true
 }
 
-// Commands describes commands that were committed together.
-type Commands struct {
-	All, Own int // Own counts those that this member has proposed
-	Bytes    int // of all
-}
-
-// Committed records that commands were committed in a cluster with the given number of members.
-func (w *Window) Committed(c Commands, members int) {
-	w.committed, w.members = w.committed+CostOf(c.All, c.Bytes), max(members, 1)
-	if w.own, w.all = w.own+int64(c.Own), w.all+int64(c.All); w.all > recentCommands {
-		w.own, w.all = w.own/2, w.all/2
+func (w *Window) take(of *time.Duration, cost time.Duration, unapplied int, now time.Time) Share {
+	if w.total == 0 {
+		w.oldest = now
+	}
+	*of += cost
+	w.total += cost
+	return Share{
+		Taken: now, of: of, cost: cost, load: w.total, loadAge: now.Sub(w.oldest), round: w.rounds,
+		applied: tally{w.committed.commands - unapplied, w.committed.bytes},
 	}
 }
 
-// estimateIdle updates w.idle after a command of the given cost took the given time.
+// Committed records that commands of the given total size were committed, in a cluster with the given number of members.
+func (w *Window) Committed(commands, bytes, members int) {
+	w.committed, w.members = tally{w.committed.commands + commands, w.committed.bytes + bytes}, members
+}
+
+// Release returns a share.
+func (w *Window) Release(s Share) {
+	*s.of -= s.cost
+	w.total -= s.cost
+}
+
+// Measure records that the command of s has taken the given time. costKnown says whether the cost of the command is
+// about right. For the commands of an unknown state machine it may be far too low.
+func (w *Window) Measure(s Share, took time.Duration, costKnown bool) {
+	if s.round == w.rounds {
+		w.endRound()
+	}
+	took, w.oldest = max(took, 1), s.Taken
+	r := &w.current
+	if s.load >= r.load {
+		// Results are delivered in batches, so most of the load may have been applied before this command was proposed.
+		// Then took alone would show far too high a speed.
+		r.load, r.took = s.load, max(took, s.loadAge)
+	}
+	commands := w.committed.commands - s.applied.commands
+	allLoad := max(CostOf(commands, w.committed.bytes-s.applied.bytes), s.load)
+	// The commands of other members may cost as much as this one, although they are small. A command is sent, written
+	// and applied in turn, so the load takes about twice its cost.
+	base := max(took-2*max(allLoad, time.Duration(commands)*s.cost), 1)
+	r.allLoad, r.base, r.grown = max(r.allLoad, allLoad), min(cmp.Or(r.base, base), base), r.grown || s.grown
+	// The first command of a burst shows the base time at once, so that the burst doesn't shrink the window.
+	if s.first && (commands <= 1 || costKnown && w.isLight(round{load: s.load, allLoad: allLoad})) {
+		w.base = base
+	}
+	w.base = min(w.base, took)
+}
+
+// isLight reports whether this member had its smallest window in r, and the others had not much more in the log.
+func (w *Window) isLight(r round) bool {
+	return r.load > 0 && !r.grown && r.allLoad <= time.Duration(max(w.members, 1))*(r.load+spareCost)
+}
+
+// endRound begins a new round, and raises the base time if the cluster has become slower.
 //
-// A command behind many others must not raise the estimate, or a longer queue would justify a larger window. If the
-// estimate is too low, all windows shrink until the load is light.
-func (w *Window) estimateIdle(cost, took time.Duration) {
-	// If others is negative, commands cost more than their size shows, so the load is unknown.
-	others := w.committed - cost
-	light := others > -minWindow && others <= 2*time.Duration(w.members)*minWindow+spareWindow && w.used <= 2*minWindow
-	switch took = max(0, took-ownTime(cost)); {
-	case w.appliedAt.IsZero() && light:
-		w.idle = min(took, overloadDelay)
-	case w.probing:
-		w.idle, w.slower, w.probing = min(took, slices.Min(w.slower)), w.slower[:0], false
-	case took <= w.idle:
-		w.idle, w.slower = (w.idle+took)/2, w.slower[:0]
-	case light:
-		if w.slower = append(w.slower, took); len(w.slower) < slowSamples {
-			return
-		}
-		// For a very slow store, even the smallest window is no light load. So a single command confirms a large rise.
-		least := slices.Min(w.slower)
-		if w.probing = w.overloaded && least > w.idle+targetDelay; !w.probing {
-			w.idle, w.slower = least, w.slower[:0]
-		}
+// A command behind many others must not raise the base time, or a longer log would justify a larger window. If the base
+// time is too low, the windows of all members shrink until the load is light.
+func (w *Window) endRound() {
+	r := w.current
+	w.rounds, w.last, w.current = w.rounds+1, r, round{}
+	if !w.isLight(r) {
+		w.nextBase, w.lightRounds = 0, 0
+		return
+	}
+	w.nextBase = min(cmp.Or(w.nextBase, r.base), r.base)
+	if w.lightRounds++; w.lightRounds == baseRounds {
+		w.base, w.nextBase, w.lightRounds = w.nextBase, 0, 0
 	}
 }
-
-// Release returns the share of a command that was applied, or that has failed.
-//
-// If pause is positive, the window stays full for that time. The caller must then release the share held.
-func (w *Window) Release(s Share, applied bool) (pause time.Duration, held Share) {
-	if *s.of -= s.cost; !s.Timed {
-		return 0, held
-	}
-	now, began := time.Now(), w.timedAt
-	if w.timedAt = (time.Time{}); !applied {
-		w.slower, w.probing = w.slower[:0], false
-		return 0, held
-	}
-	took := now.Sub(began)
-	w.estimateIdle(s.cost, took)
-	w.appliedAt = now
-	delay := took - 2*w.idle - ownTime(s.cost) // under load, a command also waits for the sync before its own
-	w.resize(took, delay)
-	// A single long delay, as for an election, must not count as an overload.
-	if w.delay += (min(w.timedWait+delay, 3*overloadDelay) - w.delay) / 5; w.delay > overloadDelay {
-		// The next sign may come only when the commands in the log have been applied.
-		w.overloaded, w.overloadEnd = true, now.Add(overloadTime+2*took)
-	}
-	// A window can't be smaller than one command, but one large command of each member may be too much.
-	if s.cost < w.Size() || delay <= 0 || !w.overloaded || w.committed < s.cost*3/2 {
-		return 0, held
-	}
-	w.used += s.cost
-	pause = min(pauseRatio*min(delay, ownTime(s.cost)), maxPause)
-	// With equal pauses, all members would propose at the same moments.
-	return pause/2 + rand.N(pause), Share{cost: s.cost, of: &w.used}
-}
-
-// ownTime returns how long a command of the given cost takes by itself: it is sent, written and applied in turn.
-func ownTime(cost time.Duration) time.Duration { return 2 * cost }
-
-// resize adapts the window after a command that took the given time, of which delay was caused by the load.
-//
-// The window shrinks fast and grows slowly, so it stays small where long delays are frequent. A small window grows
-// by a larger part of its size, so the windows of all members converge.
-func (w *Window) resize(took, delay time.Duration) {
-	size := normalWindow + w.size
-	if delay > overloadDelay {
-		size = min(size, w.peak)
-	}
-	if delay > targetDelay {
-		size /= min(1+delay/targetDelay, 4)
-	} else {
-		size += (size + minWindow) * min(took, growthTime) / growthTime
-	}
-	// In a slow cluster, times also vary more, and a small window costs the most throughput.
-	if delay < 2*w.idle {
-		size = max(size, min((w.idle-fastCluster)/2, 3*w.peak))
-	}
-	// Members without an overload keep their normal windows, and would take almost the whole log.
-	size = max(size, (w.committed-3*w.peak)/time.Duration(w.members+1))
-	// A window that was not filled has not shown that the cluster can take more.
-	w.size = min(max(size, minWindow), max(normalWindow, 2*w.peak), maxWindow) - normalWindow
-}
-
-// AppliedSince reports whether a timed command was applied after t, which shows that the cluster works.
-func (w *Window) AppliedSince(t time.Time) bool { return w.appliedAt.After(t) }

@@ -2,30 +2,42 @@ package fair
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
-// floodWindow keeps w full of small commands, which are applied in batches that take the time batchTime. It returns
-// the size of the largest batch after the window has adapted.
-func floodWindow(w *Window, batchTime func(commands int) time.Duration) (largest int) {
-	w.Release(w.Take(commandCost, time.Time{}), true) // the cluster was fast before
-	for round := range 100 {
-		w.NoteWaiting(time.Second, time.Now())
-		var batch []Share
-		for w.HasRoom() {
-			batch = append(batch, w.Take(commandCost, time.Time{}))
-		}
-		time.Sleep(batchTime(len(batch)))
-		w.Committed(Commands{All: len(batch), Own: len(batch)}, 3)
-		for _, s := range batch {
-			w.Release(s, true)
-		}
-		if round >= 20 {
-			largest = max(largest, len(batch))
-		}
+var testTarget = Target{Delay: 12 * time.Millisecond, Bases: 3, Growth: 2}
+
+// cluster applies all commands in a window as one batch.
+type cluster struct {
+	Window
+	now                  time.Time
+	perBatch, perCommand time.Duration
+	others               int // commands of other members in each batch
+}
+
+// batch proposes at most n small commands, applies them, and returns their number. Only the commands of the first
+// batch have not waited.
+func (c *cluster) batch(n int) int {
+	var shares []Share
+	for len(shares) < n && c.HasRoom(testTarget) {
+		shares = append(shares, c.Take(commandCost, 0, c.now, c.rounds > 0))
 	}
-	return largest
+	took := c.perBatch + time.Duration(len(shares)+c.others)*c.perCommand
+	c.now = c.now.Add(took)
+	c.Committed(len(shares)+c.others, 0, 3)
+	for _, s := range shares {
+		c.Release(s)
+		c.Measure(s, took, true)
+	}
+	return len(shares)
+}
+
+// flood keeps the window full for a number of batches, and returns the size of the last.
+func (c *cluster) flood(batches int) (size int) {
+	for range batches {
+		size = c.batch(100_000)
+	}
+	return size
 }
 
 func TestWindowShrinksOnlyIfThatShortensTheDelay(t *testing.T) {
@@ -33,47 +45,57 @@ func TestWindowShrinksOnlyIfThatShortensTheDelay(t *testing.T) {
 		perBatch, perCommand time.Duration
 		least, most          int
 	}{
-		"a fast cluster":    {time.Millisecond, 10 * time.Microsecond, 800, 1500},
-		"a distant quorum":  {100 * time.Millisecond, 10 * time.Microsecond, 5000, 20_000},
-		"a very slow store": {time.Millisecond, 15 * time.Millisecond, 1, 50},
+		"a fast cluster":    {time.Millisecond, 10 * time.Microsecond, 1200, 1600},
+		"a distant quorum":  {100 * time.Millisecond, 10 * time.Microsecond, 18_000, 24_000},
+		"a very slow store": {time.Millisecond, 15 * time.Millisecond, 1, 10},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			got := floodWindow(&Window{}, func(n int) time.Duration { return c.perBatch + time.Duration(n)*c.perCommand })
-			if got < c.least || got > c.most {
-				t.Errorf("%s: the window allows %d commands, want %d to %d", name, got, c.least, c.most)
+		// The cluster was fast before, so the window must find the new base time during the flood.
+		cl := &cluster{perBatch: time.Millisecond}
+		cl.batch(1)
+		cl.perBatch, cl.perCommand = c.perBatch, c.perCommand
+		for _, batches := range []int{30, 1000} {
+			if got := cl.flood(batches); got < c.least || got > c.most {
+				t.Errorf("%s, after %d batches: the window allows %d commands, want %d to %d", name, batches, got, c.least, c.most)
 			}
-		})
+		}
 	}
 }
 
-// A member that overestimates the idle time keeps a large window, and its commands delay the clients of all members.
-func TestFirstCommandDuringAFloodIsNotTakenForTheIdleTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var w Window
-		first := w.Take(commandCost, time.Time{})
-		time.Sleep(100 * time.Millisecond)
-		w.Committed(Commands{All: 2000, Own: 1}, 3)
-		if w.Release(first, true); w.idle != 0 {
-			t.Errorf("the idle time is %v", w.idle)
+func TestFirstBurstOnASlowDiskDoesNotShrinkTheWindow(t *testing.T) {
+	c := &cluster{perBatch: 100 * time.Millisecond}
+	if got := c.flood(10); got < 1024 {
+		t.Errorf("the tenth batch has %d commands, want the window to double with each", got)
+	}
+}
+
+// A member that overestimates the base time keeps a large window, and its commands delay the clients of all members.
+func TestDelaysAreNotTakenForTheBaseTime(t *testing.T) {
+	t.Run("behind the flood of another member", func(t *testing.T) {
+		c := &cluster{perCommand: 50 * time.Microsecond, others: 2000}
+		if c.flood(50); c.base != 0 {
+			t.Errorf("the base time is %v", c.base)
+		}
+	})
+	t.Run("of a few slow syncs", func(t *testing.T) {
+		c := &cluster{}
+		for n := range 50 {
+			if c.perBatch = time.Millisecond; n%10 >= 7 {
+				c.perBatch = time.Second
+			}
+			if c.batch(1); c.base > time.Millisecond {
+				t.Fatalf("after %d commands, the base time is %v", n+1, c.base)
+			}
 		}
 	})
 }
 
-func TestOverloadCountsTheClientsOfAllMembers(t *testing.T) {
-	for name, c := range map[string]struct {
-		outstanding int
-		committed   Commands
-		want        bool
-	}{
-		"1000 on this member only": {1000, Commands{All: 900, Own: 900}, false},
-		"1000 on all members":      {333, Commands{All: 900, Own: 300}, false},
-		"1000 on each member":      {1000, Commands{All: 900, Own: 300}, true},
-		"a few beside a flood":     {10, Commands{All: 9000, Own: 1}, false},
-	} {
-		var w Window
-		w.Committed(c.committed, 3)
-		if w.NoteWaiting(CostOf(c.outstanding, 0), time.Now()); w.overloaded != c.want {
-			t.Errorf("%s: overloaded is %t", name, w.overloaded)
-		}
+func TestEachLevelHasItsOwnSpareRoom(t *testing.T) {
+	var w Window
+	taken := 0
+	for ok := true; ok; taken++ {
+		_, ok = w.TakeSpare(1, commandCost, 0, time.Time{})
+	}
+	if _, ok := w.TakeSpare(0, commandCost, 0, time.Time{}); !ok || taken != 51 {
+		t.Errorf("attempt %d has failed, and another level has room: %t", taken, ok)
 	}
 }

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -19,306 +21,303 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// A command that is in the log must be applied, even if its caller has given up. If commands
-// arrived faster than the state machine applies them, the log would soon hold only such commands.
-// So a command is proposed only while the backlog, the time that the state machine needs for
-// the commands before it, is short. Otherwise its caller waits in a queue, which it can leave
-// without consequences, or is refused if its turn would come too late.
+// A command that is in the log must be applied, even if its caller has given up, and nothing can overtake it. So a
+// command is proposed only if it fits a [fair.Window]. Otherwise its caller waits in a queue, where flows take turns,
+// and which it can leave without consequences. It is refused only shortly before its deadline.
 //
-// The commands of a server's clients, whose contexts have a [fair.Request], must also fit a [fair.Window]. It is much
-// shorter, so that a flood waits in the queue, where flows take turns. Other commands are first in the queue.
-const (
-	// maxBacklog is the longest backlog behind which a command is proposed. The backlog must
-	// also be at most two thirds of the time until the caller's deadline.
-	maxBacklog = time.Second
-	// shortBacklog is a backlog that is acceptable for every deadline.
-	shortBacklog = 10 * time.Millisecond
-	// overloadTime is how long the node counts as overloaded after a refusal. Meanwhile Why reports
-	// it, and a new caller may be refused at once. Otherwise a caller first waits for a part of its
-	// time, because a burst soon leads to larger batches and a better estimate.
-	overloadTime = 5 * time.Second
+// The window has one of three targets. A command is a client's if its context has a [fair.Request].
+var (
+	// usualTarget only protects the state machine. It is half of maxBacklog, because the window may overestimate the
+	// speed by a factor of two.
+	usualTarget = fair.Target{Delay: maxBacklog / 2, Bases: 4, Growth: 32}
+	// floodTarget is for clients' commands while they exceed floodCost. It costs no throughput, and limits the delay
+	// of the first request of another client.
+	floodTarget = fair.Target{Delay: 60 * time.Millisecond, Bases: 8, Growth: 32}
+	// sharedTarget makes batches small, which costs throughput. So it is for clients' commands only while a modest
+	// client gains from it: one that has few requests while those of others wait long.
+	sharedTarget = fair.Target{Delay: 8 * time.Millisecond, Bases: 4, Growth: 4}
 )
 
-// backlog estimates how long the state machine needs for the commands that it has not applied.
+const (
+	// maxBacklog is the most work that should wait for the state machine.
+	maxBacklog = time.Second
+	// floodCost is the cost of a member's pending commands above which they are a flood: 800 small ones, or 1.6 MB.
+	floodCost = 16 * time.Millisecond
+	// modestRatio is how many times fewer commands than others a flow or a member must have to count as modest.
+	modestRatio = 4
+	// recently is how long ago a refusal, or a request of a modest client, may be to affect the target.
+	recently = time.Second
+	// minWait is the wait below which a command is not refused: its deadline is short, but the node is not overloaded.
+	minWait = 10 * time.Millisecond
+)
+
+// backlog keeps the commands of this member out of the log until the cluster can apply them soon.
 type backlog struct {
-	applyRate
+	batches   batchSize
 	live      *live.State
 	callbacks *callbacks
-	maxBytes  int64 // the memory that waiting requests of clients may hold
 
 	queued      atomic.Int64  // commands that were passed to the applier, and are not applied
 	queuedIndex atomic.Uint64 // index of the last entry that was passed to the applier
-	uncommitted atomic.Int64  // commands of this member that are admitted, but not queued yet
-	waiting     atomic.Int64  // callers.Len()
-	refusedAt   atomic.Pointer[time.Time]
+	sharing     atomic.Bool   // commands wait because of sharedTarget
 
-	mu      sync.Mutex
-	callers fair.Queue[*caller]
-	window  fair.Window
+	committed map[cluster.NodeID]time.Duration // the cost of each member's commands in the last few ticks; owned by the event loop
+
+	mu        sync.Mutex
+	callers   fair.Queue[*caller]
+	window    fair.Window
+	appliedAt time.Time // a command of this member was applied
+	refusedAt time.Time
+	modestAt  time.Time // see noteModest
 }
 
-// overloaded reports whether a proposal was recently refused because the state machine is too far behind.
-func (b *backlog) overloaded() bool {
-	at := b.refusedAt.Load()
-	return at != nil && time.Since(*at) < overloadTime
-}
+const noTimeout = math.MaxInt64
 
-// caller is a call of Propose that waits until the state machine has fewer commands left to apply.
+// caller is a call of Propose that needs room in the window.
 type caller struct {
-	fair.Waiter[*caller] // its cost is 0 unless the command must fit the window
+	fair.Waiter[*caller] // its cost is 0 unless it is a client's
 
 	request  *fair.Request // nil unless a client has sent the command
 	size     int           // of the command
-	deadline time.Time     // zero: none
-	verdict  chan error    // receives nil when the caller is admitted
-	share    fair.Share    // set before the verdict
-}
-
-// patience returns the longest wait that a caller with this deadline accepts before its command
-// is applied. It leaves a third of the time for the command itself, and for errors of the estimate.
-func patience(deadline time.Time) time.Duration {
-	if deadline.IsZero() {
-		return math.MaxInt64
-	}
-	return time.Until(deadline) / 3 * 2
+	timeout  time.Duration // from Since to its deadline, or noTimeout
+	admitted chan struct{}
+	share    fair.Share // set before admitted is closed
 }
 
 // unapplied returns the number of committed commands that are not applied. Raft passes only a
 // limited size of entries to the applier; each further entry counts as one command.
-func (b *backlog) unapplied() int64 {
+func (b *backlog) unapplied() int {
 	passed := max(b.queuedIndex.Load(), b.live.Applied.Load())
-	return b.queued.Load() + int64(max(b.live.Committed.Load(), passed)-passed)
+	return int(b.queued.Load()) + int(max(b.live.Committed.Load(), passed)-passed)
 }
 
-// hasRoomFor reports whether so few commands wait to be applied that a new command with this deadline may be proposed
-// now. It assumes that each other member has as many uncommitted commands as this one.
-func (b *backlog) hasRoomFor(deadline time.Time) bool {
-	members := int64(max(1, len(b.live.View().Membership.Members)))
-	unapplied, uncommitted := b.unapplied(), b.uncommitted.Load()
-	delay := b.timeFor(unapplied + members*uncommitted)
-	return unapplied+uncommitted < b.limit.Load() && (delay <= shortBacklog || delay <= min(maxBacklog, patience(deadline)))
+// target returns the time that a command may spend in the log. r is nil unless a client has sent the command. timeout
+// is the time from its arrival to its deadline.
+func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) fair.Target {
+	t := usualTarget
+	switch {
+	case r == nil:
+	case now.Sub(b.modestAt) < recently:
+		t = sharedTarget
+	case b.window.Used()+time.Duration(b.callers.Cost()) > floodCost && !b.window.IsSmall():
+		t = floodTarget
+	}
+	// The log must not fill with commands whose callers give up. After a refusal, the callers at the front of the queue
+	// have little of their time left. That remaining time must not be the limit: it could close the window for good.
+	if t.Delay = min(t.Delay, timeout/2); now.Sub(b.refusedAt) < recently {
+		t.Delay, t.Growth = min(t.Delay, timeout/8), 2
+	}
+	return t
 }
 
-// admit waits until a command of the given size may be proposed, and counts it as uncommitted. If r is not nil, the
-// caller must release the returned share of the window.
+// longWait returns the wait that shows an overload.
+func (b *backlog) longWait() time.Duration { return 2 * b.window.Time(floodTarget) }
+
+// noteModest records that a flow or a member has few commands, if the first caller in the queue has waited long.
+func (b *backlog) noteModest(now time.Time) {
+	if first := b.callers.First(); first != nil && now.Sub(first.Since) > b.longWait() {
+		b.modestAt = now
+	}
+}
+
+// admit waits until a command of the given size may be proposed. r is nil unless a client has sent the command. The
+// caller must release the share.
 func (b *backlog) admit(ctx context.Context, r *fair.Request, size int) (fair.Share, error) {
-	deadline, _ := ctx.Deadline()
-	cost := r.CommandCost(size)
+	since, timeout, cost := time.Now(), time.Duration(noTimeout), r.CommandCost(size)
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = deadline.Sub(since)
+	}
+	b.mu.Lock()
 	// A new caller must not overtake the queue, or the waiting callers could starve.
-	if b.waiting.Load() == 0 && b.hasRoomFor(deadline) {
-		if share, ok := b.tryWindow(cost); ok {
-			b.uncommitted.Add(1)
-			return share, nil
-		}
+	if b.callers.Len() == 0 && b.window.HasRoom(b.target(r, timeout, since)) {
+		defer b.mu.Unlock()
+		return b.window.Take(cost, b.unapplied(), since, false), nil
 	}
-	c := &caller{request: r, size: size, deadline: deadline, verdict: make(chan error, 1)}
-	c.Cost, c.Since, c.Value = int64(cost), time.Now(), c
+	b.mu.Unlock()
+	c := &caller{request: r, size: size, timeout: timeout, admitted: make(chan struct{})}
+	c.Since, c.Value = since, c
 	if r != nil {
-		c.Flow, c.Bytes = r.Flow(), r.Bytes+int64(size)
-		defer func() { r.Waited += time.Since(c.Since) }()
+		c.Flow, c.Cost = r.Flow(), int64(cost)
+		defer func() { r.Waited += time.Since(since) }()
 	}
-	b.enqueue(c)
-	err := b.await(ctx, c)
+	err := b.await(ctx, c, b.enqueue(c))
 	return c.share, err
 }
 
-// tryWindow takes a share of the window if there is room. A command without a cost needs none.
-func (b *backlog) tryWindow(cost time.Duration) (share fair.Share, ok bool) {
-	if cost == 0 {
-		return share, true
-	}
+// enqueue admits c, or adds it to the queue. It returns how long before its deadline c must be in the log.
+func (b *backlog) enqueue(c *caller) (margin time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.window.HasRoom() {
-		return share, false
+	now := time.Now()
+	if level, others, isNew := b.callers.NewAt(c.Flow); isNew && c.request != nil {
+		if others >= modestRatio {
+			b.noteModest(now)
+		}
+		if share, ok := b.window.TakeSpare(level, time.Duration(c.Cost), b.unapplied(), now); ok {
+			c.share = share
+			close(c.admitted)
+			return 0
+		}
 	}
-	return b.window.Take(cost, time.Time{}), true
-}
-
-// release returns a share of the window.
-func (b *backlog) release(share fair.Share, applied bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if pause, held := b.window.Release(share, applied); pause > 0 {
-		time.AfterFunc(pause, func() { b.release(held, false) })
-	}
-	if share.Timed {
-		b.window.NoteWaiting(time.Duration(b.callers.Cost()), time.Now())
-	}
-	b.admitWaitingLocked()
+	b.callers.Add(&c.Waiter)
+	b.admitWaiting(now)
+	return min(2*b.window.Time(b.target(c.request, c.timeout, now)), c.timeout/2)
 }
 
 // await returns nil when c is admitted, or an error when c has left the queue for another reason.
-func (b *backlog) await(ctx context.Context, c *caller) error {
-	deadline := c.deadline
-	stuck := b.callbacks.alarm.Load().rung
-	for {
-		// The checks become more frequent as the deadline nears, because the estimate can rise at the end of any
-		// batch. A late caller that is not refused holds up the callers behind it, while the state machine idles.
-		var recheck <-chan time.Time
-		if !deadline.IsZero() {
-			recheck = time.After(min(max(patience(deadline)/3, time.Millisecond), 2*maxBacklog))
-		}
-		var check func(*caller) error
+func (b *backlog) await(ctx context.Context, c *caller, margin time.Duration) (err error) {
+	var late <-chan time.Time
+	if c.timeout != noTimeout {
+		late = time.After(c.timeout - margin - time.Since(c.Since))
+	}
+	for stuck := b.callbacks.alarm.Load().rung; ; {
 		ctxDone, recheckCtx := wait.Done(ctx)
 		select {
-		case err := <-c.verdict:
-			return err
+		case <-c.admitted:
+			return nil
 		case <-stuck:
-			stuck = nil
-			if !b.callbacks.inApplier() {
-				continue
+			if stuck = nil; b.callbacks.inApplier() {
+				err = outcome.ErrInApplier
 			}
-			check = func(*caller) error { return outcome.ErrInApplier }
-		case <-recheck:
-			check = b.refuseIfLate
+		case <-late:
+			err = b.lateErr(c)
 		case <-recheckCtx:
-			continue
 		case <-ctxDone:
-			check = func(*caller) error { return b.notProposed(ctx) }
+			err = b.notProposed(ctx)
 		case <-b.live.Context().Done():
-			check = func(*caller) error { return b.live.StoppedErr() }
+			err = b.live.StoppedErr()
 		}
-		// If c was admitted meanwhile, it is counted as uncommitted and must go on, so that proposeOnce ends that
-		// count.
-		if err := b.removeIf(c, check); err != nil {
-			return err
+		if err != nil {
+			return b.leave(c, err)
 		}
 	}
+}
+
+// leave removes c from the queue and returns err. It returns nil if c was admitted meanwhile.
+func (b *backlog) leave(c *caller, err error) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.callers.Remove(&c.Waiter) {
+		return nil
+	}
+	now := time.Now()
+	if errors.Is(err, outcome.ErrOverloaded) {
+		b.refusedAt = now
+	}
+	b.admitWaiting(now)
+	return err
+}
+
+// lateErr returns ErrOverloaded for a caller whose deadline is near. It returns nil if the caller waits for something
+// else than other commands, such as a quorum.
+func (b *backlog) lateErr(c *caller) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	waited := time.Since(c.Since)
+	if waited < minWait || b.unapplied() == 0 && time.Since(b.appliedAt) > waited/2 {
+		return nil
+	}
+	return fmt.Errorf("%w: the command has waited %v for its turn", outcome.ErrOverloaded, waited.Round(time.Millisecond))
 }
 
 // notProposed returns the error for a command whose context ended before the command was proposed.
 func (b *backlog) notProposed(ctx context.Context) error {
 	err := fmt.Errorf("%w: %w", errGivenUp, ctx.Err())
-	switch missing := noLeaderErr(b.live.View()); {
-	case missing != nil:
+	if missing := noLeaderErr(b.live.View()); missing != nil {
 		return fmt.Errorf("%w: %w", missing, err)
-	case errors.Is(ctx.Err(), context.DeadlineExceeded) && b.timeFor(b.unapplied()) > shortBacklog:
-		return fmt.Errorf("%w: %w", outcome.ErrOverloaded, err)
 	}
 	return err
 }
 
-// enqueue adds c to the queue, unless c can be admitted or refused at once.
-func (b *backlog) enqueue(c *caller) {
+// release returns the share of a command. err is nil if the command was applied.
+func (b *backlog) release(r *fair.Request, share fair.Share, err error) {
+	now := time.Now()
+	took := now.Sub(share.Taken)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if c.Cost > 0 && !b.window.HasRoom() && b.admitToSpare(c) {
+	if err == nil {
+		b.appliedAt = now
+	}
+	if err == nil || errors.Is(err, outcome.ErrUnknownOutcome) {
+		b.window.Measure(share, took, r != nil)
+	}
+	// The window can't be smaller than one command. If a large command still exceeds the target, the member pauses
+	// before the next one. The pause is random, or all members would propose at the same moments.
+	if excess := took - b.window.Time(sharedTarget); b.sharing.Load() && share.IsLarge() && excess > 0 {
+		time.AfterFunc(rand.N(min(4*excess, b.longWait())), func() {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			b.window.Release(share)
+			b.admitWaiting(time.Now())
+		})
 		return
 	}
-	b.callers.Add(&c.Waiter)
-	b.waiting.Add(1)
-	b.window.NoteWaiting(time.Duration(b.callers.Cost()), c.Since)
-	// Check again now that c is counted. admitWaiting skips an empty queue, so room may have appeared unnoticed.
-	b.admitWaitingLocked()
-	if c.Waits() && b.overloaded() {
-		if err := b.refuseIfLate(c); err != nil {
-			b.refuse(c, err)
-		}
-	}
-	for b.callers.Bytes() > b.maxBytes {
-		b.refuse(b.callers.Excess().Value, errQueueFull)
-	}
+	b.window.Release(share)
+	b.admitWaiting(now)
 }
 
-var errQueueFull = fmt.Errorf("%w: %w", outcome.ErrOverloaded, fair.ErrFull)
-
-// admitToSpare admits c in spite of a full window if its flow uses little, and reports whether it did.
-func (b *backlog) admitToSpare(c *caller) bool {
-	level, ok := b.callers.NewAt(c.Flow)
-	if !ok || !b.hasRoomFor(c.deadline) {
-		return false
-	}
-	if c.share, ok = b.window.TakeSpare(level, time.Duration(c.Cost)); ok {
-		b.uncommitted.Add(1)
-		c.verdict <- nil
-	}
-	return ok
-}
-
-// refuse removes c from the queue, and ends its wait with err.
-func (b *backlog) refuse(c *caller, err error) {
-	b.remove(c)
-	c.verdict <- err
-}
-
-// removeIf removes c from the queue of waiting proposals if check returns an error, and returns that error. It returns
-// nil if c already has its verdict.
-func (b *backlog) removeIf(c *caller, check func(*caller) error) (err error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if c.Waits() {
-		if err = check(c); err != nil {
-			b.remove(c)
-		}
-	}
-	return err
-}
-
-func (b *backlog) remove(c *caller) {
-	b.callers.Remove(&c.Waiter)
-	b.waiting.Add(-1)
-}
-
-// refuseIfLate returns ErrOverloaded if the state machine would get to the command of c too late.
-// The caller must hold backlog.mu.
-func (b *backlog) refuseIfLate(c *caller) error {
-	// The window doesn't predict a wait, so a client's request is refused when a quarter of its time is left.
-	if waited := time.Since(c.Since); c.Cost > 0 && waited/4 > patience(c.deadline) && b.window.AppliedSince(c.Since.Add(waited/2)) {
-		return fmt.Errorf("%w: the command has waited %v for its turn", outcome.ErrOverloaded, waited.Round(time.Millisecond))
-	}
-	unapplied := b.unapplied()
-	if unapplied == 0 {
-		return nil // c waits for something else, such as a quorum
-	}
-	commands := unapplied + b.uncommitted.Load() + int64(b.callers.Ahead(&c.Waiter))
-	if delay := b.timeFor(commands); delay > max(shortBacklog, patience(c.deadline)) {
-		b.refusedAt.Store(new(time.Now()))
-		return fmt.Errorf("%w: the state machine needs about %v for the %d commands before this one",
-			outcome.ErrOverloaded, delay.Round(time.Millisecond), commands)
-	}
-	return nil
-}
-
-// admitWaiting lets as many waiting calls of Propose proceed as the state machine can keep up with. It is called when
-// the number of unapplied commands has fallen.
-func (b *backlog) admitWaiting() {
-	if b.waiting.Load() > 0 {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		b.admitWaitingLocked()
-	}
-}
-
-func (b *backlog) admitWaitingLocked() {
+// admitWaiting lets as many waiting callers proceed as fit the window. The caller must hold b.mu.
+func (b *backlog) admitWaiting(now time.Time) {
+	sharing := false
 	for b.callers.Len() > 0 {
 		c := b.callers.First().Value
-		if c.Cost > 0 && !b.window.HasRoom() || !b.hasRoomFor(c.deadline) {
-			return
+		if !b.window.HasRoom(b.target(c.request, c.timeout, now)) {
+			sharing = c.request != nil && now.Sub(b.modestAt) < recently
+			break
 		}
-		b.admitFirst()
+		b.admitFirst(now)
+	}
+	if sharing != b.sharing.Load() {
+		b.sharing.Store(sharing)
 	}
 }
 
-// admitFirst lets the first waiting call of Propose go on to propose its command.
-func (b *backlog) admitFirst() {
+// admitFirst lets the first waiting caller proceed.
+func (b *backlog) admitFirst(now time.Time) {
 	c := b.callers.Serve().Value
-	if c.Cost > 0 {
-		c.share = b.window.Take(c.request.CommandCost(c.size), c.Since)
-	}
-	b.uncommitted.Add(1)
-	b.waiting.Add(-1)
-	c.verdict <- nil
+	c.share = b.window.Take(c.request.CommandCost(c.size), b.unapplied(), now, true)
+	close(c.admitted)
 }
 
-// flooded reports whether commands wait because the window is small during an overload.
-func (b *backlog) flooded() bool {
-	if b.waiting.Load() == 0 {
-		return false
-	}
+// tick is called at each heartbeat interval.
+func (b *backlog) tick(interval time.Duration) {
+	now := time.Now()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.window.Overloaded() && b.callers.Cost() > 0
+	own := b.committed[b.live.Self]
+	for member, cost := range b.committed {
+		if modestRatio*cost < own {
+			b.noteModest(now)
+		}
+		if b.committed[member] = cost / 4 * 3; cost < fair.CostOf(1, 0) {
+			delete(b.committed, member)
+		}
+	}
+	// The commands in the window may have been lost on their way to the leader, and only a later command reveals that.
+	if b.callers.Len() > 0 && b.unapplied() == 0 && now.Sub(b.appliedAt) > 2*interval {
+		b.admitFirst(now)
+	}
+	b.admitWaiting(now)
+}
+
+// countCommitted counts the commands in newly committed entries as waiting to be applied. It is called on the event
+// loop, before the applier gets the entries.
+func (b *backlog) countCommitted(entries []*raftpb.Entry) {
+	var commands, bytes int
+	for _, e := range entries {
+		if e.GetType() != raftpb.EntryNormal || !wire.HasCommands(e.GetData()) {
+			continue
+		}
+		_ = wire.ReadCommands(e.GetData(), func(id wire.RequestID, cmd []byte) { // the applier reports a corrupt entry
+			commands, bytes = commands+1, bytes+len(cmd)
+			b.committed[id.Origin] += fair.CostOf(1, len(cmd))
+		})
+	}
+	b.queued.Add(int64(commands))
+	b.queuedIndex.Store(entries[len(entries)-1].GetIndex())
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.window.Committed(commands, bytes, len(b.live.View().Membership.Members))
 }
 
 // waitingCallers describes the queue.
@@ -326,60 +325,19 @@ func (b *backlog) waitingCallers() fair.Waiting {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	w := b.callers.Waiting()
-	w.Stalled = !b.window.AppliedSince(time.Now().Add(-min(w.Longest, maxBacklog)))
+	w.Stalled = time.Since(b.appliedAt) > recently
 	return w
 }
 
-// admitAtTick is like admitWaiting, but admits at least one caller if the state machine is idle.
-// The uncommitted commands may have been lost on their way to the leader, and only a later
-// command reveals that.
-func (b *backlog) admitAtTick(tick time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.callers.Len() > 0 && b.unapplied() == 0 && !b.window.AppliedSince(time.Now().Add(-2*tick)) {
-		b.admitFirst()
-	}
-	b.admitWaitingLocked()
-}
-
-// countCommitted counts the commands in newly committed entries as waiting to be applied. Those that this node has
-// proposed no longer count as uncommitted. It is called on the event loop, before the applier gets the entries.
-func (b *backlog) countCommitted(entries []*raftpb.Entry, w *waiters) {
-	var all, own int64
-	size := 0
-	w.mu.Lock()
-	for _, e := range entries {
-		if e.GetType() != raftpb.EntryNormal || !wire.HasCommands(e.GetData()) {
-			continue
-		}
-		size += len(e.GetData())
-		_ = wire.ReadCommands(e.GetData(), func(id wire.RequestID, _ []byte) { // the applier reports a corrupt entry
-			all++
-			if id.Origin == b.live.Self {
-				if p := w.getLocked(id.Seq); p != nil && p.uncommitted.Swap(false) {
-					own++
-				}
-			}
-		})
-	}
-	w.mu.Unlock()
-	// Add before subtracting. A concurrent caller then sees too long a backlog for a moment, and not too short a one.
-	b.queued.Add(all)
-	b.queuedIndex.Store(entries[len(entries)-1].GetIndex())
-	b.uncommitted.Add(-own)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.window.Committed(fair.Commands{All: int(all), Own: int(own), Bytes: size}, len(b.live.View().Membership.Members))
-	b.admitWaitingLocked()
-}
-
 // slowApply describes how far the state machine is behind, for diagnostics. It returns nil unless the state machine is
-// far behind, or proposals were recently refused for that reason.
+// far behind, or proposals were recently refused while it was busy.
 func (b *backlog) slowApply() *diagnose.Backlog {
-	commands := b.unapplied() + b.waiting.Load()
-	long := b.unapplied() > 0 && b.timeFor(commands) > maxBacklog
-	if !long && !b.overloaded() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	commands, cost := b.unapplied()+b.callers.Len(), time.Duration(b.batches.perCommand.Load())
+	long := b.unapplied() > 0 && time.Duration(commands)*cost > maxBacklog
+	if !long && time.Since(b.refusedAt) > 5*recently {
 		return nil
 	}
-	return &diagnose.Backlog{Commands: int(commands), Cost: b.timeFor(1)}
+	return &diagnose.Backlog{Commands: commands, Cost: cost}
 }

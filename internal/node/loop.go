@@ -26,7 +26,7 @@ func (n *Node) loop() {
 		case <-ticker.C:
 			ticked = true
 		case <-n.in.wake:
-			if len(n.reading)+n.waiters.count() > 1 && !n.backlog.flooded() {
+			if len(n.reading)+n.waiters.count() > 1 && !n.backlog.sharing.Load() {
 				// Go runs a woken goroutine next. Let the other runnable callers add
 				// their requests first, so that they share one round of messages. During an
 				// overload, each step of a write would wait for the handlers of the flood.
@@ -57,7 +57,7 @@ func (n *Node) loop() {
 		n.tracer.recordConfirmedReads(n.m, n.reading)
 		if ticked {
 			n.m.AfterTick()
-			n.backlog.admitAtTick(n.cfg.Heartbeat)
+			n.backlog.tick(n.cfg.Heartbeat)
 			n.callbacks.checkApplier()
 		}
 	}

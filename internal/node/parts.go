@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -20,8 +21,7 @@ import (
 func (n *Node) connectParts() {
 	cfg, m := &n.cfg, (*memberOnLoop)(n)
 	n.backlog.live, n.backlog.callbacks = n.live, &n.callbacks
-	n.backlog.limit.Store(minLimit)
-	n.backlog.maxBytes = cfg.MaxPendingBytes
+	n.backlog.committed = map[cluster.NodeID]time.Duration{}
 	cfg.Monitor.Attach(n.backlog.waitingCallers)
 	n.preview = preview{live: n.live, hasKeyring: cfg.Keyring != nil}
 	n.preview.machine, _ = cfg.Disk.Machine.(statemachine.Previewer)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/fair"
@@ -30,8 +29,6 @@ type proposal struct {
 	result   statemachine.Result
 	err      error
 	traced   *timeline.Request // nil if the proposal is not traced
-
-	uncommitted atomic.Bool // counted in backlog.uncommitted
 }
 
 // Finish delivers the result to the goroutine that waits for the proposal. It must be
@@ -71,14 +68,7 @@ func (n *Node) CommitAll(ctx context.Context, cmds [][]byte) (last uint64, err e
 			return 0, err
 		}
 		ps[i] = &proposal{cmd: cmd, term: term, early: true, done: make(chan struct{}, 1)}
-		ps[i].uncommitted.Store(true)
 	}
-	n.backlog.uncommitted.Add(int64(len(ps)))
-	defer func() {
-		for _, p := range ps {
-			n.uncount(p)
-		}
-	}()
 	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, ps...) }) {
 		return 0, n.live.StoppedErr()
 	}
@@ -124,11 +114,8 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 	if err := n.checkCommand(ctx, cmd); err != nil {
 		return nil, err
 	}
-	var client *fair.Request
-	if !early {
-		client = fair.RequestOf(ctx)
-	}
-	if client == nil { // the backlog limits the memory of clients' requests, because it knows whom to refuse
+	client := fair.RequestOf(ctx)
+	if client == nil { // a server limits the memory of its clients' requests before it receives them
 		size := int64(len(cmd)) + ProposalOverhead
 		defer n.pending.Add(-size)
 		if n.pending.Add(size) > n.cfg.MaxPendingBytes && !early { // Commit is exempt: waiting proposals may use up the limit
@@ -139,14 +126,14 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 	for {
 		var share fair.Share
 		var err error
-		if early {
-			n.backlog.uncommitted.Add(1)
-		} else if share, err = n.backlog.admit(ctx, client, len(cmd)); err != nil {
-			return nil, err
+		if !early {
+			if share, err = n.backlog.admit(ctx, client, len(cmd)); err != nil {
+				return nil, err
+			}
 		}
 		result, err := n.proposeOnce(ctx, term, cmd, early)
-		if client != nil {
-			n.releaseShare(share, err)
+		if !early {
+			n.releaseShare(client, share, err)
 		}
 		if errors.Is(err, errGivenUp) {
 			return nil, n.backlog.notProposed(ctx)
@@ -164,9 +151,9 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 var errRejected = fmt.Errorf("%w: leadership moved", outcome.ErrNotLeader)
 
 // releaseShare returns the share of the window that a proposal has used. err is the proposal's error.
-func (n *Node) releaseShare(share fair.Share, err error) {
+func (n *Node) releaseShare(client *fair.Request, share fair.Share, err error) {
 	if !errors.Is(err, outcome.ErrUnknownOutcome) {
-		n.backlog.release(share, err == nil)
+		n.backlog.release(client, share, err)
 		return
 	}
 	// The command is probably in the log. If its share were free at once, a client with short deadlines could fill
@@ -175,8 +162,10 @@ func (n *Node) releaseShare(share fair.Share, err error) {
 		n.live.Go(func() {
 			ctx, cancel := context.WithTimeout(n.ctx, maxBacklog)
 			defer cancel()
-			_, err := n.ReadIndex(ctx)
-			n.backlog.release(share, err == nil)
+			if _, readErr := n.ReadIndex(ctx); readErr == nil {
+				err = nil // the command is applied, or lost
+			}
+			n.backlog.release(client, share, err)
 		})
 	})
 }
@@ -188,24 +177,13 @@ func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early b
 		p = &proposal{done: make(chan struct{}, 1)}
 	}
 	p.cmd, p.term, p.early, p.traced = cmd, term, early, n.tracer.request(ctx)
-	p.uncommitted.Store(true)
 	result, finished, err := n.submit(ctx, p)
-	n.uncount(p)
 	// An unfinished proposal must not be reused: its late result would reach another caller.
 	if finished {
 		*p = proposal{done: p.done} // nobody uses p after Finish
 		n.spareProposals.Put(p)
 	}
 	return result, err
-}
-
-// uncount removes p from the backlog's uncommitted commands.
-func (n *Node) uncount(p *proposal) {
-	// countCommitted clears the same flag, so the command leaves the count exactly once.
-	if p.uncommitted.Swap(false) {
-		n.backlog.uncommitted.Add(-1)
-		n.backlog.admitWaiting()
-	}
 }
 
 // submit passes p to the event loop and waits for its result. If finished is false, the event loop
@@ -345,10 +323,6 @@ func (w *waiters) count() int {
 func (w *waiters) get(seq uint64) *proposal {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.getLocked(seq)
-}
-
-func (w *waiters) getLocked(seq uint64) *proposal {
 	if i := seq - w.first; seq >= w.first && i < uint64(len(w.list)) {
 		return w.list[i]
 	}

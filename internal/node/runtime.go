@@ -58,7 +58,7 @@ func (b *runtime) Apply(j member.ApplyJob) {
 		n.preview.addStored(n.cfg.Disk.Log, j.Begin.Through, j.Begin.Opened)
 	}
 	if j.Apply != nil {
-		n.backlog.countCommitted(j.Apply.Entries, &n.waiters)
+		n.backlog.countCommitted(j.Apply.Entries)
 		n.finishCommits() // before the applier can finish them with its results
 		n.hashes.NoteHashPoints(j.Apply.Entries)
 	}

@@ -87,7 +87,7 @@ func (n *Node) applyBatch(a *member.Applier, jobs []member.ApplyJob) (finished i
 	if jobs[0].Restore != nil {
 		n.captures.interrupt()
 	}
-	a.MaxCommands = n.backlog.batchLimit()
+	a.MaxCommands = n.backlog.batches.limit
 	start := time.Now()
 	finished, done, err := a.RunBatch(jobs)
 	if err != nil {
@@ -95,14 +95,13 @@ func (n *Node) applyBatch(a *member.Applier, jobs []member.ApplyJob) (finished i
 	}
 	batch := a.LastBatch()
 	if batch.Applied > 0 {
-		n.backlog.measure(batch.Applied, time.Since(start), n.backlog.overloaded())
+		n.backlog.batches.measure(batch.Applied, time.Since(start))
 		n.hashes.NoteApplied()
 	}
 	if err := n.hashes.CheckReplay(a, jobs[0]); err != nil {
 		return 0, err
 	}
 	n.backlog.queued.Add(-int64(batch.Commands))
-	n.backlog.admitWaiting()
 	n.tracer.recordApplies(jobs[:finished], start)
 	// This advances the applied index and releases reads, so it must follow the check of the replay.
 	n.in.put(func(in *inputs) { in.completed = append(in.completed, done...) })

@@ -34,14 +34,15 @@ const (
 	queuedWrites   = `muster_queued_requests{kind="write"}`
 	queuedReads    = `muster_queued_requests{kind="read"}`
 	floodOvertaken = "puts that overtake the queued writes of a flood"
-	memoryRefusal  = "a write that is refused because the queue is full"
+	queuedLarge    = `muster_queued_requests{kind="large request"}`
+	memoryWait     = "a write that stays unread until there is memory"
 )
 
 // flood is a client that keeps many requests in flight. The record checks all responses, and that a refused write is
 // never applied.
 type flood struct {
-	stop              func()
-	applied, sentAway atomic.Int64 // numbers of puts
+	stop    func()
+	applied atomic.Int64 // the number of puts
 }
 
 // startFlood sends puts and lists to the given members until the flood is stopped. Each request has the given timeout.
@@ -58,13 +59,15 @@ func (e *episode) startFlood(d dice, timeout time.Duration, members ...*member) 
 	var conns sync.WaitGroup
 	for i := range floodConns {
 		m, key := members[i%len(members)], fmt.Sprint(floodPrefix, i%3, "/", i)
+		size := size
+		if i == 0 && e.options.queueBytes > 0 {
+			size = 33_000 // so large that these puts wait for memory
+		}
 		conns.Go(func() {
 			c := e.newCaller("root")
 			c.keepSending(ctx, m, writersPerConn, timeout, func(ctx context.Context) {
 				if err := c.put(ctx, m, key, size); err == nil {
 					f.applied.Add(1)
-				} else if wasSentAway(err) {
-					f.sentAway.Add(1)
 				}
 			})
 		})
@@ -81,7 +84,7 @@ func (e *episode) startFlood(d dice, timeout time.Duration, members ...*member) 
 		for _, m := range slowed {
 			m.SetCommandHook(func(command []byte) []byte { return command })
 		}
-		e.say("the flood ends: %d puts have succeeded, and %d were sent away", f.applied.Load(), f.sentAway.Load())
+		e.say("the flood ends: %d puts have succeeded", f.applied.Load())
 	}
 	return f
 }
@@ -131,14 +134,16 @@ func floodBesideModestClient(e *episode, d dice) bool {
 	renewing.Go(func() { e.root.keepAlive(ctx, flooded, l) })
 
 	e.say("a client floods %s, while another client sends few requests", flooded.Name)
-	f := e.startFlood(d, time.Minute, flooded)
-	defer f.stop()
+	defer e.startFlood(d, time.Minute, flooded).stop()
 	// The puts usually overtake the flood after a few seconds. With an applier as slow as this one, the member's window
 	// doesn't always stay small, so only a full drill requires that.
 	overtaken := false
 	for began := time.Now(); !overtaken && time.Since(began) < 10*floodTime && sleep(ctx, floodTime/3); {
 		metrics, err := e.root.get(ctx, flooded, "/metrics")
 		queued := err == nil && !strings.Contains(metrics, queuedWrites+" 0\n")
+		if err == nil && !strings.Contains(metrics, queuedLarge+" 0\n") {
+			e.reach(memoryWait)
+		}
 		slowest, err := e.useEachMember()
 		switch {
 		case errors.Is(err, rpctypes.ErrGRPCNoSpace) && e.options.quota > 0:
@@ -151,9 +156,6 @@ func floodBesideModestClient(e *episode, d dice) bool {
 			e.reach(floodOvertaken)
 			overtaken = true
 		}
-	}
-	if f.sentAway.Load() > 0 {
-		e.reach(memoryRefusal)
 	}
 	return true
 }

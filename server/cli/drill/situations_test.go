@@ -35,7 +35,7 @@ const (
 var required = []string{
 	unknownOutcome, watchCompacted, leaseExpired, redHealth, crashDuringStart, readDamage, restored,
 	lostWrites, operatorRejoins, operatorReforms, outgrewQuota, backupsExpired, holdRestored, quotaRefusal,
-	memoryRefusal, floodOvertaken,
+	memoryWait, floodOvertaken,
 	event.CodeNoQuorumReachable, event.CodeNotApproved, event.CodeAlarmNoSpace, event.CodeDiskFull, event.CodeDiskStalled,
 	event.CodeApplyStalled, event.CodeSnapshotReceiving, event.CodeDamageRepaired, event.CodeResponsesWaiting,
 	event.CodeConflictLogsDiffer, event.CodeLogInDoubt, event.CodeDiskReserve, event.CodeDescriptorLimit, event.CodeNotServing,

@@ -367,7 +367,7 @@ func TestRandomRequestsStayWithinTheLimit(t *testing.T) {
 
 func TestSlotsAreSharedByTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, flood, other := NewSlots(1, 0), Client{Conn: newConn()}, Client{Conn: newConn()}
+		s, flood, other := NewSlots(1), Client{Conn: newConn()}, Client{Conn: newConn()}
 		var order []int
 		var wg sync.WaitGroup
 		for i, c := range []Client{flood, flood, flood, flood, other} {

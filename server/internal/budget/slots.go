@@ -2,35 +2,40 @@ package budget
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/socket"
 )
 
-// Slots limits how many requests do some work at the same time. Waiting flows take turns. Its methods are safe for
-// concurrent use.
+// Slots limits how many requests do some work at the same time. Waiting flows take turns, and none is refused. Its
+// methods are safe for concurrent use.
 type Slots struct {
-	maxBytes int64
+	processors bool // see NewProcessors
 
-	mu    sync.Mutex
-	free  int
-	queue fair.Queue[chan error] // a waiter receives nil when it has a slot
+	mu      sync.Mutex
+	free    int64 // negative while more slots are in use than there are
+	queue   fair.Queue[slotWaiter]
+	polling bool // admitWhileIdle is running
 }
 
-// NewSlots returns n free slots. The requests that wait for them may hold maxBytes of memory.
-func NewSlots(n int, maxBytes int64) *Slots { return &Slots{free: n, maxBytes: maxBytes} }
-
-// Turn describes a request for a slot.
-type Turn struct {
-	Flow  fair.Flow
-	Cost  time.Duration // how long the request is expected to keep the slot
-	Bytes int64         // the memory that the request holds while it waits
+type slotWaiter struct {
+	slots    int64
+	admitted chan struct{}
 }
+
+// NewSlots returns n free slots.
+func NewSlots(n int) *Slots { return &Slots{free: int64(n)} }
+
+// NewProcessors returns one slot for each processor. A request may block while it has its slot, as in a read from the
+// disk. So further requests get a slot whenever a processor is idle.
+func NewProcessors() *Slots { return &Slots{free: int64(runtime.GOMAXPROCS(0)), processors: true} }
 
 // Run calls work when a slot is free. If ctx ends first, Run returns the error of ctx.
 func (s *Slots) Run(ctx context.Context, c Client, work func()) error {
-	if err := s.Acquire(ctx, Turn{Flow: c.Flow("", nil), Cost: 1}); err != nil {
+	if err := s.Acquire(ctx, c.Flow("", nil), 1); err != nil {
 		return err
 	}
 	defer s.Release()
@@ -45,7 +50,7 @@ func (s *Slots) Run(ctx context.Context, c Client, work func()) error {
 func (s *Slots) TryAcquire() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.free == 0 {
+	if s.free <= 0 {
 		return false
 	}
 	s.free--
@@ -56,76 +61,89 @@ func (s *Slots) TryAcquire() bool {
 func (s *Slots) Full() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.free == 0
+	return s.free <= 0
 }
 
-// Acquire waits for a slot. The errors are [fair.ErrFull] and that of ctx.
-func (s *Slots) Acquire(ctx context.Context, t Turn) error {
-	w := t.waiter()
-	s.mu.Lock()
-	s.queue.Add(w)
-	s.admit()
-	for s.queue.Bytes() > s.maxBytes {
-		refused := s.queue.Excess()
-		s.queue.Remove(refused)
-		refused.Value <- fair.ErrFull
-	}
-	s.mu.Unlock()
-	return s.await(ctx, w)
+// Acquire waits for a slot. cost is how long the request is expected to keep it. If ctx ends first, Acquire returns
+// the error of ctx.
+func (s *Slots) Acquire(ctx context.Context, f fair.Flow, cost time.Duration) error {
+	return s.wait(ctx, newSlotWaiter(f, int64(cost), 1), s.queue.Add, 0)
 }
 
-// Yield gives up the caller's slot, and waits for the next turn of its flow. It is never refused for lack of memory.
-// If ctx ends first, Yield returns the error of ctx, and the caller has no slot.
+// Yield gives up the caller's slot, and waits for the next turn of its flow. The caller goes before the other requests
+// of that flow, so that a flow has few unfinished ones. If ctx ends first, Yield returns the error of ctx, and the
+// caller has no slot.
 func (s *Slots) Yield(ctx context.Context, f fair.Flow, cost time.Duration) error {
-	return s.nextTurn(ctx, Turn{Flow: f, Cost: cost}, 1)
+	return s.wait(ctx, newSlotWaiter(f, int64(cost), 1), s.queue.AddFront, 1)
 }
 
 // Resume is like [Slots.Yield], for an unfinished request that has already released its slot.
 func (s *Slots) Resume(ctx context.Context, f fair.Flow, cost time.Duration) error {
-	return s.nextTurn(ctx, Turn{Flow: f, Cost: cost}, 0)
+	return s.wait(ctx, newSlotWaiter(f, int64(cost), 1), s.queue.AddFront, 0)
 }
 
-// nextTurn queues an unfinished request, frees the slots that it holds, and waits for a slot.
-func (s *Slots) nextTurn(ctx context.Context, t Turn, held int) error {
-	w := t.waiter()
+func newSlotWaiter(f fair.Flow, cost, slots int64) *fair.Waiter[slotWaiter] {
+	return &fair.Waiter[slotWaiter]{Flow: f, Cost: cost, Since: time.Now(), Value: slotWaiter{slots, make(chan struct{})}}
+}
+
+// wait queues w with the function add, frees held slots, and returns nil when w is admitted.
+func (s *Slots) wait(ctx context.Context, w *fair.Waiter[slotWaiter], add func(*fair.Waiter[slotWaiter]), held int64) error {
 	s.mu.Lock()
-	s.queue.AddFront(w) // so that a flow has few unfinished requests
+	add(w)
 	s.free += held
 	s.admit()
+	if s.processors && !s.polling && s.queue.Len() > 0 {
+		s.polling = true
+		go s.admitWhileIdle()
+	}
 	s.mu.Unlock()
-	return s.await(ctx, w)
-}
-
-func (t Turn) waiter() *fair.Waiter[chan error] {
-	return &fair.Waiter[chan error]{Flow: t.Flow, Cost: int64(t.Cost), Bytes: t.Bytes, Since: time.Now(), Value: make(chan error, 1)}
-}
-
-// await returns nil when w has a slot.
-func (s *Slots) await(ctx context.Context, w *fair.Waiter[chan error]) error {
 	select {
-	case err := <-w.Value:
-		return err
+	case <-w.Value.admitted:
+		return nil
 	case <-ctx.Done():
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.queue.Remove(w) {
-		return ctx.Err()
+	if !s.queue.Remove(w) {
+		return nil
 	}
-	return <-w.Value
+	s.admit() // the next waiter may need fewer slots
+	return ctx.Err()
 }
 
 // Release frees the caller's slot.
-func (s *Slots) Release() {
+func (s *Slots) Release() { s.add(1) }
+
+// add frees n slots, or takes them at once if n is negative.
+func (s *Slots) add(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.free++
+	s.free += n
 	s.admit()
 }
 
 func (s *Slots) admit() {
-	for ; s.free > 0 && s.queue.Len() > 0; s.free-- {
-		s.queue.Serve().Value <- nil
+	for s.queue.Len() > 0 && s.queue.First().Value.slots <= s.free {
+		s.admitFirst()
+	}
+}
+
+func (s *Slots) admitFirst() {
+	w := s.queue.Serve().Value
+	s.free -= w.slots
+	close(w.admitted)
+}
+
+// admitWhileIdle admits one more request each time that a processor has nothing to run, until no request waits.
+func (s *Slots) admitWhileIdle() {
+	for polling := true; polling; {
+		socket.Yield()
+		s.mu.Lock()
+		if polling = s.queue.Len() > 0; polling {
+			s.admitFirst()
+		}
+		s.polling = polling
+		s.mu.Unlock()
 	}
 }
 

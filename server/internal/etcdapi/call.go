@@ -5,7 +5,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/server/internal/budget"
@@ -57,12 +56,6 @@ func (c *call) Flow() fair.Flow {
 		c.flow = c.server.client(c).Flow(c.user, keyOf(c.req))
 	}
 	return c.flow
-}
-
-// heldBytes returns the memory that the call holds while it waits.
-func (c *call) heldBytes() int64 {
-	m, _ := c.req.(proto.Message)
-	return heldOverhead + int64(proto.Size(m))
 }
 
 // host returns the host of the client. It allocates.

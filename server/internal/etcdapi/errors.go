@@ -10,7 +10,6 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 )
@@ -33,8 +32,6 @@ func (s *Server) toGRPC(err error) error {
 		return rpctypes.ErrGRPCTimeout
 	case is(muster.ErrNotLeader):
 		return rpctypes.ErrGRPCNoLeader
-	case is(fair.ErrFull):
-		return nodeError{status.Newf(codes.Unavailable, "muster: %v; nothing was changed, try again", fair.ErrFull), fair.ErrFull}
 	case is(muster.ErrOverloaded):
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	case is(muster.ErrDiskFull):

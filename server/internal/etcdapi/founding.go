@@ -11,16 +11,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/event"
 )
 
 const (
-	// maxHeldBytes limits the memory of the requests that wait for the founding of the cluster.
-	maxHeldBytes = 64 << 20
-	// heldOverhead is the memory that a waiting request is assumed to need besides its message.
-	heldOverhead = 16 << 10
 	// foundingPoll is the interval at which a waiting request checks whether this node is a member.
 	foundingPoll = 25 * time.Millisecond
 	// maxResponseTime limits how long before the client's deadline a waiting request is released, so that
@@ -30,22 +25,14 @@ const (
 
 // holdUntilMember delays a request while this node is in no cluster. etcd serves its port only when
 // it is ready, so clients that start together with their cluster expect to wait, and don't repeat
-// writes. req is nil for streams.
+// writes.
 //
 // The wait ends shortly before the client's deadline. The request then continues as usual, and gets
 // an error that says what the node waits for.
-func (s *Server) holdUntilMember(ctx context.Context, method string, req any) {
+func (s *Server) holdUntilMember(ctx context.Context, method string) {
 	if s.isMember() || s.cfg.Ready == nil || strings.HasPrefix(method, "/grpc.") { // health checks and reflection
 		return
 	}
-	size := int64(heldOverhead)
-	if m, ok := req.(proto.Message); ok {
-		size += int64(proto.Size(m))
-	}
-	if !s.held.TryAcquire(size) {
-		return
-	}
-	defer s.held.Release(size)
 	ctx, cancel := s.withHoldDeadline(ctx, method)
 	defer cancel()
 	tick := time.NewTicker(foundingPoll)
@@ -71,7 +58,7 @@ func (s *Server) holdUntilMember(ctx context.Context, method string, req any) {
 // holdStream delays a stream while this node is in no cluster; see holdUntilMember.
 func (s *Server) holdStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if !s.cfg.Exempt(info.FullMethod) {
-		s.holdUntilMember(stream.Context(), info.FullMethod, nil)
+		s.holdUntilMember(stream.Context(), info.FullMethod)
 	}
 	return next(srv, stream)
 }

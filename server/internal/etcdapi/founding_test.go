@@ -18,14 +18,12 @@ func TestHoldUntilMember(t *testing.T) {
 	for _, c := range []struct {
 		name, method, why string
 		timeout, want     time.Duration
-		size              int
 	}{
 		{name: "until the founding", method: put, why: event.CodeSeedUnreachable, want: founded},
 		{name: "until just before the deadline", method: put, timeout: 20 * time.Second, want: 20*time.Second - maxResponseTime},
 		{name: "briefly if others can serve", method: put, why: event.CodeJoinRefused, want: 2 * time.Second},
 		{name: "Status for the request timeout", method: pb.Maintenance_Status_FullMethodName, want: 7 * time.Second},
 		{name: "a health check not at all", method: "/grpc.health.v1.Health/Check"},
-		{name: "not without memory", method: put, size: maxHeldBytes},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -43,7 +41,7 @@ func TestHoldUntilMember(t *testing.T) {
 					defer cancel()
 				}
 				began := time.Now()
-				s.holdUntilMember(ctx, c.method, &pb.PutRequest{Value: make([]byte, c.size)})
+				s.holdUntilMember(ctx, c.method)
 				if got := time.Since(began); got < c.want || got > c.want+foundingPoll {
 					t.Errorf("the request waited for %v, want %v", got, c.want)
 				}

@@ -55,7 +55,7 @@ func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest
 		}
 		err = s.mayUseLeases(ctx, (*kv.Auth).MayWrite, r.GetID())
 	}
-	if errors.Is(err, kv.ErrPermissionDenied) || errors.Is(err, fair.ErrFull) {
+	if errors.Is(err, kv.ErrPermissionDenied) {
 		return nil, err
 	}
 	return write[*pb.LeaseRevokeResponse](ctx, s.Server, &pb.LeaseRevokeRequest{ID: r.GetID()}, kv.EncodeLeaseRevoke)

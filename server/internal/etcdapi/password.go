@@ -18,7 +18,7 @@ import (
 // newPasswordSlots returns the limit on passwords that are hashed at the same time. Hashing
 // is slow on purpose, and anybody may ask for it. So at least half of the processors stay
 // available for other requests.
-func newPasswordSlots() *budget.Slots { return budget.NewSlots(max(1, runtime.GOMAXPROCS(0)/2), 0) }
+func newPasswordSlots() *budget.Slots { return budget.NewSlots(max(1, runtime.GOMAXPROCS(0)/2)) }
 
 // WaitingForPasswords describes the requests that wait for a password to be hashed.
 func (s *Server) WaitingForPasswords() fair.Waiting { return s.passwords.Waiting() }

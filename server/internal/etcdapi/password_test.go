@@ -30,7 +30,7 @@ func TestPasswordsWaitForASlot(t *testing.T) {
 		auth, keys := pb.NewAuthClient(conn), pb.NewKVClient(conn)
 		var wg sync.WaitGroup
 		free := make(chan struct{})
-		r.api.passwords = budget.NewSlots(1, 0)
+		r.api.passwords = budget.NewSlots(1)
 		wg.Go(func() { _ = r.api.passwords.Run(ctx, budget.Client{}, func() { <-free }) })
 		synctest.Wait()
 
@@ -74,7 +74,7 @@ func TestPasswordsWaitForASlot(t *testing.T) {
 // A node in no cluster must not let anybody guess the configured root password faster than a member does.
 func TestConfiguredRootPasswordWaitsForASlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{passwords: budget.NewSlots(0, 0)}
+		s := &Server{passwords: budget.NewSlots(0)}
 		s.cfg.Auth.RootPassword = "configured"
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

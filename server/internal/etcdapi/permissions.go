@@ -18,7 +18,7 @@ func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServer
 	if s.cfg.Exempt(info.FullMethod) {
 		return next(ctx, req)
 	}
-	s.holdUntilMember(ctx, info.FullMethod, req)
+	s.holdUntilMember(ctx, info.FullMethod)
 	return s.requireLeaderUnary(ctx, info.FullMethod, req, func(ctx context.Context) (any, error) {
 		if err := s.admit(ctx, info.FullMethod, req); err != nil {
 			return nil, err

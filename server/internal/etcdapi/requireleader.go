@@ -133,8 +133,8 @@ const firstLeaderTimeouts = 4
 // "No leader" ends a watch of etcd's client for good, and Kubernetes then lists all objects again. The clients of a
 // crashed leader reconnect at once, and muster notices the crash at once too. So they arrive during the election.
 //
-// The time counts from the loss of the leader, or after a start from the first call that has to wait. So later calls
-// fail at once if the cluster has no quorum.
+// All calls share one deadline, so later calls fail at once if the cluster has no quorum. It counts from the loss of the
+// leader. On a member that has just started, it counts from the first call that had to wait.
 func (s *Server) awaitLeader(ctx context.Context, method string, hasLeader func() bool) {
 	if hasLeader() || !s.isMember() {
 		return

@@ -15,17 +15,14 @@ import (
 
 // A scan is a read that may take long. Go's scheduler would run each scan for 10 ms at a time. A write passes through
 // several goroutines, and each of them would wait behind all scans. So a scan needs a slot, and there is one slot for
-// each processor. After each time slice, the scan lets other goroutines and flows run.
+// each processor. After each time slice, the scan lets other goroutines and flows run. A scan that waits for the disk
+// keeps no other scan waiting; see [budget.NewProcessors].
 const (
 	scanSlice = 500 * time.Microsecond
 	shortScan = 100 * time.Microsecond // the cost of a scan's first turn; a shorter scan doesn't yield
 
 	recordInterval = 200 * time.Millisecond // how often a running scan is recorded for `muster top`
 )
-
-func newScanSlots(maxBytes int64) *budget.Slots {
-	return budget.NewSlots(runtime.GOMAXPROCS(0), maxBytes)
-}
 
 // WaitingForScans describes the reads that wait for a processor.
 func (s *Server) WaitingForScans() fair.Waiting { return s.scans.Waiting() }
@@ -64,22 +61,16 @@ func (ws *watchStream) pollInTurn() (b *kv.WatchBatch, more bool, err error) {
 }
 
 // beginScan waits for a processor. Until it calls endScan, the caller must not wait for memory or for its client.
-func (c *call) beginScan() (err error) {
-	now := time.Now()
-	if slots := c.server.scans; !slots.TryAcquire() {
-		began := now
-		err = slots.Acquire(c, budget.Turn{Flow: c.Flow(), Cost: shortScan, Bytes: c.heldBytes()})
-		now = time.Now()
-		c.Waited += now.Sub(began)
+func (c *call) beginScan() error {
+	if !c.server.scans.TryAcquire() {
+		return c.nextSlice(c.server.scans.Acquire, shortScan)
 	}
-	if err == nil {
-		c.sliceStart = now
-	}
-	return err
+	c.sliceStart = time.Now()
+	return nil
 }
 
 // resumeScan is like beginScan, for a scan that has paused to send a part of its response. cost is the expected length
-// of its turn. The scan is never refused.
+// of its turn.
 func (c *call) resumeScan(cost time.Duration) error { return c.nextSlice(c.server.scans.Resume, cost) }
 
 // nextSlice calls await to get a slot, counts the wait, and starts a time slice unless await has failed.

@@ -12,12 +12,11 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/top"
@@ -38,7 +37,7 @@ func (timedStore) RangeWithin(ctx context.Context, r *pb.RangeRequest, _ int64) 
 
 func TestLongScansGiveWayToAnotherFlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{cfg: Config{Store: timedStore{}}, scans: budget.NewSlots(1, 20*heldOverhead)}
+		s := &Server{cfg: Config{Store: timedStore{}}, scans: budget.NewSlots(1)}
 		scan := func(ctx context.Context, prefix string, slices int64) (*call, error) {
 			r := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte{0}, Limit: slices}
 			c := s.newCall(ctx, r)
@@ -49,7 +48,7 @@ func TestLongScansGiveWayToAnotherFlow(t *testing.T) {
 		var flood sync.WaitGroup
 		for range 32 {
 			flood.Go(func() {
-				if _, err := scan(ctx, "/events/", 1000); !errors.Is(err, context.Canceled) && !errors.Is(err, fair.ErrFull) {
+				if _, err := scan(ctx, "/events/", 1000); !errors.Is(err, context.Canceled) {
 					t.Errorf("a long scan has ended with %v", err)
 				}
 			})
@@ -58,7 +57,7 @@ func TestLongScansGiveWayToAnotherFlow(t *testing.T) {
 		if c, err := scan(t.Context(), "/leases/", 4); err != nil || c.readTime != 4*scanSlice || c.Waited > 6*scanSlice {
 			t.Errorf("a short scan has read for %v and waited for %v: %v", c.readTime, c.Waited, err)
 		}
-		if w := s.WaitingForScans(); w.Heaviest.Prefix != "/events/" || w.Requests > 20 {
+		if w := s.WaitingForScans(); w.Heaviest.Prefix != "/events/" || w.Requests != 31 {
 			t.Errorf("waiting: %+v", w)
 		}
 		cancel()
@@ -68,15 +67,28 @@ func TestLongScansGiveWayToAnotherFlow(t *testing.T) {
 	})
 }
 
-// Without the refusal, the responses of writes would bypass the memory budget just when the member is overloaded.
-func TestWriteIsRefusedIfItsResponseCanNotBeMeasured(t *testing.T) {
+// diskStore needs the disk for 50 ms in each range.
+type diskStore struct{ Store }
+
+func (diskStore) RangeWithin(context.Context, *pb.RangeRequest, int64) (*pb.RangeResponse, error) {
+	time.Sleep(50 * time.Millisecond)
+	return &pb.RangeResponse{}, nil
+}
+
+func TestScansDoNotWaitForEachOthersDiskReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, _, _ := newMemoryRig(t)
-		r.api.scans = budget.NewSlots(0, 0) // refuses all scans
-		all := &pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), PrevKv: true}
-		resp, err := pb.NewKVClient(r.conn(t)).DeleteRange(t.Context(), all)
-		if status.Code(err) != codes.Unavailable {
-			t.Errorf("got %d values while the budget was full, and the error %v", len(resp.GetPrevKvs()), err)
+		s, began := &Server{cfg: Config{Store: diskStore{}}, scans: budget.NewProcessors()}, time.Now()
+		var clients sync.WaitGroup
+		for range 500 {
+			clients.Go(func() {
+				r := &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}
+				if _, err := s.rangeWithin(s.newCall(t.Context(), r), r, budget.Small); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		if clients.Wait(); time.Since(began) != 50*time.Millisecond {
+			t.Errorf("the ranges took %v", time.Since(began))
 		}
 	})
 }
@@ -101,14 +113,14 @@ func (c *fastClient) Deliver(_ context.Context, m proto.Message, r *budget.Reser
 
 // streamDuringScans runs a RangeStream of several messages on a member with one processor. After the first message,
 // another scan takes that processor for a minute, and meanwhile is called in its own goroutine.
-func streamDuringScans(t *testing.T, waitingBytes int64, meanwhile func(*Server)) (aborted bool, _ error) {
+func streamDuringScans(t *testing.T, meanwhile func(*Server)) (aborted bool, _ error) {
 	t.Helper()
 	client := &fastClient{}
 	r := newRig(t, func(c *Config) {
 		c.Budget = budget.New(8<<20, slog.New(slog.DiscardHandler))
 		c.Relay = func(context.Context) Relay { return client }
 	})
-	r.api.scans = budget.NewSlots(1, waitingBytes)
+	r.api.scans = budget.NewSlots(1)
 	client.received = sync.OnceFunc(func() {
 		if !r.api.scans.TryAcquire() {
 			t.Error("the stream keeps its processor while it sends")
@@ -129,7 +141,7 @@ func streamDuringScans(t *testing.T, waitingBytes int64, meanwhile func(*Server)
 
 func TestClientIsNotBlamedWhileItsStreamWaitsForAProcessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		aborted, err := streamDuringScans(t, 1<<20, func(s *Server) {
+		aborted, err := streamDuringScans(t, func(s *Server) {
 			held, _ := s.cfg.Budget.Open(budget.Request{}).Reserve(t.Context(), 6<<20) // waits for the stream's memory
 			held.Release()
 		})
@@ -139,30 +151,23 @@ func TestClientIsNotBlamedWhileItsStreamWaitsForAProcessor(t *testing.T) {
 	})
 }
 
-// After a refusal, the client would have to read the whole range again, which adds to the overload.
-func TestStreamThatHasBegunIsNotRefused(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		if _, err := streamDuringScans(t, 0, func(*Server) {}); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
 func TestReadingTheKeysOfALeaseNeedsATurnExceptForKeepAlives(t *testing.T) {
 	r := newRig(t)
 	r.guard(t)
-	r.api.scans = budget.NewSlots(0, 0) // refuses all scans
+	r.api.scans = budget.NewSlots(0)
 	r.tokens.Grant("ann.1", "ann")
 	ctx := metadata.AppendToOutgoingContext(testContext(t), "token", "ann.1")
 	leases := pb.NewLeaseClient(r.conn(t))
 	if _, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 7, TTL: 60}); err != nil {
 		t.Fatal(err)
 	}
-	_, readErr := leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 7, Keys: true})
+	go leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 7, Keys: true})
 	// A revocation whose permission is unchecked would keep the lease's owner from renewing it.
-	_, revokeErr := leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: 7})
-	if status.Code(readErr) != codes.Unavailable || status.Code(revokeErr) != codes.Unavailable {
-		t.Errorf("reading the keys: %v; revoking: %v", readErr, revokeErr)
+	go leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: 7})
+	for r.api.WaitingForScans().Requests < 2 {
+		if wait.Sleep(ctx, time.Millisecond) != nil {
+			t.Fatal("the requests don't wait for a turn")
+		}
 	}
 	stream, err := leases.LeaseKeepAlive(ctx)
 	if err == nil {
@@ -179,7 +184,7 @@ func TestReadingTheKeysOfALeaseNeedsATurnExceptForKeepAlives(t *testing.T) {
 func TestTopCountsTheWaitOfALaggingWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newRig(t).api
-		s.scans = budget.NewSlots(0, 0)
+		s.scans = budget.NewSlots(0)
 		time.AfterFunc(time.Second, s.scans.Release)
 		ws := &watchStream{Server: s, source: s.cfg.Store.NewWatches(), pollTime: time.Millisecond}
 		defer ws.source.Close()
@@ -195,7 +200,7 @@ func TestTopCountsTheWaitOfALaggingWatch(t *testing.T) {
 
 func TestTopCountsAScanWhileItRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{cfg: Config{Store: timedStore{}}, scans: budget.NewSlots(1, 0), recorder: top.NewRecorder()}
+		s := &Server{cfg: Config{Store: timedStore{}}, scans: budget.NewSlots(1), recorder: top.NewRecorder()}
 		r := &pb.RangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0"), Limit: int64(2 * time.Second / scanSlice)}
 		var scan sync.WaitGroup
 		scan.Go(func() {

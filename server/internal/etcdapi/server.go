@@ -12,7 +12,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 
@@ -77,13 +76,14 @@ const (
 	// 1000 clients took 10 to 20 % less CPU time than with 32 or none. 1024 workers
 	// needed the same time and 25 MiB more memory.
 	streamWorkers = 256
-	// streamWindow and connWindow are how many bytes a client may send ahead. With fixed
+	// maxStreamWindow and connWindow are how many bytes a client may send ahead. With fixed
 	// windows, gRPC does not measure the bandwidth, which costs a ping for each request
 	// of a single client. gRPC widens the window of a stream for a larger message.
-	streamWindow = 256 << 10
-	connWindow   = 16 << 20
-	// With little memory, the window is smaller, so that this many unread requests fit. gRPC's minimum is 64 KiB.
-	unreadRequests = 512
+	maxStreamWindow = 256 << 10
+	connWindow      = 16 << 20
+	// With little memory, the window is smaller, so that this many unread requests fit.
+	unreadRequests  = 512
+	minStreamWindow = 64 << 10 // the minimum of gRPC
 )
 
 // Config configures a Server. Fields without a default are required.
@@ -131,8 +131,10 @@ type Config struct {
 	MaxTxnOps int
 	// Budget is the memory for responses. The default has [budget.DefaultLimit] bytes.
 	Budget *budget.Budget
-	// WaitingBytes limits the memory of the reads that wait for a processor. The default is [budget.DefaultLimit].
-	WaitingBytes int64
+	// Intake is the memory for requests. The default has [budget.DefaultLimit] bytes, and refuses nothing.
+	Intake *budget.Intake
+	// Log gets a warning about refusals. Optional.
+	Log *slog.Logger
 	// RangeWrites measures the writes of the store. Without it, all range writes count as expensive.
 	RangeWrites *RangeWrites
 	// Relay returns the [Relay], such as the JSON gateway, that has made the call of a handler's context, or nil.
@@ -167,10 +169,9 @@ type Server struct {
 	authEnabled    chan struct{} // closed by EnableAuth
 	passwords      *budget.Slots
 	scans          *budget.Slots
-	repairs        *rate.Limiter       // see goesFirst
-	rootHash       func() []byte       // returns the hash of Authentication.RootPassword
-	held           *semaphore.Weighted // the memory of requests that wait in holdUntilMember
-	firstLeaderDue func() time.Time    // returns when the calls stop waiting for the first leader
+	repairs        *rate.Limiter    // see goesFirst
+	rootHash       func() []byte    // returns the hash of Authentication.RootPassword
+	firstLeaderDue func() time.Time // returns when the calls stop waiting for the first leader
 	timeouts       wait.Timeouts
 	ledCalls       ledCalls
 	ledRenewals    ledCalls                      // the keep-alive streams; see knowsLeader
@@ -178,7 +179,10 @@ type Server struct {
 
 	pageBytesPerKey atomic.Int64 // the most that a key has needed in recent pages of lists
 
-	recorder *top.Recorder
+	codec        codec
+	recorder     *top.Recorder
+	refusals     atomic.Uint64 // see logRefusal
+	refusalLines rate.Sometimes
 
 	snapshots       chan struct{} // has one element for each snapshot that is being sent
 	snapshotLimit   *rate.Limiter
@@ -197,7 +201,10 @@ func New(cfg Config) *Server {
 	cfg.ProgressInterval = max(cmp.Or(cfg.ProgressInterval, DefaultProgressInterval), minProgressInterval)
 	cfg.ElectionTimeout = cmp.Or(cfg.ElectionTimeout, time.Second)
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, kv.MaxTxnOps)
-	cfg.WaitingBytes = cmp.Or(cfg.WaitingBytes, budget.DefaultLimit)
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	if cfg.Intake == nil {
+		cfg.Intake = budget.NewIntake(budget.DefaultLimit, math.MaxInt64)
+	}
 	if cfg.Exempt == nil {
 		cfg.Exempt = func(string) bool { return false }
 	}
@@ -205,17 +212,18 @@ func New(cfg Config) *Server {
 		cfg.RangeWrites = NewRangeWrites(nil)
 	}
 	if cfg.Budget == nil {
-		cfg.Budget = budget.New(budget.DefaultLimit, slog.New(slog.DiscardHandler))
+		cfg.Budget = budget.New(budget.DefaultLimit, cfg.Log)
 	}
 	return &Server{
 		cfg: cfg, secret: rand.Text(), start: newStartState(cfg.Node.Status()), recorder: top.NewRecorder(),
 		firstLeaderDue: sync.OnceValue(func() time.Time { return time.Now().Add(firstLeaderTimeouts * cfg.ElectionTimeout) }),
 		rootHash:       sync.OnceValue(cfg.Auth.hashRootPassword),
 		passwords:      newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
-		scans: newScanSlots(cfg.WaitingBytes), repairs: rate.NewLimiter(1, 1),
+		scans: budget.NewProcessors(), repairs: rate.NewLimiter(1, 1),
+		codec: newCodec(), refusalLines: rate.Sometimes{Interval: time.Second},
 		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
-		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond), held: semaphore.NewWeighted(maxHeldBytes),
-		timeouts: wait.Timeouts{Timeout: cfg.RequestTimeout},
+		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond),
+		timeouts:      wait.Timeouts{Timeout: cfg.RequestTimeout},
 	}
 }
 
@@ -223,9 +231,9 @@ func New(cfg Config) *Server {
 func (s *Server) Options() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.NumStreamWorkers(streamWorkers),
-		grpc.StaticStreamWindowSize(int32(min(max(s.cfg.WaitingBytes/unreadRequests, 64<<10), streamWindow))),
+		grpc.StaticStreamWindowSize(int32(s.streamWindow())),
 		grpc.StaticConnWindowSize(connWindow),
-		grpc.ForceServerCodecV2(newCodec()),
+		grpc.ForceServerCodecV2(s.codec),
 		grpc.MaxRecvMsgSize(s.MaxMessageBytes()),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.MaxSendMsgSize(math.MaxInt32),
@@ -239,7 +247,7 @@ func (s *Server) MaxMessageBytes() int { return s.cfg.MaxRequestBytes + overhead
 
 // Register adds the services to a gRPC server made with [Server.Options].
 func (s *Server) Register(r grpc.ServiceRegistrar) {
-	pb.RegisterKVServer(r, &kvService{Server: s})
+	r.RegisterService(s.withIntake(pb.KV_ServiceDesc), &kvService{Server: s})
 	pb.RegisterClusterServer(r, &clusterService{Server: s})
 	pb.RegisterMaintenanceServer(r, &maintenanceService{Server: s})
 	pb.RegisterLeaseServer(r, &leaseService{Server: s})

@@ -72,7 +72,7 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 	if c == nil {
 		return s.cfg.Node.Propose(ctx, cmd)
 	}
-	c.Bytes, c.Cost = heldOverhead+int64(len(cmd)), 0
+	c.Cost = 0
 	ops := 0
 	eachOperation(c.req, func(op any) {
 		if ops++; ops > fair.FreeOps {
@@ -92,6 +92,9 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 		ctx = fair.First(ctx)
 	}
 	result, err := s.cfg.Node.Propose(ctx, cmd)
+	if errors.Is(err, muster.ErrOverloaded) {
+		s.logRefusal(c, err.Error())
+	}
 	if reply, _ := result.(kv.Reply); hasRange && (reply.Response != nil || errors.Is(err, muster.ErrUnknownOutcome)) {
 		c.readTime += s.cfg.RangeWrites.timeOf(w, c.activity.start, c.RangeCost())
 	}

@@ -2,13 +2,11 @@ package etcdapi
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
@@ -28,18 +26,15 @@ func writeWithValues[Resp response, Req any](
 	// cost them a tenth more CPU time.
 	var unmeasured int64
 	defer func() { s.cfg.Budget.EndUnmeasured(unmeasured) }()
-	e := estimate{measure: func(r *pb.RangeRequest) (n int64) {
+	e := estimate{measure: func(r *pb.RangeRequest) int64 {
 		if oneKey := int64(s.cfg.MaxRequestBytes); len(r.GetRangeEnd()) == 0 && s.cfg.Budget.StartUnmeasured(oneKey) {
 			unmeasured += oneKey
 			return 0
 		}
-		if err == nil {
-			n, err = s.measureFor(ctx, c, r)
-		}
-		return n
+		return s.measureFor(ctx, c, r)
 	}}
 	var held *budget.Reservation
-	if n := size(&e, r); err == nil && n > budget.Small {
+	if n := size(&e, r); n > budget.Small {
 		held, err = s.Account(ctx, budget.Unary, e.key, e.end).Reserve(ctx, n)
 	}
 	if err != nil {
@@ -61,16 +56,12 @@ func writeWithValues[Resp response, Req any](
 }
 
 // measureFor returns the memory that the response to r needs now. It returns 0 if the caller
-// may not read the keys or the read fails: the state machine reports such errors. The only
-// error is [fair.ErrFull].
-func (s *Server) measureFor(ctx context.Context, c kv.Caller, r *pb.RangeRequest) (n int64, err error) {
+// may not read the keys or the read fails: the state machine reports such errors.
+func (s *Server) measureFor(ctx context.Context, c kv.Caller, r *pb.RangeRequest) (n int64) {
 	if s.cfg.Store.Auth().MayRead(c, r.GetKey(), r.GetRangeEnd()) == nil {
-		n, err = s.measure(ctx, r)
+		n, _ = s.measure(ctx, r)
 	}
-	if errors.Is(err, fair.ErrFull) {
-		return 0, err
-	}
-	return n, nil
+	return n
 }
 
 // estimate finds out how much memory the response to a write needs, judging by the store's current content. Its methods

@@ -91,7 +91,10 @@ func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 	r = r.WithContext(context.WithValue(r.Context(), callContextKey{}, c))
 	if !webSocket && !IsStream(r.URL.Path) {
 		body := &largeBody{ReadCloser: r.Body, request: r, slots: g.decoders}
-		defer body.endDecoding()
+		if out.http1 { // in package http's HTTP/2, unread bodies would block the other requests of their connection
+			body.intake, body.size = g.intake, g.maxMessage/jsonPerByte
+		}
+		defer body.end()
 		r.Body = body
 	}
 	g.json.ServeHTTP(out, r)

@@ -25,6 +25,7 @@ type Gateway struct {
 	maxMessage int64         // bytes in JSON
 	calls      sync.Map      // each *Call in flight, by its ID
 	decoders   *budget.Slots // see largeBody
+	intake     *budget.Intake
 
 	closed context.Context
 	close  context.CancelFunc
@@ -35,9 +36,9 @@ type Gateway struct {
 }
 
 // New returns a gateway to the gRPC server behind conn, which takes messages of up to
-// maxMessage bytes.
-func New(conn *grpc.ClientConn, maxMessage int) *Gateway {
-	g := &Gateway{maxMessage: jsonPerByte * int64(maxMessage), decoders: budget.NewSlots(goruntime.GOMAXPROCS(0), 0)}
+// maxMessage bytes. Large requests wait for memory from intake.
+func New(conn *grpc.ClientConn, maxMessage int, intake *budget.Intake) *Gateway {
+	g := &Gateway{maxMessage: jsonPerByte * int64(maxMessage), decoders: budget.NewSlots(goruntime.GOMAXPROCS(0)), intake: intake}
 	g.closed, g.close = context.WithCancel(context.Background())
 	mux := runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, limited{marshaler(), g.maxMessage}),

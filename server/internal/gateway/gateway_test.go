@@ -59,7 +59,7 @@ func echoing(t *testing.T) (addr string) {
 	pb.RegisterWatchServer(api, echo{})
 	ended := make(chan error)
 	go func() { ended <- api.Serve(in.Listener) }()
-	g := New(in.Conn, echoLimit/jsonPerByte)
+	g := New(in.Conn, echoLimit/jsonPerByte, nil)
 	s := http.Server{Handler: g}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

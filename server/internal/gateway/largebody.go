@@ -12,14 +12,23 @@ import (
 // maxReadWait is the total time for which a request may wait for more of its body before it loses its slot.
 const maxReadWait = 20 * time.Millisecond
 
+// copies is about how many times the size of its JSON a request needs in memory.
+const copies = 3
+
 // largeBody is the body of a unary request that may be large.
 //
 // Decoding a megabyte of JSON takes milliseconds and several megabytes of memory, and happens before the request
-// reaches any queue of the gRPC server. So a large body is read only while the request has a slot.
+// reaches any queue of the gRPC server. So a large body is read only while the request has a slot. Before
+// that, it waits for memory.
 type largeBody struct {
 	io.ReadCloser
 	request *http.Request
 	slots   *budget.Slots
+	intake  *budget.Intake // nil if the body doesn't wait for memory
+	size    int64          // assumed for a body without a Content-Length
+
+	inbound  budget.Inbound // zero until the body has turned out to be large
+	received func(int64)    // not nil while memory is reserved and the body is not decoded
 
 	read             int
 	waited           time.Duration // for the client, since the request got its slot
@@ -39,8 +48,7 @@ func (b *largeBody) Read(p []byte) (n int, err error) {
 		n, err = b.ReadCloser.Read(p)
 	}
 	if b.read += n; b.read > budget.Small && !b.hasSlot && !b.decoded {
-		turn := budget.Turn{Flow: budget.HTTPClient(b.request).Flow("", nil), Cost: 1}
-		if err := b.slots.Acquire(b.request.Context(), turn); err != nil {
+		if err := b.awaitTurn(); err != nil {
 			return 0, err
 		}
 		b.hasSlot, b.waited = true, 0
@@ -48,10 +56,35 @@ func (b *largeBody) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
+// awaitTurn waits for memory, unless the request has it already, and then for a slot.
+func (b *largeBody) awaitTurn() (err error) {
+	ctx, client := b.request.Context(), budget.HTTPClient(b.request)
+	flow := client.Flow("", nil)
+	if b.intake != nil && b.inbound == (budget.Inbound{}) {
+		b.inbound.Begin(b.intake, client.Conn, budget.Small) // only the gRPC server refuses requests
+		if n := b.request.ContentLength; n > 0 {
+			b.size = min(jsonPerByte*b.size, n)
+		}
+		if b.received, err = b.inbound.Reserve(ctx, flow, copies*b.size); err != nil {
+			return err
+		}
+	}
+	return b.slots.Acquire(ctx, flow, 1)
+}
+
 // endDecoding frees the slot. The rest of the body needs none, because it is discarded.
 func (b *largeBody) endDecoding() {
 	if b.hasSlot {
 		b.slots.Release()
 	}
-	b.hasSlot, b.decoded = false, true
+	if b.received != nil {
+		b.received(copies * int64(b.read))
+	}
+	b.hasSlot, b.decoded, b.received = false, true, nil
+}
+
+// end frees all that the finished request holds.
+func (b *largeBody) end() {
+	b.endDecoding()
+	b.inbound.End()
 }

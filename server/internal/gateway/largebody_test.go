@@ -17,7 +17,7 @@ import (
 
 func TestLargeBodiesTakeTurnsButDoNotWaitForASlowOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slots := budget.NewSlots(1, 0)
+		slots := budget.NewSlots(1)
 		decode := func(bytes int, end io.Reader) time.Duration {
 			start := strings.NewReader(`{"value":"` + strings.Repeat("A", bytes))
 			r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v3/kv/put", io.MultiReader(start, end))
@@ -51,7 +51,7 @@ func (r trickle) Read(p []byte) (int, error) {
 
 func TestSteadySlowBodyDoesNotKeepItsSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slots := budget.NewSlots(1, 0)
+		slots := budget.NewSlots(1)
 		large := func() io.Reader { return strings.NewReader(`{"value":"` + strings.Repeat("A", 500_000) + `"}`) }
 		decode := func(body io.Reader) {
 			r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v3/kv/put", body)

@@ -25,8 +25,6 @@ type conn struct {
 	dropAck   bool
 	frameLeft int // bytes until the next frame begins
 
-	receivers receivers // see Receive
-
 	closed    context.Context //nolint:containedctx // ends with the connection
 	setClosed context.CancelFunc
 }

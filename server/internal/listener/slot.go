@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/descriptors"
@@ -39,8 +40,10 @@ func slotOf(c net.Conn) *descriptors.Slot {
 
 // slotOfCall returns the file descriptor slot of the connection on which a gRPC call has arrived, or nil.
 func slotOfCall(ctx context.Context) *descriptors.Slot {
-	if c := connOfCall(ctx); c != nil {
-		return slotOf(c)
+	if p, ok := peer.FromContext(ctx); ok {
+		if local, ok := p.LocalAddr.(localAddr); ok {
+			return slotOf(local.conn)
+		}
 	}
 	return nil
 }

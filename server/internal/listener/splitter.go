@@ -31,9 +31,6 @@ const sniffTimeout = 10 * time.Second
 
 // Config configures a [Splitter]. All fields except Refused are required.
 type Config struct {
-	// MaxReceiving is the number of requests that one connection receives at a time; see [Receive].
-	MaxReceiving int
-
 	Log        *slog.Logger
 	MaxStreams uint32 // concurrent streams of one HTTP/2 connection
 	// Refused is called for each TLS handshake that this side refuses. It must not block.
@@ -139,7 +136,6 @@ func (s *Splitter) identify(c net.Conn) (out *conn, to *queue, err error) {
 	}
 	s.errors.check(c, read)
 	out = &conn{Conn: c, head: read, bytes: s.cfg.HTTPBytes, maxWrite: httpWrite}
-	out.receivers.free = max(s.cfg.MaxReceiving, minReceiving)
 	out.closed, out.setClosed = context.WithCancel(context.Background())
 	if !isHTTP2 || offersHTTP1(c) {
 		return out, s.HTTP, nil

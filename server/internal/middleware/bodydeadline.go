@@ -54,11 +54,13 @@ type timedBody struct {
 	limits  *BodyDeadline
 	conn    *http.ResponseController
 	started time.Time
-	read    int64 // bytes
+	read    int64     // bytes
+	readAt  time.Time // the end of the last Read, or started
 }
 
 func (b *timedBody) start() {
 	b.started = time.Now()
+	b.readAt = b.started
 	b.setDeadline()
 }
 
@@ -69,8 +71,12 @@ func (b *timedBody) setDeadline() {
 
 // Read implements io.Reader.
 func (b *timedBody) Read(p []byte) (int, error) {
+	if pause := time.Since(b.readAt); pause > time.Second { // the server has left the body unread
+		b.started = b.started.Add(pause)
+		b.setDeadline()
+	}
 	n, err := b.ReadCloser.Read(p)
-	b.read += int64(n)
+	b.read, b.readAt = b.read+int64(n), time.Now()
 	switch {
 	case err == io.EOF:
 		// The whole body was read. Package http removes the deadline then, because it

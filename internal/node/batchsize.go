@@ -1,0 +1,31 @@
+package node
+
+import (
+	"math"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// A batch ends after about maxBatchTime, but not before it has minBatch commands. A caller gets its result only at
+	// the end of a batch, and a closing node waits for it.
+	maxBatchTime = 500 * time.Millisecond
+	minBatch     = 16
+)
+
+// batchSize limits the number of commands in a batch of the applier, by the duration of the previous batch.
+type batchSize struct {
+	fixed      time.Duration // an upper bound of the time that every batch needs, as for a sync
+	perCommand atomic.Int64  // nanoseconds in the previous batch; any goroutine may read it
+	limit      int           // 0 before the first batch
+}
+
+// measure records that a batch of at least one command has taken the given time.
+func (b *batchSize) measure(commands int, took time.Duration) {
+	if commands <= minBatch || took < b.fixed {
+		b.fixed = took
+	}
+	perCommand := max(took/time.Duration(commands), 1)
+	b.perCommand.Store(int64(perCommand))
+	b.limit = int(min(max(minBatch, (maxBatchTime+b.fixed)/perCommand), math.MaxInt32))
+}

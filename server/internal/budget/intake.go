@@ -1,0 +1,122 @@
+package budget
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/musterhq/muster/internal/fair"
+)
+
+const (
+	// callBytes is the memory that a request in flight needs besides its message, mostly for its goroutine.
+	callBytes = 16 << 10
+	// connParts limits the requests that one connection receives at a time to 1/connParts of the memory.
+	connParts = 4
+	// maxReceiveTime is the time for which a request that is being received keeps other connections waiting.
+	maxReceiveTime = 200 * time.Millisecond
+)
+
+// Intake limits the memory of the requests in flight. Its methods are safe for concurrent use.
+//
+// A large request stays unread until there is memory for it, so flow control makes its client wait. Even an unread or
+// a small request needs some memory. A request is refused only if the total would exhaust the member's memory.
+type Intake struct {
+	largeBytes, maxBytes int64
+	large                *Slots // a slot is one byte
+
+	mu    sync.Mutex
+	total int64
+	conns map[Conn]connIntake // those with requests in flight
+}
+
+type connIntake struct {
+	bytes     int64
+	receiving *semaphore.Weighted // nil before the connection's first large request
+}
+
+// NewIntake returns an Intake that receives large requests into largeBytes of memory. It refuses requests if those in
+// flight need more than maxBytes.
+func NewIntake(largeBytes, maxBytes int64) *Intake {
+	return &Intake{largeBytes: largeBytes, maxBytes: maxBytes, large: &Slots{free: largeBytes}, conns: map[Conn]connIntake{}}
+}
+
+// Inbound is a request that counts against an [Intake]. The zero value is not counted yet.
+type Inbound struct {
+	intake       *Intake
+	conn         Conn
+	bytes, large int64
+}
+
+// Begin counts r against in. bytes is the memory that the request's message holds, apart from that of
+// [Inbound.Reserve]. ok is false if the request must be refused: the memory is exhausted, and its connection holds at
+// least the average. The caller must call [Inbound.End] in either case.
+func (r *Inbound) Begin(in *Intake, conn Conn, bytes int64) (ok bool) {
+	*r = Inbound{intake: in, conn: conn, bytes: callBytes + bytes}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	c := in.conns[conn]
+	ok = in.total+r.bytes <= in.maxBytes || c.bytes == 0 || c.bytes < in.total/int64(len(in.conns))
+	in.total, c.bytes = in.total+r.bytes, c.bytes+r.bytes
+	in.conns[conn] = c
+	return ok
+}
+
+// Reserve waits until n bytes are free for a large request, or returns the error of ctx. The requests of a connection
+// are served in order, and connections take turns. When the caller has received the request, or has failed to, it must
+// call received with the memory that the request really needs.
+func (r *Inbound) Reserve(ctx context.Context, flow fair.Flow, n int64) (received func(n int64), _ error) {
+	in, connBytes := r.intake, max(r.intake.largeBytes/connParts, 1)
+	in.mu.Lock()
+	c := in.conns[r.conn]
+	if c.receiving == nil {
+		c.receiving = semaphore.NewWeighted(connBytes)
+		in.conns[r.conn] = c
+	}
+	in.mu.Unlock()
+	// A client interleaves the requests that are being received. With too many, none would arrive in time on a slow link.
+	n, onConn := min(n, in.largeBytes), min(n, connBytes)
+	if err := c.receiving.Acquire(ctx, onConn); err != nil {
+		return nil, err
+	}
+	if err := in.large.wait(ctx, newSlotWaiter(flow, n, n), in.large.queue.Add, 0); err != nil {
+		c.receiving.Release(onConn)
+		return nil, err
+	}
+	// Clients that send slowly, or have vanished, must not stop the large requests of all others.
+	slow := time.AfterFunc(maxReceiveTime, func() { in.large.add(n) })
+	return func(needed int64) {
+		c.receiving.Release(onConn)
+		if r.large = needed; slow.Stop() {
+			needed -= n
+		}
+		in.large.add(-needed)
+	}, nil
+}
+
+// End frees the memory of a request that is finished. It does nothing if Begin was not called.
+func (r *Inbound) End() {
+	in := r.intake
+	if in == nil {
+		return
+	}
+	if r.large > 0 {
+		in.large.add(r.large)
+	}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	c := in.conns[r.conn]
+	if in.total, c.bytes = in.total-r.bytes, c.bytes-r.bytes; c.bytes == 0 {
+		delete(in.conns, r.conn)
+	} else {
+		in.conns[r.conn] = c
+	}
+}
+
+// Waiting describes the large requests that wait for memory, without those that wait behind others of their connection.
+func (in *Intake) Waiting() fair.Waiting { return in.large.Waiting() }
+
+// LargeBytes returns the memory for large requests.
+func (in *Intake) LargeBytes() int64 { return in.largeBytes }

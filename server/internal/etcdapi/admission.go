@@ -1,0 +1,162 @@
+package etcdapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/server/internal/budget"
+)
+
+// Admission. Load makes a request wait in these stages, in this order. In each, flows take turns, and the oldest
+// request of a flow goes first.
+//
+//	stage              which requests                   wait for            code
+//	1. receive         above 32 KiB                     memory, unread      Server.receive, budget.Intake
+//	2. response        with a response above 32 KiB     memory              Server.fit, budget.Budget
+//	3. scan            ranges                           a processor         inTurn, budget.Slots
+//	4. propose         writes                           room in the log     node.backlog, fair.Window
+//
+// The JSON gateway does stage 1 itself, and decodes a large request only when it has a processor.
+//
+// Load has two refusals, both with etcd's "too many requests", which no client takes for a dead server. Stage 1
+// refuses a request that would exhaust the memory. Stages 1 and 4 refuse one that is about to time out. Between stages
+// 1 and 2 come the checks that don't depend on the load; see Server.admitUnary.
+
+// copies is how many times a request is in memory while it is served: decoded, and as a command.
+const copies = 2
+
+// withIntake returns a copy of a service whose unary methods receive their requests through the intake. An interceptor
+// can't do that, because it runs only after a request has been received.
+func (s *Server) withIntake(desc grpc.ServiceDesc) *grpc.ServiceDesc {
+	desc.Methods = slices.Clone(desc.Methods)
+	for i, m := range desc.Methods {
+		desc.Methods[i].Handler = func(srv any, ctx context.Context, decode func(any) error, chain grpc.UnaryServerInterceptor) (any, error) {
+			var inbound budget.Inbound
+			var refusal string
+			defer inbound.End()
+			return m.Handler(srv, ctx, func(req any) (err error) {
+				refusal, err = s.receive(ctx, &inbound, decode, req.(proto.Message))
+				return err
+			}, func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+				if refusal != "" { // the interceptors still run, so that the metrics count the refusal
+					s.logRefusal(ctx, refusal)
+					next = func(context.Context, any) (any, error) { return nil, rpctypes.ErrGRPCRequestTooManyRequests }
+				}
+				return chain(ctx, req, info, next)
+			})
+		}
+	}
+	return &desc
+}
+
+// transportStream has the methods with which grpc-go reads a message. They are not in its public API, which can't
+// tell the size of a request before it has received all of it. Without them, all requests are received at once.
+type transportStream interface {
+	RecvCompress() string
+	ReadMessageHeader(header []byte) error
+	Read(n int) (mem.BufferSlice, error)
+}
+
+// receive counts a request in inbound, and receives it into req when there is memory. If the request must be refused,
+// receive returns the cause, and req may be empty. decode is gRPC's function for receiving the request.
+func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode func(any) error, req proto.Message) (refusal string, err error) {
+	client := s.client(ctx)
+	begin := func(bytes int64) (refusal string) {
+		if !inbound.Begin(s.cfg.Intake, client.Conn, bytes) {
+			return "the requests in flight would exhaust the memory"
+		}
+		return ""
+	}
+	stream, ok := grpc.ServerTransportStreamFromContext(ctx).(transportStream)
+	if !ok || stream.RecvCompress() != "" && stream.RecvCompress() != encoding.Identity { // the size is not known yet
+		err := decode(req)
+		return begin(int64(copies * proto.Size(req))), err
+	}
+	size, err := s.readSize(stream)
+	if err != nil {
+		return "", err
+	}
+	// The gateway has its requests in memory already, and one connection for all its clients.
+	if size <= budget.Small || s.relay(ctx) != nil {
+		return begin(copies * size), s.readMessage(stream, size, req)
+	}
+	if refusal = begin(min(size, s.streamWindow())); refusal != "" {
+		return refusal, nil
+	}
+	limited, cancel := s.withHoldDeadline(ctx, "")
+	defer cancel()
+	received, err := inbound.Reserve(limited, client.Flow("", nil), copies*size)
+	switch {
+	case ctx.Err() != nil && err != nil:
+		return "", status.FromContextError(ctx.Err()).Err()
+	case err != nil:
+		return "the request has waited for memory until shortly before its deadline", nil
+	}
+	defer received(copies * size)
+	return "", s.readMessage(stream, size, req)
+}
+
+// readSize reads the five bytes before a message of gRPC, and returns the size of that message. Its errors have the
+// codes of grpc-go.
+func (s *Server) readSize(stream transportStream) (int64, error) {
+	var header [5]byte
+	if err := stream.ReadMessageHeader(header[:]); err != nil {
+		return 0, receiveErr(err)
+	}
+	size := int64(binary.BigEndian.Uint32(header[1:]))
+	switch {
+	case size > int64(s.MaxMessageBytes()):
+		return 0, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, s.MaxMessageBytes())
+	case header[0] != 0:
+		return 0, status.Error(codes.Internal, "grpc: compressed flag set with identity or empty encoding")
+	}
+	return size, nil
+}
+
+// readMessage reads the message that follows [Server.readSize] into req.
+func (s *Server) readMessage(stream transportStream, size int64, req any) error {
+	data, err := stream.Read(int(size))
+	if err != nil {
+		return receiveErr(err)
+	}
+	defer data.Free()
+	if err := stream.ReadMessageHeader(make([]byte, 1)); !errors.Is(err, io.EOF) {
+		return receiveErr(cmp.Or(err, errors.New("a unary call has several messages")))
+	}
+	if err := s.codec.Unmarshal(data, req); err != nil {
+		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
+	}
+	return nil
+}
+
+func receiveErr(err error) error {
+	if _, ok := status.FromError(err); ok {
+		return err
+	}
+	return status.Errorf(codes.Internal, "grpc: failed to read the request: %v", err)
+}
+
+// streamWindow returns how many bytes of an unread request a client may send.
+func (s *Server) streamWindow() int64 {
+	return min(max(s.cfg.Intake.LargeBytes()/unreadRequests, minStreamWindow), maxStreamWindow)
+}
+
+// logRefusal logs that the request of ctx is refused because of the load. It writes few lines, each with the total.
+func (s *Server) logRefusal(ctx context.Context, cause string) {
+	total := s.refusals.Add(1)
+	s.refusalLines.Do(func() {
+		s.cfg.Log.Warn("refused a request because of an overload", "cause", cause, "addr", s.client(ctx).Addr, "refused_so_far", total)
+	})
+}
