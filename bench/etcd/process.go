@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/bench/internal/delay"
 	"github.com/musterhq/muster/bench/internal/measure"
+	"github.com/musterhq/muster/internal/testkit/delay"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )

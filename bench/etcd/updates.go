@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/bench/internal/measure"
+	"github.com/musterhq/muster/internal/testkit/delay"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -71,7 +72,7 @@ func newUpdater(ctx context.Context, o objects, conns []*clientv3.Client, watche
 
 // arrivals returns a load with the given number of operations per second.
 func arrivals(rate int) measure.Arrivals {
-	return measure.Arrivals{PerSecond: rate, Timeout: opTimeout, Sleep: measure.Sleep}
+	return measure.Arrivals{PerSecond: rate, Timeout: opTimeout, Sleep: delay.Sleep}
 }
 
 // run updates objects at a fixed rate for the duration d, and verifies their events.

@@ -2,10 +2,7 @@
 
 package measure
 
-import (
-	"os"
-	"time"
-)
+import "os"
 
 // Process returns zero usage on systems other than Linux.
 func Process(int) (Usage, error) { return Usage{}, nil }
@@ -17,6 +14,3 @@ func ResetPeak(int) error { return nil }
 func Self() (Usage, error) { return Usage{}, nil }
 
 func fdatasync(f *os.File) error { return f.Sync() }
-
-// Sleep is time.Sleep on systems other than Linux.
-func Sleep(d time.Duration) { time.Sleep(d) }

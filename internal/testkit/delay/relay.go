@@ -13,6 +13,9 @@ const (
 	maxChunks  = 256
 )
 
+// maxCatchUp is the most unused time for which a limited link makes up.
+const maxCatchUp = 20 * time.Millisecond
+
 // Relay forwards the connections of l to the TCP address target, and delays each direction by d.Duration.
 // It returns when l is closed. A connection ends when one of its sides closes it.
 func (d *Delay) Relay(l net.Listener, target string) {
@@ -46,8 +49,10 @@ func (d *Delay) forward(dst, src net.Conn) {
 	chunks := make(chan chunk, maxChunks)
 	go func() {
 		defer close(chunks)
+		var sent time.Time // when the link has carried the last chunk
 		for buf := make([]byte, chunkBytes); ; {
 			n, err := src.Read(buf)
+			sent = d.carry(n, sent)
 			if n > 0 {
 				chunks <- chunk{bytes.Clone(buf[:n]), time.Now()}
 			}
@@ -61,4 +66,38 @@ func (d *Delay) forward(dst, src net.Conn) {
 		d.bytes.Add(int64(len(c.data)))
 		_, _ = dst.Write(c.data) // if dst is broken, the other direction closes src
 	}
+}
+
+// carry waits until the link has carried n bytes, and returns that time. previous is the result of the last call. The
+// relay doesn't read meanwhile, so the sender notices the limit.
+func (d *Delay) carry(n int, previous time.Time) time.Time {
+	if d.BytesPerSecond == 0 {
+		return previous
+	}
+	// A busy machine wakes the relay late. The link makes up for a little of that, but not for idle time.
+	if earliest := time.Now().Add(-maxCatchUp); previous.Before(earliest) {
+		previous = earliest
+	}
+	end := previous.Add(time.Duration(n) * time.Second / time.Duration(d.BytesPerSecond))
+	Sleep(time.Until(end))
+	return end
+}
+
+// Limit returns a connection whose writes wait for a link of d.BytesPerSecond. Unlike a relay, it adds no buffer.
+func (d *Delay) Limit(c net.Conn) net.Conn { return &limitedConn{Conn: c, link: d} }
+
+type limitedConn struct {
+	net.Conn
+	link *Delay
+
+	mu   sync.Mutex
+	sent time.Time // when the link has carried the last write
+}
+
+// Write implements net.Conn.
+func (c *limitedConn) Write(p []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sent = c.link.carry(len(p), c.sent)
+	return c.Conn.Write(p)
 }

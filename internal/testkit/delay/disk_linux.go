@@ -28,14 +28,25 @@ type response struct {
 // closed when the process has ended. Each fsync and fdatasync of the process waits for d.Duration before it
 // runs. Concurrent syncs wait concurrently, as on a network disk. Syncs needs Linux 5.19, and no privileges.
 func (d *Delay) Syncs(start func() (ended <-chan struct{}, err error)) error {
+	return d.systemCalls(start, unix.SYS_FSYNC, unix.SYS_FDATASYNC)
+}
+
+// Reads is like [Delay.Syncs], but delays each pread and preadv. It doesn't delay reads of a file that is mapped
+// into memory. A process can have only one of the two delays.
+func (d *Delay) Reads(start func() (ended <-chan struct{}, err error)) error {
+	return d.systemCalls(start, unix.SYS_PREAD64, unix.SYS_PREADV)
+}
+
+// systemCalls calls start, and delays the system calls with the numbers a and b in the started process.
+func (d *Delay) systemCalls(start func() (ended <-chan struct{}, err error), a, b uint32) error {
 	started := make(chan error)
 	go func() {
 		// The process inherits the filter from this thread. A filter can't be removed, so the thread stays
 		// locked, and ends with the goroutine.
 		runtime.LockOSThread()
-		listener, err := filterSyncs()
+		listener, err := installFilter(a, b)
 		if err != nil {
-			started <- fmt.Errorf("install a seccomp filter for syncs: %w", err)
+			started <- fmt.Errorf("install a seccomp filter: %w", err)
 			return
 		}
 		defer listener.Close()
@@ -50,12 +61,12 @@ func (d *Delay) Syncs(start func() (ended <-chan struct{}, err error)) error {
 	return <-started
 }
 
-// filterSyncs makes each sync of this thread and its children wait for a response on the returned file.
-func filterSyncs() (*os.File, error) {
+// installFilter makes the system calls a and b of this thread and its children wait for a response on the returned file.
+func installFilter(a, b uint32) (*os.File, error) {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the system call
-		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_FSYNC, Jt: 2},
-		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_FDATASYNC, Jt: 1},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: a, Jt: 2},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: b, Jt: 1},
 		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
 		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_USER_NOTIF},
 	}
@@ -73,12 +84,12 @@ func filterSyncs() (*os.File, error) {
 	return os.NewFile(fd, "seccomp"), err
 }
 
-// serve lets each sync continue after the delay. It returns when the listener is closed.
+// serve lets each system call continue after the delay. It returns when the listener is closed.
 func (d *Delay) serve(listener syscall.RawConn) {
 	receive := func(fd uintptr) (done bool) {
 		for readable(fd) { // the ioctl blocks even on a non-blocking file
 			var n notification
-			if ioctl(fd, unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&n)) { // fails if a signal has restarted the sync
+			if ioctl(fd, unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&n)) { // fails if a signal has restarted the call
 				go d.resume(listener, n.id, time.Now())
 			}
 		}
@@ -90,7 +101,7 @@ func (d *Delay) serve(listener syscall.RawConn) {
 	}
 }
 
-// resume lets a sync continue after the delay, unless its process has ended.
+// resume lets a system call continue after the delay, unless its process has ended.
 func (d *Delay) resume(listener syscall.RawConn, id uint64, begin time.Time) {
 	d.wait(begin)
 	r := response{id: id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}

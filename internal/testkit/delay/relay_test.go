@@ -9,7 +9,23 @@ import (
 	"time"
 )
 
+const size = 5 * chunkBytes
+
 func TestRelayDelaysBothDirectionsAndDeliversEverything(t *testing.T) {
+	d := Delay{Duration: 20 * time.Millisecond}
+	if took, got := roundTrip(t, &d), d.Reset(); got.Bytes != 2*size || took < 2*d.Duration {
+		t.Errorf("delayed %+v in %v", got, took)
+	}
+}
+
+func TestRelayLimitsBytesPerSecond(t *testing.T) {
+	if took := roundTrip(t, &Delay{BytesPerSecond: 10 * size}); took < time.Second/10-maxCatchUp {
+		t.Errorf("relayed %d bytes in %v", size, took)
+	}
+}
+
+// roundTrip sends size bytes through a relay to an echo server, and returns the time until all are back.
+func roundTrip(t *testing.T, d *Delay) time.Duration {
 	listen := func() net.Listener {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -18,8 +34,7 @@ func TestRelayDelaysBothDirectionsAndDeliversEverything(t *testing.T) {
 		t.Cleanup(func() { l.Close() })
 		return l
 	}
-	const size = 5 * chunkBytes
-	d, relay, echo := Delay{Duration: 20 * time.Millisecond}, listen(), listen()
+	relay, echo := listen(), listen()
 	go d.Relay(relay, echo.Addr().String())
 	go func() {
 		if conn, err := echo.Accept(); err == nil {
@@ -38,7 +53,5 @@ func TestRelayDelaysBothDirectionsAndDeliversEverything(t *testing.T) {
 	if got, err := io.ReadAll(conn); err != nil || !bytes.Equal(got, sent) {
 		t.Errorf("got %d bytes and %v, want the %d that were sent", len(got), err, size)
 	}
-	if got, took := d.Reset(), time.Since(begin); got.Bytes != 2*size || took < 2*d.Duration {
-		t.Errorf("delayed %+v in %v", got, took)
-	}
+	return time.Since(begin)
 }

@@ -6,20 +6,22 @@ package delay
 import (
 	"sync/atomic"
 	"time"
-
-	"github.com/musterhq/muster/bench/internal/measure"
 )
 
-// Delay delays either syncs or network traffic, and counts what it has delayed.
+// Delay delays syncs, reads of files or network traffic, and counts what it has delayed.
 type Delay struct {
-	Duration time.Duration
+	Duration       time.Duration
+	BytesPerSecond int // limits each direction of each connection of Relay; 0 means no limit
+
+	// Suspended switches the delay off while it is true. The limit on bytes stays.
+	Suspended atomic.Bool
 
 	count, waited, bytes atomic.Int64
 }
 
 // Totals describes what a Delay has delayed.
 type Totals struct {
-	Count  int64         // syncs, or reads from a connection
+	Count  int64         // syncs, or reads from a file or a connection
 	Waited time.Duration // the sum of their actual delays, which are longer on a busy machine
 	Bytes  int64         // of network traffic
 }
@@ -34,7 +36,10 @@ func (t Totals) Mean() time.Duration { return t.Waited / time.Duration(max(t.Cou
 
 // wait returns d.Duration after the time begin.
 func (d *Delay) wait(begin time.Time) {
-	measure.Sleep(d.Duration - time.Since(begin))
+	if d.Suspended.Load() {
+		return
+	}
+	Sleep(d.Duration - time.Since(begin))
 	d.count.Add(1)
 	d.waited.Add(int64(time.Since(begin)))
 }
