@@ -49,7 +49,7 @@ func Start(t testing.TB, kind Kind, n int) *Cluster {
 	all := testproc.Members(t.TempDir(), loopback.Addrs(t, 2*n), names...)
 	c := &Cluster{Kind: kind}
 	for _, m := range all {
-		m.Env = []string{"MUSTER_BCRYPT_COST=4"} // as etcd's flag
+		m.Env = append([]string{"MUSTER_BCRYPT_COST=4"}, kind.env...) // as etcd's flag
 		started := &Member{Member: m, kind: kind, binary: binary, all: all}
 		c.Members = append(c.Members, started)
 		t.Cleanup(m.Kill)
@@ -76,7 +76,14 @@ func (c *Cluster) Endpoints() []string {
 
 // Start starts the member's process. A restarted member keeps its data directory.
 func (m *Member) Start() error {
-	return m.Member.Start(m.binary, slices.Concat(m.kind.args(m), m.kind.flags)...)
+	args := slices.Concat(m.kind.args(m), m.kind.flags)
+	if m.kind.wrap == nil {
+		return m.Member.Start(m.binary, args...)
+	}
+	return m.kind.wrap(func() (<-chan struct{}, error) {
+		err := m.Member.Start(m.binary, args...)
+		return m.Done(), err
+	})
 }
 
 // Binary returns the path of the member's executable.

@@ -16,6 +16,9 @@ type Kind struct {
 	program string // path of a program to run instead of building one
 	tls     *Files
 	flags   []string // behind all others
+	env     []string
+	syncs   bool
+	wrap    Wrapper
 }
 
 // Files holds the paths of the PEM files for mutual TLS on a server's client port. Clients
@@ -31,6 +34,27 @@ func (k Kind) TLS(f Files) Kind {
 // With returns a copy of k that passes additional command-line flags to the server.
 func (k Kind) With(flags ...string) Kind {
 	k.flags = append(slices.Clone(k.flags), flags...)
+	return k
+}
+
+// Env returns a copy of k that adds variables, as NAME=value, to the server's environment.
+func (k Kind) Env(variables ...string) Kind {
+	k.env = append(slices.Clone(k.env), variables...)
+	return k
+}
+
+// Syncing returns a copy of k whose server syncs its writes, as in production. muster always does.
+func (k Kind) Syncing() Kind {
+	k.syncs = true
+	return k
+}
+
+// A Wrapper starts a process by calling start, as delay.Delay.Syncs does.
+type Wrapper func(start func() (ended <-chan struct{}, err error)) error
+
+// Wrapped returns a copy of k whose processes are started by w.
+func (k Kind) Wrapped(w Wrapper) Kind {
+	k.wrap = w
 	return k
 }
 
@@ -59,15 +83,19 @@ var (
 // Kinds returns Etcd and Muster, in that order.
 func Kinds() []Kind { return []Kind{Etcd, Muster} }
 
-// etcdArgs returns the command-line arguments for an etcd member. They disable fsync, which
-// is safe because the tests kill processes but never cut the power.
+// etcdArgs returns the command-line arguments for an etcd member. Except with
+// [Kind.Syncing] they disable fsync, which is safe because the tests kill processes but never cut the power.
 func etcdArgs(m *Member) []string {
 	scheme, secure := "http", []string(nil)
 	if f := m.kind.tls; f != nil {
 		scheme = "https"
 		secure = []string{"--cert-file=" + f.Cert, "--key-file=" + f.Key, "--trusted-ca-file=" + f.CA, "--client-cert-auth"}
 	}
-	return slices.Concat(m.EtcdArgs(scheme, m.all), []string{"--unsafe-no-fsync", "--bcrypt-cost=4", "--log-level=error"}, secure)
+	args := slices.Concat(m.EtcdArgs(scheme, m.all), []string{"--bcrypt-cost=4", "--log-level=error"}, secure)
+	if !m.kind.syncs {
+		args = append(args, "--unsafe-no-fsync")
+	}
+	return args
 }
 
 func musterArgs(m *Member) []string {

@@ -1,0 +1,123 @@
+package comparison
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
+	"github.com/musterhq/muster/internal/testkit/testproc"
+	"github.com/musterhq/muster/test/etcd/internal/system"
+)
+
+var (
+	musterFlag  = flag.String("muster", "", "the muster to test, as a commit or an absolute path; the default is built from this tree")
+	releaseFlag = flag.String("release", "cba57176", "the last release, as a commit or an absolute path")
+	roundsFlag  = flag.Int("rounds", 4, "in how many rounds a difference must show before a scenario fails")
+)
+
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	os.Exit(m.Run())
+}
+
+// A scenario is what happens to a cluster and its clients.
+type scenario struct {
+	name       string
+	members    int
+	conditions conditions
+	play       func(*trial)
+
+	deep bool // runs only at full depth
+	// busy scenarios need the processors, so the servers take turns. Otherwise all three run at the same time.
+	busy bool
+}
+
+// A server is one of the three programs that are compared.
+type server struct {
+	name string
+	kind system.Kind
+}
+
+// TestScenarios: today's build is nowhere worse than the better of etcd and the last release.
+func TestScenarios(t *testing.T) {
+	servers := [...]server{
+		etcd:    {"etcd", system.Etcd.Syncing()},
+		release: {"release", muster(t, *releaseFlag)},
+		today:   {"today", muster(t, *musterFlag)},
+	}
+	for _, s := range servers {
+		if _, err := s.kind.Build(); err != nil { // before any cluster runs, because a compiler would slow it down
+			t.Fatal(err)
+		}
+	}
+	for _, s := range scenarios() {
+		t.Run(s.name, func(t *testing.T) {
+			if s.deep && !depth.Full() {
+				t.Skip("runs with TEST_DEEP=1")
+			}
+			s.compare(t, servers)
+		})
+	}
+}
+
+// muster returns the muster that a flag names.
+func muster(t *testing.T, name string) system.Kind {
+	switch {
+	case name == "":
+		return system.Muster
+	case filepath.IsAbs(name):
+		return system.Muster.Program(name)
+	}
+	return system.Muster.Program(testproc.Release(name).Muster(t))
+}
+
+// compare plays the scenario on all servers. It repeats that while today's build is worse, and fails the test if the
+// build is still worse after the last round.
+func (s scenario) compare(t *testing.T, servers [3]server) {
+	var all results
+	for round := 1; ; round++ {
+		all = append(all, s.playRound(t, round, servers))
+		if t.Failed() {
+			return
+		}
+		worse := all.worse(s.name)
+		switch {
+		case len(worse) == 0:
+			t.Logf("\n%s", all.table(all.measures()))
+			return
+		case round >= *roundsFlag:
+			t.Errorf("today's build is worse in every round:\n%s\nall counts:\n%s", all.table(worse), all.table(all.measures()))
+			return
+		}
+	}
+}
+
+// playRound plays the scenario once on each server.
+func (s scenario) playRound(t *testing.T, round int, servers [3]server) (seen [3]*counts) {
+	var wg sync.WaitGroup
+	for i, srv := range servers {
+		seen[i] = new(counts)
+		wg.Go(func() {
+			played := false
+			t.Run(fmt.Sprint(srv.name, round), func(t *testing.T) {
+				played = true
+				r := startTrial(t, s, srv.kind, seen[i])
+				s.play(r)
+				r.finish()
+			})
+			if !played {
+				t.Errorf("-run must select whole scenarios, such as %s", t.Name())
+			}
+		})
+		if s.busy {
+			wg.Wait()
+		}
+	}
+	wg.Wait()
+	return seen
+}

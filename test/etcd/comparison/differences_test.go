@@ -1,0 +1,24 @@
+package comparison
+
+import "regexp"
+
+// A difference is a measure in which today's build may be worse than another server.
+type difference struct {
+	scenario, measure string // regular expressions
+	than              int    // etcd or release
+	reason            string
+}
+
+// differences lists the differences that are by design.
+var differences = []difference{}
+
+// isListed reports whether today's build may be worse than the other server in a measure of a scenario.
+func isListed(scenario, measure string, other int) bool {
+	for _, d := range differences {
+		if d.than == other && regexp.MustCompile(d.scenario).MatchString(scenario) &&
+			regexp.MustCompile(d.measure).MatchString(measure) {
+			return true
+		}
+	}
+	return false
+}

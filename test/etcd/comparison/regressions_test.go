@@ -1,0 +1,184 @@
+package comparison
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"net"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/internal/testkit/delay"
+	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/test/etcd/internal/system"
+)
+
+// regressions are the scenarios in which 0.4.0 was worse than 0.3.0.
+var regressions = []scenario{
+	{name: "regression-watches", members: 3, conditions: conditions{slowSyncs: true}, play: watchesOutliveTheLeader},
+	{name: "regression-ranges", members: 1, conditions: conditions{slowReads: true}, play: uncachedRanges, busy: true},
+	{name: "regression-slow-puts", members: 1, conditions: conditions{smallMemory: true}, play: putsOnOneConnection},
+	{name: "regression-burst", members: 1, conditions: conditions{smallMemory: true}, play: burstOfLargePuts, busy: true},
+	{name: "regression-lists", members: 1, conditions: conditions{smallMemory: true}, play: burstOfLists, busy: true},
+}
+
+func scenarios() []scenario { return regressions }
+
+// watchesOutliveTheLeader crashes the leader three times, while thirty clients watch with WithRequireLeader. A client
+// reopens its stream at another member during the election, and gives the watch up if that member refuses it.
+func watchesOutliveTheLeader(r *trial) {
+	var clients []*clientv3.Client
+	for range 30 {
+		clients = append(clients, r.newGoClient())
+	}
+	r.add("go: ended watches", 0)
+	for range 3 {
+		ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(r.ctx), 2*system.Patience)
+		watches := make([]clientv3.WatchChan, len(clients))
+		together(len(clients), func(i int) {
+			watches[i] = clients[i].Watch(ctx, "watched", clientv3.WithCreatedNotify())
+			<-watches[i]
+		})
+		leader := r.leader()
+		r.scrape()
+		leader.Kill()
+		r.leader()
+		r.put(clients[0], "watched", "")
+		for _, w := range watches {
+			if resp := <-w; len(resp.Events) == 0 {
+				r.add("go: ended watches", 1)
+				r.add(fmt.Sprint("go: ended watches: ", resp.Err()), 1)
+			}
+		}
+		cancel()
+		r.restart(leader)
+	}
+	r.allow("server: calls", 3*len(clients)) // chance decides how many streams the leader had
+}
+
+// uncachedRanges has 64 clients read ranges that are not in the cache. With reads of 50 ms that overlap, they need about
+// a second. With two reads at a time they need 16 seconds, so more than half of the ranges miss the deadline.
+func uncachedRanges(r *trial) {
+	const (
+		clients, each = 64, 10
+		deadline      = 7 * time.Second
+	)
+	// Each range has blocks of its own. The filler pushes the ranges out of the memtables.
+	r.disk.Suspended.Store(true)
+	c := r.newGoClient()
+	r.fill(c, "ranges", clients*each, 32, 1000)
+	r.fill(c, "trailer", 400, 1, 100_000)
+	r.disk.Suspended.Store(false)
+
+	var all []*clientv3.Client
+	for range clients {
+		all = append(all, r.newGoClient())
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, deadline)
+	defer cancel()
+	together(clients, func(i int) {
+		for j := range each {
+			_, err := all[i].Get(ctx, group("ranges", i*each+j), clientv3.WithPrefix(), clientv3.WithLimit(4))
+			r.countFailure("go", err)
+		}
+	})
+	if reads := r.disk.Reset().Count; r.cluster.Kind.Name == system.Muster.Name && reads < 2*clients {
+		r.t.Errorf("only %d reads were delayed, so the ranges came from memory", reads)
+	}
+	r.allow("go: failed requests", clients)
+	r.allow("server: calls", clients*each) // a server that is too slow receives fewer
+}
+
+// putsOnOneConnection has 24 workers send puts of 200 KB over one slow connection. In the order of their arrival, each
+// put takes 2.4 seconds.
+func putsOnOneConnection(r *trial) {
+	const timeout = 8 * time.Second
+	// The link has no buffer. Behind a buffer, gRPC would widen its windows until a whole put fits in one.
+	link := delay.Delay{BytesPerSecond: 2e6}
+	c := r.newGoClient(grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+		if err != nil {
+			return nil, err
+		}
+		return link.Limit(conn), nil
+	}))
+	value := randomValue(200_000)
+	var left atomic.Int64
+	left.Store(120) // 12 seconds on this link
+	together(24, func(i int) {
+		for left.Add(-1) >= 0 {
+			ctx, cancel := context.WithTimeout(r.ctx, timeout)
+			_, err := c.Put(ctx, fmt.Sprint("puts/", i), value)
+			cancel()
+			r.countFailure("go", err)
+		}
+	})
+}
+
+// burstOfLargePuts sends 32 puts of 1 MB at once, three times. It uses plain gRPC, which retries no write, like all
+// libraries except etcd's own.
+func burstOfLargePuts(r *trial) {
+	conn, err := r.cluster.Members[0].Dial()
+	r.must(err)
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(r.ctx, system.Patience)
+	defer cancel()
+	value := []byte(randomValue(1_000_000))
+	for range 3 {
+		together(32, func(i int) {
+			_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: fmt.Append(nil, "burst/", i), Value: value})
+			r.countFailure("grpc", err)
+		})
+	}
+}
+
+// burstOfLists sends 3,000 small lists at once. etcd's Go client repeats a refused list almost at once, which shows in
+// the number of calls.
+func burstOfLists(r *trial) {
+	c := r.newGoClient()
+	r.fill(c, "lists", 10, 100, 100)
+	ctx, cancel := context.WithTimeout(r.ctx, system.Patience)
+	defer cancel()
+	together(3000, func(i int) {
+		_, err := c.Get(ctx, group("lists", i%10), clientv3.WithPrefix())
+		r.countFailure("go", err)
+	})
+}
+
+// group returns the prefix of the keys in one group of [trial.fill].
+func group(name string, i int) string { return fmt.Sprintf("/%s/%04d/", name, i) }
+
+// fill writes groups of keys with values of the given size. A group must fit in one transaction.
+func (r *trial) fill(c *clientv3.Client, name string, groups, keys, size int) {
+	ctx, cancel := context.WithTimeout(r.ctx, 2*system.Patience)
+	defer cancel()
+	for i := range groups {
+		var puts []clientv3.Op
+		for j := range keys {
+			puts = append(puts, clientv3.OpPut(fmt.Sprint(group(name, i), j), randomValue(size)))
+		}
+		_, err := c.Txn(ctx).Then(puts...).Commit()
+		r.must(err)
+	}
+}
+
+// put repeats a put until it succeeds.
+func (r *trial) put(c *clientv3.Client, key, value string) {
+	eventually.NoError(r.t, "a put succeeds", func() error {
+		ctx, cancel := context.WithTimeout(r.ctx, 2*time.Second)
+		defer cancel()
+		_, err := c.Put(ctx, key, value)
+		return err
+	})
+}
+
+// randomValue returns a value that can't be compressed.
+func randomValue(size int) string {
+	b := make([]byte, size)
+	rand.Read(b)
+	return string(b)
+}
