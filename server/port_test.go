@@ -10,6 +10,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
@@ -100,6 +102,32 @@ func TestStopWaitsForNobodyIdle(t *testing.T) {
 	if got, want := <-heard, [2]string{`{"error":{"code":14,"message":"etcdserver: server stopped"}}`, "1001"}; got != want {
 		t.Errorf("an idle WebSocket heard %q, want %q", got, want)
 	}
+}
+
+// A client dials again as soon as it gets GOAWAY. If the member accepted that connection, the client would send writes
+// on it. They would fail with an unknown outcome, although another member could serve them.
+func TestStopRefusesConnectionsBeforeItSendsClientsAway(t *testing.T) {
+	bubble.Loopback(t, func(t testing.TB) {
+		s, _ := single(t, nil)
+		ctx, conn := patient(t), dialGRPC(t, s.ClientAddr())
+		// An open stream keeps the member draining for idleTimeout.
+		unsent, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_Range_FullMethodName)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer unsent.CloseSend()
+		synctest.Wait()
+		stopped := make(chan error)
+		go func() { stopped <- s.Stop(ctx) }()
+		conn.WaitForStateChange(ctx, connectivity.Ready)
+		if c, err := bubble.Dial(t, s.ClientAddr()); err == nil {
+			c.Close()
+			t.Error("the member has accepted a connection after GOAWAY")
+		}
+		if err := <-stopped; err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // What is carried out, or on its way, is waited for.
