@@ -4,6 +4,7 @@
 //
 //   - differential: compares the responses of etcd and muster to random requests.
 //   - clients: tests the libraries and recipes built on etcd's client.
+//   - comparison: compares what clients see during faults, also with muster's last release.
 //   - ctl: compares the output of etcdctl commands.
 //   - flags: checks the flags that etcd's help lists.
 //   - migration: moves data between etcd and muster, by snapshot and live.

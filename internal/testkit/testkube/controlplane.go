@@ -35,6 +35,8 @@ type Config struct {
 	Port       string   // of the API server, which listens on 127.0.0.1 by default
 	Store      []string // client URLs of the store's members
 
+	OnlyAPIServer bool // leaves out the scheduler and the controller manager
+
 	// Further flags for each program. They override the flags of this package.
 	APIServer, Scheduler, ControllerManager []string
 }
@@ -83,6 +85,9 @@ func (p *ControlPlane) startAll(ctx context.Context, c Config) error {
 	}
 	if err := p.Await(ctx, func() error { return p.Call(ctx, "GET", "/readyz", "", nil) }); err != nil {
 		return fmt.Errorf("kube-apiserver isn't ready: %w", err)
+	}
+	if c.OnlyAPIServer {
+		return nil
 	}
 	common := []string{"--kubeconfig=" + c.Kubeconfig, "--secure-port=0"}
 	plugins := []string{"--flex-volume-plugin-dir=" + p.file("plugins")}

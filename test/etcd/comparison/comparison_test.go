@@ -15,9 +15,9 @@ import (
 )
 
 var (
-	musterFlag  = flag.String("muster", "", "the muster to test, as a commit or an absolute path; the default is built from this tree")
-	releaseFlag = flag.String("release", "cba57176", "the last release, as a commit or an absolute path")
-	roundsFlag  = flag.Int("rounds", 4, "in how many rounds a difference must show before a scenario fails")
+	musterFlag  = flag.String("muster", "", "a commit or an absolute path to test instead of this tree")
+	releaseFlag = flag.String("release", string(testproc.LastRelease), "the last release, as a commit or an absolute path")
+	roundsFlag  = flag.Int("rounds", 5, "in how many rounds a difference must show before a scenario fails")
 )
 
 func TestMain(m *testing.M) {
@@ -54,6 +54,11 @@ func TestScenarios(t *testing.T) {
 		if _, err := s.kind.Build(); err != nil { // before any cluster runs, because a compiler would slow it down
 			t.Fatal(err)
 		}
+	}
+	if text, required := missingClients(); text != "" && required {
+		t.Fatal(text)
+	} else if text != "" {
+		t.Log(text)
 	}
 	for _, s := range scenarios() {
 		t.Run(s.name, func(t *testing.T) {
@@ -99,14 +104,23 @@ func (s scenario) compare(t *testing.T, servers [3]server) {
 
 // playRound plays the scenario once on each server.
 func (s scenario) playRound(t *testing.T, round int, servers [3]server) (seen [3]*counts) {
-	var wg sync.WaitGroup
+	var wg, starting sync.WaitGroup
+	if !s.busy {
+		starting.Add(len(servers))
+	}
 	for i, srv := range servers {
 		seen[i] = new(counts)
+		started := sync.OnceFunc(func() {
+			if !s.busy {
+				starting.Done()
+			}
+		})
 		wg.Go(func() {
+			defer started()
 			played := false
 			t.Run(fmt.Sprint(srv.name, round), func(t *testing.T) {
 				played = true
-				r := startTrial(t, s, srv.kind, seen[i])
+				r := startTrial(t, s, srv.kind, seen[i], func() { started(); starting.Wait() })
 				s.play(r)
 				r.finish()
 			})

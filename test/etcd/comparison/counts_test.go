@@ -26,6 +26,19 @@ func (c *counts) add(measure string, n int) {
 	c.values[measure] += n
 }
 
+func (c *counts) atLeastZero(measure string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.values[measure] = max(c.values[measure], 0)
+}
+
+// reset forgets all counts.
+func (c *counts) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	clear(c.values)
+}
+
 // allow lets today's build exceed the better of the other servers by n, in each measure that begins with prefix.
 // It is for counts that depend on chance.
 func (c *counts) allow(prefix string, n int) {

@@ -10,7 +10,15 @@ type difference struct {
 }
 
 // differences lists the differences that are by design.
-var differences = []difference{}
+var differences = []difference{
+	{
+		scenario: `stop|restart`,
+		measure:  `^(python|node): (ended watches|reopened watch streams|failed renewals): etcdserver: server stopped$`,
+		than:     etcd,
+		reason: "A stopping member ends its streams at once, with this error. etcd waits for seconds, and then closes " +
+			"the connection. The code is Unavailable in both cases, and the totals of ended streams are compared.",
+	},
+}
 
 // isListed reports whether today's build may be worse than the other server in a measure of a scenario.
 func isListed(scenario, measure string, other int) bool {

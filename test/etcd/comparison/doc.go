@@ -1,4 +1,21 @@
 // Package comparison runs the same clients through the same events on etcd, on muster's last
 // release and on today's build, and counts what goes wrong for the clients. No count of today's
-// build may be above the lower of the other two.
+// build may be above the lower of the other two, except as listed in differences_test.go.
+//
+// By default it plays the regressions and two events. With TEST_DEEP=1 it plays each event under
+// each of the conditions. From the repository's root:
+//
+//	make comparison
+//	make comparison TEST_DEEP=1 COMPARISON='-run /leader-pause'
+//	make comparison COMPARISON='-muster cba57176 -release a3e23442 -rounds 1'
+//
+// The last command compares 0.4.0 with 0.3.0, and fails. A client whose program is not installed
+// is left out, unless MUSTER_REQUIRE_CLIENTS is set.
+//
+// Three rules keep a busy machine from failing the test:
+//
+//   - A worker counts each error once for an event, however long the event lasts.
+//   - Counts that depend on where a request happened to be have an allowance.
+//   - A scenario with a difference is repeated. It fails only if the best round of today's build
+//     is worse than the worst round of the other server.
 package comparison

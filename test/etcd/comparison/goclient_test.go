@@ -1,14 +1,17 @@
 package comparison
 
 import (
+	"cmp"
 	"context"
-	"errors"
-	"regexp"
+	"fmt"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
 // newGoClient returns etcd's Go client with its defaults and all endpoints.
@@ -19,20 +22,120 @@ func (r *trial) newGoClient(options ...grpc.DialOption) *clientv3.Client {
 	return c
 }
 
-// countFailure counts a failed request of a client, unless err is nil.
-func (r *trial) countFailure(client string, err error) {
-	if err != nil {
-		r.add(client+": failed requests", 1)
-		r.add(client+": failed requests: "+describe(err), 1)
+// goApplication is an application on etcd's Go client.
+type goApplication struct{ *trial }
+
+// startGo starts the workers, each with a client of its own. Each also waits for the lock and the election of another.
+func startGo(r *trial) burster {
+	g := goApplication{r}
+	var sessions []*concurrency.Session
+	for i := range workers {
+		c := r.newGoClient()
+		var s *concurrency.Session
+		r.retry("a session begins", func(context.Context) (err error) {
+			s, err = concurrency.NewSession(c, concurrency.WithTTL(leaseTTL), concurrency.WithContext(r.ctx))
+			return err
+		})
+		sessions = append(sessions, s)
+		r.retry("a worker has its lock", mutex(s, i).Lock)
+		r.retry("a worker is elected", func(ctx context.Context) error { return election(s, i).Campaign(ctx, "winner") })
+		r.clients.Go(func() { g.sendRequests(c, i) })
+		r.clients.Go(func() { g.watch(c, i) })
+		r.clients.Go(func() { g.renew(s, i) })
+	}
+	for i := range workers {
+		s := sessions[(i+1)%workers]
+		r.clients.Go(func() { g.waitEnded("lock", i, mutex(s, i).Lock(r.ctx)) })
+		r.clients.Go(func() { g.waitEnded("election", i, election(s, i).Campaign(r.ctx, "waiter")) })
+	}
+	return g.burst
+}
+
+func mutex(s *concurrency.Session, i int) *concurrency.Mutex {
+	return concurrency.NewMutex(s, fmt.Sprint("/locks/go/", i))
+}
+
+func election(s *concurrency.Session, i int) *concurrency.Election {
+	return concurrency.NewElection(s, fmt.Sprint("/elections/go/", i))
+}
+
+func (g goApplication) report(kind string, i int, failure string) {
+	g.trial.report(activity{goClient, fmt.Sprint(kind, " ", i)}, failure)
+}
+
+func (g goApplication) sendRequests(c *clientv3.Client, i int) {
+	key := fmt.Sprint("/go/", i)
+	if i == 0 {
+		key = "/tick" // which all clients watch
+	}
+	requests := []clientv3.Op{
+		clientv3.OpPut(key, "value"),
+		clientv3.OpGet(key),
+		clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Value(key), "=", "value")},
+			[]clientv3.Op{clientv3.OpPut(key, "other")}, nil),
+		clientv3.OpGet("/list/", clientv3.WithPrefix()),
+	}
+	for n := i; g.pause(pace); n++ {
+		ctx, cancel := context.WithTimeout(g.ctx, requestTimeout)
+		_, err := c.Do(ctx, requests[n%len(requests)])
+		cancel()
+		g.report("request", i, describe(err))
 	}
 }
 
-var numbers = regexp.MustCompile(`[0-9][0-9.:]*`)
-
-// describe returns the text of an error, without the addresses and numbers that differ between runs.
-func describe(err error) string {
-	if errors.Is(err, context.DeadlineExceeded) {
-		return "context deadline exceeded"
+// watch watches as etcdctl and kube-apiserver do. It begins again if the client gives the watch up.
+func (g goApplication) watch(c *clientv3.Client, i int) {
+	for g.pause(pace) {
+		var err error
+		for resp := range c.Watch(clientv3.WithRequireLeader(g.ctx), "/tick") {
+			if err = resp.Err(); err == nil {
+				g.report("watch", i, "")
+			}
+		}
+		g.report("watch", i, cmp.Or(describe(err), "closed"))
 	}
-	return numbers.ReplaceAllString(status.Convert(err).Message(), "N")
+}
+
+// renew reports the renewals of a session's lease.
+func (g goApplication) renew(s *concurrency.Session, i int) {
+	renewals, err := s.Client().KeepAlive(g.ctx, s.Lease())
+	if err == nil {
+		for range renewals {
+			g.report("renewal", i, "")
+		}
+	}
+	g.report("lease", i, cmp.Or(describe(err), "the session has ended"))
+}
+
+// waitEnded reports the end of a wait for a lock or an election that its holder never gives up.
+func (g goApplication) waitEnded(kind string, i int, err error) {
+	if err == nil {
+		g.report(kind, i, "another client has got it")
+	} else {
+		g.trial.report(activity{goClient, fmt.Sprint("wait ", kind, i)}, describe(err))
+	}
+}
+
+func (g goApplication) burst(b burst) {
+	c, value := g.newGoClient(), randomValue(b.size)
+	ctx, cancel := context.WithTimeout(g.ctx, system.Patience)
+	defer cancel()
+	together(b.puts+b.lists, func(i int) {
+		op := clientv3.OpGet("/list/", clientv3.WithPrefix())
+		if i < b.puts {
+			op = clientv3.OpPut(fmt.Sprint("/burst/", i), value)
+		}
+		_, err := c.Do(ctx, op)
+		g.report("burst", i, describe(err))
+	})
+}
+
+// pause waits for d, and reports whether the clients may go on.
+func (r *trial) pause(d time.Duration) bool {
+	select {
+	case <-r.ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
 }

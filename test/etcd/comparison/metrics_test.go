@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -57,9 +58,6 @@ type target struct {
 
 // scrape reads the metrics of all running members.
 func (r *trial) scrape() {
-	if r.monitor == nil {
-		r.monitor = monitor{}
-	}
 	for _, m := range r.cluster.Members {
 		if !m.Running() {
 			continue
@@ -108,12 +106,41 @@ func getMetrics(url string) (samples, error) {
 	return all, lines.Err()
 }
 
-// countMetrics counts the calls that the members have received.
+// The measures that come from the members' metrics.
+const (
+	extraCalls      = "server: calls beyond the clients' requests"
+	failedCalls     = "metrics: failed calls"
+	failedProposals = "metrics: failed proposals"
+	leaderChanges   = "metrics: leader changes"
+)
+
+// isClientCall reports whether a series of gRPC is about the clients' calls. The other services are the test's own.
+func isClientCall(id series) bool {
+	return !slices.Contains([]string{"etcdserverpb.Maintenance", "etcdserverpb.Cluster"}, id.label("grpc_service"))
+}
+
+// countMetrics counts the calls that the members have received, and the counters on which etcd's alerts are based.
 func (r *trial) countMetrics() {
-	calls := 0.0
+	calls, changes := 0, 0
 	for _, m := range r.monitor {
-		calls += m.increase.sum("grpc_server_started_total")
+		for id, n := range m.increase {
+			if id.name() == "grpc_server_started_total" && isClientCall(id) {
+				calls += int(n)
+			}
+		}
+		_, failed := handledCalls(m.increase)
+		for method, n := range failed {
+			r.add(failedCalls+": "+method, int(n))
+		}
+		r.add(failedProposals, int(m.increase.sum("etcd_server_proposals_failed_total")))
+		changes = max(changes, int(m.increase.sum("etcd_server_leader_changes_seen_total")))
 	}
-	r.add("server: calls", int(calls))
-	r.allow("server: calls", 20+int(calls)/10)
+	r.add(leaderChanges, changes)
+
+	r.activities.mu.Lock()
+	defer r.activities.mu.Unlock()
+	r.add(extraCalls, calls-r.activities.requests)
+	r.atLeastZero(extraCalls) // some requests never arrive
+	// The members and the clients are not read at the same instant.
+	r.allow(extraCalls, 20+r.activities.requests/20)
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,16 +18,15 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// regressions are the scenarios in which 0.4.0 was worse than 0.3.0.
+// regressions are the scenarios for faults that 0.4.0 had.
 var regressions = []scenario{
 	{name: "regression-watches", members: 3, conditions: conditions{slowSyncs: true}, play: watchesOutliveTheLeader},
 	{name: "regression-ranges", members: 1, conditions: conditions{slowReads: true}, play: uncachedRanges, busy: true},
 	{name: "regression-slow-puts", members: 1, conditions: conditions{smallMemory: true}, play: putsOnOneConnection},
 	{name: "regression-burst", members: 1, conditions: conditions{smallMemory: true}, play: burstOfLargePuts, busy: true},
 	{name: "regression-lists", members: 1, conditions: conditions{smallMemory: true}, play: burstOfLists, busy: true},
+	{name: "regression-stops", members: 3, conditions: conditions{slowSyncs: true}, play: stopsUnderLoad},
 }
-
-func scenarios() []scenario { return regressions }
 
 // watchesOutliveTheLeader crashes the leader three times, while thirty clients watch with WithRequireLeader. A client
 // reopens its stream at another member during the election, and gives the watch up if that member refuses it.
@@ -57,7 +57,7 @@ func watchesOutliveTheLeader(r *trial) {
 		cancel()
 		r.restart(leader)
 	}
-	r.allow("server: calls", 3*len(clients)) // chance decides how many streams the leader had
+	r.allow(extraCalls, 3*len(clients)) // chance decides how many streams the leader had
 }
 
 // uncachedRanges has 64 clients read ranges that are not in the cache. With reads of 50 ms that overlap, they need about
@@ -73,6 +73,7 @@ func uncachedRanges(r *trial) {
 	r.fill(c, "ranges", clients*each, 32, 1000)
 	r.fill(c, "trailer", 400, 1, 100_000)
 	r.disk.Suspended.Store(false)
+	r.beginCounting()
 
 	var all []*clientv3.Client
 	for range clients {
@@ -83,14 +84,14 @@ func uncachedRanges(r *trial) {
 	together(clients, func(i int) {
 		for j := range each {
 			_, err := all[i].Get(ctx, group("ranges", i*each+j), clientv3.WithPrefix(), clientv3.WithLimit(4))
-			r.countFailure("go", err)
+			r.countRequest("go", err)
 		}
 	})
 	if reads := r.disk.Reset().Count; r.cluster.Kind.Name == system.Muster.Name && reads < 2*clients {
 		r.t.Errorf("only %d reads were delayed, so the ranges came from memory", reads)
 	}
-	r.allow("go: failed requests", clients)
-	r.allow("server: calls", clients*each) // a server that is too slow receives fewer
+	r.allow("go: failed requests", clients) // a tenth, for a busy machine
+	r.allow(failedCalls, clients)
 }
 
 // putsOnOneConnection has 24 workers send puts of 200 KB over one slow connection. In the order of their arrival, each
@@ -114,7 +115,7 @@ func putsOnOneConnection(r *trial) {
 			ctx, cancel := context.WithTimeout(r.ctx, timeout)
 			_, err := c.Put(ctx, fmt.Sprint("puts/", i), value)
 			cancel()
-			r.countFailure("go", err)
+			r.countRequest("go", err)
 		}
 	})
 }
@@ -131,7 +132,7 @@ func burstOfLargePuts(r *trial) {
 	for range 3 {
 		together(32, func(i int) {
 			_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: fmt.Append(nil, "burst/", i), Value: value})
-			r.countFailure("grpc", err)
+			r.countRequest("grpc", err)
 		})
 	}
 }
@@ -141,12 +142,52 @@ func burstOfLargePuts(r *trial) {
 func burstOfLists(r *trial) {
 	c := r.newGoClient()
 	r.fill(c, "lists", 10, 100, 100)
+	r.beginCounting()
 	ctx, cancel := context.WithTimeout(r.ctx, system.Patience)
 	defer cancel()
 	together(3000, func(i int) {
 		_, err := c.Get(ctx, group("lists", i%10), clientv3.WithPrefix())
-		r.countFailure("go", err)
+		r.countRequest("go", err)
 	})
+}
+
+// stopsUnderLoad stops and starts each member, while twelve workers write with hardly a pause. etcd's Go client
+// repeats a write only if it was never sent. So a stopping member must turn its clients away before it refuses requests.
+func stopsUnderLoad(r *trial) {
+	ctx, cancel := context.WithCancel(r.ctx)
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	defer cancel()
+	for i := range 12 {
+		c := r.newGoClient()
+		writers.Go(func() {
+			for ctx.Err() == nil && r.pause(10*time.Millisecond) {
+				ctx, cancel := context.WithTimeout(r.ctx, requestTimeout)
+				_, err := c.Put(ctx, fmt.Sprint("puts/", i), "value")
+				cancel()
+				r.countRequest("go", err)
+			}
+		})
+	}
+	m := r.leader()
+	for range r.cluster.Members {
+		r.pause(time.Second)
+		m = r.after(m)
+		r.scrape()
+		r.must(m.Stop())
+		r.restart(m)
+	}
+}
+
+// countRequest counts a request, and its failure unless err is nil.
+func (r *trial) countRequest(client string, err error) {
+	r.activities.mu.Lock()
+	defer r.activities.mu.Unlock()
+	r.activities.requests++
+	if err != nil {
+		r.add(client+": failed requests", 1)
+		r.add(client+": failed requests: "+simplify(describe(err)), 1)
+	}
 }
 
 // group returns the prefix of the keys in one group of [trial.fill].
@@ -154,15 +195,12 @@ func group(name string, i int) string { return fmt.Sprintf("/%s/%04d/", name, i)
 
 // fill writes groups of keys with values of the given size. A group must fit in one transaction.
 func (r *trial) fill(c *clientv3.Client, name string, groups, keys, size int) {
-	ctx, cancel := context.WithTimeout(r.ctx, 2*system.Patience)
-	defer cancel()
 	for i := range groups {
 		var puts []clientv3.Op
 		for j := range keys {
 			puts = append(puts, clientv3.OpPut(fmt.Sprint(group(name, i), j), randomValue(size)))
 		}
-		_, err := c.Txn(ctx).Then(puts...).Commit()
-		r.must(err)
+		r.retry("keys are written", func(ctx context.Context) error { return errorOf(c.Txn(ctx).Then(puts...).Commit()) })
 	}
 }
 

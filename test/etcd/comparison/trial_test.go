@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
-	"runtime"
+	"os"
 	"slices"
 	"sync"
 	"syscall"
@@ -31,11 +31,16 @@ type conditions struct {
 // A trial is one scenario on one server.
 type trial struct {
 	*counts
-	t         *testing.T
-	cluster   *system.Cluster
-	endpoints []string // for the clients, as host:port
-	disk      delay.Delay
-	monitor   monitor
+	t           *testing.T
+	cluster     *system.Cluster
+	endpoints   []string // for the clients, as host:port
+	disk        delay.Delay
+	conditions  conditions
+	awaitOthers func() // waits until the trials that run at the same time have called it too
+
+	monitor    monitor
+	activities activities
+	totals     []func() map[string]int // each returns what a client has counted itself, by measure
 
 	ctx     context.Context // ends when the clients must stop
 	cancel  context.CancelFunc
@@ -43,8 +48,9 @@ type trial struct {
 }
 
 // startTrial starts a cluster under the scenario's conditions.
-func startTrial(t *testing.T, s scenario, kind system.Kind, seen *counts) *trial {
-	r := &trial{counts: seen, t: t}
+func startTrial(t *testing.T, s scenario, kind system.Kind, seen *counts, awaitOthers func()) *trial {
+	r := &trial{counts: seen, t: t, conditions: s.conditions, awaitOthers: awaitOthers}
+	r.activities.succeeded, r.activities.counted = map[activity]time.Time{}, map[[2]string]bool{}
 	r.cluster = system.Start(t, r.configure(kind, s.conditions), s.members)
 	r.endpoints = r.cluster.Endpoints()
 	if s.conditions.slowLink {
@@ -66,8 +72,29 @@ func startTrial(t *testing.T, s scenario, kind system.Kind, seen *counts) *trial
 			}
 		}
 	})
-	r.scrape()
+	r.beginCounting()
 	return r
+}
+
+// beginCounting forgets what has happened so far.
+func (r *trial) beginCounting() {
+	r.reset()
+	r.addTotals(-1)
+	r.monitor = monitor{}
+	r.scrape()
+	r.beginEvent()
+	r.activities.mu.Lock()
+	defer r.activities.mu.Unlock()
+	r.activities.requests = 0
+}
+
+// addTotals adds the clients' own counts, or subtracts them if sign is -1.
+func (r *trial) addTotals(sign int) {
+	for _, totals := range r.totals {
+		for measure, n := range totals() {
+			r.add(measure, sign*n)
+		}
+	}
 }
 
 // likeEthernet gives a socket small packets and a small buffer. With loopback's defaults, the kernel would take megabytes
@@ -83,8 +110,13 @@ func likeEthernet(_, _ string, c syscall.RawConn) (err error) {
 
 // configure returns the kind of server that runs under the conditions.
 func (r *trial) configure(kind system.Kind, c conditions) system.Kind {
-	if (c.slowSyncs || c.slowReads) && runtime.GOOS != "linux" {
-		r.t.Skip("a disk can be slowed down only on Linux")
+	if c.slowSyncs || c.slowReads {
+		ended := make(chan struct{})
+		close(ended)
+		err := r.disk.Syncs(func() (<-chan struct{}, error) { return ended, nil })
+		if err != nil && os.Getenv(requireClients) == "" {
+			r.t.Skipf("this machine can't slow a disk down: %v", err)
+		}
 	}
 	switch {
 	case c.slowSyncs:
@@ -109,6 +141,7 @@ func (r *trial) finish() {
 	for _, m := range r.cluster.Members {
 		r.must(m.Alive())
 	}
+	r.addTotals(1)
 	r.scrape()
 	r.countMetrics()
 	r.cancel()

@@ -3,6 +3,7 @@ package system
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -32,6 +33,7 @@ type Member struct {
 	kind   Kind
 	binary string
 	all    []*testproc.Member
+	wiped  bool
 }
 
 // Start starts a cluster of n members and waits until every member serves linearizable
@@ -84,6 +86,12 @@ func (m *Member) Start() error {
 		err := m.Member.Start(m.binary, args...)
 		return m.Done(), err
 	})
+}
+
+// Wipe deletes the data directory of a member that doesn't run. At its next start, the member joins the cluster.
+func (m *Member) Wipe() error {
+	m.wiped = true
+	return os.RemoveAll(m.Dir)
 }
 
 // Binary returns the path of the member's executable.

@@ -92,6 +92,9 @@ func etcdArgs(m *Member) []string {
 		secure = []string{"--cert-file=" + f.Cert, "--key-file=" + f.Key, "--trusted-ca-file=" + f.CA, "--client-cert-auth"}
 	}
 	args := slices.Concat(m.EtcdArgs(scheme, m.all), []string{"--bcrypt-cost=4", "--log-level=error"}, secure)
+	if m.wiped {
+		args = append(args, "--initial-cluster-state=existing")
+	}
 	if !m.kind.syncs {
 		args = append(args, "--unsafe-no-fsync")
 	}
