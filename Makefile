@@ -27,6 +27,8 @@ KUBERNETES ?= $(call depth,-short,)
 APISERVER ?=
 # Flags for the drill, such as DRILL='-for 10m -seed 2'.
 DRILL ?=
+# Flags for the comparison, such as COMPARISON='-run /leader-crash -release a3e23442'.
+COMPARISON ?=
 
 .PHONY: help
 help: ## list the targets
@@ -181,8 +183,12 @@ bench-test: ## build and test the benchmarks' own code
 	cd bench && $(GO) build ./... && $(GO) test -count 1 ./...
 
 .PHONY: compat
-compat: ## hold muster to a real etcd: the tests of test/etcd
-	cd test/etcd && $(GO) test -vet=off -count 1 -p 1 -timeout 30m ./...
+compat: ## hold muster to a real etcd: the tests of test/etcd, except `make comparison`
+	cd test/etcd && $(GO) test -vet=off -count 1 -p 1 -timeout 30m $$($(GO) list ./... | grep -v '/comparison$$')
+
+.PHONY: comparison
+comparison: ## compare what clients see during faults on etcd, the last release and this tree (COMPARISON='-run /NAME')
+	cd test/etcd/comparison && $(GO) test -vet=off -count 1 -timeout $(call depth,40m,4h) -v $(COMPARISON)
 
 .PHONY: drill
 drill: ## four members through random faults, one at a time (a part of `make compat`)
@@ -233,6 +239,7 @@ check-tests: ## the part of `make check` that often waits, for processes and tim
 	$(MAKE) --no-print-directory hashicorp-test
 	$(MAKE) --no-print-directory bench-test
 	$(MAKE) --no-print-directory compat
+	$(MAKE) --no-print-directory comparison
 	$(MAKE) --no-print-directory fuzz
 
 # It gets the CPU time that the tests leave.

@@ -33,4 +33,13 @@ jobs:
         with:
           environment-name: release
           create-args: -c conda-forge goreleaser=2.11.2 syft=1.44.0 kubernetes-helm=4.2.0
+      - if: matrix.target == 'check-deep'
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: clients
+          create-args: -c conda-forge kubernetes-server=1.34.3
+      - if: matrix.target == 'check-deep' # the other clients of `make comparison`
+        run: |
+          sudo apt-get update -qq && sudo apt-get install -y -qq python3-etcd3
+          npm ci --prefix test/etcd/comparison/testdata/node --ignore-scripts --no-audit --no-fund
       - run: make ${{ matrix.target }}
