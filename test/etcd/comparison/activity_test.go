@@ -39,7 +39,7 @@ var activityKinds = map[string]struct {
 	repeats bool   // it succeeds again and again while the cluster is healthy
 }{
 	"request":  {"failed requests", true},
-	"burst":    {"failed requests of bursts", false},
+	"burst":    {"failures in bursts", false},
 	"watch":    {"ended watches", true},
 	"stream":   {"reopened watch streams", false},
 	"renewal":  {"failed renewals", true},

@@ -20,6 +20,7 @@ import (
 
 const (
 	configMaps = "/api/v1/namespaces/default/configmaps"
+	secrets    = "/api/v1/namespaces/default/secrets"
 	kubeLeases = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 )
 
@@ -120,13 +121,13 @@ func (k apiServer) follow(i int) error {
 }
 
 // burst creates objects and lists others. It leaves the large values to the other clients, because they would cost
-// kube-apiserver much CPU time.
+// kube-apiserver much CPU time. Nobody watches the new objects, because kube-apiserver ends a watch that falls behind.
 func (k apiServer) burst(b burst) {
 	ctx, cancel := context.WithTimeout(k.ctx, system.Patience)
 	defer cancel()
 	together(b.puts+b.lists, func(i int) {
 		if i < b.puts {
-			k.report("burst", i, k.call(ctx, "POST", configMaps, `{"metadata":{"generateName":"burst-"}}`))
+			k.report("burst", i, k.call(ctx, "POST", secrets, `{"metadata":{"generateName":"burst-"}}`))
 		} else {
 			k.report("burst", i, k.call(ctx, "GET", kubeLeases, ""))
 		}
