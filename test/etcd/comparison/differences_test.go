@@ -18,6 +18,13 @@ var differences = []difference{
 		reason: "A stopping member ends its streams at once, with this error. etcd waits for seconds, and then closes " +
 			"the connection. The code is Unavailable in both cases, and the totals of ended streams are compared.",
 	},
+	{
+		scenario: `replacement-slow-reads`,
+		measure:  `^(metrics: failed calls: (Put|Range|Txn)|server: calls beyond the clients' requests)$`,
+		than:     etcd,
+		reason: "A new member that is slow to catch up sends its clients to other members, and the clients repeat their " +
+			"calls there. Slow reads don't delay etcd. The failed requests of the clients are still compared.",
+	},
 }
 
 // isListed reports whether today's build may be worse than the other server in a measure of a scenario.
