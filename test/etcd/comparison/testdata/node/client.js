@@ -8,6 +8,9 @@ import { Etcd3 } from "etcd3";
 const hosts = process.argv[2].split(",");
 const [workers, ttl, timeout] = process.argv.slice(3).map(Number);
 
+// The input ends when the test does, even if the test is killed.
+const commands = createInterface({ input: process.stdin }).on("close", () => process.exit(0));
+
 function report(activity, error) {
   console.log(`${activity}\t${error ? String(error.message || error).replace(/\s+/g, " ") : ""}`);
 }
@@ -88,7 +91,7 @@ async function startWorker(i) {
 await Promise.all(Array.from({ length: workers }, (_, i) => startWorker(i)));
 console.log("done");
 
-for await (const command of createInterface({ input: process.stdin })) {
+for await (const command of commands) {
   const [puts, size, lists] = command.split(" ").map(Number);
   const client = connect(60);
   const value = randomBytes(size);
@@ -97,4 +100,3 @@ for await (const command of createInterface({ input: process.stdin })) {
   client.close();
   console.log("done");
 }
-process.exit(0);
