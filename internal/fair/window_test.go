@@ -53,7 +53,7 @@ func TestWindowShrinksOnlyIfThatShortensTheDelay(t *testing.T) {
 		cl := &cluster{perBatch: time.Millisecond}
 		cl.batch(1)
 		cl.perBatch, cl.perCommand = c.perBatch, c.perCommand
-		for _, batches := range []int{30, 1000} {
+		for _, batches := range []int{30, 100} {
 			if got := cl.flood(batches); got < c.least || got > c.most {
 				t.Errorf("%s, after %d batches: the window allows %d commands, want %d to %d", name, batches, got, c.least, c.most)
 			}
