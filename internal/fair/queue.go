@@ -13,7 +13,7 @@ const (
 	Levels = prefixLevels + 2
 	// maxPrefixes limits how many prefixes take turns within one group. The requests for further prefixes share the
 	// turn of their connection.
-	maxPrefixes = 64
+	maxPrefixes = 32
 )
 
 // Waiter is a request in a [Queue]. Its fields must not change while it waits.

@@ -65,6 +65,7 @@ type Window struct {
 	base        time.Duration // see Target; 0 until it is measured
 	nextBase    time.Duration // the lowest round.base of the latest light rounds
 	lightRounds int
+	syncs       [2]time.Duration // the two latest estimates of the time for a sync
 }
 
 // tally counts commands and their bytes.
@@ -88,7 +89,6 @@ type Share struct {
 	applied    tally         // the commands that were applied at the time Taken
 	round      uint64
 	grown      bool // see round
-	first      bool // the member was idle
 }
 
 // IsLarge reports whether the command is too large for the spare room.
@@ -98,7 +98,10 @@ func (s Share) IsLarge() bool { return s.cost > spareCost }
 func (w *Window) Used() time.Duration { return w.total }
 
 // Time returns the duration of t at the current base time.
-func (w *Window) Time(t Target) time.Duration { return t.Delay + time.Duration(t.Bases)*w.base }
+func (w *Window) Time(t Target) time.Duration { return t.Delay + time.Duration(t.Bases)*w.baseTime() }
+
+// baseTime returns the base time. Syncs show a slow disk at once, also under load. One slow sync doesn't count.
+func (w *Window) baseTime() time.Duration { return max(w.base, min(w.syncs[0], w.syncs[1])) }
 
 // HasRoom reports whether another command may be proposed. The command may be larger than the room.
 func (w *Window) HasRoom(t Target) bool {
@@ -107,7 +110,7 @@ func (w *Window) HasRoom(t Target) bool {
 	}
 	// Only the time beyond the base time depends on the load.
 	size := func(r round) float64 {
-		return float64(r.load) * min(float64(w.Time(t)-w.base)/float64(max(r.took-w.base, 1)), float64(t.Growth))
+		return float64(r.load) * min(float64(w.Time(t)-w.baseTime())/float64(max(r.took-w.baseTime(), 1)), float64(t.Growth))
 	}
 	return w.hasMinimalRoom() || float64(w.used) < max(size(w.current), size(w.last))
 }
@@ -124,12 +127,9 @@ func (w *Window) IsSmall() bool {
 func (w *Window) hasMinimalRoom() bool { return w.used <= w.total-w.used }
 
 // Take returns a share for a command that is proposed at the time now. unapplied is the number of committed commands
-// that are not applied yet. waited says whether the command has waited for room.
-func (w *Window) Take(cost time.Duration, unapplied int, now time.Time, waited bool) Share {
-	grown := !w.hasMinimalRoom() && w.used > cost
-	s := w.take(&w.used, cost, unapplied, now)
-	s.grown, s.first = grown, s.load == cost && !waited
-	return s
+// that are not applied yet.
+func (w *Window) Take(cost time.Duration, unapplied int, now time.Time) Share {
+	return w.take(&w.used, cost, unapplied, now, !w.hasMinimalRoom() && w.used > cost)
 }
 
 // TakeSpare is like Take, but uses room outside the window. It is for a flow that has no waiting requests, and reports
@@ -139,17 +139,17 @@ func (w *Window) TakeSpare(level int, cost time.Duration, unapplied int, now tim
 	if w.spare[level]+cost > spareCost {
 		return Share{}, false
 	}
-	return w.take(&w.spare[level], cost, unapplied, now), true
+	return w.take(&w.spare[level], cost, unapplied, now, false), true
 }
 
-func (w *Window) take(of *time.Duration, cost time.Duration, unapplied int, now time.Time) Share {
+func (w *Window) take(of *time.Duration, cost time.Duration, unapplied int, now time.Time, grown bool) Share {
 	if w.total == 0 {
 		w.oldest = now
 	}
 	*of += cost
 	w.total += cost
 	return Share{
-		Taken: now, of: of, cost: cost, load: w.total, loadAge: now.Sub(w.oldest), round: w.rounds,
+		Taken: now, of: of, cost: cost, load: w.total, loadAge: now.Sub(w.oldest), round: w.rounds, grown: grown,
 		applied: tally{w.committed.commands - unapplied, w.committed.bytes},
 	}
 }
@@ -165,9 +165,15 @@ func (w *Window) Release(s Share) {
 	w.total -= s.cost
 }
 
-// Measure records that the command of s has taken the given time. costKnown says whether the cost of the command is
-// about right. For the commands of an unknown state machine it may be far too low.
-func (w *Window) Measure(s Share, took time.Duration, costKnown bool) {
+// Synced records that this member has written and synced the given number of bytes in the time took.
+func (w *Window) Synced(bytes int, took time.Duration) {
+	// The bytes take between one and four times their cost. The estimate changes only if it contradicts that.
+	cost := CostOf(0, bytes)
+	w.syncs = [2]time.Duration{max(min(w.syncs[0], took-cost), took-4*cost, 0), w.syncs[0]}
+}
+
+// Measure records that the command of s has taken the given time.
+func (w *Window) Measure(s Share, took time.Duration, ofClient bool) {
 	if s.round == w.rounds {
 		w.endRound()
 	}
@@ -184,16 +190,10 @@ func (w *Window) Measure(s Share, took time.Duration, costKnown bool) {
 	// and applied in turn, so the load takes about twice its cost.
 	base := max(took-2*max(allLoad, time.Duration(commands)*s.cost), 1)
 	r.allLoad, r.base, r.grown = max(r.allLoad, allLoad), min(cmp.Or(r.base, base), base), r.grown || s.grown
-	// The first command of a burst shows the base time at once, so that the burst doesn't shrink the window.
-	if s.first && (commands <= 1 || costKnown && w.isLight(round{load: s.load, allLoad: allLoad})) {
+	if w.base == 0 && commands <= 1 && !ofClient { // a client's first command may be delayed by the arrival of its flood
 		w.base = base
 	}
 	w.base = min(w.base, took)
-}
-
-// isLight reports whether this member had its smallest window in r, and the others had not much more in the log.
-func (w *Window) isLight(r round) bool {
-	return r.load > 0 && !r.grown && r.allLoad <= time.Duration(max(w.members, 1))*(r.load+spareCost)
 }
 
 // endRound begins a new round, and raises the base time if the cluster has become slower.
@@ -203,7 +203,8 @@ func (w *Window) isLight(r round) bool {
 func (w *Window) endRound() {
 	r := w.current
 	w.rounds, w.last, w.current = w.rounds+1, r, round{}
-	if !w.isLight(r) {
+	// A round is light if this member had its smallest window, and the others had not much more in the log.
+	if r.load == 0 || r.grown || r.allLoad > time.Duration(max(w.members, 1))*(r.load+spareCost) {
 		w.nextBase, w.lightRounds = 0, 0
 		return
 	}

@@ -15,12 +15,11 @@ type cluster struct {
 	others               int // commands of other members in each batch
 }
 
-// batch proposes at most n small commands, applies them, and returns their number. Only the commands of the first
-// batch have not waited.
+// batch proposes at most n small commands, applies them, and returns their number.
 func (c *cluster) batch(n int) int {
 	var shares []Share
 	for len(shares) < n && c.HasRoom(testTarget) {
-		shares = append(shares, c.Take(commandCost, 0, c.now, c.rounds > 0))
+		shares = append(shares, c.Take(commandCost, 0, c.now))
 	}
 	took := c.perBatch + time.Duration(len(shares)+c.others)*c.perCommand
 	c.now = c.now.Add(took)
@@ -45,7 +44,7 @@ func TestWindowShrinksOnlyIfThatShortensTheDelay(t *testing.T) {
 		perBatch, perCommand time.Duration
 		least, most          int
 	}{
-		"a fast cluster":    {time.Millisecond, 10 * time.Microsecond, 1200, 1600},
+		"a fast cluster":    {time.Millisecond, 10 * time.Microsecond, 1000, 1600},
 		"a distant quorum":  {100 * time.Millisecond, 10 * time.Microsecond, 18_000, 24_000},
 		"a very slow store": {time.Millisecond, 15 * time.Millisecond, 1, 10},
 	} {
@@ -63,6 +62,8 @@ func TestWindowShrinksOnlyIfThatShortensTheDelay(t *testing.T) {
 
 func TestFirstBurstOnASlowDiskDoesNotShrinkTheWindow(t *testing.T) {
 	c := &cluster{perBatch: 100 * time.Millisecond}
+	c.Synced(100, c.perBatch)
+	c.Synced(100, c.perBatch)
 	if got := c.flood(10); got < 1024 {
 		t.Errorf("the tenth batch has %d commands, want the window to double with each", got)
 	}

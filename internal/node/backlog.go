@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
+	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/wait"
 )
@@ -32,10 +33,10 @@ var (
 	usualTarget = fair.Target{Delay: maxBacklog / 2, Bases: 4, Growth: 32}
 	// floodTarget is for clients' commands while they exceed floodCost. It costs no throughput, and limits the delay
 	// of the first request of another client.
-	floodTarget = fair.Target{Delay: 60 * time.Millisecond, Bases: 8, Growth: 32}
+	floodTarget = fair.Target{Delay: 30 * time.Millisecond, Bases: 8, Growth: 32}
 	// sharedTarget makes batches small, which costs throughput. So it is for clients' commands only while a modest
 	// client gains from it: one that has few requests while those of others wait long.
-	sharedTarget = fair.Target{Delay: 8 * time.Millisecond, Bases: 4, Growth: 4}
+	sharedTarget = fair.Target{Delay: 8 * time.Millisecond, Bases: 4, Growth: 2}
 )
 
 const (
@@ -111,11 +112,11 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 }
 
 // longWait returns the wait that shows an overload.
-func (b *backlog) longWait() time.Duration { return 2 * b.window.Time(floodTarget) }
+func (b *backlog) longWait() time.Duration { return 3 * b.window.Time(floodTarget) }
 
-// noteModest records that a flow or a member has few commands, if the first caller in the queue has waited long.
-func (b *backlog) noteModest(now time.Time) {
-	if first := b.callers.First(); first != nil && now.Sub(first.Since) > b.longWait() {
+// noteModest records that a flow or a member has few commands, if the next caller has waited for longer than wait.
+func (b *backlog) noteModest(now time.Time, wait time.Duration) {
+	if first := b.callers.First(); first != nil && now.Sub(first.Since) > wait {
 		b.modestAt = now
 	}
 }
@@ -131,7 +132,7 @@ func (b *backlog) admit(ctx context.Context, r *fair.Request, size int) (fair.Sh
 	// A new caller must not overtake the queue, or the waiting callers could starve.
 	if b.callers.Len() == 0 && b.window.HasRoom(b.target(r, timeout, since)) {
 		defer b.mu.Unlock()
-		return b.window.Take(cost, b.unapplied(), since, false), nil
+		return b.window.Take(cost, b.unapplied(), since), nil
 	}
 	b.mu.Unlock()
 	c := &caller{request: r, size: size, timeout: timeout, admitted: make(chan struct{})}
@@ -151,7 +152,7 @@ func (b *backlog) enqueue(c *caller) (margin time.Duration) {
 	now := time.Now()
 	if level, others, isNew := b.callers.NewAt(c.Flow); isNew && c.request != nil {
 		if others >= modestRatio {
-			b.noteModest(now)
+			b.noteModest(now, b.longWait())
 		}
 		if share, ok := b.window.TakeSpare(level, time.Duration(c.Cost), b.unapplied(), now); ok {
 			c.share = share
@@ -244,7 +245,7 @@ func (b *backlog) release(r *fair.Request, share fair.Share, err error) {
 	// The window can't be smaller than one command. If a large command still exceeds the target, the member pauses
 	// before the next one. The pause is random, or all members would propose at the same moments.
 	if excess := took - b.window.Time(sharedTarget); b.sharing.Load() && share.IsLarge() && excess > 0 {
-		time.AfterFunc(rand.N(min(4*excess, b.longWait())), func() {
+		time.AfterFunc(rand.N(min(8*excess, b.longWait())), func() {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			b.window.Release(share)
@@ -258,24 +259,19 @@ func (b *backlog) release(r *fair.Request, share fair.Share, err error) {
 
 // admitWaiting lets as many waiting callers proceed as fit the window. The caller must hold b.mu.
 func (b *backlog) admitWaiting(now time.Time) {
-	sharing := false
 	for b.callers.Len() > 0 {
-		c := b.callers.First().Value
-		if !b.window.HasRoom(b.target(c.request, c.timeout, now)) {
-			sharing = c.request != nil && now.Sub(b.modestAt) < recently
+		if c := b.callers.First().Value; !b.window.HasRoom(b.target(c.request, c.timeout, now)) {
 			break
 		}
 		b.admitFirst(now)
 	}
-	if sharing != b.sharing.Load() {
-		b.sharing.Store(sharing)
-	}
+	b.sharing.Store(b.callers.Cost() > 0 && now.Sub(b.modestAt) < recently)
 }
 
 // admitFirst lets the first waiting caller proceed.
 func (b *backlog) admitFirst(now time.Time) {
 	c := b.callers.Serve().Value
-	c.share = b.window.Take(c.request.CommandCost(c.size), b.unapplied(), now, true)
+	c.share = b.window.Take(c.request.CommandCost(c.size), b.unapplied(), now)
 	close(c.admitted)
 }
 
@@ -285,12 +281,12 @@ func (b *backlog) tick(interval time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	own := b.committed[b.live.Self]
-	for member, cost := range b.committed {
+	for id, cost := range b.committed {
 		if modestRatio*cost < own {
-			b.noteModest(now)
+			b.noteModest(now, b.longWait()/4) // a member that has most of the log has short waits
 		}
-		if b.committed[member] = cost / 4 * 3; cost < fair.CostOf(1, 0) {
-			delete(b.committed, member)
+		if b.committed[id] = cost / 4 * 3; cost < fair.CostOf(1, 0) {
+			delete(b.committed, id)
 		}
 	}
 	// The commands in the window may have been lost on their way to the leader, and only a later command reveals that.
@@ -318,6 +314,21 @@ func (b *backlog) countCommitted(entries []*raftpb.Entry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.window.Committed(commands, bytes, len(b.live.View().Membership.Members))
+}
+
+// synced records that the appender has finished jobs in the time took.
+func (b *backlog) synced(jobs []member.AppendJob, took time.Duration) {
+	bytes := 0
+	for _, j := range jobs {
+		for _, e := range j.Append.Entries {
+			bytes += len(e.GetData())
+		}
+	}
+	if bytes > 0 {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.window.Synced(bytes, took)
+	}
 }
 
 // waitingCallers describes the queue.

@@ -22,14 +22,6 @@ func (tr *tracer) request(ctx context.Context) *timeline.Request {
 	return timeline.RequestFrom(ctx)
 }
 
-// stepStart returns the start time for recordWrites.
-func (tr *tracer) stepStart() time.Time {
-	if tr.timeline == nil {
-		return time.Time{}
-	}
-	return time.Now()
-}
-
 func (tr *tracer) recordWrites(jobs []member.AppendJob, start time.Time) {
 	if t := tr.timeline; t != nil {
 		for _, j := range jobs {

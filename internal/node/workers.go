@@ -21,7 +21,7 @@ func (n *Node) appender() {
 		}
 		for len(jobs) > 0 {
 			n.writing.start()
-			start := n.tracer.stepStart()
+			start := time.Now()
 			written, err := w.RunBatch(jobs)
 			n.writing.stop()
 			// Stop instead of retrying: the kernel may have dropped the data, and a second sync could succeed without
@@ -30,6 +30,7 @@ func (n *Node) appender() {
 				n.live.Stop(err)
 				return
 			}
+			n.backlog.synced(jobs[:written], time.Since(start))
 			n.tracer.recordWrites(jobs[:written], start)
 			// Report the jobs only after the write, and in order. Raft then counts this member towards the entries'
 			// quorum.
