@@ -42,8 +42,10 @@ func (d *Delay) systemCalls(start func() (ended <-chan struct{}, err error), a, 
 	started := make(chan error)
 	go func() {
 		// The process inherits the filter from this thread. A filter can't be removed, so the thread stays
-		// locked, and ends with the goroutine.
+		// locked. It must never end: that would send the parent-death signal to every process that it has
+		// started, including those of other goroutines before it was locked.
 		runtime.LockOSThread()
+		defer func() { select {} }()
 		listener, err := installFilter(a, b)
 		if err != nil {
 			started <- fmt.Errorf("install a seccomp filter: %w", err)
@@ -55,7 +57,7 @@ func (d *Delay) systemCalls(start func() (ended <-chan struct{}, err error), a, 
 		ended, err := start()
 		started <- err
 		if err == nil {
-			<-ended // the end of the thread would send the process its parent-death signal
+			<-ended
 		}
 	}()
 	return <-started
