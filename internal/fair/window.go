@@ -172,7 +172,7 @@ func (w *Window) Synced(bytes int, took time.Duration) {
 	w.syncs = [2]time.Duration{max(min(w.syncs[0], took-cost), took-4*cost, 0), w.syncs[0]}
 }
 
-// Measure records that the command of s has taken the given time.
+// Measure records that the command of s has taken the given time. ofClient says whether a client has sent it.
 func (w *Window) Measure(s Share, took time.Duration, ofClient bool) {
 	if s.round == w.rounds {
 		w.endRound()

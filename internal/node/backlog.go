@@ -31,8 +31,8 @@ var (
 	// usualTarget only protects the state machine. It is half of maxBacklog, because the window may overestimate the
 	// speed by a factor of two.
 	usualTarget = fair.Target{Delay: maxBacklog / 2, Bases: 4, Growth: 32}
-	// floodTarget is for clients' commands while they exceed floodCost. It costs no throughput, and limits the delay
-	// of the first request of another client.
+	// floodTarget is for clients' commands while they exceed floodCost. It costs little throughput, and limits the
+	// delay of the first request of another client.
 	floodTarget = fair.Target{Delay: 30 * time.Millisecond, Bases: 8, Growth: 32}
 	// sharedTarget makes batches small, which costs throughput. So it is for clients' commands only while a modest
 	// client gains from it: one that has few requests while those of others wait long.
