@@ -2,7 +2,7 @@
 // release and on today's build, and counts what goes wrong for the clients. No count of today's
 // build may be above the lower of the other two, except as listed in differences_test.go.
 //
-// By default it plays the regressions and two events. With TEST_DEEP=1 it plays each event under
+// By default it plays the regressions and one event. With TEST_DEEP=1 it plays each event under
 // each of the conditions. From the repository's root:
 //
 //	make comparison

@@ -77,7 +77,7 @@ var allEvents = []struct {
 }
 
 // quickScenarios lists the combinations of event and conditions that run by default.
-var quickScenarios = []string{"leader-crash-slow-syncs", "follower-pause-small-memory"}
+var quickScenarios = []string{"leader-crash-slow-syncs"}
 
 // scenarios returns the regressions, and each event under each of the conditions.
 func scenarios() []scenario {
