@@ -46,7 +46,7 @@ const (
 	floodCost = 16 * time.Millisecond
 	// modestRatio is how many times fewer commands than others a flow or a member must have to count as modest.
 	modestRatio = 4
-	// recently is how long ago a refusal, or a request of a modest client, may be to affect the target.
+	// recently is how long a refusal, or a request of a modest client, affects the target.
 	recently = time.Second
 	// minWait is the wait below which a command is not refused: its deadline is short, but the node is not overloaded.
 	minWait = 10 * time.Millisecond

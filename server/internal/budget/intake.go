@@ -43,14 +43,14 @@ func NewIntake(largeBytes, maxBytes int64) *Intake {
 	return &Intake{largeBytes: largeBytes, maxBytes: maxBytes, large: &Slots{free: largeBytes}, conns: map[Conn]connIntake{}}
 }
 
-// Inbound is a request that counts against an [Intake]. The zero value is not counted yet.
+// Inbound records the memory that one request holds in an [Intake]. The zero value holds none.
 type Inbound struct {
 	intake       *Intake
 	conn         Conn
 	bytes, large int64
 }
 
-// Begin counts r against in. bytes is the memory that the request's message holds, apart from that of
+// Begin adds the request to in. bytes is the memory that the request's message holds, apart from that of
 // [Inbound.Reserve]. ok is false if the request must be refused: the memory is exhausted, and its connection holds at
 // least the average. The caller must call [Inbound.End] in either case.
 func (r *Inbound) Begin(in *Intake, conn Conn, bytes int64) (ok bool) {

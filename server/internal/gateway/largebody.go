@@ -12,7 +12,7 @@ import (
 // maxReadWait is the total time for which a request may wait for more of its body before it loses its slot.
 const maxReadWait = 20 * time.Millisecond
 
-// copies is about how many times the size of its JSON a request needs in memory.
+// copies is the approximate ratio of the memory that a request needs to the size of its JSON.
 const copies = 3
 
 // largeBody is the body of a unary request that may be large.
