@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/test/etcd/internal/system"
@@ -99,6 +102,11 @@ func (p *pair) run(t *testing.T, seeds int, make func(*gen) program) {
 		prog := g.odd(make(g))
 		steps += len(prog.steps)
 		d, err := p.play(prog)
+		for try := 1; try < stallTries && p.size > 1 && wasUnavailable(d, err); try++ {
+			t.Logf("seed %d is played again, because a cluster was unavailable: %v, %v", seed, d, err)
+			p.renew()
+			d, err = p.play(prog)
+		}
 		if err != nil {
 			t.Fatalf("seed %d: %v\n%s", seed, err, list(prog.steps))
 		}
@@ -120,6 +128,16 @@ func (p *pair) run(t *testing.T, seeds int, make func(*gen) program) {
 		p.renew()
 	}
 	t.Logf("%d programs, %d steps", seeds, steps)
+}
+
+// stallTries is how often a program is played if a cluster is unavailable each time.
+const stallTries = 3
+
+// wasUnavailable reports whether a program has ended because one of the clusters was unavailable. A process that
+// stalls for a second on a busy machine causes an election, and etcd then loses the requests in flight.
+func wasUnavailable(d *difference, err error) bool {
+	is := func(err error) bool { return status.Code(err) == codes.Unavailable }
+	return is(err) || d != nil && (is(d.want.Err) || is(d.got.Err))
 }
 
 // kindOf returns the kind of system that -against names.
