@@ -351,7 +351,12 @@ func (s *Server) stopWithNode() {
 
 // Ready returns nil when the member knows the leader and has caught up with it. If
 // ctx ends earlier, the error says what the member waits for.
-func (s *Server) Ready(ctx context.Context) error { return s.node.Ready(ctx) }
+func (s *Server) Ready(ctx context.Context) error {
+	if err := s.node.Ready(ctx); err != nil {
+		return err
+	}
+	return s.hasBegun(ctx) // until then, the health checks say that the member has just started
+}
 
 // Alive returns nil as soon as the member's event loop has responded. See
 // [muster.Node.Alive].
