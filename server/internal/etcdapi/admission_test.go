@@ -56,6 +56,25 @@ func TestOnlyLargeRequestsWaitForMemory(t *testing.T) {
 	})
 }
 
+func TestLeaseCallsCountTowardsTheMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, func(c *Config) { c.Intake = budget.NewIntake(8<<20, 1) })
+		r.api.scans = budget.NewSlots(0)
+		conn := r.conn(t)
+		go pb.NewKVClient(conn).Range(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")})
+		synctest.Wait()
+		leases, grant := pb.NewLeaseClient(conn), &pb.LeaseGrantRequest{TTL: 60}
+		if _, err := leases.LeaseGrant(t.Context(), grant); status.Code(err) != codes.ResourceExhausted {
+			t.Errorf("without memory, a grant returns %v", err)
+		}
+		r.api.scans.Release()
+		synctest.Wait()
+		if _, err := leases.LeaseGrant(t.Context(), grant); err != nil {
+			t.Errorf("with memory, a grant returns %v", err)
+		}
+	})
+}
+
 func TestRefusalForMemoryIsEtcdsErrorAndIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder

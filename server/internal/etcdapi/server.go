@@ -248,9 +248,9 @@ func (s *Server) MaxMessageBytes() int { return s.cfg.MaxRequestBytes + overhead
 // Register adds the services to a gRPC server made with [Server.Options].
 func (s *Server) Register(r grpc.ServiceRegistrar) {
 	r.RegisterService(s.withIntake(pb.KV_ServiceDesc), &kvService{Server: s})
+	r.RegisterService(s.withIntake(pb.Lease_ServiceDesc), &leaseService{Server: s})
 	pb.RegisterClusterServer(r, &clusterService{Server: s})
 	pb.RegisterMaintenanceServer(r, &maintenanceService{Server: s})
-	pb.RegisterLeaseServer(r, &leaseService{Server: s})
 	pb.RegisterWatchServer(r, &watchService{Server: s})
 	pb.RegisterAuthServer(r, &authService{Server: s})
 }
