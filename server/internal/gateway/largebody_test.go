@@ -1,7 +1,10 @@
 package gateway
 
 import (
+	"context"
 	"io"
+	"math"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -39,6 +42,34 @@ func TestLargeBodiesTakeTurnsButDoNotWaitForASlowOne(t *testing.T) {
 			t.Error("the number of slots has changed")
 		}
 	})
+}
+
+func TestStalledBodyDoesNotKeepTheMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slots, intake := budget.NewSlots(1), budget.NewIntake(1<<20, math.MaxInt64)
+		decode := func(end io.Reader) error {
+			start := strings.NewReader(`{"value":"` + strings.Repeat("A", 100_000))
+			ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &ownConn{})
+			r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/v3/kv/put", io.MultiReader(start, end))
+			body := &largeBody{ReadCloser: r.Body, request: r, slots: slots, intake: intake, size: 1 << 20}
+			defer body.end()
+			return limited{marshaler(), 1 << 20}.NewDecoder(body).Decode(&pb.PutRequest{})
+		}
+		never, sender := io.Pipe()
+		defer sender.Close()
+		go decode(never)
+		synctest.Wait()
+		began := time.Now()
+		if err := decode(strings.NewReader(`"}`)); err != nil || time.Since(began) == 0 || time.Since(began) > time.Second/2 {
+			t.Errorf("a body has waited %v for the memory of a stalled one: %v", time.Since(began), err)
+		}
+	})
+}
+
+// ownConn is the local address of a connection with one request.
+type ownConn struct {
+	net.TCPAddr
+	budget.Conn
 }
 
 // trickle is a client on a slow network, which never pauses for as long as maxReadWait.

@@ -67,6 +67,10 @@ func testBodyDeadline(t *testing.T) {
 	}
 	handlers.HandleFunc("/read", read)
 	handlers.HandleFunc("/v3/watch", read)
+	handlers.HandleFunc("/wait", func(w http.ResponseWriter, r *http.Request) {
+		time.Sleep(30 * time.Second)
+		read(w, r)
+	})
 	handlers.HandleFunc("/unread", func(http.ResponseWriter, *http.Request) {})
 	handlers.HandleFunc("/v3/lease/keepalive", func(http.ResponseWriter, *http.Request) {})
 	s := http.Server{Handler: &BodyDeadline{handlers, grace, 1000}}
@@ -110,6 +114,12 @@ func testBodyDeadline(t *testing.T) {
 	}
 	if code, body, _ := answerOn(t, c); code != 200 || body != "2000" {
 		t.Errorf("slow, and large: %d %s", code, body)
+	}
+	// The time for which the server leaves a body unread doesn't count.
+	c = posting(t, l, "/wait", 100_000)
+	go c.Write(make([]byte, 100_000))
+	if code, body, _ := answerOn(t, c); code != 200 || body != "100000" {
+		t.Errorf("after the server has waited: %d %s", code, body)
 	}
 	// A stream of requests may pause.
 	c = posting(t, l, "/v3/watch", 2)
