@@ -140,7 +140,7 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	defer context.AfterFunc(v.replaced, func() {
-		if !r.keeps(rule) {
+		if r.awaitMove(ctx) && !r.keeps(rule) {
 			cancel()
 		}
 	})()
@@ -159,6 +159,31 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 	return cannotServe(errors.New("it was behind the others"))
 }
 
+// awaitMove waits until the stream of ctx should move to another member. It returns false if the stream ends first.
+// Only etcd's Go client reopens a watch by itself. So the streams of other clients stay while the member may recover.
+func (r *redirect) awaitMove(ctx context.Context) bool {
+	for !isGoClient(ctx) {
+		v := r.verdict.Load()
+		var lasted <-chan time.Time
+		if v.cause != nil {
+			lasted = time.After(5 * r.maxLag())
+		}
+		select {
+		case <-v.replaced.Done():
+		case <-lasted:
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// isGoClient reports whether etcd's Go client has sent the request of ctx.
+func isGoClient(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0
+}
+
 type streamWithContext struct {
 	grpc.ServerStream
 	ctx context.Context //nolint:containedctx // replaces that of the stream
@@ -170,8 +195,8 @@ func (s streamWithContext) Context() context.Context { return s.ctx }
 // sendAway returns the error that makes a client retry its request on another member. Use it only if the request has
 // had no effect.
 func sendAway(ctx context.Context, cause error) error {
-	if len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) == 0 {
-		return cannotServe(cause) // not etcd's Go client
+	if !isGoClient(ctx) {
+		return cannotServe(cause)
 	}
 	_ = grpc.SetTrailer(ctx, metadata.Pairs(whyTrailer, cause.Error())) // it fails if the client has gone
 	return notSent

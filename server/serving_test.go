@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/cluster"
@@ -173,6 +174,42 @@ func TestMemberThatFallsBehindSendsItsClientsAway(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Libraries other than etcd's Go client report the end of a watch to the application. In etcd, their events come late.
+func TestShortLagEndsOnlyWatchesThatAreReopened(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		c.Found(3, nil)
+		lagging, client := c.Followers()[0], etcdClientOf(t, c, c.Leader())
+		watch := func(ctx context.Context) pb.Watch_WatchClient {
+			w, err := pb.NewWatchClient(lagging.Conn()).Watch(ctx)
+			if err != nil {
+				t.Fatal(err)
+			}
+			create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("key")}}
+			_ = w.Send(&pb.WatchRequest{RequestUnion: create}) // Recv returns the error
+			if _, err := w.Recv(); err != nil {
+				t.Fatal(err)
+			}
+			return w
+		}
+		other := watch(t.Context())
+		for range 3 { // the lags don't add up
+			goClient := watch(metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataClientAPIVersionKey, "3.7"))
+			lagging.SetApplyDelay(8 * time.Second)
+			if err := putRandom(t.Context(), client, "key", 1); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := goClient.Recv(); status.Code(err) != codes.Unavailable {
+				t.Errorf("the watch of etcd's Go client returns %v", err)
+			}
+			lagging.SetApplyDelay(0)
+			if resp, err := other.Recv(); len(resp.GetEvents()) != 1 {
+				t.Fatalf("the watch of another client returns %v, %v", resp, err)
+			}
+			eventually.NoError(t, "it serves again", func() error { return checkServing(t.Context(), lagging, true) })
+		}
+	})
 }
 
 func TestSlowJoinFailsNoRequest(t *testing.T) {
