@@ -30,6 +30,8 @@ type Target struct {
 	// Growth is the largest factor by which the window may exceed the load that was measured. A few cheap commands
 	// must not let a large burst of expensive ones into the log.
 	Growth int
+	// Least is the cost that the log may hold whatever was measured.
+	Least time.Duration
 }
 
 const (
@@ -100,13 +102,15 @@ func (w *Window) Used() time.Duration { return w.total }
 // Time returns the duration of t at the current base time.
 func (w *Window) Time(t Target) time.Duration { return t.Delay + time.Duration(t.Bases)*w.baseTime() }
 
-// baseTime returns the base time. Syncs show a slow disk at once, also under load. One slow sync doesn't count.
-func (w *Window) baseTime() time.Duration { return max(w.base, min(w.syncs[0], w.syncs[1])) }
+// SyncTime returns the time for a sync. It shows a slow disk at once, also under load. One slow sync doesn't count.
+func (w *Window) SyncTime() time.Duration { return min(w.syncs[0], w.syncs[1]) }
+
+func (w *Window) baseTime() time.Duration { return max(w.base, w.SyncTime()) }
 
 // HasRoom reports whether another command may be proposed. The command may be larger than the room.
 func (w *Window) HasRoom(t Target) bool {
-	if w.current.load == 0 {
-		return w.used < CostOf(t.Growth, 0)
+	if w.current.load == 0 || w.used < t.Least {
+		return w.used < max(CostOf(t.Growth, 0), t.Least)
 	}
 	// Only the time beyond the base time depends on the load.
 	size := func(r round) float64 {
@@ -115,8 +119,8 @@ func (w *Window) HasRoom(t Target) bool {
 	return w.hasMinimalRoom() || float64(w.used) < max(size(w.current), size(w.last))
 }
 
-// IsSmall reports whether the log holds too little to explain the time that commands take. Then a smaller window would
-// probably only cost throughput, as after the disk has become slow.
+// IsSmall reports whether commands take over maxSlowdown times longer than the cost of the log suggests. Then the delay
+// has another cause, such as a disk that has become slow, and a smaller window would only cost throughput.
 func (w *Window) IsSmall() bool {
 	r := w.last
 	return float64(w.used)*float64(r.allLoad)*maxSlowdown < float64(r.load)*float64(r.took)
@@ -167,7 +171,8 @@ func (w *Window) Release(s Share) {
 
 // Synced records that this member has written and synced the given number of bytes in the time took.
 func (w *Window) Synced(bytes int, took time.Duration) {
-	// The bytes take between one and four times their cost. The estimate changes only if it contradicts that.
+	// Writing the bytes takes between one and four times their cost, and the sync takes the rest. The previous estimate
+	// stays if it is in that range.
 	cost := CostOf(0, bytes)
 	w.syncs = [2]time.Duration{max(min(w.syncs[0], took-cost), took-4*cost, 0), w.syncs[0]}
 }

@@ -24,7 +24,8 @@ import (
 
 // A command that is in the log must be applied, even if its caller has given up, and nothing can overtake it. So a
 // command is proposed only if it fits a [fair.Window]. Otherwise its caller waits in a queue, where flows take turns,
-// and which it can leave without consequences. It is refused only shortly before its deadline.
+// and which it can leave without consequences. It is refused only when it has too little time left
+// to be applied.
 //
 // The window has one of three targets. A command is a client's if its context has a [fair.Request].
 var (
@@ -103,10 +104,15 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 	case b.window.Used()+time.Duration(b.callers.Cost()) > floodCost && !b.window.IsSmall():
 		t = floodTarget
 	}
-	// The log must not fill with commands whose callers give up. After a refusal, the callers at the front of the queue
-	// have little of their time left. That remaining time must not be the limit: it could close the window for good.
+	// The log must not fill with commands whose callers give up. The limit is a part of the whole timeout. A limit by the
+	// remaining time could close the window for good, because the first callers in a long queue have little time left.
 	if t.Delay = min(t.Delay, timeout/2); now.Sub(b.refusedAt) < recently {
-		t.Delay, t.Growth = min(t.Delay, timeout/8), 2
+		t.Delay, t.Growth = min(t.Delay, timeout/8), sharedTarget.Growth
+	}
+	// On a slow disk, a burst can't wait for the window to grow. The cost of a client's command is about right, so the
+	// commands that cost as much as one sync add little delay.
+	if r != nil && t.Growth > sharedTarget.Growth {
+		t.Least = b.window.SyncTime()
 	}
 	return t
 }
@@ -210,7 +216,7 @@ func (b *backlog) leave(c *caller, err error) error {
 }
 
 // lateErr returns ErrOverloaded for a caller whose deadline is near. It returns nil if the caller waits for something
-// else than other commands, such as a quorum.
+// other than commands, such as a quorum.
 func (b *backlog) lateErr(c *caller) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
