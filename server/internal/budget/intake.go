@@ -15,7 +15,7 @@ const (
 	callBytes = 16 << 10
 	// connParts limits the requests that one connection receives at a time to 1/connParts of the memory.
 	connParts = 4
-	// maxReceiveTime is the time for which a request that is being received keeps other connections waiting.
+	// maxReceiveTime is the time after which a request that is still being received counts as slow.
 	maxReceiveTime = 200 * time.Millisecond
 )
 
@@ -25,7 +25,8 @@ const (
 // a small request needs some memory. A request is refused only if the total would exhaust the member's memory.
 type Intake struct {
 	largeBytes, maxBytes int64
-	large                *Slots // a slot is one byte
+	large                *Slots              // a slot is one byte
+	slow                 *semaphore.Weighted // the bytes of slow requests, which have returned their slots
 
 	mu    sync.Mutex
 	total int64
@@ -40,7 +41,10 @@ type connIntake struct {
 // NewIntake returns an Intake that receives large requests into largeBytes of memory. It refuses requests if those in
 // flight need more than maxBytes.
 func NewIntake(largeBytes, maxBytes int64) *Intake {
-	return &Intake{largeBytes: largeBytes, maxBytes: maxBytes, large: &Slots{free: largeBytes}, conns: map[Conn]connIntake{}}
+	return &Intake{
+		largeBytes: largeBytes, maxBytes: maxBytes, conns: map[Conn]connIntake{},
+		large: &Slots{free: largeBytes}, slow: semaphore.NewWeighted(maxBytes / 2),
+	}
 }
 
 // Inbound records the memory that one request holds in an [Intake]. The zero value holds none.
@@ -86,10 +90,18 @@ func (r *Inbound) Reserve(ctx context.Context, flow fair.Flow, n int64) (receive
 		return nil, err
 	}
 	// Clients that send slowly, or have vanished, must not stop the large requests of all others.
-	slow := time.AfterFunc(maxReceiveTime, func() { in.large.add(n) })
+	isSlow := make(chan bool, 1)
+	timer := time.AfterFunc(maxReceiveTime, func() {
+		ok := in.slow.TryAcquire(n)
+		if isSlow <- ok; ok {
+			in.large.add(n)
+		}
+	})
 	return func(needed int64) {
 		c.receiving.Release(onConn)
-		if r.large = needed; slow.Stop() {
+		if r.large = needed; !timer.Stop() && <-isSlow {
+			in.slow.Release(n)
+		} else {
 			needed -= n
 		}
 		in.large.add(-needed)

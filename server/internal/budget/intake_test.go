@@ -106,3 +106,21 @@ func TestOnlyHeavyConnectionsAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestSlowSendersDoNotExhaustTheMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		in := NewIntake(4<<20, 32<<20)
+		waits := make([]time.Duration, 100)
+		var wg sync.WaitGroup
+		for i := range waits {
+			wg.Go(func() { waits[i], _ = serve(t.Context(), in, newConn(), 1<<20, time.Minute, 0) })
+		}
+		wg.Wait()
+		if atOnce := slices.DeleteFunc(waits, func(d time.Duration) bool { return d >= time.Minute }); len(atOnce) != 4+16 {
+			t.Errorf("%d requests of 1 MiB were received at once", len(atOnce))
+		}
+		if checkEmpty(t, in); !in.slow.TryAcquire(16 << 20) {
+			t.Error("slow requests still hold memory")
+		}
+	})
+}
