@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/listener"
 	"github.com/musterhq/muster/server/internal/route"
 )
@@ -62,6 +63,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	if s.cfg.isWitness() {
 		admission = slices.Concat(s.witnessOptions(), s.gate.Options())
 	}
+	admission = slices.Insert(admission, 0, grpc.ChainUnaryInterceptor(etcdapi.Refuse))
 	checks := slices.Concat(s.audit.Around(admission), s.gate.ConfirmOptions())
 	renewals := []grpc.ServerOption{grpc.ChainStreamInterceptor(refuseAfterFirstRenewal)}
 	g := grpc.NewServer(slices.Concat(renewals, traces, s.metrics.Calls.Options(), listener.TrackCalls(), checks, counting, []grpc.ServerOption{

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/route"
 )
 
@@ -144,7 +145,7 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 			cancel()
 		}
 	})()
-	err := next(srv, streamWithContext{stream, ctx})
+	err := next(srv, etcdapi.StreamWithContext{ServerStream: stream, Ctx: ctx})
 	// This node may have begun to join a cluster while the stream waited. etcd's client would not retry a renewal
 	// after a timeout.
 	if rule == route.KeepWithData && status.Code(err) == codes.Unavailable && r.isJoining() {
@@ -183,14 +184,6 @@ func (r *redirect) awaitMove(ctx context.Context) bool {
 func isGoClient(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)) > 0
 }
-
-type streamWithContext struct {
-	grpc.ServerStream
-	ctx context.Context //nolint:containedctx // replaces that of the stream
-}
-
-// Context implements grpc.ServerStream.
-func (s streamWithContext) Context() context.Context { return s.ctx }
 
 // sendAway returns the error that makes a client retry its request on another member. Use it only if the request has
 // had no effect.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
@@ -28,11 +29,11 @@ import (
 //	3. scan            ranges                           a processor         inTurn, budget.Slots
 //	4. propose         writes                           room in the log     node.backlog, fair.Window
 //
-// The JSON gateway does stage 1 itself, and decodes a large request only when it has a processor.
+// The JSON gateway waits for memory itself, and decodes a large request only when it has a processor.
 //
 // Load has two refusals, both with etcd's "too many requests", which no client takes for a dead server. Stage 1
-// refuses a request that would exhaust the memory. Stages 1 and 4 refuse one that is about to time out. Between stages
-// 1 and 2 come the checks that don't depend on the load; see Server.admitUnary.
+// refuses a request that would exhaust the memory. Stages 1 and 4 refuse one that has too little time left to finish.
+// Between stages 1 and 2 come the checks that don't depend on the load; see Server.admitUnary.
 
 // copies is how many times a request is in memory while it is served: decoded, and as a command.
 const copies = 2
@@ -44,21 +45,31 @@ func (s *Server) withIntake(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 	for i, m := range desc.Methods {
 		desc.Methods[i].Handler = func(srv any, ctx context.Context, decode func(any) error, chain grpc.UnaryServerInterceptor) (any, error) {
 			var inbound budget.Inbound
-			var refusal string
+			var refusal error
 			defer inbound.End()
 			return m.Handler(srv, ctx, func(req any) (err error) {
 				refusal, err = s.receive(ctx, &inbound, decode, req.(proto.Message))
 				return err
 			}, func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-				if refusal != "" { // the interceptors still run, so that the metrics count the refusal
-					s.logRefusal(ctx, refusal)
-					next = func(context.Context, any) (any, error) { return nil, rpctypes.ErrGRPCRequestTooManyRequests }
+				if refusal != nil {
+					ctx = context.WithValue(ctx, refusalKey{}, refusal)
 				}
 				return chain(ctx, req, info, next)
 			})
 		}
 	}
 	return &desc
+}
+
+type refusalKey struct{}
+
+// Refuse is the interceptor that ends the requests that stage 1 has refused, which may be empty. It must follow the
+// interceptors that count requests, and precede all that wait.
+func Refuse(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	if err, ok := ctx.Value(refusalKey{}).(error); ok {
+		return nil, err
+	}
+	return next(ctx, req)
 }
 
 // transportStream has the methods with which grpc-go reads a message. They are not in its public API, which can't
@@ -69,15 +80,15 @@ type transportStream interface {
 	Read(n int) (mem.BufferSlice, error)
 }
 
-// receive counts a request in inbound, and receives it into req when there is memory. If the request must be refused,
-// receive returns the cause, and req may be empty. decode is gRPC's function for receiving the request.
-func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode func(any) error, req proto.Message) (refusal string, err error) {
+// receive counts a request in inbound, and receives it into req when there is memory. refusal is the error for
+// [Refuse]. decode is gRPC's function for receiving the request.
+func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode func(any) error, req proto.Message) (refusal, err error) {
 	client := s.client(ctx)
-	begin := func(bytes int64) (refusal string) {
+	begin := func(bytes int64) (refusal error) {
 		if !inbound.Begin(s.cfg.Intake, client.Conn, bytes) {
-			return "the requests in flight would exhaust the memory"
+			return s.overloaded(ctx, "the requests in flight would exhaust the memory")
 		}
-		return ""
+		return nil
 	}
 	stream, ok := grpc.ServerTransportStreamFromContext(ctx).(transportStream)
 	if !ok || stream.RecvCompress() != "" && stream.RecvCompress() != encoding.Identity { // the size is not known yet
@@ -86,26 +97,35 @@ func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode fu
 	}
 	size, err := s.readSize(stream)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	// The gateway has its requests in memory already, and one connection for all its clients.
 	if size <= budget.Small || s.relay(ctx) != nil {
 		return begin(copies * size), s.readMessage(stream, size, req)
 	}
-	if refusal = begin(min(size, s.streamWindow())); refusal != "" {
+	if refusal = begin(min(size, s.streamWindow())); refusal != nil {
 		return refusal, nil
 	}
 	limited, cancel := s.withHoldDeadline(ctx, "")
 	defer cancel()
+	began := time.Now()
 	received, err := inbound.Reserve(limited, client.Flow("", nil), copies*size)
-	switch {
-	case ctx.Err() != nil && err != nil:
-		return "", status.FromContextError(ctx.Err()).Err()
-	case err != nil:
-		return "the request has waited for memory until shortly before its deadline", nil
+	if err == nil {
+		defer received(copies * size)
 	}
-	defer received(copies * size)
-	return "", s.readMessage(stream, size, req)
+	// In a lasting overload, every request would get its turn just too late. So after a refusal, a request must have
+	// half of its time left.
+	deadline, hasDeadline := ctx.Deadline()
+	waited, refusedAt := time.Since(began), time.Unix(0, s.refusedAt.Load())
+	switch {
+	case ctx.Err() != nil:
+		return status.FromContextError(ctx.Err()).Err(), nil
+	case err != nil || hasDeadline && time.Until(deadline) < waited && refusedAt.After(began):
+		return s.overloaded(ctx, "the request has waited for memory, and has too little time left"), nil
+	case min(waited, s.cfg.Node.Glance().Leaderless) > s.cfg.RequestTimeout/2: // those before it have timed out
+		return rpctypes.ErrGRPCTimeout, nil
+	}
+	return nil, s.readMessage(stream, size, req)
 }
 
 // readSize reads the five bytes before a message of gRPC, and returns the size of that message. Its errors have the
@@ -153,10 +173,13 @@ func (s *Server) streamWindow() int64 {
 	return min(max(s.cfg.Intake.LargeBytes()/unreadRequests, minStreamWindow), maxStreamWindow)
 }
 
-// logRefusal logs that the request of ctx is refused because of the load. It writes few lines, each with the total.
-func (s *Server) logRefusal(ctx context.Context, cause string) {
+// overloaded returns the error that refuses the request of ctx because of the load. It logs few lines, each with the
+// total.
+func (s *Server) overloaded(ctx context.Context, cause string) error {
 	total := s.refusals.Add(1)
+	s.refusedAt.Store(time.Now().UnixNano())
 	s.refusalLines.Do(func() {
 		s.cfg.Log.Warn("refused a request because of an overload", "cause", cause, "addr", s.client(ctx).Addr, "refused_so_far", total)
 	})
+	return rpctypes.ErrGRPCRequestTooManyRequests
 }

@@ -61,11 +61,6 @@ func (c *call) Flow() fair.Flow {
 // host returns the host of the client. It allocates.
 func (c *call) host() string { return c.server.client(c).Host() }
 
-// finish is called when the handler has returned. resp is nil for a RangeStream.
-func (c *call) finish(resp any, err error) {
-	c.record(resp)
-}
-
 // keyOf returns the first key that a request reads or writes, or nil.
 func keyOf(req any) []byte {
 	switch r := req.(type) {

@@ -65,7 +65,7 @@ func (s *Server) holdStream(srv any, stream grpc.ServerStream, info *grpc.Stream
 
 func (s *Server) isMember() bool { return !s.cfg.Node.Glance().ClusterID.IsZero() }
 
-// withHoldDeadline returns a context that limits how long a request waits for this node to join a cluster. The
+// withHoldDeadline returns a context that limits how long a request waits for a cluster, a leader or memory. The
 // context ends shortly before the client's deadline, so that the response arrives in time. A Status request without a
 // deadline waits only for the request timeout, because its response explains why the node has not joined.
 func (s *Server) withHoldDeadline(ctx context.Context, method string) (context.Context, context.CancelFunc) {

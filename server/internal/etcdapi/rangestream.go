@@ -19,12 +19,12 @@ const streamedBytes = 1 << 20
 // RangeStream implements etcd's KV.RangeStream. It sends the response of Range in
 // several messages, and reads as fast as the client receives. Unlike etcd, it
 // supports all options of Range.
-func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServer[pb.RangeStreamResponse]) (err error) {
+func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServer[pb.RangeStreamResponse]) error {
 	if err := kv.Check(r); err != nil {
 		return s.toGRPC(err)
 	}
 	ctx := s.newCall(out.Context(), r)
-	defer func() { ctx.finish(nil, err) }()
+	defer ctx.record(nil)
 	sendUncompressed(ctx)
 	return s.read(ctx, r.Serializable, mayReadRange(r), func(checked *kv.Auth) error {
 		held, err := s.reserveForStream(ctx, r)

@@ -117,7 +117,7 @@ func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *gr
 		err = s.waitUntilReady(ctx)
 	}
 	if err == nil {
-		err = next(srv, &ledStream{stream, ctx})
+		err = next(srv, StreamWithContext{stream, ctx})
 	}
 	if err != nil && lostLeader(ctx) {
 		return rpctypes.ErrGRPCNoLeader
@@ -166,13 +166,14 @@ func (s *Server) waitUntilReady(ctx context.Context) error {
 	return s.toGRPC(err)
 }
 
-// ledStream is a stream whose context ends when the leader is lost.
-type ledStream struct {
+// StreamWithContext is a stream with another context.
+type StreamWithContext struct {
 	grpc.ServerStream
-	ctx context.Context
+	Ctx context.Context
 }
 
-func (l *ledStream) Context() context.Context { return l.ctx }
+// Context implements grpc.ServerStream.
+func (s StreamWithContext) Context() context.Context { return s.Ctx }
 
 // lostLeader reports whether a context of [ledCalls.begin] has ended because there is no leader.
 func lostLeader(ctx context.Context) bool {

@@ -169,7 +169,7 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 	if cfg.Ready == nil {
 		api.SetCaughtUp()
 	}
-	srv := grpc.NewServer(api.Options()...)
+	srv := grpc.NewServer(append(api.Options(), grpc.UnaryInterceptor(Refuse))...)
 	api.Register(srv)
 	r := &rig{node: n, lis: memconn.Listen(1 << 20), tempDir: tempDir, api: api, srv: srv, tokens: cfg.Auth.Tokens}
 	done := make(chan struct{})

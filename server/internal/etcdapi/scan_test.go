@@ -205,7 +205,8 @@ func TestTopCountsAScanWhileItRuns(t *testing.T) {
 		var scan sync.WaitGroup
 		scan.Go(func() {
 			c := s.newCall(t.Context(), r)
-			c.finish(s.rangeWithin(c, r, budget.Small))
+			resp, _ := s.rangeWithin(c, r, budget.Small)
+			c.record(resp)
 		})
 		time.Sleep(time.Second + recordInterval/2)
 		during := recordedTotal(t, s)

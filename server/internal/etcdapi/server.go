@@ -181,7 +181,8 @@ type Server struct {
 
 	codec        codec
 	recorder     *top.Recorder
-	refusals     atomic.Uint64 // see logRefusal
+	refusals     atomic.Uint64 // see overloaded
+	refusedAt    atomic.Int64  // in Unix nanoseconds
 	refusalLines rate.Sometimes
 
 	snapshots       chan struct{} // has one element for each snapshot that is being sent
@@ -245,14 +246,14 @@ func (s *Server) Options() []grpc.ServerOption {
 // MaxMessageBytes returns the maximum size of a message from a client.
 func (s *Server) MaxMessageBytes() int { return s.cfg.MaxRequestBytes + overheadBytes }
 
-// Register adds the services to a gRPC server made with [Server.Options].
+// Register adds the services to a gRPC server made with [Server.Options] and [Refuse].
 func (s *Server) Register(r grpc.ServiceRegistrar) {
 	r.RegisterService(s.withIntake(pb.KV_ServiceDesc), &kvService{Server: s})
 	r.RegisterService(s.withIntake(pb.Lease_ServiceDesc), &leaseService{Server: s})
-	pb.RegisterClusterServer(r, &clusterService{Server: s})
-	pb.RegisterMaintenanceServer(r, &maintenanceService{Server: s})
+	r.RegisterService(s.withIntake(pb.Auth_ServiceDesc), &authService{Server: s})
+	r.RegisterService(s.withIntake(pb.Cluster_ServiceDesc), &clusterService{Server: s})
+	r.RegisterService(s.withIntake(pb.Maintenance_ServiceDesc), &maintenanceService{Server: s})
 	pb.RegisterWatchServer(r, &watchService{Server: s})
-	pb.RegisterAuthServer(r, &authService{Server: s})
 }
 
 // EndStreams ends all watch and keepalive streams, and refuses new ones. It also refuses

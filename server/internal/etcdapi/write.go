@@ -93,7 +93,7 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 	}
 	result, err := s.cfg.Node.Propose(ctx, cmd)
 	if errors.Is(err, muster.ErrOverloaded) {
-		s.logRefusal(c, err.Error())
+		return nil, s.overloaded(c, err.Error())
 	}
 	if reply, _ := result.(kv.Reply); hasRange && (reply.Response != nil || errors.Is(err, muster.ErrUnknownOutcome)) {
 		c.readTime += s.cfg.RangeWrites.timeOf(w, c.activity.start, c.RangeCost())
