@@ -26,7 +26,7 @@ func (q *Queue[T]) Waiting() Waiting {
 		return st
 	}
 	now := time.Now()
-	for w := range q.All() {
+	for _, w := range q.All() {
 		st.Longest = max(st.Longest, now.Sub(w.Since))
 	}
 	byCost := func(a, b *group[T]) int { return cmp.Compare(a.cost, b.cost) }

@@ -3,7 +3,6 @@ package fair
 import (
 	"container/heap"
 	"container/list"
-	"iter"
 	"strings"
 	"time"
 )
@@ -206,23 +205,17 @@ func (q *Queue[T]) NewAt(f Flow) (level, others int, ok bool) {
 	return 0, 0, false
 }
 
-// All yields the waiters, beginning with the first. The queue must not change meanwhile.
-func (q *Queue[T]) All() iter.Seq[*Waiter[T]] {
-	return func(yield func(*Waiter[T]) bool) { q.root.each(yield) }
-}
+// All returns the waiters, beginning with the first.
+func (q *Queue[T]) All() []*Waiter[T] { return q.root.appendAll(make([]*Waiter[T], 0, q.Len())) }
 
-func (g *group[T]) each(yield func(*Waiter[T]) bool) bool {
+func (g *group[T]) appendAll(all []*Waiter[T]) []*Waiter[T] {
 	for e := g.waiters.Front(); e != nil; e = e.Next() {
-		if !yield(e.Value.(*Waiter[T])) {
-			return false
-		}
+		all = append(all, e.Value.(*Waiter[T]))
 	}
 	for _, child := range g.order {
-		if !child.each(yield) {
-			return false
-		}
+		all = child.appendAll(all)
 	}
-	return true
+	return all
 }
 
 // groupHeap orders groups by the virtual time at which their first waiters finish.

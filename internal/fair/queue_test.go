@@ -113,7 +113,7 @@ func TestQueueKeepsItsWaitersAndNothingElse(t *testing.T) {
 			q.Remove(want[random.IntN(len(want))])
 		}
 		want = slices.DeleteFunc(want, func(w *Waiter[int]) bool { return w.group == nil })
-		all := slices.Collect(q.All())
+		all := q.All()
 		if q.Len() != len(want) || len(all) != len(want) || len(all) > 0 && all[0] != q.First() {
 			t.Fatalf("step %d: %d waiters, %d listed; want %d", n, q.Len(), len(all), len(want))
 		}

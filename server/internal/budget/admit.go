@@ -1,7 +1,5 @@
 package budget
 
-import "slices"
-
 // The first waiter of a share may need much more than is free, and may wait long for a slow client. Meanwhile later
 // requests that fit overtake it. If they could do so for ever, the first waiter would starve. So they may use its
 // share only while the earlier reservations alone keep it from fitting. From then on it waits only for the requests
@@ -83,10 +81,10 @@ func (b *Budget) admit() {
 // admitOutOfTurn wakes the requests in the queue of s that may get memory ahead of the first one. The order
 // of their flows doesn't change.
 func (b *Budget) admitOutOfTurn(s *share) {
-	waiters := slices.Collect(s.queue.all())
-	s.queue.least = waiters[0].wants.bytes
-	for _, w := range waiters[1:] {
-		if b.overtake(w.wants, s) {
+	waiters := s.queue.All()
+	s.queue.least = waiters[0].Value.wants.bytes
+	for _, queued := range waiters[1:] {
+		if w := queued.Value; b.overtake(w.wants, s) {
 			s.queue.wake(w)
 		} else {
 			s.queue.least = min(s.queue.least, w.wants.bytes)

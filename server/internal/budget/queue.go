@@ -1,7 +1,6 @@
 package budget
 
 import (
-	"iter"
 	"time"
 
 	"github.com/musterhq/muster/internal/fair"
@@ -49,11 +48,4 @@ func (q *queue) admitFirst() { close(q.Serve().Value.admitted) }
 func (q *queue) wake(w *waiter) {
 	q.Remove(&w.Waiter)
 	close(w.admitted)
-}
-
-// all yields the waiters, beginning with the one whose turn it is.
-func (q *queue) all() iter.Seq[*waiter] {
-	return func(yield func(*waiter) bool) {
-		q.All()(func(w *fair.Waiter[*waiter]) bool { return yield(w.Value) })
-	}
 }
