@@ -64,7 +64,7 @@ type group[T any] struct {
 }
 
 // keyOf returns the key of the child of g to which f belongs.
-func (g *group[T]) keyOf(f Flow) groupKey {
+func (g *group[T]) keyOf(f *Flow) groupKey {
 	switch {
 	case g.parent == nil && f.User != "":
 		return groupKey{user: f.User}
@@ -102,20 +102,20 @@ func (q *Queue[T]) First() *Waiter[T] { return q.root.first }
 
 // Add adds w behind the other waiters of its flow.
 func (q *Queue[T]) Add(w *Waiter[T]) {
-	g := q.groupOf(w.Flow)
+	g := q.groupOf(&w.Flow)
 	w.group, w.place = g, g.waiters.PushBack(w)
 	g.count(w, 1)
 }
 
 // AddFront adds w before the other waiters of its flow. It is for a request that needs another turn.
 func (q *Queue[T]) AddFront(w *Waiter[T]) {
-	g := q.groupOf(w.Flow)
+	g := q.groupOf(&w.Flow)
 	w.group, w.place = g, g.waiters.PushFront(w)
 	g.count(w, 1)
 }
 
 // groupOf returns the group for the waiters of f, and creates it if necessary.
-func (q *Queue[T]) groupOf(f Flow) *group[T] {
+func (q *Queue[T]) groupOf(f *Flow) *group[T] {
 	g := &q.root
 	for !g.key.leaf {
 		key := g.keyOf(f)
@@ -191,7 +191,7 @@ func (g *group[T]) count(w *Waiter[T], sign int64) {
 // NewAt returns the first level, counted from 0, on which f differs from the flows of all waiters. others is the
 // average number of waiters of the groups with which f would take turns there. ok is false if a request of f would wait
 // behind another one.
-func (q *Queue[T]) NewAt(f Flow) (level, others int, ok bool) {
+func (q *Queue[T]) NewAt(f *Flow) (level, others int, ok bool) {
 	for g := &q.root; !g.key.leaf; level++ {
 		key := g.keyOf(f)
 		if g.children[key] == nil {

@@ -102,7 +102,7 @@ func TestQueueKeepsItsWaitersAndNothingElse(t *testing.T) {
 		case n < 5000 && (step < 5 || len(want) == 0):
 			key := fmt.Appendf(nil, "/%d//%d/a/b", random.IntN(200), random.IntN(2))
 			f := Flow{Host: fmt.Sprint(random.IntN(2)), Prefix: string(Prefix(key[:random.IntN(len(key))])), Conn: random.IntN(2)}
-			if level, _, _ := q.NewAt(f); level >= Levels {
+			if level, _, _ := q.NewAt(&f); level >= Levels {
 				t.Fatalf("%+v is new at level %d", f, level)
 			}
 			want = append(want, &Waiter[int]{Flow: f, Cost: random.Int64N(9)})

@@ -130,29 +130,29 @@ func (w *Window) IsSmall() bool {
 // Otherwise the commands in the spare room could starve the waiting ones.
 func (w *Window) hasMinimalRoom() bool { return w.used <= w.total-w.used }
 
-// Take returns a share for a command that is proposed at the time now. unapplied is the number of committed commands
-// that are not applied yet.
-func (w *Window) Take(cost time.Duration, unapplied int, now time.Time) Share {
-	return w.take(&w.used, cost, unapplied, now, !w.hasMinimalRoom() && w.used > cost)
+// Take sets s to a share for a command that is proposed at the time now. unapplied is the number of committed
+// commands that are not applied yet.
+func (w *Window) Take(s *Share, cost time.Duration, unapplied int, now time.Time) {
+	w.take(s, &w.used, cost, unapplied, now, !w.hasMinimalRoom() && w.used > cost)
 }
 
 // TakeSpare is like Take, but uses room outside the window. It is for a flow that has no waiting requests, and reports
 // whether there was enough room. level is the result of [Queue.NewAt]. Each level has its own room, so a client with
 // many prefixes can't use up that for other clients.
-func (w *Window) TakeSpare(level int, cost time.Duration, unapplied int, now time.Time) (Share, bool) {
-	if w.spare[level]+cost > spareCost {
-		return Share{}, false
+func (w *Window) TakeSpare(s *Share, level int, cost time.Duration, unapplied int, now time.Time) (ok bool) {
+	if ok = w.spare[level]+cost <= spareCost; ok {
+		w.take(s, &w.spare[level], cost, unapplied, now, false)
 	}
-	return w.take(&w.spare[level], cost, unapplied, now, false), true
+	return ok
 }
 
-func (w *Window) take(of *time.Duration, cost time.Duration, unapplied int, now time.Time, grown bool) Share {
+func (w *Window) take(s *Share, of *time.Duration, cost time.Duration, unapplied int, now time.Time, grown bool) {
 	if w.total == 0 {
 		w.oldest = now
 	}
 	*of += cost
 	w.total += cost
-	return Share{
+	*s = Share{
 		Taken: now, of: of, cost: cost, load: w.total, loadAge: now.Sub(w.oldest), round: w.rounds, grown: grown,
 		applied: tally{w.committed.commands - unapplied, w.committed.bytes},
 	}

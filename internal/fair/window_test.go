@@ -19,7 +19,8 @@ type cluster struct {
 func (c *cluster) batch(n int) int {
 	var shares []Share
 	for len(shares) < n && c.HasRoom(testTarget) {
-		shares = append(shares, c.Take(commandCost, 0, c.now))
+		shares = append(shares, Share{})
+		c.Take(&shares[len(shares)-1], commandCost, 0, c.now)
 	}
 	took := c.perBatch + time.Duration(len(shares)+c.others)*c.perCommand
 	c.now = c.now.Add(took)
@@ -94,9 +95,9 @@ func TestEachLevelHasItsOwnSpareRoom(t *testing.T) {
 	var w Window
 	taken := 0
 	for ok := true; ok; taken++ {
-		_, ok = w.TakeSpare(1, commandCost, 0, time.Time{})
+		ok = w.TakeSpare(new(Share), 1, commandCost, 0, time.Time{})
 	}
-	if _, ok := w.TakeSpare(0, commandCost, 0, time.Time{}); !ok || taken != 51 {
+	if ok := w.TakeSpare(new(Share), 0, commandCost, 0, time.Time{}); !ok || taken != 51 {
 		t.Errorf("attempt %d has failed, and another level has room: %t", taken, ok)
 	}
 }

@@ -127,9 +127,12 @@ func (b *backlog) noteModest(now time.Time, wait time.Duration) {
 	}
 }
 
-// admit waits until a command of the given size may be proposed. r is nil unless a client has sent the command. The
-// caller must release the share.
-func (b *backlog) admit(ctx context.Context, r *fair.Request, size int) (fair.Share, error) {
+// admit waits until a command of the given size may be proposed, and sets share, which the caller must release. r is
+// nil unless a client has sent the command.
+//
+// Thousands of goroutines may wait here, and their stacks barely fit 8 KiB. So the functions on the way pass large
+// values by pointer.
+func (b *backlog) admit(ctx context.Context, r *fair.Request, size int, share *fair.Share) error {
 	since, timeout, cost := time.Now(), time.Duration(noTimeout), r.CommandCost(size)
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = deadline.Sub(since)
@@ -138,7 +141,8 @@ func (b *backlog) admit(ctx context.Context, r *fair.Request, size int) (fair.Sh
 	// A new caller must not overtake the queue, or the waiting callers could starve.
 	if b.callers.Len() == 0 && b.window.HasRoom(b.target(r, timeout, since)) {
 		defer b.mu.Unlock()
-		return b.window.Take(cost, b.unapplied(), since), nil
+		b.window.Take(share, cost, b.unapplied(), since)
+		return nil
 	}
 	b.mu.Unlock()
 	c := &caller{request: r, size: size, timeout: timeout, admitted: make(chan struct{})}
@@ -148,7 +152,8 @@ func (b *backlog) admit(ctx context.Context, r *fair.Request, size int) (fair.Sh
 		defer func() { r.Waited += time.Since(since) }()
 	}
 	err := b.await(ctx, c, b.enqueue(c))
-	return c.share, err
+	*share = c.share
+	return err
 }
 
 // enqueue admits c, or adds it to the queue. It returns how long before its deadline c must be in the log.
@@ -156,12 +161,11 @@ func (b *backlog) enqueue(c *caller) (margin time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
-	if level, others, isNew := b.callers.NewAt(c.Flow); isNew && c.request != nil {
+	if level, others, isNew := b.callers.NewAt(&c.Flow); isNew && c.request != nil {
 		if others >= modestRatio {
 			b.noteModest(now, b.longWait())
 		}
-		if share, ok := b.window.TakeSpare(level, time.Duration(c.Cost), b.unapplied(), now); ok {
-			c.share = share
+		if b.window.TakeSpare(&c.share, level, time.Duration(c.Cost), b.unapplied(), now) {
 			close(c.admitted)
 			return 0
 		}
@@ -277,7 +281,7 @@ func (b *backlog) admitWaiting(now time.Time) {
 // admitFirst lets the first waiting caller proceed.
 func (b *backlog) admitFirst(now time.Time) {
 	c := b.callers.Serve().Value
-	c.share = b.window.Take(c.request.CommandCost(c.size), b.unapplied(), now)
+	b.window.Take(&c.share, c.request.CommandCost(c.size), b.unapplied(), now)
 	close(c.admitted)
 }
 

@@ -67,7 +67,8 @@ func (m *model) apply(first chan struct{}) {
 }
 
 func (m *model) propose(ctx context.Context, r *fair.Request, size int) error {
-	share, err := m.admit(ctx, r, size)
+	var share fair.Share
+	err := m.admit(ctx, r, size, &share)
 	if err == nil {
 		done := make(chan struct{})
 		m.proposals <- done

@@ -125,9 +125,8 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 	term, _ := ctx.Value(termKey{n}).(uint64)
 	for {
 		var share fair.Share
-		var err error
 		if !early {
-			if share, err = n.backlog.admit(ctx, client, len(cmd)); err != nil {
+			if err := n.backlog.admit(ctx, client, len(cmd), &share); err != nil {
 				return nil, err
 			}
 		}
