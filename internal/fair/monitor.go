@@ -1,14 +1,13 @@
 package fair
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 )
 
-// Monitor lets a server see the requests that wait in its node. It is safe for concurrent use.
-type Monitor struct {
-	waiting atomic.Pointer[func() Waiting]
-}
+// Monitor lets a server see the requests that wait in its node. The node stores a function in it when it starts.
+type Monitor struct{ atomic.Pointer[func() Waiting] }
 
 type monitorKey struct{}
 
@@ -17,22 +16,15 @@ func WithMonitor(ctx context.Context, m *Monitor) context.Context {
 	return context.WithValue(ctx, monitorKey{}, m)
 }
 
-// MonitorOf returns the monitor that was passed to [WithMonitor], or nil.
+// MonitorOf returns the monitor that was passed to [WithMonitor], or a new one.
 func MonitorOf(ctx context.Context) *Monitor {
 	m, _ := ctx.Value(monitorKey{}).(*Monitor)
-	return m
-}
-
-// Attach sets the function that describes the node's queue. It does nothing if m is nil.
-func (m *Monitor) Attach(waiting func() Waiting) {
-	if m != nil {
-		m.waiting.Store(&waiting)
-	}
+	return cmp.Or(m, new(Monitor))
 }
 
 // Waiting describes the requests that wait in the node.
 func (m *Monitor) Waiting() Waiting {
-	if waiting := m.waiting.Load(); waiting != nil {
+	if waiting := m.Load(); waiting != nil {
 		return (*waiting)()
 	}
 	return Waiting{}

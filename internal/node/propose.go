@@ -115,7 +115,7 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 		return nil, err
 	}
 	client := fair.RequestOf(ctx)
-	if client == nil { // the server limits the memory of reads and writes of keys before it receives them
+	if client == nil { // the server limits the memory of its clients' requests before it receives them
 		size := int64(len(cmd)) + ProposalOverhead
 		defer n.pending.Add(-size)
 		if n.pending.Add(size) > n.cfg.MaxPendingBytes && !early { // Commit is exempt: waiting proposals may use up the limit

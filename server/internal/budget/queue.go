@@ -41,9 +41,6 @@ func (q *queue) first() *waiter {
 	return nil
 }
 
-// admitFirst removes and wakes the first waiter, and gives the turn to the next flow.
-func (q *queue) admitFirst() { close(q.Serve().Value.admitted) }
-
 // wake removes and wakes w.
 func (q *queue) wake(w *waiter) {
 	q.Remove(&w.Waiter)

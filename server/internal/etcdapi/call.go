@@ -58,9 +58,6 @@ func (c *call) Flow() fair.Flow {
 	return c.flow
 }
 
-// host returns the host of the client. It allocates.
-func (c *call) host() string { return c.server.client(c).Host() }
-
 // keyOf returns the first key that a request reads or writes, or nil.
 func keyOf(req any) []byte {
 	switch r := req.(type) {

@@ -85,7 +85,7 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 	})
 	w, hasRange := rangeWriteOf(c.user, c.req)
 	if hasRange {
-		c.RangeCost = s.cfg.RangeWrites.add(w, c.host())
+		c.RangeCost = s.cfg.RangeWrites.add(w, c.Flow().Host)
 		defer s.cfg.RangeWrites.remove(w)
 	}
 	if s.goesFirst(caller, c.req) {
