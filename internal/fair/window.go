@@ -30,8 +30,8 @@ type Target struct {
 	// Growth is the largest factor by which the window may exceed the load that was measured. A few cheap commands
 	// must not let a large burst of expensive ones into the log.
 	Growth int
-	// Least is the cost that the log may hold whatever was measured.
-	Least time.Duration
+	// Least and Most bound the window, as costs, whatever was measured. Most is ignored if it is 0.
+	Least, Most time.Duration
 }
 
 const (
@@ -100,12 +100,13 @@ func (s Share) IsLarge() bool { return s.cost > spareCost }
 func (w *Window) Used() time.Duration { return w.total }
 
 // Time returns the duration of t at the current base time.
-func (w *Window) Time(t Target) time.Duration { return t.Delay + time.Duration(t.Bases)*w.baseTime() }
+func (w *Window) Time(t Target) time.Duration { return t.Delay + time.Duration(t.Bases)*w.BaseTime() }
 
 // SyncTime returns the time for a sync. It shows a slow disk at once, also under load. One slow sync doesn't count.
 func (w *Window) SyncTime() time.Duration { return min(w.syncs[0], w.syncs[1]) }
 
-func (w *Window) baseTime() time.Duration { return max(w.base, w.SyncTime()) }
+// BaseTime returns the base time; see [Target].
+func (w *Window) BaseTime() time.Duration { return max(w.base, w.SyncTime()) }
 
 // HasRoom reports whether another command may be proposed. The command may be larger than the room.
 func (w *Window) HasRoom(t Target) bool {
@@ -114,9 +115,9 @@ func (w *Window) HasRoom(t Target) bool {
 	}
 	// Only the time beyond the base time depends on the load.
 	size := func(r round) float64 {
-		return float64(r.load) * min(float64(w.Time(t)-w.baseTime())/float64(max(r.took-w.baseTime(), 1)), float64(t.Growth))
+		return float64(r.load) * min(float64(w.Time(t)-w.BaseTime())/float64(max(r.took-w.BaseTime(), 1)), float64(t.Growth))
 	}
-	return w.hasMinimalRoom() || float64(w.used) < max(size(w.current), size(w.last))
+	return w.hasMinimalRoom() || float64(w.used) < max(size(w.current), size(w.last)) && (t.Most == 0 || w.used < t.Most)
 }
 
 // IsSmall reports whether commands take over maxSlowdown times longer than the cost of the log suggests. Then the delay
@@ -193,7 +194,9 @@ func (w *Window) Measure(s Share, took time.Duration, ofClient bool) {
 	allLoad := max(CostOf(commands, w.committed.bytes-s.applied.bytes), s.load)
 	// The commands of other members may cost as much as this one, although they are small. A command is sent, written
 	// and applied in turn, so the load takes about twice its cost.
-	base := max(took-2*max(allLoad, time.Duration(commands)*s.cost), 1)
+	alike := time.Duration(commands) * s.cost
+	base := max(took-2*max(allLoad, alike), 1)
+	allLoad = max(allLoad, min(alike, time.Duration(w.members)*s.load))
 	r.allLoad, r.base, r.grown = max(r.allLoad, allLoad), min(cmp.Or(r.base, base), base), r.grown || s.grown
 	if w.base == 0 && commands <= 1 && !ofClient { // a client's first command may be delayed by the arrival of its flood
 		w.base = base

@@ -43,8 +43,8 @@ var (
 const (
 	// maxBacklog is the most work that should wait for the state machine.
 	maxBacklog = time.Second
-	// floodCost is the cost of a member's pending commands above which they are a flood: 800 small ones, or 1.6 MB.
-	floodCost = 16 * time.Millisecond
+	// floodCost is the cost of a member's pending commands above which they are a flood: 600 small ones, or 1.2 MB.
+	floodCost = 12 * time.Millisecond
 	// modestRatio is how many times fewer commands than others a flow or a member must have to count as modest.
 	modestRatio = 4
 	// recently is how long a refusal, or a request of a modest client, affects the target.
@@ -101,6 +101,7 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 	case r == nil:
 	case now.Sub(b.modestAt) < recently:
 		t = sharedTarget
+		t.Most = t.Delay + b.window.BaseTime()/2 // one quick megabyte says little about the next
 	case b.window.Used()+time.Duration(b.callers.Cost()) > floodCost && !b.window.IsSmall():
 		t = floodTarget
 	}
@@ -255,7 +256,8 @@ func (b *backlog) release(r *fair.Request, share fair.Share, err error) {
 	// The window can't be smaller than one command. If a large command still exceeds the target, the member pauses
 	// before the next one. The pause is random, or all members would propose at the same moments.
 	if excess := took - b.window.Time(sharedTarget); b.sharing.Load() && share.IsLarge() && excess > 0 {
-		time.AfterFunc(rand.N(min(8*excess, b.longWait())), func() {
+		pause := min(8*excess, b.longWait())
+		time.AfterFunc(pause/2+rand.N(pause), func() {
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			b.window.Release(share)

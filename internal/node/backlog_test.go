@@ -127,8 +127,8 @@ func TestTimeInTheLogFollowsTheLoad(t *testing.T) {
 	}{
 		"a program":                            {0, ms, "", 2500, 0, false, 500 * ms},
 		"a program on a slow disk":             {100 * ms, ms, "", 2500, 0, false, 900 * ms},
-		"less than a flood":                    {0, ms / 10, "a", 700, 0, false, 70 * ms},
-		"less than a flood of bytes":           {0, 2 * ms, "a", 40, 30_000, false, 80 * ms},
+		"less than a flood":                    {0, ms / 10, "a", 550, 0, false, 55 * ms},
+		"less than a flood of bytes":           {0, 2 * ms, "a", 35, 30_000, false, 70 * ms},
 		"a delay that the costs don't explain": {0, ms / 2, "a", 2000, 0, false, 500 * ms},
 		"a flood":                              {0, ms / 10, "a", 2000, 0, false, 30 * ms},
 		"a flood of bytes":                     {0, ms, "a", 100, 30_000, false, 35 * ms},
