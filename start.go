@@ -110,8 +110,8 @@ type starting struct {
 	descriptors *descriptors.Pool
 	peerPort    *certs.Port        // nil without Config.PeerTLS
 	timeline    *timeline.Timeline // nil unless the server traces requests
-	monitor     *fair.Monitor
-	guard       *compare.Guard // nil unless the server starts the node
+	monitor     *fair.Monitor      // nil unless the server starts the node
+	guard       *compare.Guard     // nil unless the server starts the node
 }
 
 // undo closes everything that Start has opened, after Start has failed.

@@ -92,7 +92,11 @@ func (r *redirect) run(ctx context.Context) {
 		} else {
 			r.verdict.Store(newVerdict(cause))
 			last.replace()
-			r.log(cause)
+			if cause != nil {
+				r.s.log.Warn("sending clients to other members", "why", cause)
+			} else {
+				r.s.log.Info("serving clients again")
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -101,14 +105,6 @@ func (r *redirect) run(ctx context.Context) {
 			_ = wait.Sleep(ctx, 10*time.Millisecond) // many requests may ask for a decision
 		case <-time.After(wait.UntilTick(interval)):
 		}
-	}
-}
-
-func (r *redirect) log(cause error) {
-	if cause != nil {
-		r.s.log.Warn("sending clients to other members", "why", cause)
-	} else {
-		r.s.log.Info("serving clients again")
 	}
 }
 

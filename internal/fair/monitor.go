@@ -1,7 +1,6 @@
 package fair
 
 import (
-	"cmp"
 	"context"
 	"sync/atomic"
 )
@@ -16,10 +15,10 @@ func WithMonitor(ctx context.Context, m *Monitor) context.Context {
 	return context.WithValue(ctx, monitorKey{}, m)
 }
 
-// MonitorOf returns the monitor that was passed to [WithMonitor], or a new one.
+// MonitorOf returns the monitor that was passed to [WithMonitor], or nil.
 func MonitorOf(ctx context.Context) *Monitor {
 	m, _ := ctx.Value(monitorKey{}).(*Monitor)
-	return cmp.Or(m, new(Monitor))
+	return m
 }
 
 // Waiting describes the requests that wait in the node.

@@ -50,8 +50,8 @@ type Config struct {
 	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes
 	Room            *diskio.Room                          // makes writes wait while the disk is full
 	MaxCommandBytes int
-	HashInterval    time.Duration // between two comparisons of the states; 0 or less: no comparison
-	Monitor         *fair.Monitor
+	HashInterval    time.Duration  // between two comparisons of the states; 0 or less: no comparison
+	Monitor         *fair.Monitor  // nil unless the server starts the node
 	Guard           *compare.Guard // nil unless the server compares the members itself
 
 	Dir           *datadir.Dir    // owned

@@ -13,7 +13,6 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/formation"
-	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
@@ -88,7 +87,6 @@ func startNode(t *testing.T, network *transport.Memory, i int, fs *crashfs.FS) (
 	h := &testNode{fs: fs, machine: &counter{}}
 	id := dir.Identity()
 	h.Node, err = Start(Config{
-		Monitor: new(fair.Monitor),
 		Config: member.Config{
 			Self:  wire.Identity{Incarnation: id.Incarnation, NodeID: id.Incarnation.NodeID(), Name: name, PeerAddr: name + ":1"},
 			Epoch: id.Epoch, Boots: id.Boots, Cluster: "c", Mode: formation.Static,

@@ -35,12 +35,10 @@ func (s *Server) holdUntilMember(ctx context.Context, method string) {
 	}
 	ctx, cancel := s.withHoldDeadline(ctx, method)
 	defer cancel()
-	tick := time.NewTicker(foundingPoll)
-	defer tick.Stop()
 	patience := 2 * s.cfg.ElectionTimeout
 	for began := time.Now(); !s.isMember(); {
 		select {
-		case <-tick.C:
+		case <-time.After(foundingPoll):
 		case <-ctx.Done():
 			return
 		case <-s.ending:

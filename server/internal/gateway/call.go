@@ -94,7 +94,8 @@ func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 		if out.http1 { // in package http's HTTP/2, unread bodies would block the other requests of their connection
 			body.intake, body.size = g.intake, g.maxMessage/jsonPerByte
 		}
-		defer body.end()
+		defer body.inbound.End()
+		defer body.endDecoding()
 		r.Body = body
 	}
 	g.json.ServeHTTP(out, r)
