@@ -93,8 +93,11 @@ type Share struct {
 	grown      bool // see round
 }
 
-// IsLarge reports whether the command is too large for the spare room.
-func (s Share) IsLarge() bool { return s.cost > spareCost }
+// WasCrowded reports whether the command of s is too large for the spare room, and has shared the log with other large
+// ones.
+func (w *Window) WasCrowded(s Share) bool {
+	return s.cost > spareCost && CostOf(0, w.committed.bytes-s.applied.bytes) > s.cost*3/2
+}
 
 // Used returns the cost of the commands in the log.
 func (w *Window) Used() time.Duration { return w.total }

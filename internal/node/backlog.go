@@ -248,9 +248,9 @@ func (b *backlog) release(r *fair.Request, share fair.Share, err error) {
 	if err == nil || errors.Is(err, outcome.ErrUnknownOutcome) {
 		b.window.Measure(share, took, r != nil)
 	}
-	// The window can't be smaller than one command. If a large command still exceeds the target, the member pauses
-	// before the next one. The pause is random, or all members would propose at the same moments.
-	if excess := took - b.window.Time(sharedTarget); b.sharing.Load() && share.IsLarge() && excess > 0 {
+	// The window can't be smaller than one command. If the large commands of several members exceed the target, each
+	// pauses before its next one. The pause is random, or all members would propose at the same moments.
+	if excess := took - b.window.Time(sharedTarget); b.sharing.Load() && b.window.WasCrowded(share) && excess > 0 {
 		pause := min(8*excess, b.longWait())
 		time.AfterFunc(pause/2+rand.N(pause), func() {
 			b.mu.Lock()
