@@ -161,7 +161,7 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 }
 
 // awaitMove waits until the stream of ctx should move to another member. It returns false if the stream ends first.
-// Only etcd's Go client reopens a watch by itself. So the streams of other clients stay while the member may recover.
+// etcd's Go client reopens a watch by itself. Other clients may not, so their streams stay while the member may recover.
 func (r *redirect) awaitMove(ctx context.Context) bool {
 	for !isGoClient(ctx) {
 		v := r.verdict.Load()
