@@ -19,11 +19,11 @@ var differences = []difference{
 			"the connection. The code is Unavailable in both cases, and the totals of ended streams are compared.",
 	},
 	{
-		scenario: `replacement-slow-reads`,
+		scenario: `replacement-slow-(reads|syncs)`,
 		measure:  `^(metrics: failed calls: (Put|Range|Txn)|server: calls beyond the clients' requests)$`,
 		than:     etcd,
 		reason: "A new member that is slow to catch up sends its clients to other members, and the clients repeat their " +
-			"calls there. Slow reads don't delay etcd. The failed requests of the clients are still compared.",
+			"calls there. On etcd, the calls wait. The failed requests of the clients are still compared.",
 	},
 }
 
