@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -92,11 +93,7 @@ func (r *redirect) run(ctx context.Context) {
 		} else {
 			r.verdict.Store(newVerdict(cause))
 			last.replace()
-			if cause != nil {
-				r.s.log.Warn("sending clients to other members", "why", cause)
-			} else {
-				r.s.log.Info("serving clients again")
-			}
+			r.log(cause)
 		}
 		select {
 		case <-ctx.Done():
@@ -105,6 +102,14 @@ func (r *redirect) run(ctx context.Context) {
 			_ = wait.Sleep(ctx, 10*time.Millisecond) // many requests may ask for a decision
 		case <-time.After(wait.UntilTick(interval)):
 		}
+	}
+}
+
+func (r *redirect) log(cause error) {
+	if cause != nil {
+		r.s.log.Warn("sending clients to other members", "why", cause)
+	} else {
+		r.s.log.Info("serving clients again")
 	}
 }
 
@@ -166,11 +171,31 @@ func (r *redirect) watchCommits(st *cluster.Status) {
 func askServing(ctx context.Context, m *service.Member, members []cluster.NodeID) (applied uint64, ok bool) {
 	for a := range m.AskEach(ctx, members, service.ServingRequest) {
 		var resp servingResponse
-		if a.Err == nil && json.Unmarshal(a.Body, &resp) == nil && resp.Serves {
+		if errors.Is(a.Err, muster.ErrRefused) {
+			resp = askEarlierRelease(ctx, m, a.From)
+		} else if a.Err != nil || json.Unmarshal(a.Body, &resp) != nil {
+			continue
+		}
+		if resp.Serves {
 			return resp.Applied, true
 		}
 	}
 	return 0, false
+}
+
+// askEarlierRelease derives the response to a [service.ServingRequest] from the status of a member that runs 0.3.0.
+func askEarlierRelease(ctx context.Context, m *service.Member, id cluster.NodeID) servingResponse {
+	ctx, cancel := context.WithTimeout(ctx, m.ElectionTimeout)
+	defer cancel()
+	var resp struct {
+		Status cluster.Status `json:"body"`
+	}
+	body, err := m.Node.Ask(ctx, id, append([]byte{service.AdminRequest}, "/v1/status"...))
+	if err != nil || json.Unmarshal(body, &resp) != nil {
+		return servingResponse{}
+	}
+	self, _ := resp.Status.Member(id)
+	return servingResponse{Serves: resp.Status.Leader != 0 && self.DiskStalled == 0, Applied: resp.Status.Applied}
 }
 
 // decideOutsideCluster decides whether to redirect clients while this node is founding, joining or being repaired. It
