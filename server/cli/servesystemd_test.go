@@ -59,12 +59,7 @@ func TestServeReportsToSystemd(t *testing.T) {
 		}
 	}
 	member(1) // without NOTIFY_SOCKET: the first one has removed it
-	got, serving := heard(t, c, "READY=1"), "STATUS=serving clients at "+first.client
-	if ready := got[len(got)-1]; strings.Contains(ready, "not ready") {
-		t.Errorf("the message %q contradicts itself", ready)
-	} else if !strings.Contains(ready, serving) { // a ready member may still wait for something else
-		heard(t, c, serving)
-	}
+	heard(t, c, "READY=1\nSTATUS=serving clients at "+first.client)
 	heard(t, c, "WATCHDOG=1")
 	first.signals <- os.Interrupt
 	heard(t, c, "STOPPING=1\nSTATUS=stopping")
