@@ -5,8 +5,10 @@ import (
 	"sync/atomic"
 )
 
-// Monitor lets a server see the requests that wait in its node. The node stores a function in it when it starts.
-type Monitor struct{ atomic.Pointer[func() Waiting] }
+// Monitor lets a server see the requests that wait in its node. It is safe for concurrent use.
+type Monitor struct {
+	waiting atomic.Pointer[func() Waiting]
+}
 
 type monitorKey struct{}
 
@@ -21,9 +23,16 @@ func MonitorOf(ctx context.Context) *Monitor {
 	return m
 }
 
+// Attach sets the function that describes the node's queue. It does nothing if m is nil.
+func (m *Monitor) Attach(waiting func() Waiting) {
+	if m != nil {
+		m.waiting.Store(&waiting)
+	}
+}
+
 // Waiting describes the requests that wait in the node.
 func (m *Monitor) Waiting() Waiting {
-	if waiting := m.Load(); waiting != nil {
+	if waiting := m.waiting.Load(); waiting != nil {
 		return (*waiting)()
 	}
 	return Waiting{}

@@ -73,13 +73,15 @@ type backlog struct {
 	modestAt  time.Time // see noteModest
 }
 
+const noTimeout = math.MaxInt64
+
 // caller is a call of Propose that needs room in the window.
 type caller struct {
 	fair.Waiter[*caller] // its cost is 0 unless it is a client's
 
 	request  *fair.Request // nil unless a client has sent the command
 	size     int           // of the command
-	timeout  time.Duration // from Since to its deadline; the maximum if it has none
+	timeout  time.Duration // from Since to its deadline, or noTimeout
 	admitted chan struct{}
 	share    fair.Share // set before admitted is closed
 }
@@ -132,7 +134,7 @@ func (b *backlog) noteModest(now time.Time, wait time.Duration) {
 // Thousands of goroutines may wait here, and their stacks barely fit 8 KiB. So the functions on the way pass large
 // values by pointer.
 func (b *backlog) admit(ctx context.Context, r *fair.Request, size int, share *fair.Share) error {
-	since, timeout, cost := time.Now(), time.Duration(math.MaxInt64), r.CommandCost(size)
+	since, timeout, cost := time.Now(), time.Duration(noTimeout), r.CommandCost(size)
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = deadline.Sub(since)
 	}
@@ -176,7 +178,10 @@ func (b *backlog) enqueue(c *caller) (margin time.Duration) {
 
 // await returns nil when c is admitted, or an error when c has left the queue for another reason.
 func (b *backlog) await(ctx context.Context, c *caller, margin time.Duration) (err error) {
-	late := time.After(c.timeout - margin - time.Since(c.Since))
+	var late <-chan time.Time
+	if c.timeout != noTimeout {
+		late = time.After(c.timeout - margin - time.Since(c.Since))
+	}
 	for stuck := b.callbacks.alarm.Load().rung; ; {
 		ctxDone, recheckCtx := wait.Done(ctx)
 		select {

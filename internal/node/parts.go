@@ -22,9 +22,7 @@ func (n *Node) connectParts() {
 	cfg, m := &n.cfg, (*memberOnLoop)(n)
 	n.backlog.live, n.backlog.callbacks = n.live, &n.callbacks
 	n.backlog.committed = map[cluster.NodeID]time.Duration{}
-	if cfg.Monitor != nil {
-		cfg.Monitor.Store(new(n.backlog.waitingCallers))
-	}
+	cfg.Monitor.Attach(n.backlog.waitingCallers)
 	n.preview = preview{live: n.live, hasKeyring: cfg.Keyring != nil}
 	n.preview.machine, _ = cfg.Disk.Machine.(statemachine.Previewer)
 	n.disk = diskMonitor{live: n.live, space: cfg.DiskSpace, room: cfg.Room, emit: n.emit}

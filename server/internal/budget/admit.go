@@ -67,7 +67,7 @@ func (b *Budget) roomOutOfTurn(n int64, own *share) *share {
 func (b *Budget) admit() {
 	for _, s := range b.shares() {
 		for w := s.queue.first(); w != nil && b.place(w.wants, s); w = s.queue.first() {
-			close(s.queue.Serve().Value.admitted)
+			s.queue.admitFirst()
 		}
 	}
 	for _, s := range b.shares() {

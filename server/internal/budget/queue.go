@@ -41,6 +41,9 @@ func (q *queue) first() *waiter {
 	return nil
 }
 
+// admitFirst removes and wakes the first waiter, and gives the turn to the next flow.
+func (q *queue) admitFirst() { close(q.Serve().Value.admitted) }
+
 // wake removes and wakes w.
 func (q *queue) wake(w *waiter) {
 	q.Remove(&w.Waiter)

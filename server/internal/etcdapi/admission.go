@@ -100,7 +100,7 @@ func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode fu
 		return nil, err
 	}
 	// The gateway has its requests in memory already, and one connection for all its clients.
-	if size <= budget.Small || s.cfg.Relay(ctx) != nil {
+	if size <= budget.Small || s.relay(ctx) != nil {
 		return begin(copies * size), s.readMessage(stream, size, req)
 	}
 	if refusal = begin(min(size, s.streamWindow())); refusal != nil {

@@ -25,9 +25,17 @@ type Relay interface {
 	Deliver(ctx context.Context, m proto.Message, r *budget.Reservation) error
 }
 
+// relay returns the [Relay], such as the JSON gateway, that has made the call of ctx, or nil.
+func (s *Server) relay(ctx context.Context) Relay {
+	if s.cfg.Relay == nil {
+		return nil
+	}
+	return s.cfg.Relay(ctx)
+}
+
 // client returns the client on whose behalf the call of ctx was made.
 func (s *Server) client(ctx context.Context) budget.Client {
-	if relay := s.cfg.Relay(ctx); relay != nil {
+	if relay := s.relay(ctx); relay != nil {
 		return relay.Client()
 	}
 	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
@@ -91,7 +99,7 @@ func sendUncompressed(ctx context.Context) {
 // empty message if m was passed directly to a [Relay]. prepareLarge takes ownership of m and of its memory
 // reservation r, even if it fails.
 func (s *Server) prepareLarge(ctx context.Context, m proto.Message, r *budget.Reservation) (any, error) {
-	if relay := s.cfg.Relay(ctx); relay != nil {
+	if relay := s.relay(ctx); relay != nil {
 		return m.ProtoReflect().New().Interface(), s.toGRPC(relay.Deliver(ctx, m, r))
 	}
 	l, err := encodeLarge(m, r)

@@ -52,7 +52,7 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 				return err
 			}
 			held.StopSending()
-			return ctx.nextSlice(s.scans.Resume, scanSlice)
+			return ctx.resumeScan(scanSlice)
 		})
 	})
 }

@@ -217,5 +217,3 @@ func testContext(t testing.TB) context.Context {
 	t.Cleanup(cancel)
 	return ctx
 }
-
-func noRelay(context.Context) Relay { return nil }

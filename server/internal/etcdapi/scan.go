@@ -48,7 +48,7 @@ func inTurn[T any](ctx context.Context, scan func() (T, error)) (none T, _ error
 // pollInTurn returns the next batch of watch events. A stream that reads a long history takes turns with other scans.
 func (ws *watchStream) pollInTurn() (b *kv.WatchBatch, more bool, err error) {
 	// PollWithin can't be interrupted, so the stream's turn is charged with the duration of the previous call.
-	if ws.pollTime > 0 && ws.scan.nextSlice(ws.scans.Resume, ws.pollTime) == nil { // after an error, the stream ends
+	if ws.pollTime > 0 && ws.scan.resumeScan(ws.pollTime) == nil { // after an error, the stream ends
 		defer ws.scan.recordScan()
 		defer ws.scan.endScan()
 	}
@@ -68,6 +68,10 @@ func (c *call) beginScan() error {
 	c.sliceStart = time.Now()
 	return nil
 }
+
+// resumeScan is like beginScan, for a scan that has paused to send a part of its response. cost is the expected length
+// of its turn.
+func (c *call) resumeScan(cost time.Duration) error { return c.nextSlice(c.server.scans.Resume, cost) }
 
 // nextSlice calls await to get a slot, counts the wait, and starts a time slice unless await has failed.
 func (c *call) nextSlice(await func(context.Context, fair.Flow, time.Duration) error, cost time.Duration) error {

@@ -37,7 +37,7 @@ func (timedStore) RangeWithin(ctx context.Context, r *pb.RangeRequest, _ int64) 
 
 func TestLongScansGiveWayToAnotherFlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{cfg: Config{Store: timedStore{}, Relay: noRelay}, scans: budget.NewSlots(1)}
+		s := &Server{cfg: Config{Store: timedStore{}}, scans: budget.NewSlots(1)}
 		scan := func(ctx context.Context, prefix string, slices int64) (*call, error) {
 			r := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: []byte{0}, Limit: slices}
 			c := s.newCall(ctx, r)
@@ -77,7 +77,7 @@ func (diskStore) RangeWithin(context.Context, *pb.RangeRequest, int64) (*pb.Rang
 
 func TestScansDoNotWaitForEachOthersDiskReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, began := &Server{cfg: Config{Store: diskStore{}, Relay: noRelay}, scans: budget.NewProcessors()}, time.Now()
+		s, began := &Server{cfg: Config{Store: diskStore{}}, scans: budget.NewProcessors()}, time.Now()
 		var clients sync.WaitGroup
 		for range 500 {
 			clients.Go(func() {
@@ -200,7 +200,7 @@ func TestTopCountsTheWaitOfALaggingWatch(t *testing.T) {
 
 func TestTopCountsAScanWhileItRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{cfg: Config{Store: timedStore{}, Relay: noRelay}, scans: budget.NewSlots(1), recorder: top.NewRecorder()}
+		s := &Server{cfg: Config{Store: timedStore{}}, scans: budget.NewSlots(1), recorder: top.NewRecorder()}
 		r := &pb.RangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0"), Limit: int64(2 * time.Second / scanSlice)}
 		var scan sync.WaitGroup
 		scan.Go(func() {

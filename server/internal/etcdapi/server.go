@@ -206,9 +206,6 @@ func New(cfg Config) *Server {
 	if cfg.Intake == nil {
 		cfg.Intake = budget.NewIntake(budget.DefaultLimit, math.MaxInt64)
 	}
-	if cfg.Relay == nil {
-		cfg.Relay = func(context.Context) Relay { return nil }
-	}
 	if cfg.Exempt == nil {
 		cfg.Exempt = func(string) bool { return false }
 	}

@@ -94,8 +94,7 @@ func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 		if out.http1 { // in package http's HTTP/2, unread bodies would block the other requests of their connection
 			body.intake, body.size = g.intake, g.maxMessage/jsonPerByte
 		}
-		defer body.inbound.End()
-		defer body.endDecoding()
+		defer body.end()
 		r.Body = body
 	}
 	g.json.ServeHTTP(out, r)

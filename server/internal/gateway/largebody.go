@@ -82,3 +82,9 @@ func (b *largeBody) endDecoding() {
 	}
 	b.hasSlot, b.decoded, b.received = false, true, nil
 }
+
+// end frees all that the finished request holds.
+func (b *largeBody) end() {
+	b.endDecoding()
+	b.inbound.End()
+}

@@ -52,8 +52,7 @@ func TestStalledBodyDoesNotKeepTheMemory(t *testing.T) {
 			ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &ownConn{})
 			r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/v3/kv/put", io.MultiReader(start, end))
 			body := &largeBody{ReadCloser: r.Body, request: r, slots: slots, intake: intake, size: 1 << 20}
-			defer body.inbound.End()
-			defer body.endDecoding()
+			defer body.end()
 			return limited{marshaler(), 1 << 20}.NewDecoder(body).Decode(&pb.PutRequest{})
 		}
 		never, sender := io.Pipe()
