@@ -176,7 +176,7 @@ func TestMemberThatFallsBehindSendsItsClientsAway(t *testing.T) {
 	}
 }
 
-// Libraries other than etcd's Go client report the end of a watch to the application. In etcd, their events come late.
+// Some client libraries don't reopen a watch that the server ends. A lagging etcd only delays the events of a watch.
 func TestShortLagEndsOnlyWatchesThatAreReopened(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		c.Found(3, nil)

@@ -30,7 +30,8 @@ type Target struct {
 	// Growth is the largest factor by which the window may exceed the load that was measured. A few cheap commands
 	// must not let a large burst of expensive ones into the log.
 	Growth int
-	// Least and Most bound the window, as costs, whatever was measured. Most is ignored if it is 0.
+	// Least and Most are the minimum and the maximum size of the window, in the unit of [CostOf]. They override the
+	// measured speed. If Most is 0, there is no maximum.
 	Least, Most time.Duration
 }
 
@@ -93,8 +94,8 @@ type Share struct {
 	grown      bool // see round
 }
 
-// WasCrowded reports whether the command of s is too large for the spare room, and has shared the log with other large
-// ones.
+// WasCrowded reports whether the command of s is large, and other commands of more than about half its size were
+// committed while it was in the log.
 func (w *Window) WasCrowded(s Share) bool {
 	return s.cost > spareCost && CostOf(0, w.committed.bytes-s.applied.bytes) > s.cost*3/2
 }
@@ -105,7 +106,7 @@ func (w *Window) Used() time.Duration { return w.total }
 // Time returns the duration of t at the current base time.
 func (w *Window) Time(t Target) time.Duration { return t.Delay + time.Duration(t.Bases)*w.BaseTime() }
 
-// SyncTime returns the time for a sync. It shows a slow disk at once, also under load. One slow sync doesn't count.
+// SyncTime returns the estimated duration of a sync on this member. A single slow sync doesn't raise it.
 func (w *Window) SyncTime() time.Duration { return min(w.syncs[0], w.syncs[1]) }
 
 // BaseTime returns the base time; see [Target].
@@ -134,8 +135,8 @@ func (w *Window) IsSmall() bool {
 // Otherwise the commands in the spare room could starve the waiting ones.
 func (w *Window) hasMinimalRoom() bool { return w.used <= w.total-w.used }
 
-// Take sets s to a share for a command that is proposed at the time now. unapplied is the number of committed
-// commands that are not applied yet.
+// Take reserves room for a command that is proposed at the time now, and stores the reservation in s. unapplied is the
+// number of committed commands that are not applied yet.
 func (w *Window) Take(s *Share, cost time.Duration, unapplied int, now time.Time) {
 	w.take(s, &w.used, cost, unapplied, now, !w.hasMinimalRoom() && w.used > cost)
 }

@@ -24,8 +24,7 @@ import (
 
 // A command that is in the log must be applied, even if its caller has given up, and nothing can overtake it. So a
 // command is proposed only if it fits a [fair.Window]. Otherwise its caller waits in a queue, where flows take turns,
-// and which it can leave without consequences. It is refused only when it has too little time left
-// to be applied.
+// and which it can leave without consequences. A command is refused only when too little time is left to apply it.
 //
 // The window has one of three targets. A command is a client's if its context has a [fair.Request].
 var (
@@ -101,17 +100,17 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 	case r == nil:
 	case now.Sub(b.modestAt) < recently:
 		t = sharedTarget
-		t.Most = t.Delay + b.window.BaseTime()/2 // one quick megabyte says little about the next
+		t.Most = t.Delay + b.window.BaseTime()/2 // one large command that was fast must not admit several more
 	case b.window.Used()+time.Duration(b.callers.Cost()) > floodCost && !b.window.IsSmall():
 		t = floodTarget
 	}
-	// The log must not fill with commands whose callers give up. The limit is a part of the whole timeout. A limit by the
-	// remaining time could close the window for good, because the first callers in a long queue have little time left.
+	// Commands must not stay in the log until their callers time out, so the delay is at most a fraction of the timeout.
+	// The remaining time would be a bad bound: it is always short at the front of a long queue, so the window would close.
 	if t.Delay = min(t.Delay, timeout/2); now.Sub(b.refusedAt) < recently {
 		t.Delay, t.Growth = min(t.Delay, timeout/8), sharedTarget.Growth
 	}
-	// On a slow disk, a burst can't wait for the window to grow. The cost of a client's command is about right, so the
-	// commands that cost as much as one sync add little delay.
+	// The window grows once for each sync, so on a slow disk a burst would time out first. Clients' commands may
+	// therefore always fill the log with as much work as one sync takes, unless the growth is restricted above.
 	if r != nil && t.Growth > sharedTarget.Growth {
 		t.Least = b.window.SyncTime()
 	}
@@ -253,8 +252,8 @@ func (b *backlog) release(r *fair.Request, share fair.Share, err error) {
 	if err == nil || errors.Is(err, outcome.ErrUnknownOutcome) {
 		b.window.Measure(share, took, r != nil)
 	}
-	// The window can't be smaller than one command. If the large commands of several members exceed the target, each
-	// pauses before its next one. The pause is random, or all members would propose at the same moments.
+	// Each member may always have one command in the log. If those commands are large and exceed the target, each
+	// member pauses before its next one. The pause is random, so that the members don't all propose at once.
 	if excess := took - b.window.Time(sharedTarget); b.sharing.Load() && b.window.WasCrowded(share) && excess > 0 {
 		pause := min(8*excess, b.longWait())
 		time.AfterFunc(pause/2+rand.N(pause), func() {

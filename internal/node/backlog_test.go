@@ -196,7 +196,7 @@ func TestWindowGrowsInSteps(t *testing.T) {
 	}
 }
 
-// A command with a short deadline is refused if it has waited for long enough to show an overload.
+// A command gets ErrOverloaded only after it has waited for minWait. With a shorter deadline, it times out instead.
 func TestOnlyAWaitShowsAnOverload(t *testing.T) {
 	for timeout, want := range map[time.Duration]error{
 		10 * time.Millisecond: context.DeadlineExceeded,

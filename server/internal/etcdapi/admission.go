@@ -29,7 +29,7 @@ import (
 //	3. scan            ranges                           a processor         inTurn, budget.Slots
 //	4. propose         writes                           room in the log     node.backlog, fair.Window
 //
-// The JSON gateway waits for memory itself, and decodes a large request only when it has a processor.
+// A large JSON request waits for memory in the gateway instead of in stage 1, and then for a processor to decode it.
 //
 // Load has two refusals, both with etcd's "too many requests", which no client takes for a dead server. Stage 1
 // refuses a request that would exhaust the memory. Stages 1 and 4 refuse one that has too little time left to finish.
@@ -63,8 +63,9 @@ func (s *Server) withIntake(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 
 type refusalKey struct{}
 
-// Refuse is the interceptor that ends the requests that stage 1 has refused, which may be empty. It must follow the
-// interceptors that count requests, and precede all that wait.
+// Refuse is an interceptor that returns the error of a request that Server.receive has refused. Such a request may not
+// have been read, so no handler may see it. Install Refuse after the interceptors for metrics and auditing, and before
+// any interceptor that waits.
 func Refuse(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if err, ok := ctx.Value(refusalKey{}).(error); ok {
 		return nil, err
@@ -113,8 +114,8 @@ func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode fu
 	if err == nil {
 		defer received(copies * size)
 	}
-	// In a lasting overload, every request would get its turn just too late. So after a refusal, a request must have
-	// half of its time left.
+	// In a sustained overload, each request would get memory just before its deadline, and then time out. So if another
+	// request was refused during the wait, this request is served only if half of its timeout remains.
 	deadline, hasDeadline := ctx.Deadline()
 	waited, refusedAt := time.Since(began), time.Unix(0, s.refusedAt.Load())
 	switch {
@@ -122,7 +123,7 @@ func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode fu
 		return status.FromContextError(ctx.Err()).Err(), nil
 	case err != nil || hasDeadline && time.Until(deadline) < waited && refusedAt.After(began):
 		return s.overloaded(ctx, "the request has waited for memory, and has too little time left"), nil
-	case min(waited, s.cfg.Node.Glance().Leaderless) > s.cfg.RequestTimeout/2: // those before it have timed out
+	case min(waited, s.cfg.Node.Glance().Leaderless) > s.cfg.RequestTimeout/2: // without a leader, it would time out too
 		return rpctypes.ErrGRPCTimeout, nil
 	}
 	return nil, s.readMessage(stream, size, req)

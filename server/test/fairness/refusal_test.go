@@ -39,7 +39,7 @@ func (o *outcomes) count(code codes.Code) int {
 	return o.byCode[code]
 }
 
-// Without turns, all puts would finish after two syncs. There is no time for the window to grow.
+// Without admission control, all puts would finish after two syncs. The deadline is too short for the window to grow.
 func TestFirstBurstOnASlowDiskIsNotRefused(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		c.Log = io.Discard
@@ -54,7 +54,7 @@ func TestFirstBurstOnASlowDiskIsNotRefused(t *testing.T) {
 	})
 }
 
-// If each request got its memory just before its deadline, almost all would time out.
+// Large puts wait for memory in order. Unless some are refused early, each would start just before its deadline.
 func TestLastingOverloadOfLargePutsKeepsTheThroughput(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		c.Log = io.Discard
