@@ -6,9 +6,6 @@ const (
 	witnessAhead   = "{best} is behind the witness {witness}, and may lack acknowledged writes, at most those in {entries}"
 	giveUpUnstored = "stop {best}, " + forceNew + " (the witness keeps {--witness}); the writes in those entries are lost. If a learner or a backup " +
 		"has a later state, use that instead"
-	startLacking = "start {lacking}, or wait for the catch-up; start a member whose data is gone with " + emptyAndJoin
-	addData      = "add members that hold the data, until one more votes"
-	allowFewer   = "; to accept writes with fewer copies, run `muster policy set min-copies={copies}`"
 )
 
 // The reasons about witnesses, read replicas, and clusters of two members.
@@ -16,15 +13,6 @@ var (
 	TwoVoters = reason[func(members []string) Reason](event.CodeTwoVoters,
 		"{members} both vote and store each write, so no write is lost with one of them; but the cluster stops if either fails",
 		addWitness)
-	FewerCopies = reason[func(copies int, lacking []string) Reason](event.CodeDegraded,
-		"each write is on only {copies:disk}: the witness votes in place of {lacking}", startLacking)
-	FewerCopiesAlone = reason[func(copies int) Reason](event.CodeDegraded,
-		"each write is on only {copies:disk}, because no other voter holds the data", addData)
-	WritesRefused = reason[func(copies, minCopies int, lacking []string) Reason](event.CodeWritesRefused,
-		"writes are refused: they would be on only {copies:disk}, and the policy wants {min copies}; {lacking} can't store them",
-		startLacking+allowFewer)
-	WritesRefusedAlone = reason[func(copies, minCopies int) Reason](event.CodeWritesRefused,
-		"writes are refused: they would be on only {copies:disk}, and the policy wants {min copies}", addData+allowFewer)
 	WitnessAhead = reason[func(missing []string, best, witness, entries, clusterName string) Reason](
 		event.CodeWitnessAhead,
 		"no leader is elected without {missing}: "+witnessAhead,
@@ -47,16 +35,3 @@ var (
 	ReplacingWitnessOut = reason[func(member, other string) Reason](event.CodeReplacingWitness,
 		"{member} becomes a witness on standby: {other} takes its place", "")
 )
-
-// Degraded returns the reason for a cluster whose witness confirms writes in place of the voters named lacking.
-func Degraded(copies int, lacking []string, refused bool, minCopies int) Reason {
-	switch {
-	case refused && len(lacking) == 0:
-		return WritesRefusedAlone(copies, minCopies)
-	case refused:
-		return WritesRefused(copies, minCopies, lacking)
-	case len(lacking) == 0:
-		return FewerCopiesAlone(copies)
-	}
-	return FewerCopies(copies, lacking)
-}
