@@ -76,7 +76,9 @@ type Config struct {
 	// Expect is the number of nodes, including this one, that create the cluster together when
 	// there is no fixed list of initial members. These nodes must discover each other through
 	// Seeds or Discovery, have the same Expect, and all reach each other. Any further nodes
-	// join the cluster. Valid values are 2 to 32, or 0 if Seeds lists the initial members.
+	// join the cluster. Valid values are 2 to 32, or 0 if Seeds lists the initial members. No
+	// cluster is created while an address from Seeds or Discovery doesn't respond, because a
+	// member of an existing cluster may be there.
 	//
 	// If 2·Expect or more nodes are discovered, no cluster is created, because two separate
 	// clusters could form. So Expect should be more than half of all nodes that are started

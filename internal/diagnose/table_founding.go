@@ -14,6 +14,12 @@ var (
 		"start that node, or repair the network to it; if the address is wrong, correct the seeds on every node")
 	SeedUnreachableYet = reason[func(node, err string) Reason](event.CodeSeedUnreachable,
 		"{node} has not responded yet: {error}", "")
+	AddressSilent = reason[func(node string, time time.Duration, err string) Reason](event.CodeSeedUnreachable,
+		"{node} may be in a cluster, so this node founds none; it has not responded for {time}: {error}",
+		"start that node, or repair the network to it; if it is gone for good, remove its address from the discovery "+
+			"source, or restart every node without it in {--seeds} (with multicast, just restart them); if the source "+
+			"can't be changed, restart the founders with only their own addresses in {--seeds}, and without {--expect} "+
+			"and {--discover}")
 	SeedRefuses = reason[func(node, cause string, fixTheCause Advice) Reason](event.CodeSeedRefuses,
 		"{node} refuses this node: {cause}", "{fix the cause}")
 	SeedRemoved = reason[func(node string) Reason](event.CodeSeedRemoved,
@@ -101,7 +107,8 @@ var (
 			"other cluster in the seeds and the discovery")
 	ClusterSilent = reason[func(node string, itsCluster cluster.ClusterID, time time.Duration) Reason](event.CodeClusterSilent,
 		"{node} is in cluster {its cluster} but has not responded for {time}",
-		"start that node again, or repair the network to it; if its cluster is gone for good, restart this node")
+		"start that node again, or repair the network to it; if its cluster is gone for good, restart this node "+
+			"without that address in the seeds and discovery of any node")
 	ClusterExpectsNode = reason[func(node string) Reason](event.CodeClusterExists,
 		"{node} is in a cluster that has a member with this node's name and address; this node waits to join that "+
 			"cluster, and founds no other",
@@ -152,7 +159,7 @@ var (
 		"run `muster why` on that node: it names the missing founders, and what to do if they are gone for good")
 	CoFounderMissing = reason[func(coFounders, missing string, orGiveThemUp Advice) Reason](event.CodeCoFounderMissing,
 		"this node has agreed to found a cluster with {co-founders}, but {missing} doesn't respond",
-		"start it again with its data; {or give them up}")
+		"start it again with its data; {or give them up}, and remove their addresses from the seeds and discovery of all nodes")
 	CoFounderMissingChanged = reason[func(coFounders, missing string) Reason](event.CodeCoFounderMissing,
 		"this node has agreed to found a cluster with {co-founders}, but {missing} can't found a cluster with it any more",
 		"start it again with its data, and with the same {--expect}, {--cluster}, cluster token or join token, and TLS settings as this node")

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"errors"
+	"net"
 	"slices"
 	"sync"
 
@@ -12,6 +14,8 @@ import (
 type source struct {
 	discovery.Provider
 
+	listed []string // the addresses of its last successful attempt; owned by the event loop
+
 	mu    sync.Mutex
 	found bool // it has ever found an address other than this node's own
 	err   error
@@ -20,19 +24,32 @@ type source struct {
 // discover starts the discovery providers.
 func (n *Node) discover() {
 	for _, p := range n.cfg.Discovery {
-		s := &source{Provider: p}
-		n.sources = append(n.sources, s)
+		n.sources = append(n.sources, &source{Provider: p})
+	}
+	for _, s := range n.sources {
 		n.live.Go(func() {
 			s.Find(n.ctx, n.cfg.Self.PeerAddr, func(addrs []string, err error) {
 				if s.record(n.cfg.Self.PeerAddr, addrs, err) {
 					n.log.Warn("discovery failed; trying again", "source", s.String(), "err", err)
 				}
-				if len(addrs) > 0 {
-					n.call(func() { n.m.Discovered(addrs) })
+				// A failed attempt doesn't show that an address is gone, unless DNS says that the name has no records.
+				if dns, ok := errors.AsType[*net.DNSError](err); err == nil || len(addrs) > 0 || ok && dns.IsNotFound {
+					listed := slices.Clone(addrs)
+					n.call(func() { n.discovered(s, listed) })
 				}
 			})
 		})
 	}
+}
+
+// discovered replaces the addresses of one source, and passes those of all sources to the member.
+func (n *Node) discovered(from *source, addrs []string) {
+	from.listed = addrs
+	var all []string
+	for _, s := range n.sources {
+		all = append(all, s.listed...)
+	}
+	n.m.Discovered(all)
 }
 
 // record stores a result of the provider, and reports whether err is a new error. self is this node's address.

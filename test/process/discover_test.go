@@ -11,8 +11,8 @@ import (
 )
 
 // Nodes with file discovery found a cluster once the file lists enough of them, and admit
-// later nodes. The file is incomplete, and includes the node's own address and a dead
-// address.
+// later nodes. The file is incomplete, and includes the node's own address. A dead address
+// delays the founding until it is removed.
 func TestDiscoveryByFile(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
@@ -28,6 +28,9 @@ func TestDiscoveryByFile(t *testing.T) {
 	says(t, "too_few_eligible", ms[:2]...)
 	inNoCluster(t, ms[:2]...)
 	ms[2].start() // which is in no file, and finds the others
+	says(t, "seed_unreachable", ms...)
+	inNoCluster(t, ms...)
+	write(t, file, ms[0].peer, ms[1].peer)
 	id := ready(t, ms...)
 	put(t, dial(t, ms...), "k", "v")
 

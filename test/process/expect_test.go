@@ -119,8 +119,8 @@ func TestMoreNodesThanExpected(t *testing.T) {
 	}
 }
 
-// A cluster forms even if discovery returns a node's own address, a partial list or a dead
-// address, as long as the lists together connect the nodes.
+// A cluster forms even if discovery returns a node's own address or a partial list, as long
+// as the lists together connect the nodes. A dead address keeps no node from joining.
 func TestDiscoveryReturnsSelfOrPart(t *testing.T) {
 	depth.Slow(t)
 	t.Parallel()
@@ -132,7 +132,7 @@ func TestDiscoveryReturnsSelfOrPart(t *testing.T) {
 	for i, told := range []string{
 		ms[0].peer,
 		ms[0].peer,
-		ms[1].peer + "," + nobody,
+		ms[1].peer,
 		ms[3].peer + "," + ms[2].peer,
 		nobody + "," + ms[4].peer + "," + ms[1].peer,
 	} {

@@ -45,8 +45,8 @@ func (b *board) Find(ctx context.Context, _ string, report func([]string, error)
 func (b *board) String() string { return "a board" }
 
 // TestFoundByDiscovery checks that nodes without seeds found a cluster from the
-// results of discovery, even if these are incomplete, outdated and contain the
-// node itself. A late node joins.
+// results of discovery, even if these are incomplete and contain the node itself,
+// but not while they contain a silent address. A late node joins in any case.
 func TestFoundByDiscovery(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		b := &board{}
@@ -70,6 +70,16 @@ func TestFoundByDiscovery(t *testing.T) {
 			t.Errorf("n1 doesn't say what failed:\n%s", c.Describe())
 		}
 		b.set(nil, "n1", "nobody") // n1 sees itself and a dead address, the others see only n1
+		time.Sleep(time.Minute)
+		b.set(errors.New("the paper is wet")) // which doesn't show that the address is gone
+		time.Sleep(time.Minute)
+		for _, name := range c.Running() {
+			checkNoCluster(t, c.Member(name))
+			if !why(c.Member(name), "seed_unreachable", "nobody", "may be in a cluster") {
+				t.Errorf("%s doesn't name the silent address:\n%s", name, c.Describe())
+			}
+		}
+		b.set(nil, "n1")
 		c.Ready(within(t, time.Minute))
 		checkOneCluster(t, c)
 		b.set(nil, "nobody", "n9", "n2")

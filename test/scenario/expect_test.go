@@ -134,19 +134,25 @@ func TestDiscoveryReturnsSelfOrPart(t *testing.T) {
 }
 
 // TestTwoClustersMeet checks two groups that founded a cluster each because
-// they could not reach each other. When they can, nothing is merged, and
+// they didn't know of each other. When they do, nothing is merged, and
 // members of both report the other cluster until one is gone.
 func TestTwoClustersMeet(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
-		c := newExpecting(t, 4, 2, rotated)
-		c.Partition([]string{"n1", "n2"}, []string{"n3", "n4"})
+		apart := true
+		c := newExpecting(t, 4, 2, func(i int, all []string) []string {
+			if apart {
+				return all[i/2*2:][:2]
+			}
+			return rotated(i, all)
+		})
 		c.Start()
 		c.Ready(within(t, time.Minute))
 		first, second := c.Member("n1").Status().ClusterID, c.Member("n3").Status().ClusterID
 		if first == second {
-			t.Fatal("there is one cluster across the partition")
+			t.Fatal("there is only one cluster")
 		}
-		c.Heal()
+		apart = false
+		c.Restart(c.Running()...)
 		c.Until(within(t, 2*time.Minute), "all tell of two clusters", func() bool {
 			for _, name := range c.Running() {
 				if !why(c.Member(name), "conflict_two_clusters", first.String(), second.String()) || !saw(c.Member(name), "conflict_two_clusters") {

@@ -38,11 +38,11 @@ func TestDiscoveredAddressIsProbed(t *testing.T) {
 		n.cfg.Expect = 3
 		f := New(n.cfg, Durable{})
 		f.Effects()
-		f.AddAddresses([]string{"c", "a", "", "b", "c"})
+		f.SetDiscovered([]string{"c", "a", "", "b", "c"})
 		if got := f.asksAt(); !slices.Equal(got, c.want) {
 			t.Errorf("%s asks %q, want %q", c.mode, got, c.want)
 		}
-		f.AddAddresses([]string{"b"}) // removes no address
+		f.SetDiscovered([]string{"b"}) // removes no address
 		f.HandleFailure("b", nil, "refused")
 		f.HandleFailure("c", nil, "refused")
 		for range retryTicks {
@@ -62,14 +62,14 @@ func TestNumberOfAddressesIsLimited(t *testing.T) {
 	n.cfg.Expect = 3
 	w.add("b", Dynamic, nil, 2).cfg.Expect = 3
 	f := New(n.cfg, Durable{})
-	f.AddAddresses([]string{"b"})
+	f.SetDiscovered([]string{"b"})
 	f.HandleResponse("b", w.at("b").hello(), wire.Response{Probe: &wire.ProbeReply{}})
 	for round := range 5 {
 		var addrs []string
 		for i := range maxLearned {
 			addrs = append(addrs, fmt.Sprintf("x%d-%d", round, i))
 		}
-		f.AddAddresses(addrs)
+		f.SetDiscovered(addrs)
 		if len(f.peers) > 1+maxLearned {
 			t.Fatalf("it has %d addresses", len(f.peers))
 		}
@@ -85,7 +85,7 @@ func TestNumberOfAddressesIsLimited(t *testing.T) {
 
 // TestDiscoveryLeadsToACluster: nodes without seeds get changing
 // results from discovery, which contain themselves, some of the others, or
-// addresses where no node is.
+// for a while an address where no node is.
 func TestDiscoveryLeadsToACluster(t *testing.T) {
 	for seed := range uint64(depth.Share(100)) {
 		c := emptyChaos(seed, 0)
@@ -96,10 +96,14 @@ func TestDiscoveryLeadsToACluster(t *testing.T) {
 		}
 		c.add("z", JoinOnly, nil, 9)
 		c.startAll()
-		for range 30 {
+		for round := range 30 {
 			for _, n := range c.nodes {
 				if n.f != nil {
-					n.f.AddAddresses([]string{n.host, "gone", hosts[c.r.IntN(len(hosts))]})
+					addrs := []string{n.host, hosts[c.r.IntN(len(hosts))]}
+					if round < 10 {
+						addrs = append(addrs, "gone")
+					}
+					n.f.SetDiscovered(addrs)
 					c.drain(n)
 				}
 			}
@@ -119,7 +123,7 @@ func TestJoinWithoutAddresses(t *testing.T) {
 	if why := f.Why(); len(why) != 1 || why[0].Code != event.CodeNoClusterFound || why[0].WayOut == "" {
 		t.Fatalf("%+v", why)
 	}
-	f.AddAddresses([]string{"b"})
+	f.SetDiscovered([]string{"b"})
 	f.HandleFailure("b", nil, "connection refused")
 	if !slices.ContainsFunc(f.Why(), func(r event.Reason) bool { return r.Code == event.CodeSeedUnreachable && r.Addr == "b" }) {
 		t.Fatalf("%+v", f.Why())

@@ -79,7 +79,10 @@ func appendDurable(b []byte, d Durable) []byte {
 func appendPeer(b []byte, p *peer) []byte {
 	b = appendString(b, p.addr)
 	b = appendInts(b, bit(p.self), bit(p.live), bit(p.hasHello), bit(p.probing), bit(p.probed), bit(p.namesSelf),
-		bit(p.refusal != nil), bit(p.discovered), bit(p.hasEvidence))
+		bit(p.refusal != nil), bit(p.discovered), bit(p.hasEvidence), bit(p.seed), bit(p.closed), p.listedUntil)
+	for _, addr := range p.silent {
+		b = appendString(b, addr)
+	}
 	b = appendInts(b, p.wait[:]...)
 	b = append(append(b, p.hello.Self.Incarnation[:]...), p.hello.ClusterID[:]...)
 	b = appendInts(b, p.hello.Protocol, bit(p.hello.Stage == wire.InCluster), bit(p.hello.Stage == wire.Removed))

@@ -27,7 +27,8 @@
 // # Rules
 //
 //   - A node concludes nothing from silence. A founder that doesn't respond delays
-//     the founding for as long as it is silent, and [Formation.Why] says so.
+//     the founding for as long as it is silent, and [Formation.Why] says so. So does
+//     any other address from the seeds or from discovery (see addresses.go).
 //   - A node that sees a cluster with its cluster name neither founds nor
 //     promises: it joins that cluster. If it sees two such clusters, it joins
 //     neither.

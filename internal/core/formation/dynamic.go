@@ -29,6 +29,9 @@ func (f *Formation) dynamicFounders() ([]founder, []problem) {
 		return nil, []problem{{kind: whyTooMany}}
 	case len(eligible)+1 < f.cfg.Expect:
 		return nil, append(f.unavailablePeers(), problem{kind: whyTooFew})
+	case f.findPeer(f.awaited) != nil:
+		// Enough founders don't show that there is no cluster. Its members may be at the silent addresses.
+		return nil, f.silentPeers()
 	}
 	picked := f.pickFounders(eligible)
 	switch {
@@ -53,6 +56,16 @@ func (f *Formation) conflictingPeers() []problem {
 			problems = append(problems, problem{kind: whyFirstAnswer, peer: p})
 		case kind == whyExpectDiffers, kind == whyPeerPinned, kind == whyPeerHasEvidence:
 			problems = append(problems, problem{kind: kind, peer: p})
+		}
+	}
+	return problems
+}
+
+// silentPeers returns a problem for each address that is [Formation.awaited].
+func (f *Formation) silentPeers() (problems []problem) {
+	for p := range f.allPeers() {
+		if f.awaited(p) {
+			problems = append(problems, problem{kind: whySilent, peer: p})
 		}
 	}
 	return problems
@@ -212,6 +225,9 @@ func (f *Formation) checkFounders(founders []wire.Identity) (code, why string) {
 	}
 	if n := len(f.visible(eligible)); n >= 2*f.cfg.Expect {
 		return codeTooMany, fmt.Sprintf("%d nodes want to found a cluster of %d, which could lead to two clusters", n, f.cfg.Expect)
+	}
+	if p := f.findPeer(func(p *peer) bool { return f.awaited(p) || f.listed(p) && p.unanswered() }); p != nil {
+		return codeCluster, f.explain(problem{kind: whySilent, peer: p}).Text
 	}
 	return "", ""
 }

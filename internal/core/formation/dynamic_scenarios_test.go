@@ -59,20 +59,32 @@ func (w *world) runPartitioned(ticks int, side func(host string) int) {
 
 // TestOpenRosterSplit2of4: of four nodes that expect three, two
 // never found a cluster without the others, whichever nodes they see and when,
-// and three do. Two groups of three have nodes in common, so they never both
-// found one.
+// and three do, unless they have the address of the fourth. Two groups of three
+// have nodes in common, so they never both found one.
 func TestOpenRosterSplit2of4(t *testing.T) {
 	exploreScope(t, scope{open: 4, expect: 3, attempts: 2})
-	for split := range 8 {
-		w := dynamicWorld(4, 3, everybody)
+	for i := range 16 {
+		split, listsAll := i/2, i%2 == 0
 		side := func(host string) int { return split >> (host[0] - 'a') & 1 }
+		w := dynamicWorld(4, 3, func(host int, all []string) []string {
+			// The smaller group has all addresses, so that it finds the others afterwards.
+			own := slices.DeleteFunc(slices.Clone(all), func(h string) bool { return side(h) != side(all[host]) })
+			if listsAll || len(own) < 3 {
+				return all
+			}
+			return own
+		})
 		w.startAll()
 		w.runPartitioned(300, side)
 		large := 0
 		for _, n := range w.nodes {
 			large += side(n.host)
 		}
-		if got, want := len(w.clusters()), max(large, 4-large)/3; got != want {
+		want := max(large, 4-large) / 3
+		if listsAll && split != 0 {
+			want = 0
+		}
+		if got := len(w.clusters()); got != want {
 			t.Fatalf("split %04b: %d clusters, want %d\n%s", split, got, want, w.state())
 		}
 		w.run(100)

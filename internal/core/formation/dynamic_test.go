@@ -10,10 +10,14 @@ import (
 )
 
 // seeing returns a Formation on host a, one of six nodes that expect three. It
-// sees the given hosts, and each of these sees the same ones.
+// sees the given hosts, and each of these sees the same ones. The other hosts
+// are not among its seeds.
 func (w *world) seeing(seen ...string) *Formation {
-	f := New(w.nodes[0].cfg, Durable{})
+	cfg := w.nodes[0].cfg
+	cfg.Seeds = append([]string{"a"}, seen...)
+	f := New(cfg, Durable{})
 	for _, h := range w.nodes {
+		f.learn(h.host)
 		f.HandleFailure(h.host, nil, "connection refused")
 	}
 	f.HandleFailure("a", &wire.Refusal{Code: wire.RefusedSelf}, "")
@@ -64,6 +68,11 @@ func TestRefusesDynamicFounding(t *testing.T) {
 		return f
 	}
 	accepted := func(h *wire.Hello) { h.Stage = wire.Accepted }
+	silent := w.seeing("b", "c", "d")
+	silent.HandleFailure("d", nil, "timed out")
+	unasked := w.seeing("b", "c")
+	unasked.SetDiscovered([]string{"x"})
+	unasked.Effects()
 	full := w.seeing("b", "c", "d", "e", "f")
 	h := w.at("c").hello()
 	h.Stage = wire.Accepted
@@ -78,6 +87,8 @@ func TestRefusesDynamicFounding(t *testing.T) {
 		{"two more nodes", w.seeing("b", "c", "d", "e"), same, ""},
 		{"three more nodes", w.seeing("b", "c", "d", "e", "f"), same, codeTooMany},
 		{"a founder sees three more", hearsay, same, codeTooMany},
+		{"a seed is silent", silent, same, codeCluster},
+		{"an address has just been discovered", unasked, same, codeCluster},
 		{"a founder is not visible", w.seeing("b", "d"), same, codeUnseen},
 		{"another node has accepted a genesis", show("d", accepted), same, codeAcceptedElsewhere},
 		{"a founder has accepted a genesis", show("c", accepted), same, ""},

@@ -18,6 +18,7 @@ type stateCache struct {
 	hosts   []string // sorted
 	cfg     []Config // per host; Self has no incarnation yet
 	spare   int      // the host to which a disk may be moved, which is the last; -1 if there is none
+	listed  bool     // see scope.listed
 	falling bool     // the incarnations of a host's disks decrease instead of increasing
 
 	mu          sync.Mutex

@@ -132,7 +132,8 @@ func (c *stateCache) visibleDisksOf(founders []wire.Identity) visibleDisks {
 }
 
 // setVisible makes a node see exactly these disks. What it knows of members
-// stays the same.
+// stays the same. Unless the scope says otherwise, a node with dynamic founding
+// lists only the addresses that it reaches, so that it may found without the others.
 func (c *stateCache) setVisible(n *node, o visibleDisks) {
 	var all []cluster.Incarnation
 	for h := range c.hosts {
@@ -147,7 +148,7 @@ func (c *stateCache) setVisible(n *node, o visibleDisks) {
 		switch {
 		case p.self || p.inCluster(n.cfg.Cluster):
 		case o.hosts&(1<<h) == 0:
-			*p = peer{addr: p.addr, seed: p.seed, err: "timed out"}
+			*p = peer{addr: p.addr, seed: p.seed && (n.cfg.Mode != Dynamic || c.listed), err: "timed out"}
 		default:
 			*p = peer{addr: p.addr, seed: p.seed, live: true, hasHello: true, probed: true, sees: all,
 				hello: c.blankHello(disk{h, int(o.nth[h])})}

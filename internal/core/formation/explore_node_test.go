@@ -2,6 +2,7 @@ package formation
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -69,7 +70,7 @@ func normalise(n *node) {
 	}
 	for i := range f.peers {
 		p := &f.peers[i]
-		kept := peer{addr: p.addr, seed: p.seed, self: p.self}
+		kept := peer{addr: p.addr, seed: slices.Contains(f.cfg.Seeds, p.addr), self: p.self}
 		if p.inCluster(f.cfg.Cluster) {
 			kept.live, kept.hasHello, kept.hello = p.live, p.hasHello, p.hello
 			kept.probed, kept.genesis, kept.namesSelf = p.probed, p.genesis, p.namesSelf

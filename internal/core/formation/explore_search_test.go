@@ -22,6 +22,7 @@ type scope struct {
 	moves    int // moves of a founder's disk to an address that is no seed; at most one
 	abandons int // operators that abandon a genesis and name the founders that are gone
 	attempts int
+	listed   bool // with dynamic founding, the addresses that a node doesn't reach stay among its seeds
 	falling  bool // the incarnations of a host's disks decrease instead of increasing
 
 	stages  []stage // stages that direct the search before it becomes complete
@@ -46,6 +47,9 @@ func (s scope) String() string {
 	add(s.moves, "moves")
 	add(s.abandons, "words")
 	add(s.attempts, "attempts")
+	if s.listed {
+		parts = append(parts, "all listed")
+	}
 	if s.falling {
 		parts = append(parts, "incarnations fall")
 	}
@@ -124,6 +128,7 @@ type fault struct {
 
 func newExplorer(s scope) *explorer {
 	x := &explorer{scope: s, stateCache: newCatalogue(s.nodes(), s.falling), look: func(*worldState) {}}
+	x.stateCache.listed = s.listed
 	if s.moves > 0 {
 		x.spare = len(x.hosts) - 1
 	}

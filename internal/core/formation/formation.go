@@ -138,9 +138,9 @@ func (f *Formation) handleProbeReply(p *peer, r wire.ProbeReply) {
 			p.genesis, p.namesSelf = r.Genesis, g.Has(f.cfg.Self.Incarnation)
 		}
 	}
-	p.met, p.hasEvidence = r.Restored, r.HasEvidence
+	p.met, p.hasEvidence, p.silent = r.Restored, r.HasEvidence, r.Silent
 	f.learnAll(r.Restored)
-	for _, addr := range r.Known {
+	for _, addr := range slices.Concat(r.Known, r.Silent) {
 		f.learn(addr)
 	}
 }
@@ -163,10 +163,18 @@ func answeredKinds(r wire.Response) []requestKind {
 // HandleFailure handles a Call that got no response. If the peer refused the
 // connection, refusal says why; otherwise err is the error text.
 func (f *Formation) HandleFailure(addr string, refusal *wire.Refusal, err string) {
+	f.handleFailure(addr, refusal, err, false)
+}
+
+// HandleClosedPort is like [Formation.HandleFailure], for a Call that has found that no process listens at addr.
+func (f *Formation) HandleClosedPort(addr, err string) { f.handleFailure(addr, nil, err, true) }
+
+func (f *Formation) handleFailure(addr string, refusal *wire.Refusal, err string, closed bool) {
 	p := f.find(addr)
 	if f.done || p == nil {
 		return
 	}
+	p.closed = closed
 	f.recordFailure(p, refusal, strings.TrimPrefix(err, addr+": ")) // reasons already name the address
 	if refusal != nil {
 		f.recordRefusal(addr, refusal)

@@ -28,6 +28,7 @@ const (
 	whyTooMany
 	whyTooFew
 	whyFirstAnswer
+	whySilent
 	whyNotVisible
 	whyOthersFound
 	whyAcceptedElsewhere

@@ -170,11 +170,11 @@ func TestSingleFoundsAgain(t *testing.T) {
 }
 
 // TestGroupsThatNeverMetBothFound shows a limit of Dynamic: two groups of the
-// expected size that can't reach each other both found a cluster.
+// expected size that have none of each other's addresses both found a cluster.
 func TestGroupsThatNeverMetBothFound(t *testing.T) {
-	w := dynamicWorld(6, 3, everybody)
+	w := dynamicWorld(6, 3, func(host int, all []string) []string { return all[host/3*3:][:3] })
 	w.startAll()
-	w.runPartitioned(100, func(host string) int { return int(host[0]-'a') / 3 })
+	w.run(100)
 	if got := len(w.clusters()); got != 2 {
 		t.Fatalf("%d clusters\n%s", got, w.state())
 	}

@@ -25,15 +25,17 @@ const (
 type peer struct {
 	addr       string
 	seed       bool
-	discovered bool // found by discovery; see AddAddresses
+	discovered bool // found by discovery at some time; see SetDiscovered
 	self       bool // the address leads to this node itself
 	live       bool // the last call got a response
+	closed     bool // the last call found that no process listens there
 	hasHello   bool // hello is set
 
 	hello       wire.Hello            // from the last response; kept when the peer falls silent
 	probed      bool                  // the peer has answered a Probe since its identity or cluster last changed
 	genesis     []byte                // genesis that founded the peer's cluster, checked against hello.ClusterID; nil if unknown
 	sees        []cluster.Incarnation // Dynamic: the incarnations that the peer sees
+	silent      []string              // Dynamic: the addresses that the peer lists and gets no response from
 	met         []wire.Identity       // the restored nodes that the peer has met
 	hasEvidence bool                  // the peer has evidence of a cluster; see evidence.go
 	namesSelf   bool                  // genesis names this node as a founder
@@ -43,6 +45,7 @@ type peer struct {
 	err         string        // error text if the last call failed
 	sinceChange int           // ticks since live last changed
 	probing     bool          // a Probe is in flight
+	listedUntil int           // tick from which discovery no longer counts as listing the address
 
 	wait [requestKinds]int // ticks until each kind of request may be sent again
 }
@@ -122,7 +125,7 @@ func (f *Formation) recordResponse(p *peer, h wire.Hello) {
 		p.probed, p.genesis, p.namesSelf, p.sees = false, nil, false, nil
 	}
 	p.probing, p.live, p.hasHello, p.hello = false, true, true, h
-	p.refusal, p.err = nil, ""
+	p.refusal, p.err, p.closed = nil, "", false
 	p.self = h.Self.Incarnation == f.cfg.Self.Incarnation
 }
 
@@ -205,6 +208,13 @@ func (f *Formation) ProbeReply() wire.ProbeReply {
 	if f.cfg.Mode == Dynamic {
 		for _, p := range f.eligible() {
 			r.Sees = append(r.Sees, p.hello.Self.Incarnation)
+		}
+		for p := range f.allPeers() {
+			// Only this node's own addresses are reported. Otherwise two nodes would keep each other waiting for an
+			// address that nobody lists any more.
+			if f.listed(p) && (f.silent(p) || p.unanswered()) {
+				r.Silent = append(r.Silent, p.addr)
+			}
 		}
 	}
 	return r

@@ -111,6 +111,8 @@ func (f *Formation) explainPeer(x problem) event.Reason {
 		return diagnose.SeedUnreachableYet(node, err)
 	case k == whyUnreachable:
 		return diagnose.SeedUnreachable(node, since, err)
+	case k == whySilent:
+		return diagnose.AddressSilent(node, since, err)
 	case k == whyRefuses && p.refusal.Code.TLS():
 		return diagnose.TLSFailure(p.refusal.Code, node, p.refusal.Reason)
 	case k == whyRefuses:

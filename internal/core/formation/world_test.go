@@ -296,7 +296,10 @@ func (w *world) deliver(m message) {
 	}
 	asker, n := w.at(m.from), w.at(m.to)
 	if n == nil || !n.up {
-		w.fail(asker, m, nil, "connection refused")
+		if asker.f != nil && asker.boot == m.boot {
+			asker.f.HandleClosedPort(m.to, "connection refused")
+			w.drain(asker)
+		}
 		return
 	}
 	if r := refuse(n, m.hello); r != nil {

@@ -69,6 +69,9 @@ type ProbeReply struct {
 	// Sees lists, in sorted order, the nodes that the sender can reach and could found a
 	// cluster with. It is empty if the founders are given by a list of seeds.
 	Sees []cluster.Incarnation `json:"sees,omitempty"`
+	// Silent lists the addresses from the sender's seeds and discovery that don't respond to it. Like Sees, it is
+	// empty if the founders are given by a list of seeds. Earlier releases ignore it.
+	Silent []string `json:"silent,omitempty"`
 	// Restored lists the nodes that the sender has met and that were restored from a backup.
 	Restored []Identity `json:"restored,omitempty"`
 	// HasEvidence is set if the sender knows that the cluster already exists, and so won't found a new one. It knows

@@ -16,9 +16,9 @@ const (
 	maxDiscovered = 64  // maximum number of addresses from discovery
 )
 
-// Discovered adds addresses that a discovery provider has found. The node uses them to
-// find a cluster or, as a member, when it knows no leader. Addresses accumulate over
-// calls, and the newest maxDiscovered addresses are kept.
+// Discovered takes the addresses that all discovery providers list now. The node uses them
+// to find a cluster or, as a member, when it knows no leader. For the latter, addresses
+// accumulate over calls, and the newest maxDiscovered addresses are kept.
 func (m *Member) Discovered(addrs []string) {
 	if m.failed {
 		return
@@ -35,7 +35,7 @@ func (m *Member) Discovered(addrs []string) {
 	}
 	m.discovered = found[:min(len(found), maxDiscovered)]
 	if m.formation != nil {
-		m.formation.AddAddresses(addrs)
+		m.formation.SetDiscovered(addrs)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 )
@@ -70,6 +71,8 @@ func (m *Member) callForFormation(c formation.Call) {
 	m.call(c.Addr, 0, c.Request, CallTimeout, func(resp wire.Response, hello wire.Hello, err error) {
 		switch {
 		case m.failed || m.formation == nil:
+		case errors.Is(err, address.ErrRefused):
+			m.formation.HandleClosedPort(c.Addr, err.Error())
 		case err != nil:
 			refusal, _ := errors.AsType[*wire.Refusal](err)
 			if refusal != nil && hello.Stage == wire.InCluster { // this node has refused a member

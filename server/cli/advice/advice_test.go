@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 }
 
 func adviceCases() []adviceCase {
-	return slices.Concat(foundingAdvice, joiningAdvice, memberAdvice, refusalAdvice, networkAdvice, connectionAdvice,
+	return slices.Concat(foundingAdvice, silentAdvice, joiningAdvice, memberAdvice, refusalAdvice, networkAdvice, connectionAdvice,
 		alarmAdvice, requestAdvice, descriptorAdvice, diskAdvice, logAdvice, doubtAdvice, witnessAdvice)
 }
 

@@ -66,13 +66,13 @@ var foundingAdvice = []adviceCase{
 		w.start("n3", "--expect=3")
 		w.start(founders[1].Name, "--expect=2")
 		time.Sleep(3 * time.Second)
-		w.start(w.at, "--expect=2")
+		w.start(w.at, "--expect=2", seeds("n1 n2"))
 	}, steps{"fix the cause": stops("n3")}},
 	{"TooManyEligible", "n1", starts("n1 n2 n3 n4", "--join-only=", "--expect=2", seeds("n1 n2 n3 n4")), steps{
 		"fewer than 4 are left": func(w *world) { w.stop("n4"); w.ready(three); w.start("n4") },
 		"with --expect 3":       starts("n1 n2 n3 n4", "--expect=3"),
 	}},
-	{"TooFewEligible", "n1", starts("n1 n2", "--expect=3"), steps{
+	{"TooFewEligible", "n1", starts("n1 n2", "--expect=3", seeds("n1 n2")), steps{
 		"more nodes with --expect 3": starts("n4", "--join-only=", "--expect=3", seeds("n1")),
 	}},
 	{"NotMutuallyVisible", "n1", func(w *world) { w.cut("n2", "n3"); w.start(three, "--expect=3") }, steps{
@@ -117,13 +117,17 @@ var foundingAdvice = []adviceCase{
 		w.set(three, "--expect=3")
 		w.accept(three)
 		w.start("n1 n4 n5", "--join-only=", "--expect=3")
-	}, steps{"start it again with its data": starts("n2 n3"), "muster abandon-genesis": nil}},
+	}, steps{"start it again with its data": starts("n2 n3"), "muster abandon-genesis": func(w *world) {
+		w.follow("n1", "muster abandon-genesis")
+		w.start("n1 n4 n5", seeds("n1 n4 n5"))
+	}}},
 	{"WaitingForHolder", "n4", coFounderLost, steps{
 		"run `muster why` on that node": func(w *world) { w.at = "n1"; w.awaitAdvice("CoFounderMissing"); w.start("n3") },
 	}},
 	{"AbandonOnEach", "n1", coFounderLost, steps{"on each of n1 and n2": func(w *world) {
 		w.follow("n1", "muster abandon-genesis")
 		w.follow("n2", "muster abandon-genesis")
+		w.start("n1 n2 n4", seeds("n1 n2 n4"))
 	}}},
 	{"CoFounderMissingChanged", "n1", func(w *world) { coFounderLost(w); w.start("n3", "--expect=4") }, steps{
 		"the same --expect": starts("n3", "--expect=3"),
@@ -214,7 +218,7 @@ var foundingAdvice = []adviceCase{
 		w.repairNetwork()
 	}, steps{
 		"start that node again": starts("n1"),
-		"restart this node":     func(w *world) { w.hasData = false; w.start("n2 n3", "--expect=2") },
+		"restart this node":     func(w *world) { w.hasData = false; w.start("n2 n3", "--expect=2", seeds("n2 n3")) },
 	}},
 	{"Pinned", "n3", onlyPinLeft, steps{"start a member of that cluster": startsOld("n1 n2"), "delete": deletePin}},
 	{"SeedPinned", "n1", onlyPinLeft, steps{"delete the pin file": func(w *world) {

@@ -56,18 +56,38 @@ func tooFewEligible(t *testing.T) admin.WhyAnswer {
 	return askFor(t, c, "n1", "too_few_eligible")
 }
 
-// twoClusters are n1 and n2, and n3 and n4, who founded while they were apart.
+// twoClusters are n1 and n2, and n3 and n4, who founded before they had each other's addresses.
 func twoClusters(t *testing.T) *mustertest.Cluster {
+	founded := make(chan struct{})
 	c := mustertest.New(t, mustertest.Options{Founders: 4, Config: func(name string, c *muster.Config) {
-		if !c.JoinOnly {
-			c.Expect = 2
+		if c.JoinOnly {
+			return
+		}
+		c.Expect, c.Discovery = 2, []discovery.Provider{lateBoard{&board{addrs: c.Seeds}, founded}}
+		if name <= "n2" {
+			c.Seeds = c.Seeds[:2]
+		} else {
+			c.Seeds = c.Seeds[2:]
 		}
 	}})
-	c.Partition([]string{"n1", "n2"}, []string{"n3", "n4"})
 	c.Start()
 	c.Ready(t.Context())
-	c.Heal()
+	close(founded)
 	return c
+}
+
+// lateBoard is a board that reports nothing until a channel is closed.
+type lateBoard struct {
+	*board
+	begin <-chan struct{}
+}
+
+func (b lateBoard) Find(ctx context.Context, self string, report func([]string, error)) {
+	select {
+	case <-b.begin:
+		b.board.Find(ctx, self, report)
+	case <-ctx.Done():
+	}
 }
 
 func twoClustersBlank(t *testing.T) admin.WhyAnswer {
@@ -97,6 +117,8 @@ func twoClustersMember(t *testing.T) admin.WhyAnswer {
 	var a admin.WhyAnswer
 	c.Until(ctx, "n1 names both", func() bool {
 		a = ask(t, c.Member("n1"))
+		// The screen is about the conflict, and not about the size of the cluster.
+		a.Reasons = slices.DeleteFunc(a.Reasons, func(r event.Reason) bool { return r.Code == event.CodeTwoVoters })
 		names := func(rs []event.Reason) bool {
 			return len(rs) == 1 && rs[0].Code == "conflict_two_clusters" && strings.Contains(rs[0].Text, "n3 at") && strings.Contains(rs[0].Text, "n4 at")
 		}
