@@ -92,7 +92,8 @@ type Config struct {
 	Discovery []discovery.Provider
 	// Single founds a cluster of one node, which other nodes can join. With an empty data
 	// directory, the node first waits for one second, unless its peer port is 0. If a cluster
-	// that has a member with this name and address connects in that time, the node joins it.
+	// that has a member with this name and address connects in that time, the node joins it. The
+	// node waits longer while its advertised host name doesn't lead to it; see docs/formation.md.
 	Single bool
 	// JoinOnly joins a cluster and never founds one.
 	JoinOnly bool

@@ -46,6 +46,10 @@ type Glance struct {
 	// Leaderless is how long Self has known no leader, in whole heartbeat intervals but at least 1 ms. It is 0
 	// while Self knows a leader or is no member. A stalled disk doesn't count as the loss of the leader.
 	Leaderless time.Duration
+
+	// Duplicate is set if Self has lost its disk and founded a second cluster, and the first one still expects it. Self
+	// then takes no part in Raft, and the program must not serve clients from its state machine.
+	Duplicate bool
 }
 
 // KnownAs returns the ID by which clients of the etcd API know the member g.Self.

@@ -119,6 +119,9 @@ func (r *redirect) decide(ctx context.Context) error {
 	if st.ClusterID.IsZero() {
 		return r.decideOutsideCluster()
 	}
+	if r.s.node.Glance().Duplicate { // the members that can serve are in the other cluster
+		return etcdapi.ErrDuplicate
+	}
 	r.watchCommits(st)
 	for len(r.progress) > 0 && time.Since(r.progress[0].at) >= r.maxLag() {
 		r.due.Store(r.progress[0].index)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -48,8 +49,17 @@ func (r *redirect) keeps(rule route.Redirect) bool {
 	}
 }
 
+// refusesAsDuplicate reports whether this member has founded a second cluster, and a request is not one with which an
+// operator looks at the member or saves its data. Clients would take their endpoints from the list of members.
+func (r *redirect) refusesAsDuplicate(method string, rule route.Redirect) bool {
+	return (rule != route.Keep || method == pb.Cluster_MemberList_FullMethodName) && r.s.node.Glance().Duplicate
+}
+
 func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	rule := route.OfRPC(info.FullMethod, req).Redirect
+	if r.refusesAsDuplicate(info.FullMethod, rule) {
+		return nil, sendAway(ctx, etcdapi.ErrDuplicate)
+	}
 	if !r.s.isCaughtUp() {
 		r.holdWhileCatchingUp(ctx, rule)
 	}
@@ -125,6 +135,9 @@ func (r *redirect) awaitVerdict(ctx context.Context) {
 // more events.
 func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	rule := route.OfRPC(info.FullMethod, nil).Redirect
+	if r.refusesAsDuplicate(info.FullMethod, rule) {
+		return cannotServe(etcdapi.ErrDuplicate)
+	}
 	if r.keeps(rule) {
 		return next(srv, stream)
 	}
@@ -163,7 +176,7 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 // awaitMove waits until the stream of ctx should move to another member. It returns false if the stream ends first.
 // etcd's Go client reopens a watch by itself. Other clients may not, so their streams stay while the member may recover.
 func (r *redirect) awaitMove(ctx context.Context) bool {
-	for !isGoClient(ctx) {
+	for !isGoClient(ctx) && !r.s.node.Glance().Duplicate {
 		v := r.verdict.Load()
 		var lasted <-chan time.Time
 		if v.cause != nil {

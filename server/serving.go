@@ -90,7 +90,10 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 		add(obstacle{check: name, alarm: true, err: errors.New("ALARM " + name)}) // it is about to be raised
 	}
 	add(obstacle{check: checkData, err: s.services.CheckData(), local: true})
-	add(obstacle{check: checkCluster, err: etcdapi.CheckCluster(why)})
+	if s.node.Glance().Duplicate {
+		add(obstacle{check: checkCluster, err: etcdapi.ErrDuplicate, local: true})
+		add(obstacle{check: checkSerializable, err: etcdapi.ErrDuplicate})
+	}
 
 	// A stall is reported until the disk has been quick for a while. Clients are sent away only while the member lags.
 	switch {

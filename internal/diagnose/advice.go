@@ -108,9 +108,11 @@ func IsConflict(r Reason) bool {
 		event.CodeConflictLogsDiffer}, r.Code)
 }
 
-// Halted reports whether the reasons say that the members' logs differ. The caller must then show no other reason,
-// because its advice may discard the last copy of the lost writes.
-func Halted(reasons []Reason) bool { return has(reasons, event.CodeConflictLogsDiffer) }
+// Halted reports whether the reasons say that the members' logs differ, or that this member has founded a second
+// cluster. The caller must then show only conflicts, because other advice may discard the last copy of some writes.
+func Halted(reasons []Reason) bool {
+	return has(reasons, event.CodeConflictLogsDiffer) || has(reasons, event.CodeConflictFoundedAgain)
+}
 
 // has reports whether one of the reasons has the given code.
 func has(reasons []Reason, code string) bool {

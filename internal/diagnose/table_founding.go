@@ -124,11 +124,13 @@ var (
 			"this cluster, restart this node without that address in the seeds and discovery of any node")
 	ClusterKnownToPeer = reason[func(node string) Reason](event.CodeClusterExists,
 		"{node} has seen signs of an existing cluster, so this node founds none", "run `muster why` on that node")
-	ConflictFoundedAgain = reason[func(node string, itsCluster cluster.ClusterID) Reason](event.CodeConflictFoundedAgain,
-		"{node} expects this node in cluster {its cluster}, but this node is in a new cluster without that data: "+
-			"it was started with an empty data directory while it could not be reached",
+	ConflictFoundedAgain = reason[func(node string, itsCluster cluster.ClusterID, clusterName string) Reason](
+		event.CodeConflictFoundedAgain,
+		"{node} expects this node in cluster {its cluster}, but this node was started with an empty data directory while "+
+			"it could not be reached, and has founded a second cluster; it serves nothing",
 		"save a snapshot if you need what was written here, then start this node with an empty data directory while "+
-			"the other cluster runs; to keep this cluster instead, stop the members of the other one")
+			"the other cluster runs; to keep this cluster instead, stop the members of the other one and this node, "+
+			"run `muster recover force-new --data-dir DIR --cluster {cluster name}` on this node, and start it")
 	RolledBack = reason[func() Reason](event.CodeRolledBack,
 		"a cluster has this node as a voter, but this data directory doesn't contain that cluster: it is an old copy", startAsNew)
 	StateUnreadable = reason[func() Reason](event.CodeStateUnreadable,
@@ -148,6 +150,11 @@ var (
 		"this node waits for the first response from {node}", "")
 	WaitingForMembers = reason[func() Reason](event.CodeWaitingForFirstAnswer,
 		"this node founds a cluster in a moment, unless a member of an existing cluster connects to it", "")
+	WaitingForOwnName = reason[func(addr, err string, time time.Duration) Reason](event.CodeWaitingForFirstAnswer,
+		"this node can't reach itself at {addr}, so the members of an existing cluster may not reach it either: {error}",
+		"wait: if the name doesn't lead to this node within {time}, it founds a cluster anyway; to avoid the wait, "+
+			"correct {--peer-advertise}; if it has lost its data directory, restart it with {--join-only} and the "+
+			"other members as {--seeds}")
 	NotMutuallyVisible = reason[func(expect int, links string) Reason](event.CodeNotMutuallyVisible,
 		"founding needs {expect} nodes that can all reach each other, but connections are missing: {links}",
 		"repair the network between them; each must reach all the others at their peer addresses")

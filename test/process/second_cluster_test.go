@@ -10,8 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	lib "github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -59,16 +58,19 @@ func TestWipedSingleFounder(t *testing.T) {
 	n3.start()
 	says(t, "conflict_two_clusters", n1, n2, n3)
 	says(t, "conflict_founded_again", n1)
-	for _, path := range []string{"/health", "/readyz"} {
+	for _, path := range []string{"/health", "/health?serializable=true", "/readyz"} {
 		eventually(t, "only n1 fails "+path, func() bool {
 			return n1.statusCode(path) == http.StatusServiceUnavailable && n2.statusCode(path) == http.StatusOK
 		})
 	}
-	client := dial(t, n1)
-	eventually(t, "n1 fails `etcdctl endpoint health`", func() bool {
-		_, err := client.Get(context.Background(), "health")
-		return status.Code(err) == codes.FailedPrecondition
-	})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	if resp, err := dial(t, n1).Get(ctx, "key", clientv3.WithSerializable()); err == nil {
+		t.Fatalf("n1 serves a read: %v", resp)
+	}
+	if got := get(t, dial(t, n1, n2), "key"); got != "value" {
+		t.Fatalf("a client with both endpoints gets %q", got)
+	}
 
 	// On a busy machine the members may miss the second in which n1 waits for them.
 	eventually(t, "n1 joins", func() bool {

@@ -199,6 +199,9 @@ func TestFounderThatFoundedAgainReportsIt(t *testing.T) {
 							why(m, event.CodeConflictFoundedAgain) != (name == "n1") {
 							t.Fatalf("%s reports %v", name, m.Why())
 						}
+						if g := m.Glance(); g.Duplicate != (name == "n1") || (g.Leader == 0) != g.Duplicate {
+							t.Fatalf("%s: %+v", name, g)
+						}
 					}
 				}
 				c.Wipe("n1")

@@ -66,7 +66,7 @@ type Config struct {
 	Alone []byte
 	// ListenTicks is how long a node in Single mode waits before it founds a cluster. It may
 	// have lost its disk, and the other members need that time to dial it again. Founders in
-	// other modes wait half as long. See evidence.go.
+	// other modes wait half as long. See listen.go.
 	ListenTicks int
 	// Nonce is 16 random bytes that the caller draws at each start.
 	Nonce []byte

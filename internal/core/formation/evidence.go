@@ -158,19 +158,3 @@ func (f *Formation) explainEvidence() (reasons []event.Reason) {
 	}
 	return reasons
 }
-
-// listens reports whether this node still delays founding, to give the members of an existing cluster time to dial
-// it; see Config.ListenTicks.
-func (f *Formation) listens() bool {
-	ticks := f.cfg.ListenTicks
-	if f.cfg.Mode != Single {
-		ticks /= 2 // every founder listens, and one that is dialled stops the founding
-	}
-	return f.ticks < ticks && f.d.Backup == "" && f.d.Stage != wire.Accepted
-}
-
-// AboutToFound reports whether this node will found a cluster alone within Config.ListenTicks,
-// unless a member dials it.
-func (f *Formation) AboutToFound() bool {
-	return !f.done && f.cfg.Mode == Single && f.listens() && !f.hasEvidence() && !f.pinned()
-}

@@ -37,9 +37,10 @@ type Formation struct {
 	joinInFlight bool              // a request to join is in flight
 	joinReply    *wire.JoinReply   // last response to a request to join, or nil
 
-	ticks    int    // since New
-	reported string // identifies the reasons in the last Forming event
-	out      Effects
+	ticks       int    // since New
+	listenUntil int    // tick from which this node may found a cluster; see listen.go
+	reported    string // identifies the reasons in the last Forming event
+	out         Effects
 }
 
 // New returns a Formation that continues from the saved state d, whose stage
@@ -59,6 +60,7 @@ func New(cfg Config, d Durable) *Formation {
 			f.cfg.Mode = fromBackup
 		}
 	}
+	f.beginListening()
 	for _, e := range d.Evidence {
 		f.learn(e.Addr)
 	}
@@ -90,6 +92,10 @@ func (f *Formation) Tick() {
 func (f *Formation) HandleResponse(addr string, h wire.Hello, r wire.Response) {
 	p := f.find(addr)
 	if f.done || p == nil {
+		return
+	}
+	if f.isOwnName(p) { // the name still leads to another node
+		f.HandleFailure(addr, nil, h.Self.Name+" responds there")
 		return
 	}
 	f.recordResponse(p, h)
@@ -173,6 +179,13 @@ func (f *Formation) handleFailure(addr string, refusal *wire.Refusal, err string
 	p := f.find(addr)
 	if f.done || p == nil {
 		return
+	}
+	if f.isOwnName(p) && refusal != nil {
+		if refusal.Code == wire.RefusedSelf || refusal.Code.TLS() { // a node may refuse its own certificate
+			f.ownNameReached(p)
+			return
+		}
+		refusal = nil // from another node, to which the name still leads
 	}
 	p.closed = closed
 	f.recordFailure(p, refusal, strings.TrimPrefix(err, addr+": ")) // reasons already name the address

@@ -51,7 +51,7 @@ func (f *Formation) reasons() []event.Reason {
 	case f.awaitedRestored() != nil:
 		return []event.Reason{f.explainRestored(*f.awaitedRestored())}
 	case f.AboutToFound():
-		return []event.Reason{diagnose.WaitingForMembers()}
+		return []event.Reason{f.explainListening()}
 	case f.cfg.Mode == Single:
 		return []event.Reason{diagnose.SingleAfterAccept(f.coFounders())}
 	case f.cfg.Mode == JoinOnly:

@@ -2,10 +2,10 @@ package member
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
@@ -21,11 +21,7 @@ type otherMember struct {
 	cluster  cluster.ClusterID
 	responds bool   // result of the last contact
 	met      uint64 // tick of the last contact
-
-	// The following fields are set if the other cluster expects this node; see handleExpected.
-	expectsUntil uint64 // tick from which that is no longer assumed
-	hasLeader    bool   // the other cluster had a leader at that contact
-	replaced     bool   // this node has founded its cluster in place of the expected member
+	expects  bool   // its cluster expects this node; see handleExpected
 }
 
 const maxOtherMembers = 16
@@ -96,12 +92,15 @@ func (v *View) InvitationRequest() wire.Hello {
 	return h
 }
 
-// expectedFor is how long another cluster is assumed to expect this node after one of its
-// members has dialled. A member dials again after a few seconds at most.
-const expectedFor = 10 * time.Second
+// Duplicate records that a member has founded a second cluster after the loss of its disk. It names a member of the
+// first cluster.
+type Duplicate struct {
+	Peer    wire.Identity     `json:"peer"`
+	Cluster cluster.ClusterID `json:"cluster_id"`
+}
 
 // handleExpected handles a peer whose cluster lists a member with this node's name and address, but with another
-// disk. A node in no cluster joins the peer's cluster. A member reports the conflict.
+// disk. A node in no cluster joins the peer's cluster. A member reports the conflict, and halts if it is the duplicate.
 func (m *Member) handleExpected(peer wire.Hello) {
 	if m.formation != nil {
 		m.formation.ExpectedBy(peer)
@@ -112,22 +111,36 @@ func (m *Member) handleExpected(peer wire.Hello) {
 	if k < 0 {
 		return
 	}
-	o := &m.runs.others[k]
-	news := o.expectsUntil <= m.ticks
-	o.expectsUntil, o.hasLeader = m.ticks+1+uint64(expectedFor/m.cfg.Heartbeat), peer.HasLeader
-	// If the peer is younger, it is the peer's cluster that was founded on empty directories.
-	o.replaced = m.foundedHere() && !peer.Younger
-	if news {
+	if o := &m.runs.others[k]; !o.expects {
+		o.expects = true
 		// Make the peer report the conflict too. It ignores a refusal that equals the previous one.
 		m.call(peer.Self.PeerAddr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout, func(wire.Response, wire.Hello, error) {})
+	}
+	// If the peer is younger, it is the peer's cluster that was founded on empty directories.
+	replaced := m.foundedHere() && !peer.Younger
+	// A cluster without a leader may have been given up on purpose, so it halts only a sole voter.
+	if m.state.Duplicate != nil || !replaced || !peer.HasLeader && len(m.view.Membership.Voters()) > 1 {
+		return
+	}
+	m.rep.Halt()
+	// The record keeps the member halted after a restart, and after the other cluster has stopped dialling it.
+	next := m.state
+	next.Duplicate = &Duplicate{Peer: peer.Self, Cluster: peer.ClusterID}
+	if m.save(next) {
 		m.publish()
+		why := m.whyFoundedAgain()[0]
+		m.runtime.Warn(why.Text, errors.New(why.WayOut))
 	}
 }
 
+// isDuplicate reports whether this member has halted because it has founded a second cluster. Re-forming the cluster
+// ends that.
+func (m *Member) isDuplicate() bool { return m.state.Duplicate != nil && m.state.Generation == 0 }
+
 // foundedHere reports whether this node has founded its cluster at its current address, without data.
-// A restored cluster doesn't count, because it is meant to replace another one.
+// A restored or re-formed cluster doesn't count, because an operator has chosen its data.
 func (m *Member) foundedHere() bool {
-	if !m.state.Founded || m.state.Backup != "" {
+	if !m.state.Founded || m.state.Backup != "" || m.view.Status.Generation > 0 {
 		return false
 	}
 	g, err := wire.DecodeGenesis(m.state.Genesis)
@@ -136,17 +149,14 @@ func (m *Member) foundedHere() bool {
 	})
 }
 
-// whyFoundedAgain returns a reason if this node has founded a new cluster although another cluster still lists it, as
-// can happen after the loss of a disk. The reason fails the health checks. If the other cluster has no leader, it may
-// have been given up on purpose, so it is reported only if this cluster has a single voter.
-func (m *Member) whyFoundedAgain(all *cluster.Membership) []event.Reason {
-	for _, o := range m.runs.others {
-		if m.ticks < o.expectsUntil && o.replaced && (o.hasLeader || len(all.Voters()) == 1) {
-			why := diagnose.ConflictFoundedAgain(o.self.Name+" at "+o.self.PeerAddr, o.cluster)
-			return []event.Reason{diagnose.About(o.self.NodeID, o.self.PeerAddr, why)}
-		}
+// whyFoundedAgain returns a reason if this member is a duplicate.
+func (m *Member) whyFoundedAgain() []event.Reason {
+	if !m.isDuplicate() {
+		return nil
 	}
-	return nil
+	d := m.state.Duplicate
+	why := diagnose.ConflictFoundedAgain(d.Peer.Name+" at "+d.Peer.PeerAddr, d.Cluster, m.cfg.Cluster)
+	return []event.Reason{diagnose.About(d.Peer.NodeID, d.Peer.PeerAddr, why)}
 }
 
 // probeOtherClusters runs at each tick, and regularly checks whether the members of
@@ -162,7 +172,7 @@ func (m *Member) probeOtherClusters() {
 		m.call(o.self.PeerAddr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout, func(wire.Response, wire.Hello, error) {
 			k := slices.IndexFunc(m.runs.others, o.same)
 			if k >= 0 && m.runs.others[k].met < sent {
-				m.runs.others[k].responds = false
+				m.runs.others[k].responds, m.runs.others[k].expects = false, false
 				m.publish()
 			}
 		})

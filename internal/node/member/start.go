@@ -219,7 +219,7 @@ func (m *Member) startReplica() error {
 	// message, so a restart offers no moment in which this member votes as if its log were sound.
 	rep.SetDoubt(replica.Doubt(m.disk.Log.Doubt()))
 	m.rep = rep
-	if len(m.state.Diverged) > 0 {
+	if len(m.state.Diverged) > 0 || m.isDuplicate() {
 		rep.Halt()
 	}
 	m.snapshots.current.set(snap, release)

@@ -178,7 +178,17 @@ var foundingAdvice = []adviceCase{
 		w.start("n2 n3")
 	}, steps{
 		"an empty data directory": startsEmpty("n1"),
-		"stop the members":        func(w *world) { w.hasData = false; w.stop("n2 n3") },
+		"save a snapshot": func(w *world) {
+			w.start("n1")
+			w.run("n1", "snapshot save "+w.path("duplicate.db"))
+			w.startEmpty("n1")
+		},
+		"stop the members": func(w *world) {
+			w.hasData = false
+			w.stop(three)
+			w.follow("n1", "muster recover force-new")
+			w.start("n1")
+		},
 	}},
 	{"ClusterRefusesNode", "n2", refusedFounders, steps{
 		"join token": func(w *world) { w.start("n2 n3", w.tokenFlag()) },

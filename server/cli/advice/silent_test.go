@@ -1,6 +1,9 @@
 package advice
 
-import "strings"
+import (
+	"strings"
+	"time"
+)
 
 const newThree = "n4 n5 n6"
 
@@ -29,6 +32,14 @@ var silentAdvice = []adviceCase{
 		}
 		w.start(newThree, "--join-only=", "--expect=3", seeds(three+" "+newThree))
 	}, steps{"repair the network": repairsNetwork}},
+	{"WaitingForOwnName", "n1", starts("n1", "--single", "--seeds=", "--peer-advertise=nowhere:2380"), steps{
+		"wait":                     nil,
+		"correct --peer-advertise": starts("n1", "--peer-advertise=n1:2380"),
+	}},
+	{"WaitingForOwnName", "n1", wipedWithoutName, steps{
+		"wait":                        repairsNetwork,
+		"restart it with --join-only": func(w *world) { w.stop("n1"); w.repairNetwork(); w.rejoin("n1") },
+	}},
 }
 
 func peerLines(hosts string) string { return strings.TrimPrefix(seeds(hosts), "--seeds=") + "\n" }
@@ -45,4 +56,15 @@ func oldMachinesSilent(discover bool) func(*world) {
 		}
 		w.start(newThree)
 	}
+}
+
+// wipedWithoutName restarts the single founder of a cluster with an empty directory. Its address leads nowhere so far.
+func wipedWithoutName(w *world) {
+	grownFromOne(w)
+	w.stop("n1")
+	for name := range strings.FieldsSeq(three) {
+		w.block(name, "n1")
+	}
+	w.startEmpty("n1")
+	time.Sleep(3 * time.Second)
 }

@@ -2,17 +2,15 @@ package etcdapi
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/wording"
 )
 
 const (
@@ -77,29 +75,8 @@ func (s *Server) withHoldDeadline(ctx context.Context, method string) (context.C
 	return context.WithCancel(ctx)
 }
 
-// checkHealthRead makes `etcdctl endpoint health` fail while a cluster other than this node's own expects the node as
-// a member. It returns an error only for the read that this command sends. All other reads are served, so that an
-// operator can still save the node's data.
-func (s *Server) checkHealthRead(r *pb.RangeRequest) error {
-	if string(r.GetKey()) != "health" || len(r.GetRangeEnd()) > 0 || r.GetSerializable() {
-		return nil
-	}
-	if err := CheckCluster(s.cfg.Node.Why()); err != nil {
-		return status.Error(codes.FailedPrecondition, err.Error())
-	}
-	return nil
-}
-
-// CheckCluster returns an error if another cluster expects this node as a member. Clients of that cluster would find
-// none of their data on this node. why lists the problems that the node reports about itself.
-func CheckCluster(why []event.Reason) error {
-	for _, r := range why {
-		if r.Code == event.CodeConflictFoundedAgain {
-			return errors.New(r.Text)
-		}
-	}
-	return nil
-}
+// ErrDuplicate is why a member serves nothing while Duplicate in its Glance is set.
+var ErrDuplicate error = wording.Error("it has lost its data directory and founded a second cluster; run `muster why` on it")
 
 // ClusterExists reports whether r, a reason why this node is not a member yet, shows that the cluster has
 // been founded.

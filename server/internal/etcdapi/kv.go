@@ -112,9 +112,6 @@ func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRes
 	if err := kv.Check(r); err != nil {
 		return nil, s.toGRPC(err)
 	}
-	if err := s.checkHealthRead(r); err != nil {
-		return nil, err
-	}
 	var resp *pb.RangeResponse
 	err := s.read(ctx, r.Serializable, mayReadRange(r), func(*kv.Auth) (err error) {
 		resp, err = s.readRange(ctx, r)
