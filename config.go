@@ -97,6 +97,9 @@ type Config struct {
 	Single bool
 	// JoinOnly joins a cluster and never founds one.
 	JoinOnly bool
+	// InitialState says whether the cluster is new or exists, like etcd's --initial-cluster-state.
+	// Default: neither, and the fields above decide alone.
+	InitialState InitialState
 
 	// HeartbeatInterval is the time between two heartbeats of the leader, from 1 ms to 1 hour.
 	// Default 100 ms.

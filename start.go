@@ -55,7 +55,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	}
 	cfg = cfg.withDefaults()
 	// Refuse before the directory is created, so that a mistyped path leaves no new identity behind.
-	if _, err := fs.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) && cfg.noStartMode() {
+	if _, err := fs.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) && cfg.forState(&member.State{}).noStartMode() {
 		return nil, configError([]error{errNoWay})
 	}
 	if err := ctx.Err(); err != nil {
@@ -159,6 +159,10 @@ func (s *starting) start() (*Node, error) {
 		return nil, err
 	}
 	s.closers = append(s.closers, s.disk)
+	s.cfg = s.cfg.forState(&s.state)
+	if err = s.recordNew(); err != nil {
+		return nil, err
+	}
 	s.warnOfDoubt()
 	if cfg.PinFile != "" {
 		if s.disk.Pin, err = datadir.OpenPin(s.fs, cfg.PinFile); err != nil {
@@ -208,7 +212,7 @@ func (s *starting) accept(state *member.State) error {
 	if err := cmp.Or(state.CheckFeatures(s.cfg.features()), state.CheckRole(s.cfg.Role)); err != nil {
 		return err
 	}
-	if (state.Stage == "" || state.Stage == wire.Blank) && state.Restored == nil && s.cfg.noStartMode() {
+	if (state.Stage == "" || state.Stage == wire.Blank) && state.Restored == nil && s.cfg.forState(state).noStartMode() {
 		return configError([]error{errNoWay})
 	}
 	s.state = *state
@@ -244,6 +248,7 @@ func (s *starting) nodeConfig() node.Config {
 	return node.Config{Config: member.Config{
 		Cluster: cfg.Cluster, Mode: mode(cfg), Seeds: cfg.Seeds, Expect: cfg.Expect, Nonce: nonce, Version: Version, Tokens: cfg.tokens(),
 		Heartbeat: cfg.HeartbeatInterval, ElectionTicks: int(cfg.ElectionTimeout / cfg.HeartbeatInterval),
+		Existing:         cfg.InitialState == StateExisting,
 		Features:         cfg.features(),
 		PeersTrusted:     cfg.JoinToken != "" || cfg.PeerTLS.mutual() && !cfg.PeerTLS.SharedAuthority,
 		AdoptClusterName: cfg.AdoptClusterName && cfg.KeepClusterName,

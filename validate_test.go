@@ -68,6 +68,7 @@ func invalidFields(file string) []invalidValues {
 		{"Discovery", nil, []any{[]discovery.Provider{nil}, []discovery.Provider{(*static.Provider)(nil)}}},
 		{"Single", settings{"Seeds": []string{"a:1"}}, []any{true}},
 		{"JoinOnly", nil, []any{true}},
+		{"InitialState", nil, []any{"old"}},
 		{"HeartbeatInterval", nil, []any{-time.Second, 100, time.Hour + 1, int64(math.MaxInt64 / 5), int64(math.MaxInt64)}},
 		{"ElectionTimeout", nil, []any{-time.Second, 499 * time.Millisecond, 24*time.Hour + 1, int64(math.MaxInt64)}},
 		{"Policy.TargetVoters", nil, []any{-1, 2}},

@@ -124,6 +124,8 @@ func (f *Formation) checkMayFound() (code, why string) {
 		return codeCluster, f.explainEvidence()[0].Text
 	case f.awaitedRestored() != nil:
 		return codeRestored, f.explainRestored(*f.awaitedRestored()).Text
+	case f.joinsOnly():
+		return codeJoinOnly, "this node was told that the cluster exists, and too few of its seeds are new"
 	case f.genesisUnreadable():
 		return codeMalformed, "this node can't read the genesis that it accepted"
 	}

@@ -47,6 +47,10 @@ const maxBackoff = 3
 // coordinate starts or continues an attempt to found the cluster, if it is this
 // node's turn.
 func (f *Formation) coordinate() {
+	if f.joinsOnly() {
+		f.attempt, f.idleTicks = nil, 0
+		return
+	}
 	// Giving up an attempt is always safe. The next Prepare round finds whatever the founders have accepted.
 	if f.attempt != nil && f.attemptOutdated() {
 		f.attempt = nil

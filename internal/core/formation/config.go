@@ -57,6 +57,9 @@ type Config struct {
 	// Expect is the number of founders for Dynamic, including this node; at
 	// least 2. The other modes ignore it.
 	Expect int
+	// Existing is set if a node in Static mode was told that its cluster exists. It is then a
+	// founder only if most founders were not told so. See Formation.joinsOnly.
+	Existing bool
 	// Pin is the ID of this node's former cluster, or zero. It comes from the pin file,
 	// which is kept outside the data directory. See pin.go.
 	Pin     cluster.ClusterID

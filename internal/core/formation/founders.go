@@ -129,10 +129,29 @@ func (f *Formation) problemWith(p *peer) problemKind {
 		return f.restoredProblemWith(p)
 	case f.cfg.Mode == Dynamic:
 		return f.dynamicProblemWith(p)
-	case !sameSet(f.cfg.Seeds, p.hello.Seeds):
+	case !sameSet(f.cfg.Seeds, p.hello.Seeds), p.hello.Existing && !f.mostSeedsAreNew():
 		return whySeedsDiffer
 	}
 	return noProblem
+}
+
+// joinsOnly reports whether this node takes no part in a founding, because it was started to join a cluster.
+//
+// In etcd, a majority of new members is a cluster, which the other listed nodes join. Here founding needs every seed,
+// so those nodes are founders too. Without that majority, their volumes may just not be mounted.
+func (f *Formation) joinsOnly() bool {
+	return f.cfg.Mode == JoinOnly || f.cfg.Mode == Static && f.cfg.Existing && f.d.Stage != wire.Accepted && !f.mostSeedsAreNew()
+}
+
+// mostSeedsAreNew reports whether a majority of the seeds is known to have been started to found this cluster.
+func (f *Formation) mostSeedsAreNew() bool {
+	n := 0
+	for p := range f.allPeers() {
+		if p.seed && (p.self && !f.cfg.Existing || !p.self && !p.hello.Existing && sameSet(f.cfg.Seeds, p.hello.Seeds)) {
+			n++
+		}
+	}
+	return n > len(f.cfg.Seeds)/2
 }
 
 // staticSeeds returns the seeds for Static, and nil for Dynamic, where they

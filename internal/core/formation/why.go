@@ -54,7 +54,7 @@ func (f *Formation) reasons() []event.Reason {
 		return []event.Reason{f.explainListening()}
 	case f.cfg.Mode == Single:
 		return []event.Reason{diagnose.SingleAfterAccept(f.coFounders())}
-	case f.cfg.Mode == JoinOnly:
+	case f.joinsOnly():
 		return f.explainNoCluster()
 	}
 	return f.explainNotFounded()
@@ -121,7 +121,7 @@ func (f *Formation) explainPeer(x problem) event.Reason {
 		return diagnose.SeedRemoved(node)
 	case k == whySeedsDiffer && p.hello.Expect > 0:
 		return diagnose.SeedsDifferExpect(node, p.hello.Expect, f.cfg.Seeds)
-	case k == whySeedsDiffer && len(p.hello.Seeds) == 0:
+	case k == whySeedsDiffer && (len(p.hello.Seeds) == 0 || sameSet(f.cfg.Seeds, p.hello.Seeds)):
 		return diagnose.SeedsDifferNone(node)
 	case k == whySeedsDiffer:
 		return diagnose.SeedsDiffer(node, p.hello.Seeds, f.cfg.Seeds)

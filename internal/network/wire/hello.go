@@ -73,6 +73,9 @@ type Hello struct {
 	// 0 means the same as Protocol.
 	MaxProtocol int `json:"protocol_max,omitempty"`
 
+	// Existing is set with Seeds if the sender was told that its cluster exists. Earlier releases ignore it.
+	Existing bool `json:"existing,omitempty"`
+
 	// ToName is the name of the member with the ID To. Earlier releases don't send it.
 	ToName string `json:"to_name,omitempty"`
 	// ToSecure is set if the member with the ID To had TLS or a cluster token when the sender last reached it.

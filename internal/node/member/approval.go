@@ -19,6 +19,9 @@ type approvals struct {
 	warned  bool         // the warning about open joining was logged
 
 	restrictions int // number of pending changes that may end a node's right to join
+
+	inviting bool          // prepareInvitation waits for its probes
+	invited  announcedNode // its last result
 }
 
 // unapproved is a node that has asked this leader to join, and needs approval.

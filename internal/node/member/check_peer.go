@@ -27,7 +27,7 @@ func (v *View) Hello() wire.Hello {
 		h.Pin = v.pinned
 		switch v.cfg.Mode { // the other modes have nothing that founders must agree on
 		case formation.Static:
-			h.Seeds = v.cfg.Seeds
+			h.Seeds, h.Existing = v.cfg.Seeds, v.cfg.Existing
 		case formation.Dynamic:
 			h.Expect = v.cfg.Expect
 		}
@@ -175,6 +175,9 @@ func (v *View) IsNews(peer wire.Hello, refusal *wire.Refusal) bool {
 	if refusal != nil && refusal.Code == wire.RefusedNewGeneration {
 		return true
 	}
+	if refusal != nil && refusal.Code == wire.RefusedCluster {
+		return v.mayNeedInvitation(peer)
+	}
 	if (refusal == nil || refusal.Code == wire.RefusedDiverged) && v.evidenceIn(peer) != nil {
 		return true
 	}
@@ -189,6 +192,12 @@ func (v *View) IsNews(peer wire.Hello, refusal *wire.Refusal) bool {
 // the cluster was re-formed without this node, it stops the node. It also handles a member of
 // another cluster that expects this node.
 func (m *Member) PeerConnected(peer wire.Hello) {
+	if peer.Cluster != m.cfg.Cluster && peer.ClusterID.IsZero() { // it was refused, and counts for nothing else
+		if m.view.mayNeedInvitation(peer) {
+			m.prepareInvitation(peer.Self)
+		}
+		return
+	}
 	if m.view.expectedBy(peer) {
 		m.handleExpected(peer)
 		return

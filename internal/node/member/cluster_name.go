@@ -29,7 +29,11 @@ func (s *State) ClusterName() string {
 // invitation returns the name of this node's cluster if the cluster expects the peer, and "" otherwise. The
 // cluster expects a new node at an address that an operator has announced, and a member that has lost its disk.
 func (v *View) invitation(peer wire.Hello) string {
-	id, found := v.Membership.At(peer.Self.PeerAddr, 0)
+	addr := peer.Self.PeerAddr
+	if v.invited.id == peer.Self.Incarnation {
+		addr = v.invited.addr
+	}
+	id, found := v.Membership.At(addr, 0)
 	old, isMember := v.Membership.Member(id)
 	// An invited node adopts the cluster name and joins. A node that has only dialled a wrong address must not.
 	if !found || !v.InCluster() || !peer.ClusterID.IsZero() || isMember && old.Name != peer.Self.Name {

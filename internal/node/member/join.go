@@ -114,18 +114,30 @@ func (m *Member) joinAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 		case hello.Self.Incarnation != j.Self.Incarnation:
 			wait.Reason = fmt.Sprintf("another node (%s) responds at its advertised address %s", hello.Self.Name, j.Self.PeerAddr)
 		default:
-			// Decide only now: the policy or the membership may have changed while the probe was in flight.
-			if wait = m.checkApproval(j); wait == nil {
-				wait = m.awaitNodeRoles(j.Self)
-			}
-		}
-		if wait == nil {
-			m.addLearner(j, reply)
+			m.findAnnounced(j.Self, func(addr string) {
+				j.Self.PeerAddr = addr // the new member takes the announcement's place, and then corrects its address
+				m.admit(j, reply)
+			})
 			return
 		}
 		m.rep.DequeueJoin(j.Self.NodeID)
 		reply(*wait)
 	})
+}
+
+// admit adds a node that the leader has reached, if the policy admits it. It decides only now, because the policy or
+// the membership may have changed while the probes were in flight.
+func (m *Member) admit(j wire.Join, reply func(wire.JoinReply)) {
+	wait := m.checkApproval(j)
+	if wait == nil {
+		wait = m.awaitNodeRoles(j.Self)
+	}
+	if wait == nil {
+		m.addLearner(j, reply)
+		return
+	}
+	m.rep.DequeueJoin(j.Self.NodeID)
+	reply(*wait)
 }
 
 func (m *Member) addLearner(j wire.Join, reply func(wire.JoinReply)) {

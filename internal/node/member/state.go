@@ -46,6 +46,9 @@ type State struct {
 	// Cluster is the name under which the member runs. It is saved only if the node keeps the name
 	// of its cluster; see [State.ClusterName].
 	Cluster string `json:"cluster_name,omitempty"`
+	// StartedNew is the mode in which the node was first started to found a cluster, or "". It is saved only for
+	// muster.StateNew. Earlier releases ignore it.
+	StartedNew string `json:"started_new,omitempty"`
 	// Begun is set once the node has a log and a snapshot. From then on it refuses to start
 	// without them.
 	Begun bool `json:"begun,omitempty"`

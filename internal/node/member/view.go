@@ -37,7 +37,8 @@ type View struct {
 	required   cluster.Features // see State.Features
 	reformedBy cluster.NodeID   // the member around which the cluster was last re-formed
 
-	approvalByDefault bool // see State
+	approvalByDefault bool          // see State
+	invited           announcedNode // see Member.prepareInvitation
 }
 
 func (v *View) run() wire.Run { return wire.Run{Epoch: v.cfg.Epoch, Boot: v.cfg.Boots[0]} }
@@ -116,7 +117,7 @@ func (m *Member) newView() *View {
 		// An earlier release would ignore this node's role, so the two must not found a cluster together.
 		v.required = append(slices.Clip(v.required), wire.FeatureNodeRoles)
 	}
-	v.approvalByDefault = m.state.ApprovalByDefault
+	v.approvalByDefault, v.invited = m.state.ApprovalByDefault, m.approvals.invited
 	v.backup, v.TokenOnly = m.state.Backup, m.state.TokenOnly()
 	if m.disk.Log != nil {
 		v.Status.LogBytes = m.disk.Log.Size()

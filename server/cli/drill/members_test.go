@@ -157,9 +157,6 @@ func (m *member) config() (server.Config, error) {
 		cfg := flags.NodeConfig()
 		result.Configure(cfg)
 		cfg.Policy.AllVote, cfg.Policy.ListedOnly = true, true
-		if result.Existing {
-			cfg.Single, cfg.JoinOnly = false, true
-		}
 	} else if err := set.Parse(m.musterArgs()); err != nil {
 		return server.Config{}, err
 	}

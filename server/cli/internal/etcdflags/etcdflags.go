@@ -37,9 +37,6 @@ type Result struct {
 	// NoCluster says why the flags describe no cluster to found or join, or is nil. It is an
 	// error only if the node turns out not to be a member.
 	NoCluster error
-	// Existing is set if --initial-cluster-state is existing. The caller must then keep an empty node
-	// from founding a cluster.
-	Existing bool
 	// ForceNew is the value of --force-new-cluster.
 	ForceNew bool
 	// Discover finds the initial members, and sets the flags for them. It is nil without etcd's flags for
@@ -58,6 +55,7 @@ type translator struct {
 	errs     []error
 	Result
 
+	existing   bool       // --initial-cluster-state is existing
 	started    bool       // the data directory is not new
 	hasData    bool       // the node has founded or joined a cluster, or was restored
 	peerListen []*url.URL // --listen-peer-urls
@@ -179,7 +177,7 @@ func (t *translator) translate() {
 			t.copy(name)
 		}
 	}
-	t.Existing = t.given["initial-cluster-state"] == "existing"
+	t.existing = t.given["initial-cluster-state"] == "existing"
 	t.identity()
 	t.clientSecurity(t.clientAddresses())
 	t.peers()
@@ -191,7 +189,11 @@ func (t *translator) translate() {
 
 // configure implements [Result.Configure].
 func (t *translator) configure(c *muster.Config) {
-	c.KeepClusterName, c.AdoptClusterName = true, t.Existing
+	c.KeepClusterName, c.AdoptClusterName = true, t.existing
+	c.InitialState = muster.StateNew
+	if t.existing {
+		c.InitialState = muster.StateExisting
+	}
 	c.Readvertise = t.readvertise
 	c.PeerTLS.Rolling, c.PeerTLS.PlainPeers = true, t.plainPeers()
 	if isSocket(t.peerListen[0]) {

@@ -116,7 +116,7 @@ func (t *translator) ownURL(listed []*url.URL) *url.URL {
 	own := urls[0]
 	if i := matchingURL(listed, urls); i >= 0 {
 		own = listed[i]
-	} else if len(listed) > 0 && !t.started && t.Existing {
+	} else if len(listed) > 0 && !t.started && t.existing {
 		own = listed[0] // as in etcd: `member add` has registered this address
 	}
 	t.peerAddr = own.Host
@@ -141,8 +141,8 @@ func (t *translator) seeds(members map[string]string, listed []*url.URL, own *ur
 	case len(addrs) > 1:
 		t.set("seeds", strings.Join(addrs, ","))
 		if state == "existing" && !t.started {
-			t.note("--initial-cluster-state is existing and the data directory is empty, so this node waits for a cluster " +
-				"and never founds one; if it should have data, check that its volume is mounted")
+			t.note("--initial-cluster-state is existing and the data directory is empty, so this node waits for a cluster, " +
+				"or for a majority of new members; if it should have data, check that its volume is mounted")
 		}
 	case state == "existing":
 		t.NoCluster = errNobodyToJoin

@@ -67,7 +67,7 @@ var refused = map[string]string{
 // ownFlags describes the flags of etcd that have an effect, and no equivalent in `muster serve`.
 var ownFlags = map[string]string{
 	"wal-dir":                            "is read when etcd's data is imported; muster keeps its own log in the data directory",
-	"initial-cluster-state":              "with `existing`, an empty node never founds a cluster, and joins without --initial-cluster-token",
+	"initial-cluster-state":              "with `existing`, an empty node founds a cluster only with a majority of `new` nodes, and joins without --initial-cluster-token",
 	"force-new-cluster":                  "runs `muster recover force-new` before the start, once",
 	"discovery-srv":                      "takes `--initial-cluster` from the SRV records of a domain",
 	"discovery-srv-name":                 "suffix of the service in these records",

@@ -76,18 +76,6 @@ func isNewWithoutCluster(flags *serveflags.Flags) bool {
 	return err == nil && errors.Is(statErr, os.ErrNotExist) && errors.Is(cfg.Node.Validate(), muster.ErrNoWay)
 }
 
-// forbidFounding changes the configuration of a node with --initial-cluster-state=existing, so that the
-// node can only join. A restored node still founds a cluster, because it has that cluster's data.
-func forbidFounding(node *muster.Config) {
-	if node.Single || node.Expect > 0 { // a restored node ignores JoinOnly, but needs these two
-		if stored, _ := muster.Inspect(node.DataDir); stored.Restored { // the start reports the error
-			return
-		}
-	}
-	node.Single, node.Expect = false, 0
-	node.JoinOnly = node.JoinOnly || len(node.Seeds)+len(node.Discovery) > 0
-}
-
 // ServeEtcd returns the command `muster serve --etcd-flags`.
 func ServeEtcd(p *process.Process) *cobra.Command {
 	return &cobra.Command{
@@ -117,7 +105,7 @@ func ServeEtcd(p *process.Process) *cobra.Command {
 			case err != nil:
 				return exit.Usagef("%w", err)
 			}
-			flags.EtcdFlags, flags.EtcdWALDir, flags.EtcdExisting = true, result.WALDir, result.Existing
+			flags.EtcdFlags, flags.EtcdWALDir = true, result.WALDir
 			if result.Discover != nil {
 				if err := result.Discover(cmd.Context(), func(text string) { fmt.Fprintln(p.Err, text) }); err != nil {
 					return err

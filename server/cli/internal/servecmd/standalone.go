@@ -50,9 +50,6 @@ func serveStandalone(
 		_ = notifier.Stopping(err.Error())
 		return err
 	}
-	if flags.EtcdExisting {
-		forbidFounding(&cfg.Node) // after the import, which may turn an empty node into a restored one
-	}
 	err = runMember(ctx, m, cfg, log)
 	if err != nil {
 		_ = notifier.Stopping(config.HideTokens(err.Error()))

@@ -29,7 +29,6 @@ type Flags struct {
 	LogOutputs          []string
 	EtcdFlags           bool
 	EtcdWALDir          string // where etcd has left its log; set only with EtcdFlags
-	EtcdExisting        bool   // etcd's --initial-cluster-state is existing; set only with EtcdFlags
 	StatefulSet         bool
 	ZoneLabel           string
 

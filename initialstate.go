@@ -1,0 +1,53 @@
+package muster
+
+import (
+	"github.com/musterhq/muster/internal/core/formation"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+)
+
+// InitialState is the type of [Config.InitialState]. It doesn't affect a member or a restored node.
+type InitialState string
+
+const (
+	// StateNew is recorded in the data directory. The node then stays a founder if it is restarted with
+	// StateExisting before the cluster is founded.
+	StateNew InitialState = "new"
+	// StateExisting keeps a node from founding a cluster with [Config.Single] or [Config.Expect]. With only
+	// [Config.Seeds], the node is a founder if a majority of the seeds were started without StateExisting.
+	StateExisting InitialState = "existing"
+)
+
+// forState returns the configuration that follows from c.InitialState for a node with the given stored state.
+// StateExisting remains in it only if the node's seeds decide whether it is a founder.
+func (c Config) forState(state *member.State) Config {
+	switch {
+	case c.InitialState != StateExisting:
+		return c
+	case c.JoinOnly || state.Restored != nil:
+	case state.StartedNew != "" && state.Stage != wire.InCluster:
+		c.Single = c.Single || c.noStartMode() && state.StartedNew == formation.Single.String()
+	case c.Single || c.Expect > 0 || len(c.Discovery) > 0:
+		c.Single, c.Expect, c.JoinOnly = false, 0, len(c.Seeds)+len(c.Discovery) > 0
+	default:
+		return c
+	}
+	c.InitialState = ""
+	return c
+}
+
+// recordNew saves that a node without a cluster was started with StateNew.
+func (s *starting) recordNew() error {
+	if s.cfg.InitialState != StateNew || s.cfg.JoinOnly || s.disk.NeedsPeers() {
+		return nil
+	}
+	var state member.State
+	if _, err := s.disk.State.LoadState(&state); err != nil { // s.state is from before any repair
+		return err
+	}
+	if state.StartedNew != "" || state.Restored != nil || !state.ClusterID.IsZero() {
+		return nil
+	}
+	state.StartedNew = mode(s.cfg).String()
+	return s.disk.State.SaveState(state)
+}

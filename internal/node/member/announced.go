@@ -1,0 +1,71 @@
+package member
+
+import (
+	"errors"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// An operator may announce a node by its host name and start it with its IP address, or the other way round. etcd
+// resolves both. A member instead probes the announced addresses, because only that shows which node is there.
+
+// announcedNode is a node that responds at an announced address, and advertises another one.
+type announcedNode struct {
+	id   cluster.Incarnation
+	addr string // as announced
+}
+
+// mayBeAnnounced reports whether a node that advertises addr may have been announced under another address.
+func (v *View) mayBeAnnounced(addr string) bool {
+	_, listed := v.Membership.At(addr, 0)
+	return !listed && len(v.Membership.Announced) > 0
+}
+
+// findAnnounced calls done with the announced address at which the node responds, or else with its advertised one.
+func (m *Member) findAnnounced(node wire.Identity, done func(addr string)) {
+	if !m.view.mayBeAnnounced(node.PeerAddr) {
+		done(node.PeerAddr)
+		return
+	}
+	var addrs []string
+	for _, a := range m.view.Membership.Announced {
+		addrs = append(addrs, a.Addrs()...)
+	}
+	left := len(addrs)
+	for _, addr := range addrs {
+		m.call(addr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout/3, func(_ wire.Response, h wire.Hello, err error) {
+			if r, ok := errors.AsType[*wire.Refusal](err); ok && r.Code == wire.RefusedCluster {
+				h.Self = r.From
+			}
+			switch left--; {
+			case left < 0: // done was called
+			case h.Self.Incarnation == node.Incarnation:
+				left = 0
+				done(addr)
+			case left == 0:
+				done(node.PeerAddr)
+			}
+		})
+	}
+}
+
+// mayNeedInvitation reports whether the peer is a new node with another cluster name that this cluster may expect.
+func (v *View) mayNeedInvitation(peer wire.Hello) bool {
+	return peer.Cluster != v.Status.Cluster && peer.ClusterID.IsZero() && v.InCluster() && v.mayBeAnnounced(peer.Self.PeerAddr)
+}
+
+// prepareInvitation finds out whether the node was announced under another address. If so, the next refusal of its
+// cluster name has an invitation; see [View.invitation].
+func (m *Member) prepareInvitation(node wire.Identity) {
+	if m.approvals.inviting {
+		return
+	}
+	m.approvals.inviting = true
+	m.findAnnounced(node, func(addr string) {
+		if m.approvals.inviting = false; addr != node.PeerAddr {
+			m.approvals.invited = announcedNode{node.Incarnation, addr}
+			m.publish()
+		}
+	})
+}
