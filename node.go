@@ -221,8 +221,11 @@ func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 }
 
 // HandOver prepares this node to stop. It transfers leadership to another voter, and has an
-// up-to-date learner replace this node as a voter, even as the only one. A step is skipped if there is no
-// suitable member or ctx has ended. [Node.Stop] calls HandOver and then Close; call
+// up-to-date learner replace this node as a voter, even as the only one. Without such a learner,
+// the node gives up its vote if the cluster has more voters than [cluster.Status.Size].
+//
+// HandOver waits while a learner catches up or other stopping voters are replaced, until ctx ends,
+// but for at most ten election timeouts. [Node.Stop] calls HandOver and then Close; call
 // HandOver directly to do other work before Close.
 func (n *Node) HandOver(ctx context.Context) { n.node().HandOver(ctx) }
 

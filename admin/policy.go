@@ -15,8 +15,9 @@ import (
 
 // PolicyAnswer is the response to GET /v1/policy.
 type PolicyAnswer struct {
-	Settings map[string]string `json:"settings"` // by the keys of cluster.Policy; an empty value stands for the default
-	Index    uint64            `json:"index"`    // the log index that this member has applied
+	Settings map[string]string `json:"settings"`       // by the keys of cluster.Policy; an empty value stands for the default
+	Index    uint64            `json:"index"`          // the log index that this member has applied
+	Size     int               `json:"size,omitempty"` // see [cluster.Status.Size]
 }
 
 // PolicyEdit is the body of POST /v1/policy.
@@ -35,7 +36,7 @@ func (h *Handler) policy(context.Context, *http.Request) (any, error) {
 	if st.ClusterID.IsZero() {
 		return nil, muster.ErrNotMember
 	}
-	out := PolicyAnswer{Settings: map[string]string{}, Index: st.Applied}
+	out := PolicyAnswer{Settings: map[string]string{}, Index: st.Applied, Size: st.Size}
 	for _, key := range cluster.PolicyKeys() {
 		out.Settings[key] = st.Policy.Get(key)
 	}

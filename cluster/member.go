@@ -168,6 +168,10 @@ type Membership struct {
 	// re-formed.
 	ReformedBy NodeID `json:"reformed_by,omitempty"`
 
+	// Size is the number of voters before the first node joined, rounded up to an odd number. A removal that leaves
+	// fewer voters lowers it. It is 0 until a node joins. Releases before 0.5.0 don't keep it.
+	Size int `json:"size,omitempty"`
+
 	Members  []Member    `json:"members"`            // sorted by ID, no duplicates
 	Removed  []Tombstone `json:"removed,omitempty"`  // sorted by ID, no duplicates
 	Leaving  []Member    `json:"leaving,omitempty"`  // removed, but still in the current joint configuration
@@ -250,6 +254,7 @@ func (m *Membership) Remove(id NodeID, index uint64) {
 	t := Tombstone{ID: id, Name: m.Members[i].Name, Index: index}
 	m.Leaving = append(m.Leaving, m.Members[i])
 	m.Members = slices.Delete(m.Members, i, i+1)
+	m.Size = min(m.Size, len(m.Voters())|1)
 	j, _ := slices.BinarySearchFunc(m.Removed, id, compareTombstone)
 	m.Removed = slices.Insert(m.Removed, j, t)
 }

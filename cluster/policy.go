@@ -20,7 +20,8 @@ type Policy struct {
 	// is 5, or 3 with fewer than five members, or 1 with fewer than three.
 	TargetVoters int `json:"target_voters,omitempty"`
 	// Floor is the minimum number of voters. No automatic change and no removal may go below
-	// it. The default is the current target number of voters (see TargetVoters).
+	// it. The default is TargetVoters if that is set, and otherwise the number of voters with which
+	// the cluster was founded, but at least 3. See [Status.Size].
 	Floor int `json:"floor,omitempty"`
 	// Stability is how long a learner must have responded without interruption
 	// before it is promoted. The default is 10 heartbeats. A learner that fills the place

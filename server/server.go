@@ -369,7 +369,14 @@ func (s *Server) Alive(ctx context.Context) error { return s.node.Alive(ctx) }
 // the last changes. The node remains a member.
 func (s *Server) Stop(ctx context.Context) error {
 	s.leaving.Store(true)
-	s.node.HandOver(ctx) // before requests are refused, so that clients lose no time
+	// Hand over before requests are refused, so that clients lose no time. If that takes long, the node goes on with it
+	// after the requests have finished.
+	first, cancel := ctx, context.CancelFunc(func() {})
+	if deadline, ok := ctx.Deadline(); ok {
+		first, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+	}
+	s.node.HandOver(first)
+	cancel()
 	s.drain(ctx)
 	s.services.Flush(ctx)
 	err := s.node.Stop(ctx)

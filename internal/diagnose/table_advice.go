@@ -23,6 +23,9 @@ var (
 	RemoveNow         = advice[func(nameOrID string) Advice]("if it is gone for good, run `muster remove {name or ID}`")
 	RemoveAfterAdding = advice[func(nameOrID string) Advice](
 		"if it is gone for good, add a member, wait until that is ready to vote, and run `muster remove {name or ID}`")
+	RemoveOrShrink = advice[func(nameOrID string, voters int) Advice](
+		"if it is gone for good, add a member, wait until that is ready to vote, and run `muster remove {name or ID}`; " +
+			"or make the cluster smaller with `muster policy set target-voters={voters}`")
 
 	StartVoters  = advice[func(down []string) Advice]("start the voters that are down, or repair the connections to them: {down}")
 	RepairVoters = advice[func(down []string) Advice]("repair the stalled disks of {down}")

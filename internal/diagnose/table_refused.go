@@ -21,6 +21,9 @@ var (
 		"without {member}, {left} of {voters:voter} would be left, and the policy keeps at least {min}",
 		"add a member and wait until it has caught up, lower the minimum with `muster policy set floor={left}`, "+
 			"or use {remove --below-floor}")
+	BelowMinCopies = reason[func(member string, left, minCopies int) Reason](event.CodeBelowFloor,
+		"without {member}, {left:voter} with data would be left, and min-copies is {min copies}, so writes would be refused",
+		"add a member and wait until it has caught up, run `muster policy set min-copies={left}`, or use {remove --below-floor}")
 	NotVoter = reason[func(member string) Reason](event.CodeNotVoter,
 		"{member} is not a voter, so it has no vote to hand over", "stop the member; it needs no replacement")
 	NotLearner = reason[func(member string) Reason](event.CodeNotLearner,

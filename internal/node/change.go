@@ -106,7 +106,12 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 			continue
 		}
 		// Invalid settings must not make the cluster require the feature.
-		if _, err := n.live.View().Membership.Policy.Edited(edits); err != nil {
+		m := n.live.View().Membership
+		_, err := m.Policy.Edited(edits)
+		if err == nil && !m.Features.Has(feature) {
+			err, _ = onLoop(ctx, n, func() error { return n.m.CheckCopies(edits) }) // if ctx has ended, Require fails
+		}
+		if err != nil {
 			return n.cfg.RefusedError(event.CodeInvalid, err.Error())
 		}
 		// The feature comes first, because a member of an earlier release would not enforce the setting.

@@ -2,106 +2,48 @@ package node
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
 )
 
-// HandOver prepares the cluster for the stop of this node: it transfers leadership to
-// another voter, and has a ready learner promoted to voter in this node's place. It
-// returns when that is done, has failed, or ctx ends. Failures are only logged,
-// because the node can stop anyway.
+// HandOver prepares the cluster for the stop of this node: it transfers leadership to another voter, and passes this
+// node's vote on. It returns when that is done or impossible, when ctx ends, or after [replica.StopTimeouts] election
+// timeouts. Failures are only logged, because the node can stop anyway.
 func (n *Node) HandOver(ctx context.Context) {
 	if n.checkCaller(ctx) != nil {
 		return
 	}
-	n.awaitPromotion(ctx)
-	if v := n.live.View(); live.LedTerm(v) != 0 && len(v.Membership.Voters()) == 1 {
-		n.handOverAlone(ctx)
-		return
-	}
-	var steps []wire.Step
-	for ctx.Err() == nil && n.leads(n.live.View()) {
-		steps, _ = onLoop(ctx, n, n.m.StandDown) // empty if ctx has ended
-		reply := n.awaitReply(ctx, func(reply func(wire.ChangeReply)) { reply(n.m.TransferLeadership(0)) })
-		if reply.Status != wire.ChangeApplied {
-			n.log.Warn("leadership could not be handed over before stopping", "reason", reply.Reason)
-			return
-		}
+	ctx, cancel := context.WithTimeout(ctx, replica.StopTimeouts*n.live.ElectionTimeout)
+	defer cancel()
+	var reason string
+	for ctx.Err() == nil && n.ctx.Err() == nil {
+		leader := n.live.View().Status.Leader
+		// A request to a leader that has failed may get no response.
 		try, cancel := context.WithTimeout(ctx, 2*n.live.ElectionTimeout)
-		// Wait for the new leader. If this node still leads after the timeout, try again.
-		_ = n.live.Wait(try, func(v *member.View) bool { return v.Status.Leader != 0 && !n.leads(v) })
+		reply := n.awaitReply(try, n.m.HandOver)
+		cancel()
+		switch reply.Status {
+		case wire.ChangeRefused:
+			return
+		case wire.ChangeApplied:
+			// The change may still need this member's vote. The leader refuses the next request when it is complete.
+			n.log.Info("this member has given up its vote")
+			continue
+		}
+		reason = reply.Reason
+		pause, cancel := context.WithTimeout(ctx, n.cfg.Heartbeat)
+		_ = n.live.Wait(pause, func(v *member.View) bool { return v.Status.Leader != leader })
 		cancel()
 	}
-	n.standDown(ctx, steps)
-}
-
-// handOverAlone lets a learner take over from this node, which is the only voter. The learner is promoted, becomes the
-// leader, and demotes this node.
-func (n *Node) handOverAlone(ctx context.Context) {
-	steps, _ := onLoop(ctx, n, n.m.StandDown) // empty if ctx has ended
-	if len(steps) == 0 {
-		return
+	if reason != "" {
+		n.log.Warn("the time to hand over before stopping is up", "reason", reason)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 4*n.live.ElectionTimeout)
-	defer cancel()
-	if _, err := n.Change(ctx, wire.Change{Steps: steps, Why: "it stops"}); err != nil {
-		n.log.Warn("no learner took over this member's vote, so the cluster stops with it", "err", err)
-		return
-	}
-	n.log.Info("a learner took over this member's vote")
-}
-
-// awaitPromotion delays the stop of this voter while a connected learner is about to be promoted, for at most two
-// election timeouts. If this voter stopped first, the others might lack the quorum for that promotion.
-func (n *Node) awaitPromotion(ctx context.Context) {
-	due := func() bool {
-		s := n.Status()
-		return s.Self.Role == cluster.Voter &&
-			slices.ContainsFunc(s.Members, func(m cluster.MemberStatus) bool { return m.DueToVote && m.Connected })
-	}
-	limit := 2 * n.live.ElectionTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(deadline)/2) // leave time to transfer leadership
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	// A joint configuration still needs a quorum of the old voters. After an error the node stops anyway.
-	_ = n.live.Wait(ctx, func(v *member.View) bool { return v.Status.Leader == 0 || !v.Status.Joint && !due() })
-}
-
-// standDown makes a learner a voter in place of this node. steps is the change that this node
-// planned while it led; if it is empty, the leader plans the change. standDown takes at most
-// two election timeouts.
-func (n *Node) standDown(ctx context.Context, steps []wire.Step) {
-	v := n.live.View()
-	self, ok := v.Membership.Member(n.cfg.Self.NodeID)
-	spare := slices.ContainsFunc(v.Membership.Members, func(m cluster.Member) bool { return m.Role == cluster.Learner })
-	if ctx.Err() != nil || !v.InCluster() || !ok || self.Role != cluster.Voter || !spare {
-		return
-	}
-	if len(steps) == 0 {
-		steps = []wire.Step{{Op: wire.OpStandDown, Member: cluster.Member{ID: self.ID}}}
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*n.live.ElectionTimeout)
-	defer cancel()
-	if n.live.Wait(ctx, func(v *member.View) bool { return v.Status.Leader != 0 }) != nil {
-		return
-	}
-	reply := n.changeOnce(ctx, wire.Change{Request: rand.Text(), Steps: steps, Why: "it stops"})
-	if reply.Status != wire.ChangeApplied {
-		n.log.Debug("no learner took over this member's vote", "reason", reply.Reason)
-		return
-	}
-	n.log.Info("a learner took over this member's vote")
 }
 
 // Transfer transfers leadership to the voter with the given ID, and returns when this

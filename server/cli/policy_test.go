@@ -10,7 +10,7 @@ import (
 func TestPolicyShow(t *testing.T) {
 	e := answering(t, map[string]string{"GET /v1/policy": `{"settings":{"target-voters":"3","paused":""},"index":7}`})
 	code, out, stderr := runMuster(nil, "policy", "--endpoint", e)
-	for _, part := range []string{"target-voters  3\n", "floor          default: the target\n", "paused         default: not paused\n"} {
+	for _, part := range []string{"target-voters  3\n", "floor          default: target-voters, or the number of founders, but at least 3\n", "paused         default: not paused\n"} {
 		if code != exit.OK || !strings.Contains(out, part) {
 			t.Errorf("exit %d, no %q in\n%s%s", code, part, out, stderr)
 		}

@@ -26,7 +26,10 @@ func TestAdviceEndsShortWaits(t *testing.T) {
 	}
 	plan := func(s State, _ cluster.NodeID) Why { _, why := Plan(s, Policy{}); return why }
 	remove := func(s State, id cluster.NodeID) Why { return refusal(PlanRemove(s, Policy{}, id, true)) }
-	standDown := func(s State, id cluster.NodeID) Why { return refusal(PlanStandDown(s, Policy{}, id)) }
+	standDown := func(s State, id cluster.NodeID) Why {
+		s.Paused = "for maintenance" // otherwise a standby would replace a voter that is down
+		return refusal(PlanStandDown(s, Policy{}, id))
+	}
 	const voters = "n1 voter leader,n2 voter,n3 voter"
 	for _, c := range []struct {
 		request       request
@@ -78,7 +81,7 @@ func stateOf(t *testing.T, members string) State {
 // the operator follows the advice.
 func TestAdvisedRemovalIsAccepted(t *testing.T) {
 	followed := 0
-	for seed := range uint64(depth.Seeds(5000)) {
+	for seed := range uint64(depth.Seeds(20000)) {
 		s, p := anything(rand.New(rand.NewPCG(seed, 7)))
 		_, why := Plan(s, p)
 		for _, r := range why {
@@ -86,6 +89,16 @@ func TestAdvisedRemovalIsAccepted(t *testing.T) {
 				continue
 			}
 			followed++
+			if _, smaller, ok := strings.Cut(r.WayOut, "target-voters="); ok {
+				shrunk, policy := s, p
+				policy.TargetVoters = int(smaller[0] - '0')
+				for c, _ := Plan(shrunk, policy); !c.Empty(); c, _ = Plan(shrunk, policy) {
+					shrunk = apply(shrunk, c)
+				}
+				if v := newView(shrunk, policy); countActive(v.voters) < len(v.voters) {
+					t.Fatalf("seed %d: %s: %s\nleaves a silent voter\n%s", seed, r.Text, r.WayOut, described(s, p))
+				}
+			}
 			after := s
 			if strings.Contains(r.WayOut, "add a member") {
 				after.Members = slices.Concat(s.Members, stateOf(t, "n99 learner ticks=100000").Members)

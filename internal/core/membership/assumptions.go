@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -63,6 +64,9 @@ func (x *simulation) changeSettings(all []assumption) error {
 		}
 	}
 	edited, err := x.settings.Edited(edits)
+	if err == nil {
+		err = CheckCopies(x.assumedMembers(all), x.settings, edited)
+	}
 	if err != nil && len(edits) > 0 {
 		return err
 	}
@@ -71,6 +75,19 @@ func (x *simulation) changeSettings(all []assumption) error {
 	}
 	x.settings = edited
 	return nil
+}
+
+// assumedMembers returns the members, and a new one for each "add" assumption.
+func (x *simulation) assumedMembers(all []assumption) (members []cluster.Member) {
+	for _, m := range x.Members {
+		members = append(members, m.Member)
+	}
+	for _, a := range all {
+		if a.verb == "add" {
+			members = append(members, cluster.Member{Role: cluster.Voter})
+		}
+	}
+	return members
 }
 
 func (x *simulation) assume(a assumption) error {
@@ -124,6 +141,7 @@ func (x *simulation) add(zone string, role cluster.NodeRole) {
 	for _, o := range x.Members {
 		m.ID = max(m.ID, o.Member.ID+1)
 	}
+	x.Size = cmp.Or(x.Size, strength(x.State).Voters|1) // as the leader records it
 	x.Members = append(x.Members, x.healthyMember(m))
 }
 

@@ -24,7 +24,8 @@
 //     (vacancy.go).
 //   - At most one witness votes, and a read replica never does (witness.go).
 //   - It never demotes the leader.
-//   - It never goes below the minimum number of voters.
+//   - It never goes below the cluster's size, or leaves fewer voters with data than
+//     min-copies needs (size.go).
 //   - The same state gives the same change. If nothing changes from outside, the
 //     planner comes to an end and never undoes what it did.
 //
@@ -37,12 +38,12 @@
 //  2. Demote voters above the target, or promote learners below it
 //     (voter_count.go).
 //  3. Replace dead voters by learners (replace_voter.go). Without a learner that
-//     is ready, a dead voter keeps its vote, unless the minimum number of voters
-//     allows two of them to be demoted. With [Policy.AllVote], a standby that
+//     is ready, a dead voter keeps its vote, unless the cluster is larger than
+//     its size. For [Policy.AllVote] or [Policy.MinCopies], a standby that
 //     replaces nobody is promoted before that demotion.
 //  4. Move votes from crowded zones to emptier ones, and from a witness to a
 //     learner with data (zones.go).
-//  5. Remove learners that have been silent for long, if nothing depends on them
+//  5. Remove learners that have been silent for long, if all voters work
 //     (remove_learner.go).
 //  6. Move leadership to a preferred zone (leader_zone.go).
 //

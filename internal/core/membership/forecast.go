@@ -48,7 +48,7 @@ func Forecast(s State, p cluster.Policy, tick cluster.Duration, suppose string) 
 	}
 	x.run()
 	after := newView(x.State, x.policy)
-	x.waiting = slices.Concat(after.whyDegraded(x.settings.MinCopies), x.waiting)
+	x.waiting = slices.Concat(after.whyDegraded(), x.waiting)
 	f.Changes, f.Waiting, f.After = append(f.Changes, x.steps...), append(f.Waiting, x.waiting...), strength(x.State)
 	return f, nil
 }
@@ -146,7 +146,7 @@ func (x *simulation) elect() {
 // and the members that c affects.
 func (x *simulation) bestCandidate(c Change) (best MemberState) {
 	for _, m := range x.Members {
-		if m.Member.Role == cluster.Voter && hasData(m) && m.Active && m.Member.ID != x.Leader && !c.affects(m.Member.ID) &&
+		if m.Member.Role == cluster.Voter && isCurrentCopy(m) && m.Member.ID != x.Leader && !c.affects(m.Member.ID) &&
 			(best.Member.ID == 0 || m.Match > best.Match) {
 			best = m
 		}
@@ -164,19 +164,14 @@ func (x *simulation) advance() bool {
 		}
 	}
 	for _, m := range x.Members {
-		switch learner := m.Member.Role == cluster.Learner; {
-		case m.Active || m.Member.ID == x.Leader:
+		if m.Active || m.Member.ID == x.Leader {
 			until(m.ActiveTicks, x.policy.StabilityTicks)
-		case learner:
-			until(m.SilentTicks, x.policy.RemoveTicks)
-			if slices.ContainsFunc(x.Members, func(o MemberState) bool { return replaces(o, m) }) {
-				until(m.SilentTicks, x.policy.DeadTicks)
-			}
-			if m.Unseen {
-				until(m.SilentTicks, x.policy.LearnerExpiryTicks)
-			}
-		default:
-			until(m.SilentTicks, x.policy.DeadTicks)
+			continue
+		}
+		until(m.SilentTicks, x.policy.DeadTicks)
+		until(m.SilentTicks, x.policy.RemoveTicks)
+		if m.Unseen {
+			until(m.SilentTicks, x.policy.LearnerExpiryTicks)
 		}
 	}
 	for i := range x.Members {
@@ -195,6 +190,7 @@ func strength(s State) event.Strength {
 	v := newView(s, Policy{})
 	out := event.Strength{Voters: len(v.voters), Active: countActive(v.voters), Learners: len(v.learners)}
 	out.Quorum = majority(out.Voters)
-	out.Survives = out.Active - out.Quorum
+	// Only a member with all acknowledged writes can lead.
+	out.Survives = min(out.Active-out.Quorum, len(where(v.voters, isCurrentCopy))-1)
 	return out
 }

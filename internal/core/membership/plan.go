@@ -77,7 +77,7 @@ func (v *view) nextChange() (Change, Why) {
 		v.removeReplaced, v.removeUnseen, v.demoteSurplus, v.promoteMissing, v.replaceVoters,
 		v.promoteLast, v.demoteDead, v.spreadZones, v.removeDead, v.moveLeader,
 	} {
-		if c, why := rule(); !c.Empty() {
+		if c, why := rule(); !c.Empty() && v.keepsCopies(c) {
 			return c.sorted(), why
 		}
 	}

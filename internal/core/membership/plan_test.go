@@ -101,9 +101,13 @@ func restless(s State, p Policy, why Why) string {
 		return "voters are missing, and learners are ready"
 	case p.AllVote && len(spare) > 0 && keepsQuorum(v.voters, 1):
 		return "all are to vote, and a learner is ready"
-	case !p.AllVote && n > 2 && n > v.target && n-1-n%2 >= v.minVoters && (len(s.Removed) == 0 || n >= v.policy.TargetVoters):
+	case !p.AllVote && n > 2 && n > v.target && n-1-n%2 >= v.minVoters && (s.Size == 0 && len(s.Removed) == 0 || n >= v.policy.TargetVoters):
 		return "there are too many voters"
-	case p.MinVoters > 0 && len(v.dead()) >= 2 && n-2 >= p.MinVoters:
+	case needsCopy(v) && len(spare) > 0 && (n == 1 || keepsQuorum(v.voters, 1)):
+		return "min-copies needs a voter, and a learner is ready"
+	case countActive(v.voters) == n && !needsCopy(v) && slices.ContainsFunc(v.learners, v.silentTooLong):
+		return "a dead learner stays"
+	case (p.MinVoters > 0 || s.Size > 1) && len(v.dead()) >= 2 && n-2 >= max(askedFor(s, p), p.MinCopies):
 		return "two dead count against the quorum"
 	}
 	return lopsided(v, why)

@@ -12,7 +12,8 @@ import (
 // Policy is a [cluster.Policy] with durations in ticks.
 type Policy struct {
 	TargetVoters       int      // desired number of voters; 0 means 5, an even number the odd one below it
-	MinVoters          int      // no change leaves fewer voters; 0 means Target of the members before the change
+	MinVoters          int      // no change leaves fewer voters; 0 means the cluster's size, or Target if that is less
+	MinCopies          int      // number of voters with data that writes need
 	StabilityTicks     int      // how long a learner must have responded before it is promoted; 0 means 10
 	LearnerExpiryTicks int      // when a learner that never responded is removed; 0 means never
 	DeadTicks          int      // when a silent voter is replaced by a learner; 0 means never
@@ -45,6 +46,7 @@ func PolicyOf(p cluster.Policy, tick cluster.Duration) Policy {
 	return Policy{
 		TargetVoters:       p.TargetVoters,
 		MinVoters:          p.Floor,
+		MinCopies:          p.MinCopies,
 		StabilityTicks:     ticks(p.Stability, defaultStabilityTicks*tick),
 		LearnerExpiryTicks: ticks(p.JoinExpiry, defaultJoinExpiry),
 		DeadTicks:          ticks(p.DeadAfter, defaultDeadAfter),

@@ -13,7 +13,7 @@ import (
 // learners that are ready. It demotes no other voter. If the removal is refused,
 // PlanRemove returns the reason and an empty change.
 //
-// belowMinimum allows fewer voters than the policy's minimum.
+// belowMinimum allows fewer voters than the policy's minimum, and than min-copies needs.
 //
 // The codes unknown_member and already_removed are final. The problems no_leader and
 // change_pending end on their own, and below_floor, no_quorum, last_voter and
@@ -29,7 +29,7 @@ func PlanRemove(s State, p Policy, id cluster.NodeID, belowMinimum bool) (Change
 		return Change{Remove: []cluster.NodeID{id}}, nil
 	}
 	if belowMinimum {
-		v.minVoters = 0
+		v.minVoters, v.policy.MinCopies = 0, 0
 	}
 	return v.removeVoter(m)
 }
@@ -38,7 +38,7 @@ func PlanRemove(s State, p Policy, id cluster.NodeID, belowMinimum bool) (Change
 // refusing it.
 func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 	kept, rest := without(v.voters, []MemberState{gone}), without(v.Members, []MemberState{gone})
-	members := countMembers(rest)
+	members := v.countLiving(rest)
 	// Keep the present number of voters if enough members remain, so that writes stay on as many disks as before.
 	want := max(Target(members, v.policy), min(len(v.voters), members, v.maxVoters()))
 	ready := v.substitutes(gone)
@@ -65,8 +65,11 @@ func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 		// A smaller quorum stores each write on fewer disks. Only the operator may allow that, with belowMinimum.
 		return refuse(gone, diagnose.BelowFloor(v.label(gone), left, len(v.voters), v.minVoters))
 	}
-	promoted := countZoneVotes(kept).pickPromoted(ready, n)
-	return Change{Promote: ids(promoted), Remove: []cluster.NodeID{gone.Member.ID}}, nil
+	c := Change{Promote: ids(countZoneVotes(kept).pickPromoted(ready, n)), Remove: []cluster.NodeID{gone.Member.ID}}
+	if !v.keepsCopies(c) {
+		return refuse(gone, diagnose.BelowMinCopies(v.label(gone), v.copiesAfter(c), v.policy.MinCopies))
+	}
+	return c, nil
 }
 
 // mayPromoteInRemoval reports whether a change that removes a voter may also promote n learners. kept lists the

@@ -18,22 +18,13 @@ func (v *view) removeUnseen() (Change, Why) {
 	})
 }
 
-// removeDead removes learners that have been silent for too long, if there are
-// enough voters without them and all voters are active. A removal can't be undone,
+// removeDead removes learners that have been silent for too long. A removal can't be undone,
 // so Plan tries promotions and demotions first.
 func (v *view) removeDead() (Change, Why) {
-	// While a voter is missing, a silent learner that returns may be the quickest replacement. A removed one can't
-	// return.
-	if len(v.voters) < v.target || countActive(v.voters) < len(v.voters) {
+	if v.lacksVoter() {
 		return Change{}, nil
 	}
-	var gone []MemberState
-	for _, m := range v.learners {
-		// Check the learners together: each may be dispensable alone while all of them are not.
-		if v.silentTooLong(m) && !v.neededForTarget(append(gone, m)) {
-			gone = append(gone, m)
-		}
-	}
+	gone := where(v.learners, v.silentTooLong)
 	return Change{Remove: ids(gone)}, aboutEach(gone, func(m MemberState) event.Reason {
 		return diagnose.RemovingDead(v.label(m), v.absence(m))
 	})
@@ -43,10 +34,8 @@ func (v *view) silentTooLong(m MemberState) bool {
 	return !m.Active && v.policy.RemoveTicks > 0 && m.SilentTicks >= v.policy.RemoveTicks
 }
 
-// neededForTarget reports whether removing the given members would lower the target
-// number of voters to less than the current number. The target depends on the number
-// of members.
-func (v *view) neededForTarget(gone []MemberState) bool {
-	target := Target(countMembers(without(v.Members, gone)), v.policy)
-	return target < v.target && target < len(v.voters)
+// lacksVoter reports whether a voter is silent, or writes need one more. A silent learner that returns may then be the
+// quickest replacement, and a removed one can't return.
+func (v *view) lacksVoter() bool {
+	return countActive(v.voters) < len(v.voters) || v.copiesAfter(Change{}) < v.policy.MinCopies
 }

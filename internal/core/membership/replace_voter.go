@@ -65,15 +65,18 @@ func (v *view) bestReplacement(zones zoneVotes, used []MemberState) (best swap, 
 	return best, found
 }
 
-// demoteDead demotes dead voters that no learner can replace, if the operator has set a
-// minimum number of voters that allows it. It leaves an odd number of voters. For example,
-// demoting two dead voters out of five lowers the quorum from three to two.
+// demoteDead demotes dead voters that no learner can replace, as far as the cluster's size allows.
+// For example, demoting two dead voters out of five lowers the quorum from three to two.
 func (v *view) demoteDead() (Change, Why) {
 	dead := v.dead()
 	// Without this bound the quorum would shrink with each failure, until one disk acknowledged writes alone.
-	n := min(len(dead), len(v.voters)-v.minVoters)
-	n -= (len(v.voters) - n + 1) % 2 // so that an odd number is left
-	if n <= 0 || v.policy.MinVoters == 0 {
+	n := min(len(dead), len(v.voters)-v.size)
+	// An even number of voters has the same quorum as one voter more. So a dead voter keeps its vote, with which it
+	// could help at once if it returned, until it is due for removal.
+	if left := len(v.voters) - n; left%2 == 0 && (left < minSize || len(where(dead, v.silentTooLong)) < len(dead)) {
+		n--
+	}
+	if n <= 0 || !v.knowsSize() {
 		return Change{}, nil
 	}
 	chosen := countZoneVotes(v.voters).pickDemoted(dead, v.Leader, n)

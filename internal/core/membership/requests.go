@@ -93,39 +93,3 @@ func PlanLead(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 func NotJoined(id cluster.NodeID, a cluster.Announced) *event.Reason {
 	return new(diagnose.About(id, "", diagnose.NotThere(strings.Join(a.Addrs(), " or "))))
 }
-
-// PlanStandDown returns the change that demotes a voter that is about to stop, and
-// promotes a standby learner in its place. If that is impossible, PlanStandDown
-// returns the reason and an empty change. The caller must set [MemberState.Stopping],
-// so that the member isn't promoted again before it stops.
-//
-// The voter may be the leader only if there is no other voter. In that case the leader first
-// promotes the standby, and then transfers leadership to it.
-//
-// The reason's code is not_voter, is_leader, no_standby, or any code of [PlanRemove]
-// other than below_floor.
-func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
-	v := newView(s, p)
-	m, r := v.findForChange(id)
-	if r != nil {
-		return Change{}, r
-	}
-	kept, standbys := without(v.voters, []MemberState{m}), v.standbys
-	if len(kept) == 0 {
-		standbys = where(standbys, hasData)
-	}
-	switch {
-	case m.Member.Role != cluster.Voter:
-		return refuse(m, diagnose.NotVoter(v.label(m)))
-	case id == v.Leader && len(kept) > 0:
-		return refuse(m, diagnose.IsLeader(v.label(m)))
-	case len(standbys) == 0:
-		// Without a replacement the voter keeps its vote. Otherwise a rolling restart would shrink the quorum.
-		return refuse(m, diagnose.NoStandbyStop(v.label(m), name(m)))
-	case !keepsQuorum(kept, 1):
-		// The new voter would be needed for the quorum. If it failed, the return of the demoted member would not
-		// help.
-		return refuse(m, diagnose.WouldLoseQuorumStop(v.label(m), countActive(kept), len(v.voters)))
-	}
-	return Change{Promote: ids(countZoneVotes(kept).pickPromoted(standbys, 1)), Demote: []cluster.NodeID{id}}, nil
-}

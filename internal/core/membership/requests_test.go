@@ -48,16 +48,18 @@ func TestRemoveIsSafe(t *testing.T) {
 	}
 }
 
-// TestStandDownIsSafe: a voter's role goes to exactly one that is ready, or
-// stays with it.
+// TestStandDownIsSafe checks the change for a stopping voter. Its vote or that of a silent voter goes to a learner that
+// has caught up, or its vote ends in a cluster that is larger than its size.
 func TestStandDownIsSafe(t *testing.T) {
 	refused, done := 0, 0
 	for seed := range uint64(depth.Seeds(30000)) {
 		r := rand.New(rand.NewPCG(seed, 5))
 		s, p := anything(r)
-		m := s.Members[r.IntN(len(s.Members))]
+		m := &s.Members[r.IntN(len(s.Members))]
 		id := m.Member.ID
+		m.Stopping = true
 		c, why := PlanStandDown(s, p, id)
+		p.StabilityTicks = -1
 		if why != nil {
 			refused++
 			if !c.Empty() || why.Code == "" || why.WayOut == "" {
@@ -66,11 +68,14 @@ func TestStandDownIsSafe(t *testing.T) {
 			continue
 		}
 		done++
-		if m.Member.Role != cluster.Voter || len(c.Promote) != 1 || !slices.Equal(c.Demote, []cluster.NodeID{id}) ||
-			len(c.Remove) > 0 || c.Lead != 0 {
+		if m.Member.Role != cluster.Voter || len(c.Promote) > 1 || len(c.Demote) != 1 || len(c.Remove) > 0 || c.Lead != 0 {
 			t.Fatalf("seed %d: n%d stands down: %s", seed, id, c.words())
 		}
-		if bad := wrong(s, p, c, true); bad != "" || squares(newView(apply(s, c), p)) > fewest(s, p, id) {
+		out, _ := find(s.Members, c.Demote[0])
+		if out.Member.ID != id && out.Active || len(c.Promote) == 0 && (out.Member.ID != id || len(newView(s, p).voters) <= 3) {
+			t.Fatalf("seed %d: n%d stands down: %s\n%s", seed, id, c.words(), described(s, p))
+		}
+		if bad := wrong(s, p, c, true); bad != "" || squares(newView(apply(s, c), p)) > fewest(s, p, out.Member.ID) {
 			t.Fatalf("seed %d: n%d stands down: %s: %s\n%+v", seed, id, c.words(), bad, s)
 		}
 	}

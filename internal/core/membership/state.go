@@ -13,6 +13,7 @@ type State struct {
 	Leader    cluster.NodeID // 0 if this node doesn't lead; then nothing is planned
 	Members   []MemberState  // sorted by ID, no duplicates
 	Removed   []cluster.NodeID
+	Size      int    // see [cluster.Membership.Size]
 	Joint     bool   // a joint configuration is in use
 	Pending   bool   // another change is in flight
 	Paused    string // why an operator paused automatic changes, or ""; requested changes are still made
@@ -30,6 +31,7 @@ type MemberState struct {
 	Snapshotting bool   // the leader is sending it a snapshot
 	Unseen       bool   // it is certain that the member has not responded since it was added
 	Stopping     bool   // the member has announced that it will stop; it is not promoted
+	Lacking      bool   // the voter lacks acknowledged writes, and can't lead; see [cluster.Degraded]
 
 	// Stalled is set if a write to the member's disk hangs or did recently. The
 	// member is then not promoted and doesn't become the leader. While the write
@@ -55,18 +57,16 @@ type view struct {
 	voters      []MemberState // sorted by ID
 	learners    []MemberState // sorted by ID
 	standbys    []MemberState // learners that can replace any voter, sorted by ID
-	memberCount int           // result of countMembers
+	memberCount int           // result of countLiving
 	target      int           // desired number of voters
-	minVoters   int           // no change leaves fewer voters
+	size        int           // no automatic change leaves fewer voters; see size.go
+	minVoters   int           // no removal leaves fewer voters, unless it is forced
 }
 
 func newView(s State, p Policy) view {
-	p.TargetVoters = p.voterLimit()
-	p.StabilityTicks = cmp.Or(p.StabilityTicks, defaultStabilityTicks)
-	v := view{State: s, policy: p, memberCount: countMembers(s.Members)}
-	v.target = Target(v.memberCount, p)
-	// By default the minimum follows the number of members, whether they respond or not. So failures never lower it.
-	v.minVoters = cmp.Or(p.MinVoters, v.target)
+	v := view{State: s, policy: p}
+	v.policy.TargetVoters = p.voterLimit()
+	v.policy.StabilityTicks = cmp.Or(p.StabilityTicks, defaultStabilityTicks)
 	for _, m := range s.Members {
 		m.Active = m.Active || m.Member.ID == s.Leader && !m.Stalled
 		if m.Member.Role == cluster.Voter {
@@ -75,12 +75,25 @@ func newView(s State, p Policy) view {
 			v.learners = append(v.learners, m)
 		}
 	}
+	v.memberCount = v.countLiving(s.Members)
+	v.target = Target(v.memberCount, p)
+	v.size = size(s.Size, len(v.voters), p)
+	// A cluster that has too few members for its size keeps what it has. Failures never lower that minimum.
+	v.minVoters = cmp.Or(p.MinVoters, min(v.size, Target(countMembers(s.Members), p)))
 	v.standbys = v.substitutes(MemberState{})
 	return v
 }
 
-// countMembers returns the number of members from which the target number of voters is
-// derived. A node that is listed with both its old and its new disk counts once. A
+// countLiving returns the number of members from which the target number of voters is derived. Dead learners don't
+// count: they would keep the cluster waiting for more voters, and so prevent their own removal. A voter always counts,
+// so that a failure doesn't make another voter surplus.
+func (v *view) countLiving(ms []MemberState) int {
+	return countMembers(where(ms, func(m MemberState) bool {
+		return m.Member.Role == cluster.Voter || !v.isDead(m) && !v.silentTooLong(m)
+	}))
+}
+
+// countMembers returns how many of the members vote or may vote. A node that is listed with both its old and its new disk counts once. A
 // member that an operator keeps as a learner doesn't count, nor does a read replica or a
 // second witness.
 func countMembers(ms []MemberState) int {

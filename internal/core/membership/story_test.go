@@ -16,13 +16,13 @@ import (
 //
 //	NAME voter|learner [leader] [down[=TICKS]] [ticks=N] [behind[=N]] [match=N] [snapshot]
 //	     [unseen] [stopping] [zone=Z] [replaces=NUMBER] [name=N] [announced] [wanted]
-//	     [addr=A] [moves-to=A] [stuck=TICKS] [witness] [replica]
+//	     [addr=A] [moves-to=A] [stuck=TICKS] [witness] [replica] [lacking]
 //
 // A member is active for 100 ticks and caught up unless its line says
 // otherwise; its ID is its number. Commands, with members as input:
 //
 //	plan [target=N] [floor=N] [expiry=N] [dead=N] [remove=N] [tick=DURATION]
-//	     [lead=(ZONE,…)] [joint] [pending] [paused] [removed=N] [all-vote]
+//	     [lead=(ZONE,…)] [joint] [pending] [paused] [removed=N] [all-vote] [size=N] [copies=N]
 //	settle (as plan: applies plans until none comes)
 //	remove NUMBER [below-floor] (as plan)
 //	stand-down NUMBER (as plan)
@@ -48,7 +48,10 @@ func TestStories(t *testing.T) {
 			case "remove":
 				answer(&b)(PlanRemove(s, p, number(d), d.HasArg("below-floor")))
 			case "stand-down":
-				answer(&b)(PlanStandDown(s, p, number(d)))
+				c, why := PlanStandDown(s, p, number(d))
+				if answer(&b)(c, why); why != nil && AwaitsStandby(s, p, number(d)) {
+					b.WriteString("it waits\n")
+				}
 			case "promote":
 				answer(&b)(PlanPromote(s, p, number(d)))
 			case "lead":
@@ -91,6 +94,10 @@ func parse(t *testing.T, d *datadriven.TestData) (State, Policy) {
 			p.LearnerExpiryTicks = n
 		case "floor":
 			p.MinVoters = n
+		case "size":
+			s.Size = n
+		case "copies":
+			p.MinCopies = n
 		case "dead":
 			p.DeadTicks = n
 		case "remove":
@@ -145,6 +152,8 @@ func parse(t *testing.T, d *datadriven.TestData) (State, Policy) {
 				m.Snapshotting = true
 			case "unseen":
 				m.Unseen, m.Match = true, 0
+			case "lacking":
+				m.Lacking = true
 			case "stopping":
 				m.Stopping = true
 			case "zone":

@@ -23,12 +23,13 @@ func (v *view) promoteMissing() (Change, Why) {
 	})
 }
 
-// promoteLast promotes the last standby if [Policy.AllVote] is set, although the number of voters
-// then becomes even. It also goes from one voter to two, which no quorum survives without the new one. Clients
-// of etcd's API see that member as a voter, and expect each write to be on both disks.
+// promoteLast promotes one standby, although the number of voters then becomes even, if min-copies needs it or
+// [Policy.AllVote] is set. It also goes from one voter to two, which no quorum survives without the new one. In both
+// cases the operator expects each write to be on both disks.
 func (v *view) promoteLast() (Change, Why) {
 	standbys := where(v.standbys, hasData)
-	if !v.policy.AllVote || len(standbys) == 0 || len(v.voters) > 1 && !keepsQuorum(v.voters, 1) {
+	wanted := v.policy.AllVote || v.copiesAfter(Change{}) < v.policy.MinCopies
+	if !wanted || len(standbys) == 0 || len(v.voters) > 1 && !keepsQuorum(v.voters, 1) {
 		return Change{}, nil
 	}
 	chosen := countZoneVotes(v.voters).pickPromoted(standbys, 1)
@@ -60,7 +61,8 @@ func (v *view) hasSurplus() bool {
 		return false
 	}
 	requested := slices.ContainsFunc(v.voters, func(m MemberState) bool { return m.Member.Wanted == cluster.Voter })
-	return len(v.Removed) == 0 && !requested || len(v.voters) > Target(v.policy.TargetVoters, v.policy)
+	asFounded := v.Size == 0 && len(v.Removed) == 0 && !requested
+	return asFounded || len(v.voters) > Target(v.policy.TargetVoters, v.policy)
 }
 
 // demoteSurplus demotes all surplus voters in one change.
@@ -69,8 +71,13 @@ func (v *view) demoteSurplus() (Change, Why) {
 		return Change{}, nil
 	}
 	left := max(v.target, v.minVoters+1-v.minVoters%2) // odd
+	var chosen []MemberState
+	if len(v.voters) > left && v.policy.MinCopies >= left && countActive(v.voters) == len(v.voters) {
+		chosen = where(v.voters, isWitness) // all remaining voters need the data
+	}
 	// Silent voters are demoted first, so the active ones, which are a majority now, remain one.
-	chosen := countZoneVotes(v.voters).pickDemoted(v.voters, v.Leader, len(v.voters)-left)
+	rest := without(v.voters, chosen)
+	chosen = append(chosen, countZoneVotes(rest).pickDemoted(rest, v.Leader, len(rest)-left)...)
 	return Change{Demote: ids(chosen)}, aboutEach(chosen, func(m MemberState) event.Reason {
 		return diagnose.Demoting(v.label(m), len(v.voters), v.target)
 	})

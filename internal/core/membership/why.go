@@ -47,7 +47,7 @@ func (v *view) whyLearner(m MemberState, c Change) event.Reason {
 	case partnerActive:
 		return diagnose.ReplacesLiving(who, partner.Member.ID, m.Member.ID)
 	case v.silentTooLong(m):
-		return diagnose.RemovalWaits(who, v.absence(m), v.neededFor(m), restartAdvice(m), v.nameOrID(m))
+		return diagnose.RemovalWaits(who, v.absence(m), v.neededFor(), restartAdvice(m), v.nameOrID(m))
 	case !m.Active, unready == event.CodeAnnouncedLearner, unready == event.CodeReadReplica:
 		return v.whyNotReady(m)
 	case isWitness(m) && !keptLearner && (!v.mayVote(m, m.Member.Replaces) || !tooFew && !paired && !v.improvesZones(m)):
@@ -94,7 +94,7 @@ func (v *view) whyNotReady(m MemberState) event.Reason {
 		return diagnose.NotActiveReplaced(who, v.absence(m), namesake.Member.PeerAddr, m.Member.ID)
 	case m.Unseen && v.policy.LearnerExpiryTicks > 0:
 		return diagnose.NotActiveNew(who, v.span(v.policy.LearnerExpiryTicks), restartAdvice(m), v.nameOrID(m))
-	case v.policy.RemoveTicks > 0:
+	case v.policy.RemoveTicks > 0 && !v.lacksVoter():
 		return diagnose.NotActiveOld(who, v.absence(m), v.span(v.policy.RemoveTicks), restartAdvice(m), v.nameOrID(m))
 	}
 	return diagnose.NotActive(v.label(m), v.absence(m), restartAdvice(m), v.nameOrID(m))
@@ -196,10 +196,15 @@ func restartAdvice(m MemberState) diagnose.Advice {
 
 // removalAdvice returns how to remove the inactive voter m if it is gone for good.
 func (v *view) removalAdvice(m MemberState) diagnose.Advice {
-	if _, refused := v.removeVoter(m); refused != nil {
-		return diagnose.RemoveAfterAdding(v.nameOrID(m))
+	_, refused := v.removeVoter(m)
+	smaller := (countActive(v.voters) - 1) | 1
+	switch {
+	case refused == nil:
+		return diagnose.RemoveNow(v.nameOrID(m))
+	case smaller >= max(minSize, v.policy.MinVoters, v.policy.MinCopies) && !v.policy.AllVote:
+		return diagnose.RemoveOrShrink(v.nameOrID(m), smaller)
 	}
-	return diagnose.RemoveNow(v.nameOrID(m))
+	return diagnose.RemoveAfterAdding(v.nameOrID(m))
 }
 
 // nameOrID returns the argument that selects m in a command: its name, or its ID if another
@@ -213,14 +218,12 @@ func (v *view) nameOrID(m MemberState) string {
 }
 
 // neededFor returns why a learner that has been silent for long is not removed.
-func (v *view) neededFor(m MemberState) string {
+func (v *view) neededFor() string {
 	switch n := len(v.voters); {
-	case n < v.target:
-		return fmt.Sprintf("there are only %d of %s", n, event.Count(v.target, "voter"))
 	case countActive(v.voters) < n:
 		return fmt.Sprintf("only %d of %s respond", countActive(v.voters), event.Count(n, "voter"))
-	case v.neededForTarget([]MemberState{m}):
-		return "without it there would be too many voters"
+	case v.lacksVoter():
+		return "min-copies needs another voter"
 	}
 	return "other changes are made first"
 }

@@ -53,19 +53,18 @@ func (v *view) whyTwoVoters() Why {
 	return Why{diagnose.TwoVoters(sortedNames(v.voters))}
 }
 
-// whyDegraded returns a reason if the active voters need the witness for a quorum, or are too few for minCopies.
+// isCurrentCopy reports whether the voter m works and has all acknowledged writes.
+func isCurrentCopy(m MemberState) bool { return hasData(m) && m.Active && !m.Lacking }
+
+// whyDegraded returns a reason if the voters with current data are no quorum, or are too few for min-copies.
 // It serves only [Forecast]. For the actual state of the cluster, package replica computes the same reason.
-func (v *view) whyDegraded(minCopies int) []event.Reason {
-	data, quorum := where(v.voters, hasData), majority(len(v.voters))
-	copies := countActive(data)
-	switch {
-	case countActive(v.voters) < quorum, copies >= quorum && len(data) >= minCopies:
+func (v *view) whyDegraded() []event.Reason {
+	quorum, copies, least := majority(len(v.voters)), len(where(v.voters, isCurrentCopy)), v.policy.MinCopies
+	if countActive(v.voters) < quorum || copies == 0 || copies >= max(quorum, least) {
 		return nil
-	case copies >= quorum:
-		return []event.Reason{diagnose.WritesRefusedAlone(len(data), minCopies)}
 	}
-	lacking := sortedNames(where(data, func(m MemberState) bool { return !m.Active }))
-	return []event.Reason{diagnose.Degraded(copies, lacking, copies < minCopies, minCopies)}
+	lacking := sortedNames(where(v.voters, func(m MemberState) bool { return hasData(m) && !isCurrentCopy(m) }))
+	return []event.Reason{diagnose.Degraded(copies, lacking, copies < least, least)}
 }
 
 func sortedNames(ms []MemberState) (names []string) {

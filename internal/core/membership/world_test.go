@@ -19,6 +19,7 @@ func anything(r *rand.Rand) (State, Policy) {
 		if r.IntN(2) == 0 {
 			s.Removed = []cluster.NodeID{99}
 		}
+		s.Size = []int{0, 1, 3, 5}[r.IntN(4)]
 		var voters []MemberState
 		for _, m := range s.Members {
 			if m.Member.Role == cluster.Voter && m.Active {
@@ -96,6 +97,9 @@ func anyPolicy(r *rand.Rand) Policy {
 	if r.IntN(3) == 0 {
 		p.LeaderZones = []string{"b", "a"}[:1+r.IntN(2)]
 	}
+	if r.IntN(4) == 0 {
+		p.MinCopies = min(r.IntN(4), Target(9, p))
+	}
 	p.AllVote = p.TargetVoters == 0 && r.IntN(2) == 0
 	return p
 }
@@ -121,7 +125,7 @@ func apply(s State, c Change) State {
 
 // described is a world as the stories write it.
 func described(s State, p Policy) string {
-	out := fmt.Sprintf("%+v\n", p)
+	out := fmt.Sprintf("size=%d removed=%d %+v\n", s.Size, len(s.Removed), p)
 	for _, m := range s.Members {
 		out += fmt.Sprintf("n%d %s", m.Member.ID, m.Member.Role)
 		for _, x := range []struct {
@@ -156,10 +160,13 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 		return "a list isn't sorted"
 	case len(after.voters) == 0:
 		return "no voter is left"
-	case len(after.voters)%2 == 0 && len(after.voters) != len(before.voters) && !(asked && len(c.Promote) == 0) && !p.AllVote:
+	case len(after.voters)%2 == 0 && len(after.voters) != len(before.voters) && !(asked && len(c.Promote) == 0) && !p.AllVote &&
+		!needsCopy(before) && !dueForRemoval(before, c):
 		return "an even number of voters"
-	case fewerCopies(before, after, c):
+	case fewerCopies(s, p, c):
 		return "writes are stored on fewer disks, and nobody asked for that"
+	case len(c.Remove) == 0 && len(where(after.voters, hasData)) < min(p.MinCopies, len(where(before.voters, hasData))):
+		return "too few voters with data for min-copies"
 	case slices.Contains(c.Demote, s.Leader) && !(asked && len(before.voters) == 1):
 		return "the leader is demoted"
 	case len(after.voters) < min(len(before.voters), floorOf(s, p)) && !asked:
@@ -171,7 +178,7 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 	})):
 		return "leadership goes to nobody that could lead, or not alone"
 	}
-	second := p.AllVote && len(before.voters) == 1 && len(after.voters) == 2 // as in etcd
+	second := (p.AllVote || needsCopy(before)) && len(before.voters) == 1 && len(after.voters) == 2 // as in etcd
 	if bad := losesQuorum(after, c); bad != "" && !second && !(asked && len(before.voters) == 2 && countActive(after.voters) == 2) {
 		return bad
 	}
@@ -198,7 +205,8 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 
 // fewerCopies reports whether a change lowers the number of voters by more than the removal
 // or the policy calls for.
-func fewerCopies(before, after view, c Change) bool {
+func fewerCopies(s State, p Policy, c Change) bool {
+	before, after := newView(s, p), newView(apply(s, c), p)
 	old, now := len(before.voters), len(after.voters)
 	switch {
 	case now >= old:
@@ -207,10 +215,32 @@ func fewerCopies(before, after view, c Change) bool {
 		return len(c.Demote) > 0
 	case now >= (before.policy.TargetVoters-1)|1:
 		return false
-	case len(before.Removed) == 0 && old%2 == 0 && old > 2 && now == old-1:
+	case s.Size == 0 && len(before.Removed) == 0 && old%2 == 0 && old > 2 && now == old-1:
 		return false // founded with an even number
 	}
-	return before.policy.MinVoters == 0 || countActive(after.voters) < countActive(before.voters)
+	stays := func(m MemberState) bool { return m.Active && !m.Stopping }
+	return now < askedFor(s, p) || len(where(after.voters, stays)) < len(where(before.voters, stays))
+}
+
+// askedFor returns the number of voters that the operator has asked for.
+func askedFor(s State, p Policy) int {
+	switch {
+	case p.MinVoters > 0:
+		return p.MinVoters
+	case p.TargetVoters > 0:
+		return p.TargetVoters
+	case s.Size > 0 && !p.AllVote:
+		return max(3, s.Size)
+	}
+	return max(3, len(where(s.Members, func(m MemberState) bool { return m.Member.Role == cluster.Voter }))|1)
+}
+
+func needsCopy(v view) bool { return len(where(v.voters, hasData)) < v.policy.MinCopies }
+
+// dueForRemoval reports whether c only demotes voters that have been silent for remove-after, and leaves four or more.
+func dueForRemoval(v view, c Change) bool {
+	due := where(v.voters, func(m MemberState) bool { return slices.Contains(c.Demote, m.Member.ID) && v.silentTooLong(m) })
+	return len(c.Promote) == 0 && len(due) == len(c.Demote) && len(v.voters)-len(due) >= 4
 }
 
 // vacancy reports whether the vote of m is missing: the voters are an even number, or m
@@ -238,7 +268,7 @@ func tooEarly(v view, m MemberState) string {
 		return ""
 	case m.SilentTicks < v.policy.RemoveTicks || v.policy.RemoveTicks == 0:
 		return "one is removed that may come back"
-	case len(v.voters) < v.target || countActive(v.voters) < len(v.voters):
+	case needsCopy(v) || countActive(v.voters) < len(v.voters):
 		return "one is removed that isn't replaced"
 	}
 	return ""
@@ -274,8 +304,8 @@ func senseless(before, after view, c Change) string {
 		}
 	}
 	switch {
-	case len(c.Demote) > len(c.Promote) && !surplus && before.policy.MinVoters == 0:
-		return "a voter is demoted that nobody replaces"
+	case len(c.Demote) > len(c.Promote) && !surplus && before.policy.MinVoters == 0 && before.Size == 1:
+		return "silence shrinks a cluster whose size is unknown"
 	case countActive(after.voters) < countActive(before.voters) && !surplus:
 		return "fewer voters answer than before"
 	}
@@ -311,7 +341,7 @@ func floorOf(s State, p Policy) int {
 			n--
 		}
 	}
-	return Target(n, p)
+	return min(Target(n, p), askedFor(s, p))
 }
 
 // bothVote counts the pairs of which both vote.

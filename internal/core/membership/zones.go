@@ -141,7 +141,7 @@ func (z zoneVotes) pickPromoted(candidates []MemberState, n int) []MemberState {
 	return chosen
 }
 
-// pickDemoted picks n of the voters to become learners: first silent ones, then
+// pickDemoted picks n of the voters to become learners: first silent or stopping ones, then
 // those in the zones with the most votes, then those that lag most. It never picks
 // the leader, so it may return fewer. It updates z.
 func (z zoneVotes) pickDemoted(voters []MemberState, leader cluster.NodeID, n int) []MemberState {
@@ -157,15 +157,18 @@ func (z zoneVotes) pickDemoted(voters []MemberState, leader cluster.NodeID, n in
 	return chosen
 }
 
-// compareActive orders silent members before active ones.
+// compareActive orders silent members before stopping ones, and those before the rest.
 func compareActive(a, b MemberState) int {
-	switch {
-	case a.Active == b.Active:
-		return 0
-	case b.Active:
-		return -1
+	rank := func(m MemberState) int {
+		switch {
+		case !m.Active:
+			return 0
+		case m.Stopping:
+			return 1
+		}
+		return 2
 	}
-	return 1
+	return rank(a) - rank(b)
 }
 
 // compareForDemotion puts a witness first. It orders other voters by how far their logs lag,

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -109,6 +110,7 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 	switch s.Op {
 	case wire.OpAdd:
 		s.Member = m.Admit(s.Member)
+		m.Size = cmp.Or(m.Size, s.Size)
 		r.noteWitnesses()
 		// Only the leader that adds a member can know that the member has never responded. A later leader must not
 		// expire a learner as unseen that may hold data.

@@ -139,6 +139,9 @@ func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			if have, ok := r.membership.Member(s.Member.ID); ok && have.Incarnation == s.Member.Incarnation {
 				return c, &wire.ChangeReply{Status: wire.ChangeApplied, Index: r.applied}
 			}
+			// The entry carries the size. If each member counted the voters, one that replays the log of an earlier
+			// release would get another size than one that has a snapshot.
+			s.Size = len(r.membership.Voters()) | 1
 			c.Steps = r.addSteps(s)
 		case wire.OpRemove:
 			var plan membership.Change
@@ -165,17 +168,18 @@ func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			plan, refused = membership.PlanLead(r.plannerState(), r.policy(), s.Member.ID)
 			c = r.ownChange(plan, c.Why)
 		case wire.OpStandDown:
-			var plan membership.Change
-			plan, refused = membership.PlanStandDown(r.plannerState(), r.policy(), s.Member.ID)
-			c.Steps = steps(plan)
-			if p := r.peers.known[s.Member.ID]; refused == nil && p != nil {
-				// Otherwise the planner could give the vote back to the member just before it stops.
-				p.stopping = r.tick
+			var reply *wire.ChangeReply
+			if c, reply = r.standDown(c, s.Member.ID); reply != nil {
+				return c, reply
 			}
 		}
 		if refused != nil {
 			return c, r.refusal(refused)
 		}
+	}
+	// This is not a part of check, because earlier releases apply such a change.
+	if err := r.CheckCopies(c.Policy); err != nil {
+		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: r.applied, Code: event.CodeInvalid, Reason: err.Error()}
 	}
 	if code, why := check(&r.membership, c); why != "" {
 		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: r.applied, Code: code, Reason: why}

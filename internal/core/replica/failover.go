@@ -109,6 +109,7 @@ func (f *failover) waitAgain() {
 // before that process's messages are passed to Step. No process continues the term of an
 // earlier one, so a leader that has restarted needs to be replaced, although it responds.
 func (r *Replica) PeerRestarted(id cluster.NodeID) {
+	delete(r.stopping, id)
 	if id == cluster.NodeID(r.basic.Lead) {
 		r.beginFailover()
 	}

@@ -30,8 +30,6 @@ type peer struct {
 	since  uint64 // first response after the last interruption
 	silent bool   // no response arrived for an election timeout, or messages to the peer were lost
 
-	stopping uint64 // when the peer announced that it will stop; 0 if it didn't
-
 	// acked is the last tick at which the peer acknowledged an entry, or had nothing to
 	// acknowledge. The field stored is like acked, but doesn't advance while raft only
 	// probes the peer, as a new leader does until the first acknowledgement.

@@ -50,6 +50,13 @@ func (r *Replica) leaveJoint() {
 // changed come from this member's configuration.
 func (r *Replica) effectivePolicy() cluster.Policy { return r.membership.Policy.Or(r.cfg.Policy) }
 
+// CheckCopies returns an error if the cluster could not keep min-copies after the edits of its policy. It ignores
+// invalid edits.
+func (r *Replica) CheckCopies(edits map[string]string) error {
+	edited, _ := r.membership.Policy.Edited(edits)
+	return membership.CheckCopies(r.membership.Members, r.effectivePolicy(), edited.Or(r.cfg.Policy))
+}
+
 func (r *Replica) policy() membership.Policy {
 	return membership.PolicyOf(r.effectivePolicy(), r.cfg.Tick)
 }
@@ -79,7 +86,7 @@ func (r *Replica) plannerState() membership.State {
 func (r *Replica) clusterState() membership.State {
 	s := membership.State{
 		Leader: r.cfg.Self.ID, Joint: r.joint(), LastIndex: r.last, Paused: r.membership.Policy.Paused,
-		Pending: len(r.changes.queue) > 0,
+		Pending: len(r.changes.queue) > 0, Size: r.membership.Size,
 	}
 	for _, t := range r.membership.Removed {
 		s.Removed = append(s.Removed, t.ID)
@@ -97,7 +104,7 @@ func (r *Replica) memberState(m cluster.Member, pr tracker.Progress) membership.
 	ms := membership.MemberState{
 		Member: m, Match: pr.Match, Snapshotting: pr.State == tracker.StateSnapshot,
 		Stalled: r.logStalled(m.ID) > 0, ApplyStalled: r.applyStalled(m.ID),
-		Wrong: r.cfg.IsWrong != nil && r.cfg.IsWrong(m.ID),
+		Wrong: r.cfg.IsWrong != nil && r.cfg.IsWrong(m.ID), Lacking: r.degraded.status.Lacks(m.ID),
 	}
 	switch {
 	case hangs > 0:
@@ -108,7 +115,7 @@ func (r *Replica) memberState(m cluster.Member, pr tracker.Progress) membership.
 		ms.Active, ms.CaughtUp, ms.ActiveTicks = true, true, int(r.tick)
 	case p.active(r.tick, r.cfg.ElectionTicks):
 		ms.Active, ms.CaughtUp, ms.ActiveTicks = true, p.caughtUp, int(r.tick-p.since)
-		ms.Stopping = p.stopping > 0 && r.tick-p.stopping < stopTimeouts*uint64(r.cfg.ElectionTicks)
+		ms.Stopping = r.tick < r.stopping[m.ID]
 	default:
 		ms.SilentTicks, ms.Unseen = r.peers.silence(m.ID, r.tick)
 	}
@@ -136,10 +143,6 @@ func (r *Replica) tooEarlyToRefuse(why *event.Reason) bool {
 	}
 	return false
 }
-
-// stopTimeouts is the number of election timeouts after which a member that announced
-// its stop, and still runs, may be promoted again.
-const stopTimeouts = 10
 
 // progress returns raft's view of all members. It is empty unless this member leads.
 func (r *Replica) progress() map[cluster.NodeID]tracker.Progress {

@@ -69,6 +69,7 @@ type Replica struct {
 	votes      votes
 	doubts     doubts
 	links      map[cluster.NodeID]link
+	stopping   map[cluster.NodeID]uint64 // tick until which a peer counts as stopping, in any term
 	failover   failover
 	workers    workers
 	slowWrites slowWrites
@@ -90,6 +91,7 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 		newest = &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{}}
 	}
 	r := &Replica{cfg: cfg, storage: &storage{log: log, newest: newest}}
+	r.stopping = map[cluster.NodeID]uint64{}
 	r.witnesses.feeds, r.witnesses.heard = map[cluster.NodeID]*feed{}, map[cluster.NodeID]uint64{}
 	if err := r.storage.check(); err != nil {
 		return nil, err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/core/membership"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 )
@@ -27,7 +28,7 @@ func (r *Replica) Status() cluster.Status {
 		Committed: r.basic.GetCommit(), Applied: r.applied,
 		First: r.storage.log.FirstIndex(), Last: r.last,
 		Joint: r.joint(), Policy: r.membership.Policy, Announced: slices.Clone(r.membership.Announced),
-		Degraded: r.degraded.status,
+		Degraded: r.degraded.status, Size: membership.Size(&r.membership, r.policy()),
 	}
 	progress, due := r.progress(), r.dueToVote()
 	for _, m := range r.membership.Members {

@@ -85,7 +85,7 @@ func (r *Replica) transferring() bool {
 
 // nextLeader returns the best voter to transfer leadership to, or the zero Member. It
 // considers the voters with data that respond, whose disk has not stalled lately, and for which
-// ok returns true. In order of priority, the best voter has no stalled state machine,
+// ok returns true. In order of priority, the best voter is not stopping, has no stalled state machine,
 // was not the target of this term's last transfer, and has the longest log.
 func (r *Replica) nextLeader(ok func(membership.MemberState) bool) cluster.Member {
 	candidates := slices.DeleteFunc(r.clusterState().Members, func(m membership.MemberState) bool {
@@ -97,6 +97,7 @@ func (r *Replica) nextLeader(ok func(membership.MemberState) bool) cluster.Membe
 	}
 	return slices.MinFunc(candidates, func(a, b membership.MemberState) int {
 		return cmp.Or(
+			falseFirst(a.Stopping, b.Stopping),
 			falseFirst(a.ApplyStalled, b.ApplyStalled),
 			falseFirst(a.Member.ID == r.peers.handOverTo, b.Member.ID == r.peers.handOverTo),
 			cmp.Compare(b.Match, a.Match),
@@ -162,20 +163,4 @@ func (r *Replica) handOverFirst(head *change, c wire.Change) (wire.Change, *wire
 		r.transferTo(to.ID) // or try again: a voter that was just promoted may not know yet that it is one
 	}
 	return wire.Change{}, nil
-}
-
-// StandDown returns the steps that demote this leader, which is about to stop, and
-// promote a learner in its place. The result is empty if no learner is ready. The next
-// leader has to make that change. The steps are planned here, because the next leader
-// doesn't know at first which learners are ready.
-func (r *Replica) StandDown() []wire.Step {
-	if !r.LeadsUpToDate() {
-		return nil
-	}
-	seen := r.plannerState()
-	if len(r.membership.Voters()) > 1 {
-		seen.Leader = r.nextLeader(func(membership.MemberState) bool { return true }).ID
-	}
-	plan, _ := membership.PlanStandDown(seen, r.policy(), r.cfg.Self.ID)
-	return steps(plan)
 }

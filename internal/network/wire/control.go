@@ -59,7 +59,9 @@ type StateHash struct {
 }
 
 // Probe asks a node which other nodes it knows.
-type Probe struct{}
+type Probe struct {
+	Stopping bool `json:"stopping,omitempty"` // the sender is a member that is about to stop; releases before 0.5.0 ignore it
+}
 
 // ProbeReply is the response to [Probe].
 type ProbeReply struct {
@@ -210,6 +212,8 @@ type Step struct {
 	Announced *cluster.Announced `json:"announced,omitempty"` // announce, readdress
 
 	BelowFloor bool `json:"below_floor,omitempty"` // remove: even if too few voters are left by the policy
+
+	Size int `json:"size,omitempty"` // add: the value of [cluster.Membership.Size], if that is not set yet
 }
 
 // Change is a membership change, in a request or in the log. Either all steps are carried

@@ -62,37 +62,6 @@ func (m *Member) probeBeforeRemoval(id cluster.NodeID, done func()) {
 	}, func(bool) { done() })
 }
 
-// standsDown returns the voter that gives its vote to a learner in c because it stops, or 0.
-// A follower lets the leader choose the learner. A former leader has chosen it already; see
-// [Member.StandDown].
-func standsDown(c wire.Change) cluster.NodeID {
-	switch s := c.Steps; {
-	case len(s) == 1 && s[0].Op == wire.OpStandDown:
-		return s[0].Member.ID
-	case len(s) == 2 && s[0].Op == wire.OpPromote && s[1].Op == wire.OpDemote:
-		return s[1].Member.ID
-	}
-	return 0
-}
-
-// probeAndStandDown checks which learners respond now, and then makes the change c, in which a stopping voter gives
-// its vote to a learner. If a learner that has just failed got the vote, the voter would return without one, and the
-// next step of a rolling restart would cost the quorum.
-func (m *Member) probeAndStandDown(c wire.Change, reply func(wire.ChangeReply)) {
-	chosen := c.Steps[0].Op == wire.OpPromote
-	m.probeMembers(func(o cluster.MemberStatus) bool {
-		if chosen {
-			return o.ID == c.Steps[0].Member.ID // a new leader may not know yet that it is active
-		}
-		return o.Role == cluster.Learner && o.Active
-	}, func(allRespond bool) {
-		if !allRespond { // let the planner choose among the others
-			c.Steps = []wire.Step{{Op: wire.OpStandDown, Member: cluster.Member{ID: standsDown(c)}}}
-		}
-		m.change(c, reply)
-	})
-}
-
 // probeMembers sends a request to each other member for which selected returns true, and then
 // calls done. A member that doesn't respond counts as silent from then on.
 func (m *Member) probeMembers(selected func(cluster.MemberStatus) bool, done func(allRespond bool)) {
@@ -128,9 +97,13 @@ func (m *Member) Forecast(suppose string) (event.Forecast, error) {
 	return m.rep.Forecast(suppose)
 }
 
-// StandDown returns the steps that demote this leader and promote a learner in its place;
-// see [replica.Replica.StandDown]. [Member.InCluster] must be true.
-func (m *Member) StandDown() []wire.Step { return m.rep.StandDown() }
+// CheckCopies calls [replica.Replica.CheckCopies], or returns nil if this node is in no cluster.
+func (m *Member) CheckCopies(edits map[string]string) error {
+	if !m.InCluster() {
+		return nil
+	}
+	return m.rep.CheckCopies(edits)
+}
 
 // TransferLeadership begins a transfer of leadership to the voter with the given ID or, if
 // the ID is 0, to the voter with the longest log. [Member.InCluster] must be true.

@@ -35,6 +35,9 @@ func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangePending, Code: "not_a_member", Reason: NotListed}})
 	case req.Change != nil:
 		m.Change(*req.Change, func(r wire.ChangeReply) { reply(wire.Response{Change: &r}) })
+	case req.Probe != nil && req.Probe.Stopping && code == "" && m.InCluster() && m.view.Lists(peer):
+		m.rep.NoteStopping(peer.Self.NodeID)
+		reply(wire.Response{Probe: &wire.ProbeReply{}})
 	default:
 		m.handleFormation(peer, req, reply)
 	}

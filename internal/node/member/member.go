@@ -101,6 +101,7 @@ type Member struct {
 	failed     bool
 
 	roleRequirement roleRequirement
+	handOver        handOver
 }
 
 // New starts a node from its data directory. It sends nothing before the first

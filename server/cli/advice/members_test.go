@@ -60,6 +60,10 @@ var memberAdvice = []adviceCase{
 		"start the voters that are down": starts("n3"),
 	}},
 	{"VoterSilent RemoveAfterAdding", "n1", down("n3"), steps{"start it again": starts("n3"), "add a member": addAndRemove}},
+	{"VoterSilent RemoveOrShrink", "n1", func(w *world) { w.found("n1 n2 n3 n4 n5"); w.stop("n3") }, steps{
+		"add a member":      func(w *world) { w.join("n6"); w.retry("n1", "remove n3") },
+		"muster policy set": nil,
+	}},
 	{"VoterSilent RemoveNow", "n1", func(w *world) { withStandby(w); w.stop("n3") }, steps{"muster remove": nil}},
 	{"NoStandby", "n1", func(w *world) { down("n3")(w); w.run("n1", "policy set dead-after=5s") }, steps{
 		"start it again": starts("n3"),
@@ -131,6 +135,11 @@ var refusalAdvice = []adviceCase{
 		"muster policy set": nil,
 		"--below-floor":     func(w *world) { w.refused += " --below-floor" },
 	}},
+	{"BelowMinCopies", "n1", func(w *world) {
+		w.found(three)
+		w.run("n1", "policy set min-copies=3 floor=1")
+		w.refused = "remove n3"
+	}, steps{"add a member": starts("n4"), "muster policy set": nil}},
 	{"WouldLoseQuorumRemove", "n1", func(w *world) { down("n3")(w); w.refused = "remove n2 --below-floor" }, steps{
 		"start the members that are down": starts("n3"),
 		"remove those first":              runs("remove n3 --below-floor"),

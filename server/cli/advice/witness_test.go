@@ -20,8 +20,13 @@ var witnessAdvice = []adviceCase{
 		"an empty data directory": rejoins("n2"),
 	}},
 	{"FewerCopiesAlone", "n1", onlyDataVoter, steps{"add members": addData}},
-	{"WritesRefusedAlone", "n1", func(w *world) { w.found("n1"); w.run("n1", "policy set min-copies=2") }, steps{
-		"add members": starts("n2 n3"),
+	{"WritesRefusedAlone", "n1", func(w *world) {
+		w.found("n1 n2")
+		w.run("n1", "policy set min-copies=2")
+		w.retry("n1", "remove n2 --below-floor")
+		w.stopRemoved()
+	}, steps{
+		"add members": starts("n4"),
 	}},
 	{"WitnessWaits", "n3", func(w *world) { withWitness(w); w.stop("n1 n2") }, steps{"start the members with data": starts("n1 n2")}},
 	{"JoinRefused", "n3", func(w *world) { withWitness(w); w.startEmpty("n3", "--witness=") }, steps{
@@ -32,7 +37,11 @@ var witnessAdvice = []adviceCase{
 		"an empty data directory": rejoins("n2"),
 		"muster policy set":       nil,
 	}},
-	{"WritesRefusedAlone", "n1", func(w *world) { onlyDataVoter(w); w.run("n1", "policy set min-copies=2") }, steps{
+	{"WritesRefusedAlone", "n1", func(w *world) {
+		withWitness(w)
+		w.run("n1", "policy set min-copies=2")
+		removeDataVoter(w)
+	}, steps{
 		"add members":       addData,
 		"muster policy set": nil,
 	}},
@@ -84,6 +93,10 @@ func withWitness(w *world) {
 // onlyDataVoter leaves n1 and the witness as the only voters. The pause keeps the witness from being demoted.
 func onlyDataVoter(w *world) {
 	withWitness(w)
+	removeDataVoter(w)
+}
+
+func removeDataVoter(w *world) {
 	w.run("n1", "pause")
 	w.stop("n2")
 	w.retry("n1", "remove n2 --below-floor")

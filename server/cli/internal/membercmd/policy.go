@@ -22,7 +22,8 @@ import (
 var settings = map[string]struct{ meaning, def string }{
 	"target-voters": {"how many voters the cluster should have; an odd number",
 		"5; 3 with fewer than five members, 1 with fewer than three; all with --etcd-flags"},
-	"floor": {"minimum number of voters; no automatic change and no removal may go below it", "the target"},
+	"floor": {"minimum number of voters; no automatic change and no removal may go below it",
+		"target-voters, or the number of founders, but at least 3"},
 	"stability": {"how long a learner must have responded without interruption before it may vote, unless it fills a vacancy",
 		"10 heartbeats"},
 	"dead-after":   {"how long a voter must be silent, or make no progress, before a standby replaces it", "30s"},
@@ -64,6 +65,9 @@ share them. ` + "`muster policy set`" + ` changes them while the cluster runs.
 				value := policy.Settings[key]
 				if value == "" {
 					value = "default: " + settings[key].def
+				}
+				if key == "floor" && policy.Settings[key] == "" && policy.Size > 0 {
+					value = fmt.Sprintf("default: %d, the size of this cluster", policy.Size)
 				}
 				rows = append(rows, []string{key, value})
 			}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -16,6 +17,7 @@ const (
 	whyRoster     = "roster"
 	whyAsked      = "asked for"
 	whyBelowFloor = "asked for, below the floor"
+	whyStops      = "it stops"
 )
 
 // changeIn returns the membership change in a committed entry, if there is one.
@@ -65,8 +67,10 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 	if now < old {
 		w.checkFewerVoters(c, at, before, now)
 	}
-	// Only a removal or a transfer to a standby may make an odd number of voters even.
-	if asked := c.Why == whyAsked || c.Why == whyBelowFloor; now%2 == 0 && old%2 == 1 && !asked {
+	// By itself, the leader makes an odd number of voters even only for min-copies, or before it removes a dead voter.
+	policy := before.Policy.Or(w.plan.policy)
+	forCopies, forRemoval := now > old && policy.MinCopies > 1, now < old && now >= 4 && policy.RemoveAfter != cluster.Never
+	if own && now%2 == 0 && old%2 == 1 && !forCopies && !forRemoval {
 		w.fail("the change at index %d makes %d voters of %d: an even number", at, now, old)
 	}
 	if floor := w.floorOf(before); now < old && now < floor && (own || c.Why == whyAsked) {
@@ -96,12 +100,18 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 // so stores writes on fewer disks. now is the number of voters after the change.
 func (w *World) checkFewerVoters(c wire.Change, at uint64, before *cluster.Membership, now int) {
 	old, policy := len(before.Voters()), before.Policy.Or(w.plan.policy)
-	if c.Why == whyRoster {
-		foundedEven := len(before.Removed) == 0 && old == 4 && now == 3
+	if c.Why == whyRoster || c.Why == whyStops {
+		foundedEven := len(before.Removed) == 0 && before.Size == 0 && old == 4 && now == 3
 		demoted, _ := before.Member(c.Steps[0].Member.ID)
 		loneWitness := old == 2 && demoted.IsWitness()
-		if now < policy.TargetVoters && policy.Floor == 0 && !foundedEven && !loneWitness {
-			w.fail("the change at index %d leaves %d of %d voters, and the policy wants %d", at, now, old, policy.TargetVoters)
+		if size := w.sizeOf(before); now < size && !foundedEven && !loneWitness && !w.replacesOnlyVoter(c, before) {
+			w.fail("the change at index %d leaves %d of %d voters, and the operator wants %d", at, now, old, size)
+		}
+		if c.Why == whyStops && old > 2 {
+			w.saw(shrankAtStop)
+		}
+		if c.Why == whyRoster && before.Size == 1 && policy.Floor+policy.TargetVoters == 0 && !loneWitness {
+			w.fail("the change at index %d shrinks a cluster whose size is unknown", at)
 		}
 		return
 	}
@@ -140,13 +150,22 @@ func (t *checker) checkPromotion(w *World, id cluster.NodeID, at uint64) {
 	}
 }
 
+// replacesOnlyVoter reports whether c is the second of the two changes with which the only voter passes its vote on.
+func (w *World) replacesOnlyVoter(c wire.Change, before *cluster.Membership) bool {
+	return c.Why == whyStops && len(before.Voters()) == 2 && slices.ContainsFunc(w.stops, func(s *stop) bool {
+		return s.wasOnlyVoter && s.p.self.NodeID == c.Steps[0].Member.ID
+	})
+}
+
+// sizeOf returns the number of voters that the operator has asked for.
+func (w *World) sizeOf(m *cluster.Membership) int {
+	p := m.Policy.Or(w.plan.policy)
+	return cmp.Or(p.Floor, p.TargetVoters, max(3, cmp.Or(m.Size, len(m.Voters())|1)))
+}
+
 // floorOf returns the minimum number of voters that the policy allows.
 func (w *World) floorOf(m *cluster.Membership) int {
-	p := m.Policy.Or(w.plan.policy)
-	if p.Floor > 0 {
-		return p.Floor
-	}
-	return w.targetOf(m)
+	return cmp.Or(m.Policy.Or(w.plan.policy).Floor, min(w.sizeOf(m), w.targetOf(m)))
 }
 
 // targetOf returns how many voters there should be.

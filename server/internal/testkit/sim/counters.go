@@ -52,6 +52,7 @@ var (
 	changesPaused        = expect("automatic changes were paused")
 	changesResumed       = expect("automatic changes went on")
 	stoodDown            = expect("a voter that was told to stop gave its role away")
+	shrankAtStop         = expect("a cluster shrank towards its size when a voter stopped")
 	floorRefused         = expect("a removal was refused because of the floor")
 	belowFloor           = expect("a removal went below the floor")
 	wipedSwapped         = expect("a wiped voter was swapped for its successor")

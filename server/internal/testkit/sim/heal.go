@@ -253,7 +253,9 @@ func (w *World) unfinished(l *process) string {
 func (w *World) checkVoterCount(m *cluster.Membership) string {
 	voters, want, floor := len(m.Voters()), w.targetOf(m), w.floorOf(m)
 	requested := slices.ContainsFunc(m.Members, func(x cluster.Member) bool { return x.Role == cluster.Voter && x.Wanted == cluster.Voter })
-	kept := voters == 2 || (len(m.Removed) > 0 || requested) && voters <= m.Policy.Or(w.plan.policy).TargetVoters
+	policy := m.Policy.Or(w.plan.policy)
+	changed := len(m.Removed) > 0 || m.Size > 0 || requested
+	kept := voters <= max(2, policy.MinCopies+1) || changed && voters <= cmp.Or(policy.TargetVoters, cluster.DefaultTargetVoters)
 	if voters < want || voters > max(want, floor+1-floor%2) && !kept {
 		return fmt.Sprintf("%d members vote, and %d should, with a floor of %d", voters, want, floor)
 	}

@@ -91,6 +91,7 @@ var kinds = []kind{
 	{"pause changes", 3, (*World).pauseChanges},
 	{"resume changes", 5, (*World).resumeChanges},
 	{"stop", 9, (*World).stop},
+	{"stop together", 3, (*World).stopTogether},
 	{"zone down", 3, (*World).zoneDown},
 	{"zone cut", 3, (*World).zoneCut},
 	{"announce", 6, (*World).announce},

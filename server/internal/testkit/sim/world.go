@@ -105,6 +105,9 @@ func newPlan(seed uint64) plan {
 	if r.IntN(4) > 0 {
 		p.policy.DeadAfter = cluster.Duration(2+r.IntN(5)) * cluster.Duration(time.Second)
 	}
+	if p.voters == cluster.DefaultTargetVoters && r.IntN(3) > 0 {
+		p.policy.TargetVoters = 0 // the cluster may shrink to the size with which it was founded
+	}
 	p.roles = drawRoles(seed, p.founders)
 	return p
 }

@@ -1,0 +1,69 @@
+package membership
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+)
+
+// The size of a cluster is the number of voters that its operator has asked for: the setting floor or target-voters,
+// or else the number with which the cluster was founded. While machines are replaced, more members run for a while, and
+// the cluster may grow beyond its size. It returns to its size when they have gone, and never goes below it by itself.
+
+// minSize is the smallest number of voters that survives a failure.
+const minSize = 3
+
+// Size returns the size of the cluster.
+func Size(m *cluster.Membership, p Policy) int { return size(m.Size, len(m.Voters()), p) }
+
+// size returns the size of a cluster with the given [cluster.Membership.Size] and number of voters.
+func size(recorded, voters int, p Policy) int {
+	if recorded == 0 || p.AllVote {
+		recorded = voters | 1 // no member has joined yet, or each member is meant to vote
+	}
+	return cmp.Or(p.MinVoters, p.TargetVoters, max(recorded, minSize))
+}
+
+// knowsSize reports whether the operator has stated the size. A single founder says nothing about the number of members
+// that will follow.
+func (v *view) knowsSize() bool { return v.Size != 1 || v.policy.MinVoters > 0 }
+
+// copiesAfter returns the number of voters with data after the change c.
+func (v *view) copiesAfter(c Change) int {
+	return len(where(v.Members, func(m MemberState) bool {
+		id := m.Member.ID
+		stays := m.Member.Role == cluster.Voter && !slices.Contains(c.Demote, id) && !slices.Contains(c.Remove, id)
+		return hasData(m) && (stays || slices.Contains(c.Promote, id))
+	}))
+}
+
+// keepsCopies reports whether the change c leaves enough voters with data for min-copies, or at least as many as now.
+func (v *view) keepsCopies(c Change) bool {
+	return v.copiesAfter(c) >= min(v.policy.MinCopies, v.copiesAfter(Change{}))
+}
+
+// CheckCopies returns an error if a cluster with the given members could not keep min-copies after a change of its
+// policy from before to p.
+func CheckCopies(members []cluster.Member, before, p cluster.Policy) error {
+	limit := PolicyOf(p, 1).voterLimit()
+	if p.MinCopies <= max(1, before.MinCopies) && limit >= PolicyOf(before, 1).voterLimit() {
+		return nil // an operator can always go back step by step
+	}
+	var data []MemberState
+	for _, m := range members {
+		if !m.IsWitness() {
+			data = append(data, MemberState{Member: m})
+		}
+	}
+	switch n := countMembers(data); {
+	case p.MinCopies > limit:
+		return fmt.Errorf("min-copies %d needs more voters than target-voters (%d)", p.MinCopies, limit)
+	case p.MinCopies > max(n, before.MinCopies):
+		return fmt.Errorf("min-copies %d can't be kept: the cluster has only %s with data that may vote; add members first",
+			p.MinCopies, event.Count(n, "member"))
+	}
+	return nil
+}

@@ -1,0 +1,97 @@
+package membership
+
+import (
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+)
+
+// PlanStandDown returns the next change for a voter that is about to stop, or the reason why there is none. The caller
+// must set [MemberState.Stopping], so that the member isn't promoted again before it stops. The change is the first of
+// these that is safe:
+//
+//  1. A standby takes the member's place.
+//  2. The member becomes a learner, if the cluster has more voters than its size.
+//  3. A standby takes the place of a silent voter, so that a quorum remains. The caller then plans again.
+//
+// The leader keeps its vote, unless it is the only voter. In that case it first promotes the standby, and then
+// transfers leadership to it.
+//
+// [AwaitsStandby] reports whether the member should ask again after a refusal.
+func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
+	// A stopping member has little time, and a new leader doesn't know yet which learners are stable. A learner that
+	// has caught up is a better voter than a member that has stopped.
+	p.StabilityTicks = -1
+	v := newView(s, p)
+	m, r := v.findForChange(id)
+	if r != nil {
+		return Change{}, r
+	}
+	if m.Member.Role != cluster.Voter {
+		return refuse(m, diagnose.NotVoter(v.label(m)))
+	}
+	kept := without(v.voters, []MemberState{m})
+	if id != v.Leader || len(kept) == 0 {
+		if c, ok := v.replaceByStandby(m); ok {
+			return c, nil
+		}
+		// At its size the cluster keeps the vote. Otherwise a rolling restart would shrink the quorum.
+		c := Change{Demote: []cluster.NodeID{id}}
+		if len(kept) >= max(v.size, minSize) && v.Paused == "" && keepsQuorum(kept, 0) && v.keepsCopies(c) {
+			return c, nil
+		}
+	}
+	for _, other := range kept {
+		if c, ok := v.replaceByStandby(other); ok && !other.Active && other.Member.ID != v.Leader && v.Paused == "" {
+			return c, nil
+		}
+	}
+	switch ready := len(v.standbys) > 0; {
+	case ready && id == v.Leader && len(kept) > 0:
+		return refuse(m, diagnose.IsLeader(v.label(m)))
+	case ready && !keepsQuorum(kept, 1) && len(kept) > 0:
+		return refuse(m, diagnose.WouldLoseQuorumStop(v.label(m), countActive(kept), len(v.voters)))
+	}
+	return refuse(m, diagnose.NoStandbyStop(v.label(m), name(m)))
+}
+
+// replaceByStandby returns the change in which a standby takes the place of the voter out, and whether there is a safe
+// one.
+func (v *view) replaceByStandby(out MemberState) (Change, bool) {
+	kept := without(v.voters, []MemberState{out})
+	swap := func(in MemberState) Change {
+		return Change{Promote: []cluster.NodeID{in.Member.ID}, Demote: []cluster.NodeID{out.Member.ID}}
+	}
+	ready := where(v.candidates(out.Member.ID, 0), func(in MemberState) bool {
+		return v.copiesAfter(swap(in)) > 0 && v.keepsCopies(swap(in))
+	})
+	// The new voter must not be needed for the quorum. If it failed, the return of the demoted member would not help.
+	if len(ready) == 0 || !keepsQuorum(kept, 1) {
+		return Change{}, false
+	}
+	return swap(countZoneVotes(kept).pickPromoted(ready, 1)[0]), true
+}
+
+// AwaitsStandby reports whether the stopping voter with the given ID should keep running, although [PlanStandDown] has
+// no change for it now. That is the case while a learner catches up or is about to be promoted.
+func AwaitsStandby(s State, p Policy, id cluster.NodeID) bool {
+	s.Members = slices.Clone(s.Members)
+	for i := range s.Members {
+		m := &s.Members[i]
+		m.CaughtUp, m.Snapshotting = true, false
+	}
+	p.StabilityTicks = -1
+	if c, _ := PlanStandDown(s, p, id); !c.Empty() {
+		return true
+	}
+	// If the other voters are stopping too, the leader must first replace them. Then it can transfer leadership.
+	for _, m := range s.Members {
+		if c, _ := PlanStandDown(s, p, m.Member.ID); id == s.Leader && m.Stopping && len(c.Promote) > 0 {
+			return true
+		}
+	}
+	c, _ := Plan(s, p)
+	return len(c.Promote) > 0
+}

@@ -1,0 +1,90 @@
+package replica
+
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/core/membership"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// A member that is about to stop asks the leader to take its vote, again and again until the leader refuses. The leader
+// handles these requests one at a time, and responds with ChangePending while it may still need the member. So voters
+// that stop together keep the quorum until the last of them is replaced.
+
+// StopTimeouts is the number of election timeouts after which a member that announced
+// its stop, and still runs, may be promoted again.
+const StopTimeouts = 10
+
+// NoteStopping records that a member is about to stop. If this member leads, now or later, it gives that member neither
+// a vote nor leadership.
+func (r *Replica) NoteStopping(id cluster.NodeID) {
+	if _, ok := r.membership.Member(id); ok {
+		r.stopping[id] = r.tick + uint64(StopTimeouts*r.cfg.ElectionTicks)
+	}
+}
+
+// standDown returns the next change for the request c of a stopping member, or the response if there is none. A change
+// that must come before the member's demotion has a new request ID.
+func (r *Replica) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wire.ChangeReply) {
+	r.NoteStopping(id)
+	state, policy := r.plannerState(), r.policy()
+	plan, refused := membership.PlanStandDown(state, policy, id)
+	switch {
+	case refused == nil && slices.Contains(plan.Demote, id):
+		c.Steps = steps(plan)
+		return c, nil
+	case r.isVoter(id) && r.awaitsResponses(), id == r.cfg.Self.ID && r.hasSuccessor():
+		return c, &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotActive, Reason: "the leader has just been elected"}
+	case refused == nil:
+		return r.ownChange(plan, c.Why), nil
+	}
+	reply := r.refusal(refused)
+	if r.isVoter(id) && membership.AwaitsStandby(state, policy, id) {
+		reply.Status = wire.ChangePending
+	}
+	return c, reply
+}
+
+// awaitsResponses reports whether this leader is so new that a running member may not have responded to it yet.
+func (r *Replica) awaitsResponses() bool {
+	return r.tick-r.peers.began <= uint64(r.cfg.ElectionTicks) && slices.ContainsFunc(r.membership.Members, func(m cluster.Member) bool {
+		return m.ID != r.cfg.Self.ID && r.peers.known[m.ID] == nil && !r.links[m.ID].down()
+	})
+}
+
+// hasSuccessor reports whether a voter that is not stopping could take over from this leader.
+func (r *Replica) hasSuccessor() bool {
+	return r.termStart > 0 && r.nextLeader(func(m membership.MemberState) bool { return !m.Stopping }).ID != 0
+}
+
+// TransferBeforeStop transfers leadership to a voter that is not stopping, and reports whether there is one.
+func (r *Replica) TransferBeforeStop() bool { return r.hasSuccessor() && r.Transfer(0) == nil }
+
+// StandDownAlone returns the steps with which a standby replaces this leader, if it is the only voter. They take two
+// changes, after the first of which the planner would keep both voters.
+func (r *Replica) StandDownAlone() []wire.Step {
+	if !r.LeadsUpToDate() || len(r.membership.Voters()) > 1 {
+		return nil
+	}
+	plan, _ := membership.PlanStandDown(r.plannerState(), r.policy(), r.cfg.Self.ID)
+	return steps(plan)
+}
+
+// MayStandDown reports whether this member has anything to wait for before it stops.
+func (r *Replica) MayStandDown() bool {
+	if r.basic.Lead == raft.None {
+		// A leader may be elected soon, and the election may need this member's vote.
+		running := func(id cluster.NodeID) bool { return !r.links[id].down() }
+		return r.isVoter(r.cfg.Self.ID) && r.tick-r.election.since <= uint64(2*r.cfg.ElectionTicks) &&
+			slices.ContainsFunc(r.membership.Voters(), func(id cluster.NodeID) bool { return id != r.cfg.Self.ID && running(id) })
+	}
+	if r.termStart > 0 && r.awaitsResponses() {
+		return true // a voter that can take over may be among them
+	}
+	surplus := len(r.membership.Voters()) > membership.Size(&r.membership, r.policy())
+	return r.cfg.Self.NodeRole != cluster.ReadReplica && (len(r.conf.GetLearners()) > 0 || surplus || r.joint())
+}

@@ -1,0 +1,96 @@
+package member
+
+import (
+	"fmt"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// handOver is the state of a member that is about to stop.
+type handOver struct {
+	tellAt   uint64      // tick from which the member tells its peers again that it stops
+	attempts int         // calls of HandOver
+	alone    []wire.Step // result of StandDownAlone, while the change is unfinished
+}
+
+// HandOver makes one attempt to pass this member's leadership and vote on, because it is about to stop. The caller
+// repeats it until the reply is ChangeRefused, which means that nothing is left to do or to wait for.
+func (m *Member) HandOver(reply func(wire.ChangeReply)) {
+	if m.failed || !m.InCluster() {
+		reply(wire.ChangeReply{Status: wire.ChangeRefused, Code: "not_a_member"})
+		return
+	}
+	h, self := &m.handOver, m.cfg.Self.NodeID
+	m.announceStop()
+	h.attempts++
+	if len(h.alone) == 0 {
+		h.alone = m.rep.StandDownAlone()
+	}
+	c := wire.Change{Request: fmt.Sprintf("stop-%s-%d-%d", self, m.cfg.Epoch, h.attempts), Steps: standDownSteps(self), Why: "it stops"}
+	switch {
+	case len(h.alone) > 0:
+		c.Steps = h.alone
+		m.Change(c, func(r wire.ChangeReply) {
+			if r.Status == wire.ChangeApplied || r.Status == wire.ChangeRefused {
+				h.alone = nil
+			}
+			reply(r)
+		})
+	case m.rep.TransferBeforeStop():
+		reply(wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeIsLeader, Reason: "no other voter has taken over"})
+	case m.rep.MayStandDown():
+		m.Change(c, reply)
+	default:
+		reply(wire.ChangeReply{Status: wire.ChangeRefused, Code: event.CodeNoStandby})
+	}
+}
+
+// announceStop tells all other members that this one is about to stop, at most once in an election timeout. Telling the
+// leader is not enough: if it stops too, the next leader would promote this member again.
+func (m *Member) announceStop() {
+	if m.ticks < m.handOver.tellAt {
+		return
+	}
+	m.handOver.tellAt = m.ticks + uint64(m.cfg.ElectionTicks)
+	for _, o := range m.view.Membership.Members {
+		if o.ID != m.cfg.Self.NodeID {
+			m.call(m.view.Addr(o), o.ID, wire.Request{Probe: &wire.Probe{Stopping: true}}, CallTimeout, func(wire.Response, wire.Hello, error) {})
+		}
+	}
+}
+
+func standDownSteps(id cluster.NodeID) []wire.Step {
+	return []wire.Step{{Op: wire.OpStandDown, Member: cluster.Member{ID: id}}}
+}
+
+// standsDown returns the voter that gives its vote to a learner in c because it stops, or 0. Usually the leader chooses
+// the learner. A former leader may have chosen it already, if it was the only voter or runs an earlier release.
+func standsDown(c wire.Change) cluster.NodeID {
+	switch s := c.Steps; {
+	case len(s) == 1 && s[0].Op == wire.OpStandDown:
+		return s[0].Member.ID
+	case len(s) == 2 && s[0].Op == wire.OpPromote && s[1].Op == wire.OpDemote:
+		return s[1].Member.ID
+	}
+	return 0
+}
+
+// probeAndStandDown checks which members respond now, and then makes the change c, in which a stopping voter gives
+// its vote away. If a learner that has just failed got the vote, the voter would return without one, and the
+// next step of a rolling restart would cost the quorum.
+func (m *Member) probeAndStandDown(c wire.Change, reply func(wire.ChangeReply)) {
+	chosen := c.Steps[0].Op == wire.OpPromote
+	m.probeMembers(func(o cluster.MemberStatus) bool {
+		if chosen {
+			return o.ID == c.Steps[0].Member.ID // a new leader may not know yet that it is active
+		}
+		return o.Active && o.ID != standsDown(c)
+	}, func(allRespond bool) {
+		if !allRespond { // let the planner choose among the others
+			c.Steps = standDownSteps(standsDown(c))
+		}
+		m.change(c, reply)
+	})
+}
