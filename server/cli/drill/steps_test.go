@@ -13,6 +13,7 @@ var steps = []action{
 	{"transfer", 3, ordinary, transferLeadership},
 	{"add-member", 3, ordinary, addMember},
 	{"remove-member", 3, ordinary, removeMember},
+	{"replace-generation", 3, alone, replaceGeneration},
 	{"defragment", 2, ordinary, defragment},
 	{"snapshot-save", 3, ordinary, saveSnapshot},
 	{"backup-now", 2, ordinary, backUpNow},
@@ -47,11 +48,15 @@ func addMember(e *episode, _ dice) bool {
 	if len(e.everyone()) >= 5 {
 		return false
 	}
+	e.startNewMember()
+	return true
+}
+
+func (e *episode) startNewMember() {
 	m := e.addMember(e.Add(), true)
 	e.say("the operator starts the new member %s", m.Name)
 	e.tasks.Go(m.supervise)
 	e.tasks.Go(func() { e.recordEvents(m) })
-	return true
 }
 
 // removeMember asks for the removal of a member. If that fails, the operator tries again during the healing.
