@@ -9,6 +9,7 @@ import (
 	"io"
 	"math"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -189,7 +190,9 @@ func (s *starting) start() (*Node, error) {
 		nc.Self.PeerAddr = withPortOf(listen[0], nc.Listeners[0])
 	}
 	if cfg.PeerAdvertise != "" || !strings.HasSuffix(listen[0], ":0") { // no member knows a port that was just chosen
-		nc.ListenFor = listenFor
+		host, _, _ := net.SplitHostPort(nc.Self.PeerAddr) // the address was validated
+		_, err := netip.ParseAddr(host)
+		nc.ListenFor, nc.HasHostName = listenFor, err != nil && host != "localhost"
 	}
 	nc.Self.ClientAddr, nc.Self.ClientMore, _ = strings.Cut(cfg.ClientAdvertise, ",")
 	// useStored looks this member up by the ID that setDisk sets.

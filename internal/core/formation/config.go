@@ -71,6 +71,8 @@ type Config struct {
 	// have lost its disk, and the other members need that time to dial it again. Founders in
 	// other modes wait half as long. See listen.go.
 	ListenTicks int
+	// HasHostName is set if other nodes have to resolve a name to reach Self.PeerAddr.
+	HasHostName bool
 	// Nonce is 16 random bytes that the caller draws at each start.
 	Nonce []byte
 	// Term is the value that this node proposes for [wire.Genesis.Term].

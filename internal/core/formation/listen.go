@@ -1,8 +1,6 @@
 package formation
 
 import (
-	"net"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -28,16 +26,10 @@ func (f *Formation) beginListening() {
 	f.listenUntil = f.cfg.ListenTicks
 	if f.cfg.Mode != Single {
 		f.listenUntil /= 2 // every founder listens, and one that is dialled stops the founding
-	} else if addr := f.cfg.Self.PeerAddr; f.listens() && hasHostName(addr) {
-		f.peers = []peer{{addr: addr, seed: true}}
+	} else if f.listens() && f.cfg.HasHostName {
+		f.peers = []peer{{addr: f.cfg.Self.PeerAddr, seed: true}}
 		f.listenUntil = max(f.listenUntil, f.ticksIn(maxNameWait))
 	}
-}
-
-func hasHostName(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	_, notIP := netip.ParseAddr(host)
-	return err == nil && notIP != nil && host != "localhost"
 }
 
 // isOwnName reports whether p is the entry with which a node that founds alone probes its own address.

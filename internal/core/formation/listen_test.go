@@ -17,7 +17,6 @@ func TestSingleFounderListensUntilItsNameResolves(t *testing.T) {
 		refusal          wire.RefusalCode // until it resolves
 	}{
 		{"10.0.0.1:2380", never, time.Second, ""},
-		{"localhost:2380", never, time.Second, ""},
 		{"a:2380", 0, time.Second, ""},
 		{"a:2380", 3 * time.Second, 3*time.Second + lateNameWait, ""},
 		{"a:2380", 3 * time.Second, 3*time.Second + lateNameWait, wire.RefusedToken},
@@ -25,7 +24,7 @@ func TestSingleFounderListensUntilItsNameResolves(t *testing.T) {
 		{"a:2380", never, maxNameWait, ""},
 	} {
 		cfg := newWorld().add(c.addr, Single, nil, 1).cfg
-		cfg.ListenTicks = 10
+		cfg.ListenTicks, cfg.HasHostName = 10, c.addr == "a:2380"
 		f, now := New(cfg, Durable{}), time.Duration(0)
 		for ; !f.done && now < time.Minute; now += defaultTickMillis * time.Millisecond {
 			for _, call := range f.Effects().Calls {

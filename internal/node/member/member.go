@@ -27,7 +27,7 @@ type Config struct {
 	Version string   // version of the program, shown to peers
 	Tokens  [][]byte // peers must prove that they have one of them, and this node proves the first; may be empty
 
-	Existing bool // see formation.Config
+	Existing, HasHostName bool // see formation.Config
 
 	// Started is the wall time of this start. A restored node derives its first term from it.
 	Started time.Time
@@ -138,7 +138,8 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 		m.formation = formation.New(formation.Config{
 			Self: cfg.Self, Cluster: cfg.Cluster, Mode: m.cfg.Mode, Seeds: m.cfg.Seeds, Alone: m.state.provisionalGenesis(),
 			Expect: cfg.Expect, Pin: m.pin.ClusterID, PinPath: m.pinPath(), Nonce: cfg.Nonce, TickMillis: int(cfg.Heartbeat.Milliseconds()),
-			ListenTicks: int((cfg.ListenFor + cfg.Heartbeat - 1) / cfg.Heartbeat), Term: m.restoredTerm(), Existing: cfg.Existing,
+			ListenTicks: int((cfg.ListenFor + cfg.Heartbeat - 1) / cfg.Heartbeat), Term: m.restoredTerm(),
+			Existing: cfg.Existing, HasHostName: cfg.HasHostName,
 		}, m.state.Durable)
 	}
 	m.publish()

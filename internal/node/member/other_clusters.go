@@ -172,7 +172,8 @@ func (m *Member) probeOtherClusters() {
 		m.call(o.self.PeerAddr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout, func(wire.Response, wire.Hello, error) {
 			k := slices.IndexFunc(m.runs.others, o.same)
 			if k >= 0 && m.runs.others[k].met < sent {
-				m.runs.others[k].responds, m.runs.others[k].expects = false, false
+				m.runs.others[k].responds = false
+				m.runs.others[k].expects = false
 				m.publish()
 			}
 		})
