@@ -203,6 +203,9 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 	if c.step != nil {
 		return &pb.ResponseHeader{}, a.migrate(c.step)
 	}
+	if c.op == opBump {
+		return a.header(), a.bump(c.bump)
+	}
 	if err := a.checkMigration(&c); err != nil {
 		return nil, err
 	}
@@ -296,4 +299,22 @@ func (a *applier) compact(r *pb.CompactionRequest) (*pb.CompactionResponse, erro
 		a.Compacted, a.entry.Compacted, a.entry.compaction = rev, rev, true
 	}
 	return &pb.CompactionResponse{Header: a.header()}, nil
+}
+
+// bump raises the revision, and marks all history as compacted. It does nothing while a migration copies the revisions
+// of etcd: the store then reuses none, because it gets the lost ones again.
+func (a *applier) bump(by int64) error {
+	if by <= 0 {
+		return ErrBadCommand
+	}
+	if a.cached.migration.ReadOnly() {
+		return nil
+	}
+	a.baseRevision += max(0, min(by, maxBumpedRevision-a.baseRevision))
+	a.Compacted = a.baseRevision
+	a.spansCalls = true // watches that are up to date must read from disk, where they notice the compaction
+	if a.journal.On {   // entries can't describe this change
+		a.journal.Restart(a.entry.Stamp, a.baseRevision)
+	}
+	return nil
 }

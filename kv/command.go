@@ -41,6 +41,7 @@ const (
 	opStamp           = 13 // header: Unix time in nanoseconds (8, BE); followed by another command
 	opQuota           = 14 // followed by a quota.Record with the new limits
 	opQuotaCount      = 15 // followed by a quota.Record; see addQuotaCount
+	opBump            = 16 // header: the number to add to the revision (8, BE); no request
 )
 
 // requestTypes lists the type of request for each op.
@@ -95,6 +96,18 @@ func EncodeTxn(r *pb.TxnRequest) ([]byte, error) { return AppendTxn(nil, r) }
 
 // EncodeCompaction encodes a compaction as a command.
 func EncodeCompaction(r *pb.CompactionRequest) ([]byte, error) { return AppendCompaction(nil, r) }
+
+// EncodeBump encodes a command that adds by to the revision, and marks all history as compacted, as [FoundingOptions]
+// can. Nothing refuses it, so it is meant only for muster.RecoverOptions.Command. It returns nil if by is 0.
+func EncodeBump(by int64) ([]byte, error) {
+	if by < 0 || by > maxBumpedRevision/2 {
+		return nil, fmt.Errorf("can't bump the revision by %d: want a number from 0 to %d", by, maxBumpedRevision/2)
+	}
+	if by == 0 {
+		return nil, nil
+	}
+	return binary.BigEndian.AppendUint64([]byte{opBump}, uint64(by)), nil
+}
 
 // EncodeAlarm encodes a request that raises, clears or lists alarms as a command.
 func EncodeAlarm(r *pb.AlarmRequest) ([]byte, error) { return appendCommand(nil, r, opAlarm) }
@@ -220,6 +233,7 @@ type command struct {
 	step      *migrationstate.Step // the request, if op is opMigration
 	journal   *journal.Command     // the request, if op is opJournal
 	quota     *quota.Record        // the request, if op is opQuota or opQuotaCount
+	bump      int64                // the request, if op is opBump
 	request   proto.Message        // the request, for all other ops
 	term, seq uint64               // of the leader that sent a lease command; 0: a client sent it
 }
@@ -243,6 +257,13 @@ func decodeCommand(e statemachine.Entry) (c command, err error) {
 		if c.request, ok = decodeTxn(b); !ok {
 			return c, ErrBadCommand
 		}
+		return c, nil
+	}
+	if c.op == opBump {
+		if len(b) != 8 {
+			return c, ErrBadCommand
+		}
+		c.bump = int64(binary.BigEndian.Uint64(b))
 		return c, nil
 	}
 	if c.op == opMigration {

@@ -135,6 +135,9 @@ func (s *Store) resetRecent() error {
 	return nil
 }
 
+// Applied returns the index of the last applied log entry.
+func (s *Store) Applied() uint64 { return s.engine.State().Applied }
+
 // Revision returns the current revision, which is 1 before the first write, and the
 // revision below which history is compacted, or 0 if there was no compaction. Both
 // are 0 while the store is not open.
