@@ -81,6 +81,7 @@ var (
 	// ErrNeedsRepair means that the node has found damage that it can't repair while it runs, and
 	// has stopped. Call Start again, with a new state machine: Start repairs the damage, or returns
 	// another error. Such an error is also an ErrData.
+	// A node also stops with it to join a cluster that [Recover] has re-formed.
 	ErrNeedsRepair = damage.ErrNeedsRepair
 
 	// ErrRolledBack means that other members know a later run of this node. So its disk was put

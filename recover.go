@@ -2,10 +2,13 @@ package muster
 
 import (
 	"cmp"
+	"context"
+	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/recovery"
@@ -73,34 +76,41 @@ func (r *Inspection) NeedsOutdated() bool { return (*recovery.Report)(r).NeedsOu
 // member has. Outdated names that member.
 func (r *Inspection) LacksWrites() bool { return (*recovery.Report)(r).LacksWrites() }
 
-// Compare returns a positive number if r is the better member to re-form the cluster
-// around, because its log is more up to date (Raft thesis, section 3.6.1). Within a generation,
-// BestCopy and LacksWrites count for more than the logs. If the logs are equal, a member without Damage is better.
-// A witness is worse than any other member.
+// Compare returns a positive number if r is the better member to re-form the cluster around. It is the only place
+// where survivors are ranked. The first of these that differs decides:
+//
+//  1. A witness is worse than any other member.
+//  2. The higher generation is better.
+//  3. BestCopy is better, and LacksWrites is worse.
+//  4. The log that is more up to date is better (Raft thesis, section 3.6.1), even that of a learner or a damaged one.
+//  5. A member that is not Unfit is better, then one without Damage, one without LogInDoubt, and a voter.
 func (r *Inspection) Compare(o *Inspection) int {
-	rank := func(r *Inspection) int {
+	prefer := func(is func(*Inspection) bool) int {
 		switch {
-		case r.BestCopy:
-			return 1
-		case r.LacksWrites():
-			return -1
-		}
-		return 0
-	}
-	intact := func(r *Inspection) int {
-		if r.Damage == "" {
-			return 1
-		}
-		return 0
-	}
-	hasData := func(r *Inspection) int {
-		if r.NodeRole == cluster.Witness {
+		case is(r) == is(o):
 			return 0
+		case is(r):
+			return 1
 		}
-		return 1
+		return -1
 	}
-	return cmp.Or(hasData(r)-hasData(o), cmp.Compare(r.Generation, o.Generation), rank(r)-rank(o),
-		cmp.Compare(r.LastTerm, o.LastTerm), cmp.Compare(r.LastIndex, o.LastIndex), intact(r)-intact(o))
+	return cmp.Or(
+		prefer(func(x *Inspection) bool { return x.NodeRole != cluster.Witness }),
+		cmp.Compare(r.Generation, o.Generation),
+		prefer(func(x *Inspection) bool { return x.BestCopy }),
+		prefer(func(x *Inspection) bool { return !x.LacksWrites() }),
+		r.CompareLog(o),
+		prefer(func(x *Inspection) bool { return x.Unfit == "" }),
+		prefer(func(x *Inspection) bool { return x.Damage == "" }),
+		prefer(func(x *Inspection) bool { return !x.LogInDoubt }),
+		prefer(func(x *Inspection) bool { return x.Role() == cluster.Voter }),
+	)
+}
+
+// CompareLog is like Compare, but compares only the generations, the last terms and the last indexes.
+func (r *Inspection) CompareLog(o *Inspection) int {
+	end := cluster.LogEnd{Generation: r.Generation, Term: r.LastTerm, Index: r.LastIndex}
+	return end.Compare(cluster.LogEnd{Generation: o.Generation, Term: o.LastTerm, Index: o.LastIndex})
 }
 
 // Report is the name under which [Reformation] embeds an [Inspection].
@@ -122,6 +132,25 @@ type Reformation struct {
 func Inspect(dir string) (Inspection, error) {
 	r, err := recovery.Inspect(dir, recovery.Options{})
 	return Inspection(r), classify(err)
+}
+
+// Inspect is like the function [Inspect] for a node that runs, or waits for a repair. Members and Committed are those
+// of the last applied entry. Errors: ErrData, ErrStopped.
+func (n *Node) Inspect(ctx context.Context) (Inspection, error) {
+	if n.run.inspectDamaged != nil && n.run.second.Load() == nil {
+		r, err := n.run.inspectDamaged()
+		if err != nil {
+			return Inspection{}, fmt.Errorf("%w: %w", ErrData, err)
+		}
+		return Inspection(r), nil
+	}
+	held, err := n.node().Recovered(ctx)
+	if err != nil {
+		return Inspection{}, err
+	}
+	self := n.Status().Self // a repair may have replaced the identity with which the directory was opened
+	id := wire.Identity{Incarnation: self.Incarnation, NodeID: self.ID, Name: self.Name}
+	return Inspection(recovery.InspectRunning(n.run.dir, id, held)), nil
 }
 
 // ForceNewOptions are the options of ForceNew. The zero value is valid.
@@ -149,7 +178,26 @@ type ForceNewOptions struct {
 // The result is durable when ForceNew returns. After an error or a crash, call it again to finish
 // what it began. Errors: ErrData, ErrDisk.
 func ForceNew(dir string, opt ForceNewOptions) (Reformation, error) {
-	out, err := recovery.ForceNew(dir, recovery.Options{Cluster: opt.Cluster, Outdated: opt.Outdated, Now: recoveryTime(nil)})
+	return Recover(dir, RecoverOptions{ForceNewOptions: opt})
+}
+
+// RecoverOptions are the options of [Recover].
+type RecoverOptions struct {
+	ForceNewOptions
+	// Survivors lists the members that were compared, with Name and PeerAddr. If it is not empty, each dropped member
+	// whose log is not more up to date than the kept one stops with ErrNeedsRepair instead of ErrOldGeneration. Its
+	// next start joins as a new member, and only then sets the old files aside. The listed members need no approval.
+	Survivors []cluster.Member
+	// Command is applied after the kept entries and before any new one, unless it is empty. With it the state machine
+	// can make sure that clients notice the lost writes. Releases before 0.5.0 can't run in the cluster afterwards.
+	Command []byte
+}
+
+// Recover is like [ForceNew], with more options.
+func Recover(dir string, opt RecoverOptions) (Reformation, error) {
+	out, err := recovery.ForceNew(dir, recovery.Options{
+		Cluster: opt.Cluster, Outdated: opt.Outdated, Now: recoveryTime(nil), Command: opt.Command, Survivors: opt.Survivors,
+	})
 	return Reformation{Inspection(out.Report), out.Kept, out.Unknown, out.Lost, out.Before, out.LostEnd}, classify(err)
 }
 

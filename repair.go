@@ -2,14 +2,18 @@ package muster
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/repair"
 	"github.com/musterhq/muster/internal/storage/damage"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/recovery"
 )
 
 // Repairs returns how often damage was found in this node's data directory, and how often it was
@@ -28,6 +32,10 @@ type running struct {
 	done    <-chan struct{}
 	repairs *damage.Tracker
 	keyring *trust.Keyring // nil without a token
+	dir     *datadir.Dir
+
+	// inspectDamaged returns what the directory held before a repair that needs other members. It is nil without one.
+	inspectDamaged func() (recovery.Report, error)
 }
 
 // node returns the internal node to which the methods of [Node] currently delegate.
@@ -50,9 +58,12 @@ func (s *starting) startRepair(nc node.Config) *Node {
 		}
 	}
 	done := make(chan struct{})
-	n := &Node{run: &running{done: done, repairs: nc.Repairs, keyring: nc.Keyring}, addr: nc.Self.PeerAddr}
+	n := &Node{run: &running{done: done, repairs: nc.Repairs, keyring: nc.Keyring, dir: nc.Dir}, addr: nc.Self.PeerAddr}
+	held, inspectErr := recovery.InspectDamaged(nc.Dir, errors.New(nc.Repairs.Record().Repair.Damage.Err))
+	n.run.inspectDamaged = func() (recovery.Report, error) { return held, inspectErr }
+	end := cluster.LogEnd{Generation: held.Generation, Term: held.LastTerm, Index: held.LastIndex}
 	n.run.first = node.StartIdle(nc, func(ctx context.Context, report func(event.Reason)) error {
-		second, err := s.repairAndStart(ctx, nc, report)
+		second, err := s.repairAndStart(ctx, nc, end, report)
 		if err != nil {
 			s.undo()
 		}
@@ -69,7 +80,9 @@ func (s *starting) startRepair(nc node.Config) *Node {
 	return n
 }
 
-func (s *starting) repairAndStart(ctx context.Context, nc node.Config, report func(event.Reason)) (*node.Node, error) {
+func (s *starting) repairAndStart(
+	ctx context.Context, nc node.Config, end cluster.LogEnd, report func(event.Reason),
+) (*node.Node, error) {
 	listen := addrs(s.cfg.PeerListen)
 	for i, l := range nc.Listeners {
 		listen[i] = withPortOf(listen[i], l)
@@ -82,6 +95,7 @@ func (s *starting) repairAndStart(ctx context.Context, nc node.Config, report fu
 		Discovery: nc.Discovery,
 		Report:    report,
 		Clock:     nc.Clock,
+		LogEnd:    end,
 	})
 	if err != nil {
 		return nil, err

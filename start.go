@@ -185,7 +185,7 @@ func (s *starting) start() (*Node, error) {
 	if nc.Listeners, err = s.listen(listen); err != nil {
 		return nil, err
 	}
-	nc.Self = wire.Identity{Name: cfg.Name, PeerAddr: cfg.PeerAdvertise, Zone: cfg.Zone, NodeRole: cfg.Role}
+	nc.Self = wire.Identity{Name: cfg.Name, PeerAddr: cfg.PeerAdvertise, Zone: cfg.Zone, NodeRole: s.cfg.Role}
 	if cfg.PeerAdvertise == "" {
 		nc.Self.PeerAddr = withPortOf(listen[0], nc.Listeners[0])
 	}
@@ -206,11 +206,16 @@ func (s *starting) start() (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Node{run: &running{first: n, done: n.Done(), repairs: nc.Repairs, keyring: nc.Keyring}, addr: nc.Self.PeerAddr}, nil
+	run := &running{first: n, done: n.Done(), repairs: nc.Repairs, keyring: nc.Keyring, dir: nc.Dir}
+	return &Node{run: run, addr: nc.Self.PeerAddr}, nil
 }
 
 // accept returns an error if a node with this state must not start with the configuration.
 func (s *starting) accept(state *member.State) error {
+	if s.cfg.Role == cluster.ReadReplica && state.Reform != nil && state.NodeRole == cluster.DataNode {
+		s.cfg.Role = cluster.DataNode
+		s.cfg.Logger.Warn(wording.Expand("{--role} is ignored: this member votes, because the cluster was re-formed from it"))
+	}
 	// This runs before the log and the state machine are opened, so a program that lacks a feature changes neither.
 	if err := cmp.Or(state.CheckFeatures(s.cfg.features()), state.CheckRole(s.cfg.Role)); err != nil {
 		return err

@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -167,6 +168,8 @@ type Membership struct {
 	// ReformedBy is the member that remained when the cluster was last
 	// re-formed.
 	ReformedBy NodeID `json:"reformed_by,omitempty"`
+	// Rejoin is zero unless the survivors were compared when the cluster was last re-formed.
+	Rejoin Rejoin `json:"rejoin,omitzero"`
 
 	// Size is the number of voters before the first node joined, rounded up to an odd number. A removal that leaves
 	// fewer voters lowers it. It is 0 until a node joins. Releases before 0.5.0 don't keep it.
@@ -188,8 +191,42 @@ type Membership struct {
 	KeyringVersion uint64 `json:"keyring_version,omitempty"`
 }
 
+// Rejoin says which of the members that a re-formed cluster has dropped come back by themselves, as new members.
+//
+// Deprecated: Only muster itself can use it: it is a part of [Membership].
+type Rejoin struct {
+	// Kept is the end of the log from which the cluster was re-formed. A member whose log it covers may give that up.
+	Kept LogEnd `json:"kept"`
+	// Index is that of the entry that has re-formed the cluster.
+	Index uint64 `json:"index"`
+	// Approved has the peer addresses of the survivors that were compared, by name. They need no approval to join.
+	Approved map[string]string `json:"approved,omitempty"`
+}
+
+// LogEnd identifies the last entry of a member's log.
+//
+// Deprecated: Only muster itself can use it: it is a part of [Membership].
+type LogEnd struct {
+	Generation uint64 `json:"generation"`
+	Term       uint64 `json:"term"`
+	Index      uint64 `json:"index"`
+}
+
+// Compare returns a positive number if the log that ends in e is more up to date than the one that ends in o (Raft
+// thesis, section 3.6.1), and 0 if they are equal.
+func (e LogEnd) Compare(o LogEnd) int {
+	return cmp.Or(cmp.Compare(e.Generation, o.Generation), cmp.Compare(e.Term, o.Term), cmp.Compare(e.Index, o.Index))
+}
+
+// Covers reports whether e is known, and at least as up to date as o. A log of an earlier generation is not covered,
+// because it may have writes that no later generation has.
+func (e LogEnd) Covers(o LogEnd) bool {
+	return e.Index > 0 && e.Generation == o.Generation && e.Compare(o) >= 0
+}
+
 // Clone returns a copy that shares no memory with m.
 func (m Membership) Clone() Membership {
+	m.Rejoin.Approved = maps.Clone(m.Rejoin.Approved)
 	m.Members = slices.Clone(m.Members)
 	m.Removed = slices.Clone(m.Removed)
 	m.Leaving = slices.Clone(m.Leaving)

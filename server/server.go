@@ -63,6 +63,7 @@ type member interface {
 	MovingToTLS() bool
 	Authority() *muster.Authority
 	Traffic() []cluster.Traffic
+	Inspect(ctx context.Context) (muster.Inspection, error)
 	Repairs() (found, repaired uint64)
 	DiskSpace() (free, total int64, err error)
 	CommitAll(ctx context.Context, commands [][]byte) (uint64, error)
@@ -97,11 +98,12 @@ type Server struct {
 	endServices context.CancelFunc
 	unregister  func() // removes the metrics from Config.Registerer; nil without one
 
-	begun   chan struct{}  // closed when the node is ready for the first time
-	leaving atomic.Bool    // Stop or Close was called
-	group   sync.WaitGroup // the goroutines that accept connections
-	done    chan struct{}
-	err     error // why the node stopped by itself; set before done is closed
+	begun     chan struct{}                // closed when the node is ready for the first time
+	afterStop atomic.Pointer[func() error] // see stopThen
+	leaving   atomic.Bool                  // Stop or Close was called
+	group     sync.WaitGroup               // the goroutines that accept connections
+	done      chan struct{}
+	err       error // why the node stopped by itself; set before done is closed
 }
 
 // Start starts a member and its client port. It returns as soon as both run;
@@ -346,7 +348,17 @@ func (s *Server) stopWithNode() {
 		s.unregister()
 	}
 	s.err = s.node.Err()
+	if then := s.afterStop.Load(); then != nil && s.err == nil {
+		s.err = (*then)()
+	}
 	close(s.done)
+}
+
+// stopThen stops the server without waiting. When all files are closed, it calls then, whose result [Server.Err]
+// returns.
+func (s *Server) stopThen(then func() error) {
+	s.afterStop.Store(&then)
+	go s.node.Close() //nolint:errcheck // then finds a directory that was not closed properly
 }
 
 // Ready returns nil when the member knows the leader and has caught up with it. If
@@ -399,7 +411,7 @@ func (s *Server) Close() error {
 func (s *Server) Done() <-chan struct{} { return s.done }
 
 // Err returns why the node stopped by itself, such as [muster.ErrRemoved] or a
-// failed disk. It returns nil while the server runs, and after Stop or Close.
+// failed disk. After [muster.ErrNeedsRepair], start the server again. It returns nil while the server runs, and after Stop or Close.
 func (s *Server) Err() error {
 	select {
 	case <-s.done:

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/migration"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 	"github.com/musterhq/muster/server/internal/service/quota"
+	"github.com/musterhq/muster/server/internal/service/recovery"
 	"github.com/musterhq/muster/server/internal/service/tokenhash"
 	"github.com/musterhq/muster/server/internal/service/top"
 )
@@ -35,6 +36,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		prefixes.Service(m),
 		migration.Service(m),
 		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), backupDisk{s.reserve, s}),
+		recovery.Service(m, s.node, s.stopThen),
 		tokenhash.Service(),
 		top.Service(m, s.api.Activity()),
 		s.tracer.Service(),

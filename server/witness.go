@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/server/internal/gate"
 	"github.com/musterhq/muster/server/internal/route"
 	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/service/recovery"
 )
 
 // The server of a witness never opens its store. It serves the status, the health and the metrics, and refuses all other
@@ -27,6 +28,7 @@ func (c *Config) isWitness() bool { return c.Node.Role == cluster.Witness }
 // witnessServices is like [Server.listServices] for a witness.
 func (s *Server) witnessServices() []service.Service {
 	return []service.Service{
+		recovery.Service(s.services, s.node, s.stopThen),
 		s.tracer.Service(),
 		s.audit.Service(),
 		{Requests: map[byte]muster.RequestHandler{service.AdminRequest: s.admin.Answer}},

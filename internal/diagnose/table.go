@@ -21,6 +21,7 @@ const (
 		"them, and start {name} with " + emptyAndJoin
 	forceNew = "run `muster recover force-new --data-dir DIR --cluster {cluster name}` on it, start it, and start each " +
 		"of the others with " + emptyAndJoin
-	reform = "stop all nodes, find the survivor with the most data with `muster recover inspect --data-dir DIR`, " +
-		forceNew + "; writes that the survivor lacks are lost"
+	// A member doesn't know what the others have, so this advice names no member. The command compares them.
+	reform = "start each member that still has its data, also learners, and run `muster recover quorum --cluster {cluster name}`" +
+		", which compares them and re-forms the cluster from the best one; writes that it lacks are lost"
 )

@@ -20,10 +20,7 @@ var (
 	DamageNeedsQuorum = reason[func(err, progress, clusterName string) Reason](event.CodeDamageNeedsQuorum,
 		"this node's data is damaged ({error}); it keeps its files until a quorum of the other members admits it "+
 			"under a new identity: {progress}",
-		"start the other members; if a majority is lost or damaged, stop the intact member with the most data, run `muster "+
-			"recover force-new --data-dir DIR --cluster {cluster name}` on it, and start it; this node then joins it, and "+
-			"writes that the intact member lacks are lost; if no member is intact, take the one with the most data, and if "+
-			"the command refuses it, "+saveStopped)
+		"start the other members. Only if a majority is lost or damaged: "+reform+". If every member is too damaged for that, "+saveStopped)
 	PeerDamaged = reason[func(node, name string) Reason](event.CodePeerDamaged,
 		"{node} has damaged data, and takes no part until that is repaired",
 		"run `muster why` at {name}, which says what the repair needs")

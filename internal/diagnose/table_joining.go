@@ -22,7 +22,7 @@ var (
 		"wait for the leader of that cluster to accept the request; if it takes long, run `muster why` on one of its members")
 	JoinPendingNoLeader = reason[func(cluster cluster.ClusterID, cause string) Reason](event.CodeJoinPending, "",
 		"a node can't join without a leader: run `muster why` on a member that has its data, to see which voters "+
-			"to start. If they are lost for good, it shows how to use `muster recover force-new`")
+			"to start. If they are lost for good, it shows how to use `muster recover quorum`")
 	JoinPendingFirst = reason[func(cluster cluster.ClusterID) Reason](event.CodeJoinPending,
 		"this node has found cluster {cluster} and asks to join it", "")
 	JoinPendingUnreachable = reason[func(cluster cluster.ClusterID, cause string) Reason](event.CodeJoinPending,

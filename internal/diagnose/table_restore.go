@@ -11,6 +11,10 @@ var (
 		"this node was restored from a snapshot, and has to know what each seed holds before it serves; {node} does not respond: {error}",
 		"start that node, restored from the same file or with an empty data directory; if it is gone for good, "+
 			"start the restored nodes without its address in {--seeds}")
+	RestoreWaitsForListedSeed = reason[func(node, err string) Reason](event.CodeRestoreWaitsForSeed, "",
+		"start that node, restored from the same file or with an empty data directory; if it is gone for good, stop the "+
+			"restored nodes, move their data directories away, restore each again without that node in {restore --seeds}, "+
+			"and start them without it in {--seeds}")
 	WaitingForRestoredNode = reason[func(node, name string) Reason](event.CodeWaitingForRestoredNode,
 		"{node} was restored from a snapshot; this node will join the cluster that the restored nodes found", askThatNode)
 	RestoredNodeMissing = reason[func(node string) Reason](event.CodeRestoredNodeMissing,
@@ -36,23 +40,24 @@ var (
 	ConflictReformedTwiceWaits = reason[func(node string) Reason](event.CodeConflictReformedTwice,
 		"the cluster was re-formed around two different members: {node} is in the other of the two clusters, so this node does not serve",
 		"keep one of the two nodes, and start the other with "+emptyAndJoin+"; if {node} is gone for good, restart this node")
+	Rejoining = reason[func(progress string) Reason](event.CodeJoinPending,
+		"the cluster was re-formed from another member; this node keeps its files until it has joined again: {progress}",
+		"start the member from which the cluster was re-formed; if it runs, run `muster why` there")
 	ConflictLogsDiffer = reason[func(keep string, first, last uint64, others []string, theirLast uint64, clusterName string) Reason](
 		event.CodeConflictLogsDiffer,
 		"the cluster has stopped, because acknowledged writes were lost, as when a disk is put back to an older state: "+
 			"{keep} has the committed log entries {first} to {last}, which are missing on {others}, "+
 			"where the log is now committed up to index {their last}",
-		"keep the data directory of {keep}. Start any member that is down, because it may have more. Then stop all members, "+
-			"run `muster recover force-new --data-dir DIR --cluster {cluster name}` on {keep}, and start it. Move the data "+
-			"directories of the others aside, because they hold what was written since, and start each with "+emptyAndJoin+
-			". Only if the data directory of {keep} is lost, run "+
+		"keep the data directory of {keep}. Then "+reform+". Move the data directories of the members that then stop aside, "+
+			"because they hold what was written since, and start each with "+emptyAndJoin+
+			". Only if the data directory of {keep} is lost, stop all members, and run "+
 			"`muster recover force-new --outdated --data-dir DIR --cluster {cluster name}` on another member instead")
-	ConflictLogsDifferWitness = reason[func(witness string, first, last uint64, clusterName, keep string) Reason](
+	ConflictLogsDifferWitness = reason[func(witness string, first, last uint64, clusterName string) Reason](
 		event.CodeConflictLogsDiffer,
 		"the cluster has stopped, because acknowledged writes were lost, as when a disk is put back to an older state: "+
 			"the witness {witness} has confirmed the log entries {first} to {last}, which no running member with data has",
 		"start any member that is down, because it may have those writes. Otherwise they are only in a backup, or in a newer "+
-			"copy of a disk. To continue without them, stop all members, run `muster recover force-new --data-dir DIR "+
-			"--cluster {cluster name}` on {keep}, start it, and start each of the others with "+emptyAndJoin)
+			"copy of a disk. To continue without them, "+reform)
 	DataDiffers = reason[func(member string) Reason](event.CodeDataDiffers,
 		"the data of {member} differs from that of the other members, so its clients may read wrong values",
 		"make sure that the other voters run and are a majority, and add voters first if they are not; then stop "+

@@ -4,8 +4,7 @@ import "github.com/musterhq/muster/event"
 
 const (
 	witnessAhead   = "{best} is behind the witness {witness}, and may lack acknowledged writes, at most those in {entries}"
-	giveUpUnstored = "stop {best}, " + forceNew + " (the witness keeps {--witness}); the writes in those entries are lost. If a learner or a backup " +
-		"has a later state, use that instead"
+	giveUpUnstored = reform + ". If a backup has a later state, restore that instead"
 )
 
 // The reasons about witnesses, read replicas, and clusters of two members.

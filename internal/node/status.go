@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 )
 
@@ -68,4 +69,13 @@ func (n *Node) Glance() cluster.Glance {
 		g.Leader = 0 // so that clients that need a leader use another member
 	}
 	return g
+}
+
+// Recovered describes the data directory; see [member.Member.Recovered].
+func (n *Node) Recovered(ctx context.Context) (member.Recovered, error) {
+	answer := make(chan member.Recovered, 1)
+	if !n.call(func() { answer <- n.m.Recovered() }) {
+		return member.Recovered{}, n.live.StoppedErr()
+	}
+	return live.Receive(ctx, n.live, answer)
 }

@@ -14,13 +14,14 @@
 //     and uses the next method.
 //   - With any other damage to the log, state or identity, the member may have forgotten a vote
 //     or an acknowledgement, so its identity must never be used again. The node asks to join its
-//     cluster under a new identity.
+//     cluster under a new identity. So does an intact member whose log a re-formed cluster covers.
 //
 // # Invariants
 //
 //   - The log and the identity stay in place until the cluster has committed the addition of the
 //     new identity. The old identity takes no part in that commit. So the commit shows that a quorum
 //     works without this disk, and that its leader has every committed entry.
+//   - A log that is ahead of the one that muster.Recover has kept stays in place.
 //   - The state file always names the cluster. So the node never founds or joins another one.
 //   - A snapshot stays in place until its replacement is verified and durable.
 //   - After a crash at any step, the next start continues the repair.

@@ -42,6 +42,9 @@ func (h *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 		r.learn(peer.Self.PeerAddr)
 	}
 	switch {
+	case ours && !inbound && r.hasMoreThan(peer):
+		r.uncovered.Store(true)
+		return &wire.Refusal{Code: wire.RefusedUnknown, Reason: "its cluster was re-formed without this node's log"}
 	case forMember:
 		// A damaged disk must take no part in Raft. A new identity proves a quorum only if the old one had no share
 		// in it.

@@ -139,6 +139,11 @@ func (d *Disk) open() (err error) {
 	if err != nil {
 		return err
 	}
+	if d.state.Rejoins && !d.NeedsPeers() {
+		if err := d.beginRejoin(); err != nil {
+			return err
+		}
+	}
 	if err := d.openMachine(); err != nil || d.NeedsPeers() {
 		return err
 	}
@@ -149,6 +154,16 @@ func (d *Disk) open() (err error) {
 		return err
 	}
 	return d.checkPeersFile()
+}
+
+// beginRejoin makes the node ask a re-formed cluster for a new identity; see [member.State.Rejoins].
+func (d *Disk) beginRejoin() error {
+	d.need = needIdentity
+	d.peers, _ = member.KnownPeers(d.opt.Dir.Name, &d.state, d.Disk)
+	return d.Repairs.Update(func(r *damage.Record) {
+		r.Repair.Rejoin = true
+		r.Repair.Damage = event.DamageFound{Part: string(datadir.PartLog), Err: member.ErrOldGeneration.Error()}
+	})
 }
 
 // withAdvice adds advice for the operator to an error about damage that this node can't repair. path is the data
@@ -357,7 +372,8 @@ func (d *Disk) require(n need, part datadir.Part, cause error) error {
 	peers, alone := member.KnownPeers(d.opt.Dir.Name, &d.state, d.Disk)
 	// Other members can repair this one only if it still belongs to their cluster. A repair must not bring back a
 	// member that was removed, runs on an old copy of its disk, or was excluded by `recover force-new`.
-	if alone || provenAlone || d.state.Stage != wire.InCluster || d.state.RolledBack != "" || d.state.Outdated != "" {
+	excluded := d.state.Outdated != "" && !d.state.Rejoins
+	if alone || provenAlone || d.state.Stage != wire.InCluster || d.state.RolledBack != "" || excluded {
 		if d.Repairs.Record().Pending() {
 			return errors.Join(withAdvice(d.Dir.Path(), cause), d.Repairs.Abandon())
 		}

@@ -43,6 +43,7 @@ type Peers struct {
 	Listeners []net.Listener // at least one; closed by FromPeers
 	Discovery []discovery.Provider
 	Clock     clock.Clock
+	LogEnd    cluster.LogEnd     // of the damaged log; zero if it is unknown
 	Report    func(event.Reason) // called with what the repair waits for
 }
 
@@ -61,6 +62,8 @@ type remote struct {
 
 	memberView, successorView atomic.Pointer[member.View]
 
+	uncovered atomic.Bool // see hasMoreThan
+
 	mu    sync.Mutex
 	addrs []string
 }
@@ -68,7 +71,7 @@ type remote struct {
 // FromPeers repairs the disk with the help of other members. It tries until ctx ends. It returns
 // earlier if the disk fails, or if the cluster refuses this member for good.
 func (d *Disk) FromPeers(ctx context.Context, cfg Peers) (err error) {
-	r := &remote{disk: d, cfg: cfg, clusterID: d.state.ClusterID, generation: d.state.Generation}
+	r := &remote{disk: d, cfg: cfg, clusterID: d.state.ClusterID, generation: max(d.state.Generation, d.state.Newer)}
 	stopped := member.StoppedView(cfg.Member, d.state)
 	// With the summary of this log in the Hello, a peer that has other committed entries refuses to send its
 	// snapshot.
@@ -135,6 +138,10 @@ func (r *remote) learn(addrs ...string) {
 // round asks each member once for what the disk needs, and reports whether the disk is repaired.
 func (r *remote) round(ctx context.Context) (done bool, err error) {
 	members, notes := r.findMembers(ctx)
+	if r.uncovered.Load() {
+		return false, fmt.Errorf("%w: its damaged log may have writes that were not kept; %s",
+			member.ErrOldGeneration, diagnose.Fix(wire.RefusedOldGeneration, r.cfg.Member.Self.Name))
+	}
 	// Ask under the old identity first. The cluster would not recognise a removed member under the new one.
 	if err := r.checkStillMember(ctx, members); err != nil {
 		return false, err
@@ -177,8 +184,22 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 		}
 		notes = append(notes, fmt.Sprintf("%s: %v", addr, err))
 	}
-	r.cfg.Report(diagnose.DamageNeedsQuorum(r.damage(), progress(notes), r.cfg.Member.Cluster))
+	if r.disk.state.Rejoins {
+		r.cfg.Report(diagnose.Rejoining(progress(notes)))
+	} else {
+		r.cfg.Report(diagnose.DamageNeedsQuorum(r.damage(), progress(notes), r.cfg.Member.Cluster))
+	}
 	return false, nil
+}
+
+// hasMoreThan reports whether the peer's cluster was re-formed from the best of the survivors, and this node's log may be
+// ahead of that one. The log may then be the last copy of some writes, so a repair must not give it up.
+func (r *remote) hasMoreThan(peer wire.Hello) bool {
+	end := r.cfg.LogEnd
+	if peer.Generation <= max(r.generation, end.Generation) || peer.Kept == (cluster.LogEnd{}) || r.cfg.Member.Self.IsWitness() {
+		return false
+	}
+	return end.Index == 0 || !peer.Kept.Covers(end)
 }
 
 // damage describes the damage that is being repaired.

@@ -122,7 +122,13 @@ var calls = []struct{ command, call string }{
 		"run `muster recover force-new --outdated --data-dir DIR --cluster {cluster name}`",
 		"call muster.ForceNew with ForceNewOptions.Outdated",
 	},
-	{"`muster recover force-new`", "muster.ForceNew"},
+	{
+		"start each member that still has its data, also learners, and run `muster recover quorum --cluster {cluster name}`" +
+			", which compares them and re-forms the cluster from the best one",
+		"stop all members, also learners, call muster.ForceNew on the one whose muster.Inspect ranks highest in " +
+			"Inspection.Compare, start it, and start the others with an empty data directory and Config.JoinOnly",
+	},
+	{"`muster recover quorum`", "muster.ForceNew"},
 	{"`muster help recover`", "the documentation of muster.ForceNew"},
 	{"`muster recover inspect --data-dir DIR`", "muster.Inspect"},
 	{"run `muster snapshot save FILE`", "call Node.Backup"},

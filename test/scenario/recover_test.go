@@ -149,3 +149,60 @@ func TestForceNewTwice(t *testing.T) {
 		}
 	})
 }
+
+// The survivors of Recover keep their files until the re-formed cluster has added them, and all apply its command once,
+// between the old commands and the new ones.
+func TestRecoverRejoinsWhenTheSurvivorRuns(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := startCluster(t, mustertest.Options{})
+		propose(t, c.Leader(ctx), "before")
+		time.Sleep(time.Second)
+		c.Stop(ctx)
+		best, err := muster.Inspect(c.Dir("n1"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range c.Founders() {
+			if r, err := muster.Inspect(c.Dir(name)); err == nil && r.Compare(&best) > 0 {
+				best = r
+			}
+		}
+		out, err := muster.Recover(best.Dir, muster.RecoverOptions{Survivors: best.Members, Command: []byte("between")})
+		if err != nil || out.Kept != best.LastIndex {
+			t.Fatalf("kept the log up to %d, want %d; error: %v", out.Kept, best.LastIndex, err)
+		}
+		c.Start(best.Name)
+		c.Ready(ctx, best.Name)
+		for _, lost := range out.Lost {
+			c.Start(lost.Name)
+			waitStopped(t, c.Member(lost.Name))
+			if err := c.Member(lost.Name).Err(); !errors.Is(err, muster.ErrNeedsRepair) {
+				t.Fatalf("%s ended with %v", lost.Name, err)
+			}
+			c.Crash(lost.Name)
+		}
+		c.Crash(best.Name)
+		for _, lost := range out.Lost { // a majority of the old cluster
+			c.Start(lost.Name)
+		}
+		time.Sleep(time.Minute)
+		for _, lost := range out.Lost {
+			m := c.Member(lost.Name)
+			if r, _ := m.Inspect(ctx); !why(m, "join_pending", "re-formed") || r.ID != lost.ID || r.Snapshot == 0 {
+				t.Fatalf("%s has %+v, and reports %v", lost.Name, r, m.Why())
+			}
+		}
+		c.Start(best.Name)
+		for _, name := range c.Founders() {
+			c.Ready(ctx, name)
+		}
+		propose(t, c.Leader(ctx), "after")
+		checkAppliedOnce(t, c, "before", "between", "after")
+		for _, lost := range out.Lost {
+			if found, repaired := c.Member(lost.Name).Repairs(); found+repaired > 0 {
+				t.Errorf("%s counts %d times damage, and %d repairs", lost.Name, found, repaired)
+			}
+		}
+	})
+}

@@ -67,6 +67,8 @@ type Config struct {
 	// Alone is the encoded genesis record that a restored node uses if it is the only
 	// founder, so that the cluster has the ID that the restore has reported. It may be nil.
 	Alone []byte
+	// ListedByRestore is set if the restore has stored seeds, which apply unless the configuration has others.
+	ListedByRestore bool
 	// ListenTicks is how long a node in Single mode waits before it founds a cluster. It may
 	// have lost its disk, and the other members need that time to dial it again. Founders in
 	// other modes wait half as long. See listen.go.

@@ -156,6 +156,9 @@ func (f *Formation) explainPeer(x problem) event.Reason {
 	case k == whyJoins:
 		return diagnose.JoinsOnly(node)
 	case k == whyRestoreWaits:
+		if f.cfg.ListedByRestore {
+			return diagnose.RestoreWaitsForListedSeed(node, err)
+		}
 		return diagnose.RestoreWaitsForSeed(node, err)
 	case k == whyRestoreBlocked:
 		return diagnose.RestoreBlocked(node)

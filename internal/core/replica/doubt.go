@@ -317,7 +317,7 @@ func (r *Replica) whyDoubts() []event.Reason {
 	case heard < quorum || heard-len(doubtful) >= quorum:
 		return nil
 	case len(silent) > 0:
-		return []event.Reason{diagnose.LogInDoubt(silent, doubtful, bestName, r.membership.Cluster)}
+		return []event.Reason{diagnose.LogInDoubt(silent, doubtful, r.membership.Cluster)}
 	case len(voters) > 1:
 		return []event.Reason{diagnose.LogInDoubtAll(doubtful, bestName, r.membership.Cluster)}
 	case r.doubts.own.mark() == damagedVote:

@@ -12,26 +12,52 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// ReformEntry returns the log entry that re-forms a cluster around one of its members
-// after a majority was lost for good. It is appended, as committed, to the log of that
-// member while its node is stopped. All entries before it are applied first, whether a
-// quorum had stored them or not.
-//
-// The entry is a configuration change, so that raft campaigns only after it is applied.
-func ReformEntry(only cluster.Member, generation, index, term uint64) *raftpb.Entry {
-	e := confChangeEntry(&raftpb.ConfChangeV2{
-		Transition: raftpb.ConfChangeTransitionJointExplicit.Enum(),
-		Changes:    []*raftpb.ConfChangeSingle{confSingle(raftpb.ConfChangeAddNode, uint64(only.ID))},
-		Context: wire.EncodeChange(wire.Change{
-			Request: fmt.Sprintf("reform-%s-%d", only.ID, generation), Generation: generation,
-			Steps: []wire.Step{{Op: wire.OpReform, Member: only}}, Why: "the majority was lost for good",
-		}),
-	})
-	e.Index, e.Term = new(index), new(term)
-	return e
+// Reform records an operator's decision to continue a cluster with one member alone, after a majority was lost for
+// good. It is saved in that member's state while its node is stopped, and then appended to the log.
+type Reform struct {
+	Only  cluster.Member `json:"only"`
+	Index uint64         `json:"index"` // of the entry that re-forms the cluster
+	Term  uint64         `json:"term"`
+
+	Generation uint64 `json:"generation"` // the new generation of the cluster
+	Unknown    uint64 `json:"unknown"`    // number of kept entries that were not known to be committed
+
+	Command []byte         `json:"command,omitempty"` // for the state machine; it has the entry before Index
+	Rejoin  cluster.Rejoin `json:"rejoin,omitzero"`
 }
 
-// reform applies an entry from [ReformEntry], which makes one member the only voter
+// Kept returns the index of the last entry of the old cluster.
+func (r *Reform) Kept() uint64 {
+	if len(r.Command) > 0 {
+		return r.Index - 2
+	}
+	return r.Index - 1
+}
+
+// Entries returns the log entries that follow Kept. They are appended as committed. All entries before them are applied
+// first, whether a quorum had stored them or not.
+//
+// The last entry is a configuration change, so that raft campaigns only after all are applied.
+func (r *Reform) Entries() (entries []*raftpb.Entry) {
+	c := wire.Change{
+		Request: fmt.Sprintf("reform-%s-%d", r.Only.ID, r.Generation), Generation: r.Generation, Rejoin: r.Rejoin,
+		Steps: []wire.Step{{Op: wire.OpReform, Member: r.Only}}, Why: "the majority was lost for good",
+	}
+	if len(r.Command) > 0 {
+		data := wire.AppendGroup([]byte{byte(wire.EntryCommands)}, wire.RequestID{}, [][]byte{r.Command})
+		entries = append(entries, &raftpb.Entry{Index: new(r.Index - 1), Term: new(r.Term), Data: data})
+		c.Require = &wire.Requirement{Feature: wire.FeatureRecoveryCommand}
+	}
+	e := confChangeEntry(&raftpb.ConfChangeV2{
+		Transition: raftpb.ConfChangeTransitionJointExplicit.Enum(),
+		Changes:    []*raftpb.ConfChangeSingle{confSingle(raftpb.ConfChangeAddNode, uint64(r.Only.ID))},
+		Context:    wire.EncodeChange(c),
+	})
+	e.Index, e.Term = new(r.Index), new(r.Term)
+	return append(entries, e)
+}
+
+// reform applies the last of [Reform.Entries], which makes one member the only voter
 // and removes all others. It first leaves the current joint configuration, if any, and
 // then makes the change by entering and leaving a new joint configuration.
 func (r *Replica) reform(index uint64, c wire.Change) {
@@ -57,6 +83,10 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 	r.storage.conf = index
 	lost := len(r.membership.Members) - 1
 	r.membership.Reform(only, c.Generation, index)
+	r.membership.Rejoin = c.Rejoin
+	if c.Require != nil {
+		r.membership.Features = slices.Concat(r.membership.Features, cluster.Features{c.Require.Feature}.Without(r.membership.Features))
+	}
 	r.membership.Record(cluster.Outcome{Request: c.Request, Index: index})
 	r.out.MembershipChanged = true
 	r.event(event.Reformed{Generation: c.Generation, Index: index, Name: only.Name, Lost: lost})

@@ -230,6 +230,7 @@ type Change struct {
 	Require    *Requirement      `json:"require,omitempty"`
 	Keyring    *KeyringUpdate    `json:"keyring,omitempty"`
 	Generation uint64            `json:"generation,omitempty"` // for OpReform: the new generation
+	Rejoin     cluster.Rejoin    `json:"rejoin,omitzero"`      // for OpReform; earlier releases ignore it
 }
 
 // ChangeStatus is the state of a requested membership change.

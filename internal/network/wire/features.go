@@ -24,13 +24,19 @@ const FeatureTypedFormat cluster.Feature = "muster/typed-format-2"
 // membership policy.
 const FeatureNodeRoles cluster.Feature = "muster/node-roles"
 
+// FeatureRecoveryCommand means that the state machine understands the command that was added to the log when the
+// cluster was re-formed. That of muster's server raises the revision.
+const FeatureRecoveryCommand cluster.Feature = "muster/recovery-command"
+
 // SettingFeatures holds the feature that a setting of the membership policy needs, if any. An earlier release would
 // refuse such a setting while this one applies it, and the memberships would differ.
 var SettingFeatures = map[string]cluster.Feature{"join": FeatureJoinPolicy, "min-copies": FeatureNodeRoles}
 
 // LibraryFeatures lists the features that this build supports with any state machine. A
 // new feature also gets a line in test/repo/formats_test.go.
-var LibraryFeatures = cluster.Features{FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat, FeatureNodeRoles}
+var LibraryFeatures = cluster.Features{
+	FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat, FeatureNodeRoles, FeatureRecoveryCommand,
+}
 
 // Describe returns the name of f for a message, such as `the feature "migration"` or
 // `application version 3`.

@@ -86,6 +86,7 @@ type Hello struct {
 
 	Generation uint64         `json:"generation,omitempty"`  // how often the cluster was re-formed
 	ReformedBy cluster.NodeID `json:"reformed_by,omitempty"` // the member around which it was re-formed last
+	Kept       cluster.LogEnd `json:"kept,omitzero"`         // see [cluster.Rejoin]
 	Now        int64          `json:"now,omitempty"`         // the sender's time in Unix milliseconds
 	// Pin is the ID of the sender's former cluster, if the sender has lost its data
 	// directory. The ID comes from the pin file, which is kept outside that directory.
@@ -203,7 +204,8 @@ type Refusal struct {
 	From   Identity          `json:"from"`
 	Member cluster.ClusterID `json:"cluster_id"` // the refusing node's cluster, if any
 
-	Generation uint64 `json:"generation,omitempty"` // of that cluster
+	Generation uint64         `json:"generation,omitempty"` // of that cluster
+	Kept       cluster.LogEnd `json:"kept,omitzero"`        // see [cluster.Rejoin]
 	// Invites is the name of the refusing node's cluster. It is set only with the code RefusedCluster, and only if that
 	// cluster expects the dialler as a member.
 	Invites string `json:"invites,omitempty"`

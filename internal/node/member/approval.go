@@ -82,6 +82,11 @@ func (m *Member) mayJoin(all *cluster.Membership, j wire.Join) bool {
 		old, isMember := all.Member(id)
 		return !isMember || old.Name == node.Name
 	}
+	// The operator has counted this node among the survivors of a recovery. Its removal ends that approval.
+	removedSince := func(t cluster.Tombstone) bool { return t.Name == node.Name && t.Index > all.Rejoin.Index }
+	if addr, ok := all.Rejoin.Approved[node.Name]; ok && addr == node.PeerAddr && !slices.ContainsFunc(all.Removed, removedSince) {
+		return true
+	}
 	// The operator has listed the seeds as members. Some of them join instead of founding,
 	// as after a restore. After a removal, the list may name an address that was given up.
 	return len(all.Removed) == 0 &&

@@ -13,7 +13,7 @@ import (
 func (v *View) Hello() wire.Hello {
 	h := wire.Hello{
 		Protocol: wire.MinProtocol, MaxProtocol: wire.MaxProtocol, Cluster: v.Status.Cluster,
-		ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy,
+		ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy, Kept: v.kept,
 		Self: v.cfg.Self, Epoch: v.cfg.Epoch, Boots: v.cfg.Boots, Stage: v.Stage, Version: v.cfg.Version, Backup: v.backup,
 		Features: v.cfg.Features, ApprovalByDefault: v.approvalByDefault, HasLeader: v.Status.Leader != 0,
 		Log: v.log, Diverged: v.diverged,
@@ -47,7 +47,7 @@ func (v *View) CheckPeer(peer wire.Hello, inbound bool) *wire.Refusal {
 		return nil
 	}
 	r := &wire.Refusal{Code: code, Reason: why, Index: index, From: v.cfg.Self, Member: v.Status.ClusterID,
-		Generation: v.Status.Generation}
+		Generation: v.Status.Generation, Kept: v.kept}
 	if code == wire.RefusedCluster && inbound {
 		r.Invites = v.invitation(peer)
 	}
@@ -213,7 +213,7 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 	switch code, why := m.view.checkGeneration(peer); code {
 	case "":
 	case wire.RefusedNewGeneration:
-		m.endOutdated(peer.Generation, fmt.Sprintf("%s at %s has connected: %s", peer.Self.Name, peer.Self.PeerAddr, why))
+		m.endOutdated(peer.Generation, peer.Kept, fmt.Sprintf("%s at %s has connected: %s", peer.Self.Name, peer.Self.PeerAddr, why))
 		return
 	default:
 		return

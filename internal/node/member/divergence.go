@@ -173,7 +173,7 @@ func (m *Member) whyDiverged() []event.Reason {
 	slices.Sort(names)
 	why := diagnose.ConflictLogsDiffer(keep.Name, index, keep.Log.Commit, names, theirs, m.cfg.Cluster)
 	if complete.Witness {
-		why = diagnose.ConflictLogsDifferWitness(complete.Name, index, complete.Log.Commit, m.cfg.Cluster, keep.Name)
+		why = diagnose.ConflictLogsDifferWitness(complete.Name, index, complete.Log.Commit, m.cfg.Cluster)
 	}
 	return []event.Reason{diagnose.About(keep.ID, keep.Addr, why)}
 }

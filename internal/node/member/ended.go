@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/diskio"
 )
 
@@ -33,6 +35,8 @@ func (s *State) ended(name string) error {
 			ErrRemoved, s.Tombstone, s.ClusterID)
 	case s.RolledBack != "":
 		return fmt.Errorf("%w: %s", ErrRolledBack, errorText(s.RolledBack, wire.RefusedRolledBack, name))
+	case s.Rejoins:
+		return fmt.Errorf("the cluster was re-formed from a member that has all of this node's data; %w", damage.ErrNeedsRepair)
 	case s.Outdated != "":
 		return fmt.Errorf("%w: %s", ErrOldGeneration, errorText(s.Outdated, wire.RefusedOldGeneration, name))
 	}
@@ -86,7 +90,7 @@ func (m *Member) Refused(r *wire.Refusal) {
 	case r.Code == wire.RefusedRolledBack:
 		m.endRolledBack(says)
 	case r.Code == wire.RefusedOldGeneration && m.InCluster():
-		m.endOutdated(r.Generation, says)
+		m.endOutdated(r.Generation, r.Kept, says)
 	}
 }
 
@@ -127,9 +131,15 @@ func (m *Member) endRolledBack(reason string) {
 // stops the member permanently. The first argument is the generation number of the
 // re-formed cluster. Without the record, the excluded members could form a majority of
 // the old cluster.
-func (m *Member) endOutdated(newer uint64, reason string) {
+//
+// If the re-formed cluster has kept a log that covers this one, the next start joins it. A member whose committed
+// entries are known to differ from those of others keeps them, wherever its log ends.
+func (m *Member) endOutdated(newer uint64, kept cluster.LogEnd, reason string) {
 	next := m.state
-	next.Newer = newer
+	next.Newer, next.Rejoins = newer, kept.Covers(m.logEnd()) && len(m.state.Diverged) == 0
+	if m.cfg.Self.IsWitness() { // it has no data to lose
+		next.Rejoins = kept != cluster.LogEnd{}
+	}
 	next.Outdated = reason + "; " + string(diagnose.Fix(wire.RefusedOldGeneration, m.cfg.Self.Name))
 	m.saveAndEnd(next)
 }

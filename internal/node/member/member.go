@@ -140,6 +140,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 			Expect: cfg.Expect, Pin: m.pin.ClusterID, PinPath: m.pinPath(), Nonce: cfg.Nonce, TickMillis: int(cfg.Heartbeat.Milliseconds()),
 			ListenTicks: int((cfg.ListenFor + cfg.Heartbeat - 1) / cfg.Heartbeat), Term: m.restoredTerm(),
 			Existing: cfg.Existing, HasHostName: cfg.HasHostName,
+			ListedByRestore: m.state.Restored != nil && len(m.state.Restored.Seeds) > 0,
 		}, m.state.Durable)
 	}
 	m.publish()

@@ -3,6 +3,7 @@ package member
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -14,16 +15,15 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// Reform records an operator's decision to continue the cluster with this member alone. It is saved in the member's
-// [State] while the node is stopped, and then appended to the log. If the log entry is missing after a crash, it is
-// written when the data directory is next opened.
-type Reform struct {
-	Only  cluster.Member `json:"only"`
-	Index uint64         `json:"index"` // of that entry
-	Term  uint64         `json:"term"`
+// Reform is saved in the member's [State], and then appended to the log. If the log entries are missing after a crash,
+// they are written when the data directory is next opened.
+type Reform = replica.Reform
 
-	Generation uint64 `json:"generation"` // the new generation of the cluster
-	Unknown    uint64 `json:"unknown"`    // number of entries before it that were not known to be committed
+// ReformOptions says how a cluster is re-formed.
+type ReformOptions struct {
+	Now       time.Time        // from which the new term is derived; zero if unknown
+	Command   []byte           // see muster.RecoverOptions
+	Survivors []cluster.Member // likewise
 }
 
 // Recovered describes the data directory of a stopped member.
@@ -82,17 +82,40 @@ func Recover(self wire.Identity, log *raftlog.Log, store *snapshot.Store, docs S
 	return r, nil
 }
 
+// Recovered is like [Recover] for a member that runs. It has the membership and the commit index of the last applied
+// entry.
+func (m *Member) Recovered() Recovered {
+	r := Recovered{State: m.state, Replayed: replica.Replayed{Membership: m.Membership(), Joint: m.view.Status.Joint}}
+	if snap := m.snapshots.current.snap; snap != nil {
+		log, end := m.disk.Log, m.logEnd()
+		r.SnapshotIndex, r.First, r.Last, r.LastTerm, r.Doubt = snap.Index, log.FirstIndex(), end.Index, end.Term, log.Doubt()
+		r.Commit, _ = m.Indexes()
+		r.Term = m.view.Status.Term
+	}
+	return r
+}
+
+// logEnd returns the end of the log on disk.
+func (m *Member) logEnd() cluster.LogEnd {
+	for {
+		last := m.disk.Log.LastIndex()
+		if term, err := m.disk.Log.Term(last); err == nil { // otherwise the log writer has just replaced the entry
+			return cluster.LogEnd{Generation: m.view.Status.Generation, Term: term, Index: last}
+		}
+	}
+}
+
 // Reform makes the member with the given ID the only member of its cluster, to recover
-// from a lost quorum. The new term is derived from now. The result is durable on return.
-func (r *Recovered) Reform(self cluster.NodeID, now time.Time, log *raftlog.Log, docs StateStore) error {
-	if err := r.DecideReform(self, now, docs); err != nil {
+// from a lost quorum. The result is durable on return.
+func (r *Recovered) Reform(self cluster.NodeID, opt ReformOptions, log *raftlog.Log, docs StateStore) error {
+	if err := r.DecideReform(self, opt, docs); err != nil {
 		return err
 	}
 	return finishReform(log, r.State.Reform)
 }
 
 // DecideReform is like Reform, but leaves the log entry to the member's next start.
-func (r *Recovered) DecideReform(self cluster.NodeID, now time.Time, docs StateStore) error {
+func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs StateStore) error {
 	m := r.Replayed.Membership
 	only, ok := m.Member(self)
 	if !ok {
@@ -104,15 +127,26 @@ func (r *Recovered) DecideReform(self cluster.NodeID, now time.Time, docs StateS
 	// A rolled-back disk is safe to use again: the new generation excludes all members that may hold
 	// votes or entries that this disk has lost.
 	next.Outdated, next.Newer, next.RolledBack, next.Restored = "", 0, "", nil
-	next.Diverged, next.NodeRole = nil, cluster.DataNode // a read replica becomes the only voter
-	known := max(r.Term, r.Doubt.Term)                   // an entry of a higher term ends the doubt
+	next.Rejoins, next.Diverged, next.NodeRole = false, nil, cluster.DataNode // a read replica becomes the only voter
+	known := max(r.Term, r.Doubt.Term)                                        // an entry of a higher term ends the doubt
 	if r.State.Restored != nil {
 		known = max(known, r.State.Restored.Term)
 	}
-	term := recoveryTerm(known, now)
+	term := recoveryTerm(known, opt.Now)
 	// The entry follows the whole log, not the commit index. The lost majority may have committed the later entries,
 	// and acknowledged them to clients.
 	next.Reform = &Reform{Only: only, Index: r.Last + 1, Term: term, Generation: next.Generation, Unknown: r.Last - r.Commit}
+	if len(opt.Command) > 0 {
+		next.Reform.Command, next.Reform.Index = opt.Command, r.Last+2
+		next.Features = slices.Concat(next.Features, cluster.Features{wire.FeatureRecoveryCommand}.Without(next.Features))
+	}
+	if len(opt.Survivors) > 0 {
+		kept := cluster.LogEnd{Generation: max(m.Generation, r.State.Generation), Term: r.LastTerm, Index: r.Last}
+		next.Reform.Rejoin = cluster.Rejoin{Kept: kept, Index: next.Reform.Index, Approved: map[string]string{}}
+		for _, s := range opt.Survivors {
+			next.Reform.Rejoin.Approved[s.Name] = s.PeerAddr
+		}
+	}
 	// The state is saved before the log entry. In the other order, a crash could leave a member that has the entry,
 	// but shows the old generation to its peers until it has applied the entry.
 	if err := docs.SaveState(next); err != nil {
@@ -122,19 +156,19 @@ func (r *Recovered) DecideReform(self cluster.NodeID, now time.Time, docs StateS
 	return nil
 }
 
-// finishReform writes the entry of a Reform if it is missing. The entry and the hard state are
+// finishReform writes the entries of a Reform if they are missing. The entries and the hard state are
 // one record of the log, so a crash can't leave one without the other.
 func finishReform(log *raftlog.Log, r *Reform) error {
 	if r == nil || log.LastIndex() >= r.Index {
 		return nil
 	}
-	// The operator has decided on a log that reached r.Index-1. A shorter one has lost entries since.
-	if last := log.LastIndex(); last+1 != r.Index {
+	// The operator has decided on a log that reached r.Kept(). A shorter one has lost entries since.
+	if last := log.LastIndex(); last != r.Kept() {
 		return fmt.Errorf("%w: the cluster was re-formed at index %d, but the log ends at %d; restore the directory, "+
 			"or re-form the cluster around another member", ErrCorrupt, r.Index, last)
 	}
 	err := log.Append([]raftlog.Batch{{
-		Entries:   []*raftpb.Entry{replica.ReformEntry(r.Only, r.Generation, r.Index, r.Term)},
+		Entries:   r.Entries(),
 		HardState: &raftpb.HardState{Term: new(r.Term), Vote: new(uint64(r.Only.ID)), Commit: new(r.Index)},
 		Sync:      true,
 	}})

@@ -74,6 +74,9 @@ type State struct {
 	Outdated string `json:"outdated,omitempty"`
 	// Newer is the generation number of the re-formed cluster, if Outdated is set.
 	Newer uint64 `json:"newer,omitempty"`
+	// Rejoins is set with Outdated if the re-formed cluster covers this member's log. Package repair then makes the
+	// node a new member. Earlier releases ignore it.
+	Rejoins bool `json:"rejoins,omitempty"`
 	// Diverged is set once the members are known to have different committed entries. The member
 	// then takes no part in Raft until the cluster is re-formed. Earlier releases ignore it.
 	Diverged wire.Divergence `json:"diverged,omitempty"`
@@ -146,14 +149,14 @@ func (m *Member) saveBegun() error {
 }
 
 // generation returns the cluster's generation, which rises whenever the cluster is
-// re-formed from one surviving member, and the ID of the latest such member. It
-// consults the saved state too, because the given membership lags until the log is
+// re-formed from one surviving member, the ID of the latest such member, and the end of the log that
+// it has kept. It consults the saved state too, because the given membership lags until the log is
 // applied.
-func (m *Member) generation(all *cluster.Membership) (uint64, cluster.NodeID) {
+func (m *Member) generation(all *cluster.Membership) (uint64, cluster.NodeID, cluster.LogEnd) {
 	if r := m.state.Reform; r != nil && r.Generation > all.Generation {
-		return r.Generation, r.Only.ID
+		return r.Generation, r.Only.ID, r.Rejoin.Kept
 	}
-	return max(m.state.Generation, all.Generation), all.ReformedBy
+	return max(m.state.Generation, all.Generation), all.ReformedBy, all.Rejoin.Kept
 }
 
 // peersDoc is the content of the file "peers": the last known process start of each member, and the terms of the

@@ -36,6 +36,7 @@ type View struct {
 	diverged   wire.Divergence  // see State
 	required   cluster.Features // see State.Features
 	reformedBy cluster.NodeID   // the member around which the cluster was last re-formed
+	kept       cluster.LogEnd   // see [cluster.Rejoin]
 
 	approvalByDefault bool          // see State
 	invited           announcedNode // see Member.prepareInvitation
@@ -111,7 +112,7 @@ func (m *Member) newView() *View {
 		}
 	}
 	v.Status.Cluster, v.Status.ClusterID, v.Status.Stage = m.cfg.Cluster, m.state.ClusterID, string(v.Stage)
-	v.Status.Generation, v.reformedBy = m.generation(&v.Membership)
+	v.Status.Generation, v.reformedBy, v.kept = m.generation(&v.Membership)
 	v.Status.Features, v.required = v.Membership.Features, m.state.Features
 	if m.cfg.Self.NodeRole != cluster.DataNode && !v.required.Has(wire.FeatureNodeRoles) {
 		// An earlier release would ignore this node's role, so the two must not found a cluster together.

@@ -19,7 +19,7 @@ import (
 
 // EmitPending emits the DamageFound event of the pending repair, if there is one.
 func (s *Scrubber) EmitPending() {
-	if r := s.Repairs.Record(); r.Pending() {
+	if r := s.Repairs.Record(); r.Pending() && !r.Repair.Rejoin {
 		s.Emit(r.Repair.Damage)
 	}
 }
@@ -50,7 +50,9 @@ func (s *Scrubber) repaired() {
 		return
 	}
 	s.inherited.Store(false)
-	s.Emit(e)
+	if e.Part != "" {
+		s.Emit(e)
+	}
 }
 
 // damagedPart returns the part of the data directory whose damage has caused an error, or "".

@@ -53,6 +53,9 @@ type Repair struct {
 	// OwnsAside is set once the folder "damaged" was emptied for this repair, so that it holds no files of an earlier
 	// one.
 	OwnsAside bool `json:"owns_aside,omitempty"`
+	// Rejoin is set if nothing is damaged: the member joins a re-formed cluster in the way of a repair. It is neither
+	// counted nor reported as one.
+	Rejoin bool `json:"rejoin,omitempty"`
 	// NewSegment is the number of a log segment that replaces all earlier ones, once it exists.
 	NewSegment uint32 `json:"new_segment,omitempty"`
 }
@@ -171,13 +174,17 @@ func (t *Tracker) CheckLimits() error {
 	return nil
 }
 
-// Repaired records that the pending repair is finished, and returns its event.
+// Repaired records that the pending repair is finished, and returns its event, which is zero for [Repair.Rejoin].
 func (t *Tracker) Repaired() (e event.DamageRepaired, err error) {
 	err = t.Update(func(r *Record) {
 		found := r.Repair.Damage
 		e = event.DamageRepaired{Part: found.Part, Err: found.Err, Method: cmp.Or(r.Repair.Method, event.RepairRewritten)}
+		if r.Repair.Rejoin {
+			e = event.DamageRepaired{}
+		} else {
+			r.Repaired++
+		}
 		r.Repair, r.Last, r.LastTime = Repair{}, e, time.Now()
-		r.Repaired++
 	})
 	return e, err
 }
@@ -227,7 +234,7 @@ func (t *Tracker) SetFileAside(path, name string) error {
 func (t *Tracker) ExpireAside(diskLow bool) error {
 	r := t.Record()
 	// Until the repair has finished, these files may be the only copy of some data, however full the disk is.
-	if r.Repair != (Repair{}) || r.Repaired == 0 || !diskLow && time.Since(r.LastTime) < keepTime {
+	if r.Repair != (Repair{}) || r.LastTime.IsZero() || !diskLow && time.Since(r.LastTime) < keepTime {
 		return nil
 	}
 	return t.dir.FS().RemoveAll(t.dir.AsidePath())
@@ -237,9 +244,10 @@ func (t *Tracker) ExpireAside(diskLow bool) error {
 func (t *Tracker) Why() []event.Reason {
 	r := t.Record()
 	switch age := time.Since(r.LastTime); {
+	case r.Repair.Rejoin:
 	case r.Pending():
 		return []event.Reason{diagnose.DamageRepairing(r.Repair.Damage.Err)}
-	case age >= 0 && age < reportTime:
+	case r.Last.Part != "" && age >= 0 && age < reportTime:
 		return []event.Reason{diagnose.DamageRepaired(r.Last.Text(), age, r.Last.Err)}
 	}
 	return nil

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -62,6 +61,10 @@ func (p *stopped) readRemains() error {
 	if len(r.Snapshots) > 0 {
 		h.SnapshotIndex = r.Snapshots[0].Index
 	}
+	// The last entry may be damaged. An earlier one has at most its term, so the member isn't ranked too high.
+	for i := r.Last; h.LastTerm == 0 && i > h.SnapshotIndex; i-- {
+		h.LastTerm = r.Log.Term(i)
+	}
 	h.First = cmp.Or(r.Log.NextIntact(0), h.SnapshotIndex+1)
 	p.damage, p.stateErr = firstLine(p.cause), r.StateErr
 	if lost := r.Log.Reach(h.SnapshotIndex, raftlog.Intact) + 1; lost <= r.Last {
@@ -82,7 +85,7 @@ func firstLine(err error) string {
 }
 
 // reformDamaged stores the decision to re-form the cluster in a damaged directory.
-func (p *stopped) reformDamaged(now time.Time) error {
+func (p *stopped) reformDamaged(opt member.ReformOptions) error {
 	if p.stateErr != nil {
 		repairs, err := damage.Open(p.dir)
 		if err == nil {
@@ -95,5 +98,5 @@ func (p *stopped) reformDamaged(now time.Time) error {
 			return err
 		}
 	}
-	return p.held.DecideReform(p.self.NodeID, now, p.dir)
+	return p.held.DecideReform(p.self.NodeID, opt, p.dir)
 }

@@ -34,6 +34,9 @@ type Options struct {
 	Outdated bool
 	// Now is the wall time, from which ForceNew derives the new term. It is zero if unknown.
 	Now time.Time
+	// Command and Survivors are those of muster.RecoverOptions.
+	Command   []byte
+	Survivors []cluster.Member
 }
 
 // Report is the result of [Inspect]. It is converted to muster.Inspection, which documents the fields.
@@ -90,6 +93,20 @@ func Inspect(dir string, opt Options) (Report, error) {
 	}
 	r := p.report()
 	return r, p.close()
+}
+
+// InspectRunning is like [Inspect] for the directory of a member that runs.
+func InspectRunning(dir *datadir.Dir, self wire.Identity, held member.Recovered) Report {
+	return (&stopped{dir: dir, self: self, held: held}).report()
+}
+
+// InspectDamaged is like [Inspect] for a directory whose repair is about to begin. cause is the damage.
+func InspectDamaged(dir *datadir.Dir, cause error) (Report, error) {
+	p := &stopped{dir: dir, cause: cause}
+	if err := p.readRemains(); err != nil {
+		return Report{}, err
+	}
+	return p.report(), nil
 }
 
 // ForceNew re-forms the cluster around a stopped member; see the package documentation.
@@ -295,13 +312,16 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	// A repeated call must not begin another generation. The member would then outrank a second survivor that was
 	// re-formed by mistake, instead of reporting the conflict.
 	out := Outcome{Before: p.held.Reformed() && r.Outdated == "", LostEnd: r.LogInDoubt}
+	if out.Before && len(opt.Command) > 0 && len(p.held.State.Reform.Command) == 0 {
+		out.Before = false // the earlier call had no command
+	}
 	if !out.Before {
-		if err := p.reform(opt.Now); err != nil {
+		if err := p.reform(member.ReformOptions{Now: opt.Now, Command: opt.Command, Survivors: opt.Survivors}); err != nil {
 			return Outcome{Report: r}, err
 		}
 	}
 	index := p.held.State.Reform.Index
-	out.Kept, out.Unknown = index-1, p.held.State.Reform.Unknown
+	out.Kept, out.Unknown = p.held.State.Reform.Kept(), p.held.State.Reform.Unknown
 	if err := p.reread(); err != nil {
 		return Outcome{Report: r}, err
 	}
@@ -315,9 +335,9 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 }
 
 // reform makes the member the only one of its cluster.
-func (p *stopped) reform(now time.Time) error {
+func (p *stopped) reform(opt member.ReformOptions) error {
 	if p.cause != nil {
-		return p.reformDamaged(now)
+		return p.reformDamaged(opt)
 	}
-	return p.held.Reform(p.self.NodeID, now, p.log, p.dir)
+	return p.held.Reform(p.self.NodeID, opt, p.log, p.dir)
 }

@@ -169,7 +169,7 @@ func (r *Remains) findMembers() error {
 
 // Reforming reports whether an operator has re-formed the cluster around this member, and the log lacks the
 // entry for that. The member's next start writes it.
-func (r *Remains) Reforming() bool { return r.State.Reform != nil && r.State.Reform.Index == r.Last+1 }
+func (r *Remains) Reforming() bool { return r.State.Reform != nil && r.State.Reform.Kept() == r.Last }
 
 // IsMember reports whether the directory is known to be that of a member.
 func (r *Remains) IsMember() bool { return r.State.Stage == wire.InCluster }

@@ -14,7 +14,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/messages"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/internal/wording"
@@ -34,7 +33,7 @@ type adviceCase struct {
 type steps map[string]func(*world)
 
 func TestMain(m *testing.M) {
-	wording.SetProgram(wording.Serve)
+	useWording(wording.Serve)
 	ramdisk.Use()
 	debug.SetGCPercent(400) // the heap is small, so the default collects all the time
 	goleak.VerifyTestMain(m)
@@ -42,34 +41,24 @@ func TestMain(m *testing.M) {
 
 func adviceCases() []adviceCase {
 	return slices.Concat(foundingAdvice, silentAdvice, joiningAdvice, memberAdvice, refusalAdvice, networkAdvice, connectionAdvice,
-		alarmAdvice, requestAdvice, descriptorAdvice, diskAdvice, logAdvice, doubtAdvice, witnessAdvice)
+		alarmAdvice, requestAdvice, descriptorAdvice, diskAdvice, logAdvice, doubtAdvice, witnessAdvice, recoveryAdvice)
 }
 
 // TestAdviceEndsTheWait creates each situation and takes each step. Afterwards the reason must
 // be gone, and all nodes must serve the data that the cluster had.
 func TestAdviceEndsTheWait(t *testing.T) {
-	for i, c := range adviceCases() {
-		if depth.Reduced() && i%16 != 0 {
-			continue // `make advice` runs all cases
-		}
-		for _, words := range slices.Sorted(maps.Keys(c.steps)) {
-			t.Run(strings.Fields(c.keys)[0]+"/"+words, func(t *testing.T) {
-				t.Parallel()
-				inWorld(t, func(w *world) { c.run(w, words) })
-			})
-		}
-	}
+	followAll(t, variant{}, func(string) bool { return true })
 }
 
 func (c adviceCase) run(w *world, words string) {
-	w.at = c.at
+	w.at, w.awaited = c.at, c.keys
 	c.create(w)
 	codes := w.awaitAdvice(c.keys)
 	if !strings.HasPrefix(words, "wait") {
 		time.Sleep(3 * time.Second) // the wait must not end without the step
 		codes = w.awaitAdvice(c.keys)
 	}
-	if !strings.Contains(w.advice, words) {
+	if !strings.Contains(w.advice, w.worded(words)) {
 		w.t.Fatalf("the advice does not say %q: %s", words, w.advice)
 	}
 	for _, m := range readOnlyCommand.FindAllStringSubmatch(w.advice, -1) {
@@ -99,19 +88,29 @@ var (
 )
 
 // allAdvice holds the messages of package diagnose that give advice, by name.
-var allAdvice = func() map[string]messages.Message {
-	all, err := messages.Read("../../..", wording.Serve)
+var allAdvice map[string]messages.Message
+
+// useWording makes servers and tests name settings as the given program does.
+func useWording(p wording.Program) {
+	wording.SetProgram(p)
+	all, err := messages.Read("../../..", p)
 	if err != nil {
 		panic(err)
 	}
-	byName := map[string]messages.Message{}
+	allAdvice = map[string]messages.Message{}
 	for _, m := range all {
 		if m.WayOut != "" {
-			byName[m.Name] = m
+			allAdvice[m.Name] = m
 		}
 	}
-	return byName
-}()
+}
+
+var flagName = regexp.MustCompile(`--[a-z-]+`)
+
+// worded returns the words of a step with the names that the settings have in this world.
+func (w *world) worded(words string) string {
+	return flagName.ReplaceAllStringFunc(words, func(flag string) string { return strings.Trim(wording.Expand("{"+flag+"}"), "{}") })
+}
 
 // awaitAdvice waits until w.at shows the advice with all the given keys. It sets w.advice, and
 // returns the codes of the reasons.
@@ -242,7 +241,8 @@ var followedElsewhere = map[string]string{
 	"test/process TestUpgradeKeepsJoiningOpen":                         "JoinOpen",
 	"test/process TestMigrationKeepsCredentialsSecret":                 "MigrationKeyMissing",
 	"test/scenario TestMajorityWithDamagedSnapshots":                   "DamageNeedsSnapshot",
-	"test/scenario TestDamagedLogIsKeptUntilAQuorumAgrees":             "DamageNeedsQuorum PeerDamaged",
+	"test/scenario TestDamagedLogIsKeptUntilAQuorumAgrees":             "PeerDamaged",
+	"test/scenario TestRecoverRejoinsWhenTheSurvivorRuns":              "Rejoining",
 	"test/scenario TestOnlyMemberKeepsTheLastCopy":                     "DataDamaged",
 	"test/scenario TestAnyDamageHeals":                                 "DataDamagedRepairable DamageRepairing",
 	"test/scenario TestDamageIsNotSent":                                "DamageRepaired",

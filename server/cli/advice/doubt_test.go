@@ -13,21 +13,17 @@ var doubtAdvice = []adviceCase{
 		w.found(three)
 		w.damageLogEnds(three, "n2")
 		w.start("n1 n2")
-	}, steps{"start n3": starts("n3"), "muster recover force-new": reformAtBest("n1 n2")}},
+	}, steps{"start n3": starts("n3"), recoverQuorum: recovers}},
 	{"LogInDoubtAll", "n1", func(w *world) {
 		w.found(three)
 		w.damageLogEnds(three, "n1 n2")
 		w.start(three)
-	}, steps{"muster recover force-new": reformAtBest(three)}},
+	}, steps{recoverQuorum: recovers}},
 	{"LogInDoubtAlone", "n1", func(w *world) {
 		w.found("n1")
 		w.damageLogEnds("n1", "n1")
 		w.start("n1")
-	}, steps{"muster recover force-new": func(w *world) {
-		w.stop("n1")
-		w.follow("n1", "muster recover force-new")
-		w.start("n1")
-	}}},
+	}, steps{recoverQuorum: recovers}},
 }
 
 // damageLogEnds stops all hosts, and overwrites the newest log record of some. That record is the empty one
@@ -45,17 +41,5 @@ func (w *world) damageLogEnds(all, damaged string) {
 		copy(b[start:], bytes.Repeat([]byte("x"), 2*headerBytes))
 		w.check(os.WriteFile(newest, b, 0o600))
 		w.check(os.Remove(w.path(name + "/repairs"))) // as after a crash; the record of an orderly stop shows where the log ends
-	}
-}
-
-// reformAtBest re-forms the cluster at the member that the advice says to stop.
-func reformAtBest(hosts string) func(*world) {
-	return func(w *world) {
-		_, rest, _ := strings.Cut(w.advice, "stop ")
-		best, _, _ := strings.Cut(rest, ",")
-		w.stop(best)
-		w.follow(best, "muster recover force-new")
-		w.start(best)
-		w.rejoin(strings.Replace(hosts, best, "", 1))
 	}
 }

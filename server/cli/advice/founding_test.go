@@ -274,7 +274,7 @@ var joiningAdvice = []adviceCase{
 	{"JoinPendingNoLeader", "n2", twoWiped, steps{"run `muster why` on a member that has its data": func(w *world) {
 		w.at = "n1"
 		w.awaitAdvice("NoQuorumReachableLost")
-		reformAtN1(w)
+		recovers(w)
 	}}},
 	{"JoinRefused", "n4", func(w *world) { w.found("n1"); w.start("n4", "--name=n1") }, steps{
 		"fix the cause": startsEmpty("n4", "--name=n4"),

@@ -24,9 +24,10 @@ var logAdvice = []adviceCase{
 		if out := w.run("n3", "recover inspect --data-dir "+w.path("n3")); !strings.Contains(out, "Keep this member") {
 			w.t.Errorf("inspect does not say that this is the member to keep:\n%s", out)
 		}
-		w.follow("n3", "muster recover force-new")
-		w.start("n3")
-		w.rejoin("n1 n2")
+		w.start(three)
+		w.awaitAdvice("ConflictLogsDiffer")
+		recovers(w)
+		w.checkHas("n3", "key49")
 	}, "on another member instead": func(w *world) {
 		w.stop("n1 n2 n3")
 		w.follow("n1", "muster recover force-new --outdated")

@@ -20,7 +20,7 @@ import (
 var networkAdvice = []adviceCase{
 	{"NoQuorumReachable", "n1", down("n2 n3"), steps{
 		"start 1 of the missing members": starts("n2"),
-		"muster recover force-new":       reformAtN1,
+		recoverQuorum:                    recovers,
 	}},
 	{"NoQuorumReachable", "n3", func(w *world) { w.found(three); w.cut("n3", "n1 n2") }, steps{
 		"repair the network": repairsNetwork,
@@ -33,10 +33,10 @@ var networkAdvice = []adviceCase{
 	}, steps{"restart this node with those in --seeds": starts("n1", "--seeds=n2:2381")}},
 	{"NoQuorumReachableLost OtherNodeThereNoLeader", "n1", twoWiped, steps{
 		"start the members with them": startsOld("n2 n3"),
-		"muster recover force-new":    reformAtN1,
+		recoverQuorum:                 recovers,
 	}},
 	{"NoQuorumReachableLost", "n1", func(w *world) { w.found("n1 n2"); w.startEmpty("n2") }, steps{
-		"muster recover force-new": reformAtN1,
+		recoverQuorum: recovers,
 	}},
 	{"NoQuorumReachableNetwork", "n3", func(w *world) { w.found(three); w.cut("n3", "n1"); w.block("n3", "n2") }, steps{
 		"repair the network": repairsNetwork,
@@ -73,7 +73,7 @@ var connectionAdvice = []adviceCase{
 		"the same join token": func(w *world) { w.start("n4", w.tokenFlag()) },
 	}},
 	{"OtherNodeThere", "n1", func(w *world) { w.found(three); w.startEmpty("n3", "--name=n9") }, steps{
-		"muster remove": func(w *world) { time.Sleep(5 * time.Second); w.follow("n1", "muster remove") },
+		"muster remove": func(w *world) { w.ready("n3"); time.Sleep(5 * time.Second); w.follow("n1", "muster remove") },
 	}},
 	{"OtherNodeThere", "n1", func(w *world) { w.found(three); w.block("n3", "n1 n2"); w.startEmpty("n3") }, steps{
 		"start n3 again with its data directory": func(w *world) { w.startOld("n3"); w.repairNetwork() },
@@ -181,7 +181,7 @@ func checkAdviceInPartition(w *world, at string, open map[[2]string]bool) {
 	for l, works := range open {
 		asked := func(name string) bool { return name == at || open[[2]string{at, name}] }
 		if works && (asked(l[0]) || asked(l[1])) {
-			forbidden = append(forbidden, "muster remove "+l[0], "muster remove "+l[1], "force-new")
+			forbidden = append(forbidden, "muster remove "+l[0], "muster remove "+l[1], "muster recover")
 		}
 	}
 	if w.status("n1").Leader|w.status("n2").Leader|w.status("n3").Leader == 0 {
@@ -214,9 +214,6 @@ func twoWiped(w *world) {
 // reformAtN1 follows the advice to re-form the cluster, with n1 as the survivor.
 func reformAtN1(w *world) {
 	w.stop(three)
-	if strings.Contains(w.advice, "muster recover inspect") {
-		w.follow("n1", "muster recover inspect")
-	}
 	w.follow("n1", "muster recover force-new")
 	w.start("n1")
 	w.rejoin("n2")

@@ -1,8 +1,6 @@
 package advice
 
 import (
-	"strings"
-
 	"github.com/musterhq/muster/cluster"
 )
 
@@ -51,26 +49,17 @@ var witnessAdvice = []adviceCase{
 		w.check(w.put("n1", "only on n1", 1))
 		w.stop("n1")
 		w.start("n2")
-	}, steps{"start n1": starts("n1"), "muster recover force-new": reformAtBest(three)}},
+	}, steps{"start n1": starts("n1"), recoverQuorum: recovers}},
 	{"WitnessAheadOfAll", "n1", func(w *world) {
 		onlyDataVoter(w)
 		w.copy("n1", "n1.old")
 		w.check(w.put("n1", "lost", 1))
 		w.startOld("n1")
-	}, steps{"muster recover force-new": reformAtBest("n1 n3")}},
+	}, steps{recoverQuorum: recovers}},
 	{"ConflictLogsDifferWitness", "n1", func(w *world) {
 		withWitness(w)
 		leaveWritesOnlyOnN3(w)
-	}, steps{"muster recover force-new": func(w *world) {
-		keep, others := "n1", "n2 n3"
-		if strings.Contains(w.advice, " on n2,") {
-			keep, others = "n2", "n1 n3"
-		}
-		w.stop(three)
-		w.follow(keep, "muster recover force-new")
-		w.start(keep)
-		w.rejoin(others)
-	}}},
+	}, steps{recoverQuorum: recovers}},
 	{"WitnessOnStandby", "n1", func(w *world) { w.found("n1"); w.join("n4", "--witness") }, steps{
 		"an even number of members with data": starts("n5"),
 	}},

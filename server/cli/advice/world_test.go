@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -20,6 +21,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
@@ -59,11 +61,13 @@ type world struct {
 	ca       *testcert.Authority
 	policy   cluster.Policy // of new clusters
 	lister   lister
+	variant  variant
 
 	hasData     bool   // dataKey was written, and must not be lost
 	twoClusters bool   // the nodes need not end up in one cluster
 	at          string // the host that shows the advice
 	refused     string // the command whose refusal shows the advice; "" if `muster why` shows it
+	awaited     string // the keys of the case
 	advice      string // as it was printed
 }
 
@@ -74,6 +78,8 @@ type host struct {
 	files  *descriptors.Pool // nil: no limit
 	server *server.Server    // nil if it is stopped
 	mock   *stranger         // runs in place of the server, or nil
+
+	startAgain func() (*server.Server, error)
 }
 
 const dataKey = "data"
@@ -110,6 +116,9 @@ func (w *world) host(name string) *host {
 		if !slices.Contains([]string{"n1", "n2", "n3"}, name) {
 			w.set(name, "--join-only")
 		}
+		if name == w.variant.host {
+			w.set(name, w.variant.flag)
+		}
 	}
 	return w.hosts[name]
 }
@@ -145,10 +154,17 @@ func (w *world) start(hosts string, flags ...string) {
 	for name := range strings.FieldsSeq(hosts) {
 		h, set := w.host(name), pflag.NewFlagSet("serve", pflag.ContinueOnError)
 		parsed := serveflags.New(set)
-		w.check(set.Parse(slices.Collect(maps.Values(h.flags))))
+		if w.variant.etcdFlags {
+			w.parseEtcdFlags(name, set, parsed)
+		} else {
+			w.check(set.Parse(slices.Collect(maps.Values(h.flags))))
+		}
 		cfg, err := parsed.ServerConfig(slog.New(slog.NewTextHandler(w.t.Output(), nil)))
 		w.check(err)
 		cfg.Node.Network, cfg.Node.Policy = w.net.Node(name), w.policy
+		if w.variant.etcdFlags {
+			cfg.Node.Policy.AllVote, cfg.Node.Policy.ListedOnly = true, true
+		}
 		w.firewall.config(name, &cfg.Node)
 		w.net.Up(name)
 		ctx := fsys.NewContext(w.context(name), h.disk)
@@ -157,6 +173,34 @@ func (w *world) start(hosts string, flags ...string) {
 		}
 		h.server, err = server.Start(ctx, cfg)
 		w.check(err)
+		h.startAgain = func() (*server.Server, error) { return server.Start(ctx, cfg) }
+	}
+}
+
+// supervise does what `muster serve` and an attentive operator do meanwhile: it starts the servers again that ask for
+// it, and approves new nodes. It must not run at the same time as other methods of w.
+func (w *world) supervise() {
+	for _, name := range w.running() {
+		if h := w.hosts[name]; errors.Is(h.server.Err(), muster.ErrNeedsRepair) {
+			var err error
+			h.server, err = h.startAgain()
+			w.check(err)
+		}
+	}
+	w.approveIfAsked()
+}
+
+// await calls f, and supervises the servers until f returns.
+func (w *world) await(f func()) {
+	done := make(chan struct{})
+	go func() { defer close(done); f() }()
+	for {
+		select {
+		case <-done:
+			return
+		case <-time.After(200 * time.Millisecond):
+			w.supervise()
+		}
 	}
 }
 
@@ -241,7 +285,20 @@ func (w *world) ready(hosts string) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
 	defer cancel()
 	for name := range strings.FieldsSeq(hosts) {
-		w.check(w.host(name).server.Ready(ctx))
+		for {
+			var err error
+			s := w.host(name).server
+			if w.await(func() { err = s.Ready(ctx) }); err == nil {
+				break
+			}
+			select {
+			case <-s.Done():
+			case <-ctx.Done():
+			}
+			if w.supervise(); w.host(name).server == s {
+				w.check(err)
+			}
+		}
 	}
 }
 
@@ -278,6 +335,7 @@ func (w *world) until(what string, ok func() bool) {
 		if ok() {
 			return nil
 		}
+		w.supervise()
 		time.Sleep(100 * time.Millisecond) // poll rarely: most conditions run a command, and virtual time is cheap
 		return allWhy{w}
 	})
@@ -310,7 +368,14 @@ func (w *world) try(at, args string) (string, error) {
 	}
 	root.SetArgs(strings.Fields(args))
 	root.SetOut(&out)
-	if err := root.ExecuteContext(w.kit.Context()); err != nil {
+	var err error
+	execute := func() { err = root.ExecuteContext(w.kit.Context()) }
+	if strings.HasPrefix(args, "recover quorum") {
+		w.await(execute) // it waits for a restart
+	} else {
+		execute()
+	}
+	if err != nil {
 		return "", fmt.Errorf("muster %s: %w", args, err)
 	}
 	return out.String(), nil

@@ -223,7 +223,7 @@ func (r *run) named(name string) *member {
 }
 
 func reformIfAdvised(e *episode, _ *member, reason event.Reason) bool {
-	if !strings.Contains(reason.WayOut, "force-new") {
+	if !strings.Contains(reason.WayOut, "muster recover quorum") && !strings.Contains(reason.WayOut, "muster.ForceNew") {
 		return false
 	}
 	if !e.destroyed.Load() {
@@ -233,16 +233,17 @@ func reformIfAdvised(e *episode, _ *member, reason event.Reason) bool {
 	return true
 }
 
-var keepMember = regexp.MustCompile(`(?:keep the data directory of|stop|--cluster \S+ on) (n\d+)`)
+var keepMember = regexp.MustCompile(`keep the data directory of (n\d+)`)
 
 func reformAroundNamedMember(e *episode, at *member, reason event.Reason) bool {
 	if !e.destroyed.Load() {
 		e.fail("%s reports %s, although all members run and no disk has lost data", at.Name, reason.Code)
 	}
+	var keep *member
 	if name := keepMember.FindStringSubmatch(reason.WayOut); name != nil {
-		at = e.named(name[1])
+		keep = e.named(name[1])
 	}
-	e.reform(at)
+	e.reform(keep)
 	return true
 }
 

@@ -10,6 +10,35 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
+// Recover is like [muster.Recover], but refuses a member that could not start afterwards. The operator would
+// otherwise give up the other members, which may have the last intact copy. Unless inspected is nil, Recover calls it
+// before it changes anything.
+func Recover(
+	ctx context.Context, dir string, opt muster.RecoverOptions, inspected func(*muster.Inspection) error,
+) (muster.Reformation, error) {
+	r, err := muster.Inspect(dir)
+	if err != nil {
+		return muster.Reformation{}, ExplainDirectory(ctx, dir, err)
+	}
+	if inspected != nil {
+		if err := inspected(&r); err != nil {
+			return muster.Reformation{}, err
+		}
+	}
+	switch unfit, err := MarkUnfit(ctx, &r); {
+	case err != nil:
+		return muster.Reformation{}, err
+	case unfit:
+		return muster.Reformation{}, UnfitError(&r)
+	}
+	return muster.Recover(dir, opt)
+}
+
+// UnfitError returns an error that says why the cluster can't be re-formed from the member. r.Unfit must be set.
+func UnfitError(r *muster.Inspection) error {
+	return fmt.Errorf("%w: the cluster can't be re-formed from %s: %s", muster.ErrData, r.Name, r.Unfit)
+}
+
 // MarkUnfit sets r.Unfit if the inspected member could not start after force-new. A start needs an intact store or
 // snapshot, and all log entries after it. MarkUnfit reports whether it has set r.Unfit.
 //

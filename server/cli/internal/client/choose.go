@@ -92,7 +92,7 @@ func (c *Client) choose(ctx context.Context, endpoints []string) (string, error)
 // probe finds out whether the member at endpoint has a quorum. It calls responded before the step that
 // may wait for an election.
 func (c *Client) probe(ctx context.Context, endpoint string, responded func()) (fitness, error) {
-	st, err := c.only(endpoint).Status(ctx)
+	st, err := c.Only(endpoint).Status(ctx)
 	if errors.As(err, new(*unreachableError)) {
 		return unreachable, err
 	}
@@ -124,8 +124,8 @@ func (c *Client) probe(ctx context.Context, endpoint string, responded func()) (
 	return responds, nil
 }
 
-// only returns a client that sends its requests to one endpoint.
-func (c *Client) only(endpoint string) *admin.Client {
+// Only returns a client that sends its requests to one endpoint.
+func (c *Client) Only(endpoint string) *admin.Client {
 	send := func(req *http.Request) (*http.Response, error) { return c.send(endpoint, req) }
 	return &admin.Client{Addr: endpoint, User: c.User, Password: c.Password, Do: send}
 }

@@ -29,7 +29,7 @@ func (c *Client) Explain(ctx context.Context, err error) (endpoint string, why *
 	if endpoint, err = quick.choose(ctx, c.given); err != nil {
 		return "", nil
 	}
-	one := c.only(endpoint)
+	one := c.Only(endpoint)
 	// A silent member must not double the time that the command takes.
 	first, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

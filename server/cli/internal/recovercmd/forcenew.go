@@ -8,16 +8,22 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/survivor"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/salvage"
 )
 
 func forceNewCommand(p *process.Process) *cobra.Command {
-	var opt muster.ForceNewOptions
+	var opt muster.RecoverOptions
+	var bump int64
 	var yes bool
 	var check *backupCheck
 	cmd := offlineCommand(p, &cobra.Command{
@@ -26,7 +32,12 @@ func forceNewCommand(p *process.Process) *cobra.Command {
 		Long: `Re-form the cluster from the stopped member with this data directory, after the
 majority of the voters was lost for good. The member keeps everything in its log
 and becomes the only voter. All other members are given up, even if they still
-work: writes that are not in this member's log are lost.
+work: writes that are not in this member's log are lost. ` + "`muster recover quorum`" + `
+compares the survivors first, and leaves less to do afterwards.
+
+The revisions of lost writes are used again, so a client that resumes a watch misses
+changes without an error. Unless this member has all writes, add --bump-revision.
+That ` + usage.EndsWayBack("0.5.0") + `.
 
 Make sure that no other member runs before this one is started: they could still
 be a majority of the old cluster and accept writes. When they later meet the new
@@ -38,12 +49,15 @@ them it only shows what it would do. If it is interrupted, for example by a powe
 failure, run it again or start the member: both complete the change.
 
 ` + backupCheckHelp,
-	}, func(ctx context.Context, dir string, out *output.Printer) error {
+	}, func(ctx context.Context, dir string, out *output.Printer) (err error) {
+		if opt.Command, err = kv.EncodeBump(bump); err != nil {
+			return exit.Usagef("--bump-revision: %w", err)
+		}
 		if opt.Cluster == "" && !yes {
 			return proposeForceNew(ctx, p, dir, check)
 		}
 		var backups survivor.BackupReport
-		r, err := survivor.ForceNew(ctx, dir, opt, func(member *muster.Inspection) (err error) {
+		r, err := salvage.Recover(ctx, dir, opt, func(member *muster.Inspection) (err error) {
 			if backups, err = check.run(ctx, member); err == nil && backups.IsWarning() {
 				backups.Print(p.Err)
 			}
@@ -57,15 +71,18 @@ failure, run it again or start the member: both complete the change.
 		}
 		result := struct {
 			muster.Reformation
-			Backups survivor.BackupReport `json:"backups"`
-		}{r, backups}
-		return out.Print(result, func(w io.Writer) { printReformation(w, &r, &backups) })
+			Backups      survivor.BackupReport `json:"backups"`
+			BumpRevision int64                 `json:"bump_revision"`
+		}{r, backups, bump}
+		return out.Print(result, func(w io.Writer) { printReformation(w, &r, &backups, bump) })
 	})
 	check = newBackupCheck(p, cmd.Flags())
 	cmd.Flags().BoolVar(&opt.Outdated, "outdated", false,
 		"use this member although its disk was put back, or the cluster was re-formed from another one; that one is given up")
 	cmd.Flags().StringVar(&opt.Cluster, "cluster", "", "name of the cluster, to confirm the change and the directory")
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the change without the name of the cluster")
+	cmd.Flags().Int64Var(&bump, "bump-revision", 0,
+		"number to add to the revision, which is also marked as compacted, so that clients that watch read everything again")
 	return cmd
 }
 
@@ -81,7 +98,7 @@ func proposeForceNew(ctx context.Context, p *process.Process, dir string, check 
 	}
 	printInspection(p.Err, &r, &backups)
 	if r.Unfit != "" && !r.NeedsOutdated() {
-		return survivor.UnfitError(&r)
+		return salvage.UnfitError(&r)
 	}
 	return exit.WithHint(exit.Usagef("nothing was changed, because the change was not confirmed"),
 		fmt.Sprintf("It would give up %s, and all writes after index %d of the log. Compare this member\n"+
@@ -92,13 +109,40 @@ func proposeForceNew(ctx context.Context, p *process.Process, dir string, check 
 // forceNewFlags returns the flags with which force-new accepts the inspected member.
 func forceNewFlags(r *muster.Inspection) string {
 	flags := "--cluster " + shell.Quote(r.Cluster)
-	if r.NeedsOutdated() {
-		flags += " --outdated"
+	switch {
+	case r.NeedsOutdated(): // the cluster that is given up may have been bumped already
+		flags += fmt.Sprint(" --outdated --bump-revision ", 2*archive.BumpUnit)
+	case len(r.Members) > 1 || r.LogInDoubt:
+		flags += fmt.Sprint(" --bump-revision ", archive.BumpUnit)
 	}
 	return flags
 }
 
-func printReformation(w io.Writer, r *muster.Reformation, backups *survivor.BackupReport) {
+// forceNewLine returns the command that re-forms the cluster from the inspected member.
+func forceNewLine(r *muster.Inspection) string {
+	return fmt.Sprintf("muster recover force-new --data-dir %s %s", shell.Quote(r.Dir), forceNewFlags(r))
+}
+
+// printBump says what clients notice of lost writes. remedy is printed if they notice nothing.
+func printBump(w io.Writer, bump int64, remedy string) {
+	if bump > 0 {
+		output.Printf(w, "The revision is raised by %d and marked as compacted: clients that watch read everything again.\n", bump)
+		return
+	}
+	output.Printf(w, "The revisions of lost writes are used again: restart clients that watch or cache keys.\n%s", remedy)
+}
+
+// printJoin says how new nodes join the member with the given name and peer address.
+func printJoin(w io.Writer, name, addr string) {
+	output.Printf(w, `    Start each with an empty data directory and with --join-only --seeds %s.
+    Keep its other flags, such as --witness, but drop --single and --expect.
+    With --etcd-flags, use --initial-cluster-state existing instead, and list %s in --initial-cluster.
+    With --etcd-flags, or if the cluster needs approval for new nodes, also run
+    "muster approve PEER-ADDRESS" for each.
+`, addr, name)
+}
+
+func printReformation(w io.Writer, r *muster.Reformation, backups *survivor.BackupReport, bump int64) {
 	if r.Before {
 		fmt.Fprintln(w, "The cluster was re-formed earlier; nothing was changed.")
 	}
@@ -122,6 +166,10 @@ func printReformation(w io.Writer, r *muster.Reformation, backups *survivor.Back
 			"If %s then doesn't start, keep all data directories, and run: muster snapshot save saved.db --data-dir %s\n",
 			r.Name, shell.Quote(r.Dir))
 	}
+	if bump > 0 || len(r.Lost) > 0 || r.LostEnd {
+		printBump(w, bump, fmt.Sprintf("To avoid that, repeat this command with --bump-revision %d before you start %s.\n",
+			archive.BumpUnit, r.Name))
+	}
 	if len(r.Lost) == 0 {
 		output.Printf(w, "\nNext: start %s with the same flags as before.\n", r.Name)
 		return
@@ -134,14 +182,9 @@ func printReformation(w io.Writer, r *muster.Reformation, backups *survivor.Back
 	output.Table(w, []string{"ID", "NAME"}, rows)
 	output.Printf(w, `
 Next:
-  1. Start %s with the same flags as before, and check that it serves clients.
-  2. Move the data directories of the other members away, if you may need them.
-  3. Start the other members with empty data directories, and with --join-only and
-     --seeds with the peer address of %[1]s. They join, and vote when they are up to date.
-     Keep their other flags, such as --witness.
-     With --etcd-flags, list %[1]s in --initial-cluster instead of --seeds.
-  4. With --etcd-flags, or if the cluster needs approval for new nodes, run
-     "muster approve PEER-ADDRESS" for each of the other members.
-  5. Restart clients that watch or cache keys. The revisions of lost writes are used again.
+  Start %s with the same flags as before, and check that it serves clients.
+  Move the data directories of the other members away, if you may need them.
 `, r.Name)
+	self, _ := (&cluster.Membership{Members: r.Members}).Member(r.ID)
+	printJoin(w, r.Name, self.PeerAddr)
 }

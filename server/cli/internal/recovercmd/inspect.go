@@ -92,12 +92,13 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *survivor.Backup
 	if r.BestCopy {
 		fmt.Fprintln(w,
 			"\nKeep this member, whatever the last terms of the others are: it holds acknowledged writes that they have lost.")
-		output.Printf(w, "Run: muster recover force-new --data-dir %s %s\n", shell.Quote(r.Dir), forceNewFlags(r))
+		output.Printf(w, "Run: %s\n", forceNewLine(r))
 		return
 	}
 	output.Printf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\n",
 		r.Generation, r.LastTerm, r.LastIndex)
-	fmt.Fprintln(w, "The first number that differs decides: the member with the higher one has more data.")
+	output.Printf(w, "To compare it with those that run, and re-form the cluster from the best, run:\n"+
+		"  muster recover quorum --data-dir %s\n", shell.Quote(r.Dir))
 	if r.Damage != "" {
 		fmt.Fprintln(w,
 			"This member repairs its damage when it starts after force-new. Prefer an intact member with the same numbers.")
@@ -112,6 +113,5 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *survivor.Backup
 	if backups.Verdict == survivor.Newer {
 		condition += ", and you don't need the newer state in the backups"
 	}
-	output.Printf(w, "%s, run: muster recover force-new --data-dir %s %s\n",
-		condition, shell.Quote(r.Dir), forceNewFlags(r))
+	output.Printf(w, "%s, run: %s\n", condition, forceNewLine(r))
 }

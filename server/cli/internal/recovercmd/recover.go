@@ -22,17 +22,14 @@ member. If the majority still runs, use ` + "`muster remove`" + ` to remove lost
 The same steps apply if members refuse each other because their data directories
 were put back from copies that were taken at different times.
 
-  1. Stop all survivors, and run on each one:
-       muster recover inspect --data-dir DIR
-  2. Choose the survivor with the highest generation, then last term, then last
-     index, unless inspect or ` + "`muster why`" + ` names the member to keep. Run the
-     command that inspect has printed for it:
-       muster recover force-new --data-dir DIR --cluster NAME
-  3. Start this member. Start all others with empty data directories: they join.
+  1. Start the members that still have their data. Keep the lost ones stopped.
+  2. Compare the survivors:
+       muster recover quorum --endpoint SURVIVOR:2379
+  3. Repeat the command with --cluster NAME. It re-forms the cluster from the best one.
 
 ` + usage.WhichCommand,
 	}
-	cmd.AddCommand(inspectCommand(p), forceNewCommand(p))
+	cmd.AddCommand(quorumCommand(p), inspectCommand(p), forceNewCommand(p))
 	return cmd
 }
 

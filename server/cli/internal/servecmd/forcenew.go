@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/cli/internal/survivor"
+	"github.com/musterhq/muster/server/internal/salvage"
 )
 
 // forcedFile exists in the data directory if the last start had --force-new-cluster.
@@ -80,7 +81,7 @@ func reform(
 		return "", exit.WithHint(exit.Usagef("--force-new-cluster would split the cluster, because %s", cause),
 			"Start this member without the flag, or stop the others first. `muster why` explains what the cluster waits for.")
 	}
-	r, err := survivor.ForceNew(ctx, stored.Dir, muster.ForceNewOptions{}, func(member *muster.Inspection) error {
+	r, err := salvage.Recover(ctx, stored.Dir, muster.RecoverOptions{}, func(member *muster.Inspection) error {
 		if c := survivor.ReportBackups(ctx, member, flags, survivor.DefaultTimeout); c.IsWarning() {
 			c.Print(p.Err)
 		}

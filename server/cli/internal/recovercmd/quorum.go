@@ -1,0 +1,277 @@
+package recovercmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/cli/internal/survivor"
+	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/service/recovery"
+)
+
+// restartTimeout is how long the command waits for a running member to come back with a leader.
+const restartTimeout = time.Minute
+
+// quorumCall is one run of `muster recover quorum`. Its exported fields are the output in JSON.
+type quorumCall struct {
+	*survivor.Survey
+	Generation   uint64                `json:"generation"`
+	BumpRevision int64                 `json:"bump_revision"`
+	Backups      survivor.BackupReport `json:"backups"`
+
+	session *session.Session
+	check   *backupCheck
+	dirs    []string
+	cluster string
+	yes     bool
+}
+
+func quorumCommand(p *process.Process) *cobra.Command {
+	c := &quorumCall{}
+	cmd := &cobra.Command{
+		Use:   "quorum [--data-dir DIR]... [--cluster NAME | --yes]",
+		Short: "Compare the survivors, and re-form the cluster from the one with the most data",
+		Long: `Compare the survivors of a cluster that has lost its majority for good, and re-form
+the cluster from the one with the most data. The command asks the endpoints and all
+members that they list, and reads the data directories of stopped members. It names
+the members that it could not ask: make sure that they stay stopped.
+
+A running member restarts by itself, and the other survivors join it again. If writes
+may be lost, the revision is raised and marked as compacted, so that clients that
+watch read everything again.
+
+The command refuses while a quorum responds. It needs the role root, or access to the
+directory of the best survivor. Without --cluster or --yes it only shows what it would do.
+Raising the revision ` + usage.EndsWayBack("0.5.0") + `.
+
+` + backupCheckHelp,
+		Args: usage.NoArgs,
+	}
+	session.Command(p, cmd, func(_ context.Context, s *session.Session, _ []string) error {
+		c.session, s.Local = s, true // the errors say more than `muster why`
+		endpoints, flag := s.Endpoints, cmd.Flag("endpoint")
+		if len(c.dirs) > 0 && !flag.Changed && flag.Value.String() == flag.DefValue {
+			endpoints = nil // another cluster may run at the default address
+		}
+		return c.run(cmd.Context(), p, endpoints, cmd.Flags().Changed("bump-revision"))
+	})
+	cmd.Flag("endpoint").Usage = "client addresses of running survivors; one is enough if it lists the others (env MUSTER_ENDPOINT)"
+	cmd.Flags().StringArrayVar(&c.dirs, "data-dir", nil, "data directory of a stopped survivor; may be repeated")
+	cmd.Flags().StringVar(&c.cluster, "cluster", "", "name of the cluster, to confirm the change")
+	cmd.Flags().BoolVar(&c.yes, "yes", false, "confirm the change without the name of the cluster")
+	cmd.Flags().Int64Var(&c.BumpRevision, "bump-revision", 0,
+		fmt.Sprintf("number to add to the revision; 0 keeps the history (default: %d if writes may be lost)", archive.BumpUnit))
+	c.check = newBackupCheck(p, cmd.Flags())
+	return cmd
+}
+
+func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []string, bumpGiven bool) (err error) {
+	if _, err := kv.EncodeBump(c.BumpRevision); err != nil {
+		return exit.Usagef("--bump-revision: %w", err)
+	}
+	if c.Survey, err = survivor.Ask(ctx, c.session.Client, endpoints, c.dirs); err != nil {
+		return err
+	}
+	c.printSurvey(p.Err)
+	if err := c.checkBest(); err != nil {
+		return err
+	}
+	best := c.Best()
+	if !bumpGiven && c.MayLoseWrites() {
+		c.BumpRevision = archive.BumpUnit
+	}
+	if err := c.compareBackups(ctx); err != nil {
+		return err
+	}
+	if c.Backups.IsWarning() {
+		c.Backups.Print(p.Err)
+	}
+	if c.cluster == "" && !c.yes {
+		return exit.WithHint(exit.Usagef("nothing was changed, because the change was not confirmed"),
+			fmt.Sprintf("It would re-form the cluster from %s. %s\nTo confirm, add --cluster %s", best.Name, c.loss(), shell.Quote(best.Cluster)))
+	}
+	if best.Endpoint != "" {
+		err = c.reformRunning(ctx)
+	} else {
+		err = c.reformStopped(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return c.session.Print(c, c.printResult)
+}
+
+// checkBest returns an error unless the cluster may be re-formed from the best survivor.
+func (c *quorumCall) checkBest() error {
+	best := c.Best()
+	if c.cluster != "" && c.cluster != best.Cluster {
+		return exit.Usagef("%s belongs to cluster %q, not %q; check the endpoints and the directories", best.Name, best.Cluster, c.cluster)
+	}
+	if err := c.CheckQuorum(); err != nil {
+		return exit.WithHint(err, "`muster why` explains what it waits for, and `muster remove` removes a lost member.")
+	}
+	for _, u := range c.Unasked {
+		if u.Runs {
+			return exit.WithHint(fmt.Errorf("nothing was changed: %s runs and may have more data, but could not be asked", u.Name),
+				"Add its client address to --endpoint, with the credentials that it needs. If it runs an earlier release,\n"+
+					"upgrade it, or stop it and add its --data-dir.")
+		}
+	}
+	without := fmt.Sprintf("To go on without %s, stop it, and repeat this command without its directory.", best.Name)
+	switch {
+	case best.NeedsOutdated():
+		return exit.WithHint(salvage.UnfitError(&best.Inspection), fmt.Sprintf("%s\nTo use it all the same, stop it and run: %s",
+			without, forceNewLine(&best.Inspection)))
+	case best.Unfit != "":
+		return exit.WithHint(salvage.UnfitError(&best.Inspection), without)
+	case best.MustStop:
+		return exit.WithHint(fmt.Errorf("nothing was changed: %s has the most data, but can't check permissions until it is repaired", best.Name),
+			fmt.Sprintf("Stop it, and repeat this command on its machine with --data-dir %s", shell.Quote(best.Dir)))
+	}
+	return nil
+}
+
+func (c *quorumCall) compareBackups(ctx context.Context) (err error) {
+	switch best := c.Best(); {
+	case best.Endpoint == "":
+		c.Backups, err = c.check.run(ctx, &best.Inspection)
+	case best.Backups:
+		c.Backups = survivor.NotCompared(errors.New("only a stopped member is compared with them"))
+		c.Backups.MemberRevision = best.Revision
+	default:
+		c.Backups.Verdict = survivor.NoBackups
+	}
+	return err
+}
+
+func (c *quorumCall) reformStopped(ctx context.Context) error {
+	command, err := kv.EncodeBump(c.BumpRevision)
+	if err != nil {
+		return err
+	}
+	r, err := salvage.Recover(ctx, c.Best().Dir, muster.RecoverOptions{Command: command, Survivors: c.Members()}, nil)
+	c.Generation = r.Generation
+	return err
+}
+
+// reformRunning asks the best survivor to re-form the cluster, and waits until it has restarted and leads.
+func (c *quorumCall) reformRunning(ctx context.Context) error {
+	best, client := c.Best(), c.session.Client
+	requestCtx, cancel := client.Timeout(ctx)
+	defer cancel()
+	req := recovery.Request{ID: best.ID, Generation: best.Generation, BumpRevision: c.BumpRevision, Survivors: c.Members()}
+	if _, err := client.Only(best.Endpoint).Post(requestCtx, recovery.Path, req); err != nil {
+		return err
+	}
+	ctx, cancel = context.WithTimeout(ctx, restartTimeout)
+	defer cancel()
+	for wait.Sleep(ctx, 100*time.Millisecond) == nil {
+		switch now, err := survivor.AskOne(ctx, client, best.Endpoint); {
+		case err != nil || now.ID != best.ID:
+		case now.Generation > best.Generation && now.Quorum == recovery.Leader:
+			c.Generation = now.Generation
+			return nil
+		case now.Generation == best.Generation && now.Epoch != best.Epoch:
+			return exit.WithHint(fmt.Errorf("%s has restarted without re-forming the cluster; its log says why", best.Name),
+				"To go on without it, stop it, and repeat this command.")
+		}
+	}
+	return &exit.Error{
+		Code: exit.Unknown, Err: fmt.Errorf("%s has accepted the request, but doesn't lead after %v", best.Name, restartTimeout),
+		Hint: "Start it if it has ended, and run `muster why` there. Repeating this command does no harm.",
+	}
+}
+
+func (c *quorumCall) printSurvey(w io.Writer) {
+	var rows [][]string
+	for _, a := range c.Survivors {
+		var notes []string
+		if a.Damage != "" {
+			notes = append(notes, "damaged")
+		}
+		if a.LogInDoubt {
+			notes = append(notes, "log in doubt")
+		}
+		if a.BestCopy {
+			notes = append(notes, "has writes that others lost")
+		}
+		if a.Outdated != "" {
+			notes = append(notes, "outdated")
+		}
+		rows = append(rows, []string{a.Name, output.Role(a.Role(), a.NodeRole, false), cmp.Or(a.Endpoint, a.Dir),
+			fmt.Sprint(a.Generation), fmt.Sprint(a.LastTerm), fmt.Sprint(a.LastIndex), output.Dash(strings.Join(notes, ", "))})
+	}
+	output.Table(w, []string{"SURVIVOR", "ROLE", "AT", "GENERATION", "LAST TERM", "LAST INDEX", "NOTES"}, rows)
+	for _, u := range c.Unasked {
+		output.Printf(w, "Could not ask %s: %s.\n", u.Name, u.Error)
+	}
+	fmt.Fprintln(w)
+}
+
+// loss says what the recovery costs.
+func (c *quorumCall) loss() string {
+	if !c.MayLoseWrites() {
+		return "No acknowledged write is lost."
+	}
+	return fmt.Sprintf("Writes after index %d of its log, if there were any, are lost.", c.Best().LastIndex)
+}
+
+func (c *quorumCall) printResult(w io.Writer) {
+	best := c.Best()
+	output.Printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n%s\n", best.Cluster, best.ClusterID, best.Name, c.Generation, c.loss())
+	if c.BumpRevision > 0 || c.MayLoseWrites() {
+		printBump(w, c.BumpRevision, "")
+	}
+	fmt.Fprintln(w, "\nNext:")
+	if best.Endpoint == "" {
+		output.Printf(w, "  Start %s with the same flags as before.\n", best.Name)
+	}
+	var running, stopped, lost []string
+	for _, a := range c.Survivors[1:] {
+		switch {
+		case a.ID == best.ID: // a copy of its directory
+		case !c.Rejoins(&a):
+			lost = append(lost, a.Name)
+		case a.Endpoint == "":
+			stopped = append(stopped, a.Name)
+		default:
+			running = append(running, a.Name)
+		}
+	}
+	for _, u := range c.Unasked {
+		// An entry that is not committed yet may add the waiting node, which is then dropped with the other members.
+		if u.Joins && (u.Member.IsWitness() || best.Committed == best.LastIndex) {
+			running = append(running, u.Name)
+		} else {
+			lost = append(lost, u.Name)
+		}
+	}
+	if len(stopped) > 0 {
+		output.Printf(w, "  Start %s with the same flags as before: each joins again by itself.\n", strings.Join(stopped, ", "))
+	}
+	if len(running) > 0 {
+		output.Printf(w, "  Leave %s running: each joins again by itself.\n", strings.Join(running, ", "))
+	}
+	if len(lost) > 0 {
+		output.Printf(w, "  Replace %s, and keep their old data directories if you may need them.\n", strings.Join(lost, ", "))
+		printJoin(w, best.Name, best.PeerAddr)
+	}
+	fmt.Fprintln(w, "  Run `muster why` to see what the cluster still waits for.")
+}

@@ -1,0 +1,140 @@
+package survivor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/internal/service/recovery"
+)
+
+// Ask reads the data directories, and asks the endpoints and all members that the best survivor lists. It changes
+// nothing. It fails if a directory can't be read, if no member is found, or if the members are of different clusters.
+func Ask(ctx context.Context, c *client.Client, endpoints, dirs []string) (*Survey, error) {
+	q := &survey{client: c, errs: map[string]error{}}
+	for _, dir := range dirs {
+		r, err := Inspect(ctx, dir)
+		if err != nil {
+			return nil, err
+		}
+		self, _ := (&cluster.Membership{Members: r.Members}).Member(r.ID)
+		q.nodes = append(q.nodes, Asked{Survivor: recovery.Survivor{Inspection: r, PeerAddr: self.PeerAddr}})
+	}
+	q.ask(ctx, endpoints)
+	s := &Survey{Survivors: q.members(func(*Asked) bool { return true }), Unasked: []Unasked{}}
+	if len(s.Survivors) == 0 {
+		errs := []error{errors.New("found no member that has data of a cluster")}
+		for _, e := range endpoints {
+			errs = append(errs, q.errs[e])
+		}
+		return nil, errors.Join(errs...)
+	}
+	best := *s.Best()
+	if i := slices.IndexFunc(s.Survivors, func(a Asked) bool { return a.ClusterID != best.ClusterID }); i >= 0 {
+		return nil, fmt.Errorf("%s is in cluster %s, but %s is in cluster %s; name the members of only one",
+			best.Name, best.ClusterID, s.Survivors[i].Name, s.Survivors[i].ClusterID)
+	}
+	// A member that is found in this way may list further ones.
+	for q.ask(ctx, q.listedEndpoints(s.Survivors)) {
+		s.Survivors = q.members(func(a *Asked) bool { return a.ClusterID == best.ClusterID })
+	}
+	for _, m := range s.Best().Members {
+		if !slices.ContainsFunc(s.Survivors, func(a Asked) bool { return a.ID == m.ID }) {
+			s.Unasked = append(s.Unasked, Unasked{Name: m.Name, Member: m})
+		}
+	}
+	var probes sync.WaitGroup
+	for i := range s.Unasked {
+		probes.Go(func() { q.explain(ctx, &s.Unasked[i]) })
+	}
+	probes.Wait()
+	return s, ctx.Err()
+}
+
+// survey holds the responses so far.
+type survey struct {
+	client *client.Client
+	nodes  []Asked
+	errs   map[string]error // of each endpoint that was asked; nil if it has responded
+}
+
+// ask asks the endpoints that were not asked before, and reports whether there were any.
+func (q *survey) ask(ctx context.Context, endpoints []string) bool {
+	endpoints = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(endpoints))), func(e string) bool {
+		_, asked := q.errs[e]
+		return asked
+	})
+	nodes, errs := make([]Asked, len(endpoints)), make([]error, len(endpoints))
+	var requests sync.WaitGroup
+	for i, e := range endpoints {
+		requests.Go(func() { nodes[i], errs[i] = AskOne(ctx, q.client, e) })
+	}
+	requests.Wait()
+	for i, e := range endpoints {
+		if q.errs[e] = errs[i]; errs[i] == nil {
+			q.nodes = append(q.nodes, nodes[i])
+		}
+	}
+	return len(endpoints) > 0
+}
+
+// AskOne asks the node at an endpoint what it has.
+func AskOne(ctx context.Context, c *client.Client, endpoint string) (Asked, error) {
+	ctx, cancel := c.Timeout(ctx)
+	defer cancel()
+	s, err := admin.Get[recovery.Survivor](ctx, c.Only(endpoint), recovery.Path)
+	return Asked{s, endpoint}, err
+}
+
+// members returns the nodes that are in a cluster and for which keep is true, each once, and the best one first. Among
+// equals, one that can be re-formed without a stop or a start comes first.
+func (q *survey) members(keep func(*Asked) bool) (members []Asked) {
+	for _, atOnce := range []bool{true, false} {
+		for _, a := range q.nodes {
+			same := func(b Asked) bool { return a.ID == b.ID && a.Dir == b.Dir }
+			if atOnce == (a.Endpoint != "" && !a.MustStop) && !a.ClusterID.IsZero() && keep(&a) && !slices.ContainsFunc(members, same) {
+				members = append(members, a)
+			}
+		}
+	}
+	slices.SortStableFunc(members, func(a, b Asked) int { return b.Compare(&a.Inspection) })
+	return members
+}
+
+// listedEndpoints returns the client addresses of the members that the survivors list, and that have not responded yet.
+// A member whose directory was read is asked too, because the directory may be a copy.
+func (q *survey) listedEndpoints(survivors []Asked) (endpoints []string) {
+	for _, a := range survivors {
+		for _, m := range a.Members {
+			responded := func(b Asked) bool { return b.ID == m.ID && b.Endpoint != "" }
+			if m.ClientAddr != "" && !slices.ContainsFunc(survivors, responded) {
+				endpoints = append(endpoints, m.ClientAddr)
+			}
+		}
+	}
+	return endpoints
+}
+
+// explain finds out why a member has not said what it has.
+func (q *survey) explain(ctx context.Context, u *Unasked) {
+	m := u.Member
+	i := slices.IndexFunc(q.nodes, func(a Asked) bool {
+		return a.Endpoint != "" && (a.Endpoint == m.ClientAddr || a.PeerAddr == m.PeerAddr)
+	})
+	switch {
+	case i >= 0:
+		u.Error, u.Joins = "a node without its data runs at "+q.nodes[i].Endpoint, q.nodes[i].ClusterID.IsZero()
+	case m.IsWitness():
+		u.Error, u.Joins = "it is a witness, which has no data and lists no client address", peerPortResponds(ctx, m.PeerAddr)
+	default:
+		u.Error, u.Runs = "it has no client address", peerPortResponds(ctx, m.PeerAddr)
+		if err := q.errs[m.ClientAddr]; err != nil {
+			u.Error = err.Error()
+		}
+	}
+}
