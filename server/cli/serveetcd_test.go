@@ -59,7 +59,7 @@ func TestClusterByEtcdsFlags(t *testing.T) {
 		fourth := member(3, "--initial-cluster="+strings.Join(list, ","), "--initial-cluster-state=existing")
 		awaitOutput(t, "b", ask(3, "get", "a")...)
 		fourth.signals <- os.Interrupt
-		if code := fourth.wait(); code != exit.OK || !strings.Contains(fourth.stderr.String(), "never founds one") {
+		if code := fourth.wait(); code != exit.OK || !strings.Contains(fourth.stderr.String(), "waits for a cluster") {
 			t.Fatalf("exit %d, %s", code, fourth.stderr.String())
 		}
 	})
