@@ -41,7 +41,8 @@ func (r NodeRole) String() string {
 func (m Member) IsWitness() bool { return m.NodeRole == Witness }
 
 // Degraded describes a cluster whose witness confirms writes in place of data members that are down or behind. Such
-// writes are on fewer disks than usual. A cluster with fewer voters with data than [Policy.MinCopies] is degraded too.
+// writes are on fewer disks than usual. A cluster is also degraded while fewer voters with data work than
+// [Policy.MinCopies], and if a removal or a restore has left all data on one disk.
 type Degraded struct {
 	// Copies is the number of voters that store each write.
 	Copies int `json:"copies"`

@@ -32,7 +32,12 @@ type Status struct {
 
 	Announced []Announced `json:"announced,omitempty"` // members announced but not joined yet; sorted by ID
 	Features  Features    `json:"features,omitempty"`  // the features that the cluster requires
-	Degraded  *Degraded   `json:"degraded,omitempty"`  // nil unless a witness confirms writes in place of other voters
+	Degraded  *Degraded   `json:"degraded,omitempty"`  // nil unless writes are on fewer disks than usual, or are refused
+
+	// AvoidWrites is set while a voter with data is away, and no command has been written since it left or since the
+	// last election. After the next command, that voter can't lead with the witness until it has caught up. So periodic
+	// commands that can wait should wait.
+	AvoidWrites bool `json:"avoid_writes,omitempty"`
 }
 
 // Glance is the part of a [Status] that is sent with every response to a

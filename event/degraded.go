@@ -30,5 +30,9 @@ func (e CopiesChanged) Text() string {
 	if len(e.Lacking) == 0 {
 		return text
 	}
-	return fmt.Sprintf("%s: the witness votes in place of %s", text, strings.Join(slices.Sorted(slices.Values(e.Lacking)), " and "))
+	lacking := strings.Join(slices.Sorted(slices.Values(e.Lacking)), " and ")
+	if e.Degraded.Refused {
+		return fmt.Sprintf("%s: %s can't store them", text, lacking)
+	}
+	return fmt.Sprintf("%s: the witness votes in place of %s", text, lacking)
 }

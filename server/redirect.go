@@ -159,7 +159,7 @@ func (r *redirect) isIdle(st *cluster.Status) bool {
 // watchCommits notes in r.stuckAt when the commit index stops advancing.
 func (r *redirect) watchCommits(st *cluster.Status) {
 	switch {
-	case st.Last == st.Committed:
+	case st.Last == st.Committed, st.Degraded != nil && st.Degraded.Refused: // the entries wait for copies, not for a disk
 		r.waiting = progress{}
 	case st.Committed != r.waiting.index:
 		r.waiting = progress{time.Now(), st.Committed}

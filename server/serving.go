@@ -138,7 +138,7 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	}
 	// The same holds for a member that has missed writes, because it can't take over from the leader.
 	if st.Degraded.Lacks(st.Self.ID) {
-		err := errors.New("this member lacks the latest writes, and the witness votes in its place")
+		err := errors.New("this member lacks the latest writes, and the cluster needs its copy")
 		add(obstacle{check: checkVote, err: err, unexplained: true})
 	}
 	if st.Degraded != nil && st.Degraded.Refused {

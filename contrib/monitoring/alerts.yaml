@@ -61,9 +61,9 @@ groups:
           severity: critical
         annotations:
           summary: Writes are on fewer disks than usual.
-          description: "The witness of {{ $labels.job }} confirms writes in place of a member with data."
+          description: "{{ $labels.job }} lacks a member with data, or its witness confirms writes in place of one."
           runbook: >-
-            Do not restart the leader. Run `muster why`, and start or replace the member that it names.
+            Do not restart the leader. Run `muster why`, and start, replace or add a member as it says.
 
       - alert: MusterWritesRefused
         expr: |
@@ -73,7 +73,7 @@ groups:
           severity: critical
         annotations:
           summary: The cluster takes no writes without a member with data.
-          description: "{{ $labels.job }} has a quorum only with its witness, and waits for a member with data."
+          description: "{{ $labels.job }} has too few current copies of its data, and waits for a member with data."
           runbook: >-
             Run `muster why`, and start the member that it names. The command also says what to do if that
             member is lost.

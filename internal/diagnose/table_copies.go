@@ -6,6 +6,7 @@ const (
 	startLacking = "start {lacking}, or wait for the catch-up; start a member whose data is gone with " + emptyAndJoin
 	addData      = "add members that hold the data, until one more votes"
 	allowFewer   = "; to accept writes with fewer copies, run `muster policy set min-copies={copies}`"
+	unblock      = "start the missing member, or a new one with " + emptyAndJoin + allowFewer
 )
 
 // The reasons about writes that are on fewer disks than usual, or are refused for it.
@@ -13,15 +14,23 @@ var (
 	FewerCopies = reason[func(copies int, lacking []string) Reason](event.CodeDegraded,
 		"each write is on only {copies:disk}: the witness votes in place of {lacking}", startLacking)
 	FewerCopiesAlone = reason[func(copies int) Reason](event.CodeDegraded,
-		"each write is on only {copies:disk}, because no other voter holds the data", addData)
+		"each write is on only {copies:disk}, because no other voter holds the data",
+		addData+"; if one is enough, run `muster policy set target-voters=1`")
 	WritesRefused = reason[func(copies, minCopies int, lacking []string) Reason](event.CodeWritesRefused,
 		"writes are refused: they would be on only {copies:disk}, and the policy wants {min copies}; {lacking} can't store them",
 		startLacking+allowFewer)
+	ChangesBlocked = reason[func(minCopies, copies int) Reason](event.CodeWritesRefused,
+		"the members and the policy can't be changed: a write that was in flight comes first, and is not on {min copies:disk}",
+		unblock)
+	ReadsBlocked = reason[func(minCopies, copies int) Reason](event.CodeWritesRefused,
+		"linearizable reads and changes of the members wait: the previous leader may have acknowledged a write that is "+
+			"not known to be on {min copies:disk}", unblock)
 	WritesRefusedAlone = reason[func(copies, minCopies int) Reason](event.CodeWritesRefused,
 		"writes are refused: they would be on only {copies:disk}, and the policy wants {min copies}", addData+allowFewer)
 )
 
-// Degraded returns the reason for a cluster whose witness confirms writes in place of the voters named lacking.
+// Degraded returns the reason for a cluster whose writes are on few disks, or refused. lacking names the voters that
+// don't store them.
 func Degraded(copies int, lacking []string, refused bool, minCopies int) Reason {
 	switch {
 	case refused && len(lacking) == 0:

@@ -68,6 +68,7 @@ func (n *Node) stream(to cluster.NodeID, snap *snapshot.Snapshot, m *raftpb.Mess
 	throttle := eventThrottle{at: time.Now()}
 	opt := snapshot.SendOptions{Limit: n.streams.limit, Message: message, Progress: func(sent, total int64) {
 		n.streams.send(to, progress{index: snap.Index, at: sent, total: total})
+		n.call(func() { n.m.SnapshotProgress(to, sent) })
 		if sent < total && throttle.due(sent, total, time.Now()) {
 			n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: snap.Index, Sent: sent, Total: total})
 		}

@@ -36,6 +36,7 @@ func (r *Replica) applyEntry(e *raftpb.Entry) error {
 }
 
 func (r *Replica) applyConf(e *raftpb.Entry) error {
+	r.dropEarlyJoiners()
 	cc := &raftpb.ConfChangeV2{}
 	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
 		return fmt.Errorf("entry %d: configuration change: %w", e.GetIndex(), err)

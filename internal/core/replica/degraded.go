@@ -10,18 +10,19 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// A cluster is degraded while its leader sends uncommitted entries to the witness, because the data members that work
-// are no quorum. This file decides when that begins and ends, and tells the followers.
+// A cluster is degraded while its writes are on fewer disks than usual: the witness confirms them because the data
+// members that work are no quorum, those members are fewer than min-copies, or only one is left. This file decides when
+// that begins and ends, and which voters lack writes, and tells the followers.
 //
 // Raft's safety doesn't depend on these decisions. If the leader stops waiting for a data member too early, writes are
 // on fewer disks for a moment. If the leader waits too long, writes are delayed.
 
-// degraded is what a member knows about the use of the witness in the current term.
+// degraded is what a member knows about the missing copies in the current term.
 type degraded struct {
 	status *cluster.Degraded // nil unless the cluster is degraded; never modified
+	whole  uint64            // the commit index, or the start of the term, when the cluster became degraded
 
 	// The remaining fields are used only by a leader.
 	skipped      []cluster.NodeID // the voters with data that commits don't wait for
@@ -48,50 +49,75 @@ func (r *Replica) watchDataVoters() {
 	if r.termStart == 0 {
 		return
 	}
-	var d *cluster.Degraded
-	if len(r.witnesses.feeds) > 0 {
-		d = r.decideOnWitness()
-	}
-	// min-copies also applies if the cluster has too few voters with data, as after the removal of a lost one.
-	if least := r.effectivePolicy().MinCopies; d == nil && least > 1 {
-		if copies := len(slices.DeleteFunc(r.membership.Voters(), r.isWitness)); copies < least {
-			d = &cluster.Degraded{Copies: copies, Refused: true}
-		}
-	}
-	r.setDegraded(d)
-	if r.mayBreakPolicy() {
-		r.abandonInFlight(r.basic.GetTerm())
-	}
-}
-
-// decideOnWitness updates r.degraded, except for its status. It returns how the cluster is degraded, or nil.
-func (r *Replica) decideOnWitness() *cluster.Degraded {
 	d, progress := &r.degraded, r.progress()
 	var skipped, lacking []cluster.NodeID
+	voters := 0 // with data
 	for _, m := range r.membership.Members {
-		if m.IsWitness() || m.ID == r.cfg.Self.ID || !r.isVoter(m.ID) {
+		if m.IsWitness() || !r.isVoter(m.ID) {
+			continue
+		}
+		if voters++; m.ID == r.cfg.Self.ID {
 			continue
 		}
 		// Commits wait for a skipped voter again only when it has nearly caught up. Otherwise they would stall
 		// throughout its catch-up.
 		pr, p := progress[m.ID], r.peers.known[m.ID]
-		current := p != nil && (p.caughtUp || pr.Match >= max(r.basic.GetCommit(), d.released))
+		written := max(r.basic.GetCommit(), d.released)
+		current := p != nil && (p.caughtUp || pr.Match >= written)
 		if r.holdsUpCommits(m.ID, pr) || slices.Contains(d.skipped, m.ID) && !current {
 			skipped, lacking = append(skipped, m.ID), append(lacking, m.ID)
-		} else if pr.Match < d.released {
+		} else if max(pr.Match, probed(pr)) < written {
 			lacking = append(lacking, m.ID)
 		}
 	}
 	d.skipped = skipped
-	copies, needed, possible := r.countCopies(skipped)
-	d.needsWitness = needed && possible
-	if d.needsWitness {
-		return &cluster.Degraded{Copies: copies, Lacking: skipped, Refused: copies < r.effectivePolicy().MinCopies}
+	r.setDegraded(r.judgeCopies(voters, lacking))
+}
+
+// probed returns the index up to which a leader that doesn't know a member's log yet still assumes that it matches.
+func probed(pr tracker.Progress) uint64 {
+	if pr.State == tracker.StateProbe && pr.Match == 0 {
+		return pr.Next - 1
 	}
-	if copies, needed, _ = r.countCopies(lacking); needed && d.status != nil {
-		return &cluster.Degraded{Copies: copies, Lacking: lacking} // the latest writes are still on fewer disks
+	return 0
+}
+
+// judgeCopies sets r.degraded.needsWitness, and returns how the cluster is degraded, or nil. voters is the number of
+// voters with data, and lacking lists those that may lack committed entries.
+func (r *Replica) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.Degraded {
+	d, least := &r.degraded, r.effectivePolicy().MinCopies
+	copies, needed, possible := r.countCopies(d.skipped)
+	d.needsWitness = needed && possible
+	switch working := voters - len(d.skipped); {
+	case d.needsWitness:
+		return &cluster.Degraded{Copies: copies, Lacking: d.skipped, Refused: copies < least}
+	case working < least && (possible || voters < least): // without a quorum, this member will soon stop leading
+		return &cluster.Degraded{Copies: working, Lacking: d.skipped, Refused: true}
+	case voters == 1 && r.lostCopies():
+		return &cluster.Degraded{Copies: 1}
+	}
+	// A witness may have confirmed the latest writes, which are then still on fewer disks.
+	copies, needed, _ = r.countCopies(lacking)
+	if needed && r.witnessVotes() && (d.status != nil || len(d.skipped) == 0) {
+		return &cluster.Degraded{Copies: copies, Lacking: lacking}
 	}
 	return nil
+}
+
+// lostCopies reports whether this leader, the only voter with data, has the only copy although the cluster was not
+// meant to be a single node: it has or had other members, or was restored.
+func (r *Replica) lostCopies() bool {
+	m := &r.membership
+	copied := slices.ContainsFunc(m.Members, func(o cluster.Member) bool {
+		p := r.peers.known[o.ID]
+		if p == nil { // a new leader gives the learners of its predecessor time to respond
+			_, unseen := r.peers.silence(o.ID, r.tick)
+			return o.ID != r.cfg.Self.ID && !o.IsWitness() && !unseen && r.tick-r.peers.began <= uint64(r.cfg.ElectionTicks)
+		}
+		return !o.IsWitness() && p.active(r.tick, r.cfg.ElectionTicks) && p.caughtUp
+	})
+	larger := len(m.Removed) > 0 || len(r.witnesses.feeds) > 0 || r.cfg.Restored
+	return larger && !copied && r.effectivePolicy().TargetVoters != 1
 }
 
 // holdsUpCommits reports whether a voter has failed, or is too slow for commits to wait for it.
@@ -139,7 +165,8 @@ func (r *Replica) updateReleased() uint64 {
 	// Each working voter with data must have stored an entry first, and that includes this leader. Otherwise the
 	// entry could be committed on fewer disks than possible, or be on no disk after a crash. The witness would then
 	// refuse every candidate.
-	stored := r.last
+	// Nor does the witness get a command that min-copies keeps from being committed.
+	stored := min(r.last, r.copies.limit)
 	for id, pr := range r.progress() { // order-free: a minimum
 		if r.isVoter(id) && !r.isWitness(id) && !slices.Contains(d.skipped, id) {
 			stored = min(stored, pr.Match)
@@ -152,11 +179,12 @@ func (r *Replica) updateReleased() uint64 {
 // setDegraded records whether the cluster is degraded.
 func (r *Replica) setDegraded(now *cluster.Degraded) {
 	was := r.degraded.status
+	if was == nil {
+		r.degraded.whole = max(r.basic.GetCommit(), r.termStart)
+	}
 	r.degraded.status = now
 	if r.refusesWrites() {
-		// Commands that are already in the log are still committed. Otherwise they would block all later entries, such
-		// as the one that replaces the lost member. They may be on too few disks, so their callers get an unknown
-		// outcome.
+		// Commands that are already in the log are committed when they have enough copies, which may take long.
 		r.abandonInFlight(math.MaxUint64)
 	}
 	if r.termStart > 0 && ((was == nil) != (now == nil) || now != nil && (was.Copies != now.Copies || was.Refused != now.Refused)) {
@@ -171,24 +199,12 @@ func (r *Replica) setDegraded(now *cluster.Degraded) {
 // refusesWrites reports whether the policy forbids writes, because they would be on too few disks.
 func (r *Replica) refusesWrites() bool { return r.degraded.status != nil && r.degraded.status.Refused }
 
-// mayLackPolicy reports whether this leader must hold writes back, because an entry of an earlier term that it has not
-// applied yet may set min-copies.
-func (r *Replica) mayLackPolicy() bool {
-	return r.applied < r.termStart && r.membership.Features.Has(wire.FeatureNodeRoles) &&
-		r.witnesses.outline.mayHaveControl(r.applied, r.termStart)
-}
-
-// mayBreakPolicy reports whether this leader may commit entries of earlier terms on fewer disks than min-copies
-// requires. The leader can't delay that commit until it knows the policy, because one of those entries may set the
-// policy. Instead, the callers who wait for those entries get an unknown outcome.
-func (r *Replica) mayBreakPolicy() bool { return r.degraded.needsWitness && r.mayLackPolicy() }
-
 // A leader tells its followers that the cluster is degraded in the RejectHint of appends and heartbeats, where raft
 // doesn't use that field. The value is the number of copies times hintCopies, plus the flags.
 const (
 	hintLacking = 1 << iota // the receiver may lack acknowledged writes
 	hintRefused
-	hintMayBreakPolicy
+	hintMayBreakPolicy // only from release 0.4.0, whose new leader may commit inherited entries on too few disks
 	hintCopies
 )
 
@@ -204,9 +220,6 @@ func (r *Replica) markDegraded(m *raftpb.Message) {
 	}
 	if d.Refused {
 		hint |= hintRefused
-	}
-	if r.mayBreakPolicy() {
-		hint |= hintMayBreakPolicy
 	}
 	m.RejectHint = &hint
 }
@@ -230,6 +243,37 @@ func (r *Replica) noteDegraded(m *raftpb.Message) {
 	r.setDegraded(d)
 }
 
+// AvoidsWrites reports whether the witness would confirm the next command in place of a member that has missed none in
+// this term; see [cluster.Status.AvoidWrites].
+func (r *Replica) AvoidsWrites() bool {
+	whole := r.degraded.whole
+	if r.degraded.status == nil {
+		whole = max(r.basic.GetCommit(), r.termStart)
+	}
+	return r.witnessStandsIn() && r.witnesses.outline.firstCommand(whole, r.last) == 0
+}
+
+// witnessStandsIn reports whether a witness votes in place of a member with data, or is about to. A leader doesn't wait
+// for the end of crashTicks here, nor for a member that has not responded in its term.
+func (r *Replica) witnessStandsIn() bool {
+	switch {
+	case !r.witnessVotes() || len(r.conf.GetVoters()) < 3:
+		return false
+	case r.termStart == 0 || r.degraded.status != nil:
+		return r.degraded.status != nil
+	}
+	absent := slices.DeleteFunc(r.membership.Voters(), func(id cluster.NodeID) bool {
+		l := r.links[id]
+		return id == r.cfg.Self.ID || r.peers.known[id] != nil && (l.open > 0 || !l.hungUp)
+	})
+	_, needed, _ := r.countCopies(absent)
+	return needed
+}
+
+func (r *Replica) witnessVotes() bool {
+	return slices.ContainsFunc(r.membership.Members, func(m cluster.Member) bool { return m.IsWitness() && r.isVoter(m.ID) })
+}
+
 // Degraded returns how the cluster is degraded, as far as this member knows, or nil.
 func (r *Replica) Degraded() *cluster.Degraded { return r.degraded.status }
 
@@ -239,7 +283,16 @@ func (r *Replica) whyDegraded() []event.Reason {
 	if d == nil || r.termStart == 0 {
 		return nil
 	}
-	return []event.Reason{diagnose.Degraded(d.Copies, r.names(d.Lacking), d.Refused, r.effectivePolicy().MinCopies)}
+	least := r.effectivePolicy().MinCopies
+	why := []event.Reason{diagnose.Degraded(d.Copies, r.names(d.Lacking), d.Refused, least)}
+	switch {
+	case !r.blocked():
+	case r.leads():
+		why = append(why, diagnose.ChangesBlocked(least, d.Copies))
+	default:
+		why = append(why, diagnose.ReadsBlocked(least, d.Copies))
+	}
+	return why
 }
 
 // names returns the sorted names of members.

@@ -174,7 +174,7 @@ func (r *Replica) stepRaft(m *raftpb.Message) {
 	}
 	// An error means that the message no longer matters: it comes from a node that is not
 	// a member, or responds to a request of an earlier term.
-	_ = r.raft.Step(m)
+	_ = r.raft.Step(r.countCopy(m))
 }
 
 func (r *Replica) noteVoteRequest(m *raftpb.Message) {

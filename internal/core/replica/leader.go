@@ -46,7 +46,8 @@ func (r *Replica) updateLeader(rd raft.Ready) {
 	r.leaderAt = r.tick
 	r.watchLeaderLink()
 	if was.RaftState == raft.StateLeader && r.termStart == 0 {
-		r.peers.why = nil
+		r.dropEarlyJoiners()
+		r.peers.why, r.copies, r.joiners = nil, copies{}, joiners{}
 		r.abandonChanges()
 		r.rejectWaiting(r.needsLeadership) // before flush can forward them
 	}
@@ -77,6 +78,7 @@ func (r *Replica) startTerm(entries []*raftpb.Entry) {
 	// it.
 	r.peers.startTerm(r.tick)
 	r.slowWrites, r.degraded = slowWrites{}, degraded{}
+	r.copies = copies{stored: map[cluster.NodeID]uint64{}, held: map[cluster.NodeID]uint64{}}
 	for _, f := range r.witnesses.feeds { // order-free: each is reset
 		*f = feed{commit: f.commit}
 	}

@@ -48,9 +48,19 @@ func isControl(e *raftpb.Entry) bool {
 	return e.GetType() != raftpb.EntryNormal || len(data) > 0 && wire.EntryKind(data[0]) != wire.EntryCommands
 }
 
-// mayHaveControl reports whether an entry in the range (after, last] may have content other than commands.
-func (o *outline) mayHaveControl(after, last uint64) bool {
-	return after < last && (after < o.after || slices.ContainsFunc(o.control[o.count(after):o.count(last)], isControl))
+// firstCommand returns the index of the first entry in the range (after, last] that may have commands, or 0.
+func (o *outline) firstCommand(after, last uint64) uint64 {
+	index := after + 1
+	for _, e := range o.control[o.count(after):] {
+		if e.GetIndex() != index {
+			break
+		}
+		index++
+	}
+	if index > last {
+		return 0
+	}
+	return index
 }
 
 // count returns the number of entries in o.control up to the given index.

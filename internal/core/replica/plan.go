@@ -151,6 +151,7 @@ func (r *Replica) progress() map[cluster.NodeID]tracker.Progress {
 		if f := r.witnesses.feeds[cluster.NodeID(id)]; f != nil {
 			pr.State = f.state() // raft's own messages are never sent
 		}
+		pr.Match = max(pr.Match, r.copies.stored[cluster.NodeID(id)]) // raft may have got only a part
 		out[cluster.NodeID(id)] = pr
 	})
 	return out

@@ -59,7 +59,7 @@ func (r *Replica) ProposeInTerm(term uint64, cmd []byte) uint64 {
 // ProposeHashPoint appends an entry at which all members hash their state (see [wire.HashPoint]), if this member
 // leads and can do so now.
 func (r *Replica) ProposeHashPoint() {
-	if r.termStart > 0 && r.appends < maxAppends && !r.mayLoseVote() && !r.transferring() {
+	if r.termStart > 0 && r.appends < maxAppends && !r.mayLoseVote() && !r.transferring() && !r.AvoidsWrites() {
 		_ = r.propose(&raftpb.Entry{Data: []byte(wire.HashPoint)}) // the caller asks again later
 	}
 }
@@ -180,7 +180,10 @@ func (r *Replica) flush() {
 		r.rejectWaiting(func(proposal) bool { return true })
 	}
 	if r.termStart > 0 {
-		r.proposeChange()
+		r.releaseAcks()
+		if !r.serveBlocked() {
+			r.proposeChange()
+		}
 		r.proposeGroup()
 	} else {
 		r.forward()
@@ -205,7 +208,8 @@ const maxAppends = 2
 // are in flight. So under load many commands share one entry and one sync.
 func (r *Replica) proposeGroup() {
 	p := &r.proposals
-	if len(p.waiting) == 0 || r.appends >= maxAppends || r.mayLoseVote() || r.transferring() || r.mayLackPolicy() {
+	if len(p.waiting) == 0 || r.appends >= maxAppends || r.mayLoseVote() || r.transferring() || r.awaitsCopies() ||
+		r.outpaces() {
 		return
 	}
 	n, size := r.groupLen(p.waiting)
@@ -218,6 +222,7 @@ func (r *Replica) proposeGroup() {
 		// The commands are recorded with the term of the entry. Raft can't be leading a later term than r.basic
 		// shows, because winning an election takes another call of Effects.
 		r.markInFlight(n)
+		r.pace.credit -= int64(len(data))
 	}
 }
 

@@ -44,6 +44,7 @@ func (r *Replica) ready(rd raft.Ready) {
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		meta := rd.Snapshot.GetMetadata()
 		r.last, r.witnesses.outline = meta.GetIndex(), outline{after: meta.GetIndex(), afterTerm: meta.GetTerm()}
+		r.joiners = joiners{} // the snapshot has replaced raft's configuration
 	}
 	r.witnesses.outline.add(rd.Entries)
 	// The steps below need the term and the commit index of this Ready, which updateLeader copies to r.basic.

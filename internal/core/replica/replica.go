@@ -24,6 +24,7 @@ type Config struct {
 	Earlier        wire.LogSummary  // what an earlier run knew about the log; see SummarizeLog
 	Committed      uint64           // index up to which the log is known to be committed, if its hard state is behind
 	StaleMachine   bool             // the state machine holds data that the empty first snapshot of a cluster can't replace
+	Restored       bool             // the cluster began with the data of another one
 	FirstSeq       uint64           // first request number of this run; no earlier run has used it or a higher one
 	Policy         cluster.Policy   // for settings that the cluster's policy leaves at their default
 	Tick           cluster.Duration // length of a tick; only the durations of the policy depend on it. Default 100 ms
@@ -75,6 +76,9 @@ type Replica struct {
 	slowWrites slowWrites
 	witnesses  witnesses
 	degraded   degraded
+	copies     copies
+	joiners    joiners
+	pace       pace
 	out        Effects
 	sends      outbox
 }
@@ -179,6 +183,7 @@ func (r *Replica) Tick() {
 	r.retryReads()
 	r.watchPeers()
 	r.watchDataVoters()
+	r.watchPace()
 	r.witnesses.outline.trim(r.applied)
 	r.watchWorkers()
 	r.watchLeader()
@@ -219,6 +224,7 @@ func (r *Replica) Step(m *raftpb.Message) {
 	r.noteVoteMessage(m)
 	r.peerHeard(m)
 	r.noteDegraded(m)
+	r.takeOffer(m)
 	if m.GetType() == raftpb.MsgReadIndex && r.confirmRead(m) {
 		return
 	}

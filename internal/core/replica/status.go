@@ -28,7 +28,7 @@ func (r *Replica) Status() cluster.Status {
 		Committed: r.basic.GetCommit(), Applied: r.applied,
 		First: r.storage.log.FirstIndex(), Last: r.last,
 		Joint: r.joint(), Policy: r.membership.Policy, Announced: slices.Clone(r.membership.Announced),
-		Degraded: r.degraded.status, Size: membership.Size(&r.membership, r.policy()),
+		Degraded: r.degraded.status, Size: membership.Size(&r.membership, r.policy()), AvoidWrites: r.AvoidsWrites(),
 	}
 	progress, due := r.progress(), r.dueToVote()
 	for _, m := range r.membership.Members {

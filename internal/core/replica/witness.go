@@ -85,6 +85,7 @@ func (r *Replica) describeLog(m *raftpb.Message) {
 	case raftpb.MsgPreVoteResp:
 		m.Index, m.LogTerm = new(r.last), new(r.witnesses.outline.term(r.last))
 		m.RejectHint = new(r.votersChecksum())
+		r.offerEntries(m)
 		fallthrough
 	case raftpb.MsgVoteResp, raftpb.MsgHeartbeatResp, raftpb.MsgAppResp:
 		m.Commit = new(r.basic.GetCommit())

@@ -98,7 +98,7 @@ func (m *Member) mayJoin(all *cluster.Membership, j wire.Join) bool {
 func (m *Member) checkApproval(j wire.Join) *wire.JoinReply {
 	reply := &wire.JoinReply{Status: wire.JoinPending, Leader: m.cfg.Self.NodeID}
 	// A new leader may not have applied the entry that restricted joining.
-	if !m.rep.LeadsUpToDate() {
+	if !m.rep.KnowsMembership() {
 		reply.Code, reply.Reason = event.CodeNoLeader, "the leader has just changed"
 		return reply
 	}

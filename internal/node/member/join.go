@@ -145,24 +145,49 @@ func (m *Member) admit(j wire.Join, reply func(wire.JoinReply)) {
 
 func (m *Member) addLearner(j wire.Join, reply func(wire.JoinReply)) {
 	_, term := m.rep.Leader()
-	m.change(wire.Change{
+	c := wire.Change{
 		// With the term in the request ID, a later leader may add a node that was refused.
 		Request: fmt.Sprintf("join-%s-%d", j.Self.Incarnation, term),
 		Steps:   []wire.Step{{Op: wire.OpAdd, Member: j.Self.Member(cluster.Learner)}},
 		Why:     "asked to join",
-	}, func(r wire.ChangeReply) {
+	}
+	done := func(all cluster.Membership, r wire.ChangeReply) {
+		reply(wire.JoinReply{
+			Status: wire.JoinDone, Index: r.Index, Leader: r.Leader,
+			Membership: &all, Met: m.runs.known.runs(), RestoreSeeds: m.state.RestoreSeeds,
+		})
+	}
+	if all, ok := m.rep.JoinEarly(c); ok {
+		m.peerAddrs[j.Self.NodeID] = j.Self.PeerAddr
+		m.setPeers()
+		done(all, wire.ChangeReply{Leader: m.cfg.Self.NodeID})
+		return
+	}
+	m.change(c, func(r wire.ChangeReply) {
 		// An unknown outcome is reported as pending. The node asks again, which is safe whether or not it was added.
 		out := wire.JoinReply{Status: wire.JoinPending, Code: r.Code, Reason: r.Reason, Index: r.Index, Leader: r.Leader}
 		switch r.Status {
 		case wire.ChangeRefused:
 			out.Status = wire.JoinRefused
 		case wire.ChangeApplied:
-			all := m.Membership()
-			out.Status, out.Membership, out.Met = wire.JoinDone, &all, m.runs.known.runs()
-			out.RestoreSeeds = m.state.RestoreSeeds
+			done(m.Membership(), r)
+			return
 		}
 		reply(out)
 	})
+}
+
+// repeatJoin runs at each tick. A node that has got the log before it was added asks the members in turn to add it,
+// because a new leader doesn't know of it; see [replica.Replica.JoinEarly].
+func (m *Member) repeatJoin() {
+	hint, timeout := m.state.Hint, uint64(m.cfg.ElectionTicks)
+	if m.ticks%timeout != 0 || hint == nil || hint.Policy.Or(m.cfg.Policy).MinCopies < 2 || !m.rep.Unlisted() {
+		return
+	}
+	if to := hint.Members[m.ticks/timeout%uint64(len(hint.Members))]; to.ID != m.cfg.Self.NodeID {
+		join := wire.Join{Self: m.cfg.Self, Cluster: m.cfg.Cluster, ListedOnly: m.cfg.Policy.ListedOnly}
+		m.call(m.view.Addr(to), to.ID, wire.Request{Join: &join}, CallTimeout, func(wire.Response, wire.Hello, error) {})
+	}
 }
 
 // askLeader sends a request to the leader.

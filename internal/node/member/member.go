@@ -188,6 +188,7 @@ func (m *Member) Tick() {
 			}
 			m.rep.Tick()
 		}
+		m.repeatJoin()
 		m.probeUnknown()
 		m.probeOtherClusters()
 		if m.view.halted() && m.ticks%uint64(m.cfg.ElectionTicks) == 0 {
@@ -244,8 +245,14 @@ func (m *Member) Unreachable(id cluster.NodeID) {
 func (m *Member) LinkChanged(id cluster.NodeID, e wire.LinkEvent) {
 	if m.rep != nil {
 		m.rep.LinkChanged(id, e)
+		if m.rep.AvoidsWrites() != m.view.Status.AvoidWrites {
+			m.publish()
+		}
 	}
 }
+
+// SnapshotProgress records how many bytes of a snapshot have been sent to a member.
+func (m *Member) SnapshotProgress(to cluster.NodeID, sent int64) { m.rep.SnapshotProgress(to, sent) }
 
 // The following methods call the replica's methods with the same names. The node must be
 // InCluster.

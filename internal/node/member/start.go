@@ -204,6 +204,7 @@ func (m *Member) startReplica() error {
 		Earlier:         m.runs.log,
 		Committed:       known,
 		StaleMachine:    m.disk.Stale,
+		Restored:        m.state.Backup != "" && !m.cfg.Policy.AllVote, // etcd's flags list the members that are wanted
 		FirstSeq:        m.cfg.Epoch<<bootBits | 1,
 		Policy:          m.cfg.Policy,
 		Tick:            cluster.Duration(m.cfg.Heartbeat),

@@ -26,6 +26,7 @@ type View struct {
 	Duplicate     bool               // see [State.Duplicate]
 	AboutToFound  bool               // see [formation.Formation.AboutToFound]
 	TokenOnly     bool               // see [State.TokenOnly]
+	Unlisted      bool               // see [replica.Replica.Unlisted]; Membership is then from the response to the join
 
 	cfg        *Config
 	pinned     cluster.ClusterID // see [formation.Formation.Pinned]
@@ -104,7 +105,7 @@ func (m *Member) newView() *View {
 		v.OtherClusters = m.otherClusterAddrs()
 		v.CutOff, v.Duplicate = m.rep.CutOff(), m.isDuplicate()
 		v.peerAddrs, v.known = maps.Clone(m.peerAddrs), m.runs.known
-		if m.rep.Unlisted() {
+		if v.Unlisted = m.rep.Unlisted(); v.Unlisted {
 			v.Status.Members = nil
 			for _, mem := range v.Membership.Members {
 				v.Status.Members = append(v.Status.Members, cluster.MemberStatus{Member: mem})

@@ -41,7 +41,8 @@ func TestMain(m *testing.M) {
 
 func adviceCases() []adviceCase {
 	return slices.Concat(foundingAdvice, silentAdvice, joiningAdvice, memberAdvice, refusalAdvice, networkAdvice, connectionAdvice,
-		alarmAdvice, requestAdvice, descriptorAdvice, diskAdvice, logAdvice, doubtAdvice, witnessAdvice, recoveryAdvice)
+		alarmAdvice, requestAdvice, descriptorAdvice, diskAdvice, logAdvice, doubtAdvice, witnessAdvice, recoveryAdvice,
+		copiesAdvice)
 }
 
 // TestAdviceEndsTheWait creates each situation and takes each step. Afterwards the reason must

@@ -44,6 +44,8 @@ func (s *Server) SetCaughtUp() { s.caughtUp.Store(true) }
 // node's errors without converting them to gRPC errors.
 func (s *Server) catchUp(ctx context.Context, required route.State) error {
 	switch {
+	case required == route.LatestOrRefusing:
+		return s.catchUpUnlessRefusing(ctx)
 	case required == route.AnyState, required != route.Latest && s.caughtUp.Load():
 		return nil
 	case required == route.LocalOrNoCluster && !s.isMember():
@@ -62,6 +64,23 @@ func (s *Server) catchUp(ctx context.Context, required route.State) error {
 		s.caughtUp.Store(true)
 	}
 	return err
+}
+
+// catchUpUnlessRefusing implements [route.LatestOrRefusing].
+func (s *Server) catchUpUnlessRefusing(ctx context.Context) error {
+	refusing := func() bool {
+		st := s.cfg.Node.Status()
+		current := st.Self.Role == cluster.Voter && !st.Degraded.Lacks(st.Self.ID) && st.Applied == st.Committed
+		return st.Degraded != nil && st.Degraded.Refused && current && s.hasLocalState()
+	}
+	if refusing() {
+		brief, cancel := context.WithTimeout(ctx, leaderWait)
+		defer cancel()
+		if s.catchUp(brief, route.Latest) == nil || refusing() {
+			return nil
+		}
+	}
+	return s.catchUp(ctx, route.Latest)
 }
 
 // mayUseOwnState reports whether a restarted member may check permissions against its own store before it has caught

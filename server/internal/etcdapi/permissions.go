@@ -113,7 +113,7 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 // to those too. It must also have read the body, because the result is true only now.
 func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 	ctx := s.HTTPContext(r)
-	mustCatchUp := required == route.Latest || required == route.SinceStart // the certificate may have been revoked
+	mustCatchUp := required <= route.SinceStart // the certificate may have been revoked
 	if !mustCatchUp && s.cfg.Auth.ClientCertAuth && commonName(ctx) == rootName && r.Header.Get("Authorization") == "" {
 		return nil // root exists whenever authentication is enabled, so the users don't matter
 	}

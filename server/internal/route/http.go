@@ -72,7 +72,7 @@ var Sections = []Section{
 			Doc: "`PolicyAnswer`: the settings for the membership"},
 	}},
 	{"changes", []Route{
-		{Pattern: "POST /v1/policy", Command: "`policy set`, `pause`, `resume`",
+		{Pattern: "POST /v1/policy", Rule: Rule{Root, LatestOrRefusing, Change, Keep}, Command: "`policy set`, `pause`, `resume`",
 			Doc: "changes the settings in the body, a `PolicyEdit`"},
 		{Pattern: "POST /v1/members/{id}/remove", Command: "`remove`",
 			Doc: "removes a member for good. `?below_floor=1` ignores the minimum number of voters."},

@@ -44,7 +44,9 @@ func markdown(s Section) string {
 	who := map[Permission]string{
 		Root: "root", Certificate: "own certificate", Anyone: "anyone", Login: "login", Public: "public", AsRPC: "as in gRPC",
 	}
-	needs := map[State]string{Latest: "quorum", SinceStart: "caught up", SinceJoin: "member", LocalOrNoCluster: "member or new"}
+	needs := map[State]string{
+		Latest: "quorum", LatestOrRefusing: "quorum", SinceStart: "caught up", SinceJoin: "member", LocalOrNoCluster: "member or new",
+	}
 	audit := map[Audit]string{Change: "always", Access: "always", Read: "read", Routine: "refusals", Forwarded: "as in gRPC"}
 	var b strings.Builder
 	b.WriteString("\n| route | body, response or effect | command | who | needs | audit |\n|---|---|---|---|---|---|\n")

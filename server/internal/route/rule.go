@@ -51,6 +51,9 @@ type State byte
 const (
 	// Latest requires a member that has applied everything that was committed before the request. It needs a quorum.
 	Latest State = iota
+	// LatestOrRefusing is like Latest, but a current voter uses its own state if min-copies refuses writes and the read
+	// gets no response. The request that lowers min-copies would otherwise wait for itself.
+	LatestOrRefusing
 	// SinceStart requires a member that has caught up at least once since it was started.
 	SinceStart
 	// SinceJoin is like SinceStart, except that a restarted member uses the state that it had when it stopped, if

@@ -177,7 +177,7 @@ export function clusterHealth(view) {
     const disks = count(status.degraded.copies, "disk");
     return status.degraded.refused
       ? { tone: "bad", label: "Writes refused", detail: `Writes would be on only ${disks}, which the policy forbids.` }
-      : { tone: "warn", label: "Degraded", detail: `Each write is on only ${disks}, and confirmed by the witness.` };
+      : { tone: "warn", label: "Degraded", detail: `Each write is on only ${disks}.` };
   }
 
   const impaired = status.members.filter((m) => memberHealth(view, m).tone !== "good");

@@ -34,24 +34,21 @@ func (r *Reserve) othersHaveRoom(ctx context.Context) (ok bool, roomy cluster.No
 	if st.Self.Role != cluster.Voter {
 		return true, 0
 	}
+	// A voter that lacks writes is no copy until it has caught up, however much room it has.
 	var others []cluster.NodeID
-	var witness cluster.MemberStatus
+	voters, witnesses := 0, 0
 	for _, m := range st.Members {
-		switch {
-		case m.Role != cluster.Voter || m.ID == st.Self.ID:
-		case m.IsWitness():
-			witness = m
-		default:
+		if m.Role != cluster.Voter {
+			continue
+		}
+		switch voters++; {
+		case m.IsWitness() && m.Connected:
+			witnesses++ // a witness needs no room for puts
+		case !m.IsWitness() && m.ID != st.Self.ID && !st.Degraded.Lacks(m.ID):
 			others = append(others, m.ID)
 		}
 	}
-	missing := (len(others)+1)/2 + 1
-	if witness.ID != 0 {
-		missing = (len(others)+2)/2 + 1
-		if witness.Connected && st.Policy.MinCopies < missing {
-			missing-- // a witness needs no room for puts
-		}
-	}
+	missing := max(voters/2+1-witnesses, st.Policy.MinCopies)
 	if missing > len(others) {
 		return false, 0
 	}

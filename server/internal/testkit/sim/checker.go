@@ -21,7 +21,8 @@ type checker struct {
 	first          uint64                    // index of log[0]
 	model          state                     // state of the registers after the committed entries
 	keys           keyChecker                // the same for an etcd-compatible store
-	copies         map[entryID]copies        // only in runs with a witness
+	copies         map[entryID]copies
+	minCopies      minCopies
 	witnesses      map[cluster.NodeID]bool
 	lastConfChange uint64          // index of the last committed change of raft's configuration
 	applied        map[int]outcome // result by the number of the operation
@@ -62,7 +63,8 @@ func newChecker() checker {
 	return checker{
 		leaders: map[uint64]cluster.NodeID{}, entries: map[entryID]uint64{},
 		copies: map[entryID]copies{}, witnesses: map[cluster.NodeID]bool{},
-		first: 2, model: state{Values: map[string]string{}}, applied: map[int]outcome{},
+		minCopies: minCopies{requests: map[string]bool{}, appended: map[entryID]int{}},
+		first:     2, model: state{Values: map[string]string{}}, applied: map[int]outcome{},
 		members: map[uint64]uint64{}, ever: map[cluster.NodeID]cluster.Incarnation{}, removed: map[cluster.NodeID]uint64{},
 		added: map[cluster.NodeID]uint64{}, changes: map[uint64]wire.Change{},
 		owners: map[cluster.Incarnation]*node{}, clusterOf: map[cluster.Incarnation]cluster.ClusterID{},
@@ -100,6 +102,7 @@ func (t *checker) appending(p *process, j member.AppendJob) {
 			w.fail("%s appends another entry %d of term %d than was appended elsewhere", p, id.index, id.term)
 		}
 		t.entries[id] = sum
+		t.minCopies.appending(e)
 		p.checkAdmission(e)
 		if c, ok := t.at(id.index); ok && id.term > c.by {
 			w.fail("%s appends entry %d of term %d, but one of term %d was committed there by term %d: a committed entry is lost", p, id.index, id.term, c.term, c.by)
@@ -140,6 +143,7 @@ func (t *checker) applying(p *process, j member.ApplyJob) {
 			w.fail("%s applies entry %d, but nobody applied %d", p, index, t.committed()+1)
 		default:
 			t.checkCopies(p, e)
+			t.checkMinCopies(p, e)
 			t.commit(w, e, s)
 		}
 	}
@@ -228,7 +232,7 @@ func (t *checker) changed(p *process, v *member.View) {
 	if v.InCluster() && !s.ClusterID.IsZero() {
 		t.oneCluster(p, s)
 	}
-	if s.Applied > p.shown && len(v.Membership.Members) > 0 && p.m != nil {
+	if s.Applied > p.shown && len(v.Membership.Members) > 0 && !v.Unlisted && p.m != nil {
 		p.shown = s.Applied
 		t.membership(p, s.Applied, v.Membership)
 	}

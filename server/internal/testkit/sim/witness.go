@@ -48,6 +48,7 @@ func drawRoles(seed uint64, founders int) (roles [maxNodes]cluster.NodeRole) {
 // witnessKinds lists further faults for runs with a witness.
 var witnessKinds = []kind{
 	{"min-copies", 5, (*World).setMinCopies},
+	{"stop the site", 3, (*World).stopSite},
 	{"kill a follower with data", 8, func(w *World, f Fault) {
 		w.onLeader(func(leader *node) {
 			if n := w.node(f.A % 2); n != leader {
@@ -58,7 +59,7 @@ var witnessKinds = []kind{
 }
 
 func (w *World) setMinCopies(f Fault) {
-	w.ops.set(w.node(f.A).member(), map[string]string{"min-copies": fmt.Sprint(1 + f.N%2)})
+	w.ops.set(w.node(f.A).member(), map[string]string{"min-copies": fmt.Sprint([]int{1, 1, 2, 2, 2, 3, 4}[f.N%7])})
 }
 
 // allowFewerCopies acts as an operator whose cluster has fewer voters with data than min-copies.
@@ -112,7 +113,7 @@ type copies struct {
 
 // stored records that entries are on the disk of p.
 func (t *checker) stored(p *process, entries []*raftpb.Entry) {
-	if p.node.isWitness() || !p.node.w.plan.hasWitness() {
+	if p.node.isWitness() {
 		return
 	}
 	for _, e := range entries {

@@ -356,16 +356,16 @@ tests:
           - exp_labels: {job: muster-a, severity: critical}
             exp_annotations:
               summary: Writes are on fewer disks than usual.
-              description: The witness of muster-a confirms writes in place of a member with data.
+              description: muster-a lacks a member with data, or its witness confirms writes in place of one.
               runbook: >-
-                Do not restart the leader. Run `muster why`, and start or replace the member that it names.
+                Do not restart the leader. Run `muster why`, and start, replace or add a member as it says.
       - alertname: MusterWritesRefused
         eval_time: 2m
         exp_alerts:
           - exp_labels: {job: muster-b, severity: critical}
             exp_annotations:
               summary: The cluster takes no writes without a member with data.
-              description: muster-b has a quorum only with its witness, and waits for a member with data.
+              description: muster-b has too few current copies of its data, and waits for a member with data.
               runbook: >-
                 Run `muster why`, and start the member that it names. The command also says what to do if that
                 member is lost.

@@ -1,0 +1,66 @@
+package replica
+
+import (
+	"github.com/musterhq/muster/cluster"
+)
+
+// While the cluster is degraded, commits don't wait for the member that catches up. If writers were faster than that
+// member, the missing copy would never return. So the leader appends only a third as many bytes as the member receives.
+// The commands then take longer, and the window of each member makes its writers wait.
+
+// paceBurst is the size in bytes of the commands that a leader may append at once while a member catches up.
+const paceBurst = 256 << 10
+
+// pace limits a leader's commands to the progress of one member.
+type pace struct {
+	member cluster.NodeID // 0 if none is catching up
+	match  uint64         // the member's match index at the last tick
+	sent   int64          // bytes of a snapshot that the member has got
+	credit int64          // bytes of commands that may be appended; negative after a large entry
+	until  uint64         // tick at which the limit ends, unless the member makes more progress
+}
+
+// watchPace runs at each tick. It chooses the member that sets the pace, and credits the entries that it has stored.
+func (r *Replica) watchPace() {
+	p, d := &r.pace, r.degraded.status
+	log, sized := r.storage.log.(interface{ BytesAfter(uint64) int64 })
+	if r.termStart == 0 || d == nil || !sized {
+		*p = pace{}
+		return
+	}
+	var best cluster.NodeID
+	for _, m := range r.membership.Members {
+		peer := r.peers.known[m.ID]
+		wanted := d.Lacks(m.ID) || m.Role == cluster.Learner && m.NodeRole == cluster.DataNode
+		if wanted && peer.active(r.tick, r.cfg.ElectionTicks) && !peer.caughtUp &&
+			(best == 0 || r.copies.stored[m.ID] > r.copies.stored[best]) {
+			best = m.ID
+		}
+	}
+	switch match := r.copies.stored[best]; {
+	case best != p.member:
+		*p = pace{member: best, match: match}
+	case match > p.match:
+		r.creditPace(log.BytesAfter(p.match) - log.BytesAfter(match))
+		p.match = match
+	}
+}
+
+// SnapshotProgress records how many bytes of a snapshot have been sent to a member.
+func (r *Replica) SnapshotProgress(to cluster.NodeID, sent int64) {
+	if p := &r.pace; to == p.member {
+		r.creditPace(max(0, sent-p.sent))
+		p.sent = sent
+	}
+}
+
+func (r *Replica) creditPace(received int64) {
+	p := &r.pace
+	if r.tick >= p.until {
+		p.credit = paceBurst // what was appended without a limit is no debt
+	}
+	p.credit, p.until = min(p.credit, paceBurst)+received/3, r.tick+ackLimits*r.workers.log.limit
+}
+
+// outpaces reports whether further commands must wait until the member that catches up has made more progress.
+func (r *Replica) outpaces() bool { return r.pace.credit <= 0 && r.tick < r.pace.until }

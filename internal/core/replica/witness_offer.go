@@ -1,0 +1,81 @@
+package replica
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// Each election adds an entry, so a witness can be ahead of a member that has missed no write. The witness has such
+// entries in full, and offers them when it rejects a pre-vote. docs/internals/witness.md argues why that is safe.
+
+// maxOffer is the maximum number of entries that a witness offers.
+const maxOffer = 256
+
+// isBlank reports whether the entry e, which follows prev, is known to change nothing. An empty entry in a witness's
+// log may stand for commands, unless it begins a term.
+func isBlank(prev, e *raftpb.Entry) bool {
+	if e.GetType() != raftpb.EntryNormal || e.GetIndex() != prev.GetIndex()+1 || e.GetTerm() < prev.GetTerm() {
+		return false
+	}
+	return string(e.GetData()) == wire.HashPoint || len(e.GetData()) == 0 && e.GetTerm() > prev.GetTerm()
+}
+
+// blankEnd returns the entries at the end of a list that change nothing, after the index and term of the preceding one.
+func blankEnd(entries []*raftpb.Entry) []*raftpb.Entry {
+	i := len(entries) - 1
+	for i > 0 && isBlank(entries[i-1], entries[i]) {
+		i--
+	}
+	return append([]*raftpb.Entry{{Index: entries[i].Index, Term: entries[i].Term}}, entries[i+1:]...)
+}
+
+// offerEntries adds the blank end of this witness's log to m, a response to a pre-vote, if m is a rejection.
+func (r *Replica) offerEntries(m *raftpb.Message) {
+	log := r.storage.log
+	last := log.LastIndex()
+	base := max(log.FirstIndex()-1, last-min(last, maxOffer))
+	if !m.GetReject() || base == last || r.appends > 0 || r.installsSnapshot() {
+		return
+	}
+	term, termErr := log.Term(base)
+	if entries, err := log.Entries(base+1, last+1, math.MaxInt32); cmp.Or(termErr, err) == nil {
+		m.Entries = blankEnd(append([]*raftpb.Entry{{Index: new(base), Term: new(term)}}, entries...))
+	}
+}
+
+// takeOffer appends the entries that a witness offers in m, if this member lacks no others, and campaigns again.
+func (r *Replica) takeOffer(m *raftpb.Message) {
+	if m.GetType() != raftpb.MsgPreVoteResp || len(m.GetEntries()) < 2 || !r.isWitness(cluster.NodeID(m.GetFrom())) {
+		return
+	}
+	now, own, offer := r.raft.BasicStatus(), r.ownLog(), blankEnd(m.GetEntries())
+	end := offer[len(offer)-1]
+	writing := r.appends > 0 || r.installsSnapshot()
+	if now.RaftState != raft.StatePreCandidate || writing || end.GetTerm() > m.GetTerm() ||
+		cmp.Or(cmp.Compare(end.GetTerm(), own.term), cmp.Compare(end.GetIndex(), own.index)) <= 0 {
+		return
+	}
+	for i, e := range slices.Backward(offer) {
+		if term, err := r.storage.Term(e.GetIndex()); err != nil || term != e.GetTerm() {
+			continue
+		}
+		// Up to the term of the last entry, this is an append that the leader of that term could have sent. In a later
+		// term, a leader may count on this member's entries, so none may be replaced.
+		if e.GetIndex() >= now.GetCommit() && (now.GetTerm() <= end.GetTerm() || e.GetIndex() == own.index) {
+			r.stepRaft(&raftpb.Message{
+				Type: raftpb.MsgApp.Enum(), From: m.From, To: m.To, Term: new(max(now.GetTerm(), m.GetTerm())),
+				Index: e.Index, LogTerm: e.Term, Entries: offer[i+1:],
+			})
+			_ = r.raft.ForgetLeader() // raft takes the sender for the leader; never fails on a follower
+			_ = r.raft.Campaign()     // after an error this member campaigns after the election timeout
+		}
+		return
+	}
+}
