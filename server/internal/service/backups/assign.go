@@ -12,6 +12,7 @@ import (
 // assigner chooses the member that uploads the backups, during one term of this leader.
 type assigner struct {
 	*backups
+	began    time.Time
 	uploader cluster.NodeID
 	lastSeen time.Time // when the uploader was last usable, or when this leader first saw it in the record
 	search   backoff   // delays the next attempt to replace an active uploader
@@ -20,10 +21,10 @@ type assigner struct {
 // assign runs on the leader. It replaces the member that uploads the backups if that member is gone, fails, or is the
 // leader itself.
 func (s *backups) assign(ctx context.Context, _ uint64) {
-	a := assigner{backups: s}
+	a := assigner{backups: s, began: time.Now()}
 	for ctx.Err() == nil {
 		st, timeout := s.current(), service.NoTimeout
-		if st.On {
+		if st.On && !s.paused() {
 			if err := a.step(ctx, st); err != nil {
 				s.Log.Debug("the uploading member could not be chosen", "err", err) // the next step tries again
 			}
@@ -60,6 +61,10 @@ func (a *assigner) step(ctx context.Context, st *state) error {
 	failing := st.uploaderFails()
 	local := a.backups.uploader.Load()
 	idleLeader := st.Uploader == members.Self.ID && (local == nil || local.currentWork() == nil)
+	// The previous leader may be stopping. It would miss the command, and could then not lead with the witness.
+	if time.Since(a.began) < a.ElectionTimeout && slices.ContainsFunc(members.Members, cluster.MemberStatus.IsWitness) {
+		idleLeader = false
+	}
 	if !gone && !failing && !idleLeader {
 		if st.Uploader != members.Self.ID && st.Verified != nil && len(st.Failures) == 0 && a.search.over() {
 			a.search = backoff{}

@@ -30,6 +30,8 @@ type backups struct {
 	cached   atomic.Pointer[state]
 	uploader atomic.Pointer[uploader] // nil unless this member uploads
 	notSet   atomic.Pointer[string]   // why this member's configuration is not applied yet; nil: it is
+
+	lastShipped atomic.Uint64 // journal position at the end of the last file of changes that this member has written
 }
 
 // Service returns the service that takes the cluster's backups. configured holds the settings in this

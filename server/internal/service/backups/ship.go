@@ -110,7 +110,7 @@ func (s *backups) flush(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	once := shipper{uploader: u, quorumTimeout: 500 * time.Millisecond}
-	if err := once.ship(ctx); once.last.Name == "" && j.Start != j.End {
+	if err := once.ship(ctx); once.last.Name == "" && j.Start != j.End && !s.paused() {
 		s.Log.Warn("the last changes were not shipped", "err", err)
 	}
 }
@@ -118,6 +118,9 @@ func (s *backups) flush(ctx context.Context) {
 // ship writes one file of changes, and trims the journal. If nothing has changed, ship writes an empty file,
 // which tells a restore that no changes are missing up to the time of that file.
 func (s *shipper) ship(ctx context.Context) error {
+	if s.paused() {
+		return nil
+	}
 	until := s.Clock.Now()
 	waiting, cancel := context.WithTimeout(ctx, s.quorumTimeout)
 	defer cancel()
@@ -154,7 +157,8 @@ func (s *shipper) ship(ctx context.Context) error {
 		return err
 	}
 	s.setLast(file, clocks)
-	if quorumErr != nil {
+	s.lastShipped.Store(file.To.Seq)
+	if quorumErr != nil || s.paused() {
 		return quorumErr
 	}
 	return s.update(ctx, func(e *edit) {

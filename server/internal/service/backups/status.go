@@ -43,6 +43,9 @@ func (s *backups) status(ctx context.Context) Status {
 	}
 	out.NextFull = st.nextFull(st.policy.every, now)
 	out.OK = quorumErr == nil && len(out.Problems) == 0 && st.endsGap(st.Verified) && !st.isDamaged(st.Verified.Name)
+	if s.paused() {
+		out.Notes = append(out.Notes, "all changes are on the target; backups pause until a client writes or the missing member returns")
+	}
 	if !isShared(st.Markers) {
 		out.Notes = append(out.Notes, notShared)
 	}
@@ -100,16 +103,17 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 			break // further failures usually have the same cause
 		}
 	}
+	paused := s.paused() // nothing has changed, so nothing is overdue
 	switch {
 	case st.fullIsLate(now) && st.Verified == nil:
 		reasons = append(reasons, diagnose.BackupNone(formatTime(st.Since)))
-	case st.fullIsLate(now):
+	case st.fullIsLate(now) && !paused:
 		reasons = append(reasons, diagnose.BackupFullOverdue(st.Settings.Every, formatTime(st.Verified.Time)))
 	}
 	switch j := s.journal.State(); {
 	case j.Version == st.version && st.Shipped != nil && st.Shipped.Position.Seq < j.Start.Seq: // the journal was dropped
 		reasons = append(reasons, diagnose.BackupGap(formatTime(st.restorable().Time)))
-	case st.shippingIsLate(now):
+	case st.shippingIsLate(now) && !paused:
 		reasons = append(reasons, diagnose.BackupChangesOverdue(formatTime(st.shippedUntil(now)), st.Settings.MaxLoss))
 	case st.Gap != nil && !st.endsGap(st.Verified):
 		reasons = append(reasons, diagnose.BackupGap(formatTime(st.Gap.From)))

@@ -180,6 +180,9 @@ func (u *uploader) recordFailure(ctx context.Context, t task, before *state, err
 
 // update changes the replicated backup record, unless this uploader has been replaced.
 func (u *uploader) update(ctx context.Context, change func(*edit)) error {
+	if err := u.awaitResume(ctx); err != nil {
+		return err
+	}
 	// An update is a compare-and-swap. Without the lock, one of the uploader's loops could starve.
 	return u.updating.do(ctx, func() error {
 		return u.backups.update(ctx, func(e *edit) error {

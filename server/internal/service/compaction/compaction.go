@@ -22,6 +22,7 @@ func Service(m *service.Member, period time.Duration, revisions int64) service.S
 		return service.Service{}
 	}
 	c := &compactor{period: period, revisions: revisions, node: m.Node, store: m.Store, timeout: m.RequestTimeout, log: m.Log}
+	c.avoidWrites = func() bool { return m.Node.Status().AvoidWrites }
 	return c.service()
 }
 
@@ -36,6 +37,8 @@ type compactor struct {
 	}
 	timeout time.Duration // of one proposal
 	log     *slog.Logger
+
+	avoidWrites func() bool // may be nil; see cluster.Status.AvoidWrites
 
 	interval time.Duration // between two samples of the revision
 	cycle    time.Duration // between two compactions
@@ -105,6 +108,9 @@ func (c *compactor) compact(ctx context.Context, rev int64) bool {
 		return true
 	}
 	if c.store.Migration().ReadOnly() { // only etcd may compact, and the migration copies that
+		return false
+	}
+	if c.avoidWrites != nil && c.avoidWrites() {
 		return false
 	}
 	cmd, err := kv.EncodeCompaction(&pb.CompactionRequest{Revision: rev})

@@ -12,7 +12,8 @@
 //
 //   - it takes the leases over with a command in its term, and counts from when that
 //     command is applied. By then, all decisions of earlier leaders are applied or will
-//     be refused (kv.ErrLeaseTerm);
+//     be refused (kv.ErrLeaseTerm). In a cluster with a witness, it counts at once, and
+//     writes that command before its first revocation;
 //   - the commands that revoke leases carry its term, so that they are refused if a
 //     later leader has taken the leases over;
 //   - it renews only if a quorum has confirmed recently that it still leads (Raft

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -113,9 +114,13 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 	defer revoking.Wait()
 	cutoffs := make(chan time.Duration, 1)
 	revoking.Go(func() { (&revoker{Keeper: k, term: term}).run(ctx, cutoffs) })
+	var deferred []byte // the command that takes the leases over, if it waits for the first revocation
 	for {
 		takeOver, err := k.lessor.SetLeader(term, !k.migrating())
-		if takeOver != nil {
+		if takeOver != nil && k.defersTakeOver() {
+			deferred = takeOver
+			k.lessor.TakeOver(term, k.cfg.Store)
+		} else if takeOver != nil {
 			// The time counts only from when this command is applied. By then, the decisions of
 			// earlier leaders are applied or will be refused.
 			if err = k.propose(ctx, takeOver); err == nil {
@@ -134,7 +139,11 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 			return
 		default:
 		}
-		if now, expired := k.lessor.anyExpired(); confirmed && expired {
+		now, expired := k.lessor.anyExpired()
+		if confirmed && expired && deferred != nil && k.commit(ctx, deferred) == nil {
+			deferred = nil
+		}
+		if confirmed && expired && deferred == nil {
 			select {
 			case cutoffs <- now:
 			default: // the revoker is busy, and has more to do afterwards
@@ -146,6 +155,15 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 			return
 		}
 	}
+}
+
+// defersTakeOver reports whether this leader counts the time of leases before it has written a command. With a witness,
+// that command would keep a member that has just stopped from leading. It needn't come first there: all releases with
+// witnesses drop the revocations of a former leader instead of forwarding them.
+func (k *Keeper) defersTakeOver() bool {
+	st := k.cfg.Node.Status()
+	refused := st.Degraded != nil && st.Degraded.Refused // no lease could be revoked, so none should expire
+	return !refused && slices.ContainsFunc(st.Members, cluster.MemberStatus.IsWitness)
 }
 
 // migrating reports whether the store follows etcd. Only etcd may then renew and expire leases.
@@ -197,7 +215,7 @@ func (k *Keeper) commit(ctx context.Context, command []byte) error {
 
 // writeCheckpoints records the remaining time of long leases.
 func (k *Keeper) writeCheckpoints(ctx context.Context) {
-	for {
+	for !k.cfg.Node.Status().AvoidWrites {
 		r, term, seq := k.lessor.Checkpoints()
 		if r == nil {
 			return

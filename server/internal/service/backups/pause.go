@@ -1,0 +1,29 @@
+package backups
+
+import "context"
+
+// Each change of the backup record is a command. While the node says to avoid writes, such a command would keep a
+// stopped member from leading with the witness. So the record stays as it is until a client writes or that member
+// returns, unless changes would otherwise miss the target.
+
+// allShipped reports whether this member knows that all changes are on the target.
+func (s *backups) allShipped() bool {
+	j := s.journal.State()
+	return j.Start == j.End || s.lastShipped.Load() == j.End.Seq
+}
+
+// paused reports whether the backups have nothing to do that is worth a command now.
+func (s *backups) paused() bool { return s.allShipped() && s.Node.Status().AvoidWrites }
+
+// awaitResume waits while the backup record should not be changed. It also waits for pending changes to be shipped, but
+// only until they are overdue.
+func (s *backups) awaitResume(ctx context.Context) error {
+	for ctx.Err() == nil && s.Node.Status().AvoidWrites {
+		st := s.current()
+		if !s.allShipped() && st.shippingIsLate(s.Clock.Now()) {
+			break
+		}
+		s.awaitChange(ctx, st, s.ElectionTimeout/2)
+	}
+	return ctx.Err()
+}
