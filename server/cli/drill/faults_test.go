@@ -39,6 +39,8 @@ var faults = []action{
 
 	{"long-apply", 2, alone, stallApplyUnderLease},
 	{"no-quorum", 2, alone, stopMajority},
+	{"min-copies", 2, alone, loseACopy},
+	{"site-stop", 2, alone, stopSite},
 	{"step-down", 1, alone, forwardToFormerLeader},
 	{"slow-joiner", 1, alone, joinSlowly},
 	{"slow-reader", 3, alone, readSlowly},

@@ -33,6 +33,9 @@ type clientHistory struct {
 	newest  int64             // the highest revision in any response or event
 	pending []response        // responses whose revisions are not in states yet
 	deleted map[string]time.Time
+
+	minCopies    int   // see requireCopies
+	tooFewCopies error // see checkCopies
 }
 
 // write is a request that puts one value, and may do more.
@@ -43,6 +46,8 @@ type write struct {
 	answer  string        // of the model, once the write has been applied
 	refusal error         // the server has said that the write did not happen
 	disks   []string      // the hosts that have synced it to their logs
+
+	minCopies int // the number of disks that it needs before a client may see it
 }
 
 // response is the response to a request, with only labels as its values.
@@ -85,6 +90,9 @@ func (r *clientHistory) check(f func() error) {
 	}
 	r.mu.Lock()
 	err := f()
+	if err == nil {
+		err = r.tooFewCopies
+	}
 	r.mu.Unlock()
 	if err != nil {
 		r.violation("%v", err)
@@ -104,7 +112,7 @@ func (r *clientHistory) last() int64 { return int64(len(r.states) - 1) }
 func (r *clientHistory) newWrite(size int, build func(value []byte) proto.Message) (*write, proto.Message) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	w := &write{label: fmt.Sprintf("%s%07d>", labelPrefix, len(r.writes))}
+	w := &write{label: fmt.Sprintf("%s%07d>", labelPrefix, len(r.writes)), minCopies: r.minCopies}
 	w.padding = noise()[rand.N(len(noise())-size):][:size]
 	w.request = build([]byte(w.label))
 	r.writes[w.label] = w
@@ -153,6 +161,7 @@ func (r *clientHistory) shorten(kvs ...*mvccpb.KeyValue) {
 		}
 		if w := r.writes[string(kv.Value[:labelLen])]; w != nil && bytes.Equal(kv.Value[labelLen:], w.padding) {
 			kv.Value = kv.Value[:labelLen]
+			r.checkCopies(w)
 		} else {
 			kv.Value = fmt.Appendf(nil, "%d wrong bytes that begin with %q", len(kv.Value), kv.Value[:labelLen])
 		}
