@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"cmp"
+
 	"github.com/musterhq/muster/cluster"
 )
 
@@ -28,18 +30,28 @@ func (r *Replica) watchPace() {
 		*p = pace{}
 		return
 	}
-	var best cluster.NodeID
+	// The member that sets the pace keeps that place while it seems silent: on a slow link, heartbeats arrive late.
+	var best, silent cluster.NodeID
 	for _, m := range r.membership.Members {
 		peer := r.peers.known[m.ID]
 		wanted := d.Lacks(m.ID) || m.Role == cluster.Learner && m.NodeRole == cluster.DataNode
-		if wanted && peer.active(r.tick, r.cfg.ElectionTicks) && !peer.caughtUp &&
-			(best == 0 || r.copies.stored[m.ID] > r.copies.stored[best]) {
-			best = m.ID
+		switch {
+		case !wanted || peer == nil || peer.caughtUp:
+		case peer.active(r.tick, r.cfg.ElectionTicks):
+			if best == 0 || r.copies.stored[m.ID] > r.copies.stored[best] {
+				best = m.ID
+			}
+		case m.ID == p.member:
+			silent = m.ID
 		}
 	}
+	best = cmp.Or(best, silent)
 	switch match := r.copies.stored[best]; {
 	case best != p.member:
 		*p = pace{member: best, match: match}
+		if c := r.peers.catchUps[best]; match > 0 && c != nil && c.advanced == r.tick {
+			r.creditPace(0) // its next acknowledgement may take seconds, in which the gap would grow
+		}
 	case match > p.match:
 		r.creditPace(log.BytesAfter(p.match) - log.BytesAfter(match))
 		p.match = match
