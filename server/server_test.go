@@ -66,6 +66,10 @@ func (n *fakeNode) Authority() *muster.Authority { return nil }
 
 func (n *fakeNode) Repairs() (found, repaired uint64) { return 0, 0 }
 
+func (n *fakeNode) Inspect(context.Context) (muster.Inspection, error) {
+	return muster.Inspection{}, nil
+}
+
 func (n *fakeNode) DiskSpace() (free, total int64, err error) { return 1 << 30, 4 << 30, nil }
 
 func (n *fakeNode) Traffic() []cluster.Traffic {

@@ -337,3 +337,15 @@ func TestSurvivorsNeedNoApproval(t *testing.T) {
 		w.awaitAdvice("NotApproved")
 	})
 }
+
+// The survivor alone can't keep the copies that the policy wants. It must still lead, and add the others.
+func TestRecoveryWithMinCopies(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.found(three)
+		w.run("n1", "policy set min-copies=2")
+		w.stop("n2 n3")
+		w.retry("n1", "recover quorum --yes")
+		w.rejoin("n2 n3")
+		w.checkServing()
+	})
+}
