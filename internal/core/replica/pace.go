@@ -10,14 +10,15 @@ import (
 // member, the missing copy would never return. So the leader appends only a third as many bytes as the member receives.
 // The commands then take longer, and the window of each member makes its writers wait.
 
-// paceBurst is the size in bytes of the commands that a leader may append at once while a member catches up.
-const paceBurst = 256 << 10
+// paceAdvance is the size in bytes of the commands that a leader may append ahead of the member's progress.
+const paceAdvance = 1 << 20
 
 // pace limits a leader's commands to the progress of one member.
 type pace struct {
 	member cluster.NodeID // 0 if none is catching up
 	match  uint64         // the member's match index at the last tick
 	sent   int64          // bytes of a snapshot that the member has got
+	earned int64          // bytes that become credit over the next ticks, because acknowledgements come in bursts
 	credit int64          // bytes of commands that may be appended; negative after a large entry
 	until  uint64         // tick at which the limit ends, unless the member makes more progress
 }
@@ -36,7 +37,7 @@ func (r *Replica) watchPace() {
 		peer := r.peers.known[m.ID]
 		wanted := d.Lacks(m.ID) || m.Role == cluster.Learner && m.NodeRole == cluster.DataNode
 		switch {
-		case !wanted || peer == nil || peer.caughtUp:
+		case !wanted || peer == nil || peer.caughtUp || r.links[m.ID].down():
 		case peer.active(r.tick, r.cfg.ElectionTicks):
 			if best == 0 || r.copies.stored[m.ID] > r.copies.stored[best] {
 				best = m.ID
@@ -56,6 +57,8 @@ func (r *Replica) watchPace() {
 		r.creditPace(log.BytesAfter(p.match) - log.BytesAfter(match))
 		p.match = match
 	}
+	share := p.earned / int64(r.cfg.ElectionTicks)
+	p.earned, p.credit = p.earned-share, min(p.credit, paceAdvance)+share
 }
 
 // SnapshotProgress records how many bytes of a snapshot have been sent to a member.
@@ -69,9 +72,9 @@ func (r *Replica) SnapshotProgress(to cluster.NodeID, sent int64) {
 func (r *Replica) creditPace(received int64) {
 	p := &r.pace
 	if r.tick >= p.until {
-		p.credit = paceBurst // what was appended without a limit is no debt
+		p.credit, p.earned = 0, paceAdvance // what was appended without a limit is no debt
 	}
-	p.credit, p.until = min(p.credit, paceBurst)+received/3, r.tick+ackLimits*r.workers.log.limit
+	p.earned, p.until = p.earned+received/3, r.tick+ackLimits*r.workers.log.limit
 }
 
 // outpaces reports whether further commands must wait until the member that catches up has made more progress.

@@ -1,0 +1,26 @@
+package scenario_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/mustertest"
+)
+
+func TestRestoredNodeIsDegradedUntilAnotherHasItsData(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := mustertest.New(t, mustertest.Options{Founders: 1})
+		restoreJournal(t, c, "n1", "monday")
+		c.Start("n1")
+		c.Ready(t.Context())
+		if time.Sleep(time.Minute); !why(c.Member("n1"), event.CodeDegraded) {
+			t.Errorf("alone, n1 reports %v", c.Member("n1").Why())
+		}
+		c.Join(t.Context(), "n2")
+		c.Ready(t.Context())
+		if time.Sleep(time.Minute); why(c.Member("n1"), event.CodeDegraded) {
+			t.Errorf("with a second member, n1 reports %v", c.Member("n1").Why())
+		}
+	})
+}
