@@ -48,7 +48,7 @@ func adviceCases() []adviceCase {
 // TestAdviceEndsTheWait creates each situation and takes each step. Afterwards the reason must
 // be gone, and all nodes must serve the data that the cluster had.
 func TestAdviceEndsTheWait(t *testing.T) {
-	followAll(t, variant{}, func(string) bool { return true })
+	followAll(t, variant{}, func([]string) bool { return true })
 }
 
 func (c adviceCase) run(w *world, words string) {

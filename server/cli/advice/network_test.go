@@ -73,7 +73,7 @@ var connectionAdvice = []adviceCase{
 		"the same join token": func(w *world) { w.start("n4", w.tokenFlag()) },
 	}},
 	{"OtherNodeThere", "n1", func(w *world) { w.found(three); w.startEmpty("n3", "--name=n9") }, steps{
-		"muster remove": func(w *world) { w.ready("n3"); time.Sleep(5 * time.Second); w.follow("n1", "muster remove") },
+		"muster remove": func(w *world) { w.stop("n3"); w.join("n4"); w.follow("n1", "muster remove") },
 	}},
 	{"OtherNodeThere", "n1", func(w *world) { w.found(three); w.block("n3", "n1 n2"); w.startEmpty("n3") }, steps{
 		"start n3 again with its data directory": func(w *world) { w.startOld("n3"); w.repairNetwork() },
@@ -233,7 +233,11 @@ func reformedAt(hosts string) func(*world) {
 }
 
 func removedWhileDown(w *world) {
-	w.found("n1")
+	if w.variant.etcdFlags { // n4 votes, so the quorum needs more members
+		w.found(three)
+	} else {
+		w.found("n1")
+	}
 	w.join("n4")
 	w.stop("n4")
 	w.run("n1", "remove n4")

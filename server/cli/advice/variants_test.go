@@ -64,13 +64,16 @@ var roles = []struct {
 const notWithEtcdFlags = "" +
 	// Each new member votes, so there are no standbys.
 	"CatchingUp KeptForFloor LastVoter NeedsMember NeedsPair NotActive NotLearnerWanted NotStable NotStableSlow " +
-	"RemovalWaits Removed RemovedKnocks Standby " +
+	"RemovalWaits RemoveOrShrink Standby " +
 	// --initial-cluster lists the node itself, with one address, and the node founds alone if it lists no other.
-	"DiscoveryFailed DiscoveryFoundNothing NoClusterFoundRefused NotASeed OneSeed SameNodeTwice " +
+	"AddressSilent DiscoveryFailed DiscoveryFoundNothing NoClusterFoundRefused NotASeed OneSeed SameNodeTwice " +
 	// A member keeps the name of its cluster.
 	"NoQuorumReachableRefused"
 
-func lists(keys, key string) bool { return slices.Contains(strings.Fields(keys), key) }
+// lists reports whether list has one of the keys.
+func lists(list string, keys ...string) bool {
+	return slices.ContainsFunc(strings.Fields(list), func(key string) bool { return slices.Contains(keys, key) })
+}
 
 func TestAdviceEndsTheWaitWithRoles(t *testing.T) {
 	for _, r := range roles {
@@ -81,7 +84,7 @@ func TestAdviceEndsTheWaitWithRoles(t *testing.T) {
 		}
 		t.Run(r.name, func(t *testing.T) {
 			t.Parallel()
-			followAll(t, r.variant, func(key string) bool { return lists(r.keys, key) })
+			followAll(t, r.variant, func(keys []string) bool { return lists(r.keys, keys[0]) })
 		})
 	}
 }
@@ -91,18 +94,18 @@ func TestAdviceEndsTheWaitWithRoles(t *testing.T) {
 func TestAdviceEndsTheWaitWithEtcdFlags(t *testing.T) {
 	useWording(wording.EtcdFlags)
 	t.Cleanup(func() { useWording(wording.Serve) })
-	followAll(t, variant{etcdFlags: true}, func(key string) bool { return !lists(notWithEtcdFlags, key) })
+	followAll(t, variant{etcdFlags: true}, func(keys []string) bool { return !lists(notWithEtcdFlags, keys...) })
 }
 
-// followAll takes the steps of the cases for whose first key applies is true.
-func followAll(t *testing.T, v variant, applies func(key string) bool) {
+// followAll takes the steps of the cases for whose keys applies is true.
+func followAll(t *testing.T, v variant, applies func(keys []string) bool) {
 	for i, c := range adviceCases() {
 		if depth.Reduced() && (i%16 != 0 || v != variant{}) {
 			continue // `make advice` runs all cases
 		}
 		for _, words := range slices.Sorted(maps.Keys(c.steps)) {
-			if key := strings.Fields(c.keys)[0]; applies(key) {
-				t.Run(key+"/"+words, func(t *testing.T) {
+			if keys := strings.Fields(c.keys); applies(keys) {
+				t.Run(keys[0]+"/"+words, func(t *testing.T) {
 					t.Parallel()
 					inWorld(t, func(w *world) {
 						w.variant = v
