@@ -84,8 +84,8 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 	lost := len(r.membership.Members) - 1
 	r.membership.Reform(only, c.Generation, index)
 	r.membership.Rejoin = c.Rejoin
-	if c.Require != nil {
-		r.membership.Features = slices.Concat(r.membership.Features, cluster.Features{c.Require.Feature}.Without(r.membership.Features))
+	if m := &r.membership; c.Require != nil && !m.Features.Has(c.Require.Feature) {
+		m.Features = append(slices.Clip(m.Features), c.Require.Feature)
 	}
 	r.membership.Record(cluster.Outcome{Request: c.Request, Index: index})
 	r.out.MembershipChanged = true

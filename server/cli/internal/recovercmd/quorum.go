@@ -105,7 +105,8 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 	}
 	if c.cluster == "" && !c.yes {
 		return exit.WithHint(exit.Usagef("nothing was changed, because the change was not confirmed"),
-			fmt.Sprintf("It would re-form the cluster from %s. %s\nTo confirm, add --cluster %s", best.Name, c.loss(), shell.Quote(best.Cluster)))
+			fmt.Sprintf("It would re-form the cluster from %s. %s\nTo confirm, add --cluster %s",
+				best.Name, c.loss(), shell.Quote(best.Cluster)))
 	}
 	if best.Endpoint != "" {
 		err = c.reformRunning(ctx)
@@ -122,7 +123,8 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 func (c *quorumCall) checkBest() error {
 	best := c.Best()
 	if c.cluster != "" && c.cluster != best.Cluster {
-		return exit.Usagef("%s belongs to cluster %q, not %q; check the endpoints and the directories", best.Name, best.Cluster, c.cluster)
+		return exit.Usagef("%s belongs to cluster %q, not %q; check the endpoints and the directories",
+			best.Name, best.Cluster, c.cluster)
 	}
 	if err := c.CheckQuorum(); err != nil {
 		return exit.WithHint(err, "`muster why` explains what it waits for, and `muster remove` removes a lost member.")
@@ -142,7 +144,8 @@ func (c *quorumCall) checkBest() error {
 	case best.Unfit != "":
 		return exit.WithHint(salvage.UnfitError(&best.Inspection), without)
 	case best.MustStop:
-		return exit.WithHint(fmt.Errorf("nothing was changed: %s has the most data, but can't check permissions until it is repaired", best.Name),
+		return exit.WithHint(
+			fmt.Errorf("nothing was changed: %s has the most data, but can't check permissions until it is repaired", best.Name),
 			fmt.Sprintf("Stop it, and repeat this command on its machine with --data-dir %s", shell.Quote(best.Dir)))
 	}
 	return nil
@@ -235,7 +238,8 @@ func (c *quorumCall) loss() string {
 
 func (c *quorumCall) printResult(w io.Writer) {
 	best := c.Best()
-	output.Printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n%s\n", best.Cluster, best.ClusterID, best.Name, c.Generation, c.loss())
+	output.Printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n%s\n",
+		best.Cluster, best.ClusterID, best.Name, c.Generation, c.loss())
 	if c.BumpRevision > 0 || c.MayLoseWrites() {
 		printBump(w, c.BumpRevision, "")
 	}

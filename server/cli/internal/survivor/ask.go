@@ -97,7 +97,8 @@ func (q *survey) members(keep func(*Asked) bool) (members []Asked) {
 	for _, atOnce := range []bool{true, false} {
 		for _, a := range q.nodes {
 			same := func(b Asked) bool { return a.ID == b.ID && a.Dir == b.Dir }
-			if atOnce == (a.Endpoint != "" && !a.MustStop) && !a.ClusterID.IsZero() && keep(&a) && !slices.ContainsFunc(members, same) {
+			runs := a.Endpoint != "" && !a.MustStop
+			if runs == atOnce && !a.ClusterID.IsZero() && keep(&a) && !slices.ContainsFunc(members, same) {
 				members = append(members, a)
 			}
 		}

@@ -62,7 +62,8 @@ func (s *Survey) CheckQuorum() error {
 		return nil
 	}
 	candidate := &s.Survivors[i]
-	if n, all := s.countVoters(candidate, func(a *Asked) bool { return votes(a) && candidate.CompareLog(&a.Inspection) >= 0 }); n > all/2 {
+	elects := func(a *Asked) bool { return votes(a) && candidate.CompareLog(&a.Inspection) >= 0 }
+	if n, all := s.countVoters(candidate, elects); n > all/2 {
 		return fmt.Errorf("%w: %d of %d voters have their data; start them, or repair the network between them", ErrQuorum, n, all)
 	}
 	return nil
