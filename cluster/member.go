@@ -160,6 +160,8 @@ const MaxOutcomes = 1024
 // Deprecated: Only muster itself can use it and its methods: no function of the public
 // API accepts or returns a Membership. [Status] lists the members.
 type Membership struct {
+	// A new field that needs no required feature must also be listed in sentMembership, in package member.
+
 	Cluster string    `json:"cluster"` // name of the cluster
 	ID      ClusterID `json:"id"`
 	// Generation is the number of times that the cluster was re-formed after it

@@ -7,6 +7,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
@@ -18,7 +20,7 @@ func (m *Member) SnapshotReceived(peer wire.Hello, snap *snapshot.Snapshot, rele
 	meta := x.GetSnapshot().GetMetadata()
 	switch {
 	case x == nil || meta.GetIndex() != snap.Index || meta.GetTerm() != snap.Term ||
-		!bytes.Equal(x.GetSnapshot().GetData(), raftSnapshot(snap).GetData()):
+		!bytes.Equal(x.GetSnapshot().GetData(), sentMembership(snap)):
 		// Raft goes by the message, but a restart goes by the stored snapshot. Both must have the same index, term
 		// and members.
 		m.runtime.Warn("a received snapshot doesn't match the Raft message that announced it",
@@ -27,8 +29,17 @@ func (m *Member) SnapshotReceived(peer wire.Hello, snap *snapshot.Snapshot, rele
 	case m.rep == nil:
 		release()
 	default:
+		x.Snapshot.Data = replica.EncodeMembership(snap.Membership)
 		m.offerSnapshot(x, snap, release)
 	}
+}
+
+// sentMembership returns the Data of the raft message that is sent with snap. Earlier releases refuse a message that
+// has a field which they don't know, so those fields are sent only in the snapshot itself.
+func sentMembership(snap *snapshot.Snapshot) []byte {
+	all := snap.Membership
+	all.Size, all.Rejoin = 0, cluster.Rejoin{}
+	return replica.EncodeMembership(all)
 }
 
 // SnapshotRefused handles the MsgSnap of a snapshot that this member declined because

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/diskio"
@@ -309,6 +310,8 @@ func (m *Member) sendSnapshot(x *raftpb.Message) {
 		m.rep.SnapshotSent(to, false)
 		return
 	}
+	x = proto.CloneOf(x) // raft still uses its snapshot
+	x.Snapshot.Data = sentMembership(snap)
 	m.retention.track(to, m.ticks)
 	// Hold the snapshot so that it isn't pruned during the transfer. Every outcome is reported, because raft sends
 	// this follower no entries until then.
