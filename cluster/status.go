@@ -56,8 +56,8 @@ type Glance struct {
 	// while Self knows a leader or is no member. A stalled disk doesn't count as the loss of the leader.
 	Leaderless time.Duration
 
-	// Duplicate is set if Self has lost its disk and founded a second cluster, and the first one still expects it. Self
-	// then takes no part in Raft, and the program must not serve clients from its state machine.
+	// Duplicate is set if a founder of Self's cluster had lost its disk, and its first cluster still expects it.
+	// Self then takes no part in Raft, and the program must not serve clients from its state machine.
 	Duplicate bool
 }
 

@@ -49,7 +49,7 @@ func (r *redirect) keeps(rule route.Redirect) bool {
 	}
 }
 
-// refusesAsDuplicate reports whether this member has founded a second cluster, and a request is not one with which an
+// refusesAsDuplicate reports whether this member's cluster is a duplicate, and a request is not one with which an
 // operator looks at the member or saves its data. Clients would take their endpoints from the list of members.
 func (r *redirect) refusesAsDuplicate(method string, rule route.Redirect) bool {
 	return (rule != route.Keep || method == pb.Cluster_MemberList_FullMethodName) && r.s.node.Glance().Duplicate

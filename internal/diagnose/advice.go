@@ -108,8 +108,8 @@ func IsConflict(r Reason) bool {
 		event.CodeConflictLogsDiffer}, r.Code)
 }
 
-// Halted reports whether the reasons say that the members' logs differ, or that this member has founded a second
-// cluster. The caller must then show only conflicts, because other advice may discard the last copy of some writes.
+// Halted reports whether the reasons say that the members' logs differ, or that this member's cluster is a
+// duplicate. The caller must then show only conflicts, because other advice may discard the last copy of some writes.
 func Halted(reasons []Reason) bool {
 	return has(reasons, event.CodeConflictLogsDiffer) || has(reasons, event.CodeConflictFoundedAgain)
 }

@@ -64,7 +64,7 @@ func (n *Node) Glance() cluster.Glance {
 	g.Applied = n.live.Applied.Load()
 	g.Previewed = n.preview.committed.Load()
 	g.Leaderless = time.Duration(v.Election.Leaderless) * time.Millisecond
-	g.Duplicate = v.Duplicate
+	g.Duplicate = v.Duplicate != nil
 	if v.CutOff {
 		g.Leader = 0 // so that clients that need a leader use another member
 	}

@@ -54,6 +54,13 @@ type Identity struct {
 // IsWitness reports whether the node stores no data.
 func (i Identity) IsWitness() bool { return i.NodeRole == cluster.Witness }
 
+// Duplicate records that a member has lost its disk and founded a second cluster, while the first one still exists.
+type Duplicate struct {
+	Founder string            `json:"founder"`    // the name of that member
+	Peer    Identity          `json:"peer"`       // a member of the first cluster
+	Cluster cluster.ClusterID `json:"cluster_id"` // the ID of the first cluster
+}
+
 // Hello is the first frame of every connection, in both directions.
 type Hello struct {
 	Protocol  int               `json:"protocol"`          // the lowest version that the sender speaks
@@ -100,6 +107,8 @@ type Hello struct {
 
 	Log      LogSummary `json:"log,omitzero"`       // of a member; earlier releases don't send it
 	Diverged Divergence `json:"diverged,omitempty"` // set if the sender has halted, because the members' logs differ
+	// Duplicate is set if the sender has halted, because its cluster is a duplicate. Earlier releases ignore it.
+	Duplicate *Duplicate `json:"duplicate,omitempty"`
 
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"` // see State in package member
 

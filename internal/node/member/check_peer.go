@@ -16,7 +16,7 @@ func (v *View) Hello() wire.Hello {
 		ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy, Kept: v.kept,
 		Self: v.cfg.Self, Epoch: v.cfg.Epoch, Boots: v.cfg.Boots, Stage: v.Stage, Version: v.cfg.Version, Backup: v.backup,
 		Features: v.cfg.Features, ApprovalByDefault: v.approvalByDefault, HasLeader: v.Status.Leader != 0,
-		Log: v.log, Diverged: v.diverged,
+		Log: v.log, Diverged: v.diverged, Duplicate: v.Duplicate,
 	}
 	// Releases that know nothing of features can't check them. They don't speak this protocol, so they refuse too.
 	if len(v.required) > 0 {
@@ -178,7 +178,7 @@ func (v *View) IsNews(peer wire.Hello, refusal *wire.Refusal) bool {
 	if refusal != nil && refusal.Code == wire.RefusedCluster {
 		return v.mayNeedInvitation(peer)
 	}
-	if (refusal == nil || refusal.Code == wire.RefusedDiverged) && v.evidenceIn(peer) != nil {
+	if (refusal == nil || refusal.Code == wire.RefusedDiverged) && v.evidenceIn(peer) != nil || refusal == nil && v.learnsOfDuplicate(peer) {
 		return true
 	}
 	if refusal != nil && (refusal.Code == wire.RefusedNotMe || refusal.Code == wire.RefusedClusterID) {
@@ -220,6 +220,9 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 	}
 	if logs := m.view.evidenceIn(peer); logs != nil {
 		m.halt(logs...)
+	}
+	if m.view.learnsOfDuplicate(peer) {
+		m.haltDuplicate(peer.Duplicate)
 	}
 	if m.view.newJoinDefault(peer) {
 		m.saveApprovalByDefault()

@@ -116,8 +116,8 @@ func (m *Member) halt(logs ...wire.MemberLog) {
 	m.spreadEvidence()
 }
 
-// spreadEvidence tells all members that their committed entries differ. It sends each a Probe, whose handshake
-// carries the summaries of the logs in both directions.
+// spreadEvidence tells all members why this member has halted. It sends each a Probe, whose handshake carries the
+// evidence in both directions.
 func (m *Member) spreadEvidence() {
 	addrs := m.peers()
 	// The member that has the lost writes may be missing from this member's membership.

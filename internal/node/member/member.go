@@ -191,7 +191,7 @@ func (m *Member) Tick() {
 		m.repeatJoin()
 		m.probeUnknown()
 		m.probeOtherClusters()
-		if m.view.halted() && m.ticks%uint64(m.cfg.ElectionTicks) == 0 {
+		if (m.view.halted() || m.isDuplicate()) && m.ticks%uint64(m.cfg.ElectionTicks) == 0 {
 			m.spreadEvidence()
 		}
 	case m.formation != nil:

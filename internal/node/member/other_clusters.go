@@ -92,13 +92,6 @@ func (v *View) InvitationRequest() wire.Hello {
 	return h
 }
 
-// Duplicate records that a member has founded a second cluster after the loss of its disk. It names a member of the
-// first cluster.
-type Duplicate struct {
-	Peer    wire.Identity     `json:"peer"`
-	Cluster cluster.ClusterID `json:"cluster_id"`
-}
-
 // handleExpected handles a peer whose cluster lists a member with this node's name and address, but with another
 // disk. A node in no cluster joins the peer's cluster. A member reports the conflict, and halts if it is the duplicate.
 func (m *Member) handleExpected(peer wire.Hello) {
@@ -119,21 +112,35 @@ func (m *Member) handleExpected(peer wire.Hello) {
 	// If the peer is younger, it is the peer's cluster that was founded on empty directories.
 	replaced := m.foundedHere() && !peer.Younger
 	// A cluster without a leader may have been given up on purpose, so it halts only a sole voter.
-	if m.state.Duplicate != nil || !replaced || !peer.HasLeader && len(m.view.Membership.Voters()) > 1 {
+	if replaced && (peer.HasLeader || len(m.view.Membership.Voters()) <= 1) {
+		m.haltDuplicate(&wire.Duplicate{Founder: m.cfg.Self.Name, Peer: peer.Self, Cluster: peer.ClusterID})
+	}
+}
+
+// learnsOfDuplicate reports whether the peer tells this member that their cluster is a duplicate. The first cluster
+// dials only its own former members, so the nodes that have joined the second one learn it in this way.
+func (v *View) learnsOfDuplicate(peer wire.Hello) bool {
+	return peer.Duplicate != nil && v.Duplicate == nil && v.Lists(peer)
+}
+
+// haltDuplicate takes this member out of Raft because its cluster is a duplicate, and tells the other members.
+func (m *Member) haltDuplicate(d *wire.Duplicate) {
+	if m.state.Duplicate != nil {
 		return
 	}
 	m.rep.Halt()
 	// The record keeps the member halted after a restart, and after the other cluster has stopped dialling it.
 	next := m.state
-	next.Duplicate = &Duplicate{Peer: peer.Self, Cluster: peer.ClusterID}
+	next.Duplicate = d
 	if m.save(next) {
 		m.publish()
-		why := m.whyFoundedAgain()[0]
+		m.spreadEvidence()
+		why := m.whyFoundedAgain(&m.view.Membership)[0]
 		m.runtime.Warn(why.Text, errors.New(why.WayOut))
 	}
 }
 
-// isDuplicate reports whether this member has halted because it has founded a second cluster. Re-forming the cluster
+// isDuplicate reports whether this member has halted because its cluster is a duplicate. Re-forming the cluster
 // ends that.
 func (m *Member) isDuplicate() bool { return m.state.Duplicate != nil && m.state.Generation == 0 }
 
@@ -149,13 +156,17 @@ func (m *Member) foundedHere() bool {
 	})
 }
 
-// whyFoundedAgain returns a reason if this member is a duplicate.
-func (m *Member) whyFoundedAgain() []event.Reason {
+// whyFoundedAgain returns a reason if this member's cluster is a duplicate.
+func (m *Member) whyFoundedAgain(all *cluster.Membership) []event.Reason {
 	if !m.isDuplicate() {
 		return nil
 	}
 	d := m.state.Duplicate
-	why := diagnose.ConflictFoundedAgain(d.Peer.Name+" at "+d.Peer.PeerAddr, d.Cluster, m.cfg.Cluster)
+	node := d.Peer.Name + " at " + d.Peer.PeerAddr
+	why := diagnose.ConflictFoundedAgain(node, d.Cluster, m.cfg.Cluster)
+	if len(all.Members) > 1 {
+		why = diagnose.ConflictFoundedAgainSeveral(node, d.Founder, d.Cluster, m.cfg.Cluster)
+	}
 	return []event.Reason{diagnose.About(d.Peer.NodeID, d.Peer.PeerAddr, why)}
 }
 

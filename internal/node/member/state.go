@@ -80,9 +80,9 @@ type State struct {
 	// Diverged is set once the members are known to have different committed entries. The member
 	// then takes no part in Raft until the cluster is re-formed. Earlier releases ignore it.
 	Diverged wire.Divergence `json:"diverged,omitempty"`
-	// Duplicate is set once the member knows that it has founded a second cluster. It then takes no part in Raft
-	// until its cluster is re-formed. Earlier releases ignore it.
-	Duplicate *Duplicate `json:"duplicate,omitempty"`
+	// Duplicate is set once the member knows that its cluster is a duplicate. It then takes no part in Raft
+	// until the cluster is re-formed. Earlier releases ignore it.
+	Duplicate *wire.Duplicate `json:"duplicate,omitempty"`
 	// Features lists the features that the cluster requires, or is about to require.
 	Features cluster.Features `json:"features,omitempty"`
 	// ApprovalByDefault is set if new nodes need approval while the data is confidential. It

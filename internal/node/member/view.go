@@ -23,7 +23,7 @@ type View struct {
 	SnapshotTime  time.Duration      // how long the node has been taking a snapshot; 0 if it takes none
 	Election      cluster.Election   // set for members only
 	CutOff        bool               // see [replica.Replica.CutOff]
-	Duplicate     bool               // see [State.Duplicate]
+	Duplicate     *wire.Duplicate    // see [State.Duplicate]
 	AboutToFound  bool               // see [formation.Formation.AboutToFound]
 	TokenOnly     bool               // see [State.TokenOnly]
 	Unlisted      bool               // see [replica.Replica.Unlisted]; Membership is then from the response to the join
@@ -97,13 +97,16 @@ func (m *Member) newView() *View {
 	if m.rep != nil {
 		v.Status = m.rep.Status()
 		v.Why, v.Election = slices.Concat(m.whyOtherClusters(), m.rep.Why(), m.whyApproval(&v.Membership)), m.rep.Election()
-		v.Why = slices.Concat(m.whyReformedTwice(), m.whyFoundedAgain(), v.Why)
+		v.Why = slices.Concat(m.whyReformedTwice(), m.whyFoundedAgain(&v.Membership), v.Why)
 		v.Why = append(m.whyLogNotKept(), v.Why...)
 		if v.log, v.diverged = m.rep.LogSummary(), m.state.Diverged; v.halted() {
 			v.Why = m.whyDiverged()
 		}
 		v.OtherClusters = m.otherClusterAddrs()
-		v.CutOff, v.Duplicate = m.rep.CutOff(), m.isDuplicate()
+		v.CutOff = m.rep.CutOff()
+		if m.isDuplicate() {
+			v.Duplicate = m.state.Duplicate
+		}
 		v.peerAddrs, v.known = maps.Clone(m.peerAddrs), m.runs.known
 		if v.Unlisted = m.rep.Unlisted(); v.Unlisted {
 			v.Status.Members = nil

@@ -41,6 +41,7 @@ func TestMain(m *testing.M) {
 
 func adviceCases() []adviceCase {
 	return slices.Concat(foundingAdvice, silentAdvice, joiningAdvice, memberAdvice, refusalAdvice, networkAdvice, connectionAdvice,
+		duplicateAdvice,
 		alarmAdvice, requestAdvice, descriptorAdvice, diskAdvice, logAdvice, doubtAdvice, witnessAdvice, recoveryAdvice,
 		copiesAdvice)
 }

@@ -76,7 +76,7 @@ func (s *Server) withHoldDeadline(ctx context.Context, method string) (context.C
 }
 
 // ErrDuplicate is why a member serves nothing while Duplicate in its Glance is set.
-var ErrDuplicate error = wording.Error("it has lost its data directory and founded a second cluster; run `muster why` on it")
+var ErrDuplicate error = wording.Error("it is in a second cluster, which a node founded after losing its data; run `muster why` on it")
 
 // ClusterExists reports whether r, a reason why this node is not a member yet, shows that the cluster has
 // been founded.

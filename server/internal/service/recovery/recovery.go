@@ -27,7 +27,7 @@ type Quorum string
 const (
 	Leader   Quorum = "leader"   // a quorum has just confirmed a leader
 	Electing Quorum = "electing" // the member is connected to a quorum of the voters
-	Blocked  Quorum = "blocked"  // no leader is elected, because acknowledged writes may be missing
+	Blocked  Quorum = "blocked"  // no leader is elected, because writes may be missing, or the cluster is a duplicate
 	Missing  Quorum = "missing"  // too few voters respond
 )
 
@@ -109,7 +109,7 @@ func quorum(ctx context.Context, m *service.Member, node Node) Quorum {
 			return Leader
 		}
 	}
-	blocking := []string{event.CodeWitnessAhead, event.CodeLogInDoubt, event.CodeConflictLogsDiffer}
+	blocking := []string{event.CodeWitnessAhead, event.CodeLogInDoubt, event.CodeConflictLogsDiffer, event.CodeConflictFoundedAgain}
 	if slices.ContainsFunc(node.Why(), func(r event.Reason) bool { return slices.Contains(blocking, r.Code) }) {
 		return Blocked
 	}
