@@ -179,3 +179,18 @@ func addrs(list string) (out []string) {
 	}
 	return out
 }
+
+// inOtherIPVersion returns those of the machine's addresses whose IP version differs from that of listen, each with
+// the port of listen.
+func inOtherIPVersion(listen net.Addr, local []net.Addr) (others []string) {
+	own, ok := listen.(*net.TCPAddr)
+	if !ok {
+		return nil
+	}
+	for _, a := range local {
+		if n, ok := a.(*net.IPNet); ok && (n.IP.To4() == nil) != (own.IP.To4() == nil) && !n.IP.IsLinkLocalUnicast() {
+			others = append(others, (&net.TCPAddr{IP: n.IP, Port: own.Port}).String())
+		}
+	}
+	return others
+}

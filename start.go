@@ -194,6 +194,10 @@ func (s *starting) start() (*Node, error) {
 		_, err := netip.ParseAddr(host)
 		nc.ListenFor, nc.HasHostName = listenFor, err != nil && host != "localhost"
 	}
+	if cfg.Expect > 0 {
+		local, _ := net.InterfaceAddrs() // after an error, the node waits for these addresses too
+		nc.Aliases = inOtherIPVersion(nc.Listeners[0].Addr(), local)
+	}
 	nc.Self.ClientAddr, nc.Self.ClientMore, _ = strings.Cut(cfg.ClientAdvertise, ",")
 	// useStored looks this member up by the ID that setDisk sets.
 	s.setDisk(&nc)

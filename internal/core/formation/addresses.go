@@ -50,7 +50,7 @@ func (f *Formation) listed(p *peer) bool { return p.seed || f.ticks < p.listedUn
 // doesn't resolve and a response in another protocol prove nothing.
 func (f *Formation) silent(p *peer) bool {
 	switch {
-	case p.live, p.self, p.unanswered(), p.addr == f.cfg.Self.PeerAddr:
+	case p.live, p.self, p.unanswered(), p.addr == f.cfg.Self.PeerAddr, f.isAlias(p.addr):
 		return false
 	case p.refusal != nil:
 		// A refusal shows who is there, unless that node was too busy to look at this one. See recordRefusal.
@@ -60,6 +60,12 @@ func (f *Formation) silent(p *peer) bool {
 		return p.hello.Stage != wire.Blank && p.hello.Stage != wire.Promised
 	}
 	return true
+}
+
+// isAlias reports whether addr is among the [Config.Aliases] of this node or of a responding peer.
+func (f *Formation) isAlias(addr string) bool {
+	has := func(o *peer) bool { return o.live && slices.Contains(o.aliases, addr) }
+	return slices.Contains(f.cfg.Aliases, addr) || f.findPeer(has) != nil
 }
 
 // awaited reports whether p's address keeps this node from founding a cluster in Dynamic mode: it is silent, and

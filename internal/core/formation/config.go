@@ -75,6 +75,9 @@ type Config struct {
 	ListenTicks int
 	// HasHostName is set if other nodes have to resolve a name to reach Self.PeerAddr.
 	HasHostName bool
+	// Aliases lists the addresses of this node's machine in the other IP version, with this node's port. A name with
+	// A and AAAA records lists them too, and no other node is there. Only Dynamic uses them.
+	Aliases []string
 	// Nonce is 16 random bytes that the caller draws at each start.
 	Nonce []byte
 	// Term is the value that this node proposes for [wire.Genesis.Term].

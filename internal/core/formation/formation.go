@@ -144,7 +144,7 @@ func (f *Formation) handleProbeReply(p *peer, r wire.ProbeReply) {
 			p.genesis, p.namesSelf = r.Genesis, g.Has(f.cfg.Self.Incarnation)
 		}
 	}
-	p.met, p.hasEvidence, p.silent = r.Restored, r.HasEvidence, r.Silent
+	p.met, p.hasEvidence, p.silent, p.aliases = r.Restored, r.HasEvidence, r.Silent, r.Aliases
 	f.learnAll(r.Restored)
 	for _, addr := range slices.Concat(r.Known, r.Silent) {
 		f.learn(addr)

@@ -36,6 +36,7 @@ type peer struct {
 	genesis     []byte                // genesis that founded the peer's cluster, checked against hello.ClusterID; nil if unknown
 	sees        []cluster.Incarnation // Dynamic: the incarnations that the peer sees
 	silent      []string              // Dynamic: the addresses that the peer lists and gets no response from
+	aliases     []string              // Dynamic: see Config.Aliases
 	met         []wire.Identity       // the restored nodes that the peer has met
 	hasEvidence bool                  // the peer has evidence of a cluster; see evidence.go
 	namesSelf   bool                  // genesis names this node as a founder
@@ -206,6 +207,7 @@ func (f *Formation) ProbeReply() wire.ProbeReply {
 		r.Genesis = f.d.Genesis
 	}
 	if f.cfg.Mode == Dynamic {
+		r.Aliases = f.cfg.Aliases
 		for _, p := range f.eligible() {
 			r.Sees = append(r.Sees, p.hello.Self.Incarnation)
 		}

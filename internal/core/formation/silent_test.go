@@ -98,3 +98,19 @@ func TestWhichFailuresDelayTheFounding(t *testing.T) {
 		t.Errorf("discovery no longer lists the address: %+v", f.Why())
 	}
 }
+
+// A name with A and AAAA records lists each machine twice, although its node may listen on one address only.
+func TestSecondAddressOfAMachineIsNotAwaited(t *testing.T) {
+	for stranger, founds := range map[string]bool{"c6": true, "x6": false} {
+		w := dynamicWorld(3, 3, everybody)
+		for _, n := range w.nodes {
+			n.cfg.Aliases = []string{n.host + "6"}
+			w.start(n)
+			n.f.SetDiscovered([]string{"a", "a6", "b", "b6", "c", stranger})
+			w.drain(n)
+		}
+		if w.run(300); w.allIn() != founds {
+			t.Errorf("with %s: %s", stranger, w.state())
+		}
+	}
+}

@@ -74,6 +74,9 @@ type ProbeReply struct {
 	// Silent lists the addresses from the sender's seeds and discovery that don't respond to it. Like Sees, it is
 	// empty if the founders are given by a list of seeds. Earlier releases ignore it.
 	Silent []string `json:"silent,omitempty"`
+	// Aliases lists other addresses of the sender's machine, at which no other node runs. Like Sees, it is empty if
+	// the founders are given by a list of seeds.
+	Aliases []string `json:"aliases,omitempty"`
 	// Restored lists the nodes that the sender has met and that were restored from a backup.
 	Restored []Identity `json:"restored,omitempty"`
 	// HasEvidence is set if the sender knows that the cluster already exists, and so won't found a new one. It knows

@@ -27,7 +27,8 @@ type Config struct {
 	Version string   // version of the program, shown to peers
 	Tokens  [][]byte // peers must prove that they have one of them, and this node proves the first; may be empty
 
-	Existing, HasHostName bool // see formation.Config
+	Existing, HasHostName bool     // see formation.Config
+	Aliases               []string // see formation.Config
 
 	// Started is the wall time of this start. A restored node derives its first term from it.
 	Started time.Time
@@ -139,7 +140,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 			Self: cfg.Self, Cluster: cfg.Cluster, Mode: m.cfg.Mode, Seeds: m.cfg.Seeds, Alone: m.state.provisionalGenesis(),
 			Expect: cfg.Expect, Pin: m.pin.ClusterID, PinPath: m.pinPath(), Nonce: cfg.Nonce, TickMillis: int(cfg.Heartbeat.Milliseconds()),
 			ListenTicks: int((cfg.ListenFor + cfg.Heartbeat - 1) / cfg.Heartbeat), Term: m.restoredTerm(),
-			Existing: cfg.Existing, HasHostName: cfg.HasHostName,
+			Existing: cfg.Existing, HasHostName: cfg.HasHostName, Aliases: cfg.Aliases,
 			ListedByRestore: m.state.Restored != nil && len(m.state.Restored.Seeds) > 0,
 		}, m.state.Durable)
 	}
