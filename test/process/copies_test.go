@@ -19,6 +19,7 @@ func TestSiteStartsWithTheMemberThatStoppedFirst(t *testing.T) {
 	startWithWitness(t, testproc.Muster(t), ms)
 	first := leader(t, ms[:2])
 	first.command("backup", "set", "--to", t.TempDir(), "--max-loss", "1s")
+	first.command("backup", "now") // the first backup would go on during the shutdown
 	c := dial(t, first)
 	if _, err := c.Grant(t.Context(), 600); err != nil {
 		t.Fatal(err)

@@ -246,21 +246,20 @@ func (r *Replica) noteDegraded(m *raftpb.Message) {
 // AvoidsWrites reports whether the witness would confirm the next command in place of a member that has missed none in
 // this term; see [cluster.Status.AvoidWrites].
 func (r *Replica) AvoidsWrites() bool {
-	whole := r.degraded.whole
-	if r.degraded.status == nil {
-		whole = max(r.basic.GetCommit(), r.termStart)
-	}
-	return r.witnessStandsIn() && r.witnesses.outline.firstCommand(whole, r.last) == 0
+	d := &r.degraded
+	return r.witnessStandsIn() && (d.status == nil || r.witnesses.outline.firstCommand(d.whole, r.last) == 0)
 }
 
-// witnessStandsIn reports whether a witness votes in place of a member with data, or is about to. A leader doesn't wait
-// for the end of crashTicks here, nor for a member that has not responded in its term.
+// witnessStandsIn reports whether a witness votes in place of a member with data, or may be about to. A leader doesn't
+// wait for the end of crashTicks here.
 func (r *Replica) witnessStandsIn() bool {
 	switch {
 	case !r.witnessVotes() || len(r.conf.GetVoters()) < 3:
 		return false
 	case r.termStart == 0 || r.degraded.status != nil:
 		return r.degraded.status != nil
+	case r.tick-r.peers.began < uint64(r.cfg.ElectionTicks):
+		return true // the previous leader may be stopping
 	}
 	absent := slices.DeleteFunc(r.membership.Voters(), func(id cluster.NodeID) bool {
 		l := r.links[id]

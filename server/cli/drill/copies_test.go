@@ -58,8 +58,10 @@ func loseACopy(e *episode, d dice) bool {
 		e.sleep(8 * time.Second)
 	}
 	e.history.requireCopies(0)
-	if !set("") && !set("") && e.ctx.Err() == nil {
-		e.fail("min-copies can't be lowered while %s is away", m.Name)
+	for try := 1; !set("") && e.ctx.Err() == nil; try++ {
+		if try == 2 {
+			e.fail("min-copies can't be lowered while %s is away", m.Name)
+		}
 	}
 	return true
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -133,6 +134,25 @@ func shutDownAndStart(t *testing.T, c *servertest.Cluster, order []int, gap time
 	if n, err := count(t, h, "key"); n != 2 {
 		t.Errorf("%s has %d keys; error: %v; it says: %v", h.Name, n, err, h.Server().Why())
 	}
+}
+
+func TestBackupsResumeAtTheNextWrite(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		leader, uploader, _ := foundWithWitness(c, func(h *servertest.Host) {
+			if h.Name != "n3" {
+				h.Config.Backup = server.Backup{To: servertest.SharedDir + "/backups", MaxLoss: 2 * time.Second}
+			}
+		})
+		time.Sleep(5 * time.Second)
+		uploader.Stop()
+		time.Sleep(time.Minute)
+		putMany(t, leader, "key", 1, 10)
+		time.Sleep(2 * time.Second)
+		st, err := admin.Get[backups.Status](t.Context(), leader.Admin(), "/v1/backup")
+		if err != nil || st.PendingBytes > 0 || !st.OK {
+			t.Errorf("the backups have the status %+v; error: %v", st, err)
+		}
+	})
 }
 
 // The command that takes the leases over comes only before the first revocation.

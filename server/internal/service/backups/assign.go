@@ -24,7 +24,7 @@ func (s *backups) assign(ctx context.Context, _ uint64) {
 	a := assigner{backups: s, began: time.Now()}
 	for ctx.Err() == nil {
 		st, timeout := s.current(), service.NoTimeout
-		if st.On && !s.paused() {
+		if st.On {
 			if err := a.step(ctx, st); err != nil {
 				s.Log.Debug("the uploading member could not be chosen", "err", err) // the next step tries again
 			}
@@ -43,6 +43,9 @@ const (
 
 // step starts a new backup series or replaces the uploader, if either is needed.
 func (a *assigner) step(ctx context.Context, st *state) error {
+	if a.paused() {
+		return nil
+	}
 	members := a.Node.Status()
 	if st.Owner != ownerOf(members) {
 		return a.update(ctx, func(e *edit) error {
