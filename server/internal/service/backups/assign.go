@@ -12,7 +12,6 @@ import (
 // assigner chooses the member that uploads the backups, during one term of this leader.
 type assigner struct {
 	*backups
-	began    time.Time
 	uploader cluster.NodeID
 	lastSeen time.Time // when the uploader was last usable, or when this leader first saw it in the record
 	search   backoff   // delays the next attempt to replace an active uploader
@@ -21,7 +20,7 @@ type assigner struct {
 // assign runs on the leader. It replaces the member that uploads the backups if that member is gone, fails, or is the
 // leader itself.
 func (s *backups) assign(ctx context.Context, _ uint64) {
-	a := assigner{backups: s, began: time.Now()}
+	a := assigner{backups: s}
 	for ctx.Err() == nil {
 		st, timeout := s.current(), service.NoTimeout
 		if st.On {
@@ -63,11 +62,7 @@ func (a *assigner) step(ctx context.Context, st *state) error {
 	gone := !exists || time.Since(a.lastSeen) >= a.ElectionTimeout
 	failing := st.uploaderFails()
 	local := a.backups.uploader.Load()
-	idleLeader := st.Uploader == members.Self.ID && (local == nil || local.currentWork() == nil)
-	// The previous leader may be stopping. It would miss the command, and could then not lead with the witness.
-	if time.Since(a.began) < a.ElectionTimeout && slices.ContainsFunc(members.Members, cluster.MemberStatus.IsWitness) {
-		idleLeader = false
-	}
+	idleLeader := st.Uploader == members.Self.ID && !members.AvoidWrites && (local == nil || local.currentWork() == nil)
 	if !gone && !failing && !idleLeader {
 		if st.Uploader != members.Self.ID && st.Verified != nil && len(st.Failures) == 0 && a.search.over() {
 			a.search = backoff{}
