@@ -173,8 +173,8 @@ type Membership struct {
 	// Rejoin is zero unless the survivors were compared when the cluster was last re-formed.
 	Rejoin Rejoin `json:"rejoin,omitzero"`
 
-	// Size is the number of voters before the first node joined, rounded up to an odd number. A removal that leaves
-	// fewer voters lowers it. It is 0 until a node joins. Releases before 0.5.0 don't keep it.
+	// Size is the number of voters before the first node joined. A removal that leaves fewer voters lowers it.
+	// It is 0 until a node joins. Releases before 0.5.0 don't keep it.
 	Size int `json:"size,omitempty"`
 
 	Members  []Member    `json:"members"`            // sorted by ID, no duplicates
@@ -293,7 +293,7 @@ func (m *Membership) Remove(id NodeID, index uint64) {
 	t := Tombstone{ID: id, Name: m.Members[i].Name, Index: index}
 	m.Leaving = append(m.Leaving, m.Members[i])
 	m.Members = slices.Delete(m.Members, i, i+1)
-	m.Size = min(m.Size, len(m.Voters())|1)
+	m.Size = min(m.Size, max(1, len(m.Voters())))
 	j, _ := slices.BinarySearchFunc(m.Removed, id, compareTombstone)
 	m.Removed = slices.Insert(m.Removed, j, t)
 }

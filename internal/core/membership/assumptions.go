@@ -141,7 +141,7 @@ func (x *simulation) add(zone string, role cluster.NodeRole) {
 	for _, o := range x.Members {
 		m.ID = max(m.ID, o.Member.ID+1)
 	}
-	x.Size = cmp.Or(x.Size, strength(x.State).Voters|1) // as the leader records it
+	x.Size = cmp.Or(x.Size, strength(x.State).Voters) // as the leader records it
 	x.Members = append(x.Members, x.healthyMember(m))
 }
 

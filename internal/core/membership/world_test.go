@@ -19,7 +19,7 @@ func anything(r *rand.Rand) (State, Policy) {
 		if r.IntN(2) == 0 {
 			s.Removed = []cluster.NodeID{99}
 		}
-		s.Size = []int{0, 1, 3, 5}[r.IntN(4)]
+		s.Size = r.IntN(6)
 		var voters []MemberState
 		for _, m := range s.Members {
 			if m.Member.Role == cluster.Voter && m.Active {

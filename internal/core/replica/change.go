@@ -141,7 +141,7 @@ func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			}
 			// The entry carries the size. If each member counted the voters, one that replays the log of an earlier
 			// release would get another size than one that has a snapshot.
-			s.Size = len(r.membership.Voters()) | 1
+			s.Size = len(r.membership.Voters())
 			c.Steps = r.addSteps(s)
 		case wire.OpRemove:
 			var plan membership.Change

@@ -54,6 +54,20 @@ func TestGenerationsOfMachines(t *testing.T) {
 	}
 }
 
+// An operator who removes one of five members wants four. No dead voter may fill the fifth place.
+func TestRemovalLowersTheSize(t *testing.T) {
+	s := newScene(t, 1, 5)
+	s.plan.policy.TargetVoters = 0
+	gone := s.formed().otherVoter()
+	s.remove(gone.inc.NodeID(), gone.name)
+	old := slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool { return n == gone })
+	s.joinAll(len(old))
+	s.terminate(old, 0)
+	if survives, err := s.awaitForecast(); err != nil || survives != 1 || len(s.checker.latest.Voters()) != 4 {
+		s.stop("%d of %d voters may fail, want 1 of 4: %v", survives, len(s.checker.latest.Voters()), err)
+	}
+}
+
 // joinAll starts n more machines, and waits until they have the data.
 func (s *scene) joinAll(n int) (joined []*node) {
 	s.t.Helper()
