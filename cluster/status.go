@@ -36,7 +36,7 @@ type Status struct {
 
 	// AvoidWrites is set while a voter with data is away, and no command has been written since it left or since the
 	// last election. After the next command, that voter can't lead with the witness until it has caught up. So periodic
-	// commands that can wait should wait.
+	// commands that can wait should wait. With a witness, it is also set in a leader's first election timeout.
 	AvoidWrites bool `json:"avoid_writes,omitempty"`
 }
 

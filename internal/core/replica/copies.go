@@ -67,7 +67,7 @@ func (r *Replica) raiseLimit() {
 		c.limit = max(c.limit, min(f.commit, r.last))
 	}
 	if r.applied < o.after {
-		return // the log is being replayed after a restart, and may set min-copies
+		return // an entry that is not in the outline may set min-copies; see outlineUnapplied
 	}
 	// A command needs the value of min-copies at its place in the log, unless a later entry lowers the value. That
 	// entry could never be committed otherwise.
@@ -119,6 +119,10 @@ func (r *Replica) latestMinCopies() int {
 	values := r.minCopiesInLog()
 	return values[len(values)-1].copies
 }
+
+// neededCopies returns the number of voters with data that must work for this leader to accept writes. An entry that
+// raises min-copies counts before it is applied: a new leader may be unable to commit it, because a command follows it.
+func (r *Replica) neededCopies() int { return max(r.effectivePolicy().MinCopies, r.latestMinCopies()) }
 
 // copied returns the highest index up to which n members with data have stored this leader's log. Only voters
 // count, unless writes are refused. Then the members that still work count, including learners.

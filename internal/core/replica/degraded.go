@@ -85,7 +85,7 @@ func probed(pr tracker.Progress) uint64 {
 // judgeCopies sets r.degraded.needsWitness, and returns how the cluster is degraded, or nil. voters is the number of
 // voters with data, and lacking lists those that may lack committed entries.
 func (r *Replica) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.Degraded {
-	d, least := &r.degraded, r.effectivePolicy().MinCopies
+	d, least := &r.degraded, r.neededCopies()
 	copies, needed, possible := r.countCopies(d.skipped)
 	d.needsWitness = needed && possible
 	switch working := voters - len(d.skipped); {
@@ -282,7 +282,7 @@ func (r *Replica) whyDegraded() []event.Reason {
 	if d == nil || r.termStart == 0 {
 		return nil
 	}
-	least := r.effectivePolicy().MinCopies
+	least := r.neededCopies()
 	why := []event.Reason{diagnose.Degraded(d.Copies, r.names(d.Lacking), d.Refused, least)}
 	switch {
 	case !r.blocked():

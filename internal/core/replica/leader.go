@@ -82,6 +82,7 @@ func (r *Replica) startTerm(entries []*raftpb.Entry) {
 	for _, f := range r.witnesses.feeds { // order-free: each is reset
 		*f = feed{commit: f.commit}
 	}
+	r.outlineUnapplied()
 	r.watchDataVoters() // min-copies must hold for the first write
 }
 

@@ -21,6 +21,34 @@ type outline struct {
 // maxControl is the number of control entries above which an outline forgets applied ones.
 const maxControl = 64
 
+// readOutline returns the outline of the stored entries in the range (after, last].
+func (r *Replica) readOutline(after, last uint64) (outline, error) {
+	term, _ := r.storage.Term(after) // the log has the applied index and all later ones
+	o := outline{after: after, afterTerm: term}
+	for next := after + 1; next <= last; {
+		entries, err := r.storage.log.Entries(next, last+1, 1<<20)
+		if err != nil {
+			return outline{}, err
+		}
+		o.add(entries)
+		next += uint64(len(entries))
+	}
+	return o, nil
+}
+
+// outlineUnapplied extends the outline back to the applied index. A member that is elected while it replays its log
+// after a restart learns the value of min-copies that way. If the log can't be read, commits wait for the replay.
+func (r *Replica) outlineUnapplied() {
+	o := &r.witnesses.outline
+	if r.applied >= o.after {
+		return
+	}
+	if earlier, err := r.readOutline(r.applied, o.after); err == nil {
+		earlier.control = append(earlier.control, o.control...)
+		*o = earlier
+	}
+}
+
 // add adds entries that are appended to the log. They replace the entries at and above their first index.
 func (o *outline) add(entries []*raftpb.Entry) {
 	if len(entries) == 0 {

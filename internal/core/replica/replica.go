@@ -145,26 +145,16 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 }
 
 // readUncommitted reads the stored entries above the commit index into r.confs and the outline.
-func (r *Replica) readUncommitted() error {
-	log := r.storage.log
-	term, _ := r.storage.Term(r.startCommit) // raft has checked that the index is in the log
-	r.witnesses.outline = outline{after: r.startCommit, afterTerm: term}
-	for next := r.startCommit + 1; next <= log.LastIndex(); {
-		entries, err := log.Entries(next, log.LastIndex()+1, 1<<20)
-		if err != nil {
-			return err
+func (r *Replica) readUncommitted() (err error) {
+	r.witnesses.outline, err = r.readOutline(r.startCommit, r.last)
+	for _, e := range r.witnesses.outline.control {
+		// A configuration change from before the restart may be committed elsewhere. confirmsConfChange and
+		// mayCountDoubtful must know of it.
+		if isConfChange(e) {
+			r.confs = append(r.confs, e.GetIndex())
 		}
-		for _, e := range entries {
-			// A configuration change from before the restart may be committed elsewhere. confirmsConfChange and
-			// mayCountDoubtful must know of it.
-			if isConfChange(e) {
-				r.confs = append(r.confs, e.GetIndex())
-			}
-		}
-		r.witnesses.outline.add(entries)
-		next += uint64(len(entries))
 	}
-	return nil
+	return err
 }
 
 // Tick advances the time by one tick.
