@@ -66,6 +66,7 @@ type catchUp struct {
 	advanced uint64 // last tick at which the member stored an entry, or lacked none
 
 	acceptsUnlisted bool // as of its last heartbeat response
+	slowDisk        bool // see hasSlowDisk
 
 	// The remaining fields are used only to explain a wait in `muster why`.
 	rounds       int       // finished catch-up rounds

@@ -38,6 +38,7 @@ func (r *Replica) watchPace() {
 		wanted := d.Lacks(m.ID) || m.Role == cluster.Learner && m.NodeRole == cluster.DataNode
 		switch {
 		case !wanted || peer == nil || peer.caughtUp || r.links[m.ID].down():
+		case r.hasSlowDisk(m.ID, log.BytesAfter):
 		case peer.active(r.tick, r.cfg.ElectionTicks):
 			if best == 0 || r.copies.stored[m.ID] > r.copies.stored[best] {
 				best = m.ID
@@ -59,6 +60,14 @@ func (r *Replica) watchPace() {
 	}
 	share := p.earned / int64(r.cfg.ElectionTicks)
 	p.earned, p.credit = p.earned-share, min(p.credit, paceAdvance)+share
+}
+
+// hasSlowDisk reports whether a member's disk has hung on a small write, and has not recovered since. Such a member
+// would not catch up however long the writers waited.
+func (r *Replica) hasSlowDisk(id cluster.NodeID, bytesAfter func(index uint64) int64) bool {
+	c := r.peers.catchUpOf(id)
+	c.slowDisk = c.slowDisk && r.logStalled(id) > 0 || r.logHangs(id) > 0 && bytesAfter(r.copies.stored[id]) < paceAdvance
+	return c.slowDisk
 }
 
 // SnapshotProgress records how many bytes of a snapshot have been sent to a member.
