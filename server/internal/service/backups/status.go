@@ -44,7 +44,7 @@ func (s *backups) status(ctx context.Context) Status {
 	out.NextFull = st.nextFull(st.policy.every, now)
 	out.OK = quorumErr == nil && len(out.Problems) == 0 && st.endsGap(st.Verified) && !st.isDamaged(st.Verified.Name)
 	if s.paused() {
-		out.Notes = append(out.Notes, "all changes are on the target; backups pause until a client writes or the missing member returns")
+		out.Notes = append(out.Notes, "backups pause while a member is away, until a client writes or a change is overdue")
 	}
 	if !isShared(st.Markers) {
 		out.Notes = append(out.Notes, notShared)
