@@ -208,13 +208,30 @@ func TestWatchNoticesLostWrites(t *testing.T) {
 	}
 }
 
-// Each write of two voters is on both, so clients keep their history.
+// All voters are compared, so clients keep their history.
 func TestRecoveryWithoutLossKeepsTheRevision(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.found("n1 n2")
 		w.stop("n2")
+		w.check(os.Remove(w.path("n2/state")))
+		w.start("n2")
 		w.retry("n1", "recover quorum --yes")
 		if r := w.watchFrom("n1", 1); len(r.GetEvents()) != 1 {
+			w.t.Errorf("the watch got %v", r)
+		}
+	})
+}
+
+// Each write of two voters is on both, but the disk of the survivor was put back. Only the lost voter could tell.
+func TestRecoveryFromAnOldCopyRaisesTheRevision(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.found("n1 n2")
+		w.copy("n1", "n1.old")
+		w.check(w.put("n1", lastKey, 1))
+		w.stop("n1 n2")
+		w.startOld("n1")
+		w.retry("n1", "recover quorum --yes")
+		if r := w.watchFrom("n1", 4); r.GetCompactRevision() != 2+archive.BumpUnit {
 			w.t.Errorf("the watch got %v", r)
 		}
 	})

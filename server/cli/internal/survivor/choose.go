@@ -83,18 +83,19 @@ func (s *Survey) countVoters(of *Asked, counts func(*Asked) bool) (n, all int) {
 	return n, all
 }
 
-// MayLoseWrites reports whether the best survivor may lack a committed entry. It has them all if each quorum includes a
-// voter whose whole log is known, and is not ahead of the best one.
+// MayLoseWrites reports whether the best survivor may lack a committed entry. That is ruled out only if the whole log of
+// each voter is known, and none is ahead of the best one. A voter of each quorum is not enough: its disk may have been
+// put back to an older state, or a missing voter may have re-formed the cluster and gone on alone.
 func (s *Survey) MayLoseWrites() bool {
 	best := s.Best()
-	// An entry that is not known to be committed may change the voters, so the quorums would be unknown too.
+	// An entry that is not known to be committed may change who the voters are.
 	if best.Joint || best.Committed < best.LastIndex || best.BestCopy {
 		return true
 	}
 	n, all := s.countVoters(best, func(a *Asked) bool {
 		return !a.LogInDoubt && a.Outdated == "" && best.CompareLog(&a.Inspection) >= 0
 	})
-	return all-n > all/2
+	return n < all
 }
 
 // Rejoins reports whether a survivor joins by itself when the cluster is re-formed from the best one.
