@@ -21,7 +21,7 @@
 //   - The log and the identity stay in place until the cluster has committed the addition of the
 //     new identity. The old identity takes no part in that commit. So the commit shows that a quorum
 //     works without this disk, and that its leader has every committed entry.
-//   - A log that is ahead of the one that muster.Recover has kept stays in place.
+//   - A log stays in place if it is ahead of the one that muster.Recover has kept, or has other committed entries.
 //   - The state file always names the cluster. So the node never founds or joins another one.
 //   - A snapshot stays in place until its replacement is verified and durable.
 //   - After a crash at any step, the next start continues the repair.

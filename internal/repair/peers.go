@@ -139,7 +139,7 @@ func (r *remote) learn(addrs ...string) {
 func (r *remote) round(ctx context.Context) (done bool, err error) {
 	members, notes := r.findMembers(ctx)
 	if r.uncovered.Load() {
-		return false, fmt.Errorf("%w: its damaged log may have writes that were not kept; %s",
+		return false, fmt.Errorf("%w: its log may have writes that were not kept; %s",
 			member.ErrOldGeneration, diagnose.Fix(wire.RefusedOldGeneration, r.cfg.Member.Self.Name))
 	}
 	// Ask under the old identity first. The cluster would not recognise a removed member under the new one.
@@ -192,14 +192,18 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 	return false, nil
 }
 
-// hasMoreThan reports whether the peer's cluster was re-formed from the best of the survivors, and this node's log may be
-// ahead of that one. The log may then be the last copy of some writes, so a repair must not give it up.
+// hasMoreThan reports whether muster.Recover has re-formed the peer's cluster from a log that may lack entries of this
+// node's log. This log may then be the last copy of some writes, so a repair must not give it up.
 func (r *remote) hasMoreThan(peer wire.Hello) bool {
 	end := r.cfg.LogEnd
-	if peer.Generation <= max(r.generation, end.Generation) || peer.Kept == (cluster.LogEnd{}) || r.cfg.Member.Self.IsWitness() {
+	if peer.Generation <= end.Generation || peer.Kept == (cluster.LogEnd{}) || r.cfg.Member.Self.IsWitness() {
 		return false
 	}
-	return end.Index == 0 || !peer.Kept.Covers(end)
+	// After a disk was put back, a log with a higher last term may still lack committed entries.
+	if r.memberView.Load().Hello().Log.Contradicts(peer.Log) {
+		return true
+	}
+	return peer.Generation > r.generation && (end.Index == 0 || !peer.Kept.Covers(end))
 }
 
 // damage describes the damage that is being repaired.

@@ -327,6 +327,29 @@ func TestOnlyCoveredMembersRejoin(t *testing.T) {
 	})
 }
 
+// n2 is put back, and elects a leader with n3. Their log then has the higher term, but only n1 has lastKey.
+func TestMemberWithOtherCommittedEntriesDoesNotRejoin(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.found(three)
+		w.stop("n3")
+		w.copy("n2", "n2.old")
+		w.check(w.put("n1", lastKey, 1))
+		time.Sleep(time.Second)
+		w.stop("n1 n2")
+		w.startOld("n2")
+		w.start("n3")
+		w.until("a write succeeds", func() bool { return w.put("n3", "other", 1) == nil })
+		w.stop("n2")
+		w.retry("n3", "recover quorum --yes")
+		w.start("n1")
+		w.until("n1 has stopped", func() bool { return errors.Is(w.host("n1").server.Err(), muster.ErrOldGeneration) })
+		w.stop("n1 n3")
+		w.run("n1", "recover force-new --outdated --yes --data-dir "+w.path("n1"))
+		w.start("n1")
+		w.checkHas("n1", lastKey)
+	})
+}
+
 // The survivors were members a moment ago, so they need no approval. Their own removal ends that.
 func TestSurvivorsNeedNoApproval(t *testing.T) {
 	inWorld(t, func(w *world) {
