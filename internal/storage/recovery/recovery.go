@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -312,8 +313,8 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	// A repeated call must not begin another generation. The member would then outrank a second survivor that was
 	// re-formed by mistake, instead of reporting the conflict.
 	out := Outcome{Before: p.held.Reformed() && r.Outdated == "", LostEnd: r.LogInDoubt}
-	if out.Before && len(opt.Command) > 0 && len(p.held.State.Reform.Command) == 0 {
-		out.Before = false // the earlier call had no command
+	if out.Before && len(opt.Command) > 0 && !bytes.Equal(opt.Command, p.held.State.Reform.Command) {
+		out.Before = false // the earlier call had another command, or none
 	}
 	if !out.Before {
 		if err := p.reform(member.ReformOptions{Now: opt.Now, Command: opt.Command, Survivors: opt.Survivors}); err != nil {

@@ -208,6 +208,22 @@ func TestWatchNoticesLostWrites(t *testing.T) {
 	}
 }
 
+// The output says that the revision is raised by the number of the latest call.
+func TestForceNewWithAnotherBump(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.found(three)
+		w.stop(three)
+		for _, bump := range []string{"5", "1000"} {
+			w.run("n1", "recover force-new --yes --data-dir "+w.path("n1")+" --bump-revision "+bump)
+		}
+		w.start("n1")
+		w.ready("n1")
+		if r := w.watchFrom("n1", 1); r.GetCompactRevision() < 1000 {
+			w.t.Errorf("the watch got %v", r)
+		}
+	})
+}
+
 // All voters are compared, so clients keep their history.
 func TestRecoveryWithoutLossKeepsTheRevision(t *testing.T) {
 	inWorld(t, func(w *world) {
