@@ -184,9 +184,11 @@ func ForceNew(dir string, opt ForceNewOptions) (Reformation, error) {
 // RecoverOptions are the options of [Recover].
 type RecoverOptions struct {
 	ForceNewOptions
-	// Survivors lists the members that were compared, with Name and PeerAddr. If it is not empty, each dropped member
-	// whose log is not more up to date than the kept one stops with ErrNeedsRepair instead of ErrOldGeneration. Its
-	// next start joins as a new member, and only then sets the old files aside. The listed members need no approval.
+	// Survivors lists the members that were compared, with Name and PeerAddr. They need no approval to join.
+	//
+	// If it is not empty, each dropped member whose log is not ahead of the kept one stops with ErrNeedsRepair instead
+	// of ErrOldGeneration. At its next start it joins as a new member, and only then sets its old files aside. If it
+	// finds that it has committed entries that the cluster lacks, it stops with ErrOldGeneration after all.
 	Survivors []cluster.Member
 	// Command is applied after the kept entries and before any new one, unless it is empty. With it the state machine
 	// can make sure that clients notice the lost writes. Releases before 0.5.0 can't run in the cluster afterwards.

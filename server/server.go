@@ -354,11 +354,11 @@ func (s *Server) stopWithNode() {
 	close(s.done)
 }
 
-// stopThen stops the server without waiting. When all files are closed, it calls then, whose result [Server.Err]
-// returns.
+// stopThen begins to stop the server. When all files are closed, the server calls the function then, and
+// [Server.Err] returns its result.
 func (s *Server) stopThen(then func() error) {
 	s.afterStop.Store(&then)
-	go s.node.Close() //nolint:errcheck // then finds a directory that was not closed properly
+	go s.node.Close() //nolint:errcheck // the function then opens the directory, and reports damage
 }
 
 // Ready returns nil when the member knows the leader and has caught up with it. If
@@ -411,7 +411,8 @@ func (s *Server) Close() error {
 func (s *Server) Done() <-chan struct{} { return s.done }
 
 // Err returns why the node stopped by itself, such as [muster.ErrRemoved] or a
-// failed disk. After [muster.ErrNeedsRepair], start the server again. It returns nil while the server runs, and after Stop or Close.
+// failed disk. It returns nil while the server runs, and after Stop or Close.
+// After [muster.ErrNeedsRepair], start the server again.
 func (s *Server) Err() error {
 	select {
 	case <-s.done:

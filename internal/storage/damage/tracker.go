@@ -53,8 +53,8 @@ type Repair struct {
 	// OwnsAside is set once the folder "damaged" was emptied for this repair, so that it holds no files of an earlier
 	// one.
 	OwnsAside bool `json:"owns_aside,omitempty"`
-	// Rejoin is set if nothing is damaged: the member joins a re-formed cluster in the way of a repair. It is neither
-	// counted nor reported as one.
+	// Rejoin is set if nothing is damaged: the member only uses the steps of a repair to join a re-formed cluster. That
+	// is neither counted nor reported as a repair.
 	Rejoin bool `json:"rejoin,omitempty"`
 	// NewSegment is the number of a log segment that replaces all earlier ones, once it exists.
 	NewSegment uint32 `json:"new_segment,omitempty"`

@@ -301,6 +301,23 @@ func TestRecoveryNeedsRoot(t *testing.T) {
 	}
 }
 
+// A member that can't say where its log ends may have the most data, so the operator must decide to go on without it.
+func TestRecoveryBesideMemberWithoutLog(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.found(three)
+		w.copy("n2", "n2.old") // as after a crash, without a record of the last index
+		w.stop("n2 n3")
+		w.check(os.RemoveAll(w.path("n2.old/log")))
+		w.startOld("n2")
+		time.Sleep(10 * time.Second)
+		w.checkRefused("n1", "recover quorum --yes", "could not be asked")
+		w.stop("n2")
+		if out := w.run("n1", "recover quorum --yes"); !strings.Contains(out, "needs release 0.5.0 or later.\n") {
+			w.t.Errorf("the output doesn't name the oldest release that can run:\n%s", out)
+		}
+	})
+}
+
 // A damaged member whose store is empty knows no users. That must not let anybody re-form the cluster.
 func TestMemberWithoutItsUsersMustStop(t *testing.T) {
 	inWorld(t, func(w *world) {

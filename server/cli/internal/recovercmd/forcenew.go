@@ -123,13 +123,13 @@ func forceNewLine(r *muster.Inspection) string {
 	return fmt.Sprintf("muster recover force-new --data-dir %s %s", shell.Quote(r.Dir), forceNewFlags(r))
 }
 
-// printBump says what clients notice of lost writes. remedy is printed if they notice nothing.
-func printBump(w io.Writer, bump int64, remedy string) {
-	if bump > 0 {
-		output.Printf(w, "The revision is raised by %d and marked as compacted: clients that watch read everything again.\n", bump)
-		return
+// describeBump returns the lines that say what clients notice of lost writes.
+func describeBump(bump int64) string {
+	if bump == 0 {
+		return "The revisions of lost writes are used again: restart clients that watch or cache keys.\n"
 	}
-	output.Printf(w, "The revisions of lost writes are used again: restart clients that watch or cache keys.\n%s", remedy)
+	return fmt.Sprintf("The revision is raised by %d and marked as compacted: clients that watch read everything again.\n"+
+		"From then on, each member needs release 0.5.0 or later.\n", bump)
 }
 
 // printJoin says how new nodes join the member with the given name and peer address.
@@ -166,9 +166,12 @@ func printReformation(w io.Writer, r *muster.Reformation, backups *survivor.Back
 			"If %s then doesn't start, keep all data directories, and run: muster snapshot save saved.db --data-dir %s\n",
 			r.Name, shell.Quote(r.Dir))
 	}
-	if bump > 0 || len(r.Lost) > 0 || r.LostEnd {
-		printBump(w, bump, fmt.Sprintf("To avoid that, repeat this command with --bump-revision %d before you start %s.\n",
-			archive.BumpUnit, r.Name))
+	if bump > 0 {
+		fmt.Fprint(w, describeBump(bump))
+	} else if len(r.Lost) > 0 || r.LostEnd {
+		fmt.Fprint(w, describeBump(0))
+		output.Printf(w, "To avoid that, repeat this command with --bump-revision %d before you start %s.\n",
+			archive.BumpUnit, r.Name)
 	}
 	if len(r.Lost) == 0 {
 		output.Printf(w, "\nNext: start %s with the same flags as before.\n", r.Name)

@@ -83,9 +83,6 @@ Raising the revision ` + usage.EndsWayBack("0.5.0") + `.
 }
 
 func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []string, bumpGiven bool) (err error) {
-	if _, err := kv.EncodeBump(c.BumpRevision); err != nil {
-		return exit.Usagef("--bump-revision: %w", err)
-	}
 	if c.Survey, err = survivor.Ask(ctx, c.session.Client, endpoints, c.dirs); err != nil {
 		return err
 	}
@@ -97,6 +94,10 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 	if !bumpGiven && c.MayLoseWrites() {
 		c.BumpRevision = archive.BumpUnit
 	}
+	command, err := kv.EncodeBump(c.BumpRevision)
+	if err != nil {
+		return exit.Usagef("--bump-revision: %w", err)
+	}
 	if err := c.compareBackups(ctx); err != nil {
 		return err
 	}
@@ -105,13 +106,15 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 	}
 	if c.cluster == "" && !c.yes {
 		return exit.WithHint(exit.Usagef("nothing was changed, because the change was not confirmed"),
-			fmt.Sprintf("It would re-form the cluster from %s. %s\nTo confirm, add --cluster %s",
+			fmt.Sprintf("It would re-form the cluster from %s. %sTo confirm, add --cluster %s",
 				best.Name, c.loss(), shell.Quote(best.Cluster)))
 	}
 	if best.Endpoint != "" {
 		err = c.reformRunning(ctx)
 	} else {
-		err = c.reformStopped(ctx)
+		var r muster.Reformation
+		r, err = salvage.Recover(ctx, best.Dir, muster.RecoverOptions{Command: command, Survivors: c.Members()}, nil)
+		c.Generation = r.Generation
 	}
 	if err != nil {
 		return err
@@ -132,8 +135,8 @@ func (c *quorumCall) checkBest() error {
 	for _, u := range c.Unasked {
 		if u.Runs {
 			return exit.WithHint(fmt.Errorf("nothing was changed: %s runs and may have more data, but could not be asked", u.Name),
-				"Add its client address to --endpoint, with the credentials that it needs. If it runs an earlier release,\n"+
-					"upgrade it, or stop it and add its --data-dir.")
+				"Add its client address to --endpoint, with the credentials that it needs.\n"+survivor.EarlierRelease+
+					"\nIf its data is damaged, stop it, keep its directory, and repeat this command.")
 		}
 	}
 	without := fmt.Sprintf("To go on without %s, stop it, and repeat this command without its directory.", best.Name)
@@ -161,16 +164,6 @@ func (c *quorumCall) compareBackups(ctx context.Context) (err error) {
 	default:
 		c.Backups.Verdict = survivor.NoBackups
 	}
-	return err
-}
-
-func (c *quorumCall) reformStopped(ctx context.Context) error {
-	command, err := kv.EncodeBump(c.BumpRevision)
-	if err != nil {
-		return err
-	}
-	r, err := salvage.Recover(ctx, c.Best().Dir, muster.RecoverOptions{Command: command, Survivors: c.Members()}, nil)
-	c.Generation = r.Generation
 	return err
 }
 
@@ -228,21 +221,22 @@ func (c *quorumCall) printSurvey(w io.Writer) {
 	fmt.Fprintln(w)
 }
 
-// loss says what the recovery costs.
+// loss returns the lines that say what the recovery costs.
 func (c *quorumCall) loss() string {
-	if !c.MayLoseWrites() {
-		return "No acknowledged write is lost."
+	text := "No acknowledged write is lost.\n"
+	if c.MayLoseWrites() {
+		text = fmt.Sprintf("Writes after index %d of its log, if there were any, are lost.\n", c.Best().LastIndex)
+	} else if c.BumpRevision == 0 {
+		return text
 	}
-	return fmt.Sprintf("Writes after index %d of its log, if there were any, are lost.", c.Best().LastIndex)
+	return text + describeBump(c.BumpRevision)
 }
 
 func (c *quorumCall) printResult(w io.Writer) {
 	best := c.Best()
-	output.Printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n%s\n",
-		best.Cluster, best.ClusterID, best.Name, c.Generation, c.loss())
-	if c.BumpRevision > 0 || c.MayLoseWrites() {
-		printBump(w, c.BumpRevision, "")
-	}
+	output.Printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n",
+		best.Cluster, best.ClusterID, best.Name, c.Generation)
+	fmt.Fprint(w, c.loss())
 	fmt.Fprintln(w, "\nNext:")
 	if best.Endpoint == "" {
 		output.Printf(w, "  Start %s with the same flags as before.\n", best.Name)

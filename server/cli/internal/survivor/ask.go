@@ -10,8 +10,12 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/internal/service/recovery"
 )
+
+// EarlierRelease is the advice for a running member that is too old to be asked.
+const EarlierRelease = "If a member runs a release before 0.5.0, restart it with this one, or stop it and add its --data-dir."
 
 // Ask reads the data directories, and asks the endpoints and all members that the best survivor lists. It changes
 // nothing. It fails if a directory can't be read, if no member is found, or if the members are of different clusters.
@@ -32,7 +36,7 @@ func Ask(ctx context.Context, c *client.Client, endpoints, dirs []string) (*Surv
 		for _, e := range endpoints {
 			errs = append(errs, q.errs[e])
 		}
-		return nil, errors.Join(errs...)
+		return nil, exit.WithHint(errors.Join(errs...), EarlierRelease)
 	}
 	best := *s.Best()
 	if i := slices.IndexFunc(s.Survivors, func(a Asked) bool { return a.ClusterID != best.ClusterID }); i >= 0 {
@@ -92,7 +96,7 @@ func AskOne(ctx context.Context, c *client.Client, endpoint string) (Asked, erro
 }
 
 // members returns the nodes that are in a cluster and for which keep is true, each once, and the best one first. Among
-// equals, one that can be re-formed without a stop or a start comes first.
+// equals, a running member that can restart by itself comes first, because the operator has less to do then.
 func (q *survey) members(keep func(*Asked) bool) (members []Asked) {
 	for _, atOnce := range []bool{true, false} {
 		for _, a := range q.nodes {

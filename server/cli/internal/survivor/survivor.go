@@ -1,6 +1,5 @@
 // Package survivor checks members before a cluster is re-formed from one: which has the most data, whether it can
-// start, whether other members still run, and whether the backups have a newer
-// state.
+// start, whether other members still run, and whether the backups have a newer state.
 package survivor
 
 import (
