@@ -228,9 +228,9 @@ func TestForceNewWithAnotherBump(t *testing.T) {
 func TestRecoveryWithoutLossKeepsTheRevision(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.found("n1 n2")
-		w.stop("n2")
+		w.stop("n1 n2")
 		w.check(os.Remove(w.path("n2/state")))
-		w.start("n2")
+		w.start("n1 n2")
 		w.retry("n1", "recover quorum --yes")
 		if r := w.watchFrom("n1", 1); len(r.GetEvents()) != 1 {
 			w.t.Errorf("the watch got %v", r)
@@ -242,8 +242,10 @@ func TestRecoveryWithoutLossKeepsTheRevision(t *testing.T) {
 func TestRecoveryFromAnOldCopyRaisesTheRevision(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.found("n1 n2")
+		w.stop("n1")
 		w.copy("n1", "n1.old")
-		w.check(w.put("n1", lastKey, 1))
+		w.start("n1")
+		w.until("a write succeeds", func() bool { return w.put("n1", lastKey, 1) == nil })
 		w.stop("n1 n2")
 		w.startOld("n1")
 		w.retry("n1", "recover quorum --yes")
@@ -357,6 +359,22 @@ func TestOnlyCoveredMembersRejoin(t *testing.T) {
 				w.t.Errorf("n5 was not damaged, but reports %v", r)
 			}
 		}
+	})
+}
+
+// An entry that a member doesn't know to be committed may have been acknowledged by a leader that is lost.
+func TestMemberWithUncommittedEntriesDoesNotRejoin(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.found(three)
+		w.stop("n2 n3")
+		if w.put("n1", lastKey, 1) == nil {
+			w.t.Fatal("a write has succeeded without a quorum")
+		}
+		w.stop("n1")
+		w.start("n2")
+		w.retry("n2", "recover quorum --yes")
+		w.start("n1")
+		w.until("n1 has stopped", func() bool { return errors.Is(w.host("n1").server.Err(), muster.ErrOldGeneration) })
 	})
 }
 
