@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/recovery"
+	"github.com/musterhq/muster/server/cli/internal/survivor"
 	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
@@ -32,9 +33,9 @@ var advice = []struct {
 }{
 	{event.CodeNotApproved, time.Second, approve},
 	{event.CodeAlarmNoSpace, time.Second, followRunbook},
-	{event.CodeConflictLogsDiffer, 10 * time.Second, reformAroundNamedMember},
-	{event.CodeLogInDoubt, 20 * time.Second, reformAroundNamedMember},
-	{event.CodeWitnessAhead, 20 * time.Second, reformAroundNamedMember},
+	{event.CodeConflictLogsDiffer, 10 * time.Second, reformAfterLoss},
+	{event.CodeLogInDoubt, 20 * time.Second, reformAfterLoss},
+	{event.CodeWitnessAhead, 20 * time.Second, reformAfterLoss},
 	{event.CodeRolledBack, 5 * time.Second, rejoinHere},
 	{event.CodeDataDiffers, 5 * time.Second, replaceNamedMember},
 	{event.CodeAlarmCorrupt, 5 * time.Second, replaceNamedMember},
@@ -154,7 +155,7 @@ func (e *episode) followRefusal(m *member, err error, waited time.Duration) {
 	case e.voters == 1 && strings.Contains(err.Error(), "muster snapshot save"):
 		e.salvage(m)
 	case waited > 30*time.Second:
-		e.reform(nil)
+		e.reform()
 	}
 }
 
@@ -209,8 +210,8 @@ func replaceNamedMember(e *episode, at *member, reason event.Reason) bool {
 		e.fail("%s reports that the members differ: %s", at.Name, reason.Text)
 	} else if name := stopMember.FindStringSubmatch(reason.WayOut); name != nil {
 		e.rejoin(e.named(name[1]))
-	} else if strings.Contains(reason.WayOut, "force-new") {
-		e.reform(nil)
+	} else if strings.Contains(reason.WayOut, "force-new") { // the logs don't show whose data is right, so this advice compares nothing
+		e.reform()
 	} else {
 		e.try("alarm disarm", e.disarm)
 	}
@@ -229,21 +230,15 @@ func reformIfAdvised(e *episode, _ *member, reason event.Reason) bool {
 	if !e.destroyed.Load() {
 		e.fail("there is no quorum, although no disk has lost data: %s", reason.Text)
 	}
-	e.reform(nil)
+	e.reform()
 	return true
 }
 
-var keepMember = regexp.MustCompile(`keep the data directory of (n\d+)`)
-
-func reformAroundNamedMember(e *episode, at *member, reason event.Reason) bool {
+func reformAfterLoss(e *episode, at *member, reason event.Reason) bool {
 	if !e.destroyed.Load() {
 		e.fail("%s reports %s, although all members run and no disk has lost data", at.Name, reason.Code)
 	}
-	var keep *member
-	if name := keepMember.FindStringSubmatch(reason.WayOut); name != nil {
-		keep = e.named(name[1])
-	}
-	e.reform(keep)
+	e.reform()
 	return true
 }
 
@@ -261,59 +256,69 @@ func (r *run) stopAll() (release func()) {
 	}
 }
 
-// inspect runs `muster recover inspect` on stopped members. It returns the best member that force-new accepts, and
-// the best one for which the command advises to save what is intact. Either may be nil.
-func (e *episode) inspect(candidates ...*member) (fit, damaged *member) {
-	found := map[*member]*muster.Inspection{}
-	better := func(m, than *member) bool { return than == nil || found[m].Compare(found[than]) > 0 }
-	for _, m := range candidates {
+// survey compares the stopped members as `muster recover quorum` does. It leaves out the members that the command would
+// choose but refuse, as its advice says. damaged is the best member whose intact data can be saved, or nil.
+func (e *episode) survey() (s survivor.Survey, damaged *member) {
+	var ofDamaged *muster.Inspection
+	for _, m := range e.everyone() {
 		report, err := recovery.Inspect(servertest.DataDir, recovery.Options{FS: fsys.FromContext(m.Context())})
 		r := (*muster.Inspection)(&report)
-		if found[m] = r; err == nil {
+		if err == nil {
 			_, err = salvage.MarkUnfit(m.Context(), r)
 		}
 		e.say("%s has the last term %d and the last index %d; damage: %q, unfit: %q, error: %v",
 			m.Name, r.LastTerm, r.LastIndex, r.Damage, r.Unfit, err)
-		switch {
-		case err == nil && (r.Unfit == "" || r.NeedsOutdated()) && better(m, fit):
-			fit = m
-		case strings.Contains(fmt.Sprint(r.Unfit, err), "muster snapshot save") && better(m, damaged):
-			damaged = m
+		if err == nil && !r.ClusterID.IsZero() {
+			var a survivor.Asked
+			a.Inspection, a.PeerAddr = *r, m.PeerAddr()
+			s.Survivors = append(s.Survivors, a)
+		}
+		salvageable := !m.isWitness() && strings.Contains(fmt.Sprint(r.Unfit, err), "muster snapshot save")
+		if salvageable && (damaged == nil || r.Compare(ofDamaged) > 0) {
+			damaged, ofDamaged = m, r
 		}
 	}
-	return fit, damaged
+	slices.SortStableFunc(s.Survivors, func(a, b survivor.Asked) int { return b.Compare(&a.Inspection) })
+	for len(s.Survivors) > 0 && s.Best().Unfit != "" && !s.Best().NeedsOutdated() {
+		s.Survivors = s.Survivors[1:]
+	}
+	return s, damaged
 }
 
-// reform stops all members, runs `muster recover force-new` on one, and starts the others with empty data
-// directories. It takes the named member, or the one with the most data if named is nil or unfit. If all members are
-// unfit, it saves what is intact.
-func (e *episode) reform(named *member) {
+// reform stops all members, and takes the steps of `muster recover quorum --bump-revision 0` with their directories.
+// The command itself reads only real disks, and the record of the clients needs consecutive revisions. The survivors
+// that are said to join by themselves keep their disks. If all members are unfit, reform saves what is intact.
+func (e *episode) reform() {
 	defer e.stopAll()()
-	var keep, damaged *member
-	if named != nil {
-		keep, _ = e.inspect(named)
-	}
-	if keep == nil {
-		keep, damaged = e.inspect(e.all()...)
-	}
-	if keep == nil && damaged != nil {
+	s, damaged := e.survey()
+	if len(s.Survivors) == 0 && damaged != nil {
 		e.salvage(damaged)
 		return
-	}
-	if keep == nil {
+	} else if len(s.Survivors) == 0 {
 		e.fail("the cluster can't be re-formed around any member")
 		return
 	}
+	keep := e.named(s.Best().Name)
 	e.reformed.Store(true)
 	e.reach(operatorReforms)
 	e.say("the operator re-forms the cluster around %s", keep.Name)
-	if _, err := recovery.ForceNew(servertest.DataDir, recovery.Options{FS: fsys.FromContext(keep.Context()), Outdated: true}); err != nil {
-		e.fail("force-new on %s: %v", keep.Name, err)
+	opt := recovery.Options{FS: fsys.FromContext(keep.Context()), Outdated: s.Best().NeedsOutdated()}
+	if !opt.Outdated { // otherwise the command says to run force-new --outdated
+		opt.Survivors = s.Members()
+	}
+	if _, err := recovery.ForceNew(servertest.DataDir, opt); err != nil {
+		e.fail("recovery on %s: %v", keep.Name, err)
 	}
 	keep.leaving.Store(false)
 	keep.replaceDisk(keep.Disk().Kill())
 	for _, m := range e.others(keep) {
-		m.replaceDisk(nil)
+		rejoins := func(a survivor.Asked) bool { return a.Name == m.Name && s.Rejoins(&a) }
+		if !opt.Outdated && slices.ContainsFunc(s.Survivors, rejoins) {
+			e.say("%s is to join by itself", m.Name)
+			m.replaceDisk(m.Disk().Kill())
+		} else {
+			m.replaceDisk(nil)
+		}
 	}
 }
 
