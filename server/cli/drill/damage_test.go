@@ -233,17 +233,21 @@ func putLeaderBackUnnoticed(e *episode, d dice) bool {
 	return true
 }
 
-// loseMajority takes the disks of all members but one.
+// loseMajority takes the disks of all members but one. Half of the time it spares as many as are no quorum.
 func loseMajority(e *episode, d dice) bool {
-	survivor := pick(d, e.all()...)
+	survivor, spareMore := pick(d, e.all()...), d.percent(50)
 	if e.voters < 3 {
 		return false
 	}
 	e.destroyed.Store(true)
 	e.mayLoseWrites.Store(true)
 	e.mustKeep.Store(survivor.watched.Load())
-	e.say("all members but %s lose their disks", survivor.Name)
-	for _, m := range e.others(survivor) {
+	lost := e.others(survivor)
+	if spareMore {
+		lost = lost[(e.voters-1)/2-1:]
+	}
+	for _, m := range lost {
+		e.say("%s loses its disk", m.Name)
 		m.replaceDisk(nil)
 	}
 	return true
