@@ -186,7 +186,7 @@ func (c *quorumCall) reformRunning(ctx context.Context) error {
 			return nil
 		case now.Generation == best.Generation && now.Epoch != best.Epoch:
 			return exit.WithHint(fmt.Errorf("%s has restarted without re-forming the cluster; its log says why", best.Name),
-				"To go on without it, stop it, and repeat this command.")
+				"Leave it running, because it has the most data, and repeat this command.")
 		}
 	}
 	return &exit.Error{

@@ -48,7 +48,7 @@ func ReportBackups(ctx context.Context, member *muster.Inspection, flags *servef
 	return c
 }
 
-// IsWarning reports whether force-new may lose writes that the backups have.
+// IsWarning reports whether a recovery may lose writes that the backups have.
 func (c *BackupReport) IsWarning() bool {
 	return c.Verdict == Newer || c.Verdict == Unchecked
 }
@@ -67,7 +67,7 @@ func (c *BackupReport) Print(w io.Writer) {
 		if c.Newest.Revision <= c.MemberRevision {
 			fmt.Fprintln(w, "It lacks changes without a revision, as of leases or users, or its last writes were never committed.")
 		}
-		output.Printf(w, "force-new loses the changes that only the backups have. To keep them, restore instead:\n  %s\n", c.Command)
+		output.Printf(w, "A recovery loses the changes that only the backups have. To keep them, restore instead:\n  %s\n", c.Command)
 	case Unchecked:
 		output.Printf(w, "Can't check whether the backups have writes that this member lacks: %s.\n", c.Error)
 		if c.MemberRevision > 0 {
