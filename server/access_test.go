@@ -56,7 +56,7 @@ const (
 var mayAsk = map[rank]string{
 	stranger: `GET /health, GET /livez, GET /livez/{check}, GET /readyz, GET /readyz/{check}, GET /version,
 		GET /console, GET /console/{$}, GET /console/{file}, Health/Check, Health/List, Health/Watch`,
-	visitor: `GET /v1/status, GET /v1/why, GET /v1/disk, GET /v1/events, GET /v1/plan, GET /v1/policy,
+	visitor: `GET /v1/status, GET /v1/why, GET /v1/disk, GET /v1/events, GET /v1/plan, GET /v1/policy, GET /v1/recover,
 		GET /v1/trust/authorities, GET /v1/backup, GET /v1/migration, GET /metrics, GET /console/api/cluster,
 		Auth/AuthStatus, ServerReflection/ServerReflectionInfo`,
 	user: `POST /console/api/session, POST /console/api/list, POST /console/api/lease, Cluster/MemberList, Maintenance/Status,
@@ -64,7 +64,7 @@ var mayAsk = map[rank]string{
 }
 
 // mayAskNewNode lists what a node in no cluster also serves at its plain address. None of it concerns a cluster.
-const mayAskNewNode = "POST /v1/abandon-genesis, Maintenance/Status"
+const mayAskNewNode = "POST /v1/abandon-genesis, POST /v1/recover, Maintenance/Status"
 
 func listed(list, request string) bool {
 	return slices.ContainsFunc(strings.Split(list, ","), func(item string) bool { return strings.TrimSpace(item) == request })
@@ -210,7 +210,7 @@ func TestRestartedMemberAsksTheLeaderAboutUsers(t *testing.T) {
 		s := c.start("n3", nil)
 		defer time.AfterFunc(150*time.Millisecond, c.net.Heal).Stop()
 		for request, got := range c.askEverything(caller{name: "anonymous", rank: visitor}, s) {
-			if lowestRank(request) == root && got.outcome == served && request != "POST /v1/abandon-genesis" {
+			if lowestRank(request) == root && got.outcome == served && !listed("POST /v1/abandon-genesis, POST /v1/recover", request) {
 				t.Errorf("%s is served: %.200s", request, got.text)
 			}
 		}

@@ -3,6 +3,9 @@ package server
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
+	"net/http"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -34,7 +37,7 @@ var credentialsToEnd = map[string]func(c *virtualCluster) (config *tls.Config, e
 
 // needsNoQuorum lists the requests for root that a member serves from its own state, also while it is cut off.
 const needsNoQuorum = `/v3/, /v3beta/, /debug/pprof/, POST /v1/abandon-genesis, KV/Range, KV/RangeStream, KV/Txn, Watch/Watch,
-	POST /console/api/get, POST /console/api/history, Election/Observe, GET /v1/top,
+	POST /console/api/get, POST /console/api/history, Election/Observe, GET /v1/top, POST /v1/recover,
 	Maintenance/Snapshot, Maintenance/Hash, Maintenance/HashKV, Maintenance/Defragment, Maintenance/Downgrade`
 
 // A request may arrive at a member that has missed a revocation, and wait there until the member has caught up.
@@ -63,7 +66,7 @@ func askWithEndedCredentials(t *testing.T, create func(*virtualCluster) (*tls.Co
 	if restart {
 		c.stop("n3")
 		c.start("n3", nil)
-		mayServe = "/debug/pprof/, POST /v1/abandon-genesis"
+		mayServe = "/debug/pprof/, POST /v1/abandon-genesis, POST /v1/recover" // see TestRestartedMemberDoesNotReform
 	}
 	defer time.AfterFunc(150*time.Millisecond, c.net.Heal).Stop()
 	from, refusals := caller{rank: root, tls: config}, 0
@@ -88,4 +91,22 @@ func askWithEndedCredentials(t *testing.T, create func(*virtualCluster) (*tls.Co
 	if refusals == 0 {
 		t.Error("no request has waited until the member had caught up")
 	}
+}
+
+// A member needs no quorum to re-form the cluster, so it can't know whether the caller's rights have ended. A restart
+// in a healthy cluster must not give such a caller that chance.
+func TestRestartedMemberDoesNotReform(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		c := newVirtualCluster(t)
+		body := fmt.Sprintf(`{"id":%q,"generation":0}`, c.servers["n3"].Status().Self.ID)
+		c.stop("n3")
+		c.net.Partition([]string{"n1", "n2"}, []string{"n3", "client"})
+		c.start("n3", nil)
+		defer time.AfterFunc(150*time.Millisecond, c.net.Heal).Stop()
+		req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://n3:2479/v1/recover", strings.NewReader(body))
+		req.Header.Set("Content-Type", "application/json")
+		if got := c.send(c.httpClient(caller{rank: visitor}), req); !strings.HasPrefix(got.text, "409 ") {
+			t.Errorf("got %s, want a refusal", got.text)
+		}
+	})
 }

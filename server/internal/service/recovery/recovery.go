@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/service"
@@ -19,6 +20,9 @@ import (
 
 // Path is the route of both requests.
 const Path = "/v1/recover"
+
+// meetTime is how long a member that has started may need to meet the other members.
+const meetTime = 2 * time.Second
 
 // Quorum says what a running member knows about the quorum of its cluster.
 type Quorum string
@@ -64,6 +68,7 @@ type Node interface {
 // Service returns the service. stopThen must stop the node without waiting, and call its argument when the data
 // directory is closed. The result of that call is the error with which the server ends.
 func Service(m *service.Member, node Node, stopThen func(func() error)) service.Service {
+	started := time.Now()
 	return service.Service{Routes: map[string]admin.Func{
 		"GET /v1/recover": func(ctx context.Context, _ *http.Request) (any, error) { return describe(ctx, m, node) },
 		"POST /v1/recover": func(ctx context.Context, r *http.Request) (any, error) {
@@ -74,6 +79,11 @@ func Service(m *service.Member, node Node, stopThen func(func() error)) service.
 			command, err := kv.EncodeBump(req.BumpRevision)
 			if err != nil {
 				return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
+			}
+			// A member that has just started has not met the others yet. It must not take that for a lost quorum, nor
+			// trust a caller whose rights they have ended.
+			if err := wait.Sleep(ctx, meetTime-time.Since(started)); err != nil {
+				return nil, fmt.Errorf("%w: this member has just started; try again", muster.ErrRefused)
 			}
 			s, err := describe(ctx, m, node)
 			if err != nil {
