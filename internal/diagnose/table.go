@@ -23,6 +23,6 @@ const (
 		"of the others with " + emptyAndJoin
 	// A member doesn't know what the others have, so this advice names no member. The command compares them.
 	reform = "start each member that still has its data, also learners, and run `muster recover quorum --cluster {cluster name}`" +
-		", which compares them and re-forms the cluster from the best one; writes that it lacks are lost, " +
-		"so run it without --cluster first, to see what it would do"
+		" (without that flag, it is a dry run), which compares them and re-forms the cluster from the best one" +
+		"; writes that it lacks are lost"
 )

@@ -124,7 +124,7 @@ var calls = []struct{ command, call string }{
 	},
 	{
 		"start each member that still has its data, also learners, and run `muster recover quorum --cluster {cluster name}`" +
-			", which compares them and re-forms the cluster from the best one",
+			" (without that flag, it is a dry run), which compares them and re-forms the cluster from the best one",
 		"stop all members, also learners, call muster.ForceNew on the one whose muster.Inspect ranks highest in " +
 			"Inspection.Compare, start it, and start the others with an empty data directory and Config.JoinOnly",
 	},
