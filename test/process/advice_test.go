@@ -36,21 +36,13 @@ func TestAdviceAfterTwoMembersAreWiped(t *testing.T) {
 		return strings.Contains(why, "must be re-formed")
 	})
 	t.Log(why)
-	for _, m := range ms {
-		m.term()
-	}
 	for _, command := range regexp.MustCompile("`muster ([^`]+)`").FindAllStringSubmatch(why, -1) {
 		if !strings.HasPrefix(command[1], "recover ") {
 			t.Fatalf("%s is advised without a quorum", command[0])
 		}
-		if out, code := muster(t, strings.Fields(strings.ReplaceAll(command[1], "DIR", survivor.dir))...); code != 0 {
+		if out, code := muster(t, append(strings.Fields(command[1]), "--endpoint", survivor.client, longTimeout)...); code != 0 {
 			t.Fatalf("%s: exit code %d\n%s", command[0], code, out)
 		}
-	}
-	survivor.start()
-	for _, m := range wiped {
-		m.wipe()
-		m.start("--join-only")
 	}
 	ready(t, ms...)
 	voters(t, survivor, 3)

@@ -39,7 +39,7 @@ func printRestore(w io.Writer, r *restore.Result, seeds, command string) {
 	case restore.KindSnapshot:
 		fmt.Fprintln(w, "Restore the same file on the other machines, or leave their data directories empty.")
 	}
-	output.Printf(w, `All nodes need the same seeds. Start this member, with its --listen and --peer-listen:
+	output.Printf(w, `All nodes need the same seeds, and their own --listen and --peer-listen. Start this member:
   muster serve --name %s --cluster %s --data-dir %s --seeds %s
 `, shell.Quote(r.Name), shell.Quote(r.Cluster), shell.Quote(r.Dir), cmp.Or(seeds, "PEER-ADDRESSES"))
 	if seeds == "" {
