@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 )
@@ -149,27 +148,26 @@ func followRecovery(c *cluster, value string) {
 		}
 		return match
 	}
-	inspect := find(`muster (recover inspect .*)`, muster("help", "recover"))[1]
-	reports, rank := map[*member]string{}, map[*member][]int{}
+	args := append(strings.Fields(find(`muster (recover quorum) `, muster("help", "recover"))[1]), "--yes")
 	for _, m := range c.members {
 		m.stop()
-		reports[m] = muster(strings.Fields(strings.Replace(inspect, "DIR", m.Dir, 1))...)
-		for _, number := range find(`generation (\d+), last term (\d+), last index (\d+)`, reports[m])[1:] {
-			n, err := strconv.Atoi(number)
-			c.check(err)
-			rank[m] = append(rank[m], n)
-		}
+		args = append(args, "--data-dir="+m.Dir)
 	}
-	best := slices.MaxFunc(c.members, func(a, b *member) int { return slices.Compare(rank[a], rank[b]) })
-	next := muster(strings.Fields(find(`run: muster (.*)`, reports[best])[1])...)
-	find("Start "+best.Name+" with the same flags as before", next)
+	next, err := c.tool("muster", args...)
+	if err != nil { // the member with the newest data was refused, and the command names the step that overrides that
+		next = muster(strings.Fields(find(`run: muster (.*)`, fmt.Sprint(next, err))[1])...)
+	}
+	name := find(`Start (\w+) with the same flags as before[.,]`, next)[1]
+	best := c.members[slices.IndexFunc(c.members, func(m *member) bool { return m.Name == name })]
 	c.startAll(best)
-	flag := find(`empty data directories, and with (\S+)`, next)[1]
-	approve := find(`"muster (\S+) PEER-ADDRESS"`, next)[1]
 	for _, m := range without(c.members, best) {
-		muster(approve, m.Peer, "--endpoint="+best.Client)
+		if regexp.MustCompile(`Start .*` + m.Name + `.*: each joins again by itself`).MatchString(next) {
+			m.start()
+			continue
+		}
+		muster(find(`muster (\S+) PEER-ADDRESS`, next)[1], m.Peer, "--endpoint="+best.Client)
 		m.wipe()
-		m.start(flag)
+		m.start(find(`empty data directory and with (\S+)`, next)[1])
 	}
 	for _, m := range c.members {
 		m.expect("key", value)
