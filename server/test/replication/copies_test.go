@@ -198,7 +198,8 @@ func catchUpSlowly(t *testing.T, c *servertest.Cluster, logBytes int64) {
 		kv := pb.NewKVClient(leader.Conn())
 		writers.Go(func() {
 			for ctx.Err() == nil {
-				if put(ctx, kv, fmt.Sprint("key", i), 32<<10) == nil {
+				// A put may wait three seconds for the member's next acknowledgement. This is etcdctl's timeout.
+				if putWithin(ctx, 5*time.Second, kv, fmt.Sprint("key", i), 32<<10) == nil {
 					written.Add(1)
 				} else {
 					failed.Add(1)

@@ -30,7 +30,11 @@ func check(t *testing.T, err error) {
 
 // put writes a value that can't be compressed.
 func put(ctx context.Context, kv pb.KVClient, key string, size int) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	return putWithin(ctx, 2*time.Second, kv, key, size)
+}
+
+func putWithin(ctx context.Context, timeout time.Duration, kv pb.KVClient, key string, size int) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	value := make([]byte, size)
 	rand.Read(value)
