@@ -9,7 +9,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 )
 
@@ -73,9 +72,5 @@ func (n *Node) Glance() cluster.Glance {
 
 // Recovered describes the data directory; see [member.Member.Recovered].
 func (n *Node) Recovered(ctx context.Context) (member.Recovered, error) {
-	answer := make(chan member.Recovered, 1)
-	if !n.call(func() { answer <- n.m.Recovered() }) {
-		return member.Recovered{}, n.live.StoppedErr()
-	}
-	return live.Receive(ctx, n.live, answer)
+	return onLoop(ctx, n, n.m.Recovered)
 }

@@ -44,7 +44,10 @@ func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason)
 		}
 	}
 	for _, other := range kept {
-		if c, ok := v.replaceByStandby(other); ok && !other.Active && other.Member.ID != v.Leader && v.Paused == "" {
+		if other.Active || other.Member.ID == v.Leader || v.Paused != "" {
+			continue
+		}
+		if c, ok := v.replaceByStandby(other); ok {
 			return c, nil
 		}
 	}
@@ -88,7 +91,10 @@ func AwaitsStandby(s State, p Policy, id cluster.NodeID) bool {
 	}
 	// If the other voters are stopping too, the leader must first replace them. Then it can transfer leadership.
 	for _, m := range s.Members {
-		if c, _ := PlanStandDown(s, p, m.Member.ID); id == s.Leader && m.Stopping && len(c.Promote) > 0 {
+		if id != s.Leader || !m.Stopping {
+			continue
+		}
+		if c, _ := PlanStandDown(s, p, m.Member.ID); len(c.Promote) > 0 {
 			return true
 		}
 	}

@@ -28,7 +28,7 @@ func DueToVote(all *cluster.Membership, p Policy) []cluster.NodeID {
 	if all.Policy.Paused != "" || len(all.Voters())%2 == 1 && !paired {
 		return nil
 	}
-	s := State{Size: all.Size}
+	var s State
 	for _, m := range all.Members {
 		s.Members = append(s.Members, MemberState{Member: m})
 	}

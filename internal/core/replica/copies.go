@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -88,10 +89,16 @@ type minCopiesAt struct {
 	copies int
 }
 
+// appliedMinCopies returns MinCopies of effectivePolicy. It doesn't merge the whole policy, because it runs for each
+// acknowledgement.
+func (r *Replica) appliedMinCopies() int {
+	return cmp.Or(r.membership.Policy.MinCopies, r.cfg.Policy.MinCopies)
+}
+
 // minCopiesInLog returns the value of min-copies at the applied index, followed by the values that later entries set.
 func (r *Replica) minCopiesInLog() []minCopiesAt {
 	o := &r.witnesses.outline
-	values := []minCopiesAt{{r.applied, max(1, r.effectivePolicy().MinCopies)}}
+	values := []minCopiesAt{{r.applied, max(1, r.appliedMinCopies())}}
 	for _, e := range o.control[o.count(r.applied):] {
 		if d := e.GetData(); e.GetType() == raftpb.EntryNormal && len(d) > 0 && wire.EntryKind(d[0]) == wire.EntryUpdate {
 			c, _ := wire.DecodeUpdate(d) // applyEntry reports a corrupt entry
@@ -122,7 +129,7 @@ func (r *Replica) latestMinCopies() int {
 
 // neededCopies returns the number of voters with data that must work for this leader to accept writes. An entry that
 // raises min-copies counts before it is applied: a new leader may be unable to commit it, because a command follows it.
-func (r *Replica) neededCopies() int { return max(r.effectivePolicy().MinCopies, r.latestMinCopies()) }
+func (r *Replica) neededCopies() int { return max(r.appliedMinCopies(), r.latestMinCopies()) }
 
 // copied returns the highest index up to which n members with data have stored this leader's log. Only voters
 // count, unless writes are refused. Then the members that still work count, including learners.

@@ -118,7 +118,7 @@ func (h *Hashes) NoteClosedByMachine() { h.replay.closedByMachine = true }
 // newHashFile returns the file that this node would write, without hashes.
 func (h *Hashes) newHashFile() hashFile {
 	// Release 0.4.0 lacks this feature, which changes no command. Listing it would switch the check off at the upgrade.
-	features := slices.DeleteFunc(slices.Clone(h.cfg.Features), func(f cluster.Feature) bool { return f == wire.FeatureRecoveryCommand })
+	features := h.cfg.Features.Without(cluster.Features{wire.FeatureRecoveryCommand})
 	return hashFile{
 		Self:       h.cfg.Self,
 		Generation: h.cfg.Node.Status().Generation,
