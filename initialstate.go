@@ -6,7 +6,8 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 )
 
-// InitialState is the type of [Config.InitialState]. It doesn't affect a member or a restored node.
+// InitialState says whether a node is started for a new cluster or for one that exists. It has no effect once the node
+// is a member, or if its data directory was restored.
 type InitialState string
 
 const (

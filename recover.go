@@ -186,12 +186,13 @@ type RecoverOptions struct {
 	ForceNewOptions
 	// Survivors lists the members that were compared, with Name and PeerAddr. They need no approval to join.
 	//
-	// If it is not empty, each dropped member whose log is not ahead of the kept one stops with ErrNeedsRepair instead
-	// of ErrOldGeneration. At its next start it joins as a new member, and only then sets its old files aside. If it
-	// finds that it has committed entries that the cluster lacks, it stops with ErrOldGeneration after all.
+	// If Survivors is not empty, the other members rejoin automatically. Each one stops with ErrNeedsRepair, joins as a
+	// new member at its next start, and only then sets its old files aside. A member stops with ErrOldGeneration instead
+	// if its log is ahead of this member's, or has committed entries that this member lacks.
 	Survivors []cluster.Member
-	// Command is applied after the kept entries and before any new one, unless it is empty. With it the state machine
-	// can make sure that clients notice the lost writes. Releases before 0.5.0 can't run in the cluster afterwards.
+	// Command is an optional command that the state machine applies after the old cluster's last entry, and before any
+	// new command. Use it to make clients notice that writes were lost. If it is set, releases before 0.5.0 can't run
+	// in the cluster afterwards.
 	Command []byte
 }
 

@@ -197,9 +197,10 @@ type Membership struct {
 //
 // Deprecated: Only muster itself can use it: it is a part of [Membership].
 type Rejoin struct {
-	// Kept is the end of the log from which the cluster was re-formed. A member whose log it covers may give that up.
+	// Kept is the end of the log from which the cluster was re-formed. A member may discard its own log if Kept
+	// covers it; see [LogEnd.Covers].
 	Kept LogEnd `json:"kept"`
-	// Index is that of the entry that has re-formed the cluster.
+	// Index is the log index of the entry that has re-formed the cluster.
 	Index uint64 `json:"index"`
 	// Approved has the peer addresses of the survivors that were compared, by name. They need no approval to join.
 	Approved map[string]string `json:"approved,omitempty"`

@@ -26,8 +26,8 @@ type Status struct {
 	Pending   int            `json:"pending"` // proposals of this member that are in flight
 	Policy    Policy         `json:"policy"`  // the settings that were changed since the cluster was founded
 
-	// Size is the number of voters that the operator has asked for, in the policy or by founding the cluster with as
-	// many. No automatic change goes below it. It is 0 before the node is a member.
+	// Size is the number of voters that the operator has asked for, either in the policy or by the number of
+	// founders. No automatic change leaves fewer voters. Size is 0 before the node is a member.
 	Size int `json:"size,omitempty"`
 
 	Announced []Announced `json:"announced,omitempty"` // members announced but not joined yet; sorted by ID

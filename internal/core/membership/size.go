@@ -50,7 +50,7 @@ func (v *view) keepsCopies(c Change) bool {
 func CheckCopies(members []cluster.Member, before, p cluster.Policy) error {
 	limit := PolicyOf(p, 1).voterLimit()
 	if p.MinCopies <= max(1, before.MinCopies) && limit >= PolicyOf(before, 1).voterLimit() {
-		return nil // an operator can always go back step by step
+		return nil // the change makes min-copies no harder to keep
 	}
 	var data []MemberState
 	for _, m := range members {

@@ -37,7 +37,7 @@ func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason)
 		if c, ok := v.replaceByStandby(m); ok {
 			return c, nil
 		}
-		// At its size the cluster keeps the vote. Otherwise a rolling restart would shrink the quorum.
+		// The member keeps its vote unless the cluster is above its size, or a rolling restart would shrink the quorum.
 		c := Change{Demote: []cluster.NodeID{id}}
 		if len(kept) >= max(v.size, minSize) && v.Paused == "" && keepsQuorum(kept, 0) && v.keepsCopies(c) {
 			return c, nil

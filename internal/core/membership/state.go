@@ -78,7 +78,8 @@ func newView(s State, p Policy) view {
 	v.memberCount = v.countLiving(s.Members)
 	v.target = Target(v.memberCount, p)
 	v.size = size(s.Size, len(v.voters), p)
-	// A cluster that has too few members for its size keeps what it has. Failures never lower that minimum.
+	// The minimum is lower than the size if there are too few members. Silent members count here, so that failures never
+	// lower the minimum.
 	v.minVoters = cmp.Or(p.MinVoters, min(v.size, Target(countMembers(s.Members), p)))
 	v.standbys = v.substitutes(MemberState{})
 	return v
@@ -93,9 +94,9 @@ func (v *view) countLiving(ms []MemberState) int {
 	}))
 }
 
-// countMembers returns how many of the members vote or may vote. A node that is listed with both its old and its new disk counts once. A
-// member that an operator keeps as a learner doesn't count, nor does a read replica or a
-// second witness.
+// countMembers returns how many of the members vote or may vote. A node that is
+// listed with both its old and its new disk counts once. A member that an operator
+// keeps as a learner doesn't count, nor does a read replica or a second witness.
 func countMembers(ms []MemberState) int {
 	return len(withOneWitness(where(ms, func(m MemberState) bool {
 		eligible := m.Member.Wanted != cluster.Learner && m.Member.NodeRole != cluster.ReadReplica

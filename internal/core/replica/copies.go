@@ -62,7 +62,7 @@ func (r *Replica) releaseAcks() {
 // raiseLimit advances r.copies.limit to the entry before the first command that has too few copies.
 func (r *Replica) raiseLimit() {
 	c, o := &r.copies, &r.witnesses.outline
-	// What any member knows to be committed has had its copies.
+	// An entry that any member knows to be committed had enough copies when it was committed.
 	c.limit = max(c.limit, r.terms.own.Commit)
 	for _, f := range r.witnesses.feeds { // order-free: a maximum
 		c.limit = max(c.limit, min(f.commit, r.last))

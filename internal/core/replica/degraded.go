@@ -104,8 +104,9 @@ func (r *Replica) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.Deg
 	return nil
 }
 
-// lostCopies reports whether this leader, the only voter with data, has the only copy although the cluster was not
-// meant to be a single node: it has or had other members, or was restored.
+// lostCopies reports whether this leader has the only copy of the data in a cluster that should have more. A cluster
+// should have more if it has removed a member, has a witness, or was restored. This leader must be the only voter with
+// data.
 func (r *Replica) lostCopies() bool {
 	m := &r.membership
 	copied := slices.ContainsFunc(m.Members, func(o cluster.Member) bool {

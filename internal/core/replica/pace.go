@@ -81,7 +81,7 @@ func (r *Replica) SnapshotProgress(to cluster.NodeID, sent int64) {
 func (r *Replica) creditPace(received int64) {
 	p := &r.pace
 	if r.tick >= p.until {
-		p.credit, p.earned = 0, paceAdvance // what was appended without a limit is no debt
+		p.credit, p.earned = 0, paceAdvance // entries from before the limit began don't count
 	}
 	p.earned, p.until = p.earned+received/3, r.tick+ackLimits*r.workers.log.limit
 }

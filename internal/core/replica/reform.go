@@ -22,7 +22,7 @@ type Reform struct {
 	Generation uint64 `json:"generation"` // the new generation of the cluster
 	Unknown    uint64 `json:"unknown"`    // number of kept entries that were not known to be committed
 
-	Command []byte         `json:"command,omitempty"` // for the state machine; it has the entry before Index
+	Command []byte         `json:"command,omitempty"` // for the state machine; its entry has the index Index-1
 	Rejoin  cluster.Rejoin `json:"rejoin,omitzero"`
 }
 
@@ -34,8 +34,8 @@ func (r *Reform) Kept() uint64 {
 	return r.Index - 1
 }
 
-// Entries returns the log entries that follow Kept. They are appended as committed. All entries before them are applied
-// first, whether a quorum had stored them or not.
+// Entries returns the log entries that re-form the cluster, which begin after the index [Reform.Kept]. The caller
+// appends them as committed. That also commits all earlier entries, even those that no quorum had stored.
 //
 // The last entry is a configuration change, so that raft campaigns only after all are applied.
 func (r *Reform) Entries() (entries []*raftpb.Entry) {

@@ -83,7 +83,7 @@ func (r *Replica) MayStandDown() bool {
 			slices.ContainsFunc(r.membership.Voters(), func(id cluster.NodeID) bool { return id != r.cfg.Self.ID && running(id) })
 	}
 	if r.termStart > 0 && r.awaitsResponses() {
-		return true // a voter that can take over may be among them
+		return true // a voter that has not responded yet may be able to take over
 	}
 	surplus := len(r.membership.Voters()) > membership.Size(&r.membership, r.policy())
 	return r.cfg.Self.NodeRole != cluster.ReadReplica && (len(r.conf.GetLearners()) > 0 || surplus || r.joint())

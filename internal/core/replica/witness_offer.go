@@ -27,7 +27,8 @@ func isBlank(prev, e *raftpb.Entry) bool {
 	return string(e.GetData()) == wire.HashPoint || len(e.GetData()) == 0 && e.GetTerm() > prev.GetTerm()
 }
 
-// blankEnd returns the entries at the end of a list that change nothing, after the index and term of the preceding one.
+// blankEnd returns the longest suffix of entries that changes no state. The first element of the result is extra: it
+// has only the index and the term of the entry before that suffix.
 func blankEnd(entries []*raftpb.Entry) []*raftpb.Entry {
 	i := len(entries) - 1
 	for i > 0 && isBlank(entries[i-1], entries[i]) {

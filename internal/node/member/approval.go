@@ -82,7 +82,7 @@ func (m *Member) mayJoin(all *cluster.Membership, j wire.Join) bool {
 		old, isMember := all.Member(id)
 		return !isMember || old.Name == node.Name
 	}
-	// The operator has counted this node among the survivors of a recovery. Its removal ends that approval.
+	// A node that `muster recover quorum` has compared needs no approval, unless it was removed after that recovery.
 	removedSince := func(t cluster.Tombstone) bool { return t.Name == node.Name && t.Index > all.Rejoin.Index }
 	if addr, ok := all.Rejoin.Approved[node.Name]; ok && addr == node.PeerAddr && !slices.ContainsFunc(all.Removed, removedSince) {
 		return true

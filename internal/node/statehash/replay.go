@@ -117,7 +117,8 @@ func (h *Hashes) NoteClosedByMachine() { h.replay.closedByMachine = true }
 
 // newHashFile returns the file that this node would write, without hashes.
 func (h *Hashes) newHashFile() hashFile {
-	// Release 0.4.0 lacks this feature, which changes no command. Listing it would switch the check off at the upgrade.
+	// Saved hashes are ignored if the list of features differs. FeatureRecoveryCommand is new since 0.4.0 and changes no
+	// result, so it is left out. Otherwise the replay would not be checked after that upgrade.
 	features := h.cfg.Features.Without(cluster.Features{wire.FeatureRecoveryCommand})
 	return hashFile{
 		Self:       h.cfg.Self,

@@ -174,7 +174,8 @@ func (t *Tracker) CheckLimits() error {
 	return nil
 }
 
-// Repaired records that the pending repair is finished, and returns its event, which is zero for [Repair.Rejoin].
+// Repaired records that the pending repair is finished, and returns the event to emit. The event is the zero value if
+// nothing was damaged, because the member has only rejoined a re-formed cluster.
 func (t *Tracker) Repaired() (e event.DamageRepaired, err error) {
 	err = t.Update(func(r *Record) {
 		found := r.Repair.Damage

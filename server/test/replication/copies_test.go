@@ -155,7 +155,7 @@ func TestBackupsResumeAtTheNextWrite(t *testing.T) {
 	})
 }
 
-// The command that takes the leases over comes only before the first revocation.
+// With a witness, a new leader delays the command that takes the leases over until a lease expires.
 func TestLeaseExpiresUnderANewLeaderWithTheWitness(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		leader, survivor, _ := foundWithWitness(c, nil)

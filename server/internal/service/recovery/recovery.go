@@ -21,7 +21,7 @@ import (
 // Path is the route of both requests.
 const Path = "/v1/recover"
 
-// meetTime is how long a member that has started may need to meet the other members.
+// meetTime is how long a member may need after its start to connect to the other members.
 const meetTime = 2 * time.Second
 
 // Quorum says what a running member knows about the quorum of its cluster.
@@ -80,8 +80,8 @@ func Service(m *service.Member, node Node, stopThen func(func() error)) service.
 			if err != nil {
 				return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
 			}
-			// A member that has just started has not met the others yet. It must not take that for a lost quorum, nor
-			// trust a caller whose rights they have ended.
+			// A member that has just started is not connected to the others yet. It must not conclude that the quorum is
+			// lost, nor trust a caller whose credentials were revoked while it was down.
 			if err := wait.Sleep(ctx, meetTime-time.Since(started)); err != nil {
 				return nil, fmt.Errorf("%w: this member has just started; try again", muster.ErrRefused)
 			}
