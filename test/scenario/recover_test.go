@@ -198,6 +198,7 @@ func TestRecoverRejoinsWhenTheSurvivorRuns(t *testing.T) {
 			c.Ready(ctx, name)
 		}
 		propose(t, c.Leader(ctx), "after")
+		c.Agree(ctx)
 		checkAppliedOnce(t, c, "before", "between", "after")
 		for _, lost := range out.Lost {
 			if found, repaired := c.Member(lost.Name).Repairs(); found+repaired > 0 {
