@@ -200,13 +200,18 @@ func FuzzEvents(f *testing.F) {
 // FuzzKeys checks that a key is either refused or encodes to the same bytes again.
 func FuzzKeys(f *testing.F) {
 	f.Add(AppendSuffix(AppendPrefix(nil, []byte("a\x00\x01b")), Revision{3, 4}))
+	f.Add(ToIndexKey(AppendSuffix(AppendPrefix(nil, []byte("a")), Revision{3, 4})))
 	f.Add([]byte("k\x01\x03\x00............"))
 	f.Fuzz(func(t *testing.T, key []byte) {
 		user, _, r, ok := SplitVersion(key, nil)
 		if !ok || bytes.IndexByte(key[1:len(key)-SuffixLen-1], terminator) >= 0 {
 			return // not a version, or not in the canonical encoding
 		}
-		if again := AppendSuffix(AppendPrefix(nil, user), r); !bytes.Equal(again, key) {
+		again := AppendSuffix(AppendPrefix(nil, user), r)
+		if key[0] == indexSpace {
+			again = ToIndexKey(again)
+		}
+		if !bytes.Equal(again, key) {
 			t.Fatalf("%x was decoded, but encodes to %x", key, again)
 		}
 	})
