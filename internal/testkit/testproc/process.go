@@ -97,10 +97,10 @@ func (p *Process) ExitCode() int {
 }
 
 // Signal sends a signal to the process. It does nothing if the process doesn't
-// run.
+// run. On Linux, SIGSTOP has taken effect when Signal returns.
 func (p *Process) Signal(s os.Signal) {
-	if p.cmd != nil {
-		_ = p.cmd.Process.Signal(s) // the process may have ended already
+	if p.cmd != nil && p.cmd.Process.Signal(s) == nil { // the process may have ended already
+		awaitStop(p.cmd.Process.Pid, s)
 	}
 }
 

@@ -2,6 +2,11 @@
 
 package testproc
 
-import "syscall"
+import (
+	"os"
+	"syscall"
+)
 
 func attributes() *syscall.SysProcAttr { return nil }
+
+func awaitStop(int, os.Signal) {}
