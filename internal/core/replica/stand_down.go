@@ -64,16 +64,6 @@ func (r *Replica) hasSuccessor() bool {
 // TransferBeforeStop transfers leadership to a voter that is not stopping, and reports whether there is one.
 func (r *Replica) TransferBeforeStop() bool { return r.hasSuccessor() && r.Transfer(0) == nil }
 
-// StandDownAlone returns the steps with which a standby replaces this leader, if it is the only voter. They take two
-// changes, after the first of which the planner would keep both voters.
-func (r *Replica) StandDownAlone() []wire.Step {
-	if !r.LeadsUpToDate() || len(r.membership.Voters()) > 1 {
-		return nil
-	}
-	plan, _ := membership.PlanStandDown(r.plannerState(), r.policy(), r.cfg.Self.ID)
-	return steps(plan)
-}
-
 // MayStandDown reports whether this member has anything to wait for before it stops.
 func (r *Replica) MayStandDown() bool {
 	if r.basic.Lead == raft.None {

@@ -2,6 +2,7 @@ package member
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
@@ -10,9 +11,9 @@ import (
 
 // handOver is the state of a member that is about to stop.
 type handOver struct {
-	tellAt   uint64      // tick from which the member tells its peers again that it stops
-	attempts int         // calls of HandOver
-	alone    []wire.Step // result of StandDownAlone, while the change is unfinished
+	tellAt   uint64 // tick from which the member tells its peers again that it stops
+	attempts int    // calls of HandOver
+	wasAlone bool   // the member was the only voter at one of these calls
 }
 
 // HandOver makes one attempt to pass this member's leadership and vote on, because it is about to stop. The caller
@@ -25,19 +26,17 @@ func (m *Member) HandOver(reply func(wire.ChangeReply)) {
 	h, self := &m.handOver, m.cfg.Self.NodeID
 	m.announceStop()
 	h.attempts++
-	if len(h.alone) == 0 {
-		h.alone = m.rep.StandDownAlone()
-	}
+	membership := m.rep.Membership()
+	voters := membership.Voters()
+	h.wasAlone = h.wasAlone || slices.Equal(voters, []cluster.NodeID{self})
 	c := wire.Change{Request: fmt.Sprintf("stop-%s-%d-%d", self, m.cfg.Epoch, h.attempts), Steps: standDownSteps(self), Why: "it stops"}
-	switch {
-	case len(h.alone) > 0:
-		c.Steps = h.alone
-		m.Change(c, func(r wire.ChangeReply) {
-			if r.Status == wire.ChangeApplied || r.Status == wire.ChangeRefused {
-				h.alone = nil
-			}
-			reply(r)
-		})
+	switch i := slices.Index(voters, self); {
+	case h.wasAlone && i >= 0 && len(voters) == 2:
+		// The only voter is replaced in two changes, and the first one is done. The planner would keep both voters now,
+		// so the request names the steps.
+		successor := cluster.Member{ID: voters[1-i]}
+		c.Steps = []wire.Step{{Op: wire.OpPromote, Member: successor}, {Op: wire.OpDemote, Member: cluster.Member{ID: self}}}
+		m.Change(c, reply)
 	case m.rep.TransferBeforeStop():
 		reply(wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeIsLeader, Reason: "no other voter has taken over"})
 	case m.rep.MayStandDown():

@@ -54,6 +54,26 @@ func TestGenerationsOfMachines(t *testing.T) {
 	}
 }
 
+// The only voter waits for a learner that is catching up, and then passes its vote on in two changes. If it stopped
+// between them, the new member would be left without a quorum.
+func TestOnlyVoterStopsWhileALearnerCatchesUp(t *testing.T) {
+	for delay := range instant(300) {
+		t.Run(fmt.Sprint(int(delay), "ms"), func(t *testing.T) {
+			s := newScene(t, uint64(delay), 1)
+			s.plan.policy.TargetVoters = 0
+			old := s.formed().nodes[0]
+			joiner := s.add(formation.JoinOnly, s.hosts())
+			joiner.start()
+			s.until("the node has joined", func() bool { return joiner.up() && joiner.proc.m.InCluster() })
+			s.pass(delay * millisecond)
+			s.terminate([]*node{old}, 0)
+			if voters := s.checker.latest.Voters(); !slices.Equal(voters, []cluster.NodeID{joiner.inc.NodeID()}) {
+				s.stop("the voters are %v, want only %s", voters, joiner.inc.NodeID())
+			}
+		})
+	}
+}
+
 // An operator who removes one of five members wants four. No dead voter may fill the fifth place.
 func TestRemovalLowersTheSize(t *testing.T) {
 	s := newScene(t, 1, 5)
