@@ -135,7 +135,7 @@ func Inspect(dir string) (Inspection, error) {
 }
 
 // Inspect is like the function [Inspect] for a node that runs, or waits for a repair. Members and Committed are those
-// of the last applied entry. Errors: ErrData, ErrStopped.
+// of the last applied entry, but Members also has the nodes that later entries add. Errors: ErrData, ErrStopped.
 func (n *Node) Inspect(ctx context.Context) (Inspection, error) {
 	if n.run.inspectDamaged != nil && n.run.second.Load() == nil {
 		r, err := n.run.inspectDamaged()
@@ -146,7 +146,7 @@ func (n *Node) Inspect(ctx context.Context) (Inspection, error) {
 	}
 	held, err := n.node().Recovered(ctx)
 	if err != nil {
-		return Inspection{}, err
+		return Inspection{}, classify(err)
 	}
 	self := n.Status().Self // a repair may have replaced the identity with which the directory was opened
 	id := wire.Identity{Incarnation: self.Incarnation, NodeID: self.ID, Name: self.Name}

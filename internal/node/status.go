@@ -3,10 +3,12 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
@@ -70,7 +72,15 @@ func (n *Node) Glance() cluster.Glance {
 	return g
 }
 
-// Recovered describes the data directory; see [member.Member.Recovered].
+// Recovered describes the data directory; see [member.Member.Recovered]. It also lists the members that unapplied
+// entries add, because one of them may have more data than this member.
 func (n *Node) Recovered(ctx context.Context) (member.Recovered, error) {
-	return onLoop(ctx, n, n.m.Recovered)
+	r, err := onLoop(ctx, n, n.m.Recovered)
+	if err != nil {
+		return r, err
+	}
+	if err := replica.AdmitUnapplied(&r.Replayed.Membership, n.cfg.Disk.Log, r.Commit+1, r.Last+1); err != nil {
+		return r, fmt.Errorf("read the unapplied log entries: %w", err)
+	}
+	return r, nil
 }

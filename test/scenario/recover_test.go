@@ -2,6 +2,7 @@ package scenario_test
 
 import (
 	"errors"
+	"reflect"
 	"testing"
 	"time"
 
@@ -204,6 +205,34 @@ func TestRecoverRejoinsWhenTheSurvivorRuns(t *testing.T) {
 			if found, repaired := c.Member(lost.Name).Repairs(); found+repaired > 0 {
 				t.Errorf("%s counts %d times damage, and %d repairs", lost.Name, found, repaired)
 			}
+		}
+	})
+}
+
+// A survivor's log may end with entries that it has not applied, above all after a restart. A member that only those
+// entries add may have the most data, so a recovery must know of it.
+func TestRunningMemberListsMembersOfUnappliedEntries(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := startCluster(t, mustertest.Options{})
+		leader := c.Leader(ctx)
+		name := leader.Status().Self.Name
+		for _, other := range c.Others(name) {
+			c.Block(other, name)
+		}
+		c.Start("n4")
+		time.Sleep(time.Minute)
+		running, err := leader.Inspect(ctx)
+		if err != nil || len(leader.Status().Members) != 3 {
+			t.Fatalf("the leader has applied %v; error: %v", leader.Status().Members, err)
+		}
+		c.Crash(name)
+		stopped, err := muster.Inspect(c.Dir(name))
+		if err != nil || len(stopped.Members) != 4 {
+			t.Fatalf("the log lists %v; error: %v", stopped.Members, err)
+		}
+		if !reflect.DeepEqual(running.Members, stopped.Members) {
+			t.Errorf("the running member lists %v, want %v", running.Members, stopped.Members)
 		}
 	})
 }

@@ -138,6 +138,31 @@ func Replay(self cluster.Member, log Log, newest *raftpb.Snapshot) (out Replayed
 	return out, nil
 }
 
+// AdmitUnapplied adds to m the members that the log entries lo to hi-1 ask to add. Unlike [Replay] it may be called
+// while the log is written, and ignores all other changes.
+func AdmitUnapplied(m *cluster.Membership, log Log, lo, hi uint64) error {
+	for lo < hi {
+		entries, err := log.Entries(lo, hi, 1<<20)
+		if err != nil {
+			return err
+		}
+		lo += uint64(len(entries))
+		for _, e := range entries {
+			cc := &raftpb.ConfChangeV2{}
+			if !isConfChange(e) || proto.Unmarshal(e.GetData(), cc) != nil {
+				continue
+			}
+			c, _ := wire.DecodeChange(cc.GetContext()) // the entry that leaves a joint configuration has none
+			for _, s := range c.Steps {
+				if _, known := m.Member(s.Member.ID); s.Op == wire.OpAdd && !known {
+					m.Admit(s.Member)
+				}
+			}
+		}
+	}
+	return nil
+}
+
 // allCommitted is a log whose entries all count as committed.
 type allCommitted struct{ Log }
 
