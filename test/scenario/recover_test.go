@@ -236,3 +236,26 @@ func TestRunningMemberListsMembersOfUnappliedEntries(t *testing.T) {
 		}
 	})
 }
+
+// A recovery commits the whole log, and then removes all other members for good. So a leader that has lost its quorum
+// must not append an entry that adds a waiting node.
+func TestWipedMajorityJoinsAfterARecovery(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := startCluster(t, mustertest.Options{})
+		survivor := c.Leader(ctx).Status().Self.Name
+		wiped := c.Others(survivor)
+		c.Crash(wiped...)
+		for _, name := range wiped {
+			c.Wipe(name)
+		}
+		c.Start(wiped...)
+		time.Sleep(time.Minute)
+		c.Crash(survivor)
+		if _, err := muster.Recover(c.Dir(survivor), muster.RecoverOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		c.Start(survivor)
+		c.Ready(ctx, c.Founders()...)
+	})
+}

@@ -139,6 +139,12 @@ func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			if have, ok := r.membership.Member(s.Member.ID); ok && have.Incarnation == s.Member.Incarnation {
 				return c, &wire.ChangeReply{Status: wire.ChangeApplied, Index: r.applied}
 			}
+			// The entry could not be committed. If the cluster were then re-formed from this log, the node would be
+			// added and removed for good.
+			if r.quorumHungUp() {
+				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNoLeader,
+					Reason: "the leader has lost its connections to a quorum of the voters"}
+			}
 			// The entry carries the size. If each member counted the voters, one that replays the log of an earlier
 			// release would get another size than one that has a snapshot.
 			s.Size = len(r.membership.Voters())

@@ -58,8 +58,18 @@ type link struct {
 	downAt uint64 // tick since which down has returned true
 }
 
+// closed reports whether the peer has closed its connections, and has not dialled again.
+func (l link) closed() bool { return l.open == 0 && l.hungUp }
+
 // down reports whether the peer's process seems to have ended.
-func (l link) down() bool { return l.open == 0 && l.hungUp && l.refused }
+func (l link) down() bool { return l.closed() && l.refused }
+
+// quorumHungUp reports whether so many voters have closed their connections to this member that the rest are no quorum.
+func (r *Replica) quorumHungUp() bool {
+	voters := r.membership.Voters()
+	quorum := len(voters)/2 + 1
+	return len(slices.DeleteFunc(voters, func(id cluster.NodeID) bool { return r.links[id].closed() })) < quorum
+}
 
 // failover is a follower's attempt to replace a leader that seems to have crashed. The zero
 // value means that there is none.
