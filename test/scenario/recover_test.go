@@ -217,9 +217,7 @@ func TestRunningMemberListsMembersOfUnappliedEntries(t *testing.T) {
 		c := startCluster(t, mustertest.Options{})
 		leader := c.Leader(ctx)
 		name := leader.Status().Self.Name
-		for _, other := range c.Others(name) {
-			c.Block(other, name)
-		}
+		c.Partition([]string{name, "n4"}) // n4 asks the leader before it steps down
 		c.Start("n4")
 		time.Sleep(time.Minute)
 		running, err := leader.Inspect(ctx)
