@@ -217,7 +217,8 @@ func TestRunningMemberListsMembersOfUnappliedEntries(t *testing.T) {
 		c := startCluster(t, mustertest.Options{})
 		leader := c.Leader(ctx)
 		name := leader.Status().Self.Name
-		c.Partition([]string{name, "n4"}) // n4 asks the leader before it steps down
+		// Node n4 can reach only the leader, which appends an entry that adds n4 but can't commit it.
+		c.Partition([]string{name, "n4"})
 		c.Start("n4")
 		time.Sleep(time.Minute)
 		running, err := leader.Inspect(ctx)
