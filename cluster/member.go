@@ -84,6 +84,9 @@ type Member struct {
 	// HTTPS is set if the last peer URL that an operator gave for the member has the scheme
 	// https. It is only shown to clients of the etcd API, and doesn't affect connections.
 	HTTPS bool `json:"https,omitempty"`
+	// WitnessToken is the ID of the witness token with which the member has joined, or "". Such a witness gets no
+	// secret of the cluster.
+	WitnessToken string `json:"witness_token,omitempty"`
 }
 
 // KnownAs returns the ID by which clients of the etcd API know the member.
@@ -137,6 +140,8 @@ type Tombstone struct {
 	ID    NodeID `json:"id"`
 	Name  string `json:"name"`
 	Index uint64 `json:"index"` // log index of the removal
+
+	WitnessToken string `json:"witness_token,omitempty"` // see [Member]
 }
 
 // Outcome records the result of one membership request. If the request is
@@ -291,7 +296,7 @@ func (m *Membership) Remove(id NodeID, index uint64) {
 	if !ok {
 		return
 	}
-	t := Tombstone{ID: id, Name: m.Members[i].Name, Index: index}
+	t := Tombstone{ID: id, Name: m.Members[i].Name, Index: index, WitnessToken: m.Members[i].WitnessToken}
 	m.Leaving = append(m.Leaving, m.Members[i])
 	m.Members = slices.Delete(m.Members, i, i+1)
 	m.Size = min(m.Size, max(1, len(m.Voters())))

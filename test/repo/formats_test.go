@@ -91,6 +91,7 @@ var features = map[string]struct{ release, requiredBy string }{
 		"founding or joining with a cluster token; in a running cluster, the leader, once all members have the token"},
 	"muster/certificate-revocation": {"0.4.0", "the first revocation of a client certificate"},
 	"muster/join-policy":            {"0.3.0", "the policy setting `join`"},
+	"muster/witness-token":          {"0.5.0", "a witness token"},
 	"muster/recovery-command":       {"0.5.0", "a recovery from a lost majority that has raised the revision"},
 	"muster/node-roles":             {"0.4.0", "a witness or a read replica; the policy setting `min-copies`"},
 	"muster/typed-format-2": {"0.4.0", "package `typed`: the first command of a new cluster; " +

@@ -80,6 +80,7 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 	tombstone, removed := m.Tombstone(id)
 	_, announced := m.Announcement(id)
 	_, known := m.Known(id)
+	holder, _ := TokenHolder(m, s.Member.WitnessToken)
 	unknown := fmt.Sprintf("no member has the ID %s", id)
 	switch s.Op {
 	case wire.OpAnnounce:
@@ -109,6 +110,8 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 		why = fmt.Sprintf("%s is already a member", id)
 	case s.Op == wire.OpAdd && !knowsRole(m, s.Member.NodeRole):
 		why = fmt.Sprintf("the members don't support the role %.100q", s.Member.NodeRole)
+	case s.Op == wire.OpAdd && holder != 0:
+		why = "the witness token was used by another node"
 	case s.Op == wire.OpPromote && mem.Role != cluster.Learner,
 		s.Op == wire.OpWant && (mem.Role == cluster.Voter || s.Member.Wanted != cluster.Voter):
 		why = fmt.Sprintf("member %s (%s) is not a learner", id, mem.Name)

@@ -188,6 +188,11 @@ func (r *Replica) Tick() {
 // Step handles a raft message from a peer. The caller has checked that the message comes
 // from the node in From, is for this member, and that both are in the same cluster.
 func (r *Replica) Step(m *raftpb.Message) {
+	if f := r.witnesses.feeds[cluster.NodeID(m.GetFrom())]; f != nil {
+		if m = r.checkWitnessMessage(m, f); m == nil {
+			return
+		}
+	}
 	m = withReceiver(m)
 	if r.noteForWitnesses(m) {
 		return

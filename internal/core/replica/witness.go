@@ -17,8 +17,8 @@ import (
 // never has to send its log to anybody. docs/internals/witness.md argues why that is safe, and why it can't keep the
 // remaining data member from being elected.
 //
-// This file has what a witness does differently from other followers. witness_feed.go has what a leader sends it, and
-// degraded.go decides when its acknowledgements may count.
+// This file has what a witness does differently from other followers. witness_feed.go has what a leader sends it,
+// witness_check.go what members accept from it, and degraded.go decides when its acknowledgements may count.
 
 // witnesses is a member's state about the witnesses of its cluster.
 type witnesses struct {
@@ -27,6 +27,7 @@ type witnesses struct {
 	feeds   map[cluster.NodeID]*feed
 	heard   map[cluster.NodeID]uint64 // tick of each peer's last message; empty until there is a witness
 	outline outline
+	later   laterTerm
 
 	heldPreVote *raftpb.Message // on a witness; see watchLeaderAsWitness
 }

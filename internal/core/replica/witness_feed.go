@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
 )
 
 // A leader drops the appends and snapshots that raft has for a witness, and sends its own, which have no commands. They
@@ -124,7 +125,7 @@ func (r *Replica) feedWitnesses() {
 		if f == nil {
 			continue
 		}
-		// Control entries are rare, and the witness needs them: they change the members or the certificates.
+		// Control entries are rare, and the witness needs them: they change the members, the policy or the certificates.
 		urgent := f.reading || f.due == 0 || o.count(commit) > o.count(f.due)
 		if commit > f.due && (urgent || commit-f.due >= maxBatch || r.tick-f.dueAt >= uint64(batchTimeouts*r.cfg.ElectionTicks)) {
 			f.due, f.dueAt = commit, r.tick
@@ -134,7 +135,7 @@ func (r *Replica) feedWitnesses() {
 			f.due = max(f.due, released)
 		}
 		if r.heardLately(m.ID) {
-			r.sendDue(m.ID, f)
+			r.sendDue(m, f)
 		} else {
 			f.started = false
 		}
@@ -148,7 +149,7 @@ func (r *Replica) heardLately(id cluster.NodeID) bool {
 }
 
 // sendDue sends a witness the entries up to f.due, or a snapshot if that is cheaper or they are not in the outline.
-func (r *Replica) sendDue(to cluster.NodeID, f *feed) {
+func (r *Replica) sendDue(to cluster.Member, f *feed) {
 	o, restart := &r.witnesses.outline, !f.started
 	if restart {
 		// Committed entries are equal in all logs, so there is no need to search for the place where the logs agree.
@@ -162,7 +163,7 @@ func (r *Replica) sendDue(to cluster.NodeID, f *feed) {
 	if restart || f.match == f.sent {
 		f.waitFrom = r.tick
 	}
-	m := &raftpb.Message{From: new(uint64(r.cfg.Self.ID)), To: new(uint64(to)), Term: new(r.basic.GetTerm())}
+	m := &raftpb.Message{From: new(uint64(r.cfg.Self.ID)), To: new(uint64(to.ID)), Term: new(r.basic.GetTerm())}
 	// A witness whose disk hangs keeps all entries in memory. So measure its lag by what it has acknowledged.
 	stored := cmp.Or(f.match, f.sent)
 	f.snapshot = f.sent < o.after || stored+maxWitnessLag < r.applied
@@ -179,7 +180,29 @@ func (r *Replica) sendDue(to cluster.NodeID, f *feed) {
 		m.Type, m.Index, m.LogTerm, m.Commit = raftpb.MsgApp.Enum(), new(f.sent), new(o.term(f.sent)), new(r.basic.GetCommit())
 		m.Entries, f.sent = o.entries(f.sent, last), last
 	}
+	if to.WitnessToken != "" {
+		r.removeKeyring(m)
+	}
 	r.attachSummary(m)
 	r.markDegraded(m)
 	r.sends.raft(m)
+}
+
+// removeKeyring removes the cluster's tokens and authorities from an append or a snapshot that sendDue has made. Their
+// version stays, so the witness accepts and refuses the same changes as the other members.
+func (r *Replica) removeKeyring(m *raftpb.Message) {
+	if m.Snapshot != nil {
+		all := r.membership
+		all.Keyring = ""
+		m.Snapshot.Data = EncodeMembership(all)
+	}
+	for i, e := range m.Entries {
+		if e.GetType() != raftpb.EntryNormal || !isControl(e) {
+			continue
+		}
+		if c, err := wire.DecodeUpdate(e.GetData()); err == nil && c.Keyring != nil {
+			c.Keyring.Sealed = ""
+			m.Entries[i] = &raftpb.Entry{Index: e.Index, Term: e.Term, Data: wire.EncodeUpdate(c)}
+		}
+	}
 }

@@ -37,18 +37,38 @@ func blankEnd(entries []*raftpb.Entry) []*raftpb.Entry {
 	return append([]*raftpb.Entry{{Index: entries[i].Index, Term: entries[i].Term}}, entries[i+1:]...)
 }
 
-// offerEntries adds the blank end of this witness's log to m, a response to a pre-vote, if m is a rejection.
-func (r *Replica) offerEntries(m *raftpb.Message) {
+// ownBlankEnd returns the [blankEnd] of this member's log, with at most maxOffer entries. It returns nil if the log
+// can't be read now.
+func (r *Replica) ownBlankEnd() []*raftpb.Entry {
 	log := r.storage.log
 	last := log.LastIndex()
 	base := max(log.FirstIndex()-1, last-min(last, maxOffer))
-	if !m.GetReject() || base == last || r.appends > 0 || r.installsSnapshot() {
-		return
+	if base == last || r.appends > 0 || r.installsSnapshot() {
+		return nil
 	}
 	term, termErr := log.Term(base)
-	if entries, err := log.Entries(base+1, last+1, math.MaxInt32); cmp.Or(termErr, err) == nil {
-		m.Entries = blankEnd(append([]*raftpb.Entry{{Index: new(base), Term: new(term)}}, entries...))
+	entries, err := log.Entries(base+1, last+1, math.MaxInt32)
+	if cmp.Or(termErr, err) != nil {
+		return nil
 	}
+	return blankEnd(append([]*raftpb.Entry{{Index: new(base), Term: new(term)}}, entries...))
+}
+
+// offerEntries adds the blank end of this witness's log to m, a response to a pre-vote, if m is a rejection.
+func (r *Replica) offerEntries(m *raftpb.Message) {
+	if m.GetReject() {
+		m.Entries = r.ownBlankEnd()
+	}
+}
+
+// mayReplace reports whether an offer of the given witness may replace this member's entries above index. They may be
+// committed, and only the witness says that they are not. So one that is not trusted can't replace a write.
+func (r *Replica) mayReplace(index uint64, witness cluster.NodeID) bool {
+	if m, ok := r.membership.Member(witness); ok && m.WitnessToken == "" {
+		return true
+	}
+	blank := r.ownBlankEnd()
+	return len(blank) > 0 && blank[0].GetIndex() <= index
 }
 
 // takeOffer appends the entries that a witness offers in m, if this member lacks no others, and campaigns again.
@@ -69,7 +89,8 @@ func (r *Replica) takeOffer(m *raftpb.Message) {
 		}
 		// Up to the term of the last entry, this is an append that the leader of that term could have sent. In a later
 		// term, a leader may count on this member's entries, so none may be replaced.
-		if e.GetIndex() >= now.GetCommit() && (now.GetTerm() <= end.GetTerm() || e.GetIndex() == own.index) {
+		replaces := now.GetTerm() <= end.GetTerm() && r.mayReplace(e.GetIndex(), cluster.NodeID(m.GetFrom()))
+		if e.GetIndex() >= now.GetCommit() && (replaces || e.GetIndex() == own.index) {
 			r.stepRaft(&raftpb.Message{
 				Type: raftpb.MsgApp.Enum(), From: m.From, To: m.To, Term: new(max(now.GetTerm(), m.GetTerm())),
 				Index: e.Index, LogTerm: e.Term, Entries: offer[i+1:],

@@ -43,6 +43,8 @@ type Batch struct {
 	Forwards []Forward
 	Rejects  []ForwardReject
 	Stall    *Stall // nil: nothing to report. Only peers that speak protocol version 2 can read it
+
+	FromWitness bool // the sender has a witness token. It is not sent: the transport of the receiver sets it
 }
 
 // ErrCorruptBatch is returned if a batch can't be decoded.

@@ -28,6 +28,9 @@ const FeatureNodeRoles cluster.Feature = "muster/node-roles"
 // cluster was re-formed. That of muster's server raises the revision.
 const FeatureRecoveryCommand cluster.Feature = "muster/recovery-command"
 
+// FeatureWitnessToken means that members know witness tokens, and give their holders no secret and no other right.
+const FeatureWitnessToken cluster.Feature = "muster/witness-token"
+
 // SettingFeatures holds the feature that a setting of the membership policy needs, if any. An earlier release would
 // refuse such a setting while this one applies it, and the memberships would differ.
 var SettingFeatures = map[string]cluster.Feature{"join": FeatureJoinPolicy, "min-copies": FeatureNodeRoles}
@@ -35,7 +38,7 @@ var SettingFeatures = map[string]cluster.Feature{"join": FeatureJoinPolicy, "min
 // LibraryFeatures lists the features that this build supports with any state machine. A
 // new feature also gets a line in test/repo/formats_test.go.
 var LibraryFeatures = cluster.Features{
-	FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat, FeatureNodeRoles, FeatureRecoveryCommand,
+	FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat, FeatureNodeRoles, FeatureRecoveryCommand, FeatureWitnessToken,
 }
 
 // Describe returns the name of f for a message, such as `the feature "migration"` or

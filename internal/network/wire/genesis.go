@@ -102,5 +102,6 @@ func (i Identity) Member(role cluster.Role) cluster.Member {
 	return cluster.Member{
 		ID: i.NodeID, Incarnation: i.Incarnation, Name: i.Name,
 		PeerAddr: i.PeerAddr, ClientAddr: i.ClientAddr, ClientMore: i.ClientMore, Zone: i.Zone, Role: role, NodeRole: i.NodeRole,
+		WitnessToken: i.WitnessToken,
 	}
 }

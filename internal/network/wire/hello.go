@@ -22,6 +22,9 @@ const (
 	// ForFetch is like ForSnapshot, but the dialler receives the snapshot. Older releases refuse
 	// it as malformed.
 	ForFetch Purpose = "fetch"
+
+	// ForCallback marks a connection that a witness later uses as if it had dialled. It needs FeatureWitnessToken.
+	ForCallback Purpose = "callback"
 )
 
 // RepairProtocol is the first protocol version whose members repair their own damage.
@@ -49,6 +52,8 @@ type Identity struct {
 	ClientMore  string              `json:"client_more,omitempty"`
 	Zone        string              `json:"zone,omitempty"`
 	NodeRole    cluster.NodeRole    `json:"node_role,omitempty"` // needs FeatureNodeRoles
+
+	WitnessToken string `json:"witness_token,omitempty"` // see [cluster.Member]; needs FeatureWitnessToken
 }
 
 // IsWitness reports whether the node stores no data.
@@ -184,6 +189,7 @@ const (
 
 	RefusedToken   RefusalCode = "token"   // the sender has another join token
 	RefusedFeature RefusalCode = "feature" // the sender lacks a feature that the cluster requires
+	RefusedWitness RefusalCode = "witness" // a node with a witness token is refused, or has refused
 
 	// The following codes are for TLS connections that failed before the Hello.
 	RefusedTLSExpired     RefusalCode = "tls_certificate_expired"

@@ -117,9 +117,9 @@ func (h *Hashes) NoteClosedByMachine() { h.replay.closedByMachine = true }
 
 // newHashFile returns the file that this node would write, without hashes.
 func (h *Hashes) newHashFile() hashFile {
-	// Saved hashes are ignored if the list of features differs. FeatureRecoveryCommand is new since 0.4.0 and changes no
-	// result, so it is left out. Otherwise the replay would not be checked after that upgrade.
-	features := h.cfg.Features.Without(cluster.Features{wire.FeatureRecoveryCommand})
+	// Saved hashes are ignored if the list of features differs. These features are new since 0.4.0 and change no
+	// result, so they are left out. Otherwise the replay would not be checked after that upgrade.
+	features := h.cfg.Features.Without(cluster.Features{wire.FeatureRecoveryCommand, wire.FeatureWitnessToken})
 	return hashFile{
 		Self:       h.cfg.Self,
 		Generation: h.cfg.Node.Status().Generation,

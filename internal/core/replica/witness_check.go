@@ -1,0 +1,116 @@
+package replica
+
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// Raft believes every message. A witness is not trusted, so this file lets raft see only what can be a witness's vote
+// or acknowledgement. Dropping a message is always safe in Raft, and so is a rejection with a lower term.
+
+const (
+	// maxTermStep limits how far one message of a witness raises the term, so that the term can't overflow.
+	maxTermStep = 1 << 10
+	// hearTimeouts is the number of election timeouts for which a member with data counts as running after its last
+	// message. Without a leader, it sends one at least every two.
+	hearTimeouts = 3
+)
+
+// laterTerm tracks a witness that reports a later term than that of this leader.
+type laterTerm struct {
+	own, since uint64 // this leader's term, and the tick of the first report in it
+	accepted   int    // how often such a report has ended a term
+}
+
+// checkWitnessMessage returns what raft may see of a witness's message, or nil. It may modify m.
+func (r *Replica) checkWitnessMessage(m *raftpb.Message, f *feed) *raftpb.Message {
+	now := r.raft.BasicStatus()
+	term := now.GetTerm()
+	switch m.GetType() {
+	case raftpb.MsgReadIndex:
+		if len(m.GetEntries()) != 1 || len(m.GetEntries()[0].GetData()) != readRequestLen {
+			return nil
+		}
+		m.Term = nil
+		return m
+	case raftpb.MsgPreVoteResp:
+		// A later term or an offer would abort an election that the members with data can hold by themselves.
+		if now.RaftState != raft.StatePreCandidate || r.hearsDataQuorum() {
+			m.Entries = nil
+			if m.GetReject() {
+				m.Term = new(min(m.GetTerm(), term))
+			}
+		}
+	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp, raftpb.MsgVoteResp:
+		if m.GetTerm() > term && (now.RaftState != raft.StateLeader || !r.laterTermHasLasted(term)) {
+			return nil
+		}
+	default:
+		return nil
+	}
+	switch typ := m.GetType(); {
+	case m.GetTerm() == 0 && typ != raftpb.MsgPreVoteResp: // raft would take it for a message of the current term
+		return nil
+	case typ == raftpb.MsgHeartbeatResp && len(m.GetContext()) != 0 && len(m.GetContext()) != 8: // raft would panic
+		return nil
+	case typ == raftpb.MsgAppResp && !m.GetReject() && m.GetIndex() > min(r.last, max(f.due, now.GetCommit())):
+		// The witness was not given that entry. It would be committed on one disk while the cluster is not degraded.
+		return nil
+	}
+	m.Term = new(min(m.GetTerm(), term+maxTermStep))
+	return m
+}
+
+// hearsDataQuorum reports whether this member and the voters with data that it has heard lately are a quorum.
+func (r *Replica) hearsDataQuorum() bool {
+	voters, running := r.membership.Voters(), 0
+	for _, id := range voters {
+		at, heard := r.witnesses.heard[id]
+		heard = heard && r.tick-at <= uint64(hearTimeouts*r.cfg.ElectionTicks) && !r.links[id].closed()
+		if id == r.cfg.Self.ID || heard && !r.isWitness(id) {
+			running++
+		}
+	}
+	return running > len(voters)/2
+}
+
+// laterTermHasLasted reports whether this leader of the given term should step down for a witness's later term. An
+// honest witness has that term from a candidate that has failed since, and follows no leader until the next election.
+// The wait is four times as long after each such election, so a witness that lies can force only a few.
+func (r *Replica) laterTermHasLasted(term uint64) bool {
+	l := &r.witnesses.later
+	if l.own != term {
+		l.own, l.since = term, r.tick
+	}
+	if r.tick-l.since < uint64(hearTimeouts*r.cfg.ElectionTicks)<<(2*l.accepted) {
+		return false
+	}
+	l.accepted++
+	return true
+}
+
+// TokenHolder returns the ID of the member that has joined with a witness token, or 0, and whether it was removed.
+func TokenHolder(all *cluster.Membership, token string) (id cluster.NodeID, removed bool) {
+	if token == "" {
+		return 0, false
+	}
+	for _, m := range all.Members {
+		if m.WitnessToken == token {
+			return m.ID, false
+		}
+	}
+	for _, t := range all.Removed {
+		if t.WitnessToken == token {
+			return t.ID, !slices.ContainsFunc(all.Leaving, func(m cluster.Member) bool { return m.ID == t.ID })
+		}
+	}
+	return 0, false
+}
+
+// IsWitness reports whether this member has applied the addition of a witness with the given ID. [Replica.Step] checks
+// only the messages of such a witness.
+func (r *Replica) IsWitness(id cluster.NodeID) bool { return r.isWitness(id) }
