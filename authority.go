@@ -30,7 +30,7 @@ func (n *Node) Authority() *Authority {
 }
 
 // Trust returns the authorities and the cluster tokens that this node knows.
-func (a *Authority) Trust() pki.Trust { return a.keyring.Trust() }
+func (a *Authority) Trust() pki.Trust { return a.node.node().Keyring.Trust() }
 
 // Sync is like [Authority.Trust], but waits until the cluster has an authority, and returns all
 // changes that were committed before the call.
@@ -41,19 +41,26 @@ func (a *Authority) Sync(ctx context.Context) (pki.Trust, error) {
 	return a.Trust(), nil
 }
 
-// AddToken makes a cluster token from [NewToken] valid for this cluster. At most 64 tokens are valid at a time. It
-// returns ErrConfig if the token can't be parsed.
+// AddToken makes a token from [NewToken] or [NewWitnessToken] valid for this cluster. At most 64 tokens are valid at a
+// time. It returns ErrConfig if the token can't be parsed.
+//
+// A witness token replaces the unused ones with the same name or address. The first one needs all members running.
 func (a *Authority) AddToken(ctx context.Context, token string) error {
 	t, err := parseToken(token)
 	if err != nil {
 		return err
 	}
-	return a.node.node().Keyring.Edit(ctx, "the token "+t.ID()+" was added", func(r *trust.Record) (bool, error) {
+	keeper := a.node.node().Keyring
+	if err := keeper.PrepareWitness(ctx, t); err != nil {
+		return err
+	}
+	return keeper.Edit(ctx, "the token "+t.ID()+" was added", func(r *trust.Record) (bool, error) {
 		// The caller is checked inside the edit, so that no revocation can come between the check and the new token.
 		origin, err := a.origin(r)
 		if err != nil {
 			return false, err
 		}
+		keeper.RevokeReplaced(r, t)
 		return r.AddToken(t, origin, a.keyring.Clock.Now())
 	})
 }

@@ -158,6 +158,9 @@ type Config struct {
 	//
 	// To protect a running cluster, restart one member at a time with the token. PeerTLS and
 	// JoinToken apply until all members have it, and are ignored from then on. There is no way back.
+	//
+	// A token from [NewWitnessToken] makes the node a witness. It replaces Cluster, Name, PeerAdvertise, Zone, Role
+	// and the settings for finding the cluster.
 	Token string
 	// TokenSource says where Token came from, such as "the environment variable TOKEN". It is used in
 	// the warning that a member moves its cluster to the token.
@@ -247,7 +250,7 @@ func (c Config) tokens() (out [][]byte) {
 
 // withDefaults returns a copy of c with all defaults filled in.
 func (c Config) withDefaults() Config {
-	c = c.withPlainAddresses()
+	c = c.withWitnessToken().withPlainAddresses()
 	c.Cluster = cmp.Or(c.Cluster, "muster")
 	c.PeerListen = cmp.Or(c.PeerListen, "127.0.0.1:2380")
 	c.HeartbeatInterval = cmp.Or(c.HeartbeatInterval, 100*time.Millisecond)

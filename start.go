@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/descriptors"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -186,6 +187,7 @@ func (s *starting) start() (*Node, error) {
 		return nil, err
 	}
 	nc.Self = wire.Identity{Name: cfg.Name, PeerAddr: cfg.PeerAdvertise, Zone: cfg.Zone, NodeRole: s.cfg.Role}
+	nc.Self.WitnessToken = cfg.witnessToken().ID
 	if cfg.PeerAdvertise == "" {
 		nc.Self.PeerAddr = withPortOf(listen[0], nc.Listeners[0])
 	}
@@ -203,7 +205,10 @@ func (s *starting) start() (*Node, error) {
 	s.setDisk(&nc)
 	s.useStored(&nc)
 	// This member may have lost its vote, entries or state, so it takes no part in Raft before its repair.
-	if s.disk.NeedsPeers() {
+	if s.disk.NeedsPeers() && nc.Self.WitnessToken != "" {
+		return nil, wording.Errorf("%w: this witness can't continue with its data directory. It has no data to lose, so %s",
+			ErrData, diagnose.Fix(wire.RefusedWitness, cfg.Name))
+	} else if s.disk.NeedsPeers() {
 		return s.startRepair(nc), nil
 	}
 	n, err := node.Start(nc)
@@ -221,7 +226,8 @@ func (s *starting) accept(state *member.State) error {
 		s.cfg.Logger.Warn(wording.Expand("{--role} is ignored: this member votes, because the cluster was re-formed from it"))
 	}
 	// This runs before the log and the state machine are opened, so a program that lacks a feature changes neither.
-	if err := cmp.Or(state.CheckFeatures(s.cfg.features()), state.CheckRole(s.cfg.Role)); err != nil {
+	err := cmp.Or(state.CheckWitnessToken(s.cfg.witnessToken().ID), state.CheckFeatures(s.cfg.features()), state.CheckRole(s.cfg.Role))
+	if err != nil {
 		return err
 	}
 	if (state.Stage == "" || state.Stage == wire.Blank) && state.Restored == nil && s.cfg.forState(state).noStartMode() {

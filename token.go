@@ -1,11 +1,13 @@
 package muster
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/datadir"
@@ -24,9 +26,47 @@ func NewToken(ttl time.Duration) string {
 	return trust.NewToken(time.Now().Add(ttl).Add(time.Second - 1)) // a token stores whole seconds
 }
 
-// ParseToken returns the ID and the expiry of a cluster token. It ignores white space and a byte order mark. An error
-// is an ErrConfig that says whether the token is empty, cut short, too long, mistyped or no token at all. It never
-// contains the token.
+// NewWitnessToken returns a random witness token, for [Authority.AddToken] and then the witness's [Config.Token]. With
+// it one node can join, once, as the witness w. That node can vote, but gets no data and no secret, and can change
+// nothing. It opens no connection: the members dial w.Addr. Errors: ErrConfig.
+func NewWitnessToken(w pki.Witness) (string, error) {
+	var faults []error
+	fault := func(format string, args ...any) { faults = append(faults, wording.Errorf(format, args...)) }
+	var c Config
+	c.checkHost(fault, "the address", c.checkPeer(fault, "the address", w.Addr, true))
+	if w.Name == "" {
+		fault("the witness has no name")
+	}
+	checkText(fault, "the description of the witness", w.Cluster+w.Name+w.Addr+w.Zone, maxName)
+	if len(faults) > 0 {
+		return "", configError(faults)
+	}
+	w.Cluster, w.Addr = cmp.Or(w.Cluster, c.withDefaults().Cluster), c.plain(w.Addr)
+	return trust.NewWitnessToken(w), nil
+}
+
+// witnessToken returns the description of Token if it is a witness token, and otherwise the zero value.
+func (c Config) witnessToken() pki.TokenInfo {
+	if t, err := trust.ParseToken(c.Token); err == nil && t.IsWitness() {
+		return t.Info()
+	}
+	return pki.TokenInfo{}
+}
+
+// withWitnessToken returns c with the settings that follow from a witness token, if c has one. The members accept no
+// others. Such a witness dials nobody, so it has no use for seeds.
+func (c Config) withWitnessToken() Config {
+	if t := c.witnessToken(); t.ID != "" {
+		c.Cluster, c.Name, c.PeerAdvertise, c.Zone = t.Witness.Cluster, t.Witness.Name, t.Witness.Addr, t.Witness.Zone
+		c.Role, c.JoinOnly, c.Expect, c.Seeds, c.Discovery = cluster.Witness, true, 0, nil, nil
+		c.ClientAdvertise, c.InitialState, c.Readvertise = "", "", nil
+	}
+	return c
+}
+
+// ParseToken returns the ID and the expiry of a cluster token or a witness token. It ignores white space and a byte
+// order mark. An error is an ErrConfig that says whether the token is empty, cut short, too long, mistyped or no token
+// at all. It never contains the token.
 func ParseToken(token string) (pki.TokenInfo, error) {
 	t, err := parseToken(token)
 	if err != nil {

@@ -34,7 +34,9 @@ func (c Config) Validate() error {
 }
 
 // noStartMode reports whether the configuration doesn't say how to found or join a cluster.
-func (c Config) noStartMode() bool { return !c.Single && len(c.Seeds) == 0 && len(c.Discovery) == 0 }
+func (c Config) noStartMode() bool {
+	return !c.Single && len(c.Seeds) == 0 && len(c.Discovery) == 0 && c.witnessToken().ID == ""
+}
 
 var errNoWay error = wording.Error(`the configuration doesn't say how to found or join a cluster; choose one of
   {--seeds}, such as a:2380,b:2380,c:2380: found a cluster together with these nodes, or join the one they are in
@@ -53,7 +55,7 @@ func configError(faults []error) error {
 // faults returns all mistakes in c. Each check reports a mistake by calling fault with a message template; see
 // package wording.
 func (c Config) faults(fs fsys.FS) []error {
-	written := c
+	written := c.withWitnessToken()
 	c = c.withDefaults()
 	var faults []error
 	fault := func(format string, args ...any) { faults = append(faults, wording.Errorf(format, args...)) }
@@ -240,7 +242,7 @@ func (c Config) checkStartMode(fault func(string, ...any)) {
 	if c.Single && c.JoinOnly {
 		fault("both {--single} and {--join-only}: a node either founds or joins; choose one")
 	}
-	if c.JoinOnly && len(c.Seeds) == 0 && len(c.Discovery) == 0 {
+	if c.JoinOnly && !c.Single && c.noStartMode() {
 		fault("{--join-only} without {--seeds}: set the addresses of members, or set {--discover} to find them")
 	}
 	if len(c.Discovery) > 0 && c.Expect == 0 && !c.JoinOnly && !c.Single {

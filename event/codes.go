@@ -194,6 +194,10 @@ const (
 	CodeTLSPending            = "tls_pending"
 	CodeTokenPending          = "token_pending"
 	CodeTokenUnknown          = "token_unknown"
+	CodeWitnessHasSecrets     = "witness_has_secrets"
+	CodeWitnessNotJoined      = "witness_not_joined"
+	CodeWitnessNotDialled     = "witness_not_dialled"
+	CodeWitnessTokenRevoked   = "witness_token_revoked"
 
 	// Snapshots and the disk.
 	CodeSnapshotSending     = "snapshot_sending"

@@ -27,7 +27,16 @@ type TokenInfo struct {
 	Added   time.Time `json:"added,omitzero"`   // when it was added to the cluster
 	Expires time.Time `json:"expires,omitzero"` // zero: never
 	Revoked bool      `json:"revoked,omitempty"`
-	Origin  Origin    `json:"origin,omitzero"` // zero for the cluster's first token
+	Origin  Origin    `json:"origin,omitzero"`  // zero for the cluster's first token
+	Witness Witness   `json:"witness,omitzero"` // zero unless it is a witness token
+}
+
+// Witness describes the one node that may join with a witness token.
+type Witness struct {
+	Cluster string `json:"cluster"` // the name of the cluster
+	Name    string `json:"name"`
+	Addr    string `json:"addr"` // host:port at which the members dial the witness
+	Zone    string `json:"zone,omitempty"`
 }
 
 // Certificates lists the client certificates of a cluster that have not expired.

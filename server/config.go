@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
@@ -259,6 +260,9 @@ func (c Config) withDefaults() Config {
 	c.SlowRequest = cmp.Or(c.SlowRequest, 300*time.Millisecond)
 	c.RequestTimeout = cmp.Or(c.RequestTimeout, 5*time.Second+2*c.electionTimeout())
 	c.GRPC = c.GRPC.withDefaults()
+	if token, _ := muster.ParseToken(c.Node.Token); token.Witness.Addr != "" { // the node reports an invalid token
+		c.Node.Role, c.Node.Name, c.Node.PeerAdvertise = cluster.Witness, token.Witness.Name, token.Witness.Addr
+	}
 	return c
 }
 

@@ -7,9 +7,11 @@ const (
 	sameExpect   = "start all founders with the same {--expect}, or all without it and with the same seeds"
 	startPinned  = "start a member of that cluster that still has its data; "
 	checkDisk    = "look for disk errors in the system's log, and check the storage of the data directory; acknowledged writes are kept"
-	addWitness   = "add a third member; if it can't hold the data, start it with {--witness} and {--join-only}"
-	stopped      = "this node has stopped: {error}"
-	noTLS        = "no connection with {node}: {cause}"
+	addWitness   = "add a third member; if it can't hold the data, start it with a token from `muster token witness`, " +
+		"or in a cluster without a cluster token with {--witness} and {--join-only}"
+	newWitness = "run `muster token witness` at a member with data, and start the witness with the new token and an empty data directory"
+	stopped    = "this node has stopped: {error}"
+	noTLS      = "no connection with {node}: {cause}"
 )
 
 // Advice that loses data if the operator follows it.

@@ -51,6 +51,7 @@ var fixes = map[wire.RefusalCode]string{
 		emptyAndJoin + "; what was acknowledged there is lost",
 	wire.RefusedFeature:       "upgrade the node that lacks the feature or version to a release that has it",
 	wire.RefusedToken:         "start all nodes of the cluster with the same join token ({--join-token-file})",
+	wire.RefusedWitness:       newWitness,
 	wire.RefusedOldGeneration: oldGeneration,
 	wire.RefusedNewGeneration: oldGeneration,
 	wire.RefusedRolledBack: "if all members were put back from copies, or the others have no quorum, keep all data directories " +

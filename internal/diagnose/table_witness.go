@@ -19,6 +19,22 @@ var (
 	WitnessAheadOfAll = reason[func(best, witness, entries, clusterName string) Reason](
 		event.CodeWitnessAhead,
 		"no leader is elected, although all voters with data run: "+witnessAhead, giveUpUnstored)
+	WitnessHasSecrets = reason[func(name, addr string) Reason](event.CodeWitnessHasSecrets,
+		"the witness {name} has joined with a cluster token, so it holds root's secrets: whoever has its disk can read and change all keys",
+		"when all members run release 0.5.0 or later: run `muster remove {name} --below-floor`, and delete its data directory and token. "+
+			"Give the members a token from `muster token create`, and end the earlier ones with `muster token revoke`. "+
+			"Run `muster cert rotate`, renew all client certificates, and run `muster cert retire`. "+
+			"Then start the witness with the output of `muster token witness {name} {addr}` as its {--token-file}")
+	WitnessNotJoined = reason[func(name, addr, state, tokenID string) Reason](event.CodeWitnessNotJoined,
+		"the witness {name} has a witness token, but has not joined from {addr}: {state}",
+		"start it there with that token as its {--token-file}, and open that port for the members. "+
+			"To give it up, run `muster token revoke {token ID}`")
+	WitnessTokenRevoked = reason[func(name string) Reason](event.CodeWitnessTokenRevoked,
+		"the members don't connect to the witness {name}, because its witness token was revoked", newWitness)
+	WitnessNotDialled = reason[func(addr string) Reason](event.CodeWitnessNotDialled,
+		"this witness opens no connections: it waits until the members with data dial it at {addr}",
+		"run `muster why` at one of them, and check that {addr} leads to {--peer-listen}. "+
+			"If the witness was removed, or the cluster was re-formed or restored, "+newWitness)
 	WitnessOnStandby = reason[func(member string) Reason](event.CodeStandby,
 		"{member} is a witness on standby: a witness votes only if the members with data need one more vote",
 		"keep it to replace a voter that leaves or fails; it gets a vote if there is an even number of members with data")

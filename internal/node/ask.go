@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -83,11 +84,23 @@ func (x *handler) Question(ctx context.Context, peer wire.Hello, question []byte
 		return declined("only members of the same cluster may ask")
 	case !n.awaitListed(ctx, peer):
 		return wire.Answer{Verdict: wire.Busy, Body: []byte(member.NotListed)}
+	case peer.Self.WitnessToken != "":
+		return n.answerWitness(question)
 	}
 	n.callbacks.answering.Add(1)
 	defer n.callbacks.answering.Add(-1)
 	n.live.RunOwned(func() { a = n.answerQuestion(ctx, peer.Self.NodeID, question) })
 	return a
+}
+
+// answerWitness responds to a request from a witness with a witness token. Config.Answer might reveal data, so the node
+// itself serves the request of package admin for the status, in that package's format, and no other.
+func (n *Node) answerWitness(question []byte) wire.Answer {
+	if len(question) == 0 || string(question[1:]) != "/v1/status" {
+		return wire.Answer{Verdict: wire.Failed, Body: []byte("a witness may ask only for the status; use a member with data")}
+	}
+	body, _ := json.Marshal(map[string]any{"body": n.Status()}) // never fails
+	return wire.Answer{Verdict: wire.Answered, Body: body}
 }
 
 // awaitListed reports whether the peer is a member. It waits for up to an election timeout, because

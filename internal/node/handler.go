@@ -79,7 +79,7 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 	if req.Reach != nil {
 		return n.answerReach(peer)
 	}
-	if req.Hash != nil {
+	if req.Hash != nil && peer.Self.WitnessToken == "" {
 		return hashedNode{n}.respond(peer, *req.Hash)
 	}
 	if req.Require != nil && peer.Self.NodeID != n.live.View().Status.Leader {

@@ -146,6 +146,7 @@ var calls = []struct{ command, call string }{
 	{"with `muster policy set", "with Node.SetPolicy or `muster policy set"},
 	{"run `muster abandon-genesis ", "call Node.AbandonGenesis or run `muster abandon-genesis "},
 	{"run `muster token add ", "call Authority.AddToken or run `muster token add "},
+	{"`muster token witness", "muster.NewWitnessToken with Authority.AddToken, or `muster token witness"},
 	{"`muster token list`", "Authority.Trust or `muster token list`"},
 	{"`muster cert list`", "Authority.Certificates or `muster cert list`"},
 	{"`muster cert renew`", "Authority.Renew or `muster cert renew`"},

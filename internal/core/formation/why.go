@@ -264,6 +264,9 @@ func (f *Formation) explainNoCluster() []event.Reason {
 	addrs := f.configuredAddrs()
 	switch len(addrs) {
 	case 0:
+		if f.cfg.Self.WitnessToken != "" {
+			return []event.Reason{diagnose.WitnessNotDialled(f.cfg.Self.PeerAddr)}
+		}
 		return append(reasons, diagnose.NoClusterFoundNoAddress(f.cfg.Cluster))
 	case refused:
 		return append(reasons, diagnose.NoClusterFoundRefused(f.cfg.Cluster, addrs))

@@ -54,11 +54,18 @@ func (t *Transport) accept(l net.Listener) {
 	}
 }
 
-// serve handles an accepted connection until it ends.
+// serve handles an accepted connection, or a spare one that a witness has taken, until it ends.
 func (t *Transport) serve(c *conn) {
 	defer c.slot.Release()
-	defer c.Close()
 	peer, err := t.greetDialler(c)
+	if err == nil && peer.Purpose == wire.ForCallback {
+		c.slot.Release()
+		if err = t.holdSpare(c, peer); err == nil {
+			c.untrack()
+			return
+		}
+	}
+	defer c.Close()
 	if err == nil {
 		if peer.Purpose != wire.ForControl { // any node may send a control request; the rest is only for members
 			c.slot.Release()
@@ -103,13 +110,15 @@ func (t *Transport) greetDialler(c *conn) (wire.Hello, error) {
 	if err := c.SetDeadline(time.Now().Add(t.cfg.HandshakeTimeout)); err != nil {
 		return wire.Hello{}, err
 	}
-	if err := t.acceptStream(c); err != nil {
-		return wire.Hello{}, err
+	if witnessOf(c) == nil { // a spare connection has had its TLS handshake
+		if err := t.acceptStream(c); err != nil {
+			return wire.Hello{}, err
+		}
 	}
 	first := &firstBytes{r: c}
 	var peer wire.Hello
 	if err := wire.ReadJSON(first, wire.KindHello, &peer); err != nil {
-		if t.serveHTTP(c, first) {
+		if witnessOf(c) == nil && t.serveHTTP(c, first) {
 			return wire.Hello{}, io.EOF
 		}
 		first.answer(c)
@@ -140,7 +149,7 @@ func (t *Transport) check(c *conn, peer wire.Hello) *wire.Refusal {
 		return &wire.Refusal{Code: wire.RefusedBusy, Reason: fmt.Sprintf("more than %d connections are open already", t.cfg.MaxConns)}
 	}
 	switch peer.Purpose {
-	case wire.ForControl:
+	case wire.ForControl, wire.ForCallback:
 	case wire.ForMessages, wire.ForQuestions, wire.ForSnapshot, wire.ForFetch:
 		// SetPeers closes the connections of peers that are not in the set any more.
 		// It must find this one even if the set changes after Handler.Check.

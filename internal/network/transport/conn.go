@@ -63,13 +63,18 @@ func (c *conn) writeFrame(frame []byte) error {
 
 // Close implements [net.Conn]. It may be called more than once.
 func (c *conn) Close() error {
+	c.untrack()
+	return c.Conn.Close()
+}
+
+// untrack undoes [Transport.track].
+func (c *conn) untrack() {
 	c.t.mu.Lock()
+	defer c.t.mu.Unlock()
 	if _, open := c.t.conns[c]; open && c.nth > 0 {
 		c.t.inbound--
 	}
 	delete(c.t.conns, c)
-	c.t.mu.Unlock()
-	return c.Conn.Close()
 }
 
 // track registers a connection, so that Close of the transport closes it. If the

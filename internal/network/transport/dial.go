@@ -46,7 +46,9 @@ func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpo
 		return err
 	}
 	var err error
-	if keyring != nil && !moving {
+	if t.isWitness() {
+		err = attempt(t.dialCallback)
+	} else if keyring != nil && !moving {
 		// There is no fallback here. Otherwise whoever responds at the address could make this node use plain text.
 		err = attempt(t.dialWithToken)
 	} else if err = t.connectWithoutToken(ctx, addr, attempt); err == nil {
@@ -121,11 +123,17 @@ func (t *Transport) greetAcceptor(ctx context.Context, c *conn, purpose wire.Pur
 		}
 	}
 	took := time.Since(start)
+	if r, refused := errors.AsType[*wire.Refusal](err); refused && witnessOf(c) != nil {
+		err = witnessRefusal(r)
+	}
 	if err != nil {
 		return wire.Hello{}, first.explain(err)
 	}
 	if r := t.authenticate(c, &peer, purpose); r != nil {
 		return wire.Hello{}, &OwnRefusal{r}
+	}
+	if purpose == wire.ForCallback {
+		return peer, nil // the witness is checked when it takes the connection, so that it learns of a refusal
 	}
 	// Addresses are reused. Another node there must get neither the member's entries nor its snapshot.
 	if to != 0 && peer.Self.NodeID != to {
@@ -226,6 +234,9 @@ func (t *Transport) Call(ctx context.Context, addr string, to cluster.NodeID, re
 	}
 	if err != nil {
 		return wire.Response{}, peer, fmt.Errorf("ask %w", t.explain(ctx, ctx, addr, err))
+	}
+	if witnessOf(c) != nil {
+		resp = witnessResponse(resp)
 	}
 	return resp, peer, nil
 }

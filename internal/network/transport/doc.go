@@ -12,6 +12,8 @@
 //   - questions: questions of the program that embeds muster, and their answers
 //     ([Transport.Ask]).
 //   - snapshot: a connection for package snapshot ([Transport.OpenSnapshot]).
+//   - callback: a spare connection to a witness, which the witness later uses for one of
+//     the purposes above instead of dialling ([Transport.SetWitnesses]).
 //
 // # Invariants
 //

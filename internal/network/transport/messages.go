@@ -154,6 +154,9 @@ func (t *Transport) serveMessages(c *conn, peer wire.Hello) error {
 		if err != nil {
 			return fmt.Errorf("read messages: %w", err)
 		}
+		if witnessOf(c) != nil {
+			b = &wire.Batch{Raft: b.Raft, Stall: b.Stall, FromWitness: true}
+		}
 		if err := t.cfg.Handler.Messages(peer, b); err != nil {
 			return fmt.Errorf("handle messages: %w", err)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/pki"
 )
 
 // Secure returns a network that uses TLS on the connections of n.
@@ -110,6 +111,7 @@ type tlsConn struct {
 	token   bool             // this node uses its token for the connection
 	own     *certs.Handshake // set by the handshake
 	issuer  string           // set by the handshake, with a token; see package trust
+	witness *pki.TokenInfo   // set by the handshake, if this node has dialled a witness with that witness token
 	refused sync.Once        // refuse was called
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/pki"
 )
 
 // This file has the TLS handshake of nodes that have a cluster token; see package trust.
@@ -75,6 +76,7 @@ func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, e
 		return nil, err
 	}
 	keyring, c := t.cfg.Keyring, &tlsConn{raw: raw, token: true}
+	witnesses := t.witnessTokens(addr)
 	config := &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection verifies the certificate
@@ -86,9 +88,11 @@ func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, e
 			if !ok {
 				return errNoToken
 			}
-			// This node offers its own token even if it is revoked. A peer that picks that token must not be trusted
-			// for it.
-			if verdict := keyring.Verdict(id); verdict != trust.Valid {
+			if i := slices.IndexFunc(witnesses, func(x pki.TokenInfo) bool { return x.ID == id }); i >= 0 {
+				c.witness = &witnesses[i]
+			} else if verdict := keyring.Verdict(id); verdict != trust.Valid {
+				// This node offers its own token even if it is revoked. A peer that picks that token must not be
+				// trusted for it.
 				return ownRefusal(wire.RefusedTLSToken, t.explainVerdict("the token "+id, verdict))
 			}
 			if c.own, err = t.issuerHandshake(id); err != nil {
@@ -103,7 +107,10 @@ func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, e
 	for _, id := range keyring.Offer() {
 		config.NextProtos = append(config.NextProtos, issuerProtocol+id)
 	}
-	for _, verdict := range []trust.Verdict{trust.Unknown, trust.Expired, trust.Revoked} {
+	for _, x := range witnesses {
+		config.NextProtos = append(config.NextProtos, issuerProtocol+x.ID)
+	}
+	for _, verdict := range []trust.Verdict{trust.Unknown, trust.Expired, trust.Revoked, trust.OnlyWitness} {
 		config.NextProtos = append(config.NextProtos, refusalProtocol+string(verdict))
 	}
 	for _, id := range keyring.RevokedIDs() {
@@ -130,6 +137,8 @@ func (t *Transport) explainVerdict(token string, v trust.Verdict) string {
 		return token + " has expired"
 	case trust.Revoked:
 		return token + " was revoked"
+	case trust.OnlyWitness:
+		return "one of the two nodes has a witness token that has ended, or is for another address or cluster"
 	}
 	return "one of the two nodes has a token of another cluster; this node's token has the ID " + t.cfg.Keyring.Own().ID()
 }
@@ -233,6 +242,11 @@ func (t *Transport) authenticate(c *conn, peer *wire.Hello, purpose wire.Purpose
 		}
 		peer.Issuer = s.issuer
 	}
+	if token := witnessOf(c); token != nil {
+		*peer = witnessHello(*peer, t.cfg.Handler.Hello(), token)
+	} else if purpose == wire.ForCallback && !t.isWitness() {
+		return &wire.Refusal{Code: wire.RefusedWitness, Reason: "the node at the address of a witness has no witness token"}
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !secure && t.Move() != nil && !t.Move().Active() { // under the lock, so that CloseOutdated misses no connection
@@ -255,7 +269,8 @@ func (t *Transport) CloseOutdated() {
 	found := false
 	// TLS checks credentials only in the handshake. Without this, an open connection would outlast a revocation.
 	for c := range t.conns {
-		valid := keyring == nil || c.issuer == "" && !keyring.Exclusive() || keyring.Verdict(c.issuer) == trust.Valid
+		valid := keyring == nil || c.issuer == "" && !keyring.Exclusive() || keyring.Verdict(c.issuer) == trust.Valid ||
+			slices.ContainsFunc(t.witnesses, func(x pki.TokenInfo) bool { return x.ID == c.issuer })
 		if c.plain && !t.acceptsPlain() {
 			valid = false
 		}

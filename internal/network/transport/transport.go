@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/pki"
 )
 
 // ErrClosed is returned after Close.
@@ -165,6 +166,7 @@ type Transport struct {
 	wg          sync.WaitGroup // all goroutines and calls
 	unreachable unreachable
 	ports       portChecks
+	offered     sync.Map // see spareOf
 
 	mu      sync.Mutex
 	started bool
@@ -172,6 +174,9 @@ type Transport struct {
 	peers   map[cluster.NodeID]*peer
 	conns   map[*conn]struct{} // open connections
 	inbound int                // how many of conns were accepted
+
+	witnesses []pki.TokenInfo  // see SetWitnesses
+	spares    map[string]error // the addresses for which keepSpare runs; see SpareError
 }
 
 // New returns a transport. It accepts and dials no connections before Start.
@@ -179,7 +184,7 @@ func New(cfg Config) *Transport {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Transport{
 		cfg: cfg.withDefaults(), ctx: ctx, cancel: cancel, unreachable: unreachable{changed: make(chan struct{}, 1)},
-		peers: map[cluster.NodeID]*peer{}, conns: map[*conn]struct{}{},
+		peers: map[cluster.NodeID]*peer{}, conns: map[*conn]struct{}{}, spares: map[string]error{},
 	}
 }
 

@@ -152,6 +152,8 @@ func (t Token) explain(leaf *x509.Certificate, err error) error {
 		return fmt.Errorf("the token %s was revoked", t.ID())
 	case Expired:
 		return fmt.Errorf("the token %s has expired", t.ID())
+	case OnlyWitness:
+		return errors.New("a witness accepts only its witness token, and the members with data never do")
 	case Unknown:
 		return fmt.Errorf("the member doesn't know the token %s: it is a token of another cluster, or was never added to this one", t.ID())
 	}

@@ -198,6 +198,9 @@ const (
 	Unknown Verdict = "unknown"
 	Expired Verdict = "expired"
 	Revoked Verdict = "revoked"
+
+	// OnlyWitness means that a witness token was shown to a member with data, or another token to a witness.
+	OnlyWitness Verdict = "only-witness"
 )
 
 // Verdict returns whether the node accepts the cluster token or certificate authority with the given ID now.
@@ -214,10 +217,14 @@ func (k *Keyring) verdict(c *keys, id string, trustOwn bool) Verdict {
 	}
 	// Look in the trust record first, and only then apply trustOwn. A revoked cluster token must not be valid just
 	// because this node was started with it.
-	if t := c.record.token(id); t != nil {
+	if t := c.record.token(id); t != nil && t.isWitness() {
+		return OnlyWitness
+	} else if t != nil {
 		return t.verdict(now)
 	}
 	switch i := c.issuer(id); {
+	case i == nil && k.own.IsWitness():
+		return OnlyWitness
 	case i == nil:
 		return Unknown
 	case !i.token:

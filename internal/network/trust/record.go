@@ -94,7 +94,9 @@ func (a authority) clientSigner() (signer, error) {
 }
 
 // Info returns the ID and the expiry of the cluster token.
-func (t Token) Info() pki.TokenInfo { return pki.TokenInfo{ID: t.ID(), Expires: t.Expires()} }
+func (t Token) Info() pki.TokenInfo {
+	return pki.TokenInfo{ID: t.ID(), Expires: t.Expires(), Witness: t.Witness()}
+}
 
 func (t knownToken) verdict(now time.Time) Verdict {
 	switch {
@@ -229,7 +231,7 @@ func (r *Record) seal(key secret, now time.Time) string {
 	for _, t := range r.Tokens {
 		if t.Revoked {
 			s.Revoked = append(s.Revoked, t.ID)
-		} else if t.verdict(now) == Valid {
+		} else if t.verdict(now) == Valid && !t.isWitness() {
 			s.Keys[t.ID] = t.Secret.encrypt(key)
 		}
 	}

@@ -68,6 +68,8 @@ func ParseToken(text string) (Token, error) {
 		return Token{}, errors.New("the token is empty")
 	case strings.Count(text, TokenPrefix) > 1:
 		return Token{}, errors.New("there are several tokens; a node has one")
+	case strings.HasPrefix(text, witnessPrefix):
+		return parseWitnessToken(text[len(witnessPrefix):])
 	case length < tokenLength && (hasPrefix || strings.HasPrefix(TokenPrefix, text)):
 		return Token{}, fmt.Errorf("the token is cut short: it has %d of %d characters", length, tokenLength)
 	case !hasPrefix && length == tokenLength:
@@ -78,12 +80,22 @@ func ParseToken(text string) (Token, error) {
 	case length > tokenLength:
 		return Token{}, fmt.Errorf("the token is too long: it has %d characters instead of %d", length, tokenLength)
 	}
-	b, err := tokenEncoding.DecodeString(encoded)
-	// Any bytes would do as a secret. Without the checksum, a typing error would yield the token of another cluster.
-	if err != nil || len(b) != tokenBytes+checksumBytes || !bytes.Equal(b[tokenBytes:], checksum(b[:tokenBytes])) {
+	b, ok := decodeChecked(encoded)
+	if !ok || len(b) != tokenBytes {
 		return Token{}, errors.New("the token is mistyped: its checksum doesn't match")
 	}
-	return tokenOf(b[:tokenBytes]), nil
+	return tokenOf(b), nil
+}
+
+// decodeChecked returns the secret in the text of a token, and whether its checksum matches. Any bytes would do as a
+// secret. Without the checksum, a typing error would yield the token of another cluster.
+func decodeChecked(encoded string) (_ secret, ok bool) {
+	b, err := tokenEncoding.DecodeString(encoded)
+	n := len(b) - checksumBytes
+	if err != nil || n < 0 {
+		return nil, false
+	}
+	return b[:n], bytes.Equal(b[n:], checksum(b[:n]))
 }
 
 // ID returns the name of the cluster token in lists and messages. It reveals nothing of the token.

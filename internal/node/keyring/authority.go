@@ -133,7 +133,7 @@ func (k *Keeper) RetireAuthority(ctx context.Context) error {
 
 // awaitIssuer waits until member m connects with a certificate of the given issuer.
 func (k *Keeper) awaitIssuer(ctx context.Context, m cluster.Member, issuer string) error {
-	for m.ID != k.Live.Self {
+	for m.ID != k.Live.Self && m.WitnessToken == "" { // a witness token doesn't depend on the authority
 		_, hello, err := k.Transport.Call(ctx, m.PeerAddr, m.ID, wire.Request{Probe: &wire.Probe{}})
 		if hello.Issuer == issuer {
 			break

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/pki"
 )
 
 // Keeper keeps one node's copy of the trust record (the cluster's tokens and certificate authorities) up to date, and
@@ -50,6 +51,8 @@ type Cluster interface {
 type Transport interface {
 	Call(ctx context.Context, addr string, to cluster.NodeID, req wire.Request) (wire.Response, wire.Hello, error)
 	CloseOutdated()
+	SetWitnesses([]pki.TokenInfo)
+	SpareError(addr string) error
 }
 
 // Features checks and requires features; see features.Gate.
@@ -71,6 +74,9 @@ const checkInterval = time.Second
 
 // Start starts the goroutines that keep the keyring up to date until the node stops.
 func (k *Keeper) Start() {
+	if k.Keyring.Own().IsWitness() { // it never gets a trust record
+		return
+	}
 	k.Live.Go(k.follow)
 	k.Live.Go(k.createAuthority)
 	k.Live.Go(func() { k.Keyring.RunQueue(k.Live.Context(), k.commitCertificates) })
@@ -90,12 +96,14 @@ func (k *Keeper) follow() {
 			k.Live.Logger.Warn("this member's token is no longer valid; the member keeps running, "+
 				"but needs a valid token to join again after losing its disk", "token_id", own, "state", string(v))
 		}
+		k.Transport.SetWitnesses(k.witnessTokens(seen))
 		// A handshake checks credentials only once. Without this, a revoked or expired token would keep its
 		// connections.
 		k.Transport.CloseOutdated()
 		ctx, cancel := context.WithTimeout(k.Live.Context(), checkInterval)
 		_ = k.Live.Wait(ctx, func(v *member.View) bool {
-			return v.Membership.KeyringVersion != seen.Membership.KeyringVersion || v.TokenOnly != seen.TokenOnly
+			return v.Membership.KeyringVersion != seen.Membership.KeyringVersion || v.TokenOnly != seen.TokenOnly ||
+				len(v.Membership.Removed) != len(seen.Membership.Removed)
 		})
 		cancel()
 	}
@@ -129,8 +137,10 @@ func (k *Keeper) Update() {
 // joinErrors returns the text of an error of live.ForEachMember on one line.
 func joinErrors(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
-// Why returns the reasons that concern the node's token.
-func (k *Keeper) Why() []event.Reason {
+// Why returns the reasons that concern the tokens of this node and of witnesses.
+func (k *Keeper) Why() []event.Reason { return append(k.whyOwnToken(), k.whyWitnesses()...) }
+
+func (k *Keeper) whyOwnToken() []event.Reason {
 	keyring := k.Keyring
 	if r := k.waits.Load(); r != nil && (r.Code != event.CodeTokenPending || keyring.Version() == 0) {
 		return []event.Reason{*r}
@@ -144,6 +154,9 @@ func (k *Keeper) Why() []event.Reason {
 // Sync waits until the cluster has a certificate authority, and this node knows every change to tokens and certificates
 // that was committed before the call.
 func (k *Keeper) Sync(ctx context.Context) error {
+	if k.Keyring.Own().IsWitness() {
+		return outcome.ErrWitness
+	}
 	// A script asks for its first certificate as soon as it has started the nodes. If the cluster is not
 	// founded by then, ReadIndex returns the error.
 	founding, cancel := context.WithTimeout(ctx, 2*k.Live.ElectionTimeout)
@@ -152,7 +165,7 @@ func (k *Keeper) Sync(ctx context.Context) error {
 	if _, err := k.Cluster.ReadIndex(ctx); err != nil {
 		return err
 	}
-	if why := k.Why(); !k.Keyring.Exclusive() && len(why) > 0 {
+	if why := k.whyOwnToken(); !k.Keyring.Exclusive() && len(why) > 0 {
 		return k.RefusedError(why[0].Code, why[0].Text+"; "+why[0].WayOut)
 	}
 	if err := k.Live.Wait(ctx, func(v *member.View) bool { return v.Membership.KeyringVersion > 0 }); err != nil {

@@ -77,7 +77,9 @@ func (m *Member) peers() map[cluster.NodeID]string {
 	all := m.Membership()
 	// A member that is being removed still votes until the joint configuration ends, so it must stay reachable.
 	for _, mem := range slices.Concat(all.Leaving, all.Members) {
-		peers[mem.ID] = mem.PeerAddr
+		if mem.WitnessToken == "" || m.cfg.Self.WitnessToken == "" { // neither of two such witnesses dials
+			peers[mem.ID] = mem.PeerAddr
+		}
 	}
 	delete(peers, m.cfg.Self.NodeID)
 	maps.Copy(peers, m.peerAddrs)

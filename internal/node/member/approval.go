@@ -67,6 +67,9 @@ func (m *Member) admitsAll(all *cluster.Membership) bool {
 // advertised address.
 func (m *Member) mayJoin(all *cluster.Membership, j wire.Join) bool {
 	node, seeds := j.Self, m.cfg.Seeds
+	if node.WitnessToken != "" { // root has issued it for this name and address
+		return true
+	}
 	// The node's own ListedOnly counts too, so a removed member stays out even if the leader lacks that setting.
 	listedOnly := (m.cfg.Policy.ListedOnly || j.ListedOnly) && m.joinSetting(all) != cluster.JoinOpen
 	if listedOnly {

@@ -56,6 +56,11 @@ func (v *View) CheckPeer(peer wire.Hello, inbound bool) *wire.Refusal {
 
 func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, why string, index uint64) {
 	id, self := peer.Self.NodeID, v.cfg.Self
+	if peer.Self.WitnessToken != "" {
+		if code, why = v.checkWitness(peer); code != "" {
+			return code, why, 0
+		}
+	}
 	needsProof := len(v.cfg.Tokens) > 0 && peer.Issuer == "" // a certificate from a token replaces the join token
 	switch {
 	case peer.Agreed() == 0:
@@ -87,7 +92,7 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		// Raft knows only the ID. Tying it to the disk's incarnation keeps a new disk from voting as an old member.
 		return wire.RefusedIncarnation, fmt.Sprintf("its ID %s doesn't match its incarnation %s", id, peer.Self.Incarnation), 0
 	}
-	mine, control := v.Status.ClusterID, peer.Purpose == wire.ForControl
+	mine, control := v.Status.ClusterID, peer.Purpose == wire.ForControl || peer.Purpose == wire.ForCallback
 	if v.Stage != wire.InCluster || mine.IsZero() {
 		if inbound && !control {
 			return wire.RefusedNotMember, "this node is in no cluster yet", 0
@@ -197,6 +202,9 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 			m.prepareInvitation(peer.Self)
 		}
 		return
+	}
+	if m.formation != nil && m.cfg.Self.WitnessToken != "" { // such a witness has no seeds
+		m.Discovered(append([]string{peer.Self.PeerAddr}, m.discovered...))
 	}
 	if m.view.expectedBy(peer) {
 		m.handleExpected(peer)

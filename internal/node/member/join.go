@@ -13,6 +13,14 @@ import (
 // Control handles a request from a peer whose connection was accepted. It calls reply once,
 // or never if the node ends.
 func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Response)) {
+	if peer.Self.WitnessToken != "" {
+		m.controlWitness(peer, req, reply)
+		return
+	}
+	m.control(peer, req, reply)
+}
+
+func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Response)) {
 	// The handshake lets a member that may run on a copied disk get this far, so that it can be probed.
 	code, why := m.view.checkRun(peer)
 	switch {

@@ -101,6 +101,8 @@ type Member struct {
 	view       *View             // as last published
 	failed     bool
 
+	witnessMayAsk uint64 // tick from which a witness may ask for an entry again; see controlWitness
+
 	roleRequirement roleRequirement
 	handOver        handOver
 }
@@ -210,7 +212,7 @@ func (m *Member) AfterTick() {
 // Messages handles a batch from a peer whose connection was accepted. It ignores raft
 // messages that are not from that peer or not for this member.
 func (m *Member) Messages(from cluster.NodeID, b *wire.Batch) {
-	if m.rep == nil {
+	if m.rep == nil || b.FromWitness && !m.rep.IsWitness(from) {
 		return
 	}
 	for _, x := range b.Raft {
@@ -218,7 +220,7 @@ func (m *Member) Messages(from cluster.NodeID, b *wire.Batch) {
 		// acknowledgement for whichever member it names.
 		switch {
 		case x.GetFrom() != uint64(from) || x.GetTo() != uint64(m.cfg.Self.NodeID):
-		case x.GetType() == raftpb.MsgSnap:
+		case x.GetType() == raftpb.MsgSnap && !b.FromWitness:
 			m.storeWitnessSnapshot(x)
 		default:
 			m.rep.Step(x)

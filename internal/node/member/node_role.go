@@ -34,6 +34,18 @@ func (s *State) CheckRole(role cluster.NodeRole) error {
 		"and let it join with an empty data directory", ErrOtherRole, s.NodeRole, role)
 }
 
+// CheckWitnessToken returns [ErrOtherRole] unless a node with the given witness token, which may be "", may start with
+// this state.
+func (s *State) CheckWitnessToken(id string) error {
+	switch {
+	case s.Stage == "" || s.Stage == wire.Blank || s.WitnessToken == id:
+		return nil
+	case id == "":
+		return wording.Errorf("%w: a witness with the witness token %s; set {--token-file} to that token", ErrOtherRole, s.WitnessToken)
+	}
+	return fmt.Errorf("%w: it was not created with this witness token; delete it, and start again", ErrOtherRole)
+}
+
 // checkSameRole returns the refusal for a node that would replace a witness by a member with data, or the reverse.
 // Otherwise it returns nil. Without this check, a forgotten --witness would copy all data to the witness's machine.
 func (m *Member) checkSameRole(node wire.Identity) *wire.JoinReply {
@@ -49,7 +61,7 @@ func (m *Member) checkSameRole(node wire.Identity) *wire.JoinReply {
 // withRole returns the state with this node's role. If this node or one of its founders is a witness or a read replica,
 // it also adds the feature for that, so that an earlier release refuses the directory.
 func (m *Member) withRole(s State) State {
-	s.NodeRole = m.cfg.Self.NodeRole
+	s.NodeRole, s.WitnessToken = m.cfg.Self.NodeRole, m.cfg.Self.WitnessToken
 	needed := s.NodeRole != cluster.DataNode && s.Stage != "" && s.Stage != wire.Blank
 	if s.Founded && !m.state.Founded {
 		g, _ := wire.DecodeGenesis(s.Genesis) // package formation has checked it

@@ -92,6 +92,8 @@ type State struct {
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"`
 	// NodeRole is the role with which the node has promised to found a cluster, or has joined one; see CheckRole.
 	NodeRole cluster.NodeRole `json:"node_role,omitempty"`
+	// WitnessToken is the ID of the witness token with which the node has joined, or "".
+	WitnessToken string `json:"witness_token,omitempty"`
 	// PeerMode is recorded only by a member that may move to TLS. Earlier releases ignore it.
 	PeerMode PeerMode `json:"peer_mode,omitempty"`
 }

@@ -7,11 +7,11 @@ import (
 // witnessAdvice is the advice about witnesses, read replicas, and clusters of two members. n3 is the witness.
 var witnessAdvice = []adviceCase{
 	{"TwoVoters", "n1", func(w *world) { w.found("n1 n2") }, steps{
-		"add a third member":                      starts("n4"),
-		"start it with --witness and --join-only": starts("n4", "--witness"),
+		"add a third member":             starts("n4"),
+		"with --witness and --join-only": starts("n4", "--witness"),
 	}},
 	{"NeedsMember", "n1", func(w *world) { w.found("n1"); w.join("n2") }, steps{
-		"start it with --witness and --join-only": starts("n4", "--witness"),
+		"with --witness and --join-only": starts("n4", "--witness"),
 	}},
 	{"FewerCopies", "n1", func(w *world) { withWitness(w); w.stop("n2") }, steps{
 		"start n2":                starts("n2"),

@@ -14,7 +14,7 @@ import (
 )
 
 // tokenPattern matches a token, also if it is cut short or mistyped.
-var tokenPattern = regexp.MustCompile(`(?i)muster1-[a-z0-9]{24,}`)
+var tokenPattern = regexp.MustCompile(`(?i)muster1-(?:witness-)?[a-z0-9]{24,}`)
 
 // HideTokens returns text without the tokens in it. A token that was given in the wrong place, for example as
 // a file name, would otherwise appear in the error message.

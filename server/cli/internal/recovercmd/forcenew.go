@@ -139,6 +139,7 @@ func printJoin(w io.Writer, name, addr string) {
     With --etcd-flags, use --initial-cluster-state existing instead, and list %s in --initial-cluster.
     With --etcd-flags, or if the cluster needs approval for new nodes, also run
     "muster approve PEER-ADDRESS" for each.
+    A witness with a witness token needs a new one from "muster token witness" instead.
 `, addr, name)
 }
 

@@ -305,6 +305,9 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	if n.Role, err = f.nodeRole(); err != nil {
 		return cfg, err
 	}
+	if err := f.applyToken(&cfg); err != nil {
+		return cfg, err
+	}
 	if n.Name, n.DataDir, err = Defaults(n.Name, n.DataDir); err != nil {
 		return cfg, err
 	}
@@ -314,9 +317,6 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 			return cfg, wording.Errorf("{--discover}: %w", err)
 		}
 		n.Discovery = append(n.Discovery, p)
-	}
-	if err := f.applyToken(&cfg); err != nil {
-		return cfg, err
 	}
 	if n.JoinToken, err = f.joinToken(); err != nil {
 		return cfg, err

@@ -5,6 +5,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/config"
@@ -14,7 +16,7 @@ import (
 func (f *Flags) registerToken(set *pflag.FlagSet) {
 	set.StringVar(&f.tokenFile, "token-file", "",
 		"file with the cluster token from muster token new, the same on all nodes; the recommended way to TLS: "+
-			"the cluster issues its own certificates for both ports; "+usage.EndsWayBack("0.3.0"))
+			"the cluster issues its own certificates for both ports; on a witness, the output of muster token witness; "+usage.EndsWayBack("0.3.0"))
 	set.StringVar(&f.token, "token", "",
 		"the cluster token itself; other users of this machine can see a command line, so set it as MUSTER_TOKEN; "+
 			usage.EndsWayBack("0.3.0"))
@@ -75,5 +77,22 @@ func (f *Flags) applyToken(cfg *server.Config) (err error) {
 	if !f.set.Changed("host-whitelist") {
 		cfg.HTTP.HostWhitelist = nil
 	}
+	return f.applyWitnessToken(&cfg.Node)
+}
+
+// applyWitnessToken takes the node's name from its token, if that is a witness token. It returns an error if a flag
+// contradicts that token.
+func (f *Flags) applyWitnessToken(n *muster.Config) error {
+	token, _ := muster.ParseToken(n.Token) // it was checked, or is empty
+	w := token.Witness
+	switch {
+	case w.Addr == "":
+		return nil
+	case n.Role != cluster.Witness && f.set.Changed("role"), n.Single, f.StatefulSet:
+		return wording.Errorf("{--token-file} has a witness token, with which a node can only join as the witness %q", w.Name)
+	case cmp.Or(n.Name, w.Name) != w.Name, cmp.Or(n.Zone, w.Zone) != w.Zone:
+		return wording.Errorf("the witness token is for the name %q and the zone %q; leave out {--name} and {--zone}", w.Name, w.Zone)
+	}
+	n.Name = w.Name
 	return nil
 }

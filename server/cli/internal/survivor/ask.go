@@ -135,7 +135,8 @@ func (q *survey) explain(ctx context.Context, u *Unasked) {
 	case i >= 0:
 		u.Error, u.Joins = "a node without its data runs at "+q.nodes[i].Endpoint, q.nodes[i].ClusterID.IsZero()
 	case m.IsWitness():
-		u.Error, u.Joins = "it is a witness, which has no data and lists no client address", peerPortResponds(ctx, m.PeerAddr)
+		u.Error = "it is a witness, which has no data and lists no client address"
+		u.Joins = m.WitnessToken == "" && peerPortResponds(ctx, m.PeerAddr) // a witness token works only once
 	default:
 		u.Error, u.Runs = "it has no client address", peerPortResponds(ctx, m.PeerAddr)
 		if err := q.errs[m.ClientAddr]; err != nil {

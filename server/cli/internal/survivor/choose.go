@@ -102,7 +102,8 @@ func (s *Survey) MayLoseWrites() bool {
 func (s *Survey) Rejoins(a *Asked) bool {
 	best := s.Best()
 	if a.NodeRole == cluster.Witness {
-		return a.Outdated == ""
+		self, _ := (&cluster.Membership{Members: a.Members}).Member(a.ID)
+		return a.Outdated == "" && self.WitnessToken == ""
 	}
 	return a.Generation == best.Generation && best.CompareLog(&a.Inspection) >= 0 && a.Outdated == "" && !a.BestCopy &&
 		a.Role() != 0

@@ -36,7 +36,7 @@ the flag --token-file of the other commands. Keep it as secret as root's passwor
 Starting with a cluster token ` + usage.EndsWayBack("0.3.0") + `.`,
 	}
 	cmd.AddCommand(tokenNewCommand(p), tokenCreateCommand(p), tokenAddCommand(p), tokenListCommand(p),
-		tokenRevokeCommand(p))
+		tokenRevokeCommand(p), tokenWitnessCommand(p))
 	return cmd
 }
 
@@ -83,19 +83,54 @@ func tokenCreateCommand(p *process.Process) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		warnOfPlainToken(p, s)
-		done, err := s.AddToken(ctx, token)
+		return addAndPrint(ctx, p, s, token)
+	})
+}
+
+func tokenWitnessCommand(p *process.Process) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "witness NAME HOST:PORT",
+		Short: "Create a token with which one witness joins, and print it",
+		Long: `Create a witness token, and print it. With it one node can join, once, as the witness NAME:
+
+  muster token witness w 192.0.2.3:2380 > w.token
+  muster serve --token-file w.token --peer-listen 0.0.0.0:2380    # on the witness's machine
+
+The members dial HOST:PORT; the witness opens no connection. It votes, but it gets no keys and no
+secret of the cluster, and can change nothing. The token ends when the witness is removed. It
+replaces an unused token with the same name or address.
+
+The first witness token needs all members running, and ` + usage.EndsWayBack("0.5.0") + `.`,
+		Args: usage.Args(2, 2),
+	}
+	zone := cmd.Flags().String("zone", "", "failure domain of the witness, such as its rack or data center")
+	return session.Command(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+		status, err := s.Status(ctx)
 		if err != nil {
 			return err
 		}
-		output.Printf(p.Err, "%s\n", done.Done)
-		info, _ := muster.ParseToken(token) // a new token is valid
-		return s.Print(struct {
-			Token   string    `json:"token"`
-			ID      string    `json:"id"`
-			Expires time.Time `json:"expires,omitzero"`
-		}{token, info.ID, info.Expires}, func(w io.Writer) { fmt.Fprintln(w, token) })
+		token, err := muster.NewWitnessToken(pki.Witness{Cluster: status.Cluster, Name: args[0], Addr: args[1], Zone: *zone})
+		if err != nil {
+			return exit.Usagef("%s", strings.TrimPrefix(err.Error(), muster.ErrConfig.Error()+": "))
+		}
+		return addAndPrint(ctx, p, s, token)
 	})
+}
+
+// addAndPrint makes the cluster accept a new token, and prints it.
+func addAndPrint(ctx context.Context, p *process.Process, s *session.Session, token string) error {
+	warnOfPlainToken(p, s)
+	done, err := s.AddToken(ctx, token)
+	if err != nil {
+		return err
+	}
+	output.Printf(p.Err, "%s\n", done.Done)
+	info, _ := muster.ParseToken(token) // a new token is valid
+	return s.Print(struct {
+		Token   string    `json:"token"`
+		ID      string    `json:"id"`
+		Expires time.Time `json:"expires,omitzero"`
+	}{token, info.ID, info.Expires}, func(w io.Writer) { fmt.Fprintln(w, token) })
 }
 
 func warnOfPlainToken(p *process.Process, s *session.Session) {
@@ -143,6 +178,8 @@ func tokenListCommand(p *process.Process) *cobra.Command {
 				note := ""
 				if t.ID == s.TokenID() {
 					note = "used by this command"
+				} else if t.Witness.Addr != "" {
+					note = "only for the witness " + t.Witness.Name + " at " + t.Witness.Addr
 				}
 				rows = append(rows, []string{
 					t.ID, tokenState(t), output.TimeOr(t.Added, "-"), output.TimeOr(t.Expires, "never"),
@@ -186,7 +223,7 @@ func tokenRevokeCommand(p *process.Process) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		valid := slices.DeleteFunc(trust.Tokens, func(t pki.TokenInfo) bool { return tokenState(t) != "valid" })
+		valid := slices.DeleteFunc(trust.Tokens, func(t pki.TokenInfo) bool { return tokenState(t) != "valid" || t.Witness.Addr != "" })
 		wasValid := slices.ContainsFunc(valid, func(t pki.TokenInfo) bool { return t.ID == id })
 		isLast := wasValid && len(valid) == 1
 		if isLast && id == s.TokenID() && !*force {

@@ -1,0 +1,96 @@
+package keyring
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/core/replica"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/trust"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/pki"
+)
+
+// This file manages witness tokens. Such a token ends when it is revoked, or when its witness is removed.
+
+// hasEnded reports whether the witness that has joined with the token t was removed.
+func hasEnded(v *member.View, t pki.TokenInfo) bool {
+	_, removed := replica.TokenHolder(&v.Membership, t.ID)
+	return removed
+}
+
+// witnessTokens returns the witness tokens that have not ended.
+func (k *Keeper) witnessTokens(v *member.View) []pki.TokenInfo {
+	return slices.DeleteFunc(k.Keyring.WitnessTokens(), func(t pki.TokenInfo) bool { return hasEnded(v, t) })
+}
+
+// Trust is like [trust.Keyring.Trust], but also shows the token of a removed witness as revoked.
+func (k *Keeper) Trust() pki.Trust {
+	out, v := k.Keyring.Trust(), k.Live.View()
+	for i, t := range out.Tokens {
+		out.Tokens[i].Revoked = t.Revoked || hasEnded(v, t)
+	}
+	return out
+}
+
+// PrepareWitness returns an error if t is a witness token with which no node could join. Otherwise it makes sure that
+// no member takes t for a cluster token.
+func (k *Keeper) PrepareWitness(ctx context.Context, t trust.Token) error {
+	if !t.IsWitness() {
+		return nil
+	}
+	if err := k.Sync(ctx); err != nil {
+		return err
+	}
+	w, v := t.Witness(), k.Live.View()
+	if w.Cluster != v.Status.Cluster {
+		return k.RefusedError(event.CodeInvalid, fmt.Sprintf("the token is for the cluster %q, not %q", w.Cluster, v.Status.Cluster))
+	}
+	for _, m := range v.Membership.Members {
+		if m.Name == w.Name && !m.IsWitness() || m.Name != w.Name && strings.EqualFold(m.PeerAddr, w.Addr) {
+			return k.RefusedError(event.CodeInvalid, fmt.Sprintf("the member %s at %s has that name or address", m.Name, m.PeerAddr))
+		}
+	}
+	return k.Features.Require(ctx, wire.FeatureWitnessToken)
+}
+
+// RevokeReplaced revokes the witness tokens in r that have ended, and the unused ones that the new token t replaces.
+func (k *Keeper) RevokeReplaced(r *trust.Record, t trust.Token) {
+	w, v := t.Witness(), k.Live.View()
+	r.RevokeWitnessTokens(func(old pki.TokenInfo) bool {
+		holder, removed := replica.TokenHolder(&v.Membership, old.ID)
+		return removed || holder == 0 && old.ID != t.ID() && (old.Witness.Name == w.Name || old.Witness.Addr == w.Addr)
+	})
+}
+
+// whyWitnesses returns a reason for each witness that holds the cluster's secrets, or can't vote because of its token.
+func (k *Keeper) whyWitnesses() (out []event.Reason) {
+	v := k.Live.View()
+	if k.Keyring == nil {
+		return nil
+	}
+	if own := k.Keyring.Own(); own.IsWitness() && v.InCluster() && v.Status.Leader == 0 {
+		return []event.Reason{diagnose.WitnessNotDialled(own.Witness().Addr)}
+	}
+	for _, m := range v.Membership.Members {
+		if m.IsWitness() && m.WitnessToken == "" {
+			out = append(out, diagnose.About(m.ID, m.PeerAddr, diagnose.WitnessHasSecrets(m.Name, m.PeerAddr)))
+		} else if m.IsWitness() && k.Keyring.Verdict(m.WitnessToken) == trust.Revoked {
+			out = append(out, diagnose.About(m.ID, m.PeerAddr, diagnose.WitnessTokenRevoked(m.Name)))
+		}
+	}
+	for _, t := range k.Keyring.WitnessTokens() {
+		if holder, _ := replica.TokenHolder(&v.Membership, t.ID); holder == 0 {
+			w, state := t.Witness, "a witness responds there; run `muster why` at it"
+			if err := k.Transport.SpareError(w.Addr); err != nil {
+				state = strings.TrimPrefix(err.Error(), w.Addr+": ")
+			}
+			out = append(out, diagnose.About(0, w.Addr, diagnose.WitnessNotJoined(w.Name, w.Addr, state, t.ID)))
+		}
+	}
+	return out
+}
