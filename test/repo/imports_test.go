@@ -42,7 +42,7 @@ var allowed = map[string]string{
 	"internal/diagnose":    "cluster event internal/network/wire internal/shell internal/wording",
 	"internal/core":        "cluster event internal/diagnose internal/network/wire internal/setting",
 	"internal/storage":     "cluster event internal/descriptors internal/diagnose internal/network/wire internal/shell internal/wait internal/wording",
-	"internal/node":        small + "cluster event statemachine discovery internal/core internal/compare internal/diagnose internal/network internal/storage internal/setting",
+	"internal/node":        small + "pki cluster event statemachine discovery internal/core internal/compare internal/diagnose internal/network internal/storage internal/setting",
 	"internal/repair":      small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/storage",
 	".":                    small + public + "internal/core internal/compare internal/diagnose internal/network internal/node internal/repair internal/storage internal/setting",
 	"admin":                small + public + "internal/diagnose internal/setting",
