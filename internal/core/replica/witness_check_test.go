@@ -1,0 +1,133 @@
+package replica
+
+import (
+	"math"
+	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+const witnessID cluster.NodeID = 3
+
+// withLyingWitness returns two members with data, of which the first leads. Their witness doesn't run: the test sends
+// its messages.
+func withLyingWitness(t *testing.T, seed uint64) (w *world, a, b *node) {
+	w = newWorld(t, seed, 3, 3)
+	w.nodes[witnessID].crash()
+	for _, n := range []*node{w.nodes[1], w.nodes[2]} {
+		all := n.rep.Membership()
+		m, _ := all.Member(witnessID)
+		m.NodeRole, m.WitnessToken = cluster.Witness, "token"
+		all.Put(m)
+		n.image.Data = EncodeMembership(all)
+		n.crash()
+		n.start()
+	}
+	return w, w.elect(1), w.nodes[2]
+}
+
+func (n *node) hearsFromWitness(m *raftpb.Message) {
+	m.From, m.To = new(uint64(witnessID)), new(uint64(n.self.ID))
+	n.rep.Step(m)
+	n.drain()
+}
+
+// randomLie returns a message of any type, whose numbers are near those of n, or extreme.
+func (n *node) randomLie() *raftpb.Message {
+	rng, term := n.w.rng, n.rep.basic.GetTerm()
+	near := func(x uint64) *uint64 {
+		return new([]uint64{0, x - 1, x, x, x + 1, x + 5, math.MaxUint64}[rng.IntN(7)])
+	}
+	m := &raftpb.Message{
+		Type: raftpb.MessageType(rng.IntN(len(raftpb.MessageType_name))).Enum(),
+		Term: near(term), LogTerm: near(term), Index: near(n.rep.last), Commit: near(n.rep.last), RejectHint: near(n.rep.last),
+		Reject: new(rng.IntN(2) == 0), Context: make([]byte, []int{0, 3, 8}[rng.IntN(3)]),
+	}
+	for i := range m.Context {
+		m.Context[i] = byte(rng.IntN(256))
+	}
+	for i := range uint64(rng.IntN(3)) {
+		data := [][]byte{nil, []byte(wire.HashPoint), make([]byte, readRequestLen)}[rng.IntN(3)]
+		m.Entries = append(m.Entries, &raftpb.Entry{Index: new(n.rep.last + i), Term: near(term), Data: data})
+	}
+	return m
+}
+
+// The world checks after each step that the members agree on the committed entries.
+func TestLyingWitnessCannotStopTwoWorkingMembers(t *testing.T) {
+	for seed := range uint64(20) {
+		w, a, b := withLyingWitness(t, seed)
+		elections, led := 0, a.rep.basic.GetTerm()
+		const ticks = 400
+		for range ticks {
+			for range 10 {
+				a.hearsFromWitness(a.randomLie())
+				b.hearsFromWitness(b.randomLie())
+			}
+			if l := w.leader(); l != nil {
+				l.proposeBytes([]byte("write"))
+				if term := l.rep.basic.GetTerm(); term != led {
+					elections, led = elections+1, term
+				}
+			}
+			w.ticks(1)
+			if a.rep.terms.halted || b.rep.terms.halted {
+				t.Fatalf("seed %d: a member has halted", seed)
+			}
+		}
+		// Each member yields after 3, 12 and 48 election timeouts at most.
+		if applied := min(a.rep.applied, b.rep.applied); elections > 6 || applied < ticks*3/4 || led > 1<<20 {
+			t.Fatalf("seed %d: %d elections up to term %d, and %d entries applied", seed, elections, led, applied)
+		}
+	}
+}
+
+func TestWitnessCannotAcknowledgeWhatItWasNotGiven(t *testing.T) {
+	w, a, b := withLyingWitness(t, 1)
+	b.hung = true
+	a.proposeBytes([]byte("write"))
+	w.settle()
+	a.hearsFromWitness(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), Term: new(a.rep.basic.GetTerm()), Index: new(a.rep.last)})
+	if w.settle(); a.rep.basic.GetCommit() == a.rep.last {
+		t.Error("a write on one disk is committed, and the cluster is not degraded")
+	}
+}
+
+// After a crash a member doesn't know that its last entries are committed.
+func TestWitnessOfferCannotReplaceAWrite(t *testing.T) {
+	w, a, b := withLyingWitness(t, 1)
+	before, term := b.rep.last, b.rep.basic.GetTerm()
+	a.proposeBytes([]byte("write"))
+	w.settle()
+	a.crash()
+	b.crash()
+	b.log.hs = hardState(term, uint64(a.self.ID), before)
+	b.start()
+	_ = b.rep.raft.Campaign()
+	b.drain()
+	b.hearsFromWitness(&raftpb.Message{
+		Type: raftpb.MsgPreVoteResp.Enum(), Reject: new(true), Term: new(term + 1),
+		Entries: []*raftpb.Entry{{Index: new(before), Term: new(term)}, {Index: new(before + 1), Term: new(term + 1)}},
+	})
+	w.settle()
+	if got, _ := b.log.Term(before + 1); got != term {
+		t.Errorf("the write was replaced by an entry of term %d", got)
+	}
+}
+
+// A candidate has got the witness's vote, and has then lost its disk. The witness ignores the leader until it has a
+// later term.
+func TestLeaderYieldsToAWitnessThatStaysInALaterTerm(t *testing.T) {
+	w, a, _ := withLyingWitness(t, 1)
+	later := a.rep.basic.GetTerm() + 2
+	w.until("a leader has a later term than the witness", func() bool {
+		l := w.leader()
+		if l != nil && l.rep.basic.GetTerm() < later {
+			l.hearsFromWitness(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), Term: new(later)})
+		}
+		return l != nil && l.rep.basic.GetTerm() > later
+	})
+}
