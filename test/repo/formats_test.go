@@ -26,6 +26,7 @@ var formats = []format{
 	{"`state-hashes`", "1", "0.4.0", "2010a73d", "internal/node/statehash", "", "earlier releases ignore it"},
 	{"`keyring`, trust record, cluster token", "1", "0.3.0", "26c7091", "internal/network/trust", "TokenPrefix",
 		"the trust record is part of the membership"},
+	{"witness token", "1", "0.5.0", "0cf13d1d", "internal/network/trust", "", ""},
 	{"`etcd-member.json`", "1", "0.3.0", "ea76bbe", "server/cli/internal/etcddata", "", "earlier releases ignore it"},
 	{"`member/muster.json`, stub `member/snap/db`", "1", "0.4.0", "bf8b9b8d", "server/cli/internal/etcddata", "",
 		"earlier releases ignore the first"},

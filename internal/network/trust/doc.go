@@ -11,6 +11,8 @@
 // No node waits for another to sign its certificate. So a renewal needs no quorum, and
 // certificates of nodes are never stored.
 //
+// A witness token is an issuer too, but members accept it only from the witness that they have dialled.
+//
 // The certificates of clients, and of the client port, are signed with other keys than those
 // of nodes. So neither kind can be used as the other.
 //
