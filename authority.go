@@ -3,6 +3,7 @@ package muster
 import (
 	"context"
 	"crypto/x509"
+	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/internal/network/trust"
@@ -113,5 +114,8 @@ func (a *Authority) CheckServerName(serverName string) error {
 
 // Trusts reports whether root, the last certificate of a client's verified chain, is still
 // trusted. It returns false once that authority is retired, or that token is revoked or has
-// expired. A server calls it to end connections that are already open.
-func (a *Authority) Trusts(root *x509.Certificate) bool { return a.keyring.Trusts(root) }
+// expired. A server calls it to end connections that are already open. Such a change counts as
+// soon as it is in this node's log.
+func (a *Authority) Trusts(root *x509.Certificate) bool {
+	return !slices.ContainsFunc(a.node.node().Keyrings(), func(k *trust.Keyring) bool { return !k.Trusts(root) })
+}

@@ -143,18 +143,29 @@ func (a *Authority) RevokeAll(ctx context.Context) error {
 // Revoked reports whether a verified client certificate is revoked, as far as this node knows. A server
 // calls it to end connections that [Authority.CheckRevoked] has admitted.
 func (a *Authority) Revoked(cert *x509.Certificate) bool {
-	revoked, _ := a.keyring.Revoked(cert)
+	revoked, _ := a.revoked(cert)
 	return revoked
+}
+
+// revoked is like [trust.Keyring.Revoked], but includes the changes in this node's log.
+func (a *Authority) revoked(cert *x509.Certificate) (revoked, certain bool) {
+	for _, k := range a.node.node().Keyrings() {
+		if revoked, certain = k.Revoked(cert); revoked {
+			break
+		}
+	}
+	return revoked, certain
 }
 
 // CheckRevoked is like [Authority.Revoked], and is meant for each request. It waits for the cluster
 // only if the certificate is unknown after [Authority.RevokeAll], because it may have just been issued. Both
 // methods add a valid certificate of release 0.3.0 to the list.
 //
-// The result includes every change that this node has applied. So do later results of [Authority.Trusts].
+// The result includes every change in this node's log, even if the node doesn't know that it is committed. So do
+// the results of [Authority.Trusts].
 func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (revoked bool, err error) {
 	a.node.node().Keyring.Update()
-	if revoked, certain := a.keyring.Revoked(cert); certain {
+	if revoked, certain := a.revoked(cert); certain {
 		return revoked, nil
 	}
 	// The certificate is either revoked, or newer than this node's list. If that can't be decided, it counts as
@@ -163,7 +174,7 @@ func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (r
 		return true, err
 	}
 	a.node.node().Keyring.Update()
-	if revoked, certain := a.keyring.Revoked(cert); certain {
+	if revoked, certain := a.revoked(cert); certain {
 		return revoked, nil
 	}
 	if err := a.node.node().Keyring.Sync(ctx); err != nil { // its error says why the newer keyring can't be used

@@ -23,7 +23,7 @@ func (n *Node) connectParts() {
 	n.backlog.live, n.backlog.callbacks = n.live, &n.callbacks
 	n.backlog.committed = map[cluster.NodeID]time.Duration{}
 	cfg.Monitor.Attach(n.backlog.waitingCallers)
-	n.preview = preview{live: n.live, hasKeyring: cfg.Keyring != nil}
+	n.preview = preview{live: n.live, own: cfg.Keyring}
 	n.preview.machine, _ = cfg.Disk.Machine.(statemachine.Previewer)
 	n.disk = diskMonitor{live: n.live, space: cfg.DiskSpace, room: cfg.Room, emit: n.emit}
 	n.disk.machine, _ = cfg.Disk.Machine.(statemachine.Waiter)

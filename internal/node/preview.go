@@ -3,11 +3,13 @@ package node
 import (
 	"context"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/outcome"
@@ -19,13 +21,14 @@ import (
 
 // preview is what the node knows about the entries of its log that are not applied.
 type preview struct {
-	live       *live.State
-	machine    statemachine.Previewer // nil if the state machine has no previews
-	hasKeyring bool                   // the node has a token
+	live    *live.State
+	machine statemachine.Previewer // nil if the state machine has no previews
+	own     *trust.Keyring         // nil if the node has no token
 
 	incomplete atomic.Bool                      // the log could not be read at the start
 	committed  atomic.Uint64                    // see cluster.Glance.Previewed
 	keyring    atomic.Pointer[committedKeyring] // the newest change of the keyring that took effect at its commit, or nil
+	logged     atomic.Pointer[[]loggedKeyring]  // a copy of keyrings, or nil
 
 	// Owned by the event loop.
 	commands []statemachine.Entry      // reused buffer
@@ -45,11 +48,12 @@ type pendingCommit struct {
 type loggedKeyring struct {
 	*wire.KeyringUpdate
 	index uint64
+	open  func() *trust.Keyring // decrypts the change, once
 }
 
 // committedKeyring is a committed change of the keyring that will be accepted when it is applied.
 type committedKeyring struct {
-	*wire.KeyringUpdate
+	loggedKeyring
 	generation uint64
 }
 
@@ -66,7 +70,7 @@ func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
 func (p *preview) addStored(log *raftlog.Log, snapshot, opened uint64) {
 	after := max(snapshot, opened)
 	p.opened = opened
-	if p.hasKeyring {
+	if p.own != nil {
 		// The trust record is part of the membership, which is replayed from the snapshot even if the state machine
 		// is ahead.
 		after = snapshot
@@ -90,6 +94,7 @@ func (p *preview) addStored(log *raftlog.Log, snapshot, opened uint64) {
 func (p *preview) addEntries(first uint64, entries []*raftpb.Entry) {
 	// Forget the overwritten entries first. Otherwise they would count as committed when their replacements are.
 	p.dropFrom(first)
+	defer p.publishKeyrings()
 	for _, e := range entries {
 		index, data := e.GetIndex(), e.GetData()
 		if e.GetType() != raftpb.EntryNormal {
@@ -97,7 +102,8 @@ func (p *preview) addEntries(first uint64, entries []*raftpb.Entry) {
 		}
 		if !wire.HasCommands(data) {
 			if c, err := wire.DecodeUpdate(data); err == nil && changesOnlyKeyring(c) {
-				p.keyrings = append(p.keyrings, loggedKeyring{c.Keyring, index})
+				open := sync.OnceValue(func() *trust.Keyring { return p.own.With(c.Keyring.Version, c.Keyring.Sealed) })
+				p.keyrings = append(p.keyrings, loggedKeyring{c.Keyring, index, open})
 			}
 			continue
 		}
@@ -209,12 +215,43 @@ func (p *preview) commitKeyrings() {
 	if p.awaitsSnapshot() {
 		return // the snapshot may contain another change with the same version
 	}
+	defer p.publishKeyrings()
 	for ; len(p.keyrings) > 0 && p.keyrings[0].index <= p.live.Committed.Load(); p.keyrings = slices.Delete(p.keyrings, 0, 1) {
 		m := p.withCommittedKeyring(p.live.View().Membership)
 		if k := p.keyrings[0]; k.index > applied && k.Version == m.KeyringVersion+1 { // the replica accepts a change on the same condition
-			p.keyring.Store(&committedKeyring{k.KeyringUpdate, m.Generation})
+			p.keyring.Store(&committedKeyring{k, m.Generation})
 		}
 	}
+}
+
+// publishKeyrings updates p.logged.
+func (p *preview) publishKeyrings() {
+	if len(p.keyrings) > 0 {
+		p.logged.Store(new(slices.Clone(p.keyrings)))
+	} else {
+		p.logged.Store(nil)
+	}
+}
+
+// Keyrings returns the node's keyring, and the keyring after each change in its log that has not taken effect. Such a
+// change may be committed without the node's knowledge, so a client's credentials must be valid in all of them. The
+// node must have a token.
+func (n *Node) Keyrings() []*trust.Keyring {
+	// A change moves from logged to keyring, and then takes effect. Reading in that order misses none.
+	p, later := &n.preview, []loggedKeyring(nil)
+	if logged := p.logged.Load(); logged != nil {
+		later = slices.Clip(*logged)
+	}
+	if k := p.keyring.Load(); k != nil {
+		later = append(later, k.loggedKeyring)
+	}
+	all := []*trust.Keyring{p.own}
+	for _, k := range later {
+		if k.Version > p.own.Version() {
+			all = append(all, k.open())
+		}
+	}
+	return all
 }
 
 // withCommittedKeyring returns m with the newest keyring that is known to be committed.

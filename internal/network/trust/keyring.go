@@ -147,6 +147,15 @@ func (k *Keyring) replace(s Stored, save func(Stored) error) error {
 	return save(s)
 }
 
+// With returns a new keyring with the node's token and another trust record. If that record can't be decrypted, the
+// new keyring accepts no certificate of an authority.
+func (k *Keyring) With(version uint64, sealed string) *Keyring {
+	other := NewKeyring(k.own, k.ttl)
+	other.Clock = k.Clock
+	_ = other.Load(Stored{Version: version, Key: k.current.Load().stored.Key, Sealed: sealed})
+	return other
+}
+
 // Version returns the version of the trust record, or 0 if the keyring has none.
 func (k *Keyring) Version() uint64 { return k.current.Load().stored.Version }
 
