@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
@@ -108,8 +109,8 @@ func decodeForPreview(e statemachine.Entry) *command {
 		return nil
 	}
 	switch b[0] {
-	case opMigration: // a step can be large, so only its presence is kept
-		return &command{op: opMigration}
+	case opMigration: // a step can be large, so only its users are kept
+		return &command{op: opMigration, step: &migrationstate.Step{Auth: migrationstate.DecodeAuth(b[1:])}}
 	case opLeaseGrant, opLeaseRevoke, opLeaseCheckpoint, opAuth, opAlarm:
 		if c, err := decodeCommand(e); err == nil { // Apply handles the error
 			return &c
@@ -267,6 +268,12 @@ type AuthOutlook struct {
 	Changes bool   // users or roles differ from that state, or Certain is false
 	Certain bool   // false if only applying the log can show the outcome
 
+	// Common permits only what is permitted at Applied, and after each of the later commands. So it is safe to use
+	// without knowing which of them are committed. It has the revision of the users at Applied.
+	Common *Auth
+	// Partial is true if Common leaves out commands, such as those in a snapshot that is not installed yet.
+	Partial bool
+
 	before *Auth       // the users at Applied
 	logins []previewed // the logins after Applied, including those that will be refused
 
@@ -326,12 +333,12 @@ func (s *Store) AuthOutlook(through uint64) AuthOutlook {
 	logins, missingLogins := s.preview.logins.commands()
 	changes, missingChanges := s.preview.users.commands()
 	st := s.engine.State()
-	o := AuthOutlook{Auth: st.Auth, Applied: st.Applied, Certain: true, before: st.Auth}
+	o := AuthOutlook{Auth: st.Auth, Applied: st.Applied, Certain: true, Common: st.Auth, before: st.Auth}
 	if through <= st.Applied {
 		return o
 	}
 	if missingChanges.overlaps(st.Applied, through) {
-		o.Changes, o.Certain = true, false
+		o.Changes, o.Certain, o.Partial = true, false, true
 		return o
 	}
 	if first, end := upTo(changes, st.Applied), upTo(changes, through); first < end {
@@ -357,10 +364,19 @@ func (s *Store) AuthOutlook(through uint64) AuthOutlook {
 // predictAuth returns the users and roles that result from applying commands to st. It must decide as applier.execute
 // does. No alarm refuses a command about users.
 func predictAuth(st *engine.State, commands []previewed) AuthOutlook {
-	o := AuthOutlook{Auth: st.Auth, Applied: st.Applied, Certain: true, before: st.Auth, loggedOut: map[string]uint64{}}
+	o := AuthOutlook{Auth: st.Auth, Applied: st.Applied, Certain: true, Common: st.Auth, before: st.Auth}
+	o.loggedOut = map[string]uint64{}
 	for _, c := range commands {
 		if c.op == opMigration && mayMigrate(st) {
 			o.Changes, o.Certain = true, false
+			if a := c.step.Auth; a != nil { // the step may be refused, so only Common reflects it
+				next, _, _ := auth.Replace(auth.New(), a.Enabled, a.Revision, a.Users, a.Roles) // Apply handles the error
+				o.Common, o.allLoggedOut = auth.Common(o.Common, next), c.serial
+			}
+			continue
+		}
+		if c.op == opAuth && !o.Certain {
+			o.Partial = true
 			break
 		}
 		if c.op != opAuth || st.Migration.ReadOnly() || mayRunAuth(o.Auth, c.command) != nil {
@@ -381,6 +397,7 @@ func predictAuth(st *engine.State, commands []previewed) AuthOutlook {
 		} else if user, ok := loggedOutBy(c.request); ok {
 			o.loggedOut[user] = c.serial
 		}
+		o.Common = auth.Common(o.Common, next)
 		o.Auth, o.Changes = next, o.Changes || next != o.Auth
 	}
 	return o

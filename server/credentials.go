@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -43,4 +45,19 @@ func (s *Server) leaderAgrees(ctx context.Context) bool {
 	defer cancel()
 	current, err := s.node.Ask(ctx, s.node.Glance().Leader, []byte{service.CredentialsRequest})
 	return err == nil && bytes.Equal(current, s.credentialsVersion())
+}
+
+// usersInterval is the minimum time between two flushes for changes of users.
+const usersInterval = 250 * time.Millisecond
+
+// followUsers acts on each change of the store's users, until ctx ends. It has idle streams checked again, and flushes
+// the store. Without the flush, a member that is started alone after a crash might not know that the change was
+// committed. It would accept only what both states permit, and so neither the old nor the new password of root.
+func (s *Server) followUsers(ctx context.Context) {
+	for seen := s.store.Auth(); s.services.Changes.Await(ctx, service.NoTimeout, func() bool { return s.store.Auth() != seen }); {
+		seen = s.store.Auth()
+		s.api.RecheckStreams()
+		_ = s.store.Prepare() // if it fails, the log still has the change
+		_ = wait.Sleep(ctx, usersInterval)
+	}
 }

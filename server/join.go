@@ -1,6 +1,8 @@
 package server
 
 import (
+	"math"
+
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/kv"
@@ -10,7 +12,7 @@ import (
 // while a migration stores credentials for etcd: the migration copies etcd's keys before its users,
 // and every member can decrypt the stored credentials.
 func (c *Config) confidential(store *kv.Store) bool {
-	if c.Auth.RootPassword != "" || store.Auth().Enabled() {
+	if c.Auth.RootPassword != "" || store.AuthOutlook(math.MaxUint64).Common.Enabled() {
 		return true
 	}
 	return store.Migration().Source.Authenticates()

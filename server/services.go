@@ -45,6 +45,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		{Requests: map[byte]muster.RequestHandler{service.CredentialsRequest: s.answerCredentials}},
 		{Run: s.awaitReady},
 		{Run: s.gate.Run},
+		{Run: s.followUsers},
 		{Run: s.revokeAnonymous},
 		{Run: func(ctx context.Context) { s.api.EnableAuth(ctx, s.log) }},
 		{Why: s.whyRequestsWait},

@@ -120,6 +120,20 @@ func (s Spans) Contains(span Span) bool {
 	return span.Single || s[i].To == nil || span.To != nil && bytes.Compare(span.To, s[i].To) <= 0
 }
 
+// Intersect returns the keys that are in both s and t.
+func (s Spans) Intersect(t Spans) (both Spans) {
+	for len(s) > 0 && len(t) > 0 {
+		if s[0].To == nil || !reaches(t[0].To, s[0].To) {
+			s, t = t, s // so that s[0] ends first
+		}
+		if part := s[0].Intersect(t[0]); !part.Empty() {
+			both = append(both, part)
+		}
+		s = s[1:]
+	}
+	return both
+}
+
 // InKeyOrder reports whether the response to r lists its keys in ascending order.
 func InKeyOrder(r *pb.RangeRequest) bool {
 	return r.GetSortTarget() == pb.RangeRequest_KEY && r.GetSortOrder() != pb.RangeRequest_DESCEND

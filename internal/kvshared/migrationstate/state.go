@@ -173,6 +173,16 @@ func (s *Step) Append(dst []byte) ([]byte, error) {
 
 var errInvalid = errors.New("invalid step of a migration")
 
+// DecodeAuth returns the field Auth of an encoded step, without decoding its changes. It returns nil if the step has
+// no users, or if its JSON is invalid.
+func DecodeAuth(b []byte) *etcdsnap.Auth {
+	var s Step
+	if header, _ := protowire.ConsumeBytes(b); json.Unmarshal(header, &s) != nil {
+		return nil
+	}
+	return s.Auth
+}
+
 // Decode decodes a migration step. It returns an error unless the changes are valid and in order.
 func Decode(b []byte) (*Step, error) {
 	s := &Step{}

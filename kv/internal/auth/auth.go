@@ -4,6 +4,7 @@
 package auth
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -92,6 +93,44 @@ func (s *State) User(name string) (*authpb.User, bool) {
 // SameUser reports whether a user has the same password and permissions in s and in later, which must be the result
 // of applying commands to s. It may return false for a user who was changed and changed back.
 func SameUser(s, later *State, name string) bool { return s.users[name] == later.users[name] }
+
+// Common returns a state that permits only what both s and later permit, and accepts only the passwords that both have.
+// It has the revision of s. It is only for checking permissions, which may be fewer than its roles list.
+func Common(s, later *State) *State {
+	if !later.enabled {
+		return s
+	}
+	both := *later
+	if s.enabled {
+		both.users, both.roles = map[string]*account{}, s.roles
+		for name, u := range s.users {
+			if v := later.users[name]; v != nil {
+				both.users[name] = u.common(v)
+			}
+		}
+	}
+	both.revision = s.revision
+	return &both
+}
+
+// common is [Common] for one user.
+func (u *account) common(later *account) *account {
+	if u == later {
+		return u
+	}
+	both := *u
+	both.root = u.root && later.root
+	if u.root {
+		both.read, both.write = later.read, later.write
+	} else if !later.root {
+		both.read, both.write = u.read.Intersect(later.read), u.write.Intersect(later.write)
+	}
+	if !bytes.Equal(u.GetPassword(), later.GetPassword()) {
+		both.User = proto.CloneOf(u.User)
+		both.Password = nil // matches no password
+	}
+	return &both
+}
 
 // Role returns the role with this name, if it exists. The root role has all permissions,
 // although the result does not list them.

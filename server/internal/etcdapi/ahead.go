@@ -32,6 +32,52 @@ func (s *Server) awaitChangesOf(ctx context.Context, user string) error {
 	return s.await(ctx, func() bool { return !s.usersAhead().Affects(user) })
 }
 
+// usersInLog returns the outlook for all commands in this member's log. A member can't tell that the last ones are not
+// committed: it may have lost its commit index in a crash, or its leader may have failed before it sent that index.
+// So a member checks the requests that it serves from its own state against [kv.AuthOutlook.Common].
+//
+// While the store can't predict the users, usersInLog waits, unless the leader has the same users as the store. It
+// returns the node's errors.
+func (s *Server) usersInLog(ctx context.Context) (kv.AuthOutlook, error) {
+	o := s.cfg.Store.AuthOutlook(wholeLog)
+	if !o.Partial {
+		return o, nil
+	}
+	if s.hasRootCertificate(ctx) || s.cfg.LeaderAgrees != nil && s.cfg.LeaderAgrees(ctx) {
+		return s.cfg.Store.AuthOutlook(0), nil // the applied users
+	}
+	err := s.await(ctx, func() bool {
+		o = s.cfg.Store.AuthOutlook(wholeLog)
+		return !o.Partial
+	})
+	return o, err
+}
+
+// access returns the users against which a request is checked, unless the state machine checks it, and the request's
+// caller; see usersInLog. The errors are etcd's.
+func (s *Server) access(ctx context.Context) (*kv.Auth, kv.Caller, error) {
+	c, err := s.caller(ctx)
+	if err != nil {
+		return nil, c, s.toGRPC(err)
+	}
+	o, err := s.usersInLog(ctx)
+	if err == nil && o.Changes {
+		c, err = s.commonCaller(ctx, o)
+	}
+	return o.Common, c, s.toGRPC(err)
+}
+
+// commonCaller is like callerIn for the users in o.Common. It refuses a login token that a command in the log ends.
+func (s *Server) commonCaller(ctx context.Context, o kv.AuthOutlook) (kv.Caller, error) {
+	revision := o.Auth.Revision()
+	o.Auth = o.Common
+	c, err := s.callerIn(ctx, o)
+	if s.cfg.Auth.JWT != nil && c.Name != "" && hasToken(ctx) && o.LogsOut(c.Name) && (c.Revision < revision || !o.Certain) {
+		return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
+	}
+	return c, err
+}
+
 // readUsers returns the users after all changes that were committed before the call. It returns the node's errors.
 func (s *Server) readUsers(ctx context.Context) (kv.AuthOutlook, error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
@@ -231,7 +277,7 @@ func (u UsersAhead) SyncUsers(ctx context.Context) error {
 // LoggedIn is like [Server.LoggedIn], but checks the login token against the predicted state.
 func (u UsersAhead) LoggedIn(ctx context.Context) (bool, error) {
 	s := u.Server
-	if md, _ := metadata.FromIncomingContext(ctx); len(tokenOf(md)) == 0 {
+	if !hasToken(ctx) {
 		return false, nil
 	}
 	if err := u.AwaitUsers(ctx); err != nil {

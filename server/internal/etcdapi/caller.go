@@ -112,6 +112,18 @@ func tokenOf(md metadata.MD) []string {
 	return md.Get(rpctypes.TokenFieldNameSwagger)
 }
 
+// hasToken reports whether the request of ctx has a login token, or a password in its place.
+func hasToken(ctx context.Context) bool {
+	md, _ := metadata.FromIncomingContext(ctx)
+	return len(tokenOf(md)) > 0
+}
+
+// hasRootCertificate reports whether a client certificate identifies the caller as root. Root exists whenever
+// authentication is enabled, so no change of the users takes a permission from such a caller.
+func (s *Server) hasRootCertificate(ctx context.Context) bool {
+	return s.cfg.Auth.ClientCertAuth && commonName(ctx) == rootName && !hasToken(ctx)
+}
+
 // callerByToken returns the user of a simple login token.
 func (s *Server) callerByToken(ctx context.Context, token string) (kv.Caller, error) {
 	var c kv.Caller

@@ -160,13 +160,12 @@ func (s *Server) mayReadLeases(ctx context.Context, leases ...int64) error {
 // keyCheck is [kv.Auth.MayRead] or [kv.Auth.MayWrite].
 type keyCheck func(a *kv.Auth, c kv.Caller, key, end []byte) error
 
-// mayUseLeases is like mayUseKeysOf for the caller of ctx and the applied users.
+// mayUseLeases is like mayUseKeysOf for the caller and the users that access returns.
 func (s *Server) mayUseLeases(ctx context.Context, may keyCheck, leases ...int64) error {
-	c, err := s.caller(ctx)
+	auth, c, err := s.access(ctx)
 	if err != nil {
-		return s.toGRPC(err)
+		return err
 	}
-	auth := s.cfg.Store.Auth()
 	if err := s.mayUseKeysOf(ctx, auth, c, may, leases...); err != nil {
 		return s.toGRPC(err)
 	}

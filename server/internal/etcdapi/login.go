@@ -4,19 +4,18 @@ import (
 	"context"
 	"net/http"
 
-	"google.golang.org/grpc/metadata"
-
 	"github.com/musterhq/muster/server/internal/route"
 )
 
-// AuthEnabled reports whether authentication is enabled in the state that this member has applied.
-func (s *Server) AuthEnabled() bool { return s.cfg.Store.Auth().Enabled() }
+// AuthEnabled reports whether authentication is enabled in the state that this member has applied, or after a
+// later command in its log.
+func (s *Server) AuthEnabled() bool { return s.cfg.Store.AuthOutlook(wholeLog).Common.Enabled() }
 
 // KnowsUsers reports whether this member has its cluster's list of users, though perhaps an outdated one. While it
 // returns false, callers must not grant access based on [Server.AuthEnabled] or [Server.HasUser], because an empty
 // store looks as if authentication were disabled.
 func (s *Server) KnowsUsers() bool {
-	return s.hasLocalState() && (s.cfg.Auth.RootPassword == "" || s.AuthEnabled() || s.hasEnabledAuth())
+	return s.hasLocalState() && (s.cfg.Auth.RootPassword == "" || s.cfg.Store.Auth().Enabled() || s.hasEnabledAuth())
 }
 
 // AwaitUsers waits until [Server.KnowsUsers] returns true. It returns at once on a node that has not joined a
@@ -31,11 +30,11 @@ func (s *Server) AwaitUsers(ctx context.Context) error {
 	return s.toGRPC(s.catchUp(ctx, route.Local))
 }
 
-// HasUser reports whether a user exists in the state that this member has applied, and no committed command deletes
+// HasUser reports whether a user exists in the state that this member has applied, and no command in its log deletes
 // the user.
 func (s *Server) HasUser(name string) bool {
-	_, exists := s.cfg.Store.Auth().User(name)
-	return exists && UsersAhead{s}.HasUser(name)
+	_, exists := s.cfg.Store.AuthOutlook(wholeLog).Common.User(name)
+	return exists
 }
 
 // SyncUsers waits until this member has applied all changes of users that were committed before the call. The
@@ -47,15 +46,15 @@ func (s *Server) SyncUsers(ctx context.Context) error {
 // LoggedIn reports whether the request of ctx has the login token of an existing user. It returns false if the request
 // has no token or authentication is disabled, and etcd's error for an invalid token.
 func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
-	if md, _ := metadata.FromIncomingContext(ctx); len(tokenOf(md)) == 0 {
+	if !hasToken(ctx) {
 		return false, nil
 	}
 	if err := s.AwaitUsers(ctx); err != nil {
 		return false, err
 	}
-	c, err := s.caller(ctx)
+	_, c, err := s.access(ctx)
 	if err != nil {
-		return false, s.toGRPC(err)
+		return false, err
 	}
 	return c.Name != "" && s.HasUser(c.Name), nil // a signed token outlives its user
 }
@@ -70,9 +69,9 @@ func (s *Server) LoggedInHTTP(r *http.Request) (bool, error) {
 	if err := s.AwaitUsers(ctx); err != nil || !s.AuthEnabled() {
 		return false, err
 	}
-	if err := s.awaitChangesOf(ctx, name); err != nil {
-		return false, s.toGRPC(err)
+	auth, err := s.usersForPassword(ctx, name)
+	if err == nil {
+		err = s.checkBasic(r, auth)
 	}
-	err := s.checkBasic(r, s.cfg.Store.Auth())
 	return err == nil, err
 }

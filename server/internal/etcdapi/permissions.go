@@ -42,6 +42,13 @@ func (s *Server) admitStream(srv any, stream grpc.ServerStream, info *grpc.Strea
 	if err := admit(); err != nil {
 		return err
 	}
+	if route.OfRPC(info.FullMethod, nil).Permission == route.Root { // the handlers of other streams check keys
+		rechecked := &recheckedStream{ServerStream: stream, server: s, may: (*kv.Auth).MayAdminister}
+		if err := rechecked.check(); err != nil { // now, because the login token may expire before the first message
+			return err
+		}
+		stream = rechecked
+	}
 	if !info.IsClientStream {
 		return next(srv, readmittedStream{stream, admit})
 	}
@@ -88,15 +95,14 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 	if rule.Permission != route.Root && rule.Permission != route.User {
 		return nil
 	}
-	if !s.usersAhead().Auth.Enabled() && !s.AuthEnabled() {
+	if o := s.cfg.Store.AuthOutlook(wholeLog); !o.Partial && !o.Common.Enabled() {
 		return nil
 	}
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
-	c, err := s.caller(ctx)
-	switch auth := s.cfg.Store.Auth(); {
+	switch auth, c, err := s.access(ctx); {
 	case err != nil:
-		return s.toGRPC(err)
+		return err
 	case rule.Permission == route.Root:
 		return auth.MayAdminister(c)
 	case auth.Enabled() && c == kv.Caller{}:
@@ -114,8 +120,8 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 	ctx := s.HTTPContext(r)
 	mustCatchUp := required <= route.SinceStart // the certificate may have been revoked
-	if !mustCatchUp && s.cfg.Auth.ClientCertAuth && commonName(ctx) == rootName && r.Header.Get("Authorization") == "" {
-		return nil // root exists whenever authentication is enabled, so the users don't matter
+	if !mustCatchUp && s.hasRootCertificate(ctx) {
+		return nil
 	}
 	member := s.isMember()
 	if member {
@@ -129,11 +135,10 @@ func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 		return s.toGRPC(err)
 	}
 	name, _, basic := r.BasicAuth()
-	if err := s.awaitChangesOf(ctx, name); err != nil {
-		return s.toGRPC(err)
-	}
-	auth := s.cfg.Store.Auth()
+	auth, err := s.usersForPassword(ctx, name)
 	switch {
+	case err != nil:
+		return err
 	case !auth.Enabled() && !member && s.cfg.Auth.RootPassword != "":
 		return s.checkRootPassword(r)
 	case !auth.Enabled():
@@ -145,11 +150,20 @@ func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 		}
 		return auth.MayAdminister(kv.Caller{Name: name, Revision: auth.Revision()})
 	}
-	c, err := s.caller(ctx)
+	auth, c, err := s.access(ctx)
 	if err != nil {
-		return s.toGRPC(err)
+		return err
 	}
 	return auth.MayAdminister(c)
+}
+
+// usersForPassword is like access for an HTTP request with the name and the password of a user.
+func (s *Server) usersForPassword(ctx context.Context, name string) (*kv.Auth, error) {
+	if err := s.awaitChangesOf(ctx, name); err != nil {
+		return nil, s.toGRPC(err)
+	}
+	o, err := s.usersInLog(ctx)
+	return o.Common, s.toGRPC(err)
 }
 
 // checkBasic returns an error unless the name and the password in the header of r are those of a user.

@@ -26,11 +26,10 @@ func (s *Server) read(
 	if s.cfg.Store.Migration().Incomplete() { // a migration may have begun while this request waited
 		return kv.ErrMigrationIncomplete
 	}
-	c, err := s.caller(ctx)
+	auth, c, err := s.access(ctx)
 	if err != nil {
-		return s.toGRPC(err)
+		return err
 	}
-	auth := s.cfg.Store.Auth()
 	if err := mayRead(auth, c); err != nil {
 		return s.toGRPC(err)
 	}

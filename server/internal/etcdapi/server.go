@@ -189,7 +189,8 @@ type Server struct {
 	snapshotLimit   *rate.Limiter
 	snapshotTimeout time.Duration
 
-	ending  chan struct{} // closed by EndStreams
+	recheck atomic.Pointer[chan struct{}] // closed and replaced by RecheckStreams
+	ending  chan struct{}                 // closed by EndStreams
 	endOnce sync.Once
 }
 
@@ -215,7 +216,7 @@ func New(cfg Config) *Server {
 	if cfg.Budget == nil {
 		cfg.Budget = budget.New(budget.DefaultLimit, cfg.Log)
 	}
-	return &Server{
+	s := &Server{
 		cfg: cfg, secret: rand.Text(), start: newStartState(cfg.Node.Status()), recorder: top.NewRecorder(),
 		firstLeaderDue: sync.OnceValue(func() time.Time { return time.Now().Add(firstLeaderTimeouts * cfg.ElectionTimeout) }),
 		rootHash:       sync.OnceValue(cfg.Auth.hashRootPassword),
@@ -226,6 +227,8 @@ func New(cfg Config) *Server {
 		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond),
 		timeouts:      wait.Timeouts{Timeout: cfg.RequestTimeout},
 	}
+	s.recheck.Store(new(make(chan struct{})))
+	return s
 }
 
 // Options returns the gRPC options that the services need, with the limits of etcd.

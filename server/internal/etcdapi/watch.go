@@ -39,10 +39,12 @@ const (
 // responses are in order.
 func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]) error {
 	ws := &watchStream{
-		Server: s.Server, stream: stream, source: s.cfg.Store.NewWatches(),
+		Server: s.Server, source: s.cfg.Store.NewWatches(),
 		watches: map[int64]*watch{}, compacted: map[int64]bool{}, requests: make(chan *pb.WatchRequest),
 	}
 	defer ws.source.Close()
+	ws.rechecked = recheckedStream{ServerStream: stream, server: s.Server, may: ws.mayContinue}
+	ws.stream = &grpc.GenericServerStream[pb.WatchRequest, pb.WatchResponse]{ServerStream: &ws.rechecked}
 	sendUncompressed(stream.Context())
 	go ws.receive(stream.Context())
 	err := ws.serve(stream.Context())
@@ -57,6 +59,7 @@ func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb
 type watchStream struct {
 	*Server
 	stream     grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]
+	rechecked  recheckedStream       // underlies stream
 	requests   chan *pb.WatchRequest // closed after receiveErr is set
 	receiveErr error
 
@@ -76,6 +79,7 @@ type watchStream struct {
 // watch is one watch of a stream.
 type watch struct {
 	id       mem.Buffer // the encoded field of the responses
+	key, end []byte     // as in the request
 	prefix   []byte     // of its keys, for the log
 	wanted   int64      // bytes that were last requested for its next revision, or 0
 	fragment bool
@@ -107,6 +111,7 @@ func (ws *watchStream) receive(ctx context.Context) {
 // serve handles requests and sends events until the stream ends.
 func (ws *watchStream) serve(ctx context.Context) error {
 	ready := ws.source.Ready()
+	recheck := *ws.recheck.Load()
 	for {
 		more, err := ws.sendBatch(ctx)
 		if err != nil {
@@ -126,6 +131,9 @@ func (ws *watchStream) serve(ctx context.Context) error {
 			err = ws.notify()
 		case held := <-ws.memory.granted:
 			ws.resume(ctx, held)
+		case <-recheck:
+			recheck = *ws.recheck.Load()
+			err = ws.rechecked.check()
 		case <-next:
 		case <-ctx.Done():
 			return context.Cause(ctx)

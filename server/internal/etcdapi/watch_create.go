@@ -38,7 +38,7 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		ws.scan.user = ws.User(ctx)
 	}
 	ws.watches[id] = &watch{
-		id: encodeWatchID(id), prefix: prefixOf(spec.Key, spec.End),
+		id: encodeWatchID(id), key: spec.Key, end: spec.End, prefix: prefixOf(spec.Key, spec.End),
 		fragment: r.Fragment, notify: r.ProgressNotify, idle: r.ProgressNotify,
 	}
 	if r.ProgressNotify {
@@ -68,16 +68,25 @@ func (ws *watchStream) refusalOf(ctx context.Context, r *pb.WatchCreateRequest, 
 	return ""
 }
 
-// mayWatch returns an error unless the caller may read the keys. As in etcd, a watch
-// continues if users or roles change later.
+// mayWatch returns an error unless the caller may read the keys.
 func (s *Server) mayWatch(ctx context.Context, key, end []byte) error {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
-	c, err := s.caller(ctx)
+	auth, c, err := s.access(ctx)
 	if err == nil {
-		err = s.cfg.Store.Auth().MayRead(c, key, end)
+		err = auth.MayRead(c, key, end)
 	}
 	return s.toGRPC(err)
+}
+
+// mayContinue returns an error unless c may read the keys of all watches.
+func (ws *watchStream) mayContinue(auth *kv.Auth, c kv.Caller) error {
+	for _, w := range ws.watches {
+		if err := auth.MayRead(c, w.key, w.end); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func watchSpec(r *pb.WatchCreateRequest) kv.WatchSpec {

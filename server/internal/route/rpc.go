@@ -30,7 +30,7 @@ func OfRPC(method string, req any) Rule {
 		pb.Auth_RoleAdd_FullMethodName, pb.Auth_RoleDelete_FullMethodName,
 		pb.Auth_RoleGrantPermission_FullMethodName, pb.Auth_RoleRevokePermission_FullMethodName:
 		return Rule{ByRequest, SinceJoin, Change, SendAway}
-	case pb.Watch_Watch_FullMethodName: // permissions are checked only when a watch is created
+	case pb.Watch_Watch_FullMethodName:
 		return Rule{ByRequest, SinceStart, Access, SendAway}
 	case pb.KV_Compact_FullMethodName:
 		return Rule{Root, Latest, Change, SendAway}

@@ -115,6 +115,10 @@ var Differences = []Difference{
 		},
 	},
 	{
+		Name:   "Watches without a permission",
+		Reason: "In etcd, a watch goes on after its caller has lost the permission, the password or the user, or after authentication was enabled. muster ends the stream with Unavailable. etcd's Go client then resumes the watches that are still permitted. The tests close such streams first.",
+	},
+	{
 		Name:   "Permission for an empty range",
 		Reason: "A range that ends at or before its first key is empty. Whether a user may read it depends in etcd on the order in which permissions were granted. muster requires permission for the first key, which is etcd's result in most cases.",
 		Is: func(step Step, etcd, muster Answer) bool {

@@ -2,6 +2,7 @@ package differential
 
 import (
 	"slices"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -185,6 +186,9 @@ func guardedProgram(g *gen) program {
 		step := g.guardedStep()
 		if hurries(step) {
 			steps = append(steps, Step{Method: syncMethod})
+		}
+		if strings.Contains(step.Method, "Revoke") { // muster would end the streams of u1 and u2; see Differences
+			steps = append(steps, kept(Step{Method: syncMethod}, Step{Method: closeMethod}, Step{Method: closeMethod, Stream: 1})...)
 		}
 		steps = append(steps, step)
 	}

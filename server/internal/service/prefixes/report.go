@@ -49,7 +49,7 @@ func (h handler) why() []event.Reason {
 		return nil
 	}
 	prefix := "a prefix"
-	if !h.Store.Auth().Enabled() {
+	if !h.hidesPrefixes() {
 		prefix = fmt.Sprintf("the prefix %q", q.Prefix)
 	}
 	used := Percent(usedRatio(q))
@@ -65,7 +65,7 @@ func (h handler) why() []event.Reason {
 
 func (h handler) gauges(gauge service.Gauge) {
 	quotas := h.Store.Quotas()
-	if len(quotas) > 0 && h.Store.Auth().Enabled() {
+	if len(quotas) > 0 && h.hidesPrefixes() {
 		quotas = []kv.Quota{fullest(quotas)}
 		quotas[0].Prefix = ""
 	}
@@ -75,3 +75,6 @@ func (h handler) gauges(gauge service.Gauge) {
 			usedRatio(q), "prefix", nameOf(q.Prefix).Text)
 	}
 }
+
+// hidesPrefixes reports whether authentication is enabled, or may be after the commands in this member's log.
+func (h handler) hidesPrefixes() bool { return h.Store.AuthOutlook(math.MaxUint64).Common.Enabled() }

@@ -1,0 +1,70 @@
+package etcdapi
+
+import (
+	"bytes"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/kv"
+)
+
+// recheckedStream is a stream that ends when its caller loses the permission for it. Before each message, it checks
+// the caller again if the store has other users, whether from a command, a migration or a snapshot. The store publishes
+// users together with keys, so no key that was written under the new users gets past an old check.
+//
+// Only one goroutine may send at a time.
+type recheckedStream struct {
+	grpc.ServerStream
+	server *Server
+	may    func(*kv.Auth, kv.Caller) error
+
+	checked *kv.Auth // the users of the last successful check
+	user    string   // the caller at that check. It is kept because a stream outlasts its login token.
+}
+
+// SendMsg implements grpc.ServerStream.
+func (s *recheckedStream) SendMsg(m any) error {
+	if err := s.check(); err != nil {
+		return err
+	}
+	return s.ServerStream.SendMsg(m)
+}
+
+// check returns the error that ends the stream if its caller has lost the permission.
+func (s *recheckedStream) check() error {
+	ctx, store := s.Context(), s.server.cfg.Store
+	now := store.Auth()
+	if !now.Enabled() || now == s.checked && s.user != "" {
+		return nil
+	}
+	c, err := kv.Caller{Name: s.user, Revision: now.Revision()}, error(nil)
+	if s.user == "" {
+		c, _ = s.server.commonCaller(ctx, store.AuthOutlook(wholeLog)) // with an invalid token, it is anonymous
+	} else if hasToken(ctx) && !samePassword(s.checked, now, s.user) {
+		err = rpctypes.ErrGRPCInvalidAuthToken
+	}
+	if err == nil {
+		err = s.may(now, c)
+	}
+	if err != nil {
+		// After Unavailable, etcd's client logs in again and resumes each watch that is still permitted.
+		return status.Errorf(codes.Unavailable, "muster: the caller's permissions have changed: %s", status.Convert(err).Message())
+	}
+	s.checked, s.user = now, c.Name
+	return nil
+}
+
+// samePassword reports whether a user has the same password hash in a and b. Hashes are salted, so a new user with the
+// name and the password of a deleted one has another hash.
+func samePassword(a, b *kv.Auth, name string) bool {
+	u, _ := a.User(name)
+	v, _ := b.User(name)
+	return bytes.Equal(u.GetPassword(), v.GetPassword())
+}
+
+// RecheckStreams makes the idle watch streams check their callers' permissions again. Other streams do that before
+// their next message.
+func (s *Server) RecheckStreams() { close(*s.recheck.Swap(new(make(chan struct{})))) }
