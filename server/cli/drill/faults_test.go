@@ -39,6 +39,7 @@ var faults = []action{
 
 	{"long-apply", 2, alone, stallApplyUnderLease},
 	{"no-quorum", 2, alone, stopMajority},
+	{"ended-access", 3, alone, crashAfterChangeOfAccess},
 	{"min-copies", 2, alone, loseACopy},
 	{"site-stop", 2, alone, stopSite},
 	{"step-down", 1, alone, forwardToFormerLeader},

@@ -67,7 +67,10 @@ func (r *run) addMember(h *servertest.Host, joinOnly bool) *member {
 	h.SetLatency(r.options.latency)
 	h.SetSyncDelay(r.options.sync)
 	h.SetDescriptorLimit(r.options.descriptors)
-	h.OnLogSync = func(written []byte) { r.history.stored(h.Name, written) }
+	h.OnLogSync = func(written []byte) {
+		r.history.stored(h.Name, written)
+		r.watchedEntry.Load().stored(h.Name, written)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.members = append(r.members, m)

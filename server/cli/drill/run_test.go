@@ -43,6 +43,7 @@ type run struct {
 	quietFor atomic.Int64 // the duration for which quiet was set
 
 	snapshotFile  atomic.Pointer[bytes.Buffer] // the last one that the operator has saved
+	watchedEntry  atomic.Pointer[entryWatch]   // nil unless a change of access is being checked
 	clockWasWrong atomic.Bool                  // the times in the backups may be wrong
 	lockedOut     atomic.Bool                  // for some time, no client could connect to any member
 

@@ -24,6 +24,7 @@ const (
 	backupsExpired   = "the deletion of expired backups"
 	holdRestored     = "a restore of a hold"
 	lostWrites       = "faults that destroy acknowledged writes"
+	missedChange     = "a lone member that has missed a change of access"
 	operatorRejoins  = "the operator replaces a data directory"
 	operatorSalvages = "the operator saves what is intact"
 	operatorReforms  = "the operator re-forms the cluster"
