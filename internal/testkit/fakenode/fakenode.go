@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
+	"github.com/musterhq/muster/pki"
 )
 
 // Node is the member n1 with ID 1, which leads a cluster of voters. Its methods may be called concurrently.
@@ -142,6 +143,12 @@ func (n *Node) Disconnect(id cluster.NodeID) { n.Note("disconnect " + n.Live.Vie
 
 // CloseOutdated does nothing, because the node has no connections.
 func (n *Node) CloseOutdated() {}
+
+// SetWitnesses does nothing, because the node has no connections.
+func (n *Node) SetWitnesses([]pki.TokenInfo) {}
+
+// SpareError returns nil.
+func (n *Node) SpareError(string) error { return nil }
 
 // Gate returns this node's feature gate, which makes the cluster require a feature before it is used. The node's
 // program supports the given features.
