@@ -17,11 +17,13 @@ import (
 // This file has the methods of Authority for the certificates of clients.
 
 // Caller describes who asks for a certificate or adds a cluster token. If several fields are set, only the first of
-// them is used. The zero value stands for the program itself.
+// them names the origin. The zero value stands for the program itself.
 type Caller struct {
 	Certificate *x509.Certificate // the verified client certificate
 	TokenID     string            // the result of [Authority.ProvenToken]
-	User        string            // whom the program has authenticated in another way
+	// User is the user whom the program has authenticated, and who has the role root. If it is empty, the user of
+	// Certificate is recorded in [pki.Origin.Via].
+	User string
 	// Address is the address of this member at which a caller without credentials was admitted. See
 	// [Authority.RevokeAnonymous].
 	Address string
@@ -36,7 +38,7 @@ func (a *Authority) For(c Caller) *Authority { return &Authority{a.node, a.keyri
 func (a *Authority) origin(r *trust.Record) (pki.Origin, error) {
 	switch c, own := a.caller, a.keyring.Own().ID(); {
 	case c.Certificate != nil:
-		return r.OriginOfCertificate(c.Certificate, own, a.keyring.Clock.Now())
+		return r.OriginOfCertificate(c.Certificate, own, c.User != "", a.keyring.Clock.Now())
 	case c.TokenID != "":
 		return r.OriginOfToken(c.TokenID, own)
 	case c.User != "":
@@ -189,6 +191,29 @@ func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (r
 // periodically on each member. It returns at once if there is nothing to do.
 func (a *Authority) RevokeAnonymous(ctx context.Context, open func(address string) bool) error {
 	return a.node.node().Keyring.RevokeAnonymous(ctx, open)
+}
+
+// Review revokes the certificates and cluster tokens that have lost a user on which they depend:
+//
+//   - the certificates of a user other than root who existed at an earlier call, and no longer does;
+//   - once authentication is enabled, all that goes back to a caller without the role root; see [pki.Origin].
+//
+// users must return the users that this node has applied. A server calls Review on each member, whenever the users or
+// [pki.Trust.Version] have changed. It returns at once if there is nothing to do.
+func (a *Authority) Review(ctx context.Context, users func() pki.Users) error {
+	return a.node.node().Keyring.Review(ctx, users)
+}
+
+// Unauthorized reports whether [Authority.Review] would revoke a verified client certificate, or the cluster token that
+// has signed it, because of its origin. A server refuses such a certificate without waiting for the revocation.
+func (a *Authority) Unauthorized(cert *x509.Certificate, users pki.Users) bool {
+	return a.keyring.Unauthorized(cert, users)
+}
+
+// RevokeUser revokes all certificates of a user other than root. A server calls it before it deletes the user, so that
+// they can't stand for a later user of that name.
+func (a *Authority) RevokeUser(ctx context.Context, name string) error {
+	return a.node.node().Keyring.RevokeUser(ctx, name)
 }
 
 // ProveToken returns a proof that the sender of request has a cluster token, for a connection on which [TokenTLS] can't

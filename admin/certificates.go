@@ -67,14 +67,18 @@ func senderOf(ctx context.Context) muster.Caller {
 	return out
 }
 
-// anonymousWarning returns a warning if a new certificate or cluster token stems from a request without credentials,
-// and otherwise "". Such a certificate or token is revoked when anonymous access ends.
-func anonymousWarning(o pki.Origin) string {
-	if !o.Anonymous() {
-		return ""
+// originWarning returns a warning if a new certificate or cluster token may be revoked because of its origin, and
+// otherwise "".
+func originWarning(o pki.Origin) string {
+	switch {
+	case o.Anonymous():
+		return "it goes back to a request without credentials, so it is revoked when " + o.Address +
+			" no longer admits such requests: when that address is dropped or gets TLS, or when authentication is enabled"
+	case o.Via != "":
+		return "it is revoked when authentication is enabled, unless the users whose certificates have obtained it " +
+			"have the role root by then: " + o.Via
 	}
-	return "it goes back to a request without credentials, so it is revoked when " + o.Address +
-		" no longer admits such requests: when that address is dropped or gets TLS, or when authentication is enabled"
+	return ""
 }
 
 // Issue returns a client certificate for a user. See [muster.Authority.Issue].
@@ -140,7 +144,7 @@ func describeCertificate(a *muster.Authority, chain []byte, verb string) (out Ce
 		out.Serial, verb, leaf.Subject.CommonName, leaf.NotAfter.Format(time.RFC3339))
 	listed := a.Certificates().Certificates
 	if i := slices.IndexFunc(listed, func(c pki.CertificateInfo) bool { return c.Includes(out.Serial) }); i >= 0 {
-		out.Warning = anonymousWarning(listed[i].Origin)
+		out.Warning = originWarning(listed[i].Origin)
 	}
 	return out, nil
 }

@@ -103,8 +103,8 @@ func addToken(ctx context.Context, r *http.Request, a *muster.Authority) (any, e
 	}
 	done := "the token " + info.ID + " was added"
 	for _, t := range a.Trust().Tokens {
-		if t.ID == info.ID && t.Origin.Anonymous() {
-			done += "; " + anonymousWarning(t.Origin)
+		if warning := originWarning(t.Origin); t.ID == info.ID && warning != "" {
+			done += "; " + warning
 		}
 	}
 	return Done{Done: done}, nil

@@ -2,6 +2,7 @@ package pki
 
 import (
 	"crypto/x509"
+	"net/url"
 	"strings"
 	"time"
 )
@@ -84,8 +85,31 @@ type Origin struct {
 	// the address at which it did. Otherwise both are empty.
 	Member  string `json:"member,omitempty"`
 	Address string `json:"address,omitempty"`
+	// Via names the users other than root whose certificates were used to obtain this one, directly or indirectly,
+	// while authentication was disabled. When it is enabled, the certificate or cluster token is revoked unless all of
+	// them have the role root; otherwise Via is cleared. The names are escaped as in a URL, and separated by commas.
+	Via string `json:"via,omitempty"`
+}
+
+// Users returns the names in o.Via.
+func (o Origin) Users() (names []string) {
+	for escaped := range strings.FieldsFuncSeq(o.Via, func(r rune) bool { return r == ',' }) {
+		name, _ := url.PathUnescape(escaped) // the cluster has escaped it
+		names = append(names, name)
+	}
+	return names
 }
 
 // Anonymous reports whether a certificate or cluster token goes back to a caller without credentials. It is then
 // revoked when o.Address no longer admits such callers.
 func (o Origin) Anonymous() bool { return o.Address != "" }
+
+// Users describes the users for whom client certificates stand, at one moment. *kv.Auth implements it.
+type Users interface {
+	// Enabled reports whether authentication is enabled. Otherwise every certificate acts as root.
+	Enabled() bool
+	// Users returns the names of all users, sorted.
+	Users() []string
+	// HasRole reports whether the user exists and has the role. The role "root" may obtain credentials.
+	HasRole(user, role string) bool
+}

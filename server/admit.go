@@ -156,6 +156,10 @@ func (b consoleBackend) Invoke(ctx context.Context, method string, req, resp any
 // for the audit log.
 func (s *Server) callerOf(r *http.Request) admin.Caller {
 	c := admin.Caller{User: cmp.Or(route.RequestOf(r.Context()).User, s.api.User(s.api.HTTPContext(r)))}
+	// Authentication may have been enabled since the request was admitted. Its user was then not checked.
+	if route.RequestOf(r.Context()).Permission == route.Root && !s.store.Auth().HasRole(c.User, "root") {
+		c.User = ""
+	}
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		c.Certificate = r.TLS.VerifiedChains[0][0]
 	}

@@ -88,7 +88,7 @@ func (s *Server) newGate() *gate.Gate {
 		return nil
 	}
 	g := &gate.Gate{
-		Trusts: s.authority.Trusts, Revocations: s.authority, Gateway: s.gateway, Clock: s.services.Clock,
+		Trusts: s.authority.Trusts, Revocations: revocations{s.authority, s.store}, Gateway: s.gateway, Clock: s.services.Clock,
 		Users: s.api, UsersAhead: etcdapi.UsersAhead{Server: s.api},
 	}
 	if s.cfg.isWitness() {

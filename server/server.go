@@ -255,6 +255,9 @@ func newServer(
 	if cfg.isWitness() {
 		api.Size = s.witnessSize
 	}
+	if s.authority != nil {
+		api.Credentials = revocations{s.authority, store}
+	}
 	var space *quota.Quota
 	if cfg.Limits.QuotaBytes > 0 {
 		space = quota.New(cfg.Limits.QuotaBytes, store, store.JournalSpace())

@@ -47,6 +47,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		{Run: s.gate.Run},
 		{Run: s.followUsers},
 		{Run: s.revokeAnonymous},
+		{Run: s.reviewCredentials},
 		{Run: func(ctx context.Context) { s.api.EnableAuth(ctx, s.log) }},
 		{Why: s.whyRequestsWait},
 		s.heavyClientsService(),

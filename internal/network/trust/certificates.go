@@ -62,6 +62,7 @@ type certificate struct {
 	Authority string     `json:"a"`
 	Renewals  int        `json:"n,omitempty"`
 	Origin    pki.Origin `json:"o,omitzero"`
+	HadUser   bool       `json:"h,omitempty"` // User has existed since the certificate was issued
 }
 
 func (c certificate) info() pki.CertificateInfo {
@@ -126,7 +127,7 @@ const (
 func (r *Record) checkRoom() error {
 	var text []byte
 	for _, c := range r.Certificates {
-		text = append(append(append(text, c.User...), c.Origin.By...), c.Origin.Address...)
+		text = append(text, c.User+c.Origin.By+c.Origin.Address+c.Origin.Via...)
 	}
 	const maxEscape = len(`\u0000`)
 	fits := maxEscape*len(text) < maxTextBytes || len(must(json.Marshal(string(text)))) < maxTextBytes
@@ -235,7 +236,7 @@ func (r *Record) revokes(leaf *x509.Certificate) bool {
 	if c := r.certificate(serialOf(leaf.SerialNumber)); c != nil {
 		return c.Revoked != 0
 	}
-	return r.OnlyListed
+	return r.revokesUnlisted(leaf.Subject.CommonName)
 }
 
 // RevokeSerial revokes the client certificate with the serial number n and all its renewals, and describes the newest
@@ -297,11 +298,15 @@ func (c *keys) indexCertificates() {
 // HasRevoked reports whether the trust record revokes a client certificate.
 func (k *Keyring) HasRevoked() bool { return k.current.Load().hasRevoked }
 
+// incomplete reports whether the trust record may lack an entry for a valid client certificate.
+func (r *Record) incomplete() bool {
+	return !r.OnlyListed && slices.ContainsFunc(r.Authorities, func(a authority) bool { return !a.Listed })
+}
+
 // Certificates returns the client certificates that have not expired.
 func (k *Keyring) Certificates() pki.Certificates {
 	r, now := k.current.Load().record, k.Clock.Now()
-	out := pki.Certificates{Certificates: []pki.CertificateInfo{}}
-	out.Incomplete = !r.OnlyListed && slices.ContainsFunc(r.Authorities, func(a authority) bool { return !a.Listed })
+	out := pki.Certificates{Certificates: []pki.CertificateInfo{}, Incomplete: r.incomplete()}
 	for _, c := range r.Certificates {
 		if !c.expired(now) {
 			out.Certificates = append(out.Certificates, c.info())
@@ -322,7 +327,7 @@ func (k *Keyring) Revoked(leaf *x509.Certificate) (revoked, certain bool) {
 	if entry := c.certificates[f]; entry != nil {
 		return entry.Revoked != 0, true
 	}
-	if c.record.OnlyListed {
+	if c.record.revokesUnlisted(leaf.Subject.CommonName) {
 		// Refuse for now. The caller may catch up and ask again, in case another member has just issued the
 		// certificate.
 		return true, false
@@ -338,7 +343,7 @@ func (k *Keyring) Revoked(leaf *x509.Certificate) (revoked, certain bool) {
 // list adds a client certificate to the trust record. Release 0.3.0 issued certificates without listing them.
 func (r *Record) list(leaf *x509.Certificate, now time.Time) (changed bool) {
 	// RevokeAll may have run since this edit was queued. Listing the certificate then would make it valid again.
-	if r.OnlyListed || r.certificate(serialOf(leaf.SerialNumber)) != nil || now.After(leaf.NotAfter) {
+	if r.revokes(leaf) || r.certificate(serialOf(leaf.SerialNumber)) != nil || now.After(leaf.NotAfter) {
 		return false
 	}
 	authorityID := r.signerOf(leaf)

@@ -142,7 +142,7 @@ func TestExpiredCredentialsObtainNothing(t *testing.T) {
 	leaf := leafOf(r.Issue("root", clientKey, time.Second, anonymous, now))
 	now = now.Add(2 * time.Second)
 	r.dropExpired(now)
-	if origin, err := r.OriginOfCertificate(leaf, "own", now); err == nil {
+	if origin, err := r.OriginOfCertificate(leaf, "own", false, now); err == nil {
 		t.Errorf("an expired certificate has the origin %+v", origin)
 	}
 	if origin, err := r.OriginOfToken("forgotten", "own"); err == nil {

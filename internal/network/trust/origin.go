@@ -23,11 +23,20 @@ func tokenOfCertificate(leaf *x509.Certificate) (id string, ok bool) {
 
 // OriginOfCertificate returns the origin to record for a certificate or cluster token that a caller obtains by
 // showing the verified certificate leaf. It returns an error if leaf has expired or was revoked since the caller was
-// admitted. own is the ID of this member's cluster token.
-func (r *Record) OriginOfCertificate(leaf *x509.Certificate, own string, now time.Time) (origin pki.Origin, err error) {
+// admitted. own is the ID of this member's cluster token. isRoot says that the caller was authenticated, and has the
+// role root.
+func (r *Record) OriginOfCertificate(leaf *x509.Certificate, own string, isRoot bool, now time.Time) (pki.Origin, error) {
 	if id, ok := tokenOfCertificate(leaf); ok {
 		return r.OriginOfToken(id, own)
 	}
+	origin, err := r.originOfClient(leaf, now)
+	if !isRoot {
+		origin = through(origin, leaf.Subject.CommonName)
+	}
+	return origin, err
+}
+
+func (r *Record) originOfClient(leaf *x509.Certificate, now time.Time) (origin pki.Origin, err error) {
 	if !strings.HasPrefix(leaf.Issuer.CommonName, authorityPrefix) { // the operator's own authority has signed it
 		return OriginOfUser(leaf.Subject.CommonName), nil
 	}

@@ -28,6 +28,14 @@ type Record struct {
 	// OnlyListed is set once all client certificates were revoked. From then on, a certificate is valid only if
 	// Certificates has an entry for it.
 	OnlyListed bool `json:"only_listed,omitempty"`
+
+	// Release 0.4.0 does the same with the following fields, and with certificate.HadUser and pki.Origin.Via.
+
+	// Traced is set if each origin has its Via; see [Record.trace].
+	Traced bool `json:"traced,omitempty"`
+	// Deleted names the users who were deleted while Certificates was incomplete. Their unlisted certificates are
+	// revoked.
+	Deleted []string `json:"deleted,omitempty"`
 }
 
 // authority is a certificate authority of the cluster, with its private keys.
@@ -57,7 +65,7 @@ const (
 
 // newRecord returns the first trust record of a cluster.
 func newRecord(first Token, now time.Time) *Record {
-	r := &Record{Authorities: []authority{newAuthority()}}
+	r := &Record{Authorities: []authority{newAuthority()}, Traced: true}
 	r.Tokens = []knownToken{{TokenInfo: first.Info(), Secret: first.secret, First: true}}
 	r.Tokens[0].Added = now.UTC().Truncate(time.Second)
 	return r
@@ -118,8 +126,8 @@ func (r *Record) token(id string) *knownToken {
 // The following methods edit a trust record. Each reports whether it has changed the record, and changes nothing when
 // it is repeated.
 
-// AddToken makes the cluster token t valid. If an anonymous caller has added t before, and this caller has
-// credentials, t gets the new origin, so that [Record.RevokeAnonymous] spares it.
+// AddToken makes the cluster token t valid. If t was added before by a caller with weaker credentials, t gets the new
+// origin, so that [Record.RevokeAnonymous] and [Record.Review] spare it.
 func (r *Record) AddToken(t Token, origin pki.Origin, now time.Time) (bool, error) {
 	if err := t.CheckExpiry(now); err != nil {
 		return false, err
@@ -128,7 +136,7 @@ func (r *Record) AddToken(t Token, origin pki.Origin, now time.Time) (bool, erro
 		if known.Revoked {
 			return false, fmt.Errorf("the token %s was revoked, and can't be added again", t.ID())
 		}
-		if known.Origin.Anonymous() && !origin.Anonymous() {
+		if !origin.Anonymous() && (known.Origin.Anonymous() || known.Origin.Via != "" && origin.Via == "") {
 			known.Origin = origin
 			return true, nil
 		}

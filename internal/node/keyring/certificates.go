@@ -1,6 +1,7 @@
 package keyring
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/pki"
 )
 
 // This file changes the cluster's list of client certificates.
@@ -112,6 +114,57 @@ func (k *Keeper) RevokeAnonymous(ctx context.Context, open func(address string) 
 		k.Live.Logger.Warn("revoked the certificates and tokens that callers without credentials have obtained, "+
 			"because the address that they used no longer admits such callers",
 			"certificates", certificates, "token_ids", tokens)
+	}
+	return err
+}
+
+// Review revokes the certificates and tokens that have lost a user on which they depend; see muster.Authority.Review.
+func (k *Keeper) Review(ctx context.Context, users func() pki.Users) error {
+	due := false
+	if k.Keyring.Version() > 0 {
+		_, _, _ = k.Keyring.Edit(func(r *trust.Record) (bool, error) { // only tries the edit on a copy
+			_, due = r.Review(users(), k.Keyring.Clock.Now())
+			return false, nil
+		})
+	}
+	if !due {
+		return nil
+	}
+	const msg = "revoked the certificates of deleted users, and credentials that were obtained without the role root"
+	var stale error
+	err := k.revokeAndLog(ctx, msg, func(r *trust.Record) ([]string, bool) {
+		// The trust record may be ahead of the state machine. A user who was just added would then look deleted.
+		if _, stale = k.Cluster.ReadIndex(ctx); stale != nil {
+			return nil, false
+		}
+		return r.Review(users(), k.Keyring.Clock.Now())
+	})
+	return cmp.Or(err, stale)
+}
+
+// RevokeUser revokes the certificates of a user; see muster.Authority.RevokeUser.
+func (k *Keeper) RevokeUser(ctx context.Context, name string) error {
+	if _, err := k.Cluster.ReadIndex(ctx); err != nil {
+		return err
+	}
+	if k.Live.View().Membership.KeyringVersion == 0 { // the cluster is still moving to the token
+		return nil
+	}
+	return k.revokeAndLog(ctx, "revoked the certificates of a user who is being deleted", func(r *trust.Record) ([]string, bool) {
+		return r.RevokeUser(name, k.Keyring.Clock.Now())
+	})
+}
+
+// revokeAndLog commits an edit that returns the serial numbers and token IDs that it has revoked, and logs them. Like
+// RevokeAnonymous, it doesn't wait until all members enforce revocations.
+func (k *Keeper) revokeAndLog(ctx context.Context, msg string, edit func(*trust.Record) ([]string, bool)) error {
+	var revoked []string
+	err := k.Edit(ctx, "", func(r *trust.Record) (changed bool, _ error) {
+		revoked, changed = edit(r)
+		return changed, nil
+	})
+	if err == nil && len(revoked) > 0 {
+		k.Live.Logger.Warn(msg, "revoked", revoked)
 	}
 	return err
 }

@@ -43,6 +43,7 @@ type State struct {
 type account struct {
 	*authpb.User
 	root        bool
+	since       uint64 // a revision at which the user existed; it is not stored, and so differs between members
 	read, write keyrange.Spans
 }
 
@@ -88,6 +89,13 @@ func (s *State) User(name string) (*authpb.User, bool) {
 		return u.User, true
 	}
 	return nil, false
+}
+
+// Predates reports whether c was authenticated before the user of that name is known to have existed. For users that
+// were loaded or replaced, that is the revision of that time.
+func (s *State) Predates(c Caller) bool {
+	u := s.users[c.Name]
+	return u != nil && c.Revision < u.since
 }
 
 // SameUser reports whether a user has the same password and permissions in s and in later, which must be the result
@@ -167,5 +175,10 @@ func (s *State) account(u *authpb.User) *account {
 		}
 	}
 	root := slices.Contains(u.GetRoles(), rootName)
-	return &account{User: u, root: root, read: keyrange.Spans{}.With(read...), write: keyrange.Spans{}.With(write...)}
+	a := &account{User: u, root: root, since: s.revision}
+	a.read, a.write = a.read.With(read...), a.write.With(write...)
+	if old := s.users[string(u.GetName())]; old != nil {
+		a.since = old.since
+	}
+	return a
 }

@@ -22,9 +22,25 @@ type authService struct {
 	*Server
 }
 
+// Credentials revokes the certificates and cluster tokens that depend on users; see [muster.Authority].
+type Credentials interface {
+	Review(ctx context.Context) error
+	RevokeUser(ctx context.Context, name string) error
+}
+
 // changeAuth proposes a change of users or roles. The state machine checks whether
 // the caller may make it.
 func changeAuth[Resp response](ctx context.Context, s *authService, r proto.Message) (Resp, error) {
+	ctx, cancel := s.withRequestTimeout(ctx)
+	defer cancel()
+	if c := s.cfg.Credentials; c != nil {
+		// The periodic review could miss a state that this change ends, such as a user's absence.
+		if err := c.Review(ctx); err != nil {
+			var none Resp
+			return none, s.toGRPC(err)
+		}
+		defer c.Review(ctx) //nolint:errcheck // the periodic review repeats it
+	}
 	return write[Resp](ctx, s.Server, r, kv.EncodeAuth)
 }
 
@@ -178,7 +194,25 @@ func (s *authService) UserList(ctx context.Context, _ *pb.AuthUserListRequest) (
 	return &pb.AuthUserListResponse{Header: s.header(), Users: auth.Users()}, nil
 }
 
+// UserDelete implements etcd's Auth.UserDelete. It revokes the user's certificates first. So no member ever has a
+// later user of that name without the revocation, whenever this one crashes.
 func (s *authService) UserDelete(ctx context.Context, r *pb.AuthUserDeleteRequest) (*pb.AuthUserDeleteResponse, error) {
+	ctx, cancel := s.withRequestTimeout(ctx)
+	defer cancel()
+	if c := s.cfg.Credentials; c != nil {
+		auth, err := s.readAuthAsRoot(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if _, exists := auth.User(r.GetName()); !exists {
+			return nil, kv.ErrUserNotFound
+		}
+		if !s.cfg.Store.Migration().ReadOnly() { // otherwise the store refuses the deletion
+			if err := c.RevokeUser(ctx, r.GetName()); err != nil {
+				return nil, s.toGRPC(err)
+			}
+		}
+	}
 	return changeAuth[*pb.AuthUserDeleteResponse](ctx, s, r)
 }
 

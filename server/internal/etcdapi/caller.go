@@ -67,7 +67,11 @@ func (s *Server) identify(ctx context.Context, auth *kv.Auth, bySimpleToken func
 	if values := tokenOf(md); len(values) > 0 {
 		switch token := strings.TrimPrefix(values[0], "Bearer "); {
 		case s.cfg.Auth.JWT != nil:
-			return s.cfg.Auth.JWT.caller(token)
+			c, err := s.cfg.Auth.JWT.caller(token)
+			if err == nil && auth.Predates(c) { // it may be the token of a deleted user of that name
+				return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
+			}
+			return c, err
 		case s.cfg.Auth.Tokens != nil:
 			return bySimpleToken(token)
 		}

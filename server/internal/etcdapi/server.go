@@ -153,6 +153,9 @@ type Config struct {
 	// credentials. Optional.
 	LeaderAgrees func(context.Context) bool
 
+	// Credentials is nil unless the cluster issues certificates.
+	Credentials Credentials
+
 	// CheckData returns an error if this member is known to hold wrong data. It may be nil.
 	CheckData func() error
 }

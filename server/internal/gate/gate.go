@@ -11,6 +11,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net/http"
 	"slices"
 	"sync"
@@ -154,6 +155,10 @@ func (g *Gate) admit(
 	if len(chains) > 0 {
 		if err := g.checkCertificate(ctx, chains); err != nil {
 			g.track(conn, chains, false)
+			if errors.Is(err, errRevoked) && users.KnowsUsers() && !suffices(users, chains) {
+				return status.Errorf(codes.Unauthenticated,
+					"muster: the client certificate was revoked, and its user %q does not exist", userOf(chains))
+			}
 			return err
 		}
 	}

@@ -62,6 +62,9 @@ func describeOrigin(o pki.Origin) string {
 	if o.Anonymous() {
 		return o.By + ", while " + o.Address + " is open"
 	}
+	if o.Via != "" {
+		return o.By + ", via " + o.Via
+	}
 	return cmp.Or(o.By, "-")
 }
 

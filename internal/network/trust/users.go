@@ -1,0 +1,160 @@
+package trust
+
+import (
+	"crypto/x509"
+	"encoding/hex"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/pki"
+)
+
+// This file ends credentials together with the rights of the users on which they depend. A certificate depends on its
+// own user, once that user exists. A certificate or cluster token that was obtained while authentication was disabled
+// depends on the users in [pki.Origin.Via], until they turn out to have the role root.
+
+// root is the name of the administrator, and of the role that may obtain credentials.
+const root = "root"
+
+// nobody stands in [pki.Origin.Via] for a user who will never have the role root.
+const nobody = "*"
+
+// through returns o with a user added to o.Via.
+func through(o pki.Origin, user string) pki.Origin {
+	const maxVia = 1024 // a chain of certificates must not fill the trust record
+	if user == root || user == "" || slices.Contains(o.Users(), user) {
+		return o
+	}
+	if o.Via = strings.TrimPrefix(o.Via+","+url.PathEscape(user), ","); len(o.Via) > maxVia {
+		o.Via = nobody
+	}
+	return o
+}
+
+// unauthorized reports whether authentication is enabled, and would have refused a caller from whom o stems.
+func unauthorized(o pki.Origin, users pki.Users) bool {
+	lacksRoot := func(user string) bool { return !users.HasRole(user, root) }
+	return users.Enabled() && (o.Anonymous() || slices.ContainsFunc(o.Users(), lacksRoot))
+}
+
+// Unauthorized reports whether [Record.Review] would revoke a verified certificate, or the cluster token that has
+// signed it, because of its origin.
+func (k *Keyring) Unauthorized(leaf *x509.Certificate, users pki.Users) bool {
+	c := k.current.Load()
+	if id, ok := tokenOfCertificate(leaf); ok {
+		t := c.record.token(id)
+		return t != nil && unauthorized(t.Origin, users)
+	}
+	entry := c.certificates[serialOf(leaf.SerialNumber).family()]
+	return entry != nil && unauthorized(entry.Origin, users)
+}
+
+// Review revokes the certificates and cluster tokens that have lost a user on which they depend, and returns their
+// serial numbers and IDs. It also notes which users exist. users must be at least as new as the trust record.
+func (r *Record) Review(users pki.Users, now time.Time) (revoked []string, changed bool) {
+	if !r.Traced {
+		r.trace(users)
+		r.Traced, changed = true, true
+	}
+	// A user who had the role root may lose it later. What that user has obtained then stays valid.
+	confirm := func(o *pki.Origin) {
+		if users.Enabled() && o.Via != "" {
+			o.Via, changed = "", true
+		}
+	}
+	names := users.Users()
+	for i := range r.Certificates {
+		c := &r.Certificates[i]
+		_, exists := slices.BinarySearch(names, c.User)
+		switch {
+		case c.Revoked != 0:
+		case unauthorized(c.Origin, users), c.HadUser && !exists:
+			c.Revoked, revoked = now.Unix(), append(revoked, c.Serial.String())
+		default:
+			confirm(&c.Origin)
+			if exists && !c.HadUser && c.User != root { // see RevokeUser
+				c.HadUser, changed = true, true
+			}
+		}
+	}
+	for i := range r.Tokens {
+		switch t := &r.Tokens[i]; {
+		case t.Revoked:
+		case unauthorized(t.Origin, users):
+			t.Revoked, t.Secret, revoked = true, nil, append(revoked, t.ID)
+		default:
+			confirm(&t.Origin)
+		}
+	}
+	return revoked, changed || len(revoked) > 0
+}
+
+// trace derives Origin.Via from Origin.By, because release 0.4.0 neither sets nor keeps it.
+//
+// If authentication is enabled already, nobody knows whether it was when a credential was obtained. A user without the
+// role root may then be a former administrator, whose clients must keep working. So trace considers only credentials
+// that act as root, and doesn't follow "user NAME", which usually stands for a password.
+func (r *Record) trace(users pki.Users) {
+	follow := func(o pki.Origin) pki.Origin {
+		by := o.By
+		for range len(r.Certificates) + len(r.Tokens) { // a token that was added again may close a cycle
+			kind, id, _ := strings.Cut(by, " ")
+			s, _ := hex.DecodeString(id)
+			switch c := r.certificate(s); {
+			case kind == "token" && r.token(id) != nil:
+				by = r.token(id).Origin.By
+			case kind == "certificate" && c != nil:
+				o, by = through(o, c.User), c.Origin.By
+			case kind == "user" && !users.Enabled():
+				return through(o, id)
+			default:
+				return o
+			}
+		}
+		return o
+	}
+	for i, c := range r.Certificates {
+		if !users.Enabled() || users.HasRole(c.User, root) {
+			r.Certificates[i].Origin = follow(c.Origin)
+		}
+	}
+	for i, t := range r.Tokens {
+		r.Tokens[i].Origin = follow(t.Origin)
+	}
+}
+
+// maxDeleted is the number of names that Record.Deleted keeps.
+const maxDeleted = 1000
+
+// RevokeUser revokes the certificates of a user who is about to be deleted. It spares those of root: that name always
+// means the administrator, who may delete and add the user while authentication is disabled.
+func (r *Record) RevokeUser(name string, now time.Time) (revoked []string, changed bool) {
+	if name == root || name == "" {
+		return nil, false
+	}
+	forget := func(o *pki.Origin) { // the roles of a later user of that name must not count
+		if slices.Contains(o.Users(), name) {
+			o.Via, changed = nobody, true
+		}
+	}
+	for i := range r.Certificates {
+		c := &r.Certificates[i]
+		if forget(&c.Origin); c.User == name && c.Revoked == 0 {
+			c.Revoked, revoked = now.Unix(), append(revoked, c.Serial.String())
+		}
+	}
+	for i := range r.Tokens {
+		forget(&r.Tokens[i].Origin)
+	}
+	if r.incomplete() && !r.revokesUnlisted(name) {
+		r.Deleted, changed = slices.Concat(r.Deleted[max(0, len(r.Deleted)+1-maxDeleted):], []string{name}), true
+	}
+	return revoked, changed || len(revoked) > 0
+}
+
+// revokesUnlisted reports whether a user's certificates are revoked if the trust record doesn't list them.
+func (r *Record) revokesUnlisted(user string) bool {
+	return r.OnlyListed || slices.Contains(r.Deleted, user)
+}

@@ -1,0 +1,47 @@
+package server
+
+import (
+	"context"
+	"crypto/x509"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/pki"
+)
+
+// revocations connects the cluster's certificates and tokens with the users in the store.
+type revocations struct {
+	*muster.Authority
+	store *kv.Store
+}
+
+// Review implements etcdapi.Credentials.
+func (r revocations) Review(ctx context.Context) error {
+	return r.Authority.Review(ctx, func() pki.Users { return r.store.Auth() })
+}
+
+// CheckRevoked implements gate.Revocations. It includes what the next review will revoke because of its origin.
+func (r revocations) CheckRevoked(ctx context.Context, cert *x509.Certificate) (bool, error) {
+	revoked, err := r.Authority.CheckRevoked(ctx, cert)
+	return revoked || r.Unauthorized(cert, r.store.Auth()), err
+}
+
+// reviewCredentials calls [muster.Authority.Review] after each change of users or credentials, until ctx ends. That
+// covers a crash, a migration, and requests to a member of an earlier release.
+func (s *Server) reviewCredentials(ctx context.Context) {
+	type state struct {
+		users *kv.Auth
+		trust uint64
+	}
+	var reviewed state
+	for s.authority != nil && wait.Sleep(ctx, anonymousInterval) == nil {
+		if now := (state{s.store.Auth(), s.authority.Trust().Version}); now != reviewed {
+			attempt, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+			if (revocations{s.authority, s.store}).Review(attempt) == nil { // it fails without a quorum
+				reviewed = now
+			}
+			cancel()
+		}
+	}
+}
