@@ -3,6 +3,7 @@ package muster
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"slices"
 	"strings"
 
@@ -60,6 +61,9 @@ func (a *Authority) AddToken(ctx context.Context, token string) error {
 		origin, err := a.origin(r)
 		if err != nil {
 			return false, err
+		}
+		if !trust.EndOf(a.caller.Certificate).IsZero() { // a node that joins with the token would stay
+			return false, errors.New("a certificate with an end can't add cluster tokens")
 		}
 		keeper.RevokeReplaced(r, t)
 		return r.AddToken(t, origin, a.keyring.Clock.Now())

@@ -54,39 +54,58 @@ func (a *Authority) origin(r *trust.Record) (pki.Origin, error) {
 //
 // The cluster lists the certificate until it expires. Issue is refused while 10,000 are listed.
 func (a *Authority) Issue(ctx context.Context, user string, key crypto.PublicKey, ttl time.Duration) ([]byte, error) {
+	return a.IssueWith(ctx, key, pki.Terms{User: user, TTL: ttl})
+}
+
+// IssueWith is like [Authority.Issue], but can give the certificate an end, or issue it for a proxy. The first such
+// certificate makes the cluster require a feature, so it is refused while a member of release 0.4.0 is running.
+func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Terms) ([]byte, error) {
 	refused := func(format string, args ...any) error {
 		return &RefusedError{Code: event.CodeInvalid, Reason: fmt.Sprintf(format, args...)}
 	}
 	switch {
-	case user == "" || len(user) > maxName || !utf8.ValidString(user):
+	case t.Proxy && t.User != "":
+		return nil, refused("the certificate of a proxy has no user")
+	case !t.Proxy && t.User == "" || len(t.User) > maxName || !utf8.ValidString(t.User):
 		return nil, refused("the name of a user must be UTF-8 of 1 to %d bytes", maxName)
-	case trust.ContainsToken(user): // the list and each handshake would show it
+	case trust.ContainsToken(t.User): // the list and each handshake would show it
 		return nil, refused("the name of a user must not contain a token")
-	case ttl <= 0:
-		return nil, refused("a certificate must be valid for a positive time, not for %s", ttl)
+	case t.TTL <= 0:
+		return nil, refused("a certificate must be valid for a positive time, not for %s", t.TTL)
+	case t.MaxTTL != 0 && t.MaxTTL < time.Second:
+		return nil, refused("the end of a certificate must be at least 1s away, not %s", t.MaxTTL)
 	}
-	return a.sign(ctx, func(r *trust.Record) ([]byte, error) {
+	list := a.node.node().Keyring.ListCertificate
+	if t.Proxy || t.MaxTTL > 0 {
+		list = a.node.node().Keyring.ListLimitedCertificate
+	}
+	return signAndList(ctx, list, func(r *trust.Record) ([]byte, error) {
 		// The caller is checked inside the edit, so that no revocation can come between the check and the signature.
 		origin, err := a.origin(r)
 		if err != nil {
 			return nil, err
 		}
-		return r.Issue(user, key, ttl, origin, a.keyring.Clock.Now())
+		return r.Issue(key, t, origin, trust.EndOf(a.caller.Certificate), a.keyring.Clock.Now())
 	})
 }
 
 // Renew is like [Authority.Issue] for a certificate with the same user, key and lifetime as old. The newest
 // authority signs it. It takes the place of old in the list, and is revoked together with old.
-// Renew is refused unless old is a valid client certificate of the cluster.
+// Renew is refused unless old is a valid client certificate of the cluster. If old has an end, the renewal expires
+// then at the latest; see [pki.Terms].
 func (a *Authority) Renew(ctx context.Context, old *x509.Certificate) ([]byte, error) {
-	return a.sign(ctx, func(r *trust.Record) ([]byte, error) { return r.Renew(old, a.keyring.Clock.Now()) })
+	return signAndList(ctx, a.node.node().Keyring.ListCertificate, func(r *trust.Record) ([]byte, error) {
+		return r.Renew(old, a.keyring.Clock.Now())
+	})
 }
 
-// sign calls the function sign, and returns its certificate once the cluster has added the certificate to the trust
-// record, its replicated list of authorities, cluster tokens and certificates.
-func (a *Authority) sign(ctx context.Context, sign func(*trust.Record) ([]byte, error)) ([]byte, error) {
+// signAndList calls sign, and returns its certificate once list has added the certificate to the trust
+// record, the cluster's replicated list of authorities, cluster tokens and certificates.
+func signAndList(
+	ctx context.Context, list func(context.Context, trust.Edit) error, sign func(*trust.Record) ([]byte, error),
+) ([]byte, error) {
 	var chain []byte
-	err := a.node.node().Keyring.ListCertificate(ctx, func(r *trust.Record) (changed bool, err error) {
+	err := list(ctx, func(r *trust.Record) (changed bool, err error) {
 		chain, err = sign(r)
 		return err == nil, err
 	})

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/x509"
@@ -22,6 +23,8 @@ type CertificateRequest struct {
 	User      string        `json:"user"`
 	PublicKey string        `json:"public_key"` // PEM, of the type PUBLIC KEY
 	TTL       time.Duration `json:"ttl_ns"`
+	MaxTTL    time.Duration `json:"max_ttl_ns,omitempty"` // see [pki.Terms], also for Proxy
+	Proxy     bool          `json:"proxy,omitempty"`
 }
 
 // Certificate is the response to POST /v1/trust/certificates, and to a renewal.
@@ -32,6 +35,7 @@ type Certificate struct {
 	Expires     time.Time `json:"expires"`
 	Serial      string    `json:"serial"`            // in hexadecimal
 	Warning     string    `json:"warning,omitempty"` // for people: the certificate will be revoked before it expires
+	Ends        time.Time `json:"ends,omitzero"`     // no renewal is valid after it
 }
 
 // Revocation is the response to POST /v1/trust/certificates/{serial}/revoke.
@@ -83,12 +87,22 @@ func originWarning(o pki.Origin) string {
 
 // Issue returns a client certificate for a user. See [muster.Authority.Issue].
 func (c *Client) Issue(ctx context.Context, user string, key crypto.PublicKey, ttl time.Duration) (issued Certificate, err error) {
+	return c.IssueWith(ctx, key, pki.Terms{User: user, TTL: ttl})
+}
+
+// IssueWith returns a client certificate on the given terms. See [muster.Authority.IssueWith].
+func (c *Client) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Terms) (issued Certificate, err error) {
 	der, err := x509.MarshalPKIXPublicKey(key)
 	if err != nil {
 		return issued, err
 	}
-	req := CertificateRequest{user, string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})), ttl}
-	return Post[Certificate](ctx, c, "/v1/trust/certificates", req)
+	req := CertificateRequest{User: t.User, TTL: t.TTL, MaxTTL: t.MaxTTL, Proxy: t.Proxy}
+	req.PublicKey = string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}))
+	path := "/v1/trust/certificates"
+	if t.MaxTTL != 0 || t.Proxy {
+		path += "/limited" // release 0.4.0 would ignore the limits at the other path
+	}
+	return Post[Certificate](ctx, c, path, req)
 }
 
 func issue(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
@@ -97,14 +111,15 @@ func issue(ctx context.Context, r *http.Request, a *muster.Authority) (any, erro
 		return nil, err
 	}
 	block, _ := pem.Decode([]byte(req.PublicKey))
-	if block == nil || req.User == "" || req.TTL <= 0 {
+	if block == nil || req.User == "" && !req.Proxy || req.TTL <= 0 {
 		return nil, fmt.Errorf("%w: want a JSON object with user, public_key in PEM, and a positive ttl_ns", muster.ErrConfig)
 	}
 	key, err := x509.ParsePKIXPublicKey(block.Bytes)
 	if err != nil {
 		return nil, fmt.Errorf("%w: public_key is not a public key, as `openssl pkey -pubout` prints it", muster.ErrConfig)
 	}
-	chain, err := a.For(senderOf(ctx)).Issue(ctx, req.User, key, req.TTL)
+	terms := pki.Terms{User: req.User, Proxy: req.Proxy, TTL: req.TTL, MaxTTL: req.MaxTTL}
+	chain, err := a.For(senderOf(ctx)).IssueWith(ctx, key, terms)
 	if err != nil {
 		return nil, fmt.Errorf("issue a certificate: %w", err)
 	}
@@ -141,10 +156,10 @@ func describeCertificate(a *muster.Authority, chain []byte, verb string) (out Ce
 		Serial:      fmt.Sprintf("%X", leaf.SerialNumber.Bytes()),
 	}
 	out.Done = fmt.Sprintf("the certificate %s was %s for %s, and is valid until %s",
-		out.Serial, verb, leaf.Subject.CommonName, leaf.NotAfter.Format(time.RFC3339))
+		out.Serial, verb, cmp.Or(leaf.Subject.CommonName, "a proxy"), leaf.NotAfter.Format(time.RFC3339))
 	listed := a.Certificates().Certificates
 	if i := slices.IndexFunc(listed, func(c pki.CertificateInfo) bool { return c.Includes(out.Serial) }); i >= 0 {
-		out.Warning = originWarning(listed[i].Origin)
+		out.Warning, out.Ends = originWarning(listed[i].Origin), listed[i].Ends
 	}
 	return out, nil
 }
@@ -206,8 +221,8 @@ func (h *Handler) revokeCertificate(ctx context.Context, r *http.Request, a *mus
 		return nil, err
 	}
 	out := Revocation{Revoked: info}
-	out.Done = fmt.Sprintf("the certificate %X of %s was revoked, with all its renewals", serial.Bytes(), info.User)
-	if info.User == "" {
+	out.Done = fmt.Sprintf("the certificate %X of %s was revoked, with all its renewals", serial.Bytes(), cmp.Or(info.User, "a proxy"))
+	if info.User == "" && !info.Proxy {
 		out.Done = fmt.Sprintf("the serial number %X was revoked; the cluster can't tell whether a certificate has it", serial.Bytes())
 	}
 	out.Done += h.silentMembers(ctx)

@@ -89,6 +89,7 @@ func NewHandler(cfg Config) *Handler {
 	h.Handle("GET /v1/trust/authorities", h.withAuthority(authorities))
 	h.Handle("GET /v1/trust/certificates", h.withAuthority(certificates))
 	h.Handle("POST /v1/trust/certificates", h.withAuthority(issue))
+	h.Handle("POST /v1/trust/certificates/limited", h.withAuthority(issue))
 	h.Handle("POST /v1/trust/certificates/{serial}/revoke", h.withAuthority(h.revokeCertificate))
 	h.Handle("POST /v1/trust/certificates/revoke-all", h.withAuthority(h.revokeAll))
 	h.Handle("POST /v1/trust/renew", h.withAuthority(renew))

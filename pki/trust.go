@@ -61,6 +61,22 @@ type CertificateInfo struct {
 	Renewals  int       `json:"renewals,omitempty"`
 	Revoked   bool      `json:"revoked,omitempty"`
 	Origin    Origin    `json:"origin,omitzero"`
+	Ends      time.Time `json:"ends,omitzero"`   // no renewal is valid after it; zero: renewals are not limited
+	Proxy     bool      `json:"proxy,omitempty"` // see [Terms]
+}
+
+// Terms describes a client certificate that is to be issued.
+type Terms struct {
+	// User is the common name. It must be empty if Proxy is set, and only then.
+	User string
+	// Proxy asks for a certificate without a common name, as etcd's grpc-proxy needs it. Such a certificate stands for
+	// no user, and can't obtain certificates or cluster tokens.
+	Proxy bool
+	// TTL is how long the certificate, and each renewal, is valid.
+	TTL time.Duration
+	// MaxTTL is the time from now until the certificate's end, which neither it nor a renewal passes. 0 means no end.
+	// Certificates that are obtained with this one end with it, and it can't add cluster tokens.
+	MaxTTL time.Duration
 }
 
 // Includes reports whether the certificate with a serial number belongs to c. Serial numbers are written as

@@ -211,7 +211,9 @@ func refuse(w http.ResponseWriter, err error, scheme, message string) {
 		e.Code, code = admin.CodeOverloaded, http.StatusTooManyRequests
 	case c == codes.PermissionDenied:
 		e.Code, code = admin.CodePermissionDenied, http.StatusForbidden
-		e.Message += ": only root may change the cluster, or see its tokens, backups, load, space and profiles, while authentication is enabled"
+		if errors.Is(err, kv.ErrPermissionDenied) {
+			e.Message += ": only root may change the cluster, or see its tokens, backups, load, space and profiles, while authentication is enabled"
+		}
 	default:
 		e.Code, e.Message, code = admin.CodeUnauthenticated, cmp.Or(message, e.Message), http.StatusUnauthorized
 		w.Header().Set("WWW-Authenticate", scheme+` realm="muster"`)

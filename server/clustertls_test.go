@@ -407,7 +407,8 @@ func TestCertificateEndsWithItsUser(t *testing.T) {
 		awaitEnd()
 
 		// As with etcd, a password takes precedence over the name in a certificate.
-		m.must(m.etcd(clientv3.Config{TLS: ann, Username: "root", Password: "secret"}).Put(m.ctx, "b", ""))
+		eve := m.certified("eve", time.Hour)
+		m.must(m.etcd(clientv3.Config{TLS: eve, Username: "root", Password: "secret"}).Put(m.ctx, "b", ""))
 	})
 }
 

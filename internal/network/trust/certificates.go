@@ -63,6 +63,8 @@ type certificate struct {
 	Renewals  int        `json:"n,omitempty"`
 	Origin    pki.Origin `json:"o,omitzero"`
 	HadUser   bool       `json:"h,omitempty"` // User has existed since the certificate was issued
+	Ends      time.Time  `json:"z,omitzero"`  // no renewal is valid after it; zero: none
+	Proxy     bool       `json:"p,omitempty"`
 }
 
 func (c certificate) info() pki.CertificateInfo {
@@ -73,6 +75,8 @@ func (c certificate) info() pki.CertificateInfo {
 		Renewals:  c.Renewals,
 		Revoked:   c.Revoked != 0,
 		Origin:    c.Origin,
+		Ends:      c.Ends,
+		Proxy:     c.Proxy,
 	}
 	if c.Expires != 0 {
 		out.Issued, out.Expires = time.Unix(c.Issued, 0).UTC(), time.Unix(c.Expires, 0).UTC()
@@ -90,6 +94,8 @@ func entryOf(leaf *x509.Certificate, authorityID string) certificate {
 		Issued:    leaf.NotBefore.Add(clientBackdating).Unix(),
 		Expires:   leaf.NotAfter.Unix(),
 		Authority: authorityID,
+		Ends:      EndOf(leaf),
+		Proxy:     leaf.Subject.CommonName == "",
 	}
 }
 
@@ -138,14 +144,17 @@ func (r *Record) checkRoom() error {
 		"`muster cert renew` adds none, and `muster cert revoke --all` ends them all", len(r.Certificates))
 }
 
-// Issue signs a client certificate for a user, and lists it in the trust record. It returns the certificate and its
-// chain in PEM.
-func (r *Record) Issue(user string, key crypto.PublicKey, ttl time.Duration, origin pki.Origin, now time.Time) ([]byte, error) {
+// Issue signs a client certificate on the given terms, and lists it in the trust record. It returns the certificate
+// and its chain in PEM. The certificate ends at latest, unless that is zero or the terms have an earlier end.
+func (r *Record) Issue(key crypto.PublicKey, t pki.Terms, origin pki.Origin, latest, now time.Time) ([]byte, error) {
 	if err := r.checkRoom(); err != nil {
 		return nil, err
 	}
-	c := certificate{Serial: newSerial(nil), User: user, Origin: origin}
-	chain, err := r.sign(&c, key, ttl, now)
+	c := certificate{Serial: newSerial(nil), User: t.User, Proxy: t.Proxy, Origin: origin, Ends: latest}
+	if end := now.Add(t.MaxTTL).UTC().Truncate(time.Second); t.MaxTTL > 0 && (latest.IsZero() || end.Before(latest)) {
+		c.Ends = end
+	}
+	chain, err := r.sign(&c, key, t.TTL, now)
 	if err == nil {
 		r.Certificates = append(r.Certificates, c)
 	}
@@ -153,7 +162,7 @@ func (r *Record) Issue(user string, key crypto.PublicKey, ttl time.Duration, ori
 }
 
 // Renew signs a new client certificate with the user, the key and the lifetime of leaf, and returns it with its chain
-// in PEM. Revoking either certificate revokes both.
+// in PEM. It is not valid after the end of leaf. Revoking either certificate revokes both.
 func (r *Record) Renew(leaf *x509.Certificate, now time.Time) ([]byte, error) {
 	// Check leaf against the trust record that is being edited, not the one of the handshake. The edit is committed
 	// only on top of this version, so no renewal can follow a revocation.
@@ -198,6 +207,10 @@ func (r *Record) sign(c *certificate, key crypto.PublicKey, ttl time.Duration, n
 		return nil, err
 	}
 	template := leafTemplate(c.User, now.Add(-clientBackdating), now.Add(ttl), x509.ExtKeyUsageClientAuth)
+	if !c.Ends.IsZero() && c.Ends.Before(template.NotAfter) {
+		template.NotAfter = c.Ends
+	}
+	template.Subject.OrganizationalUnit = c.units()
 	template.SerialNumber = new(big.Int).SetBytes(c.Serial)
 	der, err := s.sign(template, key)
 	if err != nil {
@@ -292,6 +305,7 @@ func (c *keys) indexCertificates() {
 	for i, entry := range r.Certificates {
 		c.certificates[entry.Serial.family()] = &r.Certificates[i]
 		c.hasRevoked = c.hasRevoked || entry.Revoked != 0
+		c.hasLimited = c.hasLimited || entry.units() != nil
 	}
 }
 

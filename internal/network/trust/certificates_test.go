@@ -32,7 +32,7 @@ func issueUnlisted(r *Record, ttl time.Duration, now time.Time) *x509.Certificat
 func TestRenewalsKeepTheLifetimeAndOneEntry(t *testing.T) {
 	now := time.Now()
 	r := recordAt(now)
-	first := leafOf(r.Issue("ann", clientKey, time.Hour+700*time.Millisecond, pki.Origin{}, now))
+	first := leafOf(r.Issue(clientKey, pki.Terms{User: "ann", TTL: time.Hour+700*time.Millisecond}, pki.Origin{}, time.Time{}, now))
 	leaf := first
 	for range 100 {
 		now = now.Add(20*time.Minute + 300*time.Millisecond)
@@ -92,7 +92,7 @@ func TestUnlistedCertificatesCanBeRevoked(t *testing.T) {
 		t.Errorf("after the revocation: %v, %+v", err, r.Certificates)
 	}
 	r.RevokeAll()
-	if r.list(other, time.Now()) || !r.revokes(bySerial) || !r.revokes(other) || r.revokes(leafOf(r.Issue("ann", clientKey, time.Hour, pki.Origin{}, now))) {
+	if r.list(other, time.Now()) || !r.revokes(bySerial) || !r.revokes(other) || r.revokes(leafOf(r.Issue(clientKey, pki.Terms{User: "ann", TTL: time.Hour}, pki.Origin{}, time.Time{}, now))) {
 		t.Errorf("after all were revoked: %+v", r.Certificates)
 	}
 }
@@ -103,7 +103,7 @@ func TestFullListFitsIntoAMessage(t *testing.T) {
 	origin := pki.Origin{By: "certificate " + newSerial(nil).String(), Member: "0123456789abcdef", Address: "192.168.100.100:2379"}
 	for _, user := range []string{"application-with-a-long-name", strings.Repeat("<", 255)} {
 		r := recordAt(now)
-		leaf := leafOf(r.Issue(user, clientKey, time.Hour, origin, now))
+		leaf := leafOf(r.Issue(clientKey, pki.Terms{User: user, TTL: time.Hour}, origin, time.Time{}, now))
 		for r.checkRoom() == nil {
 			for range 100 {
 				c := r.Certificates[0]
@@ -111,7 +111,7 @@ func TestFullListFitsIntoAMessage(t *testing.T) {
 				r.Certificates = append(r.Certificates, c)
 			}
 		}
-		if _, err := r.Issue(user, clientKey, time.Hour, origin, now); err == nil {
+		if _, err := r.Issue(clientKey, pki.Terms{User: user, TTL: time.Hour}, origin, time.Time{}, now); err == nil {
 			t.Error("a certificate was added to the full list")
 		}
 		leafOf(r.Renew(leaf, now))
@@ -139,7 +139,7 @@ func TestProofNeedsAValidTokenAndTheSameRequest(t *testing.T) {
 func TestExpiredCredentialsObtainNothing(t *testing.T) {
 	now := time.Now()
 	r, anonymous := recordAt(now), pki.Origin{By: "anonymous", Member: "1", Address: "127.0.0.1:2379"}
-	leaf := leafOf(r.Issue("root", clientKey, time.Second, anonymous, now))
+	leaf := leafOf(r.Issue(clientKey, pki.Terms{User: "root", TTL: time.Second}, anonymous, time.Time{}, now))
 	now = now.Add(2 * time.Second)
 	r.dropExpired(now)
 	if origin, err := r.OriginOfCertificate(leaf, "own", false, now); err == nil {

@@ -49,6 +49,9 @@ func (r *Record) originOfClient(leaf *x509.Certificate, now time.Time) (origin p
 	if r.revokes(leaf) {
 		return origin, ErrRevoked
 	}
+	if leaf.Subject.CommonName == "" {
+		return origin, errProxy
+	}
 	s := serialOf(leaf.SerialNumber)
 	// The new credential inherits the origin of the caller's certificate, which says who first obtained it. Otherwise
 	// an anonymous caller could use its certificate to get another one that RevokeAnonymous doesn't find.

@@ -15,6 +15,9 @@ import (
 // own user, once that user exists. A certificate or cluster token that was obtained while authentication was disabled
 // depends on the users in [pki.Origin.Via], until they turn out to have the role root.
 
+// Users is an alias for the packages that may not import pki.
+type Users = pki.Users
+
 // root is the name of the administrator, and of the role that may obtain credentials.
 const root = "root"
 
@@ -140,13 +143,18 @@ func (r *Record) RevokeUser(name string, now time.Time) (revoked []string, chang
 		}
 	}
 	for i := range r.Certificates {
-		c := &r.Certificates[i]
-		if forget(&c.Origin); c.User == name && c.Revoked == 0 {
+		switch c := &r.Certificates[i]; {
+		case c.Revoked != 0:
+		case c.User == name:
 			c.Revoked, revoked = now.Unix(), append(revoked, c.Serial.String())
+		default:
+			forget(&c.Origin)
 		}
 	}
 	for i := range r.Tokens {
-		forget(&r.Tokens[i].Origin)
+		if !r.Tokens[i].Revoked {
+			forget(&r.Tokens[i].Origin)
+		}
 	}
 	if r.incomplete() && !r.revokesUnlisted(name) {
 		r.Deleted, changed = slices.Concat(r.Deleted[max(0, len(r.Deleted)+1-maxDeleted):], []string{name}), true

@@ -16,6 +16,10 @@ const FeatureToken cluster.Feature = "muster/token"
 // FeatureRevocation means that members refuse the client certificates that the cluster has revoked.
 const FeatureRevocation cluster.Feature = "muster/certificate-revocation"
 
+// FeatureCertificateLimits means that members enforce the end of a client certificate, and give a certificate without
+// a user no rights of root.
+const FeatureCertificateLimits cluster.Feature = "muster/certificate-limits"
+
 // FeatureTypedFormat is format 2 of package typed, which has the same constant. It is a feature of the library,
 // because programs that call typed.New write their Config themselves.
 const FeatureTypedFormat cluster.Feature = "muster/typed-format-2"
@@ -39,6 +43,7 @@ var SettingFeatures = map[string]cluster.Feature{"join": FeatureJoinPolicy, "min
 // new feature also gets a line in test/repo/formats_test.go.
 var LibraryFeatures = cluster.Features{
 	FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat, FeatureNodeRoles, FeatureRecoveryCommand, FeatureWitnessToken,
+	FeatureCertificateLimits,
 }
 
 // Describe returns the name of f for a message, such as `the feature "migration"` or

@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
 	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/pki"
 )
 
 // This file changes the cluster's list of client certificates.
@@ -49,6 +48,25 @@ func (k *Keeper) commitCertificates(edit trust.Edit) error {
 
 // RevokeCertificates is like Edit for an edit that revokes client certificates.
 func (k *Keeper) RevokeCertificates(ctx context.Context, why string, edit trust.Edit) error {
+	const refusal = "nothing was revoked, because a member of release 0.3.0 would still accept the certificate: "
+	if err := k.requireFor(ctx, edit, wire.FeatureRevocation, refusal); err != nil {
+		return err
+	}
+	return k.Edit(ctx, why, edit)
+}
+
+// ListLimitedCertificate is like ListCertificate for a certificate with an end, or without a user.
+func (k *Keeper) ListLimitedCertificate(ctx context.Context, edit trust.Edit) error {
+	const refusal = "nothing was issued, because a member of release 0.4.0 or earlier would ignore the certificate's limits: "
+	if err := k.requireFor(ctx, edit, wire.FeatureCertificateLimits, refusal); err != nil {
+		return err
+	}
+	return k.ListCertificate(ctx, edit)
+}
+
+// requireFor requires a feature without which a member would ignore the result of edit. It doesn't commit the edit.
+// refusal begins the error if a member lacks the feature.
+func (k *Keeper) requireFor(ctx context.Context, edit trust.Edit, f cluster.Feature, refusal string) error {
 	// A request that is refused anyway must not keep the members from going back to an earlier release.
 	err := k.Edit(ctx, "", func(r *trust.Record) (bool, error) {
 		_, err := edit(r)
@@ -57,30 +75,36 @@ func (k *Keeper) RevokeCertificates(ctx context.Context, why string, edit trust.
 	if err != nil {
 		return err
 	}
-	// Require support for revocation first, because a member without it would ignore the revocation. Don't wait for
-	// members that are down, because a stolen certificate must be revoked at once. watchRevocations later makes the
-	// whole cluster require the feature.
-	if err := k.Features.RequireOfRunning(ctx, wire.FeatureRevocation); err != nil {
-		// Some members may have recorded the feature, but the outcome of the revocation is known.
-		return k.RefusedError(string(wire.RefusedFeature),
-			"nothing was revoked, because a member of release 0.3.0 would still accept the certificate: "+joinErrors(err))
+	// Don't wait for members that are down, because a stolen certificate must be revoked at once. watchFeature later
+	// makes the whole cluster require the feature.
+	if err := k.Features.RequireOfRunning(ctx, f); err != nil {
+		// Some members may have recorded the feature, but the outcome of the edit is known.
+		return k.RefusedError(string(wire.RefusedFeature), refusal+joinErrors(err))
 	}
-	return k.Edit(ctx, why, edit)
+	return nil
 }
 
-// watchRevocations makes the cluster require wire.FeatureRevocation once a certificate is revoked. It runs until
-// the node ends.
+// watchRevocations makes the cluster require the features that its revoked and its limited certificates need. It runs
+// until the node ends.
 func (k *Keeper) watchRevocations() {
+	k.Live.Go(func() {
+		k.watchFeature(wire.FeatureCertificateLimits, k.Keyring.HasLimited, "a member may ignore the limits of client certificates")
+	})
+	k.watchFeature(wire.FeatureRevocation, k.Keyring.HasRevoked, "a member may still accept the client certificates that were revoked")
+}
+
+// watchFeature makes the cluster require f once used returns true. It logs warning if that fails.
+func (k *Keeper) watchFeature(f cluster.Feature, used func() bool, warning string) {
 	for warned := false; wait.Sleep(k.Live.Context(), checkInterval) == nil; {
-		if !k.Keyring.HasRevoked() || k.Live.View().Membership.Features.Has(wire.FeatureRevocation) {
+		if !used() || k.Live.View().Membership.Features.Has(f) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(k.Live.Context(), 3*member.CallTimeout)
 		if _, err := k.Cluster.ReadIndex(ctx); err == nil {
-			err := k.Features.RequireOfRunning(ctx, wire.FeatureRevocation)
+			err := k.Features.RequireOfRunning(ctx, f)
 			if err != nil && !warned && k.Live.Context().Err() == nil {
 				warned = true
-				k.Live.Logger.Warn("a member may still accept the client certificates that were revoked", "err", joinErrors(err))
+				k.Live.Logger.Warn(warning, "err", joinErrors(err))
 			}
 		}
 		cancel()
@@ -119,7 +143,7 @@ func (k *Keeper) RevokeAnonymous(ctx context.Context, open func(address string) 
 }
 
 // Review revokes the certificates and tokens that have lost a user on which they depend; see muster.Authority.Review.
-func (k *Keeper) Review(ctx context.Context, users func() pki.Users) error {
+func (k *Keeper) Review(ctx context.Context, users func() trust.Users) error {
 	due := false
 	if k.Keyring.Version() > 0 {
 		_, _, _ = k.Keyring.Edit(func(r *trust.Record) (bool, error) { // only tries the edit on a copy

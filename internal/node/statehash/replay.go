@@ -119,7 +119,9 @@ func (h *Hashes) NoteClosedByMachine() { h.replay.closedByMachine = true }
 func (h *Hashes) newHashFile() hashFile {
 	// Saved hashes are ignored if the list of features differs. These features are new since 0.4.0 and change no
 	// result, so they are left out. Otherwise the replay would not be checked after that upgrade.
-	features := h.cfg.Features.Without(cluster.Features{wire.FeatureRecoveryCommand, wire.FeatureWitnessToken})
+	features := h.cfg.Features.Without(cluster.Features{
+		wire.FeatureRecoveryCommand, wire.FeatureWitnessToken, wire.FeatureCertificateLimits,
+	})
 	return hashFile{
 		Self:       h.cfg.Self,
 		Generation: h.cfg.Node.Status().Generation,

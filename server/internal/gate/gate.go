@@ -3,6 +3,9 @@
 // password. While authentication is enabled, a certificate suffices only if its user exists. The gate decides
 // only whether a request is handled at all; package etcdapi checks permissions.
 //
+// A proxy's certificate has no user. While authentication is disabled, it suffices for requests that don't need root.
+// Otherwise it suffices only for its own renewal.
+//
 // Connections without TLS are not checked. They belong to an address that was configured as plain text, or to
 // the process itself.
 package gate
@@ -14,10 +17,13 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -45,6 +51,8 @@ var (
 		"muster: the client certificate of this connection has expired. "+getCertificate)
 	errRevoked = status.Error(codes.Unauthenticated,
 		"muster: the client certificate was revoked. "+getCertificate)
+	errProxy = status.Error(codes.PermissionDenied,
+		"etcdserver: permission denied: the certificate of a proxy gives access only to keys, leases, locks and the status")
 	errDistrusted = status.Error(codes.Unauthenticated,
 		"muster: the authority of this connection's client certificate was retired, or its token was revoked or has expired")
 )
@@ -99,6 +107,9 @@ type admitted struct {
 // userOf returns the user for whom a verified certificate was issued.
 func userOf(chains [][]*x509.Certificate) string { return chains[0][0].Subject.CommonName }
 
+// isProxy reports whether a client has a verified certificate without a user.
+func isProxy(chains [][]*x509.Certificate) bool { return len(chains) > 0 && userOf(chains) == "" }
+
 // suffices reports whether a verified client certificate is enough to admit a request without a password.
 func suffices(users Users, chains [][]*x509.Certificate) bool {
 	if len(chains) == 0 {
@@ -144,9 +155,11 @@ func (g *Gate) checkCertificate(ctx context.Context, chains [][]*x509.Certificat
 	return nil
 }
 
-// admit returns an error unless the client has a valid certificate that suffices, or loggedIn returns true.
+// admit returns an error unless the client has a valid certificate that suffices for a request that needs the
+// permission p, or loggedIn returns true.
 func (g *Gate) admit(
-	ctx context.Context, users Users, conn budget.Conn, state *tls.ConnectionState, loggedIn func() (bool, error),
+	ctx context.Context, users Users, conn budget.Conn, state *tls.ConnectionState, p route.Permission,
+	loggedIn func() (bool, error),
 ) error {
 	if state == nil {
 		return nil
@@ -155,7 +168,7 @@ func (g *Gate) admit(
 	if len(chains) > 0 {
 		if err := g.checkCertificate(ctx, chains); err != nil {
 			g.track(conn, chains, false)
-			if errors.Is(err, errRevoked) && users.KnowsUsers() && !suffices(users, chains) {
+			if errors.Is(err, errRevoked) && users.KnowsUsers() && !isProxy(chains) && !suffices(users, chains) {
 				return status.Errorf(codes.Unauthenticated,
 					"muster: the client certificate was revoked, and its user %q does not exist", userOf(chains))
 			}
@@ -167,7 +180,12 @@ func (g *Gate) admit(
 			return err
 		}
 	}
-	if suffices(users, chains) {
+	proxy := isProxy(chains)
+	if proxy && p == route.Certificate { // it renews itself
+		g.track(conn, chains, false)
+		return nil
+	}
+	if suffices(users, chains) && (!proxy || p != route.Root) {
 		g.track(conn, chains, true)
 		return nil
 	}
@@ -178,6 +196,10 @@ func (g *Gate) admit(
 	case ok:
 		g.track(conn, chains, false)
 		return nil
+	case proxy && users.AuthEnabled():
+		return rpctypes.ErrGRPCPermissionDenied // as in etcd; the proxy's health check takes only this error for success
+	case proxy:
+		return errProxy
 	case len(chains) == 0 && users.AuthEnabled():
 		return errNoCredentials
 	case len(chains) == 0:
@@ -277,7 +299,14 @@ func (g *Gate) admitCall(ctx context.Context, method string) error {
 	if err != nil {
 		return err
 	}
-	return g.admit(ctx, users, conn, state, loggedIn)
+	// Who may change users could become root. A compaction belongs to the use of keys.
+	p := rule.Permission
+	if strings.HasPrefix(method, "/"+pb.Auth_ServiceDesc.ServiceName+"/") && p == route.ByRequest {
+		p = route.Root
+	} else if method == pb.KV_Compact_FullMethodName {
+		p = route.User
+	}
+	return g.admit(ctx, users, conn, state, p, loggedIn)
 }
 
 // connectionOf returns the client's connection for a gRPC call. The state is nil if the connection has no TLS.
@@ -303,7 +332,7 @@ func (g *Gate) AdmitHTTP(r *http.Request, to route.Route) (done func(), err erro
 		return func() {}, nil
 	}
 	conn := budget.HTTPClient(r).Conn
-	err = g.admit(r.Context(), g.Users, conn, r.TLS, func() (bool, error) {
+	err = g.admit(r.Context(), g.Users, conn, r.TLS, to.Permission, func() (bool, error) {
 		switch to.Permission {
 		case route.Login:
 			return mayLogIn(r.Context(), g.Users)

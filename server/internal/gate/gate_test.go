@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -53,7 +54,8 @@ func TestRequestThatEndsItsCredentialsGetsItsResponse(t *testing.T) {
 			go g.Run(t.Context())
 			conn, handled := new(fakeConn), 0
 			r := httptest.NewRequestWithContext(context.WithValue(t.Context(), http.LocalAddrContextKey, conn), http.MethodPost, "/", nil)
-			r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{NotAfter: time.Now().Add(time.Hour)}}}}
+			leaf := &x509.Certificate{Subject: pkix.Name{CommonName: "app"}, NotAfter: time.Now().Add(time.Hour)}
+			r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{leaf}}}
 			slow := func() {
 				if done, err := g.AdmitHTTP(r, route.Of(path)); err == nil {
 					defer done()

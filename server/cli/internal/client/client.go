@@ -230,7 +230,7 @@ var errNoResponse = errors.New("no response")
 // harmless.
 func changesNothing(req *http.Request) bool {
 	return req.Method == http.MethodGet || strings.HasSuffix(req.URL.Path, "/v1/trust/certificates") ||
-		strings.HasSuffix(req.URL.Path, "/v1/trust/renew")
+		strings.HasSuffix(req.URL.Path, "/v1/trust/certificates/limited") || strings.HasSuffix(req.URL.Path, "/v1/trust/renew")
 }
 
 // requestError converts the error of an HTTP request that got no response into an error for

@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
@@ -160,13 +161,13 @@ func (c *Client) ClusterFor(ctx context.Context, ttl time.Duration) (migrationst
 	if err != nil || c.token.tls == nil || !strings.HasPrefix(c.Addr, "https://") {
 		return out, err
 	}
-	issued, keyPEM, err := c.IssueWithKey(ctx, "root", ttl)
+	issued, keyPEM, err := c.IssueWithKey(ctx, pki.Terms{User: "root", TTL: ttl})
 	out.CA, out.Cert, out.Key, out.Insecure = issued.CA, issued.Certificate, string(keyPEM), false
 	return out, err
 }
 
 // IssueWithKey creates a private key, and has the cluster issue a certificate for it. The key is in PEM.
-func (c *Client) IssueWithKey(ctx context.Context, user string, ttl time.Duration) (issued admin.Certificate, key []byte, err error) {
+func (c *Client) IssueWithKey(ctx context.Context, t pki.Terms) (issued admin.Certificate, key []byte, err error) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return issued, nil, err
@@ -175,7 +176,7 @@ func (c *Client) IssueWithKey(ctx context.Context, user string, ttl time.Duratio
 	if err != nil {
 		return issued, nil, err
 	}
-	issued, err = c.Issue(ctx, user, private.Public(), ttl)
+	issued, err = c.IssueWith(ctx, private.Public(), t)
 	return issued, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
 }
 

@@ -2,6 +2,7 @@
 package trustcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/exit"
@@ -51,6 +53,7 @@ type ClientFiles struct {
 	User    string    `json:"user"`
 	Serial  string    `json:"serial,omitempty"`
 	Expires time.Time `json:"expires"`
+	Ends    time.Time `json:"ends,omitzero"`
 	Cert    string    `json:"cert"`
 	Key     string    `json:"key"`
 	CA      string    `json:"cacert"`
@@ -92,26 +95,39 @@ The command writes NAME.crt, NAME.key and NAME-ca.crt. ` + "`muster cert renew N
 Both commands need a quorum, so renew a certificate well before it expires.
 
 While authentication is disabled, every certificate gives full access. Afterwards it gives
-the permissions of the user, who need not have a password.`,
+the permissions of the user, who need not have a password. Deleting the user revokes it.
+
+--ttl doesn't limit renewals; --max-ttl does. With --proxy the certificate stands for no user,
+as ` + "`etcd grpc-proxy`" + ` demands, and NAME only names the files.
+Either flag ` + usage.EndsWayBack("0.5.0") + `.`,
 		Args: usage.Args(1, 1),
 	}
 	ttl := config.Duration(cmd.Flags(), "ttl", 24*time.Hour, "how long the certificate is valid, such as 12h or 7d")
+	maxTTL := config.Duration(cmd.Flags(), "max-ttl", 0,
+		"time until the certificate's end, which no renewal passes (default: no end)")
+	proxy := cmd.Flags().Bool("proxy", false, "issue a certificate without a user, for etcd's grpc-proxy")
 	dir := cmd.Flags().String("dir", ".", "directory for the files")
 	force := cmd.Flags().Bool("force", false, "also replace files that this command has not written")
 	return session.Command(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
 		if args[0] == "" || *ttl < time.Second {
 			return exit.Usagef("NAME must not be empty, and --ttl must be at least 1s")
 		}
+		if cmd.Flags().Changed("max-ttl") && *maxTTL < time.Second {
+			return exit.Usagef("--max-ttl must be at least 1s")
+		}
 		files := filesOf(args[0], *dir)
+		if *proxy {
+			files.User = ""
+		}
 		if err := files.checkRenewal(); err != nil && !*force {
 			return exit.WithHint(err, "Choose another directory with --dir, or replace the files with --force.")
 		}
-		issued, key, err := s.IssueWithKey(ctx, args[0], *ttl)
+		issued, key, err := s.IssueWithKey(ctx, pki.Terms{User: files.User, Proxy: *proxy, TTL: *ttl, MaxTTL: *maxTTL})
 		if err != nil {
 			return withoutCertificate(err)
 		}
 		warnOfAnonymous(p, issued)
-		files.Serial, files.Expires = issued.Serial, issued.Expires
+		files.Serial, files.Expires, files.Ends = issued.Serial, issued.Expires, issued.Ends
 		if err := files.write(issued, key); err != nil {
 			return fmt.Errorf("write the certificate: %w", err)
 		}
@@ -127,7 +143,7 @@ func (f ClientFiles) checkRenewal() error {
 	}
 	for _, path := range []string{f.Cert, f.Key, f.CA} {
 		if _, err := os.Lstat(path); err == nil {
-			return fmt.Errorf("%s exists, and is not from an earlier certificate for %s", path, f.User)
+			return fmt.Errorf("%s exists, and is not from an earlier certificate for %s", path, cmp.Or(f.User, "a proxy"))
 		}
 	}
 	return nil
@@ -159,6 +175,19 @@ func (f ClientFiles) write(issued admin.Certificate, key []byte) error {
 	return err
 }
 
+// describe says for whom and how long the certificate is valid.
+func (f ClientFiles) describe() string {
+	text := "for a proxy"
+	if f.User != "" {
+		text = "for the user " + f.User
+	}
+	text += ", valid until " + output.TimeOr(f.Expires, "-")
+	if !f.Ends.IsZero() {
+		text += "; no renewal is valid after " + output.TimeOr(f.Ends, "-")
+	}
+	return text
+}
+
 // printUsage prints how clients use the files. endpoint is the address that has issued them.
 func (f ClientFiles) printUsage(w io.Writer, endpoint string) {
 	url := cluster.URL(endpoint)
@@ -167,8 +196,12 @@ func (f ClientFiles) printUsage(w io.Writer, endpoint string) {
 	}
 	cert, key, ca := shell.Quote(f.Cert), shell.Quote(f.Key), shell.Quote(f.CA)
 	flags := fmt.Sprintf("--cacert %s --cert %s --key %s", ca, cert, key)
-	output.Printf(w, "wrote %s, %s and %s for the user %s, valid until %s\n\n",
-		cert, key, ca, f.User, output.TimeOr(f.Expires, "-"))
+	output.Printf(w, "wrote %s, %s and %s %s\n\n", cert, key, ca, f.describe())
+	if f.User == "" {
+		output.Printf(w, "  etcd grpc-proxy start --endpoints %s %s\n", url, flags)
+		output.Printf(w, "  muster cert renew --endpoint %s %s\n", url, flags)
+		return
+	}
 	output.Printf(w, "  muster status --endpoint %s %s\n", url, flags)
 	output.Printf(w, "  etcdctl --endpoints %s %s member list\n", url, flags)
 	output.Printf(w, "  curl %s %s/v1/status\n", flags, url)

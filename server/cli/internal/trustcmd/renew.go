@@ -32,7 +32,8 @@ The command needs a quorum and a certificate that is still valid, but no cluster
 The new certificate has the same user, key and lifetime. After ` + "`muster cert rotate`" + `, the new
 authority signs it, and is added to the authority's file. Each file is replaced in one step.
 
-Run it from a timer, three times or more in each lifetime. If it fails, the files keep working.`,
+Run it from a timer, three times or more in each lifetime. If it fails, the files keep working.
+No renewal is valid after the end that --max-ttl has given the certificate.`,
 		Args: usage.Args(0, 1),
 	}
 	dir := cmd.Flags().String("dir", ".", "directory with the files of NAME")
@@ -66,6 +67,7 @@ Run it from a timer, three times or more in each lifetime. If it fails, the file
 			return fmt.Errorf("the response of %s: %w", s.Addr, err)
 		}
 		files.User, files.Serial, files.Expires = leaf.Subject.CommonName, renewed.Serial, renewed.Expires
+		files.Ends = renewed.Ends
 		// The key stays, and the old certificate works with the new authority's file. So the files fit
 		// together at every moment, even if the command is killed.
 		if files.CA != "" {
@@ -79,8 +81,7 @@ Run it from a timer, three times or more in each lifetime. If it fails, the file
 		}
 		warnOfAnonymous(p, renewed)
 		return s.Print(files, func(w io.Writer) {
-			output.Printf(w, "renewed %s for the user %s, valid until %s\n",
-				shell.Quote(files.Cert), files.User, output.TimeOr(files.Expires, "-"))
+			output.Printf(w, "renewed %s %s\n", shell.Quote(files.Cert), files.describe())
 		})
 	})
 }

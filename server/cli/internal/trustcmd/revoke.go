@@ -45,12 +45,15 @@ func certListCommand(p *process.Process) *cobra.Command {
 				if c.Revoked {
 					state = "revoked"
 				}
+				if c.Proxy {
+					c.User = "(proxy)"
+				}
 				rows = append(rows, []string{
 					c.Serial, cmp.Or(c.User, "-"), state, output.TimeOr(c.Expires, "-"), strconv.Itoa(c.Renewals),
-					c.Authority, describeOrigin(c.Origin),
+					c.Authority, output.TimeOr(c.Ends, "never"), describeOrigin(c.Origin),
 				})
 			}
-			output.Table(w, []string{"SERIAL", "USER", "STATE", "EXPIRES", "RENEWALS", "AUTHORITY", "OBTAINED BY"}, rows)
+			output.Table(w, []string{"SERIAL", "USER", "STATE", "EXPIRES", "RENEWALS", "AUTHORITY", "ENDS", "OBTAINED BY"}, rows)
 			if list.Incomplete {
 				fmt.Fprintf(w, "\n%s\n", incompleteList)
 			}

@@ -1,0 +1,46 @@
+package trust
+
+import (
+	"crypto/x509"
+	"errors"
+	"strings"
+	"time"
+)
+
+// This file has the limits of a client certificate: an end that no renewal passes, and the lack of a user. Both are
+// part of the certificate's subject, so they hold even if the trust record has lost its entry.
+
+const (
+	endsPrefix = "ends " // precedes the end in an organizational unit
+	proxyUnit  = "proxy" // is the organizational unit of a certificate without a user; a subject must not be empty
+)
+
+// units returns the organizational units for the subject of c.
+func (c certificate) units() (units []string) {
+	if c.Proxy {
+		units = append(units, proxyUnit)
+	}
+	if !c.Ends.IsZero() {
+		units = append(units, endsPrefix+c.Ends.Format(time.RFC3339))
+	}
+	return units
+}
+
+// EndOf returns the time that no renewal of a client certificate passes. It returns zero if there is none, or if leaf
+// is nil or not from a cluster's authority.
+func EndOf(leaf *x509.Certificate) (end time.Time) {
+	if leaf == nil || !strings.HasPrefix(leaf.Issuer.CommonName, authorityPrefix) {
+		return end
+	}
+	for _, unit := range leaf.Subject.OrganizationalUnit {
+		if text, ok := strings.CutPrefix(unit, endsPrefix); ok {
+			end, _ = time.Parse(time.RFC3339, text) // the authority has written it
+		}
+	}
+	return end
+}
+
+var errProxy = errors.New("the certificate of a proxy can't obtain certificates or cluster tokens")
+
+// HasLimited reports whether the trust record lists a client certificate with an end, or without a user.
+func (k *Keyring) HasLimited() bool { return k.current.Load().hasLimited }
