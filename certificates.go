@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"math/big"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -226,7 +227,7 @@ func (a *Authority) Review(ctx context.Context, users func() pki.Users) error {
 // Unauthorized reports whether [Authority.Review] would revoke a verified client certificate, or the cluster token that
 // has signed it, because of its origin. A server refuses such a certificate without waiting for the revocation.
 func (a *Authority) Unauthorized(cert *x509.Certificate, users pki.Users) bool {
-	return a.keyring.Unauthorized(cert, users)
+	return slices.ContainsFunc(a.node.node().Keyrings(), func(k *trust.Keyring) bool { return k.Unauthorized(cert, users) })
 }
 
 // RevokeUser revokes all certificates of a user other than root. A server calls it before it deletes the user, so that

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"crypto/x509"
+	"math"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wait"
@@ -21,10 +22,11 @@ func (r revocations) Review(ctx context.Context) error {
 	return r.Authority.Review(ctx, func() pki.Users { return r.store.Auth() })
 }
 
-// CheckRevoked implements gate.Revocations. It includes what the next review will revoke because of its origin.
+// CheckRevoked implements gate.Revocations. It includes what the next review will revoke because of its origin,
+// even if the command that enables authentication is only in this member's log.
 func (r revocations) CheckRevoked(ctx context.Context, cert *x509.Certificate) (bool, error) {
 	revoked, err := r.Authority.CheckRevoked(ctx, cert)
-	return revoked || r.Unauthorized(cert, r.store.Auth()), err
+	return revoked || r.Unauthorized(cert, r.store.AuthOutlook(math.MaxUint64).Common), err
 }
 
 // reviewCredentials calls [muster.Authority.Review] after each change of users or credentials, until ctx ends. That
