@@ -65,7 +65,7 @@ func Service(m *service.Member, configured *Settings, allowed *target.Allowlist,
 		Lead:     s.assign,
 		Requests: map[byte]muster.RequestHandler{service.BackupRequest: s.respond},
 		Routes: map[string]admin.Func{
-			"GET /v1/backup":          func(ctx context.Context, _ *http.Request) (any, error) { return s.status(ctx), nil },
+			"GET /v1/backup":          func(ctx context.Context, _ *http.Request) (any, error) { return s.status(ctx) },
 			"POST /v1/backup":         s.serveSet,
 			"POST /v1/backup/off":     s.serveOff,
 			"POST /v1/backup/dismiss": s.serveDismiss,

@@ -13,10 +13,14 @@ import (
 )
 
 // status returns the state of the backups. It also works without a quorum, but is not OK then.
-func (s *backups) status(ctx context.Context) Status {
+// It fails on a node that has not received the cluster's state.
+func (s *backups) status(ctx context.Context) (Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*s.ElectionTimeout)
 	defer cancel()
 	quorumErr := s.readIndex(ctx)
+	if quorumErr != nil && s.Node.Glance().Applied == 0 { // its empty store would say that backups are off
+		return Status{}, quorumErr
+	}
 	st := s.current()
 	now := s.uploaderTime(st)
 	out := Status{
@@ -35,7 +39,7 @@ func (s *backups) status(ctx context.Context) Status {
 		out.LastFull = &st.Verified.Full
 	}
 	if !st.On || st.err != nil {
-		return out
+		return out, nil
 	}
 	out.Time, out.Notes = now, append(out.Notes, s.notesOnClocks()...)
 	if st.Shipped != nil && !st.LastFile.IsZero() {
@@ -59,7 +63,7 @@ func (s *backups) status(ctx context.Context) Status {
 		defer cancel()
 		out.Work, _ = ask[*Work](ctx, s, m.ID, request{Work: true}) // the status is useful without it
 	}
-	return out
+	return out, nil
 }
 
 // notesOnFiles returns the notes about backup files that this cluster can't read or delete.
