@@ -95,7 +95,7 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 	defer done()
 	switch req.Permission {
 	case route.Root:
-		if err = s.api.AdmitHTTP(r, req.State); err != nil {
+		if err = cmp.Or(s.checkKeyring(r), s.api.AdmitHTTP(r, req.State)); err != nil {
 			refuseNonRoot(w, r, err)
 			return
 		}
@@ -113,6 +113,18 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 		r = r.WithContext(admin.WithCaller(r.Context(), s.callerOf(r)))
 	}
 	next(w, r)
+}
+
+// checkKeyring returns an error if r has a client certificate, and this node waits for a repair without its keyring.
+// The certificate then stands for the node's own cluster token, which the cluster may have revoked.
+func (s *Server) checkKeyring(r *http.Request) error {
+	if s.gate == nil || r.TLS == nil || len(r.TLS.VerifiedChains) == 0 || s.authority.Trust().Version > 0 {
+		return nil
+	}
+	if found, repaired := s.node.Repairs(); found > repaired {
+		return status.Error(codes.Unavailable, "muster: it waits for a repair, and has lost its list of revoked tokens")
+	}
+	return nil
 }
 
 // admitCertificate returns an error unless the sender of r has a certificate of the cluster that is valid in the
