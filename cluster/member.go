@@ -95,7 +95,7 @@ func (m Member) KnownAs() NodeID {
 }
 
 // Awaits reports whether m is a learner whose promotion has not been requested. The etcd
-// API sets IsLearner only for such members.
+// API sets IsLearner only for such members, and for read replicas.
 func (m Member) Awaits() bool { return m.Role == Learner && m.Wanted != Voter }
 
 // Renewed returns a copy of m with the name, addresses and zone taken from the argument,

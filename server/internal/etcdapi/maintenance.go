@@ -38,7 +38,7 @@ func (s *maintenanceService) Status(context.Context, *pb.StatusRequest) (*pb.Sta
 		RaftIndex:        st.Committed,
 		RaftTerm:         st.Term,
 		RaftAppliedIndex: st.Applied,
-		IsLearner:        st.Self.Awaits(),
+		IsLearner:        isLearner(st.Self),
 		StorageVersion:   storageVersion,
 		DowngradeInfo:    &pb.DowngradeInfo{},
 	}
@@ -112,14 +112,14 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 
 // MoveLeader implements etcd's Maintenance.MoveLeader. As in etcd, only the leader
 // accepts it, and the response has no header. The target may be any member that clients see as
-// a voter: a standby gets a vote first.
+// a voter, except a witness: a standby gets a vote first.
 func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
 	st := s.cfg.Node.Status()
 	if st.Leader == 0 || st.Leader != st.Self.ID {
 		return nil, rpctypes.ErrGRPCNotLeader
 	}
 	m, ok := st.Known(cluster.NodeID(r.TargetID))
-	if !ok || m.Awaits() {
+	if !ok || isLearner(m.Member) {
 		return nil, rpctypes.ErrGRPCBadLeaderTransferee
 	}
 	ctx, cancel := s.withClientDeadline(ctx)

@@ -57,7 +57,7 @@ func (s *clusterService) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) 
 	}
 	added, all := announcedMember(a), s.members()
 	if !slices.ContainsFunc(all, func(m *pb.Member) bool { return m.ID == added.ID }) {
-		all = sortByID(append(all, added)) // this member has not applied the change yet
+		all = sortMembers(s.cfg.Node.Status(), append(all, added)) // this member has not applied the change yet
 	}
 	return &pb.MemberAddResponse{Header: s.headerWithoutRevision(), Member: added, Members: all}, nil
 }
@@ -153,7 +153,7 @@ func learnerNotReady(code string) bool {
 // that may soon be ready to vote.
 func (s *Server) standbyNotReady(code string) bool {
 	return code == event.CodeLastVoter && slices.ContainsFunc(s.cfg.Node.Status().Members, func(m cluster.MemberStatus) bool {
-		return m.Role == cluster.Learner && !m.Awaits()
+		return m.Role == cluster.Learner && !isLearner(m.Member)
 	})
 }
 
@@ -172,8 +172,7 @@ func (s *Server) knownAs(id uint64) uint64 {
 	return id
 }
 
-// members returns all members, sorted by ID, including those that were added and have not
-// started.
+// members returns all members in the order of [sortMembers], including those that were added and have not started.
 func (s *Server) members() []*pb.Member {
 	st := s.cfg.Node.Status()
 	out := make([]*pb.Member, 0, len(st.Members)+len(st.Announced))
@@ -186,13 +185,13 @@ func (s *Server) members() []*pb.Member {
 			Name:       m.Name,
 			PeerURLs:   formatURLs(s.peerScheme(m.Member), cmp.Or(m.MovesTo, m.PeerAddr)),
 			ClientURLs: formatURLs("http", m.ClientAddrs()...),
-			IsLearner:  m.Awaits(),
+			IsLearner:  isLearner(m.Member),
 		})
 	}
 	for _, a := range st.Announced {
 		out = append(out, announcedMember(a))
 	}
-	return sortByID(out)
+	return sortMembers(st, out)
 }
 
 // peerScheme returns the scheme of a member's peer URL. Until the cluster has moved to TLS, that is the
@@ -212,8 +211,27 @@ func announcedMember(a cluster.Announced) *pb.Member {
 	return &pb.Member{ID: uint64(a.ID), PeerURLs: a.PeerURLs, IsLearner: a.Learner}
 }
 
-func sortByID(ms []*pb.Member) []*pb.Member {
-	slices.SortFunc(ms, func(a, b *pb.Member) int { return cmp.Compare(a.ID, b.ID) })
+// isLearner reports whether clients see m as a learner. A read replica is always one, even if it was added as a
+// voter, so that tools don't count on its vote. A witness that votes is none, because tools promote learners, wait
+// for their promotion, or remove them when they seem stuck.
+func isLearner(m cluster.Member) bool { return m.Awaits() || m.NodeRole == cluster.ReadReplica }
+
+// sortMembers sorts ms by ID as etcd does, but puts the kinds of members that etcd doesn't have last: learners that
+// nobody added, then read replicas, then witnesses. Tools connect to the first member, or transfer leadership to the
+// first one that doesn't lead.
+func sortMembers(st *cluster.Status, ms []*pb.Member) []*pb.Member {
+	rank := func(listed *pb.Member) int {
+		switch m, _ := st.Known(cluster.NodeID(listed.ID)); {
+		case m.IsWitness():
+			return 3
+		case m.NodeRole == cluster.ReadReplica:
+			return 2
+		case m.Role == cluster.Learner && m.Wanted == 0:
+			return 1
+		}
+		return 0
+	}
+	slices.SortFunc(ms, func(a, b *pb.Member) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.ID, b.ID)) })
 	return ms
 }
 
