@@ -175,7 +175,7 @@ func parseItem(b []byte) (it item, size int, err error) {
 	}
 	size = itemSizes[it.kind]
 	if it.kind == itemEntry && len(b) >= size {
-		size += int(le.Uint32(b[4:]))
+		size += int(min(int64(le.Uint32(b[4:])), int64(len(b)))) // a damaged length may overflow an int of 32 bits
 	}
 	if len(b) < size {
 		return it, 0, errors.New("the record ends within an item")
