@@ -60,6 +60,8 @@ func linkProblem(s *State, p Peer) Reason {
 		return OneWayLink(node, millis(p.For), p.Err, p.Addr, name)
 	case p.Refusal == nil:
 		return PeerUnreachable(node, millis(p.For), p.Err)
+	case p.Refusal.Code == wire.RefusedTLSToken && member.WitnessToken != "": // it must not get a cluster token
+		return PeerRefuses(node, p.Refusal.Reason, newWitness)
 	case p.Refusal.Code.TLS():
 		return TLSFailure(p.Refusal.Code, node, p.Refusal.Reason)
 	case p.OwnRefusal && p.Refusal.Code == wire.RefusedRolledBack:

@@ -31,6 +31,8 @@ func (f *Formation) reasons() []event.Reason {
 	switch abandoned := f.memberOfAbandoned(); {
 	case f.genesisUnreadable():
 		return []event.Reason{diagnose.StateUnreadable()}
+	case f.cfg.Self.WitnessToken != "" && !f.anyPeerResponds():
+		return []event.Reason{diagnose.WitnessNotDialled(f.cfg.Self.PeerAddr)}
 	case f.rolledBack() && abandoned != nil:
 		return []event.Reason{abandoned.about(diagnose.AbandonedGenesisExists(abandoned.hello.ClusterID, abandoned.describe()))}
 	case f.rolledBack():
@@ -58,6 +60,16 @@ func (f *Formation) reasons() []event.Reason {
 		return f.explainNoCluster()
 	}
 	return f.explainNotFounded()
+}
+
+// anyPeerResponds reports whether some peer has responded to its last request, if only with a refusal.
+func (f *Formation) anyPeerResponds() bool {
+	for p := range f.allPeers() {
+		if p.live || p.refusal != nil {
+			return true
+		}
+	}
+	return false
 }
 
 // about returns r as a reason that concerns the node at p's address. If p is nil, it returns r.
@@ -264,9 +276,6 @@ func (f *Formation) explainNoCluster() []event.Reason {
 	addrs := f.configuredAddrs()
 	switch len(addrs) {
 	case 0:
-		if f.cfg.Self.WitnessToken != "" {
-			return []event.Reason{diagnose.WitnessNotDialled(f.cfg.Self.PeerAddr)}
-		}
 		return append(reasons, diagnose.NoClusterFoundNoAddress(f.cfg.Cluster))
 	case refused:
 		return append(reasons, diagnose.NoClusterFoundRefused(f.cfg.Cluster, addrs))
