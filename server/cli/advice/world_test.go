@@ -355,6 +355,9 @@ func (e allWhy) Error() (text string) {
 func (w *world) try(at, args string) (string, error) {
 	var out bytes.Buffer
 	p := &process.Process{Out: &out, Err: &out, Env: map[string]string{"MUSTER_ENDPOINT": at + ":2379"}}
+	if w.clientTLS(at) != nil && !strings.HasPrefix(args, "cert renew") { // a certificate renews itself
+		p.Env["MUSTER_TOKEN"] = w.token(at)
+	}
 	root := &cobra.Command{Use: "muster", SilenceErrors: true, SilenceUsage: true}
 	for _, command := range []func(*process.Process) *cobra.Command{
 		statuscmd.Status, statuscmd.Members, statuscmd.Plan, statuscmd.Why,
@@ -413,7 +416,12 @@ func (w *world) why(at string) []event.Reason {
 
 // call calls f with a connection to the etcd API of a host.
 func (w *world) call(at string, f func(context.Context, *grpc.ClientConn) error) error {
-	conn := w.kit.Dial(at+":2379", nil)
+	var options []grpc.DialOption
+	config := w.clientTLS(at)
+	if config != nil {
+		options = append(options, grpc.WithAuthority(config.ServerName))
+	}
+	conn := w.kit.Dial(at+":2379", config, options...)
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Second)
 	defer cancel()
