@@ -10,7 +10,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
@@ -63,7 +62,7 @@ func (l *load) run(worker int) {
 		l.mu.Lock()
 		m := l.members[rand.IntN(len(l.members))]
 		l.mu.Unlock()
-		c, err := clientv3.New(clientv3.Config{Endpoints: []string{m.client}, Logger: zap.NewNop()})
+		c, err := clientv3.New(clientConfig(m))
 		if err != nil {
 			l.t.Error(err)
 			return

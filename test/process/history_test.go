@@ -11,7 +11,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"github.com/musterhq/muster/internal/testkit/history"
 )
@@ -60,7 +59,7 @@ func (w *checkedClients) run(client int) {
 		w.mu.Lock()
 		m := w.members[rand.IntN(len(w.members))]
 		w.mu.Unlock()
-		c, err := clientv3.New(clientv3.Config{Endpoints: []string{m.client}, Logger: zap.NewNop()})
+		c, err := clientv3.New(clientConfig(m))
 		if err != nil {
 			w.t.Error(err)
 			return

@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -50,8 +52,9 @@ type member struct {
 	client string // host:port
 	peer   string // host:port
 	args   []string
-	prefix []string // put before the program, as "ip netns exec"
-	binary string   // the program; this tree's muster at first
+	prefix []string    // put before the program, as "ip netns exec"
+	binary string      // the program; this tree's muster at first
+	tls    *tls.Config // for clients; nil: plain text
 }
 
 // newMember reserves ports and chooses a directory; it starts nothing. It is for members whose addresses are
@@ -171,8 +174,11 @@ func (m *member) exit() int {
 
 // get decodes the JSON response to a GET request on the member's client port.
 func (m *member) get(path string, into any) error {
-	c := http.Client{Timeout: attempt}
-	resp, err := c.Get("http://" + m.client + path)
+	c, scheme := http.Client{Timeout: attempt}, "http://"
+	if m.tls != nil {
+		c.Transport, scheme = &http.Transport{TLSClientConfig: m.tls, DisableKeepAlives: true}, "https://"
+	}
+	resp, err := c.Get(scheme + m.client + path)
 	if err != nil {
 		return err
 	}
@@ -255,14 +261,24 @@ func leader(t *testing.T, ms []*member) *member {
 	return found
 }
 
+// clientConfig returns the configuration of an etcd client for the given members, which must have the same token or none.
+func clientConfig(ms ...*member) clientv3.Config {
+	config := clientv3.Config{Logger: zap.NewNop(), TLS: ms[0].tls}
+	for _, m := range ms {
+		config.Endpoints = append(config.Endpoints, m.client)
+	}
+	if config.TLS != nil {
+		config.DialOptions = []grpc.DialOption{grpc.WithAuthority(config.TLS.ServerName)}
+	}
+	return config
+}
+
 // dial returns an etcd client for the given members.
 func dial(t *testing.T, ms ...*member) *clientv3.Client {
 	t.Helper()
-	var eps []string
-	for _, m := range ms {
-		eps = append(eps, m.client)
-	}
-	c, err := clientv3.New(clientv3.Config{Endpoints: eps, DialTimeout: 5 * time.Second, Logger: zap.NewNop()})
+	config := clientConfig(ms...)
+	config.DialTimeout = 5 * time.Second
+	c, err := clientv3.New(config)
 	if err != nil {
 		t.Fatal(err)
 	}

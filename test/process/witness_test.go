@@ -81,17 +81,24 @@ func firstWrite(t *testing.T, ms []*member, timeout time.Duration, strike func()
 	return (<-first).Sub(began), true
 }
 
+// The witness has a witness token, and can't open any connection, as behind a NAT with one forwarded port.
+//
 // The test logs the pauses, which depend on the machine's load. The simulator checks their limits.
 func TestWitnessThroughEachFailureAndPartition(t *testing.T) {
 	depth.Slow(t)
 	c := trio{lan: newLAN(t)}
-	seeds := fmt.Sprintf("--seeds=%s:2380,%s:2380,%s:2380", c.addr(1), c.addr(2), c.addr(3))
-	c.members = []*member{c.member(seeds), c.member(seeds), c.member(seeds, "--witness")}
-	for _, m := range c.members {
+	seeds := fmt.Sprintf("--seeds=%s:2380,%s:2380", c.addr(1), c.addr(2))
+	c.members = []*member{c.member(seeds), c.member(seeds), c.member()}
+	data, witness, token := c.members[:2], c.members[2], outputOf(t, c.members[0].binary, "token", "new")
+	for _, m := range data {
+		m.useToken(token)
 		m.start()
 	}
-	ready(t, c.members...)
-	data := c.members[:2]
+	ready(t, data...)
+	c.forbidDialling(witness, data[0])
+	witness.useToken(data[0].commandWithToken("token", "witness", witness.name, witness.peer))
+	witness.start()
+	voters(t, data[0], 3)
 	writer, clients := newLoad(t, 2, data[0]), newCheckedClients(t, 2, data...)
 	writer.add(data[1])
 
@@ -142,7 +149,7 @@ func TestWitnessThroughEachFailureAndPartition(t *testing.T) {
 			timeout = 4 * electionTimeout
 		}
 		var undo func()
-		pause, ok := firstWrite(t, data, timeout, func() { undo = f.strike([3]*member{l, follower(data, l), c.members[2]}) })
+		pause, ok := firstWrite(t, data, timeout, func() { undo = f.strike([3]*member{l, follower(data, l), witness}) })
 		if ok == noQuorum {
 			t.Fatalf("%s: a write was acknowledged: %v", f.name, ok)
 		} else if ok {
