@@ -26,6 +26,7 @@ var finalChecks = []struct {
 	{"backups are kept for their time, and no longer", (*run).checkRetention},
 	{"all members have all writes", (*run).checkMembersAgree},
 	{"a witness has no keys or values", (*run).checkWitnessHasNoData},
+	{"a witness with a witness token has no keyring", (*run).checkWitnessHasNoKeyring},
 	{"a quota counts exactly the keys of its prefix", (*run).checkQuotas},
 	{"an idle server holds nothing for past requests", (*run).checkIdle},
 	{"a restart doesn't change the hash", (*run).checkHashAcrossRestart},

@@ -36,6 +36,9 @@ var advice = []struct {
 	{event.CodeConflictLogsDiffer, 10 * time.Second, reformAfterLoss},
 	{event.CodeLogInDoubt, 20 * time.Second, reformAfterLoss},
 	{event.CodeWitnessAhead, 20 * time.Second, reformAfterLoss},
+	{event.CodeSeedRefuses, 5 * time.Second, replaceWitnessIfAdvised},
+	{event.CodePeerRefuses, 5 * time.Second, replaceWitnessIfAdvised},
+	{event.CodeWitnessNotDialled, 20 * time.Second, replaceWitnessIfAdvised},
 	{event.CodeRolledBack, 5 * time.Second, rejoinHere},
 	{event.CodeDataDiffers, 5 * time.Second, replaceNamedMember},
 	{event.CodeAlarmCorrupt, 5 * time.Second, replaceNamedMember},
@@ -83,7 +86,7 @@ func (e *episode) checkHealthy(ctx context.Context) error {
 		}
 	}
 	for _, m := range members {
-		if _, err := e.root.get(ctx, m, "/health"); err != nil {
+		if _, err := m.operator().get(ctx, m, "/health"); err != nil {
 			return err
 		}
 		if m.isWitness() {
@@ -148,8 +151,12 @@ func (m *member) reason(code string) (event.Reason, bool) {
 // followRefusal does what the error says with which a member has refused its data directory.
 func (e *episode) followRefusal(m *member, err error, waited time.Duration) {
 	switch {
+	case errors.Is(err, errNoWitnessToken):
+		e.replaceWitness(m)
 	case !e.destroyed.Load():
 		e.fail("%s refuses to start, although no disk has lost data: %v", m.Name, err)
+	case strings.Contains(err.Error(), newWitnessAdvice) && e.Leader() != nil:
+		e.replaceWitness(m)
 	case errors.Is(err, muster.ErrOldGeneration), e.Leader() != nil:
 		e.rejoin(m)
 	case e.voters == 1 && strings.Contains(err.Error(), "muster snapshot save"):

@@ -33,6 +33,8 @@ type member struct {
 	joinOnly bool // it is started with --join-only
 	alone    bool // it was restored, and is started without seeds
 	refusal  error
+
+	witnessToken string // the last one that the operator has issued for it
 }
 
 // found draws the settings, and founds a cluster of n members.
@@ -49,7 +51,11 @@ func (r *run) found(n int) {
 		sleep(r.ctx, r.dice.between(0, 500*time.Millisecond))
 	}
 	r.tasks.Go(r.watchReasons)
-	r.WaitReady(founders...)
+	for _, m := range r.everyone() {
+		if !m.usesWitnessToken() {
+			r.WaitReady(m.Host)
+		}
+	}
 	if r.options.users {
 		if err := r.enableAuth(r.ctx); err != nil {
 			r.t.Fatal(err)
@@ -60,6 +66,9 @@ func (r *run) found(n int) {
 		r.tasks.Go(func() { r.recordEvents(m) })
 	}
 	r.episode.Load().heal()
+	if r.options.witnessToken {
+		sleep(r.ctx, 10*time.Second) // the witness has only just joined, and gets its vote
+	}
 }
 
 func (r *run) addMember(h *servertest.Host, joinOnly bool) *member {
@@ -70,6 +79,9 @@ func (r *run) addMember(h *servertest.Host, joinOnly bool) *member {
 	h.OnLogSync = func(written []byte) {
 		r.history.stored(h.Name, written)
 		r.watchedEntry.Load().stored(h.Name, written)
+	}
+	if m.usesWitnessToken() {
+		m.prepareWitness()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -152,6 +164,12 @@ func (m *member) config() (server.Config, error) {
 	o := &m.run.options
 	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	flags := serveflags.New(set)
+	if m.usesWitnessToken() {
+		if err := set.Parse(m.witnessArgs()); err != nil {
+			return server.Config{}, err
+		}
+		return flags.ServerConfig(nil)
+	}
 	if o.etcdFlags {
 		result, err := etcdflags.Parse(m.etcdArgs(), nil, set, nil)
 		if err != nil {
@@ -173,19 +191,25 @@ func (m *member) config() (server.Config, error) {
 func (m *member) seeds() []*servertest.Host {
 	if m.alone {
 		return []*servertest.Host{m.Host}
-	} else if m.joinOnly {
-		return m.run.Hosts()
 	}
-	return m.run.Hosts()[:m.run.founders]
+	hosts := m.run.Hosts()
+	if !m.joinOnly {
+		hosts = hosts[:m.run.founders]
+	}
+	return slices.DeleteFunc(hosts, func(h *servertest.Host) bool { return m.run.options.witnessToken && h.Name == witnessName })
+}
+
+// ownArgs returns the flags that don't depend on other members.
+func (m *member) ownArgs() []string {
+	timeout := m.run.options.electionTimeout
+	return []string{
+		"--name=" + m.Name, "--data-dir=" + servertest.DataDir, "--listen=" + m.ClientAddr(), "--peer-listen=" + m.PeerAddr(),
+		fmt.Sprint("--election-timeout=", timeout), fmt.Sprint("--heartbeat-interval=", timeout/5),
+	}
 }
 
 func (m *member) musterArgs() []string {
-	timeout := m.run.options.electionTimeout
-	args := []string{
-		"--name=" + m.Name, "--data-dir=" + servertest.DataDir, "--listen=" + m.ClientAddr(), "--peer-listen=" + m.PeerAddr(),
-		fmt.Sprint("--election-timeout=", timeout), fmt.Sprint("--heartbeat-interval=", timeout/5),
-		fmt.Sprint("--join-only=", m.joinOnly),
-	}
+	args := append(m.ownArgs(), fmt.Sprint("--join-only=", m.joinOnly))
 	if len(m.seeds()) == 1 && !m.joinOnly {
 		return append(args, "--single")
 	}

@@ -23,6 +23,7 @@ type options struct {
 	token           string
 	users           bool
 	witness         bool
+	witnessToken    bool
 	quota           int // bytes; 0 for none
 	backups         bool
 	retention       bool  // backups expire during the run
@@ -80,7 +81,7 @@ var settings = []struct {
 	{"slow-elections", 15, func(_ *run, o *options, _ dice) { o.electionTimeout = 2 * time.Second }},
 	{"quota-and-retention", 12, setQuotaAndRetention},
 	{"small-queues", 60, func(_ *run, o *options, _ dice) { o.queueBytes = 1 << 20 }},
-	{"witness", 30, func(_ *run, o *options, _ dice) { o.witness = true }},
+	{"witness", 30, func(_ *run, o *options, d dice) { o.witness, o.witnessToken = true, o.token != "" && d.percent(85) }},
 }
 
 // drawOptions draws the settings of the run.

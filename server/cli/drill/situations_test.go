@@ -28,6 +28,9 @@ const (
 	operatorRejoins  = "the operator replaces a data directory"
 	operatorSalvages = "the operator saves what is intact"
 	operatorReforms  = "the operator re-forms the cluster"
+
+	witnessTokenIssued   = "a witness with a witness token"
+	witnessTokenReplaced = "the operator replaces a witness token"
 )
 
 // required lists the situations that a full drill must reach, besides each setting, client, fault and step.
@@ -40,7 +43,7 @@ var required = []string{
 	event.CodeNoQuorumReachable, event.CodeNotApproved, event.CodeAlarmNoSpace, event.CodeDiskFull, event.CodeDiskStalled,
 	event.CodeApplyStalled, event.CodeSnapshotReceiving, event.CodeDamageRepaired, event.CodeResponsesWaiting,
 	event.CodeConflictLogsDiffer, event.CodeLogInDoubt, event.CodeDiskReserve, event.CodeDescriptorLimit, event.CodeNotServing,
-	event.CodeDegraded,
+	event.CodeDegraded, witnessTokenIssued,
 }
 
 // situations counts how often each situation was reached in all runs.

@@ -12,8 +12,9 @@ import (
 )
 
 // With the setting "witness", the third host is a witness. So three founders are two members with data and a witness.
+const witnessName = "n3"
 
-func (m *member) isWitness() bool { return m.run.options.witness && m.Name == "n3" }
+func (m *member) isWitness() bool { return m.run.options.witness && m.Name == witnessName }
 
 // hasWitness reports whether the cluster has a witness now.
 func (r *run) hasWitness() bool { return slices.ContainsFunc(r.everyone(), (*member).isWitness) }

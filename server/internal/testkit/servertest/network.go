@@ -3,6 +3,7 @@ package servertest
 import (
 	"context"
 	"net"
+	"syscall"
 	"time"
 )
 
@@ -23,6 +24,9 @@ func (p *process) Listen(addr string) (net.Listener, error) {
 
 // Dial implements muster.Network.
 func (p *process) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if p.host.CantDial {
+		return nil, &net.OpError{Op: "dial", Net: "memory", Err: syscall.ENETUNREACH}
+	}
 	conn, err := p.host.c.Net.Node(p.host.Name).Dial(ctx, addr)
 	if err != nil {
 		return nil, err
