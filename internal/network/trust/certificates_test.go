@@ -32,7 +32,7 @@ func issueUnlisted(r *Record, ttl time.Duration, now time.Time) *x509.Certificat
 func TestRenewalsKeepTheLifetimeAndOneEntry(t *testing.T) {
 	now := time.Now()
 	r := recordAt(now)
-	first := leafOf(r.Issue(clientKey, pki.Terms{User: "ann", TTL: time.Hour+700*time.Millisecond}, pki.Origin{}, time.Time{}, now))
+	first := leafOf(r.Issue(clientKey, pki.Terms{User: "ann", TTL: time.Hour + 700*time.Millisecond}, pki.Origin{}, time.Time{}, now))
 	leaf := first
 	for range 100 {
 		now = now.Add(20*time.Minute + 300*time.Millisecond)
