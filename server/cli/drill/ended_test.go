@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -76,7 +77,7 @@ func (r *right) use(ctx context.Context, m *member) (served []string) {
 		"a request to recover": func(ctx context.Context) error {
 			// The request names no member, so the handler refuses it.
 			_, err := r.holder.admin(m).Post(ctx, "/v1/recover", map[string]int{"bump_revision": 1})
-			if errors.Is(err, muster.ErrRefused) {
+			if e, ok := errors.AsType[*admin.Error](err); ok && e.Code == admin.CodeRefused {
 				return nil
 			}
 			return err
