@@ -224,6 +224,7 @@ func (r *Replica) Step(m *raftpb.Message) {
 		return
 	}
 	r.stepRaft(m)
+	r.retryRejection(m)
 	if m.GetType() == raftpb.MsgAppResp && !m.GetReject() {
 		r.fillVacancy(cluster.NodeID(m.GetFrom()))
 		if r.degraded.status.Lacks(cluster.NodeID(m.GetFrom())) {

@@ -29,7 +29,8 @@ type witnesses struct {
 	outline outline
 	later   laterTerm
 
-	heldPreVote *raftpb.Message // on a witness; see watchLeaderAsWitness
+	heldPreVote   *raftpb.Message // on a witness; see watchLeaderAsWitness
+	heldRejection *raftpb.Message // on a candidate; see holdRejection
 }
 
 // isWitness reports whether the member with the given ID, which may be this one, is or was a witness.

@@ -5,6 +5,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/cluster"
 )
@@ -39,7 +40,7 @@ func (r *Replica) checkWitnessMessage(m *raftpb.Message, f *feed) *raftpb.Messag
 		return m
 	case raftpb.MsgPreVoteResp:
 		// A later term or an offer would abort an election that the members with data can hold by themselves.
-		if now.RaftState != raft.StatePreCandidate || r.hearsDataQuorum() {
+		if now.RaftState != raft.StatePreCandidate || r.hearsDataQuorum() || r.holdRejection(m, term) {
 			m.Entries = nil
 			if m.GetReject() {
 				m.Term = new(min(m.GetTerm(), term))
@@ -63,6 +64,38 @@ func (r *Replica) checkWitnessMessage(m *raftpb.Message, f *feed) *raftpb.Messag
 	}
 	m.Term = new(min(m.GetTerm(), term+maxTermStep))
 	return m
+}
+
+// holdRejection reports whether this candidate would lack a quorum of pre-votes even with that of the witness that has
+// sent m. If so, it keeps a rejection for [Replica.retryRejection].
+//
+// An offer makes the candidate's log look more recent than logs that have more writes. So a false one would also win
+// the votes of their members. It may count only when the candidate needs no vote but that of the witness.
+func (r *Replica) holdRejection(m *raftpb.Message, term uint64) bool {
+	for _, voters := range [][]uint64{r.conf.GetVoters(), r.conf.GetVotersOutgoing()} {
+		votes := 0
+		for _, id := range voters {
+			g := r.doubts.grants[id]
+			if id == m.GetFrom() || id == m.GetTo() || g != nil && g.GetType() == raftpb.MsgPreVoteResp && g.GetTerm() == term+1 {
+				votes++
+			}
+		}
+		if len(voters) > 0 && votes <= len(voters)/2 {
+			if m.GetReject() && r.isVoter(cluster.NodeID(m.GetFrom())) {
+				r.witnesses.heldRejection = proto.CloneOf(m)
+			}
+			return true
+		}
+	}
+	return false
+}
+
+// retryRejection handles the rejection that holdRejection has kept, if m is a pre-vote for this member.
+func (r *Replica) retryRejection(m *raftpb.Message) {
+	if held := r.witnesses.heldRejection; held != nil && m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject() {
+		r.witnesses.heldRejection = nil
+		r.Step(held)
+	}
 }
 
 // hearsDataQuorum reports whether this member and the voters with data that it has heard lately are a quorum.

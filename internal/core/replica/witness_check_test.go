@@ -15,9 +15,19 @@ const witnessID cluster.NodeID = 3
 // withLyingWitness returns two members with data, of which the first leads. Their witness doesn't run: the test sends
 // its messages.
 func withLyingWitness(t *testing.T, seed uint64) (w *world, a, b *node) {
-	w = newWorld(t, seed, 3, 3)
+	w = worldWithWitness(t, seed, 3)
+	return w, w.elect(1), w.nodes[2]
+}
+
+// worldWithWitness returns a world in which one of the voters is a witness that doesn't run.
+func worldWithWitness(t *testing.T, seed uint64, voters int) *world {
+	w := newWorld(t, seed, voters, voters)
 	w.nodes[witnessID].crash()
-	for _, n := range []*node{w.nodes[1], w.nodes[2]} {
+	for _, id := range w.ids {
+		n := w.nodes[id]
+		if id == witnessID {
+			continue
+		}
 		all := n.rep.Membership()
 		m, _ := all.Member(witnessID)
 		m.NodeRole, m.WitnessToken = cluster.Witness, "token"
@@ -26,7 +36,7 @@ func withLyingWitness(t *testing.T, seed uint64) (w *world, a, b *node) {
 		n.crash()
 		n.start()
 	}
-	return w, w.elect(1), w.nodes[2]
+	return w
 }
 
 func (n *node) hearsFromWitness(m *raftpb.Message) {
@@ -130,4 +140,49 @@ func TestLeaderYieldsToAWitnessThatStaysInALaterTerm(t *testing.T) {
 		}
 		return l != nil && l.rep.basic.GetTerm() > later
 	})
+}
+
+// campaignsAndGetsOffer makes n campaign. The witness responds first, and offers the first entry of the next term.
+func (n *node) campaignsAndGetsOffer() {
+	own, term := n.rep.ownLog(), n.rep.basic.GetTerm()+1
+	_ = n.rep.raft.Campaign()
+	n.drain()
+	n.hearsFromWitness(&raftpb.Message{
+		Type: raftpb.MsgPreVoteResp.Enum(), Reject: new(true), Term: new(term),
+		Entries: []*raftpb.Entry{{Index: new(own.index), Term: new(own.term)}, {Index: new(own.index + 1), Term: new(term)}},
+	})
+}
+
+// With an entry of a later term, a member would get the votes of the members that have the writes which it lacks.
+func TestWitnessOfferCannotElectAMemberThatAQuorumIsAheadOf(t *testing.T) {
+	w := worldWithWitness(t, 1, 5)
+	leader, behind := w.elect(1), w.nodes[5]
+	w.isolate(behind.self.ID)
+	leader.proposeBytes([]byte("write"))
+	w.ticks(2)
+	written := leader.rep.ownLog()
+	leader.crash()
+	w.heal()
+	behind.campaignsAndGetsOffer()
+	w.until("the write has reached the member that was behind", func() bool {
+		term, _ := behind.log.Term(written.index)
+		return term == written.term
+	})
+}
+
+func TestWitnessOfferCountsWhenTheOtherPreVotesHaveArrived(t *testing.T) {
+	w := worldWithWitness(t, 1, 5)
+	w.elect(1)
+	w.ticks(2)
+	candidate, voter := w.nodes[4], w.nodes[5]
+	last := candidate.rep.last
+	w.nodes[1].crash()
+	w.nodes[2].crash()
+	candidate.rep.LinkChanged(1, wire.PeerConnected)
+	candidate.rep.LinkChanged(1, wire.PeerHungUp)
+	_ = voter.rep.raft.ForgetLeader()
+	candidate.campaignsAndGetsOffer()
+	if w.settle(); candidate.rep.last != last+1 {
+		t.Error("the candidate has not taken the offer")
+	}
 }
