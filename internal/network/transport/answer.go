@@ -22,6 +22,10 @@ type answerer struct {
 	ctx  context.Context
 	wg   sync.WaitGroup
 
+	// running has an element for each goroutine that handles a request or waits to send the response. So a peer that
+	// reads no responses has to wait with its next request.
+	running chan struct{}
+
 	mu      sync.Mutex
 	cancels map[uint64]context.CancelFunc // by the number of the question
 }
@@ -34,6 +38,7 @@ func (t *Transport) serveQuestions(c *conn, peer wire.Hello) error {
 	}
 	ctx, cancel := context.WithCancel(t.ctx)
 	a := &answerer{conn: c, peer: peer, ctx: ctx, cancels: map[uint64]context.CancelFunc{}}
+	a.running = make(chan struct{}, 2*maxAnswering)
 	defer a.wg.Wait()
 	defer c.Close()
 	defer cancel()
@@ -77,7 +82,13 @@ func (a *answerer) answer(q wire.Question) {
 		a.send(wire.AppendAnswer(nil, wire.Answer{Number: q.Number, Verdict: wire.Busy, Body: text}))
 		return
 	}
+	select {
+	case a.running <- struct{}{}:
+	case <-ctx.Done():
+		return
+	}
 	a.wg.Go(func() {
+		defer func() { <-a.running }()
 		defer cancel()
 		answer := a.t.cfg.Handler.Question(ctx, a.peer, q.Body)
 		a.mu.Lock()
