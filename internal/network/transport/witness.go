@@ -22,8 +22,12 @@ import (
 // Such a witness is not trusted. So the transport passes on only those parts of its Hellos, refusals, responses and
 // batches that concern the witness itself.
 
-// maxCallbacks is the number of connections that a member serves for one witness at a time.
-const maxCallbacks = 8
+const (
+	// maxCallbacks is the number of connections that a member serves for one witness at a time.
+	maxCallbacks = 8
+	// maxWitnessText is the length at which a text in a witness's Hello is cut off.
+	maxWitnessText = 100
+)
 
 // callbackFrame ends the keep-alive frames on a spare connection. The witness's Hello follows.
 var callbackFrame = wire.AppendFrame(nil, wire.KindMessages, []byte{1})
@@ -116,12 +120,17 @@ func witnessOf(c *conn) *pki.TokenInfo {
 // could end or halt a member, such as a later generation or another log. own is this node's Hello.
 func witnessHello(h, own wire.Hello, token *pki.TokenInfo) wire.Hello {
 	w := token.Witness
+	cut := func(s string) string { return strings.Clone(s[:min(len(s), maxWitnessText)]) }
+	// Members store the ID of the witness's start, and send it to each node that joins. It must fit into that response.
+	for i, boot := range h.Boots {
+		h.Boots[i] = cut(boot)
+	}
 	return wire.Hello{
 		Self: wire.Identity{
 			Incarnation: h.Self.Incarnation, NodeID: h.Self.NodeID,
 			Name: w.Name, PeerAddr: w.Addr, Zone: w.Zone, NodeRole: cluster.Witness, WitnessToken: token.ID,
 		},
-		Protocol: h.Protocol, MaxProtocol: h.MaxProtocol, Version: h.Version, Features: h.Features,
+		Protocol: h.Protocol, MaxProtocol: h.MaxProtocol, Version: cut(h.Version), Features: h.Features,
 		Purpose: h.Purpose, To: h.To, Cluster: own.Cluster, ClusterID: h.ClusterID, Stage: h.Stage,
 		Epoch: h.Epoch, Boots: h.Boots, Now: h.Now, TLS: true, Issuer: token.ID,
 		Generation: own.Generation, ReformedBy: own.ReformedBy,
