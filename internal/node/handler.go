@@ -54,6 +54,10 @@ func (x *handler) Messages(peer wire.Hello, b *wire.Batch) error {
 		return r
 	}
 	x.in.put(func(in *inputs) { in.batches = append(in.batches, inbound{peer.Self.NodeID, b}) })
+	if b.FromWitness {
+		// The inbox has no limit. So a witness, which is not trusted, may send only as fast as the event loop reads.
+		return (*Node)(x).Alive(x.ctx)
+	}
 	return nil
 }
 

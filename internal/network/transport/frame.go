@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 
@@ -14,8 +15,9 @@ const (
 	maxKeep     = 4 << 20 // bytes: larger buffers are not reused
 )
 
-// framer combines batches in frames of about frameTarget bytes.
+// framer combines batches in frames of about target bytes.
 type framer struct {
+	target   int // 0: frameTarget
 	buf      []byte
 	write    func(frame []byte) error
 	protocol int   // version of the connection
@@ -70,7 +72,7 @@ func (f *framer) addPart(b wire.Batch, size int) error {
 	if f.buf, err = wire.AppendBatch(f.buf, &b); err != nil {
 		return err
 	}
-	if len(f.buf) >= frameTarget {
+	if len(f.buf) >= cmp.Or(f.target, frameTarget) {
 		return f.flush()
 	}
 	return nil

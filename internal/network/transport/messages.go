@@ -62,6 +62,9 @@ func (p *peer) sendQueued(ctx context.Context, c *conn, addr string, protocol in
 		_, err := c.Write(frame)
 		return err
 	}}
+	if p.t.isWitness() {
+		out.target = maxWitnessFrame / 2
+	}
 	keepAlive := time.NewTicker(p.t.cfg.KeepAlive)
 	defer keepAlive.Stop()
 	idle := true // nothing was sent since the last tick
@@ -137,9 +140,12 @@ const (
 // serveMessages passes received batches to the Handler until the connection ends.
 func (t *Transport) serveMessages(c *conn, peer wire.Hello) error {
 	small := bufio.NewReaderSize(&messageReader{conn: c, peer: peer.Self.NodeID}, idleReadBuffer)
-	in := frameReader{r: small}
+	in, limit := frameReader{r: small}, wire.MaxFrame
+	if witnessOf(c) != nil {
+		limit = maxWitnessFrame
+	}
 	for {
-		payload, err := in.next(wire.MaxFrame)
+		payload, err := in.next(limit)
 		if err != nil {
 			return fmt.Errorf("read messages: %w", err)
 		}

@@ -25,6 +25,9 @@ import (
 const (
 	// maxCallbacks is the number of connections that a member serves for one witness at a time.
 	maxCallbacks = 8
+	// maxWitnessFrame is the size limit for a witness's frame of messages, which may need 70 times as much memory when
+	// it is decoded. The largest message of an honest witness is an offer of a few KiB.
+	maxWitnessFrame = 64 << 10
 	// maxWitnessText is the length at which a text in a witness's Hello is cut off.
 	maxWitnessText = 100
 )

@@ -1,11 +1,17 @@
 package replication
 
 import (
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -26,5 +32,29 @@ func TestStolenWitnessCannotKeepNodesFromJoining(t *testing.T) {
 		node.Token, node.JoinOnly, node.Seeds = s.data[0].Config.Node.Token, true, []string{s.Leader().PeerAddr()}
 		start(t, added)
 		c.WaitReady(added)
+	})
+}
+
+// A decoded frame may be much larger than the frame.
+func TestMemberRefusesALargeFrameOfAWitness(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		s := newSite(t, c)
+		x, to := s.steal(), s.Leader().Server().Status().Self
+		x.SetPeers(map[cluster.NodeID]string{to.ID: to.PeerAddr})
+		eventually.True(t, "the witness is connected", func() bool { return x.Peers()[0].Connected })
+		// keepsConnection sends n messages of the given size at once.
+		keepsConnection := func(n, size int) bool {
+			since := x.Peers()[0].Since
+			x.Send(to.ID, &wire.Batch{Raft: slices.Repeat([]*raftpb.Message{{Context: make([]byte, size)}}, n)})
+			time.Sleep(time.Second)
+			return x.Peers()[0].Since.Equal(since)
+		}
+		time.Sleep(time.Second)
+		if !keepsConnection(100, 8<<10) {
+			t.Error("the member refuses many small messages")
+		}
+		if keepsConnection(1, 100<<10) {
+			t.Error("the member accepts a large message")
+		}
 	})
 }
