@@ -85,6 +85,7 @@ func (a *answerer) answer(q wire.Question) {
 	select {
 	case a.running <- struct{}{}:
 	case <-ctx.Done():
+		cancel()
 		return
 	}
 	a.wg.Go(func() {
