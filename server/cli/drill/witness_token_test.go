@@ -69,10 +69,7 @@ func (e *episode) replaceWitness(m *member) (done bool) {
 	if err = errors.Join(err, m.checkNoKeyring()); err != nil {
 		e.fail("%v", err)
 	}
-	// On a port without TLS, the command proves that it has the cluster token. Otherwise the witness token would end
-	// with the member that has added it.
-	client := e.root.admin(at)
-	client.Do = e.withProof(client.Do)
+	client := e.adminWithProof(at)
 	if !e.try("token witness "+m.Name, func(ctx context.Context) error { return errorOf(client.AddToken(ctx, token)) }) {
 		return false
 	}
@@ -90,15 +87,19 @@ func (e *episode) replaceWitness(m *member) (done bool) {
 	return true
 }
 
-// withProof returns a function like do that adds the proof of the cluster token to each request.
-func (r *run) withProof(do func(*http.Request) (*http.Response, error)) func(*http.Request) (*http.Response, error) {
-	return func(req *http.Request) (*http.Response, error) {
+// adminWithProof returns a client that proves that it has the cluster token, as the commands do. On a port without TLS,
+// a witness token would otherwise end with the member that has added it.
+func (r *run) adminWithProof(m *member) *admin.Client {
+	client := r.root.admin(m)
+	do := client.Do
+	client.Do = func(req *http.Request) (*http.Response, error) {
 		reader, _ := req.GetBody() // the body is in memory
 		body, _ := io.ReadAll(reader)
 		proof, _ := muster.ProveToken(r.options.token, body) // the token is valid
 		req.Header.Set(admin.ProofHeader, proof)
 		return do(req)
 	}
+	return client
 }
 
 // replaceWitnessIfAdvised follows a reason that the witness itself reports.
