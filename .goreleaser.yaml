@@ -18,6 +18,12 @@ builds:
     id: others
     targets: [linux_arm64, darwin_amd64, darwin_arm64, windows_amd64, windows_arm64]
     skip: '{{ isEnvSet "QUICK" }}'
+  # Only a witness runs on 32 bits, so there are no packages or images. ARMv5 needs no floating-point
+  # unit, which some routers lack, and also runs on ARMv6 and ARMv7. `make arm-test` tests it.
+  - <<: *build
+    id: witness
+    targets: [linux_arm_5]
+    skip: '{{ isEnvSet "QUICK" }}'
 
 archives:
   - wrap_in_directory: true
@@ -38,6 +44,7 @@ archives:
 
 nfpms:
   - formats: [deb, rpm]
+    ids: [linux-amd64, others]
     file_name_template: "{{ .ConventionalFileName }}"
     homepage: https://github.com/musterhq/muster
     maintainer: "{{ .Env.MAINTAINER }}"

@@ -308,8 +308,17 @@ backup-test: ## test backups with real S3 servers (needs rclone, and weed, the p
 	weed=$${MUSTER_TEST_WEED:-$$(command -v weed)} || { echo 'weed is missing: .ci/install installs it' >&2; exit 1; }; \
 	TEST_SLOW=1 MUSTER_TEST_WEED=$$weed $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./server/internal/target ./test/process -run 'TestContract|Backup'
 
+# Compiling takes most of the time. Without optimization it is faster, but emulated TLS handshakes time out.
+ARM_GO := GOOS=linux GOARCH=arm GOARM=5 CGO_ENABLED=0 nice $(GO)
+
+.PHONY: arm-test
+arm-test: ## test a witness on an emulated 32-bit ARM processor (needs qemu-arm)
+	$(ARM_GO) build -ldflags=-w -o bin/muster-arm ./cmd/muster
+	$(ARM_GO) test -ldflags=-w -vet=off -exec qemu-arm ./internal/storage/raftlog -run '$(call depth,TestRemainsAreNeverWrong,.)' -timeout 60m
+	MUSTER_TEST_ARM=$(CURDIR)/bin/muster-arm $(GO) test -vet=off -count 1 ./test/process -run 32BitARM
+
 .PHONY: check-deploy
-check-deploy: console-test monitoring-test chart-test controlplane-test release-test backup-test ## the six targets above
+check-deploy: console-test monitoring-test chart-test controlplane-test release-test backup-test arm-test ## the seven targets above
 
 .PHONY: bench-etcd
 bench-etcd: ## compare the server with etcd (BENCH='-only reads,watch …'; -h tells more)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -252,6 +253,9 @@ func number(s string) (int, error) {
 	n, err := strconv.Atoi(s)
 	if err != nil || n < 1 {
 		return 0, fmt.Errorf("%q: want a positive number", s)
+	}
+	if n > math.MaxInt32 { // a witness on a 32-bit system could not read the policy
+		return 0, fmt.Errorf("%q: want at most %d", s, math.MaxInt32)
 	}
 	return n, nil
 }

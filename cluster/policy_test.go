@@ -56,6 +56,9 @@ func TestPolicyFaults(t *testing.T) {
 	if _, err := p.Edited(map[string]string{"target-voters": "3", "floor": "5"}); err == nil {
 		t.Error("a floor above the target was taken")
 	}
+	if _, err := p.Edited(map[string]string{"target-voters": "2147483649"}); err == nil {
+		t.Error("a number that a 32-bit witness cannot read was taken")
+	}
 	for _, bad := range []Policy{
 		{TargetVoters: 4}, {TargetVoters: -1}, {Floor: -1}, {Floor: 6}, {Stability: Never},
 		{LeaderZones: []string{"a", "a"}}, {LeaderZones: []string{""}}, {LeaderZones: []string{"a", ""}}, {LeaderZones: []string{"a,b"}},

@@ -124,7 +124,7 @@ func (s *Store) prepareFounding(d *engine.Database, opt FoundingOptions) (uint64
 }
 
 // maxBumpedRevision leaves half of all revisions for future writes.
-const maxBumpedRevision = math.MaxInt64 / 2
+const maxBumpedRevision int64 = math.MaxInt64 / 2
 
 // firstIndex is the lowest applied index of a snapshot with content. Index 1 is the
 // empty initial state of a cluster.

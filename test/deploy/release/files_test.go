@@ -18,6 +18,7 @@ func TestReleaseIsComplete(t *testing.T) {
 	}
 	if os.Getenv("QUICK") == "" {
 		targets = append(targets, "linux_arm64.tar.gz", "image_arm64.tar", "darwin_amd64.tar.gz", "darwin_arm64.tar.gz", "windows_amd64.zip", "windows_arm64.zip")
+		targets = append(targets, "linux_armv5.tar.gz")
 		files = append(files, "muster_"+version+"_arm64.deb", "muster-"+version+"-1.aarch64.rpm")
 	}
 	for _, target := range targets {
