@@ -101,7 +101,7 @@ type Member struct {
 	view       *View             // as last published
 	failed     bool
 
-	witnessMayAsk uint64 // tick from which a witness may ask for an entry again; see controlWitness
+	witnessRequest witnessRequest
 
 	roleRequirement roleRequirement
 	handOver        handOver

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -43,10 +44,8 @@ func (m *Member) controlWitness(peer wire.Hello, req wire.Request, reply func(wi
 			}
 			reply(r)
 		})
-	case c != nil && listed && strings.HasPrefix(c.Request, fmt.Sprintf("doubt-%s-", self.ID)) && len(c.Request) < 64 &&
-		m.ticks >= m.witnessMayAsk:
+	case c != nil && listed && m.witnessMayAsk(self.ID, c.Request):
 		// A witness whose log is torn needs an entry that changes nothing; see replica.Doubt.
-		m.witnessMayAsk = m.ticks + uint64(m.cfg.ElectionTicks/2)
 		steps := []wire.Step{{Op: wire.OpUpdate, Member: self}}
 		m.control(peer, wire.Request{Change: &wire.Change{Request: c.Request, Steps: steps}}, reply)
 	case c != nil:
@@ -54,6 +53,25 @@ func (m *Member) controlWitness(peer wire.Hello, req wire.Request, reply func(wi
 	default:
 		reply(wire.Response{Nack: &wire.Nack{Code: string(wire.RefusedWitness), Reason: witnessMayNot}})
 	}
+}
+
+// witnessRequest is the last request for an entry that a member has accepted from a witness.
+type witnessRequest struct {
+	id   string
+	next uint64 // tick from which a request with another ID is accepted
+}
+
+// witnessRequestTimeouts is the number of election timeouts between two entries for a witness. The membership keeps
+// only the newest outcomes, so frequent entries would push out those that an operator's retry relies on.
+const witnessRequestTimeouts = 30
+
+// witnessMayAsk reports whether the witness may ask for an entry with the given request ID now, and records that.
+func (m *Member) witnessMayAsk(witness cluster.NodeID, request string) bool {
+	last := &m.witnessRequest
+	if strings.HasPrefix(request, fmt.Sprintf("doubt-%s-", witness)) && len(request) < 64 && request != last.id && m.ticks >= last.next {
+		*last = witnessRequest{request, m.ticks + uint64(witnessRequestTimeouts*m.cfg.ElectionTicks)}
+	}
+	return request == last.id && request != ""
 }
 
 const witnessMayNot = "a witness may not ask for that"

@@ -360,6 +360,24 @@ func TestStolenWitnessCanOnlyVote(t *testing.T) {
 	})
 }
 
+func TestStolenWitnessCannotFillTheLog(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		s := newSite(t, c)
+		x, leader, applied := s.steal(), s.Leader().Server().Status().Self, 0
+		for i := range 20 {
+			change := wire.Change{Request: fmt.Sprintf("doubt-%s-%d", x.genuine.Self.NodeID, i)}
+			resp, _, err := x.Call(t.Context(), leader.PeerAddr, leader.ID, wire.Request{Change: &change})
+			if err == nil && resp.Change.Status == wire.ChangeApplied {
+				applied++
+			}
+			time.Sleep(time.Second)
+		}
+		if applied != 1 {
+			t.Errorf("the witness has added %d entries, want 1", applied)
+		}
+	})
+}
+
 func TestMembersAcceptAWitnessTokenOnNeitherPort(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		s := newSite(t, c)
