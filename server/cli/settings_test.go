@@ -83,7 +83,7 @@ func existsInGo(name string) bool {
 		"Config": muster.Config{}, "server.Config": server.Config{}, "Node": &muster.Node{}, "Authority": &muster.Authority{},
 		"RestoreOptions": muster.RestoreOptions{}, "ForceNewOptions": muster.ForceNewOptions{},
 		"muster.ForceNew": muster.ForceNew, "muster.Inspect": muster.Inspect,
-		"muster.NewToken": muster.NewToken, "muster.OpenRemains": muster.OpenRemains,
+		"muster.NewToken": muster.NewToken, "muster.NewWitnessToken": muster.NewWitnessToken, "muster.OpenRemains": muster.OpenRemains,
 	} {
 		if path, ok := strings.CutPrefix(name+".", prefix+"."); ok {
 			return hasSelector(reflect.TypeOf(value), path)
