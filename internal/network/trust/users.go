@@ -24,13 +24,13 @@ const root = "root"
 // nobody stands in [pki.Origin.Via] for a user who will never have the role root.
 const nobody = "*"
 
-// through returns o with a user added to o.Via.
+// through returns o with a user added to o.Via. The user is "" for a certificate without a common name.
 func through(o pki.Origin, user string) pki.Origin {
 	const maxVia = 1024 // a chain of certificates must not fill the trust record
-	if user == root || user == "" || slices.Contains(o.Users(), user) {
+	if user == root || slices.Contains(o.Users(), user) {
 		return o
 	}
-	if o.Via = strings.TrimPrefix(o.Via+","+url.PathEscape(user), ","); len(o.Via) > maxVia {
+	if o.Via = strings.TrimPrefix(o.Via+","+url.PathEscape(user), ","); user == "" || len(o.Via) > maxVia {
 		o.Via = nobody
 	}
 	return o
@@ -108,7 +108,7 @@ func (r *Record) trace(users pki.Users) {
 			switch c := r.certificate(s); {
 			case kind == "token" && r.token(id) != nil:
 				by = r.token(id).Origin.By
-			case kind == "certificate" && c != nil:
+			case kind == "certificate" && c != nil && c.User != "": // RevokeSerial adds entries without a user
 				o, by = through(o, c.User), c.Origin.By
 			case kind == "user" && !users.Enabled():
 				return through(o, id)

@@ -78,6 +78,23 @@ func TestReviewRevokesWhatGoesBackToAUserWithoutRoot(t *testing.T) {
 	}
 }
 
+// The operator's own authority can sign a certificate without a common name, for example for etcd's gRPC proxy.
+func TestReviewRevokesWhatACertificateWithoutAUserHasObtained(t *testing.T) {
+	for _, under040 := range []bool{false, true} {
+		now := time.Now()
+		r := recordAt(now)
+		obtained := obtain(r, &x509.Certificate{}, "root")
+		if under040 {
+			editAs040(r)
+		}
+		r.Review(fakeUsers{false, someUsers}, now)
+		r.Review(fakeUsers{true, someUsers}, now)
+		if !r.revokes(obtained) {
+			t.Errorf("obtained under 0.4.0: %v; the certificate is valid", under040)
+		}
+	}
+}
+
 func TestLongChainStaysShortAndUnauthorized(t *testing.T) {
 	r := recordAt(time.Now())
 	leaf := obtain(r, nil, "app")
