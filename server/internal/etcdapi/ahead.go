@@ -61,7 +61,8 @@ func (s *Server) access(ctx context.Context) (*kv.Auth, kv.Caller, error) {
 		return nil, c, s.toGRPC(err)
 	}
 	o, err := s.usersInLog(ctx)
-	if err == nil && o.Changes {
+	// If a change was applied since c was identified, the revision of c would count as outdated.
+	if err == nil && (o.Changes || c.Name != "" && c.Revision != o.Common.Revision()) {
 		c, err = s.commonCaller(ctx, o)
 	}
 	return o.Common, c, s.toGRPC(err)

@@ -2,6 +2,7 @@ package etcdapi
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"testing"
 
@@ -101,4 +102,38 @@ func readAll(ctx context.Context, c pb.KVClient, streams bool) (kvs []*mvccpb.Ke
 		}
 	}
 	return kvs
+}
+
+// outlookTurningStore is like turningStore for the calls of AuthOutlook.
+type outlookTurningStore struct{ turningStore }
+
+func (s *outlookTurningStore) Auth() *kv.Auth { return s.Store.Auth() }
+
+func (s *outlookTurningStore) AuthOutlook(through uint64) kv.AuthOutlook {
+	if s.left.Add(-1) == 0 {
+		s.turn()
+	}
+	return s.Store.AuthOutlook(through)
+}
+
+// etcd's client doesn't retry a watch that was refused.
+func TestUnrelatedChangeRefusesNoWatch(t *testing.T) {
+	r := newRig(t)
+	r.guard(t)
+	root := r.as(t, "root")
+	r.tokens.Grant("abc.1", "ann")
+	ctx := metadata.NewIncomingContext(testContext(t), metadata.Pairs("token", "abc.1"))
+	s := &outlookTurningStore{turningStore{Store: r.node.store}}
+	r.api.cfg.Store = s
+	for n := int32(1); s.left.Load() <= 0; n++ {
+		s.turn = func() {
+			if _, err := root.RoleAdd(testContext(t), fmt.Sprint("role", n)); err != nil {
+				t.Error(err)
+			}
+		}
+		s.left.Store(n)
+		if err := r.api.mayWatch(ctx, []byte("a"), nil); err != nil {
+			t.Errorf("a role was added before call %d: %v", n, err)
+		}
+	}
 }
