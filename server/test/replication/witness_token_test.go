@@ -241,7 +241,9 @@ func (x *thief) lies(leader cluster.Member) (out []wire.Hello) {
 		func(h *wire.Hello) { h.Generation = 7 },
 		func(h *wire.Hello) { h.Log = log },
 		func(h *wire.Hello) { h.Diverged = wire.Divergence{{ID: h.Self.NodeID, Log: log}} },
-		func(h *wire.Hello) { h.Duplicate = &wire.Duplicate{Founder: leader.Name, Cluster: cluster.ClusterID{1}} },
+		func(h *wire.Hello) {
+			h.Duplicate = &wire.Duplicate{Founder: leader.Name, Cluster: cluster.ClusterID{1}}
+		},
 		func(h *wire.Hello) { h.ClusterID = cluster.ClusterID{1} },
 		func(h *wire.Hello) { h.Self.Name, h.Self.PeerAddr, h.Self.Zone = "other", "elsewhere:2380", "other" },
 		func(h *wire.Hello) { h.Self.Incarnation, h.Self.NodeID = leader.Incarnation, leader.ID },
