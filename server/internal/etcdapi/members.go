@@ -216,17 +216,14 @@ func announcedMember(a cluster.Announced) *pb.Member {
 // for their promotion, or remove them when they seem stuck.
 func isLearner(m cluster.Member) bool { return m.Awaits() || m.NodeRole == cluster.ReadReplica }
 
-// sortMembers sorts ms by ID as etcd does, but puts the kinds of members that etcd doesn't have last: learners that
-// nobody added, then read replicas, then witnesses. Tools connect to the first member, or transfer leadership to the
-// first one that doesn't lead.
+// sortMembers sorts ms by ID as etcd does, but puts the kinds of members that etcd doesn't have last: read replicas,
+// then witnesses. Tools connect to the first member, or transfer leadership to the first one that doesn't lead.
 func sortMembers(st *cluster.Status, ms []*pb.Member) []*pb.Member {
 	rank := func(listed *pb.Member) int {
 		switch m, _ := st.Known(cluster.NodeID(listed.ID)); {
 		case m.IsWitness():
-			return 3
-		case m.NodeRole == cluster.ReadReplica:
 			return 2
-		case m.Role == cluster.Learner && m.Wanted == 0:
+		case m.NodeRole == cluster.ReadReplica:
 			return 1
 		}
 		return 0

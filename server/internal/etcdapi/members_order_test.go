@@ -36,12 +36,12 @@ func TestMembersThatCannotLeadAreListedLast(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	expect("MemberList", list.Members, 101, 102, 103, 7, 6, 4, 50)
+	expect("MemberList", list.Members, 7, 101, 102, 103, 6, 4, 50)
 
 	r.node.behind = true
 	added, err := c.MemberAdd(ctx, []string{"http://h8:2380"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	expect("MemberAdd", added.Members, 101, 102, 103, added.Member.ID, 7, 6, 4, 50)
+	expect("MemberAdd", added.Members, 7, 101, 102, 103, added.Member.ID, 6, 4, 50)
 }
