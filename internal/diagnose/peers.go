@@ -122,6 +122,7 @@ func whyRefused(s *State) (out []event.Reason) {
 		dialRefused := slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.Peer == r.ID && p.Refusal != nil })
 		switch {
 		case r.Code.TLS() && memberAddr: // whyPeers explains it
+		case r.Code == wire.RefusedTLSToken && s.Status.Self.WitnessToken != "": // a new member has no witness token yet
 		case r.Code.TLS():
 			out = append(out, About(0, r.Addr, TLSFailure(r.Code, r.Addr, r.Cause)))
 		case isMember && (r.Code == wire.RefusedNotMe || dialRefused): // the peer or whyPeers explains it

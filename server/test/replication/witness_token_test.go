@@ -159,6 +159,19 @@ func TestWitnessTokenWorksForOneDataDirectory(t *testing.T) {
 	})
 }
 
+// A node that joins tries all its seeds with its cluster token. The witness must not advise using that token too.
+func TestWitnessAmongTheSeedsOfANewMemberGivesNoAdvice(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		s, h := newSite(t, c), c.Add()
+		h.Config.Node.Token, h.Config.Node.Role = s.data[0].Config.Node.Token, cluster.ReadReplica
+		start(t, h)
+		c.WaitReady(h)
+		if why := fmt.Sprint(s.witness.Server().Node().Why()); strings.Contains(why, "cluster token") {
+			t.Errorf("the witness says %s", why)
+		}
+	})
+}
+
 // thief has the witness's token and data directory, and runs another program at the witness's address.
 type thief struct {
 	*transport.Transport
