@@ -25,6 +25,10 @@ var (
 			"Give the members a token from `muster token create`, and end the earlier ones with `muster token revoke`. "+
 			"Run `muster cert rotate`, renew all client certificates, and run `muster cert retire`. "+
 			"Then start the witness with the output of `muster token witness {name} {addr}` as its {--token-file}")
+	WitnessHadSecrets = reason[func(ids []string) Reason](event.CodeWitnessHasSecrets,
+		"a former witness has had root's secrets, and these authorities and cluster tokens still work: {ids}",
+		"give the members a token from `muster token create`, and end the earlier ones with `muster token revoke`. "+
+			"Run `muster cert rotate`, renew all client certificates, and run `muster cert retire`")
 	WitnessNotJoined = reason[func(name, addr, state, tokenID string) Reason](event.CodeWitnessNotJoined,
 		"the witness {name} has a witness token, but has not joined from {addr}: {state}",
 		"start it there with that token as its {--token-file}, and open that port for the members. "+

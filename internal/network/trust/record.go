@@ -36,6 +36,8 @@ type Record struct {
 	// Deleted names the users who were deleted while Certificates was incomplete. Their unlisted certificates are
 	// revoked.
 	Deleted []string `json:"deleted,omitempty"`
+	// Exposed has the IDs of the authorities and cluster tokens that a witness without a witness token has got.
+	Exposed []string `json:"exposed,omitempty"`
 }
 
 // authority is a certificate authority of the cluster, with its private keys.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/pki"
 )
@@ -66,4 +67,34 @@ func (r *Record) RevokeWitnessTokens(ended func(pki.TokenInfo) bool) {
 			_, _ = r.RevokeToken(t.ID) // the token is listed
 		}
 	}
+}
+
+// rootSecrets returns the IDs of the authorities, and of the cluster tokens that are valid.
+func (r *Record) rootSecrets(now time.Time) (ids []string) {
+	for _, a := range r.Authorities {
+		ids = append(ids, a.Secret.id())
+	}
+	for _, t := range r.Tokens {
+		if t.verdict(now) == Valid && !t.isWitness() {
+			ids = append(ids, t.ID)
+		}
+	}
+	return ids
+}
+
+// MarkExposed records that a witness has all authorities and cluster tokens, and reports whether any was not marked.
+func (r *Record) MarkExposed(now time.Time) (changed bool) {
+	ids := r.rootSecrets(now)
+	changed = slices.ContainsFunc(ids, func(id string) bool { return !slices.Contains(r.Exposed, id) })
+	r.Exposed = ids
+	return changed
+}
+
+// Exposed returns the IDs of the authorities and cluster tokens that a witness has got, and that are still valid. all
+// reports whether there are no others.
+func (k *Keyring) Exposed() (ids []string, all bool) {
+	r := k.current.Load().record
+	valid := r.rootSecrets(k.Clock.Now())
+	ids = slices.DeleteFunc(slices.Clone(valid), func(id string) bool { return !slices.Contains(r.Exposed, id) })
+	return ids, len(ids) == len(valid)
 }

@@ -81,6 +81,7 @@ func (k *Keeper) Start() {
 	k.Live.Go(k.createAuthority)
 	k.Live.Go(func() { k.Keyring.RunQueue(k.Live.Context(), k.commitCertificates) })
 	k.Live.Go(k.watchRevocations)
+	k.Live.Go(k.trackExposed)
 }
 
 // follow adopts each new trust record of the cluster, and closes the connections that are no longer

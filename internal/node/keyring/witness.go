@@ -6,12 +6,15 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -67,6 +70,28 @@ func (k *Keeper) RevokeReplaced(r *trust.Record, t trust.Token) {
 	})
 }
 
+// holdsSecrets reports whether m is a witness that gets the trust record.
+func holdsSecrets(m cluster.Member) bool { return m.IsWitness() && m.WitnessToken == "" }
+
+// trackExposed makes the leader record which secrets such a witness has, because they outlast its removal. It runs
+// until the node ends.
+func (k *Keeper) trackExposed() {
+	for k.Live.Wait(k.Live.Context(), func(v *member.View) bool {
+		return live.LedTerm(v) > 0 && slices.ContainsFunc(v.Membership.Members, holdsSecrets)
+	}) == nil {
+		if _, all := k.Keyring.Exposed(); !all {
+			ctx, cancel := context.WithTimeout(k.Live.Context(), 3*member.CallTimeout)
+			_ = k.Edit(ctx, "", func(r *trust.Record) (bool, error) { // repeated after an error
+				return slices.ContainsFunc(k.Live.View().Membership.Members, holdsSecrets) && r.MarkExposed(k.Keyring.Clock.Now()), nil
+			})
+			cancel()
+		}
+		if wait.Sleep(k.Live.Context(), k.Live.Heartbeat) != nil {
+			return
+		}
+	}
+}
+
 // whyWitnesses returns a reason for each witness that holds the cluster's secrets, or can't vote because of its token.
 func (k *Keeper) whyWitnesses() (out []event.Reason) {
 	v := k.Live.View()
@@ -77,11 +102,14 @@ func (k *Keeper) whyWitnesses() (out []event.Reason) {
 		return []event.Reason{diagnose.WitnessNotDialled(own.Witness().Addr)}
 	}
 	for _, m := range v.Membership.Members {
-		if m.IsWitness() && m.WitnessToken == "" {
+		if holdsSecrets(m) {
 			out = append(out, diagnose.About(m.ID, m.PeerAddr, diagnose.WitnessHasSecrets(m.Name, m.PeerAddr)))
 		} else if m.IsWitness() && k.Keyring.Verdict(m.WitnessToken) == trust.Revoked {
 			out = append(out, diagnose.About(m.ID, m.PeerAddr, diagnose.WitnessTokenRevoked(m.Name)))
 		}
+	}
+	if ids, _ := k.Keyring.Exposed(); len(ids) > 0 && !slices.ContainsFunc(v.Membership.Members, holdsSecrets) {
+		out = append(out, diagnose.WitnessHadSecrets(ids))
 	}
 	for _, t := range k.Keyring.WitnessTokens() {
 		if holder, _ := replica.TokenHolder(&v.Membership, t.ID); holder == 0 {

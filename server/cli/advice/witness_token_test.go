@@ -31,6 +31,22 @@ var witnessTokenAdvice = []adviceCase{
 	{"WitnessHasSecrets", "n1", func(w *world) { w.set("n3", "--witness"); withToken(three)(w) }, steps{
 		"muster remove": endSecrets,
 	}},
+	{"WitnessHadSecrets", "n1", func(w *world) {
+		w.set("n3", "--witness")
+		withToken(three)(w)
+		w.awaitAdvice("WitnessHasSecrets")
+		w.stop("n3")
+		w.retry("n1", "remove n3 --below-floor")
+	}, steps{"muster token create": func(w *world) {
+		oldID, token := w.tokenID("n1"), printedToken(w.follow("n1", "muster token create"))
+		for _, name := range []string{"n1", "n2"} {
+			w.join(name, "--token="+token)
+		}
+		w.run("n1", "token revoke "+oldID)
+		w.awaitAdvice("WitnessHadSecrets") // the authority is left
+		w.follow("n1", "muster cert rotate")
+		w.follow("n1", "muster cert retire")
+	}}},
 	{"WitnessNotJoined", "n1", func(w *world) { withToken("n1 n2")(w); w.issueWitnessToken("n3") }, steps{
 		"start it there with that token": starts("n3"),
 		"muster token revoke":            nil,
