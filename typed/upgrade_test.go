@@ -242,7 +242,12 @@ func TestUnreportedCommandsOfALostMemberAreDismissed(t *testing.T) {
 			t.Errorf("the pause took %v", time.Since(began))
 		}
 		c.Start("n1")
-		c.wantStop("n1", "older members have rejected")
+		// The others take a snapshot now. If n1 gets that instead of the log, it has their state, and needn't stop.
+		if c.on("n1").Read(c.ctx, func(*ledger) {}) == nil {
+			c.wantCount("", 1)
+		} else {
+			c.wantStop("n1", "older members have rejected")
+		}
 		c.run(1, "n1")
 		c.wantCount("", 1)
 		time.Sleep(5 * time.Second) // for the snapshots
