@@ -16,7 +16,7 @@ func (v *view) spreadZones() (Change, Why) {
 	if !ok || !v.promotionsDone() {
 		return Change{}, nil
 	}
-	c, zones := Change{Promote: []cluster.NodeID{s.in.Member.ID}, Demote: []cluster.NodeID{s.out.Member.ID}}, countZoneVotes(v.voters)
+	c, zones := s.change(), countZoneVotes(v.voters)
 	if zones.spreadGain(s) == 0 {
 		return c, Why{
 			about(s.in, diagnose.ReplacingWitness(v.label(s.in), name(s.out))),
@@ -57,7 +57,7 @@ func (v *view) bestZoneSwap() (best swap, found bool) {
 			s := swap{out, in}
 			better := cmp.Or(zones.gain(best)-zones.gain(s), compareActive(out, best.out), compareForDemotion(out, best.out)) < 0
 			// Only a strict gain counts. Otherwise votes would move back and forth between equal zones for ever.
-			if zones.gain(s) > 0 && (!found || better) {
+			if zones.gain(s) > 0 && (!found || better) && v.keepsCopies(s.change()) {
 				best, found = s, true
 			}
 		}
@@ -66,12 +66,13 @@ func (v *view) bestZoneSwap() (best swap, found bool) {
 }
 
 // improvesZones reports whether the voters would be spread more evenly over the zones
-// if the learner m replaced one of them.
+// if the learner m replaced one of them that min-copies doesn't need.
 func (v *view) improvesZones(m MemberState) bool {
 	zones := countZoneVotes(v.voters)
 	_, ready := find(v.standbys, m.Member.ID)
 	return ready && slices.ContainsFunc(v.voters, func(out MemberState) bool {
-		return out.Member.ID != v.Leader && zones.spreadGain(swap{out, m}) > 0
+		s := swap{out, m}
+		return out.Member.ID != v.Leader && zones.spreadGain(s) > 0 && v.keepsCopies(s.change())
 	})
 }
 
@@ -111,6 +112,10 @@ func zone(m MemberState) string {
 
 // swap is a voter to demote (out) and the learner to promote in its place (in).
 type swap struct{ out, in MemberState }
+
+func (s swap) change() Change {
+	return Change{Promote: []cluster.NodeID{s.in.Member.ID}, Demote: []cluster.NodeID{s.out.Member.ID}}
+}
 
 // gain returns how much the swap improves the voters. The zones count most. Among swaps that spread the votes equally
 // well, a voter with data is better than a witness.

@@ -278,7 +278,7 @@ func (w *World) checkZones(l *process, m *cluster.Membership) string {
 	}
 	for _, out := range m.Members {
 		for _, in := range m.Members {
-			if out.Role != cluster.Voter || out.ID == l.self.NodeID || in.Role != cluster.Learner || !mayVote(m, in, out) {
+			if out.Role != cluster.Voter || out.ID == l.self.NodeID || in.Role != cluster.Learner || !w.mayVote(m, in, out) {
 				continue
 			}
 			if out.IsWitness() && !in.IsWitness() && (zone(out) == zone(in) || votes[zone(out)] > votes[zone(in)]) {

@@ -180,8 +180,9 @@ func (t *checker) checkCopies(p *process, e *raftpb.Entry) {
 	}
 }
 
-// mayVote reports whether the learner in may replace the voter out, given the roles of the nodes.
-func mayVote(m *cluster.Membership, in, out cluster.Member) bool {
+// mayVote reports whether the learner in may replace the voter out, given the roles of the nodes and min-copies.
+func (w *World) mayVote(m *cluster.Membership, in, out cluster.Member) bool {
 	otherWitness := func(x cluster.Member) bool { return x.IsWitness() && x.Role == cluster.Voter && x.ID != out.ID }
-	return in.NodeRole == cluster.DataNode || in.IsWitness() && !slices.ContainsFunc(m.Members, otherWitness)
+	keepsCopies := out.IsWitness() || len(m.Voters()) > m.Policy.Or(w.plan.policy).MinCopies
+	return in.NodeRole == cluster.DataNode || in.IsWitness() && keepsCopies && !slices.ContainsFunc(m.Members, otherWitness)
 }
