@@ -45,6 +45,10 @@ func TokenOnly(ctx context.Context) context.Context { return context.WithValue(c
 // errNoToken is the reason for which a node with a cluster token refuses one without.
 var errNoToken = ownRefusal(wire.RefusedTLSToken, "it has no cluster token, and this node requires one")
 
+// errHTTP2 is the reason for refusing a client, or a node that checks whether this is a client port; see checkPort.
+// Such a node may well have a cluster token.
+var errHTTP2 = errors.New("it offers HTTP/2, which the peer port doesn't serve")
+
 // PeerLacksToken reports whether a call has failed because the peer runs without a cluster token.
 func PeerLacksToken(err error) bool { return errors.Is(err, errNoToken) }
 
@@ -174,6 +178,8 @@ func (t *Transport) acceptWithToken(c *conn, raw net.Conn) error {
 			if len(offered) > 0 {
 				refusal = ownRefusal(wire.RefusedTLSToken, t.explainVerdict("its token "+id, verdict))
 				protocols = []string{refusalProtocol + string(verdict)}
+			} else if slices.Contains(hello.SupportedProtos, "h2") {
+				refusal = errHTTP2
 			}
 			s.own, err = certs.Port{Source: keyring.RefusalSource()}.Load(x509.ExtKeyUsageServerAuth)
 		}

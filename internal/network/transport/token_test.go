@@ -111,6 +111,22 @@ func TestIDOfATokenIsWorthless(t *testing.T) {
 	})
 }
 
+// A node checks what kind of port a seed has if the seed is slow, or has closed a connection.
+func TestPortCheckIsNotReportedAsANodeWithoutAToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, token := NewMemory(), trust.NewToken(time.Time{})
+		configure := func(c *Config) {
+			c.Keyring, c.OnTLSFailure = newKeyring(t, token), func(f TLSFailure) { t.Errorf("reported: %v", f.Refusal) }
+		}
+		a := start(t, m.Node("a"), "a:1", &node{id: 1}, configure)
+		start(t, m.Node("b"), "b:1", &node{id: 2}, configure)
+		if err := a.checkPort("b:1", false); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
 func TestWrongClockIsNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, k := NewMemory(), newKeyring(t, trust.NewToken(time.Time{}))
