@@ -143,9 +143,9 @@ func (r *Replica) countCopies(absent []cluster.NodeID) (copies int, needed, poss
 	for _, voters := range [][]uint64{r.conf.GetVoters(), r.conf.GetVotersOutgoing()} {
 		data, witness := 0, 0
 		for _, id := range voters {
-			if id := cluster.NodeID(id); r.isWitness(id) && r.heardLately(id) {
+			if id := cluster.NodeID(id); r.IsWitness(id) && r.heardLately(id) {
 				witness++
-			} else if !r.isWitness(id) && !slices.Contains(absent, id) {
+			} else if !r.IsWitness(id) && !slices.Contains(absent, id) {
 				data++
 			}
 		}
@@ -169,7 +169,7 @@ func (r *Replica) updateReleased() uint64 {
 	// Nor does the witness get a command that min-copies keeps from being committed.
 	stored := min(r.last, r.copies.limit)
 	for id, pr := range r.progress() { // order-free: a minimum
-		if r.isVoter(id) && !r.isWitness(id) && !slices.Contains(d.skipped, id) {
+		if r.isVoter(id) && !r.IsWitness(id) && !slices.Contains(d.skipped, id) {
 			stored = min(stored, pr.Match)
 		}
 	}

@@ -101,6 +101,9 @@ func (r *Replica) SetDoubt(d Doubt) { r.doubts.own, r.doubts.covered = d, map[ui
 // InDoubt reports whether this member's log may lack entries that it has acknowledged.
 func (r *Replica) InDoubt() bool { return r.doubts.own != Doubt{} }
 
+// DoubtRequestPrefix returns the start of the request IDs with which a member in doubt asks for a new entry.
+func DoubtRequestPrefix(id cluster.NodeID) string { return "doubt-" + id.String() + "-" }
+
 // watchDoubt runs at each tick. If this member's log may lack acknowledged entries (see [Doubt]), it finds out when
 // the leader has sent them all again. That is needed only while the leader stays the same: an entry of a later term
 // also proves that the log is complete.
@@ -114,7 +117,7 @@ func (r *Replica) watchDoubt() {
 		return
 	}
 	// FirstSeq differs in each run, so an entry that was requested before the damage doesn't count as the new one.
-	request := fmt.Sprintf("doubt-%s-%d", r.cfg.Self.ID, r.cfg.FirstSeq)
+	request := fmt.Sprint(DoubtRequestPrefix(r.cfg.Self.ID), r.cfg.FirstSeq)
 	if _, applied := r.membership.Outcome(request); applied {
 		d.ending = true
 		// This member's votes stay marked until the log writer has synced this job, and with it all earlier entries.

@@ -108,7 +108,7 @@ func (r *Replica) CampaignAtStart() {
 // CampaignAsFounder starts an election if this member is the first voter with data. The caller knows that there is no
 // leader.
 func (r *Replica) CampaignAsFounder() {
-	voters := slices.DeleteFunc(r.membership.Voters(), r.isWitness)
+	voters := slices.DeleteFunc(r.membership.Voters(), r.IsWitness)
 	// Halt stops only ticks and incoming messages. A halted sole voter needs neither to win, and would write to its
 	// log.
 	if len(voters) > 0 && voters[0] == r.cfg.Self.ID && !r.terms.halted && !r.joint() {

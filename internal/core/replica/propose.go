@@ -113,7 +113,7 @@ func (r *Replica) HandleForward(from cluster.NodeID, f wire.Forward) {
 	p.forwarded[from] = f.First.Seq + uint64(len(f.Cmds)) - 1
 	_, isMember := r.membership.Member(from)
 	switch {
-	case !isMember || r.isWitness(from): // a command of a node that was never admitted could give it access to the data
+	case !isMember || r.IsWitness(from): // a command of a node that was never admitted could give it access to the data
 		r.reject(f.First, len(f.Cmds), false)
 		return
 	case r.termStart == 0 || f.Term != r.basic.GetTerm():

@@ -236,7 +236,7 @@ func (r *Replica) Step(m *raftpb.Message) {
 // Unreachable records that messages to the peer were lost. The peer counts as silent
 // until it responds again.
 func (r *Replica) Unreachable(id cluster.NodeID) {
-	if !r.isWitness(id) { // raft would read entries for it again, which are never sent
+	if !r.IsWitness(id) { // raft would read entries for it again, which are never sent
 		r.raft.ReportUnreachable(uint64(id))
 	}
 	if p := r.peers.known[id]; p != nil {

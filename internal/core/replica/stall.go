@@ -209,7 +209,7 @@ func (r *Replica) transferIfStalled() {
 func (r *Replica) othersCanLead() bool {
 	// A witness gets no entry that this member has not stored. It will get them from the next leader.
 	stored, progress := r.storage.log.LastIndex(), r.progress()
-	if stored < r.last && !r.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match > stored || r.isWitness(id) }) {
+	if stored < r.last && !r.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match > stored || r.IsWitness(id) }) {
 		return false
 	}
 	works := map[cluster.NodeID]bool{}

@@ -33,13 +33,14 @@ type witnesses struct {
 	heldRejection *raftpb.Message // on a candidate; see holdRejection
 }
 
-// isWitness reports whether the member with the given ID, which may be this one, is or was a witness.
-func (r *Replica) isWitness(id cluster.NodeID) bool { return r.witnesses.feeds[id] != nil }
+// IsWitness reports whether this member has applied the addition of a witness with the given ID, which may be its own.
+// The result stays true after the removal of that witness.
+func (r *Replica) IsWitness(id cluster.NodeID) bool { return r.witnesses.feeds[id] != nil }
 
 // noteWitnesses creates a feed for each new witness. It must be called when members are added.
 func (r *Replica) noteWitnesses() {
 	for _, m := range slices.Concat(r.membership.Members, r.membership.Leaving) {
-		if m.IsWitness() && !r.isWitness(m.ID) {
+		if m.IsWitness() && !r.IsWitness(m.ID) {
 			r.witnesses.feeds[m.ID] = &feed{}
 		}
 	}

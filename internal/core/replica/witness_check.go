@@ -104,7 +104,7 @@ func (r *Replica) hearsDataQuorum() bool {
 	for _, id := range voters {
 		at, heard := r.witnesses.heard[id]
 		heard = heard && r.tick-at <= uint64(hearTimeouts*r.cfg.ElectionTicks) && !r.links[id].closed()
-		if id == r.cfg.Self.ID || heard && !r.isWitness(id) {
+		if id == r.cfg.Self.ID || heard && !r.IsWitness(id) {
 			running++
 		}
 	}
@@ -143,7 +143,3 @@ func TokenHolder(all *cluster.Membership, token string) (id cluster.NodeID, remo
 	}
 	return 0, false
 }
-
-// IsWitness reports whether this member has applied the addition of a witness with the given ID. [Replica.Step] checks
-// only the messages of such a witness.
-func (r *Replica) IsWitness(id cluster.NodeID) bool { return r.isWitness(id) }

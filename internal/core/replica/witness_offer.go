@@ -73,7 +73,7 @@ func (r *Replica) mayReplace(index uint64, witness cluster.NodeID) bool {
 
 // takeOffer appends the entries that a witness offers in m, if this member lacks no others, and campaigns again.
 func (r *Replica) takeOffer(m *raftpb.Message) {
-	if m.GetType() != raftpb.MsgPreVoteResp || len(m.GetEntries()) < 2 || !r.isWitness(cluster.NodeID(m.GetFrom())) {
+	if m.GetType() != raftpb.MsgPreVoteResp || len(m.GetEntries()) < 2 || !r.IsWitness(cluster.NodeID(m.GetFrom())) {
 		return
 	}
 	now, own, offer := r.raft.BasicStatus(), r.ownLog(), blankEnd(m.GetEntries())

@@ -68,7 +68,8 @@ const witnessRequestTimeouts = 30
 // witnessMayAsk reports whether the witness may ask for an entry with the given request ID now, and records that.
 func (m *Member) witnessMayAsk(witness cluster.NodeID, request string) bool {
 	last := &m.witnessRequest
-	if strings.HasPrefix(request, fmt.Sprintf("doubt-%s-", witness)) && len(request) < 64 && request != last.id && m.ticks >= last.next {
+	valid := strings.HasPrefix(request, replica.DoubtRequestPrefix(witness)) && len(request) < 64
+	if valid && request != last.id && m.ticks >= last.next {
 		*last = witnessRequest{request, m.ticks + uint64(witnessRequestTimeouts*m.cfg.ElectionTicks)}
 	}
 	return request == last.id && request != ""
