@@ -233,9 +233,9 @@ func (p *preview) publishKeyrings() {
 	}
 }
 
-// Keyrings returns the node's keyring, and the keyring after each change in its log that has not taken effect. Such a
-// change may be committed without the node's knowledge, so a client's credentials must be valid in all of them. The
-// node must have a token.
+// Keyrings returns the node's current keyring, followed by each newer version in its log. The node can't tell whether
+// the newer versions are committed, so a client's credentials must be valid in all of them. The node must have a
+// cluster token.
 func (n *Node) Keyrings() []*trust.Keyring {
 	// A change moves from logged to keyring, and then takes effect. Reading in that order misses none.
 	p, later := &n.preview, []loggedKeyring(nil)

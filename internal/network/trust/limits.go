@@ -26,8 +26,8 @@ func (c certificate) units() (units []string) {
 	return units
 }
 
-// EndOf returns the time that no renewal of a client certificate passes. It returns zero if there is none, or if leaf
-// is nil or not from a cluster's authority.
+// EndOf returns the time by which a client certificate and all its renewals expire. It returns the zero time if leaf
+// can be renewed without a limit, is nil, or was not issued by a cluster's authority.
 func EndOf(leaf *x509.Certificate) (end time.Time) {
 	if leaf == nil || !strings.HasPrefix(leaf.Issuer.CommonName, authorityPrefix) {
 		return end
