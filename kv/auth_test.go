@@ -3,11 +3,14 @@ package kv
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
@@ -369,6 +372,33 @@ func TestTokens(t *testing.T) {
 	if len(tokens) > 0 {
 		t.Errorf("tokens while authentication is disabled: %v", tokens)
 	}
+}
+
+// A server receives requests while its node installs a snapshot. To those requests, the cluster must not appear to
+// have no users.
+func TestAuthStaysEnabledDuringRestore(t *testing.T) {
+	var restoring atomic.Pointer[Store]
+	var checks atomic.Int64
+	d := openOn(t, errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if s := restoring.Load(); s != nil {
+			checks.Add(1)
+			if !s.Auth().Enabled() || !s.AuthOutlook(math.MaxUint64).Common.Enabled() {
+				t.Errorf("authentication is disabled at an operation on %s", op.Path)
+			}
+		}
+		return nil
+	})))
+	for _, r := range enableAuthRequests {
+		must(t, d.doAs(Caller{}, r).Err)
+	}
+	must(t, d.opt.FS.MkdirAll("snapshot", 0o755))
+	must(t, d.Checkpoint("snapshot"))
+	restoring.Store(d.Store)
+	must(t, d.Restore("snapshot", d.index))
+	if checks.Load() == 0 {
+		t.Error("Restore has not used the disk")
+	}
+	must(t, d.Close())
 }
 
 // TestAuthSurvivesRestartAndRestore checks that users and roles are read again
