@@ -160,17 +160,21 @@ func classify(err error) error {
 	return err
 }
 
-// whyStopped converts err, the error that stopped the named node, into a Reason for
+// whyStopped converts err, the error that stopped the node self, into a Reason for
 // [Node.Why].
-func whyStopped(err error, name string) event.Reason {
+func whyStopped(err error, self cluster.Member) event.Reason {
 	withFix := func(why func(string, diagnose.Advice) event.Reason, refusal wire.RefusalCode) event.Reason {
-		fix := diagnose.Fix(refusal, name)
+		fix := diagnose.FixFor(refusal, self.Name, self.WitnessToken)
 		// The error ends with the same advice, for the log.
 		return why(strings.TrimSuffix(err.Error(), "; "+string(fix)), fix)
 	}
 	switch {
 	case errors.Is(err, ErrRemoved):
-		return diagnose.Removed(err.Error())
+		r := diagnose.Removed(err.Error())
+		if self.WitnessToken != "" {
+			r.WayOut = string(diagnose.Fix(wire.RefusedWitness, self.Name))
+		}
+		return r
 	case errors.Is(err, ErrRolledBack):
 		return withFix(diagnose.RolledBackStopped, wire.RefusedRolledBack)
 	case errors.Is(err, ErrOldGeneration):

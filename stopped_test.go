@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -18,7 +19,7 @@ func TestAdviceOfAStoppedNode(t *testing.T) {
 	if text := err.Error(); strings.Contains(text, "--") || !strings.Contains(text, "Config.JoinOnly") {
 		t.Errorf("the error is: %s", text)
 	}
-	r := whyStopped(err, "n1")
+	r := whyStopped(err, cluster.Member{Name: "n1"})
 	if r.Code != event.CodeRolledBack || !strings.HasSuffix(r.Text, "a copy is running") || !strings.Contains(r.WayOut, "Config.JoinOnly") {
 		t.Errorf("the reason is: %+v", r)
 	}

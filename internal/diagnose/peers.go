@@ -65,7 +65,7 @@ func linkProblem(s *State, p Peer) Reason {
 	case p.Refusal.Code.TLS():
 		return TLSFailure(p.Refusal.Code, node, p.Refusal.Reason)
 	case p.OwnRefusal && p.Refusal.Code == wire.RefusedRolledBack:
-		return PeerRolledBack(node, p.Refusal.Reason, Fix(p.Refusal.Code, name))
+		return PeerRolledBack(node, p.Refusal.Reason, FixFor(p.Refusal.Code, name, member.WitnessToken))
 	case p.Refusal.Code == wire.RefusedNotMe && slices.ContainsFunc(s.Membership.Members, replaced):
 		return Reason{} // the member came back with a new disk, and the leader explains that
 	case p.Refusal.Code == wire.RefusedNotMe && s.Status.Leader == 0 && !p.Refusal.Member.IsZero() && !lostData(s, p):
@@ -87,7 +87,7 @@ func linkProblem(s *State, p Peer) Reason {
 	case p.Refusal.Code.Temporary():
 		return PeerJoining(node, name)
 	case p.OwnRefusal:
-		return PeerRefused(node, p.Refusal.Reason, Fix(p.Refusal.Code, name))
+		return PeerRefused(node, p.Refusal.Reason, FixFor(p.Refusal.Code, name, member.WitnessToken))
 	}
 	return PeerRefuses(node, p.Refusal.Reason, Fix(p.Refusal.Code, name))
 }
@@ -132,10 +132,20 @@ func whyRefused(s *State) (out []event.Reason) {
 			if r.Code == wire.RefusedRemoved {
 				why = RemovedKnocks
 			}
-			out = append(out, About(r.ID, r.Addr, why(name+" at "+r.Addr, r.Cause, r.Attempts, r.Age, Fix(r.Code, name))))
+			fix := FixFor(r.Code, name, s.witnessToken(r.ID))
+			out = append(out, About(r.ID, r.Addr, why(name+" at "+r.Addr, r.Cause, r.Attempts, r.Age, fix)))
 		}
 	}
 	return out
+}
+
+// witnessToken returns the ID of the witness token of a member or a removed member, or "".
+func (s *State) witnessToken(id cluster.NodeID) string {
+	if t, removed := s.Membership.Tombstone(id); removed {
+		return t.WitnessToken
+	}
+	m, _ := s.Membership.Member(id)
+	return m.WitnessToken
 }
 
 // whyClocks returns a reason for each peer whose clock differs too much.

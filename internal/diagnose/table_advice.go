@@ -46,6 +46,15 @@ func Fix(code wire.RefusalCode, name string) Advice {
 	return Advice(strings.ReplaceAll(template, "{name}", name))
 }
 
+// FixFor is like [Fix] for a member that has joined with the given witness token, which may be "". Such a witness
+// can't come back with an empty data directory alone.
+func FixFor(code wire.RefusalCode, name, witnessToken string) Advice {
+	if witnessToken != "" && (code == wire.RefusedRolledBack || code == wire.RefusedRemoved || code == wire.RefusedOldGeneration) {
+		code = wire.RefusedWitness
+	}
+	return Fix(code, name)
+}
+
 var fixes = map[wire.RefusalCode]string{
 	wire.RefusedGenerationConflict: "keep one of the two clusters: stop all members of the other, and start each with " +
 		emptyAndJoin + "; what was acknowledged there is lost",

@@ -29,28 +29,31 @@ var (
 // ended returns the error that has ended the named node for good, or nil.
 func (s *State) ended(name string) error {
 	switch {
+	case s.Stage == wire.Removed && s.WitnessToken != "":
+		return fmt.Errorf("%w (at index %d of cluster %s): to come back, %s",
+			ErrRemoved, s.Tombstone, s.ClusterID, diagnose.Fix(wire.RefusedWitness, name))
 	case s.Stage == wire.Removed:
 		return fmt.Errorf("%w (at index %d of cluster %s): its data directory can't be used again; "+
 			"start with an empty one to join as a new member",
 			ErrRemoved, s.Tombstone, s.ClusterID)
 	case s.RolledBack != "":
-		return fmt.Errorf("%w: %s", ErrRolledBack, errorText(s.RolledBack, wire.RefusedRolledBack, name))
+		return fmt.Errorf("%w: %s", ErrRolledBack, s.errorText(s.RolledBack, wire.RefusedRolledBack, name))
 	case s.Rejoins:
 		return fmt.Errorf("the cluster was re-formed from a member that has all of this node's data; %w", damage.ErrNeedsRepair)
 	case s.Outdated != "":
-		return fmt.Errorf("%w: %s", ErrOldGeneration, errorText(s.Outdated, wire.RefusedOldGeneration, name))
+		return fmt.Errorf("%w: %s", ErrOldGeneration, s.errorText(s.Outdated, wire.RefusedOldGeneration, name))
 	}
 	return nil
 }
 
 // errorText returns the saved explanation of why a node has stopped for good (State.RolledBack or State.Outdated). The
 // explanation ends in advice for the operator, which errorText replaces with the running program's version.
-func errorText(stored string, code wire.RefusalCode, name string) string {
+func (s *State) errorText(stored string, code wire.RefusalCode, name string) string {
 	advice := "; " + string(diagnose.Fix(code, name))
 	// Another program or release may have stored the advice. Its first words are the same in all of them.
 	const firstWords = 30
 	if cause, _, ok := strings.Cut(stored, advice[:firstWords]); ok {
-		return cause + advice
+		return cause + "; " + string(diagnose.FixFor(code, name, s.WitnessToken))
 	}
 	return stored
 }

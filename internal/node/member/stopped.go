@@ -33,11 +33,12 @@ func JoiningView(cfg Config, id cluster.ClusterID) *View {
 func JoinedState(all *cluster.Membership, name string) State {
 	self, _ := all.ByName(name)
 	return State{
-		NodeRole:   self.NodeRole,
-		Durable:    formation.Durable{Stage: wire.InCluster, ClusterID: all.ID},
-		Hint:       all,
-		Generation: all.Generation,
-		Features:   all.Features,
+		NodeRole:     self.NodeRole,
+		WitnessToken: self.WitnessToken,
+		Durable:      formation.Durable{Stage: wire.InCluster, ClusterID: all.ID},
+		Hint:         all,
+		Generation:   all.Generation,
+		Features:     all.Features,
 	}
 }
 

@@ -159,6 +159,50 @@ func TestWitnessTokenWorksForOneDataDirectory(t *testing.T) {
 	})
 }
 
+// The advice for other members, an empty directory and --join-only, would not let this witness join.
+func TestWitnessThatCannotContinueIsToldToGetANewToken(t *testing.T) {
+	faults := map[string]func(s *site, w *servertest.Host){
+		"old disk": func(s *site, w *servertest.Host) {
+			old := w.Disk().Kill()
+			start(s.t, w)
+			time.Sleep(10 * time.Second)
+			w.ReplaceDisk(old)
+		},
+		"damaged state": func(s *site, w *servertest.Host) {
+			check(s.t, w.Disk().WriteFile(servertest.DataDir+"/state", []byte("damaged")))
+		},
+		"removed": func(s *site, w *servertest.Host) {
+			start(s.t, w)
+			time.Sleep(10 * time.Second) // only a connected witness learns of its removal
+			check(s.t, s.Leader().Server().Node().RemoveBelowFloor(s.t.Context(), w.Server().Status().Self.ID))
+		},
+	}
+	for name, fault := range faults {
+		t.Run(name, func(t *testing.T) {
+			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+				s := newSite(t, c)
+				w := s.witness
+				w.Stop()
+				fault(s, w)
+				if !w.HasProcess() {
+					w.Launch()
+				}
+				eventually.True(t, "the witness stops", func() bool { return w.Err() != nil })
+				if why := fmt.Sprint(s.Leader().Server().Node().Why()); strings.Contains(why, "JoinOnly") || strings.Contains(why, "join-only") {
+					t.Errorf("the leader says: %s", why)
+				}
+				if err := w.Start(); err == nil || !strings.Contains(err.Error(), "the new token and an empty data directory") {
+					t.Errorf("the next start: %v", err)
+				}
+				w.ReplaceDisk(crashfs.New())
+				s.newToken()
+				start(t, w)
+				s.awaitVote()
+			})
+		})
+	}
+}
+
 // A node that joins tries all its seeds with its cluster token. The witness must not advise using that token too.
 func TestWitnessAmongTheSeedsOfANewMemberGivesNoAdvice(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
