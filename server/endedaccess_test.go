@@ -7,9 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -187,40 +185,6 @@ func TestWatchEndsWithItsPermission(t *testing.T) {
 			})
 		}
 	}
-}
-
-// The stream must go on: a client that resumes its watches may be refused, because each change outdates its JWT.
-func TestOnlyTheForbiddenWatchOfAStreamEnds(t *testing.T) {
-	runLeaseTest(t, nil, func(lt *leaseTest) {
-		lt.enableAuth()
-		leader := lt.Leader().Conn()
-		auth := pb.NewAuthClient(leader)
-		bob, _ := lt.login(leader, "bob")
-		lt.must(auth.RoleGrantPermission(lt.root,
-			&pb.AuthRoleGrantPermissionRequest{Name: "bob", Perm: &authpb.Permission{Key: []byte("kept")}}))
-		time.Sleep(time.Second)
-		stream, err := pb.NewWatchClient(lt.Followers()[0].Conn()).Watch(bob)
-		lt.must(nil, err)
-		for _, key := range []string{"a/1", "kept"} {
-			create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key)}}
-			lt.must(nil, stream.Send(&pb.WatchRequest{RequestUnion: create}))
-			if resp, err := stream.Recv(); err != nil || resp.Canceled {
-				lt.t.Fatalf("create a watch of %s: %v, %v", key, resp, err)
-			}
-		}
-		lt.must(auth.RoleRevokePermission(lt.root,
-			&pb.AuthRoleRevokePermissionRequest{Role: "bob", Key: []byte("a/"), RangeEnd: []byte("a0")}))
-		for _, key := range []string{"a/1", "kept"} {
-			lt.must(pb.NewKVClient(leader).Put(lt.root, &pb.PutRequest{Key: []byte(key)}))
-		}
-		resp, err := stream.Recv()
-		if err != nil || resp.WatchId != 0 || !resp.Canceled || resp.CancelReason != rpctypes.ErrGRPCPermissionDenied.Error() {
-			lt.t.Errorf("got %v, %v; want the cancellation of the first watch", resp, err)
-		}
-		if resp, err = stream.Recv(); err != nil || resp.WatchId != 1 || len(resp.Events) != 1 {
-			lt.t.Errorf("got %v, %v; want the event of the second watch", resp, err)
-		}
-	})
 }
 
 func TestAuthEnableEndsAnonymousStreams(t *testing.T) {

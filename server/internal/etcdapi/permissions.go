@@ -43,7 +43,7 @@ func (s *Server) admitStream(srv any, stream grpc.ServerStream, info *grpc.Strea
 		return err
 	}
 	if route.OfRPC(info.FullMethod, nil).Permission == route.Root { // the handlers of other streams check keys
-		rechecked := &rootStream{ServerStream: stream, server: s}
+		rechecked := &recheckedStream{ServerStream: stream, server: s, may: (*kv.Auth).MayAdminister}
 		if err := rechecked.check(); err != nil { // now, because the login token may expire before the first message
 			return err
 		}

@@ -2,7 +2,6 @@ package etcdapi
 
 import (
 	"bytes"
-	"context"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
@@ -12,78 +11,50 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// streamCaller identifies the caller of an open stream, whose permissions are checked again whenever the store has other
-// users: after a command, a migration or a snapshot. The store publishes users together with keys, so a check between
-// reading keys and sending them lets no key through that was written under other users.
-type streamCaller struct {
+// recheckedStream is a stream that ends when its caller loses the permission for it. Before each message, it checks
+// the caller again if the store has other users, whether from a command, a migration or a snapshot. The store publishes
+// users together with keys, so no key that was written under the new users gets past an old check.
+//
+// Only one goroutine may send at a time.
+type recheckedStream struct {
+	grpc.ServerStream
+	server *Server
+	may    func(*kv.Auth, kv.Caller) error
+
 	checked *kv.Auth // the users of the last successful check
 	user    string   // the caller at that check. It is kept because a stream outlasts its login token.
 }
 
-// recheck calls may for the caller of ctx, unless the users are the same as at the last successful call. It returns an
-// error that ends the stream if may fails, or if the caller's password has changed.
-func (sc *streamCaller) recheck(ctx context.Context, s *Server, may func(*kv.Auth, kv.Caller) error) error {
-	now := s.cfg.Store.Auth()
-	if !now.Enabled() || now == sc.checked && sc.user != "" {
-		return nil
-	}
-	c, err := kv.Caller{Name: sc.user, Revision: now.Revision()}, error(nil)
-	if sc.user == "" {
-		c, _ = s.commonCaller(ctx, s.cfg.Store.AuthOutlook(wholeLog)) // with an invalid token, it is anonymous
-	} else if hasToken(ctx) && !samePassword(sc.checked, now, sc.user) {
-		err = rpctypes.ErrGRPCInvalidAuthToken
-	}
-	if err == nil {
-		err = may(now, c)
-	}
-	if err != nil {
-		// After Unavailable, etcd's client logs in again and resumes its watches, or reports why it can't.
-		return status.Errorf(codes.Unavailable, "muster: the caller's permissions have changed: %s", status.Convert(err).Message())
-	}
-	sc.checked, sc.user = now, c.Name
-	return nil
-}
-
-// rootStream is a stream that ends when its caller loses the role root. Only one goroutine may send at a time.
-type rootStream struct {
-	grpc.ServerStream
-	server *Server
-	caller streamCaller
-}
-
 // SendMsg implements grpc.ServerStream.
-func (s *rootStream) SendMsg(m any) error {
+func (s *recheckedStream) SendMsg(m any) error {
 	if err := s.check(); err != nil {
 		return err
 	}
 	return s.ServerStream.SendMsg(m)
 }
 
-func (s *rootStream) check() error {
-	return s.caller.recheck(s.Context(), s.server, (*kv.Auth).MayAdminister)
-}
-
-// cancelForbidden cancels the watches whose keys the caller may no longer read. In two cases it returns an error that
-// ends the stream instead. Between the fragments of a revision, a client would lose the cancellation. And if no watch
-// would be left, ending the stream costs nothing, and makes etcd's Go client report the reason.
-func (ws *watchStream) cancelForbidden(ctx context.Context, betweenFragments bool) error {
-	var forbidden []int64
-	var refusal error
-	err := ws.watcher.recheck(ctx, ws.Server, func(auth *kv.Auth, c kv.Caller) error {
-		for id, w := range ws.watches {
-			if err := auth.MayRead(c, w.key, w.end); err != nil {
-				forbidden, refusal = append(forbidden, id), err
-			}
-		}
-		if len(forbidden) < len(ws.watches) && !betweenFragments {
-			return nil
-		}
-		return refusal
-	})
-	for i := 0; err == nil && i < len(forbidden); i++ {
-		err = ws.cancel(forbidden[i], ws.toGRPC(refusal).Error())
+// check returns the error that ends the stream if its caller has lost the permission.
+func (s *recheckedStream) check() error {
+	ctx, store := s.Context(), s.server.cfg.Store
+	now := store.Auth()
+	if !now.Enabled() || now == s.checked && s.user != "" {
+		return nil
 	}
-	return err
+	c, err := kv.Caller{Name: s.user, Revision: now.Revision()}, error(nil)
+	if s.user == "" {
+		c, _ = s.server.commonCaller(ctx, store.AuthOutlook(wholeLog)) // with an invalid token, it is anonymous
+	} else if hasToken(ctx) && !samePassword(s.checked, now, s.user) {
+		err = rpctypes.ErrGRPCInvalidAuthToken
+	}
+	if err == nil {
+		err = s.may(now, c)
+	}
+	if err != nil {
+		// After Unavailable, etcd's client logs in again and resumes each watch that is still permitted.
+		return status.Errorf(codes.Unavailable, "muster: the caller's permissions have changed: %s", status.Convert(err).Message())
+	}
+	s.checked, s.user = now, c.Name
+	return nil
 }
 
 // samePassword reports whether a user has the same password hash in a and b. Hashes are salted, so a new user with the
@@ -94,6 +65,6 @@ func samePassword(a, b *kv.Auth, name string) bool {
 	return bytes.Equal(u.GetPassword(), v.GetPassword())
 }
 
-// RecheckStreams wakes the idle watch streams, so that they check their callers' permissions again. Other streams do
-// that before their next message.
+// RecheckStreams makes the idle watch streams check their callers' permissions again. Other streams do that before
+// their next message.
 func (s *Server) RecheckStreams() { close(*s.recheck.Swap(new(make(chan struct{})))) }

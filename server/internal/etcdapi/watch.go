@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -40,10 +39,12 @@ const (
 // responses are in order.
 func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]) error {
 	ws := &watchStream{
-		Server: s.Server, stream: stream, source: s.cfg.Store.NewWatches(),
+		Server: s.Server, source: s.cfg.Store.NewWatches(),
 		watches: map[int64]*watch{}, compacted: map[int64]bool{}, requests: make(chan *pb.WatchRequest),
 	}
 	defer ws.source.Close()
+	ws.rechecked = recheckedStream{ServerStream: stream, server: s.Server, may: ws.mayContinue}
+	ws.stream = &grpc.GenericServerStream[pb.WatchRequest, pb.WatchResponse]{ServerStream: &ws.rechecked}
 	sendUncompressed(stream.Context())
 	go ws.receive(stream.Context())
 	err := ws.serve(stream.Context())
@@ -58,7 +59,7 @@ func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb
 type watchStream struct {
 	*Server
 	stream     grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]
-	watcher    streamCaller
+	rechecked  recheckedStream       // underlies stream
 	requests   chan *pb.WatchRequest // closed after receiveErr is set
 	receiveErr error
 
@@ -131,7 +132,8 @@ func (ws *watchStream) serve(ctx context.Context) error {
 		case held := <-ws.memory.granted:
 			ws.resume(ctx, held)
 		case <-recheck:
-			recheck = *ws.recheck.Load() // sendBatch does the check
+			recheck = *ws.recheck.Load()
+			err = ws.rechecked.check()
 		case <-next:
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -157,42 +159,33 @@ func (ws *watchStream) handle(ctx context.Context, r *pb.WatchRequest) error {
 	case r.GetCreateRequest() != nil:
 		return ws.create(ctx, r.GetCreateRequest())
 	case r.GetCancelRequest() != nil:
-		return ws.cancel(r.GetCancelRequest().WatchId, "")
+		return ws.cancel(r.GetCancelRequest().WatchId)
 	case r.GetProgressRequest() != nil:
 		ws.progress = true // sendBatch answers when all pending events are sent
 	}
 	return nil
 }
 
-// cancel ends a watch. reason is empty if the client has asked for that.
-func (ws *watchStream) cancel(id int64, reason string) error {
+func (ws *watchStream) cancel(id int64) error {
 	if !ws.source.Remove(id) && !ws.compacted[id] {
 		return nil
 	}
 	delete(ws.watches, id)
 	delete(ws.compacted, id)
-	return ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(0), WatchId: id, Canceled: true, CancelReason: reason})
+	return ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(0), WatchId: id, Canceled: true})
 }
 
 // sendBatch sends the next events, if there are any, and reports whether more are ready.
 // If a revision is split into fragments, it sends them back to back: a client that is
 // joining fragments would lose any other response sent in between.
 func (ws *watchStream) sendBatch(ctx context.Context) (more bool, err error) {
-	for first, partial := true, true; partial; first = false {
+	for partial := true; partial; {
 		var b *kv.WatchBatch
 		var held *budget.Reservation
 		if b, held, more, err = ws.poll(ctx); err != nil {
 			return false, err
 		}
-		// The check follows the poll, so that it sees the users under which the events were written.
-		err = ws.cancelForbidden(ctx, !first)
 		if b != nil {
-			b.IDs = slices.DeleteFunc(b.IDs, func(id int64) bool { return ws.watches[id] == nil })
-		}
-		if err != nil || b == nil || len(b.IDs) == 0 {
-			held.Release()
-			b = nil
-		} else {
 			err = ws.sendEvents(b, held)
 		}
 		if err != nil {

@@ -79,6 +79,16 @@ func (s *Server) mayWatch(ctx context.Context, key, end []byte) error {
 	return s.toGRPC(err)
 }
 
+// mayContinue returns an error unless c may read the keys of all watches.
+func (ws *watchStream) mayContinue(auth *kv.Auth, c kv.Caller) error {
+	for _, w := range ws.watches {
+		if err := auth.MayRead(c, w.key, w.end); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func watchSpec(r *pb.WatchCreateRequest) kv.WatchSpec {
 	spec := kv.WatchSpec{
 		Key: r.Key, End: r.RangeEnd, From: r.StartRevision, PrevKV: r.PrevKv,

@@ -116,7 +116,7 @@ var Differences = []Difference{
 	},
 	{
 		Name:   "Watches without a permission",
-		Reason: "In etcd, a watch goes on after its caller has lost the permission, the password or the user, or after authentication was enabled. muster cancels each watch that is no longer permitted. If none is left, it ends the stream with Unavailable, after which etcd's Go client logs in again. The client of 3.4 doesn't if it has connected before authentication was enabled. The tests close such streams first.",
+		Reason: "In etcd, a watch goes on after its caller has lost the permission, the password or the user, or after authentication was enabled. muster ends the stream with Unavailable. etcd's Go client then resumes the watches that are still permitted. The tests close such streams first.",
 	},
 	{
 		Name:   "Permission for an empty range",
