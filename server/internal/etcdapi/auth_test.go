@@ -6,8 +6,10 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
+	"fmt"
 	"net/http"
 	"regexp"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -415,5 +417,30 @@ func TestURLsComeBeforeTheCaller(t *testing.T) {
 		if err == nil || status.Convert(err).Message() != status.Convert(want).Message() {
 			t.Errorf("%s: %v, want %v", url, err, want)
 		}
+	}
+}
+
+func TestClientReportsAForbiddenWatchAndResumesTheOthers(t *testing.T) {
+	r, ctx := newRig(t), testContext(t)
+	r.guard(t)
+	root, ann := r.as(t, "root"), r.as(t, "ann")
+	do := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	do(root.RoleGrantPermission(ctx, "ab", "x", "", clientv3.PermissionType(authpb.READ)))
+	kept, forbidden := ann.Watch(ctx, "a", clientv3.WithCreatedNotify()), ann.Watch(ctx, "x", clientv3.WithCreatedNotify())
+	<-kept
+	<-forbidden
+	do(root.RoleRevokePermission(ctx, "ab", "x", ""))
+	do(root.Put(ctx, "x", "1"))
+	do(root.Put(ctx, "a", "1"))
+	if resp := <-forbidden; len(resp.Events) > 0 || !strings.Contains(fmt.Sprint(resp.Err()), "permission denied") {
+		t.Errorf("the forbidden watch has got %v, %v", resp.Events, resp.Err())
+	}
+	if resp := <-kept; len(resp.Events) != 1 {
+		t.Errorf("the permitted watch has got %v, %v", resp.Events, resp.Err())
 	}
 }

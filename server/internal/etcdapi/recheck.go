@@ -12,8 +12,8 @@ import (
 )
 
 // recheckedStream is a stream that ends when its caller loses the permission for it. Before each message, it checks
-// the caller again if the store has other users, whether from a command, a migration or a snapshot. The store publishes
-// users together with keys, so no key that was written under the new users gets past an old check.
+// the caller again if a command, a migration or a snapshot has changed the users or roles. The store publishes users
+// together with keys, so no key that was written after such a change is sent without a new check.
 //
 // Only one goroutine may send at a time.
 type recheckedStream struct {
@@ -51,6 +51,8 @@ func (s *recheckedStream) check() error {
 	}
 	if err != nil {
 		// After Unavailable, etcd's client logs in again and resumes each watch that is still permitted.
+		// Canceling only the forbidden watches is no alternative: that client reports no error for them, and panics
+		// if a progress response follows at once.
 		return status.Errorf(codes.Unavailable, "muster: the caller's permissions have changed: %s", status.Convert(err).Message())
 	}
 	s.checked, s.user = now, c.Name
