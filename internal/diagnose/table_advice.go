@@ -46,8 +46,8 @@ func Fix(code wire.RefusalCode, name string) Advice {
 	return Advice(strings.ReplaceAll(template, "{name}", name))
 }
 
-// FixFor is like [Fix] for a member that has joined with the given witness token, which may be "". Such a witness
-// can't come back with an empty data directory alone.
+// FixFor is like [Fix] for a member that has joined with the given witness token, which may be "". To come back,
+// such a witness needs a new witness token as well as an empty data directory.
 func FixFor(code wire.RefusalCode, name, witnessToken string) Advice {
 	if witnessToken != "" && (code == wire.RefusedRolledBack || code == wire.RefusedRemoved || code == wire.RefusedOldGeneration) {
 		code = wire.RefusedWitness

@@ -66,7 +66,7 @@ func (v *view) bestZoneSwap() (best swap, found bool) {
 }
 
 // improvesZones reports whether the voters would be spread more evenly over the zones
-// if the learner m replaced one of them that min-copies doesn't need.
+// if the learner m replaced a voter that min-copies doesn't need.
 func (v *view) improvesZones(m MemberState) bool {
 	zones := countZoneVotes(v.voters)
 	_, ready := find(v.standbys, m.Member.ID)

@@ -43,7 +43,7 @@ func (s *State) CheckWitnessToken(id string) error {
 	case id == "":
 		return wording.Errorf("%w: a witness with the witness token %s; set {--token-file} to that token", ErrOtherRole, s.WitnessToken)
 	}
-	return fmt.Errorf("%w: it was not created with this witness token; start with an empty one", ErrOtherRole)
+	return fmt.Errorf("%w: it was not created with this witness token; start with an empty data directory", ErrOtherRole)
 }
 
 // checkSameRole returns the refusal for a node that would replace a witness by a member with data, or the reverse.
