@@ -9,6 +9,8 @@ const (
 	checkDisk    = "look for disk errors in the system's log, and check the storage of the data directory; acknowledged writes are kept"
 	addWitness   = "add a third member; if it can't hold the data, start it with a token from `muster token witness`, " +
 		"or in a cluster without a cluster token with {--witness} and {--join-only}"
+	newSecrets = "a token from `muster token create`, and end the earlier ones with `muster token revoke`. " +
+		"Run `muster cert rotate`, renew all client certificates, and run `muster cert retire`"
 	newWitness = "run `muster token witness` at a member with data, and start the witness with the new token and an empty data directory"
 	stopped    = "this node has stopped: {error}"
 	noTLS      = "no connection with {node}: {cause}"

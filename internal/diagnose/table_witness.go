@@ -22,13 +22,11 @@ var (
 	WitnessHasSecrets = reason[func(name, addr string) Reason](event.CodeWitnessHasSecrets,
 		"the witness {name} has joined with a cluster token, so it holds root's secrets: whoever has its disk can read and change all keys",
 		"when all members run release 0.5.0 or later: run `muster remove {name} --below-floor`, and delete its data directory and token. "+
-			"Give the members a token from `muster token create`, and end the earlier ones with `muster token revoke`. "+
-			"Run `muster cert rotate`, renew all client certificates, and run `muster cert retire`. "+
+			"Give the members "+newSecrets+". "+
 			"Then start the witness with the output of `muster token witness {name} {addr}` as its {--token-file}")
 	WitnessHadSecrets = reason[func(ids []string) Reason](event.CodeWitnessHasSecrets,
 		"a former witness has had root's secrets, and these authorities and cluster tokens still work: {ids}",
-		"give the members a token from `muster token create`, and end the earlier ones with `muster token revoke`. "+
-			"Run `muster cert rotate`, renew all client certificates, and run `muster cert retire`")
+		"give the members "+newSecrets)
 	WitnessNotJoined = reason[func(name, addr, state, tokenID string) Reason](event.CodeWitnessNotJoined,
 		"the witness {name} has a witness token, but has not joined from {addr}: {state}",
 		"start it there with that token as its {--token-file}, and open that port for the members. "+

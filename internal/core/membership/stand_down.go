@@ -64,17 +64,15 @@ func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason)
 // one.
 func (v *view) replaceByStandby(out MemberState) (Change, bool) {
 	kept := without(v.voters, []MemberState{out})
-	swap := func(in MemberState) Change {
-		return Change{Promote: []cluster.NodeID{in.Member.ID}, Demote: []cluster.NodeID{out.Member.ID}}
-	}
 	ready := where(v.candidates(out.Member.ID, 0), func(in MemberState) bool {
-		return v.copiesAfter(swap(in)) > 0 && v.keepsCopies(swap(in))
+		c := swap{out, in}.change()
+		return v.copiesAfter(c) > 0 && v.keepsCopies(c)
 	})
 	// The new voter must not be needed for the quorum. If it failed, the return of the demoted member would not help.
 	if len(ready) == 0 || !keepsQuorum(kept, 1) {
 		return Change{}, false
 	}
-	return swap(countZoneVotes(kept).pickPromoted(ready, 1)[0]), true
+	return swap{out, countZoneVotes(kept).pickPromoted(ready, 1)[0]}.change(), true
 }
 
 // AwaitsStandby reports whether the stopping voter with the given ID should keep running, although [PlanStandDown] has

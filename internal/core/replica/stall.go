@@ -229,11 +229,16 @@ func (r *Replica) othersStored(index uint64) bool {
 // quorumOfOthers reports whether the voters for which ok returns true are a quorum
 // without this member.
 func (r *Replica) quorumOfOthers(ok func(cluster.NodeID) bool) bool {
+	return r.isQuorum(func(id cluster.NodeID) bool { return id != r.cfg.Self.ID && ok(id) })
+}
+
+// isQuorum reports whether the voters for which ok returns true are a quorum.
+func (r *Replica) isQuorum(ok func(cluster.NodeID) bool) bool {
 	// A joint configuration needs a majority of both the new and the old voters.
 	for _, voters := range [][]uint64{r.conf.GetVoters(), r.conf.GetVotersOutgoing()} {
 		n := 0
 		for _, id := range voters {
-			if id := cluster.NodeID(id); id != r.cfg.Self.ID && ok(id) {
+			if ok(cluster.NodeID(id)) {
 				n++
 			}
 		}

@@ -72,22 +72,17 @@ func (r *Replica) checkWitnessMessage(m *raftpb.Message, f *feed) *raftpb.Messag
 // An offer makes the candidate's log look more recent than logs that have more writes. So a false one would also win
 // the votes of their members. It may count only when the candidate needs no vote but that of the witness.
 func (r *Replica) holdRejection(m *raftpb.Message, term uint64) bool {
-	for _, voters := range [][]uint64{r.conf.GetVoters(), r.conf.GetVotersOutgoing()} {
-		votes := 0
-		for _, id := range voters {
-			g := r.doubts.grants[id]
-			if id == m.GetFrom() || id == m.GetTo() || g != nil && g.GetType() == raftpb.MsgPreVoteResp && g.GetTerm() == term+1 {
-				votes++
-			}
-		}
-		if len(voters) > 0 && votes <= len(voters)/2 {
-			if m.GetReject() && r.isVoter(cluster.NodeID(m.GetFrom())) {
-				r.witnesses.heldRejection = proto.CloneOf(m)
-			}
-			return true
-		}
+	witness, candidate := cluster.NodeID(m.GetFrom()), cluster.NodeID(m.GetTo())
+	if r.isQuorum(func(id cluster.NodeID) bool {
+		g := r.doubts.grants[uint64(id)]
+		return id == witness || id == candidate || g != nil && g.GetType() == raftpb.MsgPreVoteResp && g.GetTerm() == term+1
+	}) {
+		return false
 	}
-	return false
+	if m.GetReject() && r.isVoter(witness) {
+		r.witnesses.heldRejection = proto.CloneOf(m)
+	}
+	return true
 }
 
 // retryRejection handles the rejection that holdRejection has kept, if m is a pre-vote for this member.
