@@ -160,8 +160,7 @@ func classify(err error) error {
 	return err
 }
 
-// whyStopped converts err, the error that stopped the node self, into a Reason for
-// [Node.Why].
+// whyStopped converts err, the error that stopped this node, into a Reason for [Node.Why].
 func whyStopped(err error, self cluster.Member) event.Reason {
 	withFix := func(why func(string, diagnose.Advice) event.Reason, refusal wire.RefusalCode) event.Reason {
 		fix := diagnose.FixFor(refusal, self.Name, self.WitnessToken)

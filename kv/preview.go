@@ -271,8 +271,8 @@ type AuthOutlook struct {
 	// Common permits only what is permitted at Applied, and after each of the later commands. So it is safe to use
 	// without knowing which of them are committed. It has the revision of the users at Applied.
 	Common *Auth
-	// Partial is true if the store doesn't know all later commands, for example while a snapshot is not installed yet.
-	// Common may then permit too much.
+	// Partial is true if Common could not take every command after Applied into account, for example because a snapshot
+	// is not installed yet. Common may then permit a request that one of those commands forbids.
 	Partial bool
 
 	before *Auth       // the users at Applied

@@ -242,7 +242,7 @@ func TestUnreportedCommandsOfALostMemberAreDismissed(t *testing.T) {
 			t.Errorf("the pause took %v", time.Since(began))
 		}
 		c.Start("n1")
-		// The others take a snapshot now. If n1 gets that instead of the log, it has their state, and needn't stop.
+		// The other members take a snapshot now. If n1 receives it instead of the log, n1 has their state and keeps running.
 		if c.on("n1").Read(c.ctx, func(*ledger) {}) == nil {
 			c.wantCount("", 1)
 		} else {

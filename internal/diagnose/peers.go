@@ -60,7 +60,7 @@ func linkProblem(s *State, p Peer) Reason {
 		return OneWayLink(node, millis(p.For), p.Err, p.Addr, name)
 	case p.Refusal == nil:
 		return PeerUnreachable(node, millis(p.For), p.Err)
-	case p.Refusal.Code == wire.RefusedTLSToken && member.WitnessToken != "": // it must not get a cluster token
+	case p.Refusal.Code == wire.RefusedTLSToken && member.WitnessToken != "": // never advise a cluster token for it
 		return PeerRefuses(node, p.Refusal.Reason, newWitness)
 	case p.Refusal.Code.TLS():
 		return TLSFailure(p.Refusal.Code, node, p.Refusal.Reason)
@@ -122,7 +122,8 @@ func whyRefused(s *State) (out []event.Reason) {
 		dialRefused := slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.Peer == r.ID && p.Refusal != nil })
 		switch {
 		case r.Code.TLS() && memberAddr: // whyPeers explains it
-		case r.Code == wire.RefusedTLSToken && s.Status.Self.WitnessToken != "": // a new member has no witness token yet
+		case r.Code == wire.RefusedTLSToken && s.Status.Self.WitnessToken != "":
+			// This is normal: a joining node dials its seeds before it has learned this witness's token.
 		case r.Code.TLS():
 			out = append(out, About(0, r.Addr, TLSFailure(r.Code, r.Addr, r.Cause)))
 		case isMember && (r.Code == wire.RefusedNotMe || dialRefused): // the peer or whyPeers explains it

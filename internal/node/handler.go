@@ -55,7 +55,7 @@ func (x *handler) Messages(peer wire.Hello, b *wire.Batch) error {
 	}
 	x.in.put(func(in *inputs) { in.batches = append(in.batches, inbound{peer.Self.NodeID, b}) })
 	if b.FromWitness {
-		// The inbox has no limit. So a witness, which is not trusted, may send only as fast as the event loop reads.
+		// Wait for the event loop. The inbox is unbounded, so an untrusted witness could otherwise fill the memory.
 		return (*Node)(x).Alive(x.ctx)
 	}
 	return nil

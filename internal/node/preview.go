@@ -233,7 +233,7 @@ func (p *preview) publishKeyrings() {
 	}
 }
 
-// Keyrings returns the node's current keyring, followed by each newer version in its log. The node can't tell whether
+// Keyrings returns the current keyring, followed by the newer versions in the Raft log. The node can't tell whether
 // the newer versions are committed, so a client's credentials must be valid in all of them. The node must have a
 // cluster token.
 func (n *Node) Keyrings() []*trust.Keyring {

@@ -9,7 +9,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// These are the calls of `etcd-defrag --move-leader`, which skips the leader if the transfer fails.
+// The test makes the same calls as `etcd-defrag --move-leader`. That tool doesn't defragment the leader if the
+// leadership transfer fails.
 func TestFirstListedFollowerCanLead(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)

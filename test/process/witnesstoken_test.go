@@ -59,8 +59,8 @@ func (c trio) forbidDialling(m, other *member) {
 	}
 }
 
-// A witness of 0.4.0 has joined with the cluster token. It keeps working through the upgrade, with the same command
-// line. The steps that `muster why` then names leave a witness without secrets.
+// In release 0.4.0, a witness joins with the cluster token. It must keep working through the upgrade with the same
+// flags. Following the advice of `muster why` must then replace it with a witness that has no secrets.
 func TestUpgradeEndsTheSecretsOfAWitness(t *testing.T) {
 	depth.Slow(t)
 	today, released := testproc.Muster(t), testproc.V04.Muster(t)

@@ -62,7 +62,7 @@ func (f *Formation) reasons() []event.Reason {
 	return f.explainNotFounded()
 }
 
-// anyPeerResponds reports whether some peer has responded to its last request, if only with a refusal.
+// anyPeerResponds reports whether any peer has responded to this node's last request. A refusal counts.
 func (f *Formation) anyPeerResponds() bool {
 	for p := range f.allPeers() {
 		if p.live || p.refusal != nil {

@@ -101,7 +101,8 @@ func (r *Replica) SetDoubt(d Doubt) { r.doubts.own, r.doubts.covered = d, map[ui
 // InDoubt reports whether this member's log may lack entries that it has acknowledged.
 func (r *Replica) InDoubt() bool { return r.doubts.own != Doubt{} }
 
-// DoubtRequestPrefix returns the start of the request IDs with which a member in doubt asks for a new entry.
+// DoubtRequestPrefix returns the prefix of the request IDs that member id uses to check that its log is complete; see
+// watchDoubt.
 func DoubtRequestPrefix(id cluster.NodeID) string { return "doubt-" + id.String() + "-" }
 
 // watchDoubt runs at each tick. If this member's log may lack acknowledged entries (see [Doubt]), it finds out when

@@ -33,8 +33,8 @@ type witnesses struct {
 	heldRejection *raftpb.Message // on a candidate; see holdRejection
 }
 
-// IsWitness reports whether this member has applied the addition of a witness with the given ID, which may be its own.
-// The result stays true after the removal of that witness.
+// IsWitness reports whether id, which may be this member's ID, belongs to a witness. It is true once this member has
+// applied the entry that adds the witness, and stays true after the witness is removed.
 func (r *Replica) IsWitness(id cluster.NodeID) bool { return r.witnesses.feeds[id] != nil }
 
 // noteWitnesses creates a feed for each new witness. It must be called when members are added.

@@ -66,11 +66,12 @@ func (r *Replica) checkWitnessMessage(m *raftpb.Message, f *feed) *raftpb.Messag
 	return m
 }
 
-// holdRejection reports whether this candidate would lack a quorum of pre-votes even with that of the witness that has
-// sent m. If so, it keeps a rejection for [Replica.retryRejection].
+// holdRejection reports whether this candidate would lack a quorum even if the witness that sent m granted its pre-vote.
+// In that case, if m is a rejection, it saves m for [Replica.retryRejection].
 //
-// An offer makes the candidate's log look more recent than logs that have more writes. So a false one would also win
-// the votes of their members. It may count only when the candidate needs no vote but that of the witness.
+// A witness's rejection may carry an offer: entries for the candidate to append. A false offer could make the
+// candidate's log look more up to date than logs with more writes, and so win the votes of those members. An offer is
+// therefore accepted only when the witness's vote is the last one missing.
 func (r *Replica) holdRejection(m *raftpb.Message, term uint64) bool {
 	witness, candidate := cluster.NodeID(m.GetFrom()), cluster.NodeID(m.GetTo())
 	if r.isQuorum(func(id cluster.NodeID) bool {
@@ -85,7 +86,7 @@ func (r *Replica) holdRejection(m *raftpb.Message, term uint64) bool {
 	return true
 }
 
-// retryRejection handles the rejection that holdRejection has kept, if m is a pre-vote for this member.
+// retryRejection processes the rejection that holdRejection saved, if m grants this member another pre-vote.
 func (r *Replica) retryRejection(m *raftpb.Message) {
 	if held := r.witnesses.heldRejection; held != nil && m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject() {
 		r.witnesses.heldRejection = nil

@@ -153,7 +153,7 @@ func (n *node) campaignsAndGetsOffer() {
 	})
 }
 
-// With an entry of a later term, a member would get the votes of the members that have the writes which it lacks.
+// An offered entry of a later term would let a member that lacks a write win the votes of the members that have it.
 func TestWitnessOfferCannotElectAMemberThatAQuorumIsAheadOf(t *testing.T) {
 	w := worldWithWitness(t, 1, 5)
 	leader, behind := w.elect(1), w.nodes[5]

@@ -22,8 +22,8 @@ type answerer struct {
 	ctx  context.Context
 	wg   sync.WaitGroup
 
-	// running has an element for each goroutine that handles a request or waits to send the response. So a peer that
-	// reads no responses has to wait with its next request.
+	// running is a semaphore that limits the goroutines that handle a request or wait to send its response. If the peer
+	// stops reading responses, this node stops reading its requests.
 	running chan struct{}
 
 	mu      sync.Mutex

@@ -45,8 +45,8 @@ func TokenOnly(ctx context.Context) context.Context { return context.WithValue(c
 // errNoToken is the reason for which a node with a cluster token refuses one without.
 var errNoToken = ownRefusal(wire.RefusedTLSToken, "it has no cluster token, and this node requires one")
 
-// errHTTP2 is the reason for refusing a client, or a node that checks whether this is a client port; see checkPort.
-// That node may have a cluster token, so errNoToken would be wrong.
+// errHTTP2 is the error for a connection that offers HTTP/2. It comes from a client, or from a node that runs checkPort.
+// Such a node may have a cluster token, so errNoToken would be wrong.
 var errHTTP2 = errors.New("it offers HTTP/2, which the peer port doesn't serve")
 
 // PeerLacksToken reports whether a call has failed because the peer runs without a cluster token.

@@ -111,7 +111,7 @@ func TestIDOfATokenIsWorthless(t *testing.T) {
 	})
 }
 
-// A node checks what kind of port a seed has if the seed is slow, or has closed a connection.
+// If a seed is slow or closes a connection, a node tests whether the address is a client port. It offers no token then.
 func TestPortCheckIsNotReportedAsANodeWithoutAToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, token := NewMemory(), trust.NewToken(time.Time{})

@@ -25,10 +25,10 @@ import (
 const (
 	// maxCallbacks is the number of connections that a member serves for one witness at a time.
 	maxCallbacks = 8
-	// maxWitnessFrame is the size limit for a witness's frame of messages, which may need 70 times as much memory when
-	// it is decoded. The largest message of an honest witness is an offer of a few KiB.
+	// maxWitnessFrame is the maximum size of a frame of messages from a witness. Decoding a frame can take 70 times its
+	// size in memory. A correct witness sends no message larger than a few KiB.
 	maxWitnessFrame = 64 << 10
-	// maxWitnessText is the length at which a text in a witness's Hello is cut off.
+	// maxWitnessText is the length to which strings in a witness's Hello are truncated.
 	maxWitnessText = 100
 )
 
@@ -124,7 +124,7 @@ func witnessOf(c *conn) *pki.TokenInfo {
 func witnessHello(h, own wire.Hello, token *pki.TokenInfo) wire.Hello {
 	w := token.Witness
 	cut := func(s string) string { return strings.Clone(s[:min(len(s), maxWitnessText)]) }
-	// Members store the ID of the witness's start, and send it to each node that joins. It must fit into that response.
+	// Members store the witness's boot ID and send it to each joining node, in a response of limited size.
 	for i, boot := range h.Boots {
 		h.Boots[i] = cut(boot)
 	}

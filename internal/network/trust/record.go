@@ -36,7 +36,8 @@ type Record struct {
 	// Deleted names the users who were deleted while Certificates was incomplete. Their unlisted certificates are
 	// revoked.
 	Deleted []string `json:"deleted,omitempty"`
-	// Exposed has the IDs of the authorities and cluster tokens that a witness without a witness token has got.
+	// Exposed lists the IDs of the authorities and cluster tokens whose secrets a witness has received. Only a witness
+	// that joined with a cluster token receives secrets.
 	Exposed []string `json:"exposed,omitempty"`
 }
 

@@ -69,7 +69,7 @@ func (r *Record) RevokeWitnessTokens(ended func(pki.TokenInfo) bool) {
 	}
 }
 
-// rootSecrets returns the IDs of the authorities, and of the cluster tokens that are valid.
+// rootSecrets returns the IDs of all authorities and of the valid cluster tokens. Each of them gives root access.
 func (r *Record) rootSecrets(now time.Time) (ids []string) {
 	for _, a := range r.Authorities {
 		ids = append(ids, a.Secret.id())
@@ -82,7 +82,7 @@ func (r *Record) rootSecrets(now time.Time) (ids []string) {
 	return ids
 }
 
-// MarkExposed records that a witness has all authorities and cluster tokens, and reports whether any was not marked.
+// MarkExposed sets r.Exposed to all authorities and valid cluster tokens. It reports whether that added an ID.
 func (r *Record) MarkExposed(now time.Time) (changed bool) {
 	ids := r.rootSecrets(now)
 	changed = slices.ContainsFunc(ids, func(id string) bool { return !slices.Contains(r.Exposed, id) })
@@ -90,8 +90,8 @@ func (r *Record) MarkExposed(now time.Time) (changed bool) {
 	return changed
 }
 
-// Exposed returns the IDs of the authorities and cluster tokens that a witness has got, and that are still valid. all
-// reports whether there are no others.
+// Exposed returns the IDs in [Record.Exposed] that are still valid. all reports whether they include every authority
+// and every valid cluster token.
 func (k *Keyring) Exposed() (ids []string, all bool) {
 	r := k.current.Load().record
 	valid := r.rootSecrets(k.Clock.Now())

@@ -70,18 +70,18 @@ func (k *Keeper) RevokeReplaced(r *trust.Record, t trust.Token) {
 	})
 }
 
-// holdsSecrets reports whether m is a witness that gets the trust record.
+// holdsSecrets reports whether m is a witness that joined with a cluster token, and so receives the cluster's secrets.
 func holdsSecrets(m cluster.Member) bool { return m.IsWitness() && m.WitnessToken == "" }
 
-// trackExposed makes the leader record which secrets such a witness has, because they outlast its removal. It runs
-// until the node ends.
+// trackExposed keeps [trust.Record.Exposed] up to date while this member leads and a witness holds secrets. The list is
+// needed because the secrets still work after that witness is removed. trackExposed returns when the node stops.
 func (k *Keeper) trackExposed() {
 	for k.Live.Wait(k.Live.Context(), func(v *member.View) bool {
 		return live.LedTerm(v) > 0 && slices.ContainsFunc(v.Membership.Members, holdsSecrets)
 	}) == nil {
 		if _, all := k.Keyring.Exposed(); !all {
 			ctx, cancel := context.WithTimeout(k.Live.Context(), 3*member.CallTimeout)
-			_ = k.Edit(ctx, "", func(r *trust.Record) (bool, error) { // repeated after an error
+			_ = k.Edit(ctx, "", func(r *trust.Record) (bool, error) { // the loop retries after an error
 				return slices.ContainsFunc(k.Live.View().Membership.Members, holdsSecrets) && r.MarkExposed(k.Keyring.Clock.Now()), nil
 			})
 			cancel()

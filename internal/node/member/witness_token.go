@@ -55,17 +55,18 @@ func (m *Member) controlWitness(peer wire.Hello, req wire.Request, reply func(wi
 	}
 }
 
-// witnessRequest is the last request for an entry that a member has accepted from a witness.
+// witnessRequest is the last request to append a log entry that this member accepted from a witness.
 type witnessRequest struct {
 	id   string
 	next uint64 // tick from which a request with another ID is accepted
 }
 
-// witnessRequestTimeouts is the number of election timeouts between two entries for a witness. The membership keeps
-// only the newest outcomes, so frequent entries would push out those that an operator's retry relies on.
+// witnessRequestTimeouts is the minimum time between two such requests, in election timeouts. The membership stores the
+// results of only the most recent requests. Frequent ones would evict a result that an operator's retry needs.
 const witnessRequestTimeouts = 30
 
-// witnessMayAsk reports whether the witness may ask for an entry with the given request ID now, and records that.
+// witnessMayAsk reports whether to accept the witness's request with the given ID now, and remembers an accepted ID.
+// A retry of the last accepted request is always accepted.
 func (m *Member) witnessMayAsk(witness cluster.NodeID, request string) bool {
 	last := &m.witnessRequest
 	valid := strings.HasPrefix(request, replica.DoubtRequestPrefix(witness)) && len(request) < 64

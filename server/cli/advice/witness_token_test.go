@@ -69,7 +69,7 @@ var witnessTokenAdvice = []adviceCase{
 		w.start("n1 n3")
 		w.rejoin("n2")
 	}, steps{"the cluster was re-formed": replaceWitness}},
-	// The members have dialled the new data directory, and have stopped.
+	// The members dialled the witness after its disk was wiped, and stopped dialling when it was removed.
 	{"WitnessNotDialled", "n3", func(w *world) {
 		withWitnessToken(w)
 		w.startEmpty("n3")
@@ -102,7 +102,7 @@ func (w *world) tokenID(name string) string {
 	return info.ID
 }
 
-// clientTLS returns the configuration with which a client shows a host that host's token. It returns nil if the client
+// clientTLS returns the configuration for a client that authenticates with the host's own token. It returns nil if the client
 // port speaks plain text, as it does with etcd's flags.
 func (w *world) clientTLS(name string) *tls.Config {
 	if w.token(name) == "" || w.variant.etcdFlags {
@@ -150,7 +150,7 @@ func (w *world) issueWitnessToken(name string) {
 // setWitnessToken gives a host the witness token in out, in place of its other flags for joining.
 func (w *world) setWitnessToken(name, out string) {
 	w.set(name, "--token="+printedToken(out), "--witness=", "--role=")
-	if !w.variant.etcdFlags { // with them, a node that lists no other one is to found a cluster
+	if !w.variant.etcdFlags { // with etcd's flags, a node without seeds would found a cluster
 		w.set(name, "--seeds=", "--join-only=")
 	}
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // In most runs with a cluster token and a witness, the witness has a witness token, and can't open connections. It is
-// no founder: the operator issues its token when the cluster runs.
+// not a founder: the operator issues its token once the cluster is running.
 
 // newWitnessAdvice is in each text that tells the operator to issue a new witness token.
 const newWitnessAdvice = "`muster token witness`"
@@ -87,8 +87,8 @@ func (e *episode) replaceWitness(m *member) (done bool) {
 	return true
 }
 
-// adminWithProof returns a client that proves that it has the cluster token, as the commands do. On a port without TLS,
-// a witness token would otherwise end with the member that has added it.
+// adminWithProof returns a client that proves that it has the cluster token, as the commands do. Without that proof, a
+// witness token added over plain text is revoked when the member that added it is removed.
 func (r *run) adminWithProof(m *member) *admin.Client {
 	client := r.root.admin(m)
 	do := client.Do

@@ -61,7 +61,8 @@ func (s *Server) access(ctx context.Context) (*kv.Auth, kv.Caller, error) {
 		return nil, c, s.toGRPC(err)
 	}
 	o, err := s.usersInLog(ctx)
-	// If a change was applied since c was identified, the revision of c would count as outdated.
+	// Identify the caller again if users or roles are about to change, or have changed since the call of s.caller.
+	// Otherwise c would have an old auth revision, and a permitted request would be refused.
 	if err == nil && (o.Changes || c.Name != "" && c.Revision != o.Common.Revision()) {
 		c, err = s.commonCaller(ctx, o)
 	}

@@ -212,8 +212,8 @@ func announcedMember(a cluster.Announced) *pb.Member {
 }
 
 // isLearner reports whether clients see m as a learner. A read replica is always one, even if it was added as a
-// voter, so that tools don't count on its vote. A witness that votes is none, because tools promote learners, wait
-// for their promotion, or remove them when they seem stuck.
+// voter, so that tools don't count on its vote. A voting witness is not shown as a learner, because tools would try
+// to promote it, wait for its promotion, or remove it.
 func isLearner(m cluster.Member) bool { return m.Awaits() || m.NodeRole == cluster.ReadReplica }
 
 // sortMembers sorts ms by ID as etcd does, but puts the kinds of members that etcd doesn't have last: read replicas,

@@ -51,8 +51,8 @@ func (s *recheckedStream) check() error {
 	}
 	if err != nil {
 		// After Unavailable, etcd's client logs in again and resumes each watch that is still permitted.
-		// Canceling only the forbidden watches is no alternative: that client reports no error for them, and panics
-		// if a progress response follows at once.
+		// Don't cancel single watches instead: etcd's Go client closes their channels without an error, and panics
+		// if a progress response arrives right after the cancellation.
 		return status.Errorf(codes.Unavailable, "muster: the caller's permissions have changed: %s", status.Convert(err).Message())
 	}
 	s.checked, s.user = now, c.Name

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
-// The response to a join has the ID of each member's last start, and a size limit.
+// The response to a join request contains each member's boot ID. A huge ID would push it over its size limit.
 func TestStolenWitnessCannotKeepNodesFromJoining(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		s := newSite(t, c)
@@ -35,7 +35,7 @@ func TestStolenWitnessCannotKeepNodesFromJoining(t *testing.T) {
 	})
 }
 
-// A decoded frame may be much larger than the frame.
+// Decoding a frame can take many times its size in memory.
 func TestMemberRefusesALargeFrameOfAWitness(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		s := newSite(t, c)

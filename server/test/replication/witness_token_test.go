@@ -159,7 +159,7 @@ func TestWitnessTokenWorksForOneDataDirectory(t *testing.T) {
 	})
 }
 
-// The advice for other members, an empty directory and --join-only, would not let this witness join.
+// Other members are told to rejoin with an empty directory and --join-only. That doesn't work with a used witness token.
 func TestWitnessThatCannotContinueIsToldToGetANewToken(t *testing.T) {
 	faults := map[string]func(s *site, w *servertest.Host){
 		"old disk": func(s *site, w *servertest.Host) {

@@ -24,7 +24,7 @@ type Host struct {
 	// OnLogSync, if not nil, is called after each sync of the Raft log with the bytes that were written since
 	// the previous one. Set it before the first start.
 	OnLogSync func(written []byte)
-	// CantDial makes each connection that the host opens fail, as behind a firewall. Set it before the first start.
+	// CantDial makes all outgoing connections of the host fail, as a firewall would. Set it before the first start.
 	CantDial bool
 
 	c *Cluster
