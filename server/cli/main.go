@@ -19,11 +19,11 @@ import (
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/container"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/servecmd"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // Main runs the command line of the process, and exits.

@@ -26,9 +26,9 @@ import (
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/listener"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // harmless lists the names of commands, at any level, that change nothing in a cluster. Only they

@@ -11,10 +11,10 @@ import (
 
 	"github.com/musterhq/muster/internal/testkit/generated"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/memory"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/session"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 func TestFlagsPageIsGenerated(t *testing.T) {

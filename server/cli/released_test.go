@@ -21,12 +21,12 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/config"
-	"github.com/musterhq/muster/server/cli/internal/etcdflags"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/keycmd"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/statuscmd"
+	"github.com/musterhq/muster/server/internal/config"
+	"github.com/musterhq/muster/server/internal/etcdflags"
 )
 
 var listInterface = flag.String("list-interface", "", "write the commands, flags, variables, keys and JSON fields of this build to the file")

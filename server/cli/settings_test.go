@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/messages"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/etcdflags"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
+	"github.com/musterhq/muster/server/internal/etcdflags"
 )
 
 var (

@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/server/cli/internal/config"
-	"github.com/musterhq/muster/server/cli/internal/etcdflags"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
+	"github.com/musterhq/muster/server/internal/config"
+	"github.com/musterhq/muster/server/internal/etcdflags"
 )
 
 // variant is another way to set up the nodes of all cases.

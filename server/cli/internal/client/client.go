@@ -23,8 +23,8 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/listener"
 )
 

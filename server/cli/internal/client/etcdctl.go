@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // etcdctlFlags are the global flags of etcdctl that are not just other names for flags of muster.

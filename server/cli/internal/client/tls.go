@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/network/certs"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // certificates are the flags for TLS. They have the names that etcdctl uses.

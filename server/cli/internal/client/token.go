@@ -23,8 +23,8 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/pki"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // clusterToken is the token of a cluster, which an administrator may use in place of certificates.

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/server/cli/internal/config"
-	"github.com/musterhq/muster/server/cli/internal/etcdflags"
+	"github.com/musterhq/muster/server/internal/config"
+	"github.com/musterhq/muster/server/internal/etcdflags"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 func environment(list string) map[string]string { return config.Environment(strings.Fields(list)) }

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/textfile"
-	"github.com/musterhq/muster/server/cli/internal/etcdflags"
+	"github.com/musterhq/muster/server/internal/etcdflags"
 )
 
 const configFile = "ETCD_CONFIG_FILE"

@@ -13,11 +13,11 @@ import (
 
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/session"
 	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // PutResult is the JSON output of put.

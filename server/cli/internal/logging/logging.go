@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // New returns a logger that writes to w, without cluster tokens. The format is "text" or "json".

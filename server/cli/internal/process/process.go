@@ -13,9 +13,10 @@ import (
 	"syscall"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/internal/config"
+	"github.com/musterhq/muster/server/internal/etcddata"
 )
 
 // Process is the input, output and environment of a command. Tests replace them.
@@ -30,10 +31,16 @@ type Process struct {
 
 // PrintError prints an error, and the hint that belongs to it.
 func (p *Process) PrintError(err error) {
-	text := config.HideTokens(strings.TrimSpace(err.Error()))
-	fmt.Fprintf(p.Err, "muster: %s\n", output.EscapeLines(text, "        "))
+	text, hint := err.Error(), ""
+	if r, ok := errors.AsType[*etcddata.Refusal](err); ok {
+		text, hint = strings.Replace(text, r.Error(), r.Err.Error(), 1), r.Advice
+	}
 	if e, ok := errors.AsType[*exit.Error](err); ok && e.Hint != "" {
-		fmt.Fprintln(p.Err, output.EscapeLines(e.Hint, ""))
+		hint = e.Hint
+	}
+	fmt.Fprintf(p.Err, "muster: %s\n", output.EscapeLines(config.HideTokens(strings.TrimSpace(text)), "        "))
+	if hint != "" {
+		fmt.Fprintln(p.Err, output.EscapeLines(hint, ""))
 	}
 }
 

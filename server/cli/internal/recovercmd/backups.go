@@ -8,10 +8,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/cli/internal/survivor"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // backupCheckHelp is part of the help of each command that has a [backupCheck].

@@ -11,11 +11,11 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/server/cli/internal/backupsource"
-	"github.com/musterhq/muster/server/cli/internal/etcddata"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/etcddata"
 	"github.com/musterhq/muster/server/internal/restore"
 )
 

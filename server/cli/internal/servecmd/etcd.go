@@ -13,12 +13,12 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/container"
-	"github.com/musterhq/muster/server/cli/internal/etcdflags"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
+	"github.com/musterhq/muster/server/internal/config"
+	"github.com/musterhq/muster/server/internal/etcdflags"
 )
 
 // etcdCommand is the hidden command that runs `muster serve --etcd-flags`. It is separate

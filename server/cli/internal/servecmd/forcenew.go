@@ -9,12 +9,12 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/server/cli/internal/etcddata"
-	"github.com/musterhq/muster/server/cli/internal/etcdflags"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/cli/internal/survivor"
+	"github.com/musterhq/muster/server/internal/etcddata"
+	"github.com/musterhq/muster/server/internal/etcdflags"
 	"github.com/musterhq/muster/server/internal/salvage"
 )
 

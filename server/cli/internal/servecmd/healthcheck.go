@@ -19,11 +19,11 @@ import (
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/container"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // Healthcheck returns the command `muster healthcheck`.

@@ -12,13 +12,13 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/logging"
 	"github.com/musterhq/muster/server/cli/internal/memory"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // Serve returns the command `muster serve`.

@@ -8,12 +8,12 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/config"
-	"github.com/musterhq/muster/server/cli/internal/etcddata"
-	"github.com/musterhq/muster/server/cli/internal/etcdflags"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
 	"github.com/musterhq/muster/server/cli/internal/systemd"
+	"github.com/musterhq/muster/server/internal/config"
+	"github.com/musterhq/muster/server/internal/etcddata"
+	"github.com/musterhq/muster/server/internal/etcdflags"
 )
 
 // standalone is the [mode] of a member outside a StatefulSet, with muster's flags or with etcd's.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/usage"
 	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // loadBackup returns the settings of backups for a command line, an environment and a configuration file.

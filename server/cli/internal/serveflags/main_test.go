@@ -4,9 +4,11 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/wording"
+	"github.com/musterhq/muster/server/internal/etcdflags"
 )
 
 func TestMain(m *testing.M) {
 	wording.SetProgram(wording.Serve)
+	etcdflags.Resolver = fakeDNS{}
 	m.Run()
 }

@@ -17,9 +17,9 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/memory"
 	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // Flags holds the values of the flags. Each flag can also be set by an environment

@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 func (f *Flags) registerToken(set *pflag.FlagSet) {

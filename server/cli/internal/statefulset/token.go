@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // localClusterToken returns the cluster token as far as it is known without the API, or "".

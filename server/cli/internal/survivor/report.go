@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/server/cli/internal/backupsource"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/output"
 	"github.com/musterhq/muster/server/cli/internal/serveflags"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // BackupReport is the field "backups" in the output of `muster recover`.

@@ -20,12 +20,12 @@ import (
 	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/cli/internal/client"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/session"
 	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // Cert returns the command `muster cert`.

@@ -12,12 +12,12 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/pki"
-	"github.com/musterhq/muster/server/cli/internal/config"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/session"
 	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // Token returns the command `muster token`.

@@ -5,3 +5,6 @@ const (
 	DefaultMemberName  = "default"
 	DefaultClusterName = "etcd-cluster"
 )
+
+// MaxRequestBytes is the highest value of --max-request-bytes that the server accepts.
+const MaxRequestBytes = 32 << 20

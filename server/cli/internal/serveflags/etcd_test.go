@@ -1,11 +1,9 @@
-package etcdflags
+package serveflags
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -14,41 +12,40 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/testkit/generated"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/config"
-	"github.com/musterhq/muster/server/cli/internal/serveflags"
+	"github.com/musterhq/muster/server/internal/config"
+	"github.com/musterhq/muster/server/internal/etcdflags"
 )
 
-// parse returns what Parse makes of etcd's flags, and the configuration for a server.
-func parse(t *testing.T, environ []string, args ...string) (*Result, flags, error) {
+// parseEtcd returns what Parse makes of etcd's flags, and the configuration for a server.
+func parseEtcd(t *testing.T, environ []string, args ...string) (*etcdflags.Result, etcdConfig, error) {
 	t.Helper()
 	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	f := serveflags.New(set)
-	r, err := Parse(args, config.Environment(environ), set, func(map[string]string) {})
+	f := New(set)
+	r, err := etcdflags.Parse(args, config.Environment(environ), set, func(map[string]string) {})
 	if err != nil {
-		return r, flags{}, err
+		return r, etcdConfig{}, err
 	}
 	if r.Discover != nil {
 		if err := r.Discover(t.Context(), func(string) {}); err != nil {
-			return r, flags{}, err
+			return r, etcdConfig{}, err
 		}
 	}
 	r.Configure(f.NodeConfig())
 	cfg, err := f.ServerConfig(nil)
-	return r, flags{cfg, f}, err
+	return r, etcdConfig{cfg, f}, err
 }
 
 const secureClients = "--listen-client-urls=https://127.0.0.1:2379"
 
-// flags are those of `muster serve`, and the configuration that they stand for.
-type flags struct {
+// etcdConfig has the flags of `muster serve`, and the configuration that they stand for.
+type etcdConfig struct {
 	server.Config
-	*serveflags.Flags
+	*Flags
 }
 
 func TestEtcdsDefaultsAreAClusterOfOne(t *testing.T) {
-	r, cfg, err := parse(t, nil)
+	r, cfg, err := parseEtcd(t, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,12 +78,12 @@ func TestInitialClusterIsTheSeeds(t *testing.T) {
 			false, false, "h1:2380,h2:2380,h3:2380"},
 		"itself alone, said to exist": {append(slices.Clip(one), "--initial-cluster-state", "existing"), false, true, ""},
 	} {
-		r, cfg, err := parse(t, nil, tt.args...)
+		r, cfg, err := parseEtcd(t, nil, tt.args...)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if cfg.Node.Single != tt.single || cfg.Node.JoinOnly || (r.NoCluster == errNobodyToJoin) != tt.nobody ||
+		if cfg.Node.Single != tt.single || cfg.Node.JoinOnly || strings.Contains(fmt.Sprint(r.NoCluster), "nobody to join") != tt.nobody ||
 			strings.Join(cfg.Node.Seeds, ",") != tt.seeds || cfg.Node.PeerListen != "0.0.0.0:2380" || cfg.Node.PeerAdvertise != "h1:2380" {
 			t.Errorf("%s: %+v", name, cfg)
 		}
@@ -115,7 +112,7 @@ func TestSeveralPeerURLs(t *testing.T) {
 		"every address of a machine": {[]string{"--initial-cluster=default=http://0.0.0.0:2380",
 			"--initial-advertise-peer-urls=http://0.0.0.0:2380"}, "localhost:2380", "*:2380", "", "is not an address"},
 	} {
-		r, cfg, err := parse(t, nil, tt.args...)
+		r, cfg, err := parseEtcd(t, nil, tt.args...)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
@@ -133,7 +130,7 @@ func TestSeveralPeerURLs(t *testing.T) {
 }
 
 func TestEtcdsFlagsBecomeOurs(t *testing.T) {
-	r, cfg, err := parse(t, []string{"ETCD_NAME=n", "ETCD_HEARTBEAT_INTERVAL=50", "ETCD_PORT=tcp://1.2.3.4", "ETCD_ELECTION_TIMEOUT=9"},
+	r, cfg, err := parseEtcd(t, []string{"ETCD_NAME=n", "ETCD_HEARTBEAT_INTERVAL=50", "ETCD_PORT=tcp://1.2.3.4", "ETCD_ELECTION_TIMEOUT=9"},
 		"--listen-client-urls=https://10.0.0.1:2379,http://127.0.0.1:2379",
 		"--listen-client-http-urls=http://127.0.0.1:2381", "--advertise-client-urls=https://a.example:2379,https://b.example:2379",
 		"--election-timeout=700", "--initial-cluster-token=t", "--log-level=panic", "--log-format=json",
@@ -166,24 +163,6 @@ func TestEtcdsFlagsBecomeOurs(t *testing.T) {
 	}
 }
 
-func TestAddressForOthers(t *testing.T) {
-	nets := func(ips ...string) (out []net.Addr) {
-		for _, ip := range ips {
-			out = append(out, &net.IPNet{IP: net.ParseIP(ip), Mask: net.CIDRMask(8, 32)})
-		}
-		return out
-	}
-	for want, addrs := range map[string][]net.Addr{
-		"127.0.0.1":   nets("127.0.0.1", "::1", "fe80::1"),
-		"2001:db8::1": nets("::1", "fe80::1", "2001:db8::1", "2001:db8::2"),
-		"10.0.0.1":    nets("127.0.0.1", "2001:db8::1", "10.0.0.1"),
-	} {
-		if got := firstGlobal(addrs); got != want {
-			t.Errorf("%v: %s, want %s", addrs, got, want)
-		}
-	}
-}
-
 func TestEtcdsFlagsThatCantBeHad(t *testing.T) {
 	dir := t.TempDir()
 	for _, tt := range []struct {
@@ -207,12 +186,12 @@ func TestEtcdsFlagsThatCantBeHad(t *testing.T) {
 		{"--heartbeat-interval \"often\"", []string{"--heartbeat-interval=often"}},
 		{"no such file", []string{"--config-file", filepath.Join(dir, "nowhere.yml")}},
 	} {
-		if _, _, err := parse(t, nil, tt.args...); err == nil || !strings.Contains(err.Error(), tt.want) {
+		if _, _, err := parseEtcd(t, nil, tt.args...); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v, want %q", tt.args, err, tt.want)
 		}
 	}
 	// Both faults at once.
-	if _, _, err := parse(t, nil, "--discovery=d", "--initial-cluster-state=old"); err == nil || strings.Count(err.Error(), "\n") != 1 {
+	if _, _, err := parseEtcd(t, nil, "--discovery=d", "--initial-cluster-state=old"); err == nil || strings.Count(err.Error(), "\n") != 1 {
 		t.Errorf("%v", err)
 	}
 }
@@ -243,7 +222,7 @@ peer-transport-security:
 		if environ == nil {
 			args = append(args, "--config-file", file)
 		}
-		r, cfg, err := parse(t, environ, args...)
+		r, cfg, err := parseEtcd(t, environ, args...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -259,12 +238,12 @@ peer-transport-security:
 // configuration file, flags and variables don't count.
 func TestUnknownKeysOfEtcdsFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "etcd.conf.yml")
-	parseFile := func(text string) (*Result, flags, error) {
+	parseFile := func(text string) (*etcdflags.Result, etcdConfig, error) {
 		t.Helper()
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		return parse(t, []string{"ETCD_PORT=tcp://1.2.3.4:5", "ETCD_LOG_LEVEL=debug"}, "--name=c", "--config-file", file)
+		return parseEtcd(t, []string{"ETCD_PORT=tcp://1.2.3.4:5", "ETCD_LOG_LEVEL=debug"}, "--name=c", "--config-file", file)
 	}
 	r, cfg, err := parseFile(`data-dri: a
 colours: {of: [x, {y: z}]}
@@ -313,7 +292,7 @@ discovery-config: {token: "", client: {endpoints: []}}
 
 // Unknown variables are ignored, and reported in one line.
 func TestUnknownVariablesOfEtcds(t *testing.T) {
-	r, _, err := parse(t, []string{"ETCD_PORT=tcp://1.2.3.4:5", "ETCD_DATADIR=a", "ETCD_UNSUPPORTED_ARCH=arm64", "ETCDCTL_API=3"})
+	r, _, err := parseEtcd(t, []string{"ETCD_PORT=tcp://1.2.3.4:5", "ETCD_DATADIR=a", "ETCD_UNSUPPORTED_ARCH=arm64", "ETCDCTL_API=3"})
 	want := []string{"environment variables that etcd doesn't have were ignored: ETCD_DATADIR (did you mean ETCD_DATA_DIR?), ETCD_PORT"}
 	if err != nil || !slices.Equal(r.Notes, want) {
 		t.Errorf("%v, %q", err, r.Notes)
@@ -348,7 +327,7 @@ func TestEtcdsPeerSecurity(t *testing.T) {
 		"files and hosts": {append(slices.Clone(files), "--peer-cert-allowed-hostname=a", secure[0]),
 			muster.PeerTLS{CertFile: "c", KeyFile: "k", CAFile: "ca", AllowedHostnames: []string{"a"}}, ""},
 	} {
-		r, cfg, err := parse(t, nil, tt.args...)
+		r, cfg, err := parseEtcd(t, nil, tt.args...)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
@@ -362,26 +341,6 @@ func TestEtcdsPeerSecurity(t *testing.T) {
 	}
 }
 
-func TestListOfFlagsIsGenerated(t *testing.T) {
-	var changed, unchanged, without []string
-	for _, name := range Names() {
-		quoted := "`--" + name + "`"
-		switch text := effect(name); text {
-		case "no effect":
-			without = append(without, quoted)
-		case quoted:
-			unchanged = append(unchanged, quoted)
-		default:
-			changed = append(changed, fmt.Sprintf("| %s | %s |\n", quoted, text))
-		}
-	}
-	lists := "\nThese flags have the same name and meaning in muster: " + strings.Join(unchanged, ", ") +
-		".\n\nThese flags are accepted and have no effect: " + strings.Join(without, ", ") + ".\n"
-	wrapped := regexp.MustCompile(`(.{1,100})[ \n]`).ReplaceAllString(lists, "$1\n")
-	table := generated.Header("etcd", "`muster serve`") + strings.Join(changed, "")
-	generated.Block(t, "docs/reference/etcd-flags.md", "flags", table+wrapped)
-}
-
 // etcd reads its file as YAML 1.1, in which yes and off are booleans.
 func TestYesAndNoInTheFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "etcd.yml")
@@ -389,14 +348,14 @@ func TestYesAndNoInTheFile(t *testing.T) {
 		0o600); err != nil {
 		t.Fatal(err)
 	}
-	_, cfg, err := parse(t, nil, "--config-file", path)
+	_, cfg, err := parseEtcd(t, nil, "--config-file", path)
 	if err != nil || cfg.Node.Name != "yes" || !cfg.HTTP.Profiles || !cfg.HTTP.NoGateway {
 		t.Errorf("%+v, %v", cfg, err)
 	}
 }
 
 func TestInvalidBooleanDoesNotTurnClientAuthOff(t *testing.T) {
-	_, _, err := parse(t, nil, "--auto-tls", "--client-cert-auth=required")
+	_, _, err := parseEtcd(t, nil, "--auto-tls", "--client-cert-auth=required")
 	if err == nil || !strings.Contains(err.Error(), "want true or false") {
 		t.Errorf("error %v, want one about the value", err)
 	}
@@ -419,7 +378,7 @@ func TestTracingInEverySpelling(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, in := range []struct{ env, args []string }{{args: args}, {env: env}, {args: []string{"--config-file", path}}} {
-			if r, cfg, err := parse(t, in.env, in.args...); err != nil || cfg.Tracing != want || len(r.Ignored) > 0 {
+			if r, cfg, err := parseEtcd(t, in.env, in.args...); err != nil || cfg.Tracing != want || len(r.Ignored) > 0 {
 				t.Errorf("%v: got %+v, %+v, %v; want %+v", in, cfg.Tracing, r, err, want)
 			}
 		}
@@ -436,7 +395,7 @@ func TestNewNodeUsesPlainTextOnlyIfItsFlagsSaySo(t *testing.T) {
 		{"https://127.0.0.1:1", "a=https://127.0.0.1:1,b=http://127.0.0.1:2", true},
 		{"https://127.0.0.1:1,http://127.0.0.1:3", "a=https://127.0.0.1:1,b=https://127.0.0.1:2", true},
 	} {
-		_, cfg, err := parse(t, nil, "--name=a", "--peer-auto-tls", "--listen-peer-urls="+tt.listen, "--initial-cluster="+tt.initial)
+		_, cfg, err := parseEtcd(t, nil, "--name=a", "--peer-auto-tls", "--listen-peer-urls="+tt.listen, "--initial-cluster="+tt.initial)
 		if p := cfg.Node.PeerTLS; err != nil || !p.Auto || p.PlainPeers != tt.want {
 			t.Errorf("%s, %s: %+v, %v", tt.listen, tt.initial, p, err)
 		}
@@ -451,7 +410,7 @@ func TestOutdatedListAllowsNoPlainText(t *testing.T) {
 		if err := os.MkdirAll(filepath.Join(dir, made), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		_, cfg, err := parse(t, nil, "--data-dir="+dir, "--name=a", "--peer-auto-tls", "--listen-peer-urls=https://127.0.0.1:1",
+		_, cfg, err := parseEtcd(t, nil, "--data-dir="+dir, "--name=a", "--peer-auto-tls", "--listen-peer-urls=https://127.0.0.1:1",
 			"--initial-cluster=a=https://127.0.0.1:1,b=http://127.0.0.1:2")
 		if err != nil || cfg.Node.PeerTLS.PlainPeers != want {
 			t.Errorf("with %s: %+v, %v", made, cfg.Node.PeerTLS, err)

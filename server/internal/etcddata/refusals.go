@@ -8,24 +8,37 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/internal/storage/diskio"
-	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/internal/etcddir"
 )
+
+// Refusal is an error with advice for the operator.
+type Refusal struct {
+	Err    error
+	Kind   error  // muster.ErrData or muster.ErrDisk
+	Advice string // may have several lines
+}
+
+// Error returns the text of r.Err, and the advice on further lines.
+func (r *Refusal) Error() string { return r.Err.Error() + "\n" + r.Advice }
+
+// Unwrap returns r.Kind and r.Err.
+func (r *Refusal) Unwrap() []error { return []error{r.Kind, r.Err} }
 
 // refuse returns the error for a data directory that can't be used as it is. Each part of the
 // advice is a line.
 func refuse(err error, advice ...string) error {
-	return &exit.Error{Err: err, Code: exit.Data, Hint: strings.Join(advice, "\n")}
+	return &Refusal{Err: err, Kind: muster.ErrData, Advice: strings.Join(advice, "\n")}
 }
 
 // explain adds advice to an error of reading etcd's data.
 func (s Start) explain(err error) error {
 	switch {
 	case diskio.IsFull(err):
-		return &exit.Error{Err: err, Code: exit.Disk, Hint: "Make room, and try again. etcd's files are unchanged."}
+		return &Refusal{Err: err, Kind: muster.ErrDisk, Advice: "Make room, and try again. etcd's files are unchanged."}
 	case errors.Is(err, etcddir.ErrRunning):
 		return refuse(fmt.Errorf("%s: %w", s.Node.DataDir, err), "Stop etcd, and try again.")
 	case errors.Is(err, etcddir.ErrAmbiguous):

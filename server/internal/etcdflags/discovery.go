@@ -66,7 +66,7 @@ func (t *translator) findInDNS(ctx context.Context, own *url.URL, _ func(string)
 	if suffix := t.given["discovery-srv-name"]; suffix != "" {
 		service += "-" + suffix
 	}
-	_, records, err := resolver.LookupSRV(ctx, service, "tcp", domain)
+	_, records, err := Resolver.LookupSRV(ctx, service, "tcp", domain)
 	if err != nil {
 		return "", fmt.Errorf("--discovery-srv: %w", err)
 	}

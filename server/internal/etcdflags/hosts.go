@@ -12,8 +12,8 @@ import (
 
 // This file compares addresses whose hosts are written in different ways.
 
-// resolver looks up names. Tests replace it.
-var resolver interface {
+// Resolver looks up names. Tests replace it.
+var Resolver interface {
 	LookupIP(ctx context.Context, network, host string) ([]net.IP, error)
 	LookupSRV(ctx context.Context, service, proto, name string) (string, []*net.SRV, error)
 } = net.DefaultResolver
@@ -28,7 +28,7 @@ func lookup(host string) []net.IP {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
-	ips, _ := resolver.LookupIP(ctx, "ip", host)
+	ips, _ := Resolver.LookupIP(ctx, "ip", host)
 	return ips
 }
 

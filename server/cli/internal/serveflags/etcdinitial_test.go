@@ -1,4 +1,4 @@
-package etcdflags
+package serveflags
 
 import (
 	"context"
@@ -10,11 +10,6 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 )
-
-func TestMain(m *testing.M) {
-	resolver = fakeDNS{}
-	os.Exit(m.Run())
-}
 
 // fakeDNS knows the hosts a, b and c of example.org, at 192.0.2.1 to 192.0.2.3.
 type fakeDNS struct{}
@@ -60,7 +55,7 @@ func TestInitialMembers(t *testing.T) {
 		{"--name=a --listen-peer-urls=https://192.0.2.1:2381 --peer-auto-tls --discovery-srv=example.org --discovery-srv-name=blue",
 			"a.example.org:2381", "b.example.org:2381,c.example.org:2381,a.example.org:2381"},
 	} {
-		_, cfg, err := parse(t, nil, strings.Fields(tt.flags)...)
+		_, cfg, err := parseEtcd(t, nil, strings.Fields(tt.flags)...)
 		if n := cfg.Node; err != nil || n.PeerAdvertise != tt.own || strings.Join(n.Seeds, ",") != tt.seeds ||
 			n.Single != (tt.seeds == "") {
 			t.Errorf("%s: advertises %s, seeds %s, %v", tt.flags, n.PeerAdvertise, n.Seeds, err)
@@ -79,10 +74,10 @@ func TestWrongInitialMembersMatterOnlyAtFirstStart(t *testing.T) {
 		"--discovery-srv=example.org --initial-advertise-peer-urls=http://a.example.org:123": "no SRV record",
 	} {
 		args := strings.Fields("--name=a --initial-advertise-peer-urls=http://192.0.2.1:2380 " + flags)
-		if _, _, err := parse(t, nil, args...); err == nil || !strings.Contains(err.Error(), want) {
+		if _, _, err := parseEtcd(t, nil, args...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s at the first start: %v, want %q", flags, err, want)
 		}
-		r, cfg, err := parse(t, nil, append(args, usedDir(t))...)
+		r, cfg, err := parseEtcd(t, nil, append(args, usedDir(t))...)
 		if err != nil || r.NoCluster == nil || cfg.Node.Single || len(cfg.Node.Seeds) > 0 {
 			t.Errorf("%s at a later start: %v, %+v", flags, err, cfg.Node)
 		}
@@ -103,7 +98,7 @@ func TestAddressOfARestartedMember(t *testing.T) {
 		if tt.flag != "" {
 			args = append(args, "--initial-advertise-peer-urls=http://"+tt.flag)
 		}
-		_, cfg, err := parse(t, nil, args...)
+		_, cfg, err := parseEtcd(t, nil, args...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -122,7 +117,7 @@ func TestNumbersAndSectionsOfTheFile(t *testing.T) {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r, cfg, err := parse(t, nil, "--config-file", path)
+	r, cfg, err := parseEtcd(t, nil, "--config-file", path)
 	if err != nil || len(r.Notes) > 0 || cfg.Limits.QuotaBytes != 8<<30 || strings.Join(cfg.TLS.AllowedCNs, " ") != "a b" {
 		t.Errorf("%v, %+v, %+v, %+v", err, r, cfg.Limits, cfg.TLS)
 	}

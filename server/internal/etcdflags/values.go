@@ -10,8 +10,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/musterhq/muster/internal/units"
-	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/cli/internal/config"
+	"github.com/musterhq/muster/server/internal/config"
 )
 
 // This file translates values that etcd accepts and `muster serve` doesn't.
@@ -70,8 +69,8 @@ func (t *translator) replacement(name, v string) (used, why string) {
 	d, err := units.ParseDuration(v)
 	isDuration := err == nil && !isUint
 	switch {
-	case name == "max-request-bytes" && isUint && n > server.MaxRequestBytes:
-		return strconv.Itoa(server.MaxRequestBytes), "is above the limit of 32 MiB, and larger requests will be refused"
+	case name == "max-request-bytes" && isUint && n > MaxRequestBytes:
+		return strconv.Itoa(MaxRequestBytes), "is above the limit of 32 MiB, and larger requests will be refused"
 	case name == "max-txn-ops" && isUint && n > math.MaxInt32:
 		return strconv.Itoa(math.MaxInt32), "is above the limit"
 	case (name == "max-request-bytes" || name == "max-txn-ops") && isUint && n == 0:

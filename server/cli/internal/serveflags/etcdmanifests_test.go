@@ -1,4 +1,4 @@
-package etcdflags
+package serveflags
 
 import (
 	"os"
@@ -248,7 +248,7 @@ func TestManifestsOfEtcd(t *testing.T) {
 				}
 				args = []string{"--config-file=" + file}
 			}
-			r, cfg, err := parse(t, strings.Fields(m.env), args...)
+			r, cfg, err := parseEtcd(t, strings.Fields(m.env), args...)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,0 +1,30 @@
+package etcdflags
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/generated"
+)
+
+func TestListOfFlagsIsGenerated(t *testing.T) {
+	var changed, unchanged, without []string
+	for _, name := range Names() {
+		quoted := "`--" + name + "`"
+		switch text := effect(name); text {
+		case "no effect":
+			without = append(without, quoted)
+		case quoted:
+			unchanged = append(unchanged, quoted)
+		default:
+			changed = append(changed, fmt.Sprintf("| %s | %s |\n", quoted, text))
+		}
+	}
+	lists := "\nThese flags have the same name and meaning in muster: " + strings.Join(unchanged, ", ") +
+		".\n\nThese flags are accepted and have no effect: " + strings.Join(without, ", ") + ".\n"
+	wrapped := regexp.MustCompile(`(.{1,100})[ \n]`).ReplaceAllString(lists, "$1\n")
+	table := generated.Header("etcd", "`muster serve`") + strings.Join(changed, "")
+	generated.Block(t, "docs/reference/etcd-flags.md", "flags", table+wrapped)
+}
