@@ -1,4 +1,4 @@
-package config_test
+package serveflags_test
 
 import (
 	"os"
