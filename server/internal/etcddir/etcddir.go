@@ -1,5 +1,5 @@
 // Package etcddir reads the data directory of etcd 3.4 to 3.7, and converts it to the state of a
-// store. It never writes to the directory.
+// store. It also creates such a directory.
 //
 //	member/snap/db      the database, with the effect of the log up to its consistent index
 //	member/snap/*.snap  snapshots of the members and of the v2 store
@@ -15,6 +15,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
 	"runtime/debug"
 	"strconv"
@@ -44,7 +45,7 @@ func Database(dir string) string { return filepath.Join(dir, "member", "snap", "
 type Member struct {
 	Name       string   `json:"name"` // "" if it has never started
 	PeerURLs   []string `json:"peerURLs"`
-	ClientURLs []string `json:"clientURLs"`
+	ClientURLs []string `json:"clientURLs,omitempty"`
 }
 
 // Dir is an open data directory. etcd can't start on it until it is closed.
@@ -83,6 +84,31 @@ func Open(path, walDir string) (*Dir, error) {
 	return d, nil
 }
 
+// Lock keeps etcd from starting on a data directory until the result is closed. It returns [ErrRunning] if etcd runs
+// there, and doesn't check the database.
+func Lock(path string) (io.Closer, error) {
+	db, err := openDatabase(path)
+	switch {
+	case errors.Is(err, ErrRunning):
+		return nil, err
+	case err != nil:
+		return &Dir{}, nil //nolint:nilerr // etcd can't open the database either
+	}
+	return db, nil
+}
+
+// openDatabase opens and locks the database of a data directory for reading.
+func openDatabase(path string) (*bolt.DB, error) {
+	db, err := bolt.Open(Database(path), 0, &bolt.Options{ReadOnly: true, Timeout: time.Second})
+	if errors.Is(err, bolterrors.ErrTimeout) {
+		return nil, ErrRunning
+	}
+	return db, err
+}
+
+// IsAt reports whether path names the directory.
+func (d *Dir) IsAt(path string) bool { return sameFile(d.path, path) }
+
 // Close releases the directory.
 func (d *Dir) Close() error {
 	if d.db == nil {
@@ -100,9 +126,8 @@ func (d *Dir) readDatabase() (members map[uint64]Member, err error) {
 			err = etcdsnap.Damaged("%s can't be read: %v", Database(d.path), cause)
 		}
 	}()
-	d.db, err = bolt.Open(Database(d.path), 0, &bolt.Options{ReadOnly: true, Timeout: time.Second})
-	if errors.Is(err, bolterrors.ErrTimeout) {
-		return nil, ErrRunning
+	if d.db, err = openDatabase(d.path); errors.Is(err, ErrRunning) {
+		return nil, err
 	}
 	if err == nil {
 		_, err = etcdsnap.Open(context.Background(), Database(d.path)) // checks the pages

@@ -12,7 +12,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap/snappb"
-	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -34,18 +33,18 @@ type raftLog struct {
 // add adds the next record of etcd's WAL files.
 func (l *raftLog) add(r *walpb.Record) error {
 	switch r.GetType() {
-	case wal.MetadataType:
+	case metadataRecord:
 		var m pb.Metadata
 		err := proto.Unmarshal(r.Data, &m)
 		l.self = m.GetNodeID()
 		return err
-	case wal.StateType:
+	case stateRecord:
 		return proto.Unmarshal(r.Data, &l.state)
-	case wal.SnapshotType:
+	case snapshotRecord:
 		s := &walpb.Snapshot{}
 		l.snapshots = append(l.snapshots, s)
 		return proto.Unmarshal(r.Data, s)
-	case wal.EntryType:
+	case entryRecord:
 		e := &raftpb.Entry{}
 		if err := proto.Unmarshal(r.Data, e); err != nil {
 			return err
@@ -118,7 +117,7 @@ func (d *Dir) readSnapshot(snap *walpb.Snapshot, stored map[uint64]Member) error
 	if snap.GetIndex() == 0 {
 		return nil
 	}
-	path := filepath.Join(d.path, "member", "snap", fmt.Sprintf("%016x-%016x.snap", snap.GetTerm(), snap.GetIndex()))
+	path := snapshotFile(d.path, snap.GetTerm(), snap.GetIndex())
 	conf := snap.GetConfState() // etcd 3.4 has it only in the file
 	file, err := os.ReadFile(path)
 	if err == nil {
@@ -133,16 +132,24 @@ func (d *Dir) readSnapshot(snap *walpb.Snapshot, stored map[uint64]Member) error
 	return nil
 }
 
+// snapshotFile returns the path of a snapshot in a data directory.
+func snapshotFile(dir string, term, index uint64) string {
+	return filepath.Join(dir, "member", "snap", fmt.Sprintf("%016x-%016x.snap", term, index))
+}
+
 // v2Node is a key or a directory of the v2 store. etcd keeps its members in the directory "0",
 // and the keys of clients in "1".
-type v2Node struct{ Children map[string]v2Node }
+type v2Node struct {
+	Path, Value string
+	Children    map[string]v2Node // nil for a key
+}
 
 // parseSnapshot decodes the content of a snapshot file.
 func parseSnapshot(file []byte) (conf *raftpb.ConfState, hasV2Keys bool, err error) {
 	var outer snappb.Snapshot
 	var snap raftpb.Snapshot
 	var store struct{ Root v2Node }
-	if proto.Unmarshal(file, &outer) != nil || outer.GetCrc() != crc32.Checksum(outer.Data, crc32.MakeTable(crc32.Castagnoli)) ||
+	if proto.Unmarshal(file, &outer) != nil || outer.GetCrc() != crc32.Checksum(outer.Data, castagnoli) ||
 		proto.Unmarshal(outer.Data, &snap) != nil || len(snap.Data) > 0 && json.Unmarshal(snap.Data, &store) != nil {
 		return nil, false, errors.New("the file is damaged")
 	}

@@ -4,12 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 
-	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 )
 
@@ -68,47 +66,3 @@ func readSegments(paths []string, visit func(*walpb.Record) error) (err error) {
 	}
 	return nil
 }
-
-// readSegment reads one file. crc is the checksum at the end of the previous file, or 0 for the
-// first. readSegment returns the checksum at the end of this file.
-func readSegment(path string, crc uint32, visit func(*walpb.Record) error) (uint32, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return 0, err
-	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return 0, err
-	}
-	decoder := wal.NewDecoder(segment{f, info})
-	for {
-		var record walpb.Record
-		switch err := decoder.Decode(&record); {
-		case err == io.EOF && decoder.LastOffset() == 0:
-			return 0, errors.New("the file has no records") // etcd gives a file its final name only after it has records
-		case err == io.EOF:
-			return decoder.LastCRC(), nil
-		case err != nil:
-			return 0, err
-		case record.GetType() != wal.CrcType:
-			if err := visit(&record); err != nil {
-				return 0, err
-			}
-		case crc != 0 && record.GetCrc() != crc:
-			return 0, errors.New("the file does not continue the previous one")
-		default:
-			decoder.UpdateCRC(record.GetCrc())
-		}
-	}
-}
-
-// segment is an open file in the form that etcd's decoder takes. The decoder asks for the size
-// at each record.
-type segment struct {
-	io.Reader
-	info fs.FileInfo
-}
-
-// FileInfo describes the WAL file.
-func (s segment) FileInfo() (fs.FileInfo, error) { return s.info, nil }

@@ -37,6 +37,8 @@ type Options struct {
 	SkipLost bool
 	// Progress is called from time to time while the file is written. It may be nil.
 	Progress func(percent int)
+	// Inspect, if not nil, is called with the state that is saved.
+	Inspect func(*kv.Store) error
 }
 
 // ErrNothingLeft is returned if no part of the directory gives a state with any data. It is a [muster.ErrData].
@@ -72,6 +74,11 @@ func Save(ctx context.Context, dir, path string, opt Options) (_ Report, err err
 	r.Damage, r.OtherMembers, r.BetterCopy = s.describeDamage(sources), !remains.Alone, remains.BetterCopy
 	if r.Complete = r.isComplete(); !r.Complete && r.Revision <= 1 && r.Index <= 1 {
 		return Report{}, s.explainNoStore(dir, ErrNothingLeft)
+	}
+	if opt.Inspect != nil {
+		if err := opt.Inspect(best.store); err != nil {
+			return Report{}, err
+		}
 	}
 	r.Bytes, err = snapshot.SaveAs(ctx, best.store, path, cmp.Or(opt.Name, path), opt.Progress)
 	return r, err
