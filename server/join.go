@@ -6,6 +6,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/etcddata"
 )
 
 // confidential reports whether clients need credentials to read the store. It also returns true
@@ -19,12 +20,7 @@ func (c *Config) confidential(store *kv.Store) bool {
 }
 
 // peerScheme returns the scheme of the members' peer URLs.
-func (c *Config) peerScheme() string {
-	if p := c.Node.PeerTLS; p.CertFile != "" || p.Auto || p.Source != nil || c.Node.Token != "" {
-		return "https"
-	}
-	return "http"
-}
+func (c *Config) peerScheme() string { return etcddata.PeerScheme(&c.Node) }
 
 // peerPortWarning returns a warning if members use TLS, but neither a certificate nor a
 // token shows that a node belongs to the cluster. Who may join then depends on the policy,

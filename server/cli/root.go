@@ -70,8 +70,8 @@ find each other, form a cluster, and replace members that fail.
 		}},
 		{"Cluster tokens and certificates:", []*cobra.Command{trustcmd.Cert(p), trustcmd.Token(p)}},
 		{"Backup, recovery and migration:", []*cobra.Command{
-			recovercmd.AbandonGenesis(p), backupcmd.Backup(p), migratecmd.Migrate(p), recovercmd.Recover(p), restore,
-			snapshotcmd.Snapshot(p),
+			recovercmd.AbandonGenesis(p), backupcmd.Backup(p), restorecmd.ExportEtcd(p), migratecmd.Migrate(p),
+			recovercmd.Recover(p), restore, snapshotcmd.Snapshot(p),
 		}},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})

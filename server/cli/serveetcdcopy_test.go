@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -135,9 +134,6 @@ func TestWaysOutOfMemberAlone(t *testing.T) {
 				func(m *etcdMember, message string) { m.follow(message, "rm -rf") },
 				func(m *etcdMember, _ string) { m.restoreSnapshot(file) },
 			}
-			if name == "imported" {
-				ways = append(ways, func(m *etcdMember, message string) { m.follow(message, "rm -f") })
-			}
 			for _, way := range ways {
 				m := newEtcdMember(t, "a")
 				m.shell("cp -r " + old.path("member") + " .")
@@ -145,7 +141,7 @@ func TestWaysOutOfMemberAlone(t *testing.T) {
 				way(m, m.refusal(missingHere))
 				m.expectEmpty()
 			}
-			want := map[string]string{"created": "has no data of etcd", "imported": "lack the writes"}[name]
+			const want = "has no data of etcd"
 			if _, _, stderr := runCommand(t, nil, "restore", old.dir, "--data-dir", t.TempDir()); !strings.Contains(stderr, want) {
 				t.Errorf("the import of a directory that was %s doesn't say %q: %s", name, want, stderr)
 			}
@@ -156,10 +152,7 @@ func TestWaysOutOfMemberAlone(t *testing.T) {
 // The data beside the subdirectory is then not the data that the operator meant to put there.
 func TestCopyOverAMemberIsRefused(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ cause, advice string }{
-		"created":  {"replaced by a copy", "rm"},
-		"imported": {"both muster and etcd", "mv"},
-	} {
+	for _, name := range []string{"created", "imported"} {
 		for how, line := range map[string]string{
 			"an earlier copy overwrites it": "cp -r earlier/. member",
 			"an earlier copy replaces it":   "rm -r member && cp -a earlier member",
@@ -178,7 +171,7 @@ func TestCopyOverAMemberIsRefused(t *testing.T) {
 					m.serveAlone()
 					m.shell(line)
 					m.start()
-					m.follow(m.refusal(c.cause), c.advice)
+					m.follow(m.refusal("replaced by a copy"), "rm")
 					m.expectData()
 					m.expectExists(true)
 				})
@@ -222,22 +215,14 @@ func TestStartAfterACrashWhileMemberWasWritten(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		m := newEtcdMember(t, "a")
-		editRecord := func(edit func(record map[string]any)) {
-			var record map[string]any
-			b, err := os.ReadFile(m.path("etcd-member.json"))
-			m.check(err, json.Unmarshal(b, &record))
-			edit(record)
-			b, err = json.Marshal(record)
-			m.check(err, os.WriteFile(m.path("etcd-member.json"), b, 0o600))
-		}
 		// The placeholder was written, but the record doesn't describe it yet.
 		m.shell(`mkdir member && touch member/muster.txt && echo '{"created":"2026-01-01T00:00:00Z"}' > etcd-member.json`)
 		m.serveAlone()
 		// The stub was written, but the record doesn't describe it yet.
-		editRecord(func(record map[string]any) { record["member"] = map[string]any{"content": "placeholder"} })
+		m.editRecord(func(record map[string]any) { record["member"] = map[string]any{"content": "placeholder"} })
 		m.expectData()
 		// The record lists the next mark, which was not written.
-		editRecord(func(record map[string]any) { record["marks"] = append(record["marks"].([]any), "next") })
+		m.editRecord(func(record map[string]any) { record["marks"] = append(record["marks"].([]any), "next") })
 		m.expectData()
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/url"
 	"os"
@@ -31,10 +32,18 @@ func IsDirectory(path string) bool {
 func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, log *slog.Logger) (restore.Result, error) {
 	s := Start{Node: &muster.Config{DataDir: from, Name: opt.Name, Cluster: opt.Cluster}, WALDir: walDir}
 	source, err := inspectMember(from)
+	files := from
 	if err == nil && source.hasStub() {
-		return restore.Result{}, s.refuseStub()
+		// Until the node has founded its cluster, etcd's fenced files are current, and the import may be repeated.
+		r, _ := loadRecord(from)
+		if files = filepath.Join(from, r.EtcdFiles); r.EtcdFiles == "" || hasNode(from) && hasServed(from) || !hasNode(from) && !r.Importing {
+			return restore.Result{}, s.refuseStub()
+		}
+	} else if source.mark.ID != "" {
+		log.Warn("etcd's files lack the writes that muster has taken since it first imported them",
+			"muster_data_dir", source.mark.DataDir)
 	}
-	etcd, err := etcddir.Open(from, walDir)
+	etcd, err := etcddir.Open(files, walDir)
 	if err != nil {
 		return restore.Result{}, s.explain(err)
 	}
@@ -44,10 +53,6 @@ func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, 
 	}
 	if err := checkTarget(from, dir); err != nil {
 		return restore.Result{}, err
-	}
-	if source.mark.ID != "" {
-		log.Warn("etcd's files lack the writes that muster has taken since it first imported them",
-			"muster_data_dir", source.mark.DataDir)
 	}
 	if etcd.HasV2Keys {
 		log.Warn("the keys of etcd's v2 API are not imported")
@@ -92,7 +97,12 @@ func importDir(
 		if r, now, err = load(dir); err != nil {
 			return err
 		}
-		return replaceNode(dir, &r, memberRecord{Member: now, Importing: true, FixedFounders: fixedFounders}, log)
+		next := memberRecord{Member: now, Importing: true, FixedFounders: fixedFounders}
+		if now.hasStub() {
+			next.EtcdFiles = r.EtcdFiles
+		}
+		next.Imported = etcd.IsAt(filepath.Join(dir, next.EtcdFiles))
+		return replaceNode(dir, &r, next, log)
 	}
 	out, err := restore.Run(ctx, restore.Etcd{Extract: etcd.Extract}, dir, opt)
 	if err != nil {
@@ -138,18 +148,24 @@ func supersede(dir string, likeEtcdutl bool) error {
 
 // checkStopped returns an error if a node runs on a data directory.
 func checkStopped(dir string) error {
-	path, err := filepath.EvalSymlinks(dir)
-	if err != nil {
-		return err
-	}
-	lock, err := fsys.OS.Lock(filepath.Join(path, "LOCK"))
-	if errors.Is(err, fsys.ErrLocked) {
-		return refuse(fmt.Errorf("%s is in use by another node", dir), "Stop that node first.")
-	}
+	lock, err := lockNode(dir)
 	if err != nil {
 		return err
 	}
 	return lock.Close()
+}
+
+// lockNode keeps nodes from starting on a data directory until the result is closed.
+func lockNode(dir string) (io.Closer, error) {
+	path, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return nil, err
+	}
+	lock, err := fsys.OS.Lock(filepath.Join(path, "LOCK"))
+	if errors.Is(err, fsys.ErrLocked) {
+		return nil, refuse(fmt.Errorf("%s is in use by another node", dir), "Stop that node first.")
+	}
+	return lock, err
 }
 
 // seeds returns a peer address of each member of etcd, separated by commas, or "" if there is

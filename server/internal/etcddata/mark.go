@@ -6,14 +6,12 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"io"
 	"os"
 	"path/filepath"
 	"sync"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/etcddir"
 )
 
@@ -26,6 +24,7 @@ const (
 
 const placeholderText = `muster keeps this member's data beside this directory, not in it. A copy of this directory is no backup.
 If this directory is removed, the member starts without data, as a member of etcd does.
+etcd can't start here. To go back to etcd with the current data, run "muster export-etcd".
 etcdutl refuses to restore a snapshot beside muster's files: use "muster snapshot restore" with the same arguments.
 `
 
@@ -107,7 +106,7 @@ func writeStub(dir string) error {
 	if err != nil || now.Content != placeholder || !r.describes(now) {
 		return err
 	}
-	if err := writeText(etcddir.Database(dir), stubText); err != nil {
+	if err := createStub(dir); err != nil {
 		return err
 	}
 	// Update recordFile. Release 0.3.0 mistakes the stub file for etcd's database, and starts only if recordFile
@@ -118,35 +117,49 @@ func writeStub(dir string) error {
 	return r.save(dir)
 }
 
+// createStub writes the stub in a data directory. It also creates an empty member/wal, for which k3s tests.
+func createStub(dir string) error {
+	return cmp.Or(os.MkdirAll(filepath.Join(dir, "member", "wal"), 0o700), writeText(etcddir.Database(dir), stubText))
+}
+
 // maintainMember updates muster's files in the subdirectory "member". It rewrites markFile, and creates the stub for
 // etcd's database as soon as the node belongs to a cluster. It only logs errors: a member must be able to start on a
-// full disk, or beside files that it may only read.
+// full disk.
 func (s Start) maintainMember(r memberRecord) {
 	dir := s.Node.DataDir
 	if r.Member.Content == nothing || checkStopped(dir) != nil {
 		return
 	}
-	if err := renewMark(dir); err != nil {
+	walDir := s.WALDir
+	if walDir != "" {
+		walDir = absolute(walDir)
+	}
+	var err error
+	if scheme := PeerScheme(s.Node); scheme != r.PeerScheme || s.EtcdFlags && walDir != r.WALDir {
+		r.PeerScheme, r.WALDir = scheme, walDir
+		err = r.save(dir)
+	}
+	if err := cmp.Or(err, renewMark(dir)); err != nil {
 		s.Log.Warn("can't mark the subdirectory member, so a start on a copy of it may serve outdated data", "err", err)
 	}
 	if IsDirectory(dir) {
 		return
 	}
-	createStub := sync.OnceFunc(func() {
+	ensureStub := sync.OnceFunc(func() {
 		if err := writeStub(dir); err != nil {
 			s.Log.Warn("can't create the file that shows installers of etcd that this member exists; the next start tries again",
 				"file", etcddir.Database(dir), "err", err)
 		}
 	})
 	if stored, _ := muster.Inspect(dir); stored.Restored || !stored.ClusterID.IsZero() {
-		createStub()
+		ensureStub()
 		return
 	}
 	next := s.Node.OnEvent
 	s.Node.OnEvent = func(e event.Event) {
 		switch e.(type) {
 		case event.Founded, event.Joined, event.LeaderChanged: // a member that has repaired its files only finds its leader
-			createStub()
+			ensureStub()
 		}
 		if next != nil {
 			next(e)
@@ -155,14 +168,4 @@ func (s Start) maintainMember(r memberRecord) {
 }
 
 // writeText durably replaces a file. It creates the file's directory if necessary.
-func writeText(path, text string) error {
-	dir := filepath.Dir(path)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	err := fsys.ReplaceFile(fsys.OS, path, path+".tmp", func(w fsys.File) error {
-		_, err := io.WriteString(w, text)
-		return err
-	})
-	return cmp.Or(err, fsys.SyncDir(fsys.OS, filepath.Dir(dir)))
-}
+func writeText(path, text string) error { return etcddir.WriteFile(path, []byte(text)) }

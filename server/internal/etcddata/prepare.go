@@ -12,7 +12,8 @@
 // for its database to see whether a member exists. So a stub takes the database's place as soon as the
 // node has founded or joined a cluster, or was restored.
 //
-// etcd's files are only read. A node's files are never deleted, only moved to a subdirectory.
+// etcd must not serve files that lack the node's writes. So before a node starts, the stub also takes the place of
+// etcd's files. Neither etcd's files nor a node's files are ever deleted, only moved to a subdirectory.
 package etcddata
 
 import (
@@ -23,7 +24,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
@@ -40,7 +40,7 @@ type Start struct {
 }
 
 // Prepare imports the subdirectory "member" if it has new files of etcd, and moves the node's files away
-// if that subdirectory was replaced or removed. If neither is safe, it returns an error that says what
+// if that subdirectory was replaced or removed. It then fences etcd's files. If that is not safe, it returns an error that says what
 // the operator can do. Prepare may change how s.Node finds its cluster, and wrap its OnEvent. After a
 // crash, the next call continues.
 func Prepare(ctx context.Context, s Start) error {
@@ -66,6 +66,11 @@ func Prepare(ctx context.Context, s Start) error {
 	if err != nil {
 		return err
 	}
+	if r.Member.hasEtcdFiles() {
+		if err := s.fence(&r); err != nil {
+			return s.explain(err)
+		}
+	}
 	s.maintainMember(r)
 	if r.FixedFounders && s.EtcdFlags && !s.Node.JoinOnly && !hasServed(dir) {
 		s.Node.Seeds, s.Node.Single = nil, true // the seeds that the import has stored, if any, then apply
@@ -74,6 +79,28 @@ func Prepare(ctx context.Context, s Start) error {
 		s.Node.JoinOnly, s.Node.Expect = true, 0
 	}
 	return nil
+}
+
+// IsPending reports whether a node must not start on dir without [Prepare]: dir has etcd's files that have yet to be
+// imported or fenced, or a subdirectory "member" without its node. It returns false if a node has always run beside
+// etcd's files without importing them.
+func IsPending(dir string) bool {
+	r, now, err := load(dir)
+	switch {
+	case r.Retiring != "" || r.Swap != swap{}:
+		return true
+	case !hasNode(dir):
+		return err != nil || now.hasEtcdFiles() || r.isSeparated(now)
+	}
+	return now.hasEtcdFiles() && !r.Created.IsZero()
+}
+
+// PeerScheme returns the scheme of the peer URLs of a node: http or https.
+func PeerScheme(c *muster.Config) string {
+	if p := c.PeerTLS; p.CertFile != "" || p.Auto || p.Source != nil || c.Token != "" {
+		return "https"
+	}
+	return "http"
 }
 
 // KeepsNode reports whether dir has a node, and [Prepare] would let that node start with its data.
@@ -131,8 +158,7 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 	if err != nil {
 		return s.explain(err)
 	}
-	s.Log.Info("imported etcd's data; etcd's files are unchanged, and don't receive later writes",
-		"revision", out.StartRevision, "alarms", out.Alarms, "etcd_files", filepath.Join(dir, "member"))
+	s.Log.Info("imported etcd's data", "revision", out.StartRevision, "alarms", out.Alarms)
 	*r, err = loadRecord(dir)
 	return err
 }
@@ -143,7 +169,7 @@ func (s Start) withoutEtcdFiles(r *memberRecord, now memberDir) error {
 	dir := s.Node.DataDir
 	switch {
 	case r.Member.Content == nothing || !hasNode(dir):
-		r.FixedFounders, r.Importing = false, false
+		r.FixedFounders, r.Importing, r.Imported, r.EtcdFiles = false, false, false, ""
 	case r.describes(now):
 		return r.confirm(dir, now)
 	case now.isMusters():
@@ -186,9 +212,9 @@ func (r *memberRecord) adopt(dir string, now memberDir) (err error) {
 // wipe moves the node's files away, because the subdirectory "member" was removed.
 func (s Start) wipe(r *memberRecord) error {
 	dir := s.Node.DataDir
-	// An operator may have removed etcd's imported files just to free their space. That must not lead to
-	// an empty cluster, even if it was done on all members.
-	joinOnly := r.Member.hasEtcdFiles()
+	// An operator may have removed the subdirectory just to free the space of etcd's imported files. That must not
+	// lead to an empty cluster, even if it was done on all members.
+	joinOnly := r.hadEtcdFiles()
 	if joinOnly && (len(s.Node.Seeds) == 0 || isAlone(dir)) {
 		return s.refuseWipe()
 	}
@@ -213,7 +239,7 @@ func beforeRestore(dir string, log *slog.Logger) error {
 	case err != nil:
 		return nil //nolint:nilerr // the restore refuses a directory that has a node, and otherwise replaces the record
 	case r.wasRemoved(dir):
-		return replaceNode(dir, &r, memberRecord{JoinOnly: r.Member.hasEtcdFiles()}, log)
+		return replaceNode(dir, &r, memberRecord{JoinOnly: r.hadEtcdFiles()}, log)
 	}
 	_, err = resumeRecord(dir, log)
 	return err
@@ -238,7 +264,7 @@ func replaceNode(dir string, r *memberRecord, next memberRecord, log *slog.Logge
 		if err := checkStopped(dir); err != nil {
 			return err
 		}
-		next.Retiring = retiredPrefix + time.Now().UTC().Format("20060102T150405.000Z")
+		next.Retiring = retiredPrefix + timestamp()
 		next.Retired = append(next.Retired, retiredNode{Dir: next.Retiring, Member: r.Member})
 	}
 	if err := next.save(dir); err != nil {
@@ -250,22 +276,30 @@ func replaceNode(dir string, r *memberRecord, next memberRecord, log *slog.Logge
 }
 
 // resumeRecord returns the content of a data directory's recordFile. If that file says that the files of the previous
-// node have yet to be moved away, resumeRecord first moves them.
+// node or the subdirectory "member" have yet to be moved, resumeRecord first moves them.
 func resumeRecord(dir string, log *slog.Logger) (memberRecord, error) {
 	r, err := loadRecord(dir)
-	if err != nil || r.Retiring == "" {
-		return r, err
+	if err == nil && r.Retiring != "" {
+		err = r.retire(dir, log)
 	}
+	if err == nil && r.Swap != (swap{}) {
+		err = r.swapMember(dir)
+	}
+	return r, err
+}
+
+// retire moves the files of the previous node to r.Retiring, and saves r.
+func (r *memberRecord) retire(dir string, log *slog.Logger) error {
 	moved, err := muster.Retire(dir, r.Retiring)
 	if err != nil {
-		return r, err
+		return err
 	}
 	if moved {
 		log.Warn("moved this member's previous data away; delete it when you no longer need it",
 			"moved_to", filepath.Join(dir, r.Retiring))
 	}
 	r.Retiring = ""
-	return r, r.save(dir)
+	return r.save(dir)
 }
 
 // hasNode reports whether a data directory has the files of a node.

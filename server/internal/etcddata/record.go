@@ -22,7 +22,11 @@ import (
 const (
 	recordFile    = "etcd-member.json"
 	retiredPrefix = "muster-before-"
+	etcdPrefix    = "etcd-before-"
 )
+
+// timestamp returns the current time for the name of a subdirectory.
+func timestamp() string { return time.Now().UTC().Format("20060102T150405.000Z") }
 
 // content says what the subdirectory "member" holds.
 type content string
@@ -68,6 +72,12 @@ type memberRecord struct {
 	Importing bool `json:"importing,omitempty"`
 	// Retiring is the subdirectory to which the files of the previous node have yet to be moved, or "".
 	Retiring string `json:"retiring,omitempty"`
+	// Swap is set while the subdirectory "member" is replaced.
+	Swap swap `json:"swap,omitzero"`
+	// EtcdFiles is the subdirectory to which etcd's files were moved before the node's first start, or "".
+	EtcdFiles string `json:"etcd_files,omitempty"`
+	// Imported is set if the node was imported from etcd's files in this data directory.
+	Imported bool `json:"imported,omitempty"`
 	// Retired lists the previous nodes, oldest first.
 	Retired []retiredNode `json:"retired,omitempty"`
 
@@ -77,7 +87,17 @@ type memberRecord struct {
 	// last copy of the data.
 	JoinOnly bool `json:"join_only,omitempty"`
 
+	// PeerScheme and WALDir are from the node's last start. [Export] needs them. Releases before 0.5.0 drop them.
+	PeerScheme string `json:"peer_scheme,omitempty"`
+	WALDir     string `json:"wal_dir,omitempty"`
+
 	copied bool // see Created
+}
+
+// swap describes how the subdirectory "member" is replaced. Both paths are relative to the data directory.
+type swap struct {
+	In  string `json:"in"`  // has the next subdirectory "member", and is deleted afterwards
+	Out string `json:"out"` // gets the current one
 }
 
 // retiredNode describes a node whose files were moved away.
@@ -99,6 +119,9 @@ func (r *memberRecord) earlierData(dir string, now memberDir) string {
 	}
 	return ""
 }
+
+// hadEtcdFiles reports whether the node has taken the place of etcd's files.
+func (r *memberRecord) hadEtcdFiles() bool { return r.Member.hasEtcdFiles() || r.EtcdFiles != "" }
 
 // wasRemoved reports whether the subdirectory "member" that r describes has been removed.
 func (r *memberRecord) wasRemoved(dir string) bool {

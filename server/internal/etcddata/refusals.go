@@ -36,7 +36,8 @@ func refuse(err error, advice ...string) error {
 
 // explain adds advice to an error of reading etcd's data.
 func (s Start) explain(err error) error {
-	switch {
+	switch _, explained := errors.AsType[*Refusal](err); {
+	case explained:
 	case diskio.IsFull(err):
 		return &Refusal{Err: err, Kind: muster.ErrDisk, Advice: "Make room, and try again. etcd's files are unchanged."}
 	case errors.Is(err, etcddir.ErrRunning):
@@ -126,7 +127,7 @@ func (s Start) refuseOutdated() error {
 }
 
 func (s Start) refuseWipe() error {
-	return refuse(fmt.Errorf("etcd's files in %s were removed, but muster's files beside them still have this member's data, "+
+	return refuse(fmt.Errorf("the files in %s were removed, but muster's files beside them still have this member's data, "+
 		"and it knows no other member to join", s.path("member")),
 		"To go on with that data, run:", s.forgetCommand(false),
 		"To restore a snapshot, use muster's command, because etcdutl refuses a directory that is not empty:",
@@ -176,7 +177,7 @@ func (s Start) refuseSeparated(now memberDir) error {
 
 // refuseStub refuses to import a directory that has only muster's stub file in the place of etcd's database.
 func (s Start) refuseStub() error {
-	return refuse(fmt.Errorf("%s has no data of etcd: muster has created its subdirectory member", s.Node.DataDir),
+	return refuse(fmt.Errorf("%s has no data of etcd: muster has created its subdirectory member, and keeps the current data beside it", s.Node.DataDir),
 		"To move a member of muster, stop it and copy its whole data directory. To restore its data, stop it, and",
 		"restore the file that this command saves:", command("muster", "snapshot", "save", "saved.db", "--data-dir", s.path("")))
 }

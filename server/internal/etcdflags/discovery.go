@@ -36,7 +36,7 @@ func (t *translator) planDiscovery() bool {
 	}
 	own := t.ownURL(nil)
 	t.Discover = func(ctx context.Context, report func(string)) error {
-		if t.started {
+		if t.Started {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, restartDiscoveryTimeout)
 			defer cancel()
@@ -46,7 +46,7 @@ func (t *translator) planDiscovery() bool {
 		case err == nil:
 			t.given["initial-cluster"] = list
 			t.cluster()
-		case t.started:
+		case t.Started:
 			t.NoCluster = err
 			t.set("peer-advertise", own.Host)
 		default:

@@ -33,6 +33,7 @@ type Result struct {
 	Notes   []string // for the log
 	Ignored []string // flags that were given and have no effect
 	WALDir  string   // --wal-dir
+	Started bool     // the data directory is not new
 
 	// NoCluster says why the flags describe no cluster to found or join, or is nil. It is an
 	// error only if the node turns out not to be a member.
@@ -56,7 +57,6 @@ type translator struct {
 	Result
 
 	existing   bool       // --initial-cluster-state is existing
-	started    bool       // the data directory is not new
 	hasData    bool       // the node has founded or joined a cluster, or was restored
 	peerListen []*url.URL // --listen-peer-urls
 	peerAddr   string     // the peer address that the flags state, or "" if they state none
@@ -190,6 +190,7 @@ func (t *translator) translate() {
 // configure implements [Result.Configure].
 func (t *translator) configure(c *muster.Config) {
 	c.KeepClusterName, c.AdoptClusterName = true, t.existing
+	c.Policy.AllVote, c.Policy.ListedOnly = true, true
 	c.InitialState = muster.StateNew
 	if t.existing {
 		c.InitialState = muster.StateExisting
@@ -236,7 +237,7 @@ func (t *translator) identity() {
 	t.set("name", name)
 	t.set("data-dir", dir)
 	t.set("cluster", t.valueOr("initial-cluster-token", "etcd-cluster"))
-	t.WALDir, t.started, t.hasData = t.given["wal-dir"], hasStarted(dir), hasData(dir)
+	t.WALDir, t.Started, t.hasData = t.given["wal-dir"], hasStarted(dir), hasData(dir)
 }
 
 // valueOr returns the value of an etcd flag, or def if the flag is not set.

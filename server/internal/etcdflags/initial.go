@@ -68,7 +68,7 @@ func (t *translator) cluster() {
 	if len(t.errs) == failures {
 		t.seeds(members, listed, own, state)
 	}
-	if t.started && len(t.errs) > failures {
+	if t.Started && len(t.errs) > failures {
 		t.NoCluster, t.errs = errors.Join(t.errs[failures:]...), t.errs[:failures]
 		t.note("this matters only at the first start: %v", t.NoCluster)
 	}
@@ -116,7 +116,7 @@ func (t *translator) ownURL(listed []*url.URL) *url.URL {
 	own := urls[0]
 	if i := matchingURL(listed, urls); i >= 0 {
 		own = listed[i]
-	} else if len(listed) > 0 && !t.started && t.existing {
+	} else if len(listed) > 0 && !t.Started && t.existing {
 		own = listed[0] // as in etcd: `member add` has registered this address
 	}
 	t.peerAddr = own.Host
@@ -140,7 +140,7 @@ func (t *translator) seeds(members map[string]string, listed []*url.URL, own *ur
 		t.errorf("--initial-cluster %s lists an address for two members", t.given["initial-cluster"])
 	case len(addrs) > 1:
 		t.set("seeds", strings.Join(addrs, ","))
-		if state == "existing" && !t.started {
+		if state == "existing" && !t.Started {
 			t.note("--initial-cluster-state is existing and the data directory is empty, so this node waits for a cluster, " +
 				"or for a majority of new members; if it should have data, check that its volume is mounted")
 		}
@@ -183,4 +183,21 @@ func RestoreSeeds(initialCluster, name string) (string, error) {
 		return "", nil
 	}
 	return strings.Join(slices.Sorted(maps.Values(members)), ","), nil
+}
+
+// PeerURLs parses a value of --initial-cluster, and returns the URLs of each member by name. It returns nil for "".
+func PeerURLs(initialCluster string) (map[string][]string, error) {
+	if initialCluster == "" {
+		return nil, nil
+	}
+	t := &translator{sockets: sockets{}}
+	members := map[string][]string{}
+	for _, part := range split(initialCluster) {
+		name, addr, _ := strings.Cut(part, "=")
+		if name == "" || len(t.urls("initial-cluster", addr)) == 0 {
+			t.errorf("--initial-cluster %q: want NAME=http://HOST:PORT for each member, separated by commas", initialCluster)
+		}
+		members[name] = append(members[name], addr)
+	}
+	return members, errors.Join(t.errs...)
 }

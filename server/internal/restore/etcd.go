@@ -14,8 +14,7 @@ import (
 // Etcd is a [Source] that restores from the data directory of a stopped etcd. Options.BeforeWrite is called only after
 // all data has been converted, so that callback can safely delete the files of a previous node.
 type Etcd struct {
-	// Extract is the method of an etcddir.Dir. This package doesn't import etcddir, so that a program that embeds
-	// the server doesn't link etcd's write-ahead log.
+	// Extract is the method of an etcddir.Dir.
 	Extract func(ctx context.Context, dir string) error
 }
 

@@ -134,25 +134,25 @@ func (m *member) awaitLog(text string) {
 	}, m)
 }
 
-// keepsFiles returns a function that checks that the files below dir have not changed. It ignores the mark
-// that muster adds to the subdirectory member.
-func (c *cluster) keepsFiles(dir string) func() {
-	sums := func() map[string]string {
+// keepsFiles returns a function that checks that a directory has the files that are now below dir, unchanged. It ignores
+// the mark that muster adds to the subdirectory member.
+func (c *cluster) keepsFiles(dir string) func(now string) {
+	sums := func(dir string) map[string]string {
 		all := map[string]string{}
 		c.check(filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
 			if err == nil && !info.IsDir() && info.Name() != "muster.json" {
 				var b []byte
 				b, err = os.ReadFile(path)
-				all[path] = fmt.Sprintf("%x %v", sha256.Sum256(b), info.ModTime())
+				all[strings.TrimPrefix(path, dir)] = fmt.Sprintf("%x %v", sha256.Sum256(b), info.ModTime())
 			}
 			return err
 		}))
 		return all
 	}
-	before := sums()
-	return func() {
+	before := sums(dir)
+	return func(now string) {
 		c.Helper()
-		if after := sums(); !maps.Equal(before, after) {
+		if after := sums(now); !maps.Equal(before, after) {
 			c.Fatalf("the files have changed from %v to %v", before, after)
 		}
 	}

@@ -39,7 +39,7 @@ func restoreAllTwice(c *cluster) {
 	all[1].expect("key", "later")
 	c.stopAll(all...)
 	if c.isMuster() {
-		unchanged()
+		unchanged(all[0].etcdFiles())
 	}
 
 	all[0].wipe()
@@ -138,7 +138,7 @@ func startBesideUnrelatedFiles(c *cluster) {
 	m.stop()
 	m.start(log)
 	m.expect("key", "value")
-	unchanged()
+	unchanged(filepath.Join(m.Dir, "config"))
 }
 
 func restoreOneOthersEmpty(c *cluster) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -51,26 +50,16 @@ func swapAndGoBack(c *cluster) {
 	second.expectRefusal("etcd is running")
 	m.Kill()
 	unchanged := c.keepsFiles(filepath.Join(m.Dir, "member"))
-	runAs := func(kind system.Kind, expect, put string) {
-		c.Helper()
-		m.kind = kind
-		m.start()
-		m.expect("key", expect)
-		m.put("key", put)
-		m.stop()
-		m.kind = system.Muster
-	}
-	runAs(system.Muster, "only in the log", "first")
-	runAs(system.Muster, "first", "muster")
-	unchanged()
+	m.runAs(system.Muster, "only in the log", "first")
+	m.expectFenced()
+	m.runAs(system.Muster, "first", "muster")
+	unchanged(m.etcdFiles())
 
-	runAs(etcdKind(), "only in the log", "etcd")
-	c.shell(m.expectRefusal("both muster and etcd")["restore"])
-	runAs(system.Muster, "etcd", "muster again")
-
-	runAs(etcdKind(), "etcd", "etcd again")
-	c.shell(m.expectRefusal("both muster and etcd")["mv"])
-	runAs(system.Muster, "muster again", "end")
+	m.export()
+	m.runAs(etcdKind(), "muster", "etcd")
+	m.runAs(etcdKind(), "etcd", "etcd again")
+	m.runAs(system.Muster, "etcd again", "muster again")
+	m.expectFenced()
 }
 
 func swapShrunkCluster(c *cluster) {
@@ -101,7 +90,7 @@ func swapAndRemoveFiles(c *cluster) {
 	m.stop()
 
 	c.shell("mkdir lost && cd " + m.Dir + " && mv identity state log snapshot machine ../lost")
-	m.expectRefusal("muster's files in " + m.Dir + " are missing")
+	m.expectRefusal("they are missing here")
 	c.shell("mv lost/* " + m.Dir + " && rm -r " + m.Dir + "/member")
 	c.shell(m.expectRefusal("were removed")["rm"])
 	m.start()
@@ -124,13 +113,20 @@ func swapAndKill(c *cluster) {
 		}
 		m.Kill()
 	}
-	m.start()
-	m.expect("key", "etcd")
+	for _, name := range []string{"member-next.tmp/member/snap/db", "etcd-before-*"} { // these are from the fence
+		m.start()
+		for m.Running() && !exists(filepath.Join(m.Dir, name)) && !exists(filepath.Join(m.Dir, "etcd-before-*")) {
+			time.Sleep(100 * time.Microsecond)
+		}
+		m.Kill()
+	}
+	m.runAs(system.Muster, "etcd", "muster")
+	m.expectFenced()
 }
 
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
+func exists(pattern string) bool {
+	matches, _ := filepath.Glob(pattern)
+	return len(matches) > 0
 }
 
 // followRestoreAdvice makes stopped members of etcd members of muster, and starts them.

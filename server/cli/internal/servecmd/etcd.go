@@ -56,7 +56,6 @@ func parseServe(args []string, env map[string]string, etcd *container.Settings) 
 	} else if result, err = etcd.Parse(args, set); err == nil {
 		flags.SetRootPassword(etcd.RootPassword)
 		result.Configure(flags.NodeConfig())
-		flags.NodeConfig().Policy.AllVote = true
 		// A container of Bitnami's image adds itself to the cluster, so its users don't run `member add`.
 		flags.NodeConfig().Policy.ListedOnly = !etcd.Bitnami
 		result.Notes = slices.Concat(etcd.Notes, result.Notes)

@@ -1,0 +1,235 @@
+package etcddata
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/etcddir"
+	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/snapshot"
+)
+
+// ExportOptions configures [Export].
+type ExportOptions struct {
+	// Members has the peer URLs of etcd's members, by name. Default: the node's voters.
+	Members map[string][]string
+	// WALDir is etcd's flag --wal-dir. Default: its value at the node's last start.
+	WALDir   string
+	Progress func(percent int) // may be nil
+	Log      *slog.Logger
+}
+
+// Exported describes the data directory that [Export] has made.
+type Exported struct {
+	// Unchanged is set if the directory was etcd's already. The other fields are then not set.
+	Unchanged bool `json:"unchanged,omitempty"`
+	// Original is set if the node had never served, so that the directory has etcd's own files again. Only MovedTo is
+	// then set too.
+	Original bool `json:"original,omitempty"`
+
+	Name      string   `json:"name,omitempty"`
+	Members   []string `json:"members,omitempty"`
+	ClusterID string   `json:"cluster_id,omitempty"` // etcd's, in hexadecimal
+	Revision  int64    `json:"revision,omitempty"`
+	LastTerm  uint64   `json:"last_term,omitempty"` // of the node's log
+	LastIndex uint64   `json:"last_index,omitempty"`
+	MovedTo   string   `json:"moved_to,omitempty"` // the subdirectory with the node's files
+}
+
+// Export turns the directory of a stopped node into a data directory of etcd with the node's current data. It moves the
+// node's files to a subdirectory. After a crash, the next call continues.
+//
+// etcd's cluster ID is a hash of the data and of the voters. So only members with the same data serve together, and
+// they need a majority of the node's voters, one of which has every acknowledged write.
+func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, err error) {
+	r, err := resumeRecord(dir, opt.Log)
+	if err != nil {
+		return out, err
+	}
+	now, err := inspectMember(dir)
+	if err != nil || !hasNode(dir) && now.hasEtcdFiles() && now.mark.ID == "" {
+		return Exported{Unchanged: true}, err
+	}
+	started := muster.LastStart(dir)
+	stored, err := muster.Inspect(dir)
+	if err != nil {
+		return out, salvage.ExplainDirectory(ctx, dir, err)
+	}
+	if !KeepsNode(dir) {
+		return out, refuse(fmt.Errorf("%s was replaced, removed or used by etcd after muster's last start", filepath.Join(dir, "member")),
+			"Start muster on this directory: it says what your choices are.")
+	}
+	if r.Imported && stored.Restored && stored.Stage != "accepted" && IsDirectory(filepath.Join(dir, r.EtcdFiles)) {
+		return undoImport(dir, &r, now)
+	}
+	members, err := etcdMembers(&stored, r.PeerScheme, opt.Members)
+	if err != nil {
+		return out, err
+	}
+	staging := filepath.Join(dir, stagingDir)
+	revision, sum, err := stageDatabase(ctx, dir, staging, opt)
+	if err != nil {
+		return out, errors.Join(err, os.RemoveAll(staging))
+	}
+	c := newEtcdCluster(stored.Name, members, fmt.Sprint(revision, sum))
+	walDir, err := clearWALDir(dir, cmp.Or(opt.WALDir, r.WALDir, filepath.Join(dir, "member", "wal")))
+	if err == nil {
+		err = etcddir.Create(staging, walDir, c)
+	}
+	if err == nil && !muster.LastStart(dir).Equal(started) {
+		err = refuse(errors.New("the node was started during the export"), "Stop it, and repeat the command.")
+	}
+	if err != nil {
+		return out, errors.Join(err, os.RemoveAll(staging))
+	}
+	movedTo, err := handOver(dir, &r, now, stagingDir)
+	if err != nil {
+		return out, err
+	}
+	return Exported{
+		Name:      stored.Name,
+		Members:   slices.Sorted(maps.Keys(members)),
+		ClusterID: fmt.Sprintf("%x", c.ID),
+		Revision:  revision,
+		LastTerm:  stored.LastTerm,
+		LastIndex: stored.LastIndex,
+		MovedTo:   movedTo,
+	}, nil
+}
+
+// undoImport puts back the files from which a node was imported. They are current, because no cluster can have been
+// founded with this node.
+func undoImport(dir string, r *memberRecord, now memberDir) (Exported, error) {
+	if err := os.RemoveAll(filepath.Join(dir, r.EtcdFiles, markFile)); err != nil {
+		return Exported{}, err
+	}
+	movedTo, err := handOver(dir, r, now, r.EtcdFiles)
+	return Exported{Original: true, MovedTo: movedTo}, err
+}
+
+// handOver moves the node's files away, and returns where they are. It replaces the subdirectory "member", which now
+// describes, by the one in the subdirectory from, unless that is "".
+func handOver(dir string, r *memberRecord, now memberDir, from string) (string, error) {
+	var next memberRecord
+	switch {
+	case from == "":
+	case now.hasEtcdFiles():
+		next = memberRecord{Member: now, Swap: swap{In: from, Out: etcdPrefix + timestamp()}}
+	default: // the stub is deleted with from
+		next = memberRecord{Member: now, Swap: swap{In: from, Out: filepath.Join(from, "stub")}}
+	}
+	if err := replaceNode(dir, r, next, slog.New(slog.DiscardHandler)); err != nil {
+		return "", err
+	}
+	return filepath.Join(dir, r.Retired[len(r.Retired)-1].Dir), nil
+}
+
+// etcdMembers returns the peer URLs of etcd's members by name. scheme is that of the node's last start, or "" if it is
+// unknown. given is the operator's list, and may be nil.
+func etcdMembers(stored *muster.Inspection, scheme string, given map[string][]string) (map[string][]string, error) {
+	voters := map[string][]string{}
+	var list []string
+	for _, m := range stored.Members {
+		if m.Role == cluster.Voter && m.NodeRole != cluster.Witness && !stored.Restored {
+			voters[m.Name] = []string{cmp.Or(scheme, "http") + "://" + cmp.Or(m.MovesTo, m.PeerAddr)}
+			list = append(list, m.Name+"="+voters[m.Name][0])
+		}
+	}
+	askForMembers := func(cause string) error {
+		return refuse(errors.New(cause), "Add etcd's peer URLs, with https if etcd uses TLS, and etcd's --wal-dir if it has one:",
+			command("muster", "export-etcd", "--data-dir", absolute(stored.Dir),
+				"--initial-cluster", cmp.Or(strings.Join(list, ","), stored.Name+"=http://HOST:PORT")))
+	}
+	const addLater = "Export the voters instead. Then empty this directory, and add the member to etcd with `etcdctl member add`."
+	switch {
+	case stored.Restored && given[stored.Name] == nil:
+		return nil, askForMembers("this node has not founded its cluster yet, so it doesn't know the members")
+	case stored.Restored:
+		return given, nil
+	case voters[stored.Name] == nil || stored.Role() != cluster.Voter:
+		return nil, refuse(fmt.Errorf("%s is no voter with data, so it may lack acknowledged writes", stored.Name), addLater)
+	case stored.Outdated != "":
+		return nil, refuse(fmt.Errorf("the data of %s is outdated: %s", stored.Name, stored.Outdated), addLater)
+	case stored.Joint || stored.LogInDoubt || len(list) > len(voters):
+		return nil, refuse(errors.New("this member was stopped during a change of the members, or the end of its log is incomplete"),
+			"Start the cluster, wait until `muster why` reports nothing, stop it, and repeat the command.")
+	case given == nil && scheme == "":
+		return nil, askForMembers("the data directory doesn't say whether the members use TLS")
+	case given == nil:
+		return voters, nil
+	case !slices.Equal(slices.Sorted(maps.Keys(given)), slices.Sorted(maps.Keys(voters))):
+		return nil, askForMembers("--initial-cluster must list exactly the voters, because only a majority of them has every write; " +
+			"if the others are lost, run `muster recover force-new` first")
+	}
+	return given, nil
+}
+
+// stageDatabase writes the data of the node in dir as etcd's database in the data directory staging. It returns the
+// revision and a hash of the data.
+func stageDatabase(ctx context.Context, dir, staging string, opt ExportOptions) (revision int64, sum uint32, err error) {
+	db := etcddir.Database(staging)
+	if err := cmp.Or(checkStopped(dir), os.RemoveAll(staging), os.MkdirAll(filepath.Dir(db), 0o700)); err != nil {
+		return 0, 0, err
+	}
+	saved, err := salvage.Save(ctx, dir, db, salvage.Options{Progress: opt.Progress, Inspect: func(s *kv.Store) (err error) {
+		if n := len(s.Quotas()); n > 0 {
+			opt.Log.Warn("etcd has no quotas for prefixes, so they no longer apply", "quotas", n)
+		}
+		sum, revision, err = s.HashContent(ctx)
+		return err
+	}})
+	switch {
+	case err != nil:
+		return 0, 0, err
+	case saved.BetterCopy != "":
+		return 0, 0, refuse(fmt.Errorf("this member lacks acknowledged writes that %s has", saved.BetterCopy),
+			"Start both members, wait until `muster why` reports nothing, stop them, and repeat the command.")
+	case !saved.Complete:
+		return 0, 0, refuse(fmt.Errorf("%s is damaged, and lacks %s", dir, saved.Missing()[0]),
+			"To take what is intact, run this, and restore the file with etcdutl:",
+			command("muster", "snapshot", "save", "saved.db", "--data-dir", absolute(dir)))
+	}
+	return revision, sum, os.Truncate(db, saved.Bytes-snapshot.ChecksumLen)
+}
+
+// newEtcdCluster derives etcd's IDs from the members' names and a description of the data.
+func newEtcdCluster(self string, members map[string][]string, data string) etcddir.Cluster {
+	id := func(name string) uint64 {
+		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", data, slices.Sorted(maps.Keys(members)), name))
+		return binary.BigEndian.Uint64(sum[:])
+	}
+	c := etcddir.Cluster{ID: id(""), Self: id(self), Members: map[uint64]etcddir.Member{}}
+	for name, urls := range members {
+		c.Members[id(name)] = etcddir.Member{Name: name, PeerURLs: urls}
+	}
+	return c
+}
+
+// clearWALDir returns the directory to which Export must write the log, so that etcd finds it in walDir. If walDir is
+// outside the subdirectory "member", clearWALDir renames it, because etcd would apply the old log to the new database.
+func clearWALDir(dir, walDir string) (string, error) {
+	walDir = absolute(walDir)
+	if inside, err := filepath.Rel(absolute(filepath.Join(dir, "member")), walDir); err == nil && filepath.IsLocal(inside) {
+		return filepath.Join(dir, stagingDir, "member", inside), nil
+	}
+	if _, err := os.Stat(filepath.Dir(walDir)); err != nil {
+		return "", refuse(fmt.Errorf("etcd keeps its log in %s: %w", walDir, err), "Give the path of that directory with --wal-dir.")
+	}
+	if err := os.Rename(walDir, walDir+"."+etcdPrefix+timestamp()); !isMissing(err) {
+		return walDir, err
+	}
+	return walDir, nil
+}
