@@ -90,6 +90,8 @@ type Config struct {
 	Audit Audit
 	// Backup configures the cluster's backups. Default: they stay as `muster backup set` has left them.
 	Backup Backup
+	// Etcd configures how the server takes the place of an etcd.
+	Etcd Etcd
 
 	// RequestTimeout bounds how long a request waits for a leader and a quorum.
 	// Default: 5 s plus two election timeouts, as in etcd.

@@ -18,6 +18,8 @@
 //
 // A program that embeds the server has these counterparts of etcd's package embed:
 //
+//	ConfigFromFile             ConfigFromEtcdFile
+//	Config.Dir                 Config.Node.DataDir, which may have etcd's data
 //	v3client.New               Server.DialOptions
 //	no ListenClientUrls        Config.NoClientPort
 //	Config.ServiceRegister     Config.GRPCServices

@@ -7,6 +7,7 @@ import (
 	"log"
 	"net/http"
 	"os"
+	"path/filepath"
 
 	"github.com/prometheus/client_golang/prometheus"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -147,4 +148,39 @@ func ExampleServer_Node() {
 	// Output:
 	// this member leads
 	// context canceled
+}
+
+func ExampleConfigFromEtcdFile() {
+	ctx := context.Background()
+	dir, err := os.MkdirTemp("", "muster-")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	file := filepath.Join(dir, "etcd.yml")
+	settings := `
+name: infra1
+data-dir: ` + filepath.Join(dir, "data") + ` # may have the data of a stopped etcd
+listen-client-urls: http://127.0.0.1:0
+listen-peer-urls: http://127.0.0.1:0
+snapshot-count: 10000
+`
+	if err := os.WriteFile(file, []byte(settings), 0o600); err != nil {
+		panic(err)
+	}
+
+	cfg, err := server.ConfigFromEtcdFile(ctx, file)
+	if err != nil {
+		panic(err)
+	}
+	s, err := server.Start(ctx, cfg)
+	if err != nil {
+		panic(err)
+	}
+	defer s.Close()
+	fmt.Println(s.Ready(ctx), s.Status().Self.Name)
+	fmt.Println(cfg.Etcd.Warnings)
+	// Output:
+	// <nil> infra1
+	// [these settings of etcd have no effect: --snapshot-count]
 }

@@ -2,9 +2,11 @@ package server
 
 import (
 	"context"
+	"log/slog"
 	"os"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/server/internal/etcddata"
 	"github.com/musterhq/muster/server/internal/restore"
 	"github.com/musterhq/muster/server/internal/snapshot"
 )
@@ -21,6 +23,8 @@ type RestoreOptions struct {
 	// SkipHashCheck accepts a file in etcd's format whose checksum is missing or wrong.
 	// The file member/snap/db in etcd's data directory has no checksum.
 	SkipHashCheck bool
+	// EtcdWALDir is etcd's setting wal-dir, if the source is a data directory of etcd.
+	EtcdWALDir string
 	// Progress, if set, is called from time to time with a percentage.
 	Progress func(percent int)
 }
@@ -28,20 +32,30 @@ type RestoreOptions struct {
 // Restore creates the data directory of a new cluster with the content of a snapshot.
 // The snapshot is a file that Maintenance.Snapshot of muster or of etcd 3.4 to 3.7 has
 // sent. See [muster.Restore].
+//
+// file may also be the data directory of a stopped etcd, and the same as dir. To move a cluster of several members,
+// stop them all, and call Restore on each with the peer addresses of all as Seeds. The members then serve only if they
+// have the same data.
 func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
+	options := restore.Options{
+		Name:          opt.Name,
+		Cluster:       opt.Cluster,
+		Seeds:         opt.Seeds,
+		BumpRevision:  &opt.BumpRevision,
+		MarkCompacted: &opt.MarkCompacted,
+	}
+	log := slog.New(slog.DiscardHandler)
+	if etcddata.IsDirectory(file) {
+		r, err := etcddata.Import(context.Background(), file, opt.EtcdWALDir, dir, options, log)
+		return r.Restoration, err
+	}
 	f, err := os.Open(file)
 	if err != nil {
 		return muster.Restoration{}, err
 	}
 	defer f.Close()
 	from := restore.Snapshot{File: f, Read: snapshot.Options{SkipHashCheck: opt.SkipHashCheck, Progress: opt.Progress}}
-	r, err := restore.Run(context.Background(), from, dir, restore.Options{
-		Name:          opt.Name,
-		Cluster:       opt.Cluster,
-		Seeds:         opt.Seeds,
-		BumpRevision:  &opt.BumpRevision,
-		MarkCompacted: &opt.MarkCompacted,
-	})
+	r, err := etcddata.Restore(context.Background(), from, dir, options, false, log)
 	return r.Restoration, err
 }
 

@@ -108,7 +108,7 @@ type Server struct {
 
 // Start starts a member and its client port. It returns as soon as both run;
 // [Server.Ready] waits for the cluster. If ctx ends earlier, Start stops the member
-// and returns an error.
+// and returns an error. If the data directory is that of an etcd, Start imports it; see [Etcd].
 func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -130,6 +130,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	clients, monitoring, err := cfg.endpoints()
 	if err != nil {
+		return nil, err
+	}
+	if err := cfg.prepareEtcdData(ctx); err != nil {
 		return nil, err
 	}
 	if err := listen(ctx, clients, "clients", "{--listen}"); err != nil {
