@@ -95,6 +95,10 @@ type Config struct {
 	// that has a member with this name and address connects in that time, the node joins it. The
 	// node waits longer while its advertised host name doesn't lead to it; see docs/formation.md.
 	Single bool
+	// FoundAtOnce skips the time in which a new node waits for members to dial it: one second with Single,
+	// and half a second otherwise. Set it only if no cluster can have a member at this node's peer address,
+	// as in a test. Without the wait, members that have lost their disks may found a second cluster.
+	FoundAtOnce bool
 	// JoinOnly joins a cluster and never founds one.
 	JoinOnly bool
 	// InitialState says whether the cluster is new or exists, like etcd's --initial-cluster-state.

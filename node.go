@@ -22,11 +22,19 @@ type Node struct {
 // Ready waits until this node is a member of a cluster, knows the leader, and has applied
 // everything that was committed at that time. It also waits while a witness votes in place of
 // this node. If ctx ends first, the error says what the node waits for.
-func (n *Node) Ready(ctx context.Context) error {
+//
+// A node that joins is ready as a learner, so the cluster may not survive a failure yet; see [Node.WaitForVoters].
+func (n *Node) Ready(ctx context.Context) error { return n.WaitForVoters(ctx, 0) }
+
+// WaitForVoters is like [Node.Ready], but also waits until this node sees at least the given number of voters, and
+// no change of voters is in progress. A witness that votes counts, and so does a voter that is down.
+//
+// The [cluster.Policy] decides how many members vote. By default, a node that joins one member stays a learner.
+func (n *Node) WaitForVoters(ctx context.Context, voters int) error {
 	asked := n.node()
-	err := asked.Ready(ctx)
+	err := asked.WaitForVoters(ctx, voters)
 	if err != nil && n.node() != asked { // a repair has finished meanwhile
-		return n.node().Ready(ctx)
+		return n.node().WaitForVoters(ctx, voters)
 	}
 	return err
 }

@@ -191,7 +191,8 @@ func (s *starting) start() (*Node, error) {
 	if cfg.PeerAdvertise == "" {
 		nc.Self.PeerAddr = withPortOf(listen[0], nc.Listeners[0])
 	}
-	if cfg.PeerAdvertise != "" || !strings.HasSuffix(listen[0], ":0") { // no member knows a port that was just chosen
+	newPort := cfg.PeerAdvertise == "" && strings.HasSuffix(listen[0], ":0") // no member knows a port that was just chosen
+	if !newPort && !cfg.FoundAtOnce {
 		host, _, _ := net.SplitHostPort(nc.Self.PeerAddr) // the address was validated
 		_, err := netip.ParseAddr(host)
 		nc.ListenFor, nc.HasHostName = listenFor, err != nil && host != "localhost"

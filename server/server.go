@@ -376,6 +376,15 @@ func (s *Server) Ready(ctx context.Context) error {
 	return s.hasBegun(ctx) // until then, the health checks say that the member has just started
 }
 
+// WaitForVoters is like [Server.Ready], but also waits until the cluster has at least the given number of voters. See
+// [muster.Node.WaitForVoters].
+func (s *Server) WaitForVoters(ctx context.Context, voters int) error {
+	if err := s.Ready(ctx); err != nil {
+		return err
+	}
+	return s.library.WaitForVoters(ctx, voters)
+}
+
 // Alive returns nil as soon as the member's event loop has responded. See
 // [muster.Node.Alive].
 func (s *Server) Alive(ctx context.Context) error { return s.node.Alive(ctx) }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
@@ -120,6 +121,26 @@ func noLeaderErr(v *member.View) error {
 }
 
 var errNoAnswer = fmt.Errorf("%w: no quorum has confirmed the leader in time", outcome.ErrNotLeader)
+
+// WaitForVoters waits until this node is ready, and the cluster has at least the given number of voters; see
+// muster.Node.WaitForVoters. With 0 voters it is the same as Ready.
+func (n *Node) WaitForVoters(ctx context.Context, voters int) error {
+	// Ready comes first, because a member that has just started may have an outdated membership.
+	if err := n.Ready(ctx); err != nil || voters <= 0 {
+		return err
+	}
+	err := n.live.Wait(ctx, func(v *member.View) bool { return !v.Status.Joint && len(v.Membership.Voters()) >= voters })
+	if err != nil && ctx.Err() != nil {
+		v := n.live.View()
+		text := fmt.Sprintf("waiting for %d voters; the cluster has %s and %s", voters,
+			event.Count(len(v.Membership.Members), "member"), event.Count(len(v.Membership.Voters()), "voter"))
+		if why := n.Why(); len(why) > 0 {
+			text += ": " + why[0].Text
+		}
+		return fmt.Errorf("%s: %w", text, ctx.Err())
+	}
+	return err
+}
 
 // Ready waits until this node is a member, knows the leader, and has applied everything that
 // was committed at that time; see muster.Node.Ready.
