@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
@@ -59,12 +60,15 @@ func (f *FS) tick() {
 func pathError(op, name string, err error) error { return &os.PathError{Op: op, Path: name, Err: err} }
 
 func split(name string) []string {
-	name = path.Clean("/" + name)
+	name = path.Clean("/" + Slashed(name))
 	if name == "/" {
 		return nil
 	}
 	return strings.Split(name[1:], "/")
 }
+
+// Slashed returns name without the drive and the backslashes that package filepath adds on Windows.
+func Slashed(name string) string { return filepath.ToSlash(name[len(filepath.VolumeName(name)):]) }
 
 // walk returns the node at a path.
 func (f *FS) walk(op, name string) (*node, error) {
@@ -87,7 +91,7 @@ func (f *FS) parent(op, name string) (*node, string, error) {
 	if len(parts) == 0 {
 		return nil, "", pathError(op, name, fs.ErrInvalid)
 	}
-	dir, err := f.walk(op, path.Dir(path.Clean("/"+name)))
+	dir, err := f.walk(op, path.Dir(path.Clean("/"+Slashed(name))))
 	if err != nil {
 		return nil, "", pathError(op, name, errors.Unwrap(err))
 	}
@@ -376,5 +380,5 @@ func (f *FS) Stat(name string) (fs.FileInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newInfo(path.Base(path.Clean("/"+name)), n), nil
+	return newInfo(path.Base(path.Clean("/"+Slashed(name))), n), nil
 }

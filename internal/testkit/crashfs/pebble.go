@@ -49,9 +49,9 @@ func (p pebbleFS) GetDiskUsage(name string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: u.Free, TotalBytes: u.Total, UsedBytes: u.Total - u.Free}, err
 }
 
-func (pebbleFS) PathBase(p string) string       { return path.Base(p) }
+func (pebbleFS) PathBase(p string) string       { return path.Base(Slashed(p)) }
 func (pebbleFS) PathJoin(elem ...string) string { return path.Join(elem...) }
-func (pebbleFS) PathDir(p string) string        { return path.Dir(p) }
+func (pebbleFS) PathDir(p string) string        { return path.Dir(Slashed(p)) }
 func (pebbleFS) Unwrap() vfs.FS                 { return nil }
 
 func adapt(f fsys.File, err error) (vfs.File, error) {

@@ -17,6 +17,8 @@
 //     stops, and [Run] ends the process with the stacks of all goroutines.
 //   - A watch of etcd's package clientv3 waits for a global channel, and stops the clock too. Use the
 //     generated clients of package etcdserverpb.
+//
+// The public package server/servertest uses the same hosts in real time; see [NewReal].
 package servertest
 
 import (
@@ -41,8 +43,9 @@ import (
 
 // Paths on the disks of all hosts.
 const (
-	DataDir   = "/virtual/data"   // the default data directory
-	SharedDir = "/virtual/shared" // a directory that all hosts have mounted; see [Cluster.Shared]
+	virtualDir = "/virtual"
+	DataDir    = virtualDir + "/data"   // the default data directory
+	SharedDir  = virtualDir + "/shared" // a directory that all hosts have mounted; see [Cluster.Shared]
 )
 
 // Cluster is a set of hosts on one network. Its methods may be called concurrently.
@@ -54,7 +57,8 @@ type Cluster struct {
 	// Log gets the log lines of all servers. The default is the test's output. Set it before the first start.
 	Log io.Writer
 
-	t           *testing.T
+	t           testing.TB
+	real        bool // see NewReal
 	processes   sync.WaitGroup
 	sharedDelay atomic.Int64 // see SetSharedDelay
 
@@ -66,17 +70,28 @@ type Cluster struct {
 // fails if one of their goroutines remains.
 func Run(t *testing.T, test func(t *testing.T, c *Cluster)) {
 	t.Helper()
-	bubble.Run(t, func(t *testing.T) {
-		c := &Cluster{Net: transport.NewMemory(), Shared: crashfs.NewTimed(), Log: t.Output(), t: t}
-		c.must(c.Shared.MkdirAll(SharedDir, 0o755))
-		t.Cleanup(func() {
-			for _, h := range c.Hosts() {
-				h.Kill()
-			}
-			c.processes.Wait()
-		})
-		test(t, c)
+	bubble.Run(t, func(t *testing.T) { test(t, newCluster(t, t.Output())) })
+}
+
+// NewReal returns a cluster without hosts for use outside a bubble. Only the data directories and the connections
+// between members are in memory. Client ports, other connections and other files are those of the operating system, and
+// the store has its usual sizes. When the test ends, all servers are killed.
+func NewReal(t testing.TB, log io.Writer) *Cluster {
+	c := newCluster(t, log)
+	c.real = true
+	return c
+}
+
+func newCluster(t testing.TB, log io.Writer) *Cluster {
+	c := &Cluster{Net: transport.NewMemory(), Shared: crashfs.NewTimed(), Log: log, t: t}
+	c.must(c.Shared.MkdirAll(SharedDir, 0o755))
+	t.Cleanup(func() {
+		for _, h := range c.Hosts() {
+			h.Kill()
+		}
+		c.processes.Wait()
 	})
+	return c
 }
 
 func (c *Cluster) must(err error) {
@@ -110,10 +125,12 @@ func (c *Cluster) Add() *Host {
 	name := fmt.Sprint("n", len(c.hosts)+1)
 	h := &Host{Name: name, c: c, disk: crashfs.NewTimed()}
 	h.Config = server.Config{
-		Node:       muster.Config{Name: name, DataDir: DataDir, PeerListen: h.PeerAddr(), Seeds: peerAddrs(c.hosts), JoinOnly: true},
-		Listen:     h.ClientAddr(),
-		Auth:       server.Auth{BcryptCost: 4},
-		CacheBytes: 1 << 20,
+		Node:   muster.Config{Name: name, DataDir: DataDir, PeerListen: h.PeerAddr(), Seeds: peerAddrs(c.hosts), JoinOnly: true},
+		Listen: h.ClientAddr(),
+		Auth:   server.Auth{BcryptCost: 4},
+	}
+	if !c.real {
+		h.Config.CacheBytes = 1 << 20
 	}
 	c.hosts = append(c.hosts, h)
 	return h

@@ -32,9 +32,12 @@ type mounts struct{ p *process }
 var _ fsys.FS = mounts{}
 
 // on returns the disk that has the named file. A process that has ended no longer reaches the shared disk.
-func (m mounts) on(name string) *crashfs.FS {
-	if strings.HasPrefix(name+"/", SharedDir+"/") && !m.p.ended() {
-		return m.p.host.c.Shared
+func (m mounts) on(name string) fsys.FS {
+	switch c, name := m.p.host.c, crashfs.Slashed(name)+"/"; {
+	case strings.HasPrefix(name, SharedDir+"/") && !m.p.ended():
+		return c.Shared
+	case c.real && name != "//" && !strings.HasPrefix(name, virtualDir+"/"): // a node syncs the root directory too
+		return fsys.OS
 	}
 	return m.p.disk
 }

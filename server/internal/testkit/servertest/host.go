@@ -19,7 +19,7 @@ var ErrKilled = errors.New("the process was killed")
 // Host is a machine with a disk, on which one server runs at a time. Its methods may be called concurrently.
 type Host struct {
 	Name string
-	// Config is used by each start, which sets Node.Network, Node.Logger and Fatal itself.
+	// Config is used by each start, which sets Node.Network and Fatal itself, and Node.Logger if it is nil.
 	Config server.Config
 	// OnLogSync, if not nil, is called after each sync of the Raft log with the bytes that were written since
 	// the previous one. Set it before the first start.
@@ -120,6 +120,14 @@ func (h *Host) Stop() {
 
 // Kill ends the process as SIGKILL does. Its writes that are not synced stay in the machine's cache.
 func (h *Host) Kill() { h.end(h.current(), nil) }
+
+// KillAndWait is like Kill, but returns only when the goroutines of the process have ended.
+func (h *Host) KillAndWait() {
+	if p := h.current(); p != nil {
+		h.end(p, nil)
+		<-p.done
+	}
+}
 
 // PowerOff ends the process, if one runs. The disk keeps those unsynced writes that mode selects.
 func (h *Host) PowerOff(mode crashfs.Mode) {

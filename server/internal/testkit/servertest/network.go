@@ -2,19 +2,39 @@ package servertest
 
 import (
 	"context"
+	"errors"
 	"net"
 	"syscall"
 	"time"
+
+	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
 // Listen implements muster.Network.
 func (p *process) Listen(addr string) (net.Listener, error) {
+	return p.listen(p.host.c.Net.Node(p.host.Name), addr)
+}
+
+// listenTCP listens on a port of the operating system. A child of this program that is between fork and exec may still
+// have the listener of the host's previous process, so listenTCP retries while the address is in use.
+func (p *process) listenTCP(addr string) (l net.Listener, err error) {
+	_ = eventually.Within(5*time.Second, func() error { // err has the result
+		if l, err = p.listen(transport.TCP{}, addr); errors.Is(err, syscall.EADDRINUSE) {
+			return err
+		}
+		return nil
+	})
+	return l, err
+}
+
+func (p *process) listen(network transport.Network, addr string) (net.Listener, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ended() {
 		return nil, ErrKilled
 	}
-	l, err := p.host.c.Net.Node(p.host.Name).Listen(addr)
+	l, err := network.Listen(addr)
 	if err != nil {
 		return nil, err
 	}
@@ -75,4 +95,13 @@ func (c slowConn) Read(b []byte) (int, error) {
 		time.Sleep(delay)
 	}
 	return n, err
+}
+
+// Write sends nothing after the process has ended. Taking its host down doesn't reset the connections of the operating
+// system, on which the server could otherwise acknowledge a write that the host's disk lacks.
+func (c slowConn) Write(b []byte) (int, error) {
+	if c.p.ended() {
+		return 0, ErrKilled
+	}
+	return c.Conn.Write(b)
 }

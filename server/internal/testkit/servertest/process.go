@@ -1,6 +1,7 @@
 package servertest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -34,6 +35,7 @@ type process struct {
 	ctx     context.Context // ends with the process
 	cancel  context.CancelFunc
 	started chan struct{} // closed when the first server runs
+	done    chan struct{} // closed when run has returned
 	server  atomic.Pointer[server.Server]
 
 	mu        sync.Mutex
@@ -42,10 +44,10 @@ type process struct {
 
 // newProcess returns a process that isn't running yet. The caller holds h.mu.
 func newProcess(h *Host) *process {
-	p := &process{host: h, config: h.Config, disk: h.disk, started: make(chan struct{})}
+	p := &process{host: h, config: h.Config, disk: h.disk, started: make(chan struct{}), done: make(chan struct{})}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.config.Node.Network = p
-	p.config.Node.Logger = h.c.logger(p).With("host", h.Name)
+	p.config.Node.Logger = cmp.Or(p.config.Node.Logger, h.c.logger(p).With("host", h.Name))
 	p.config.Fatal = func(err error) { panic(err) }
 	p.disk.SetHook(func(op crashfs.Op) error {
 		if hook := h.diskHook.Load(); hook != nil && *hook != nil && !p.ended() {
@@ -60,6 +62,7 @@ func (p *process) ended() bool { return p.ctx.Err() != nil }
 
 // run runs servers until the process ends.
 func (p *process) run() {
+	defer close(p.done)
 	started := sync.OnceFunc(func() { close(p.started) })
 	for {
 		s, err := server.Start(p.context(), p.config)
@@ -90,6 +93,9 @@ func (p *process) context() context.Context {
 	ctx = clock.NewContext(ctx, func() time.Time { return time.Now().Add(time.Duration(p.host.clockOffset.Load())) })
 	if limit := int(p.host.descriptorLimit.Load()); limit > 0 {
 		ctx = descriptors.NewContext(ctx, descriptors.New(func() int { return limit }))
+	}
+	if p.host.c.real {
+		return address.WithNetwork(ctx, address.Network{Listen: p.listenTCP})
 	}
 	ctx = address.WithNetwork(ctx, address.Network{
 		Listen: p.Listen,
