@@ -30,14 +30,14 @@ func (q Quota) encodeLimits() []byte {
 
 // readQuotas reads the quotas, unless etcd or etcdutl has written to the file. etcd keeps their bucket without
 // enforcing them, so they could refuse writes that etcd's log has acknowledged.
-func (st *State) readQuotas(tx *bolt.Tx) error {
-	if get(tx, metaBucket, appliedIndexKey) != nil {
+func (f *File) readQuotas(tx *bolt.Tx) error {
+	if f.ByMuster = get(tx, metaBucket, appliedIndexKey) == nil; !f.ByMuster {
 		return nil
 	}
 	return each(tx, quotaBucket, func(prefix, value []byte) error {
 		var limits [2]int64
 		_, err := binary.Decode(value, binary.BigEndian, &limits)
-		st.Quotas = append(st.Quotas, Quota{Prefix: string(prefix), MaxKeys: limits[0], MaxBytes: limits[1]})
+		f.Quotas = append(f.Quotas, Quota{Prefix: string(prefix), MaxKeys: limits[0], MaxBytes: limits[1]})
 		return err
 	})
 }

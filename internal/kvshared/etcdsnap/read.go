@@ -31,8 +31,11 @@ type File struct {
 	State
 	Size    int64 // in bytes
 	Entries int64 // approximate number of changes, for showing progress
-	fs      fsys.FS
-	path    string
+	// ByMuster is set if muster has written the file, and neither etcd nor etcdutl has changed it.
+	ByMuster bool
+
+	fs   fsys.FS
+	path string
 }
 
 // Open reads the state of a snapshot, or of the database of a stopped etcd. It does not

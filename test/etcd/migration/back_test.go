@@ -206,3 +206,12 @@ func TestLargeNumberOfLeases(t *testing.T) {
 	t.Logf("took %s\n%s", time.Since(began), back.Output())
 	etcd.expectKeys(int64(*leaseCount / 100))
 }
+
+// etcd has no prefix quotas. They must not block the way back, nor disappear without a word.
+func TestMoveBackWarnsOfQuotas(t *testing.T) {
+	t.Parallel()
+	etcd, muster := start(t, etcdKind(), 1), start(t, system.Muster, 1)
+	muster.put("a=1")
+	muster.muster("quota", "set", "a", "--keys=1")
+	muster.migrate("back", "--to="+etcd.list(), "--stop-writes").expect(0, "etcd has no prefix quotas", "same data")
+}

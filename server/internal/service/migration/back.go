@@ -64,7 +64,9 @@ var (
 
 // isPermanent reports whether another attempt of the migration back to etcd would be useless after err.
 func isPermanent(err error) bool {
-	for _, target := range []error{errDiffers, errHistoryLost, errSameCluster, errAlarm, errLimits, errOldEtcd, errTempDir, errDisarmed} {
+	for _, target := range []error{
+		errDiffers, errHistoryLost, errSameCluster, errAlarm, errLimits, errOldEtcd, errTempDir, errDisarmed, errQuotas,
+	} {
 		if errors.Is(err, target) {
 			return true
 		}
@@ -268,6 +270,9 @@ func (b *back) compare(ctx context.Context) error {
 // there. last is true once writes to muster have ended.
 func (b *back) synchronize(ctx context.Context, last bool) error {
 	if err := b.compare(ctx); err != nil {
+		return err
+	}
+	if err := b.checkQuotas(ctx, last); err != nil {
 		return err
 	}
 	if last { // a client may just have renewed its lease in muster

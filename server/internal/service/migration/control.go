@@ -70,6 +70,14 @@ func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) err
 	if _, err := pb.NewAuthClient(remote.conn).RoleList(ctx, &pb.AuthRoleListRequest{}); errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
 		return refusedf("can't take a snapshot of etcd: %v", errNeedsRoot)
 	}
+	// Before a snapshot, an error doesn't show that the source is a muster. A running migration may always get new
+	// endpoints and credentials. In both cases, the status and the switch check the quotas again.
+	if !r.ReadOnly() && next.Phase != migrationstate.Finished {
+		if theirs, err := remote.listQuotas(ctx); err == nil && lacks(m.quotas(), theirs) {
+			return refusedf("%v. Set the same quotas here with `muster quota set`, and run this command again. "+
+				"Or move the source by replacing its members, which also keeps its other settings", errQuotas)
+		}
+	}
 	// These steps come last, because a required feature rules out earlier releases for good.
 	if next.Source, err = m.protect(ctx, r, remote.cluster); err != nil {
 		return err

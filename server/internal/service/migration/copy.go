@@ -39,7 +39,11 @@ func (r *remote) snapshot(ctx context.Context, dir, name string, report func(act
 	if err != nil {
 		return nil, fmt.Errorf("take a snapshot of %s: %w", name, err)
 	}
-	return etcdsnap.Open(ctx, path)
+	f, err := etcdsnap.Open(ctx, path)
+	if err == nil && f.ByMuster {
+		r.savedQuotas.Store(new(f.Quotas))
+	}
+	return f, err
 }
 
 // copySnapshot brings the local store up to date with the etcd snapshot f. The missing

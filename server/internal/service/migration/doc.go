@@ -12,6 +12,7 @@
 //   - poll.go copies what a watch does not show: leases, users, roles and compactions.
 //   - verify.go compares everything, once for each connection to etcd.
 //   - compare.go compares the keys that change afterwards.
+//   - quotas.go checks that no prefix quota is lost if the source is a muster.
 //   - finish.go waits for the last write and opens the cluster for writes.
 //   - observe.go looks for writes that etcd takes after the switch.
 //   - credentials.go encrypts the credentials for etcd, and gets the key to every member.

@@ -158,18 +158,23 @@ func (s *session) finish(ctx context.Context) error {
 	var final migrationstate.Summary
 	err := runTogether(ctx, s.measure, s.follow, func(ctx context.Context) (err error) {
 		final, err = switchover{
-			Switch:      s.began.Switch,
-			source:      s.source,
-			copied:      s.copiedRevision,
-			report:      s.report,
-			synchronize: s.synchronize,
-			stop:        s.stopWrites,
-			summary:     func(context.Context) (migrationstate.Summary, error) { return s.summary(), nil },
+			Switch: s.began.Switch,
+			source: s.source,
+			copied: s.copiedRevision,
+			report: s.report,
+			synchronize: func(ctx context.Context, last bool) error {
+				if err := s.synchronize(ctx, last); err != nil {
+					return err
+				}
+				return s.checkQuotas(ctx, s.source)
+			},
+			stop:    s.stopWrites,
+			summary: func(context.Context) (migrationstate.Summary, error) { return s.summary(), nil },
 		}.run(ctx)
 		return err
 	})
-	if errors.Is(err, errDisarmed) {
-		return s.failFinish(ctx, s.began, errDisarmed.Error())
+	if errors.Is(err, errDisarmed) || errors.Is(err, errQuotas) {
+		return s.failFinish(ctx, s.began, err.Error())
 	}
 	if err = cmp.Or(err, s.checkDeadline(ctx)); err != nil {
 		return err

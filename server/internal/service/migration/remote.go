@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 )
 
@@ -46,6 +47,9 @@ type remote struct {
 	addr    string
 	tls     *tls.Config // nil without TLS
 	dialed  atomic.Bool
+
+	// savedQuotas are the prefix quotas in the last snapshot. It is nil until a snapshot shows that the cluster is a muster.
+	savedQuotas atomic.Pointer[[]etcdsnap.Quota]
 
 	mu    sync.Mutex // held during a login
 	token string

@@ -116,6 +116,7 @@ func (m *Migrator) check(ctx context.Context, r *migrationstate.Record) Progress
 		return Progress{Problem: "can't read from etcd: " + err.Error()}
 	}
 	p.SourceRevision, p.Verified = revision, !usersDiffer(users, m.users())
+	p.noteProblem(m.checkQuotas(ctx, etcd))
 	return p
 }
 
@@ -143,8 +144,17 @@ func (m *Migrator) checkFinished(ctx context.Context, r *migrationstate.Record) 
 		return Progress{Problem: "can't read from etcd: " + err.Error()}
 	case !p.Verified && needsSource(r.Control):
 		p.Activity = comparing // see session.observe
+	case p.Verified:
+		p.noteProblem(m.checkQuotas(ctx, etcd))
 	}
 	return p
+}
+
+// noteProblem records that err keeps the two clusters from agreeing, unless err is nil.
+func (p *Progress) noteProblem(err error) {
+	if err != nil {
+		p.Verified, p.Problem = false, err.Error()
+	}
 }
 
 func (p *Progress) readAlarm(ctx context.Context, etcd *remote) error {

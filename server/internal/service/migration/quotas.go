@@ -1,0 +1,101 @@
+package migration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/server/internal/service/prefixes"
+)
+
+// The source of a migration may be a muster, whose prefix quotas etcd's API doesn't show. A migration doesn't copy
+// them. It refuses to start, to agree and to switch unless the new cluster has each of them with the same limits.
+
+// errQuotas names no prefix, because anybody may read the status of a migration.
+var errQuotas = errors.New("the source has prefix quotas that the new cluster lacks, and a migration doesn't copy them")
+
+// listQuotas asks the remote member for its prefix quotas. The error wraps errNoRoute if the server has no such route.
+func (r *remote) listQuotas(ctx context.Context) (quotas []etcdsnap.Quota, err error) {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	client := &admin.Client{Addr: r.addr, User: r.cluster.User, Password: r.cluster.Password}
+	if r.tls != nil {
+		client.Addr = "https://" + r.addr
+	}
+	transport := &http.Transport{TLSClientConfig: r.tls.Clone(), DisableKeepAlives: true}
+	client.Do = func(req *http.Request) (*http.Response, error) {
+		resp, err := transport.RoundTrip(req) // unlike a client, it doesn't take the credentials along a redirect
+		if err == nil && resp.StatusCode == http.StatusNotFound {
+			return nil, errors.Join(errNoRoute, resp.Body.Close())
+		}
+		return resp, err
+	}
+	list, err := prefixes.Client{Admin: client}.Quotas(ctx)
+	for _, q := range list.Quotas {
+		quotas = append(quotas, etcdsnap.Quota{Prefix: string(q.Raw), MaxKeys: q.MaxKeys, MaxBytes: q.MaxBytes})
+	}
+	return quotas, err
+}
+
+var errNoRoute = errors.New("no such route")
+
+// quotas returns the current prefix quotas of the cluster, of which the caller must have taken a snapshot.
+func (r *remote) quotas(ctx context.Context) ([]etcdsnap.Quota, error) {
+	saved := r.savedQuotas.Load()
+	if saved == nil { // it is an etcd
+		return nil, nil
+	}
+	quotas, err := r.listQuotas(ctx)
+	if errors.Is(err, errNoRoute) { // a release without quotas, or etcd's gRPC proxy
+		return *saved, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("can't read the prefix quotas of %s over HTTP: %w", r.addr, err)
+	}
+	return quotas, nil
+}
+
+// quotas returns the prefix quotas of the local store.
+func (m *Migrator) quotas() (quotas []etcdsnap.Quota) {
+	for _, q := range m.Store.Quotas() {
+		quotas = append(quotas, etcdsnap.Quota{Prefix: q.Prefix, MaxKeys: q.MaxKeys, MaxBytes: q.MaxBytes})
+	}
+	return quotas
+}
+
+// lacks reports whether one of the wanted quotas is not in have, or has other limits there.
+func lacks(have, wanted []etcdsnap.Quota) bool {
+	return slices.ContainsFunc(wanted, func(q etcdsnap.Quota) bool { return !slices.Contains(have, q) })
+}
+
+// checkQuotas returns an error unless this cluster has all prefix quotas of the source.
+func (m *Migrator) checkQuotas(ctx context.Context, source *remote) error {
+	theirs, err := source.quotas(ctx)
+	switch {
+	case err != nil || !lacks(m.quotas(), theirs):
+		return err
+	case m.Store.Migration().ReadOnly(): // so the operator can't set a quota here
+		return fmt.Errorf("%w; remove them there with `muster quota delete`, and set them here after the switch", errQuotas)
+	}
+	return fmt.Errorf("%w; compare `muster quota list` of both", errQuotas)
+}
+
+// checkQuotas returns an error if the move back goes to another muster that lacks a prefix quota. etcd has no quotas,
+// which must not block the way back, so checkQuotas then only reports their loss if last is set.
+func (b *back) checkQuotas(ctx context.Context, last bool) error {
+	if b.etcd.savedQuotas.Load() == nil {
+		if saved := b.muster.savedQuotas.Load(); last && saved != nil && len(*saved) > 0 {
+			b.report("warning: etcd has no prefix quotas, so muster's no longer apply after the move")
+		}
+		return nil
+	}
+	ours, ourErr := b.muster.quotas(ctx)
+	theirs, theirErr := b.etcd.quotas(ctx)
+	if err := errors.Join(ourErr, theirErr); err != nil || !lacks(theirs, ours) {
+		return err
+	}
+	return fmt.Errorf("%w; set them there with `muster quota set`, and run this command again", errQuotas)
+}
