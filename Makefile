@@ -81,7 +81,7 @@ vet: ## go vet, here and in the other modules
 LINT_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/golangci-lint/checkout$(subst /,-,$(CURDIR))
 LINT := GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(abspath $(LINTER)) run
 
-# The module of Kubernetes' tests is linted only at full depth: it has two files, but the
+# The module of Kubernetes' tests is linted only at full depth: it has few files, but the
 # linter analyzes all that they import.
 .PHONY: lint
 lint: $(LINTER) ## run the linters of .golangci.yml, here and in the other modules
@@ -212,8 +212,9 @@ bin/etcd-v%:
 	mv out/server out/etcd; mkdir -p "$(CURDIR)/bin"; mv out "$(abspath $@)"
 
 .PHONY: compat-kubernetes
-compat-kubernetes: ## the tests of Kubernetes' storage layer on muster (some five minutes of CPU time to compile, once)
+compat-kubernetes: ## the tests of Kubernetes' storage layer, and envtest, on muster (some five minutes of CPU time to compile, once)
 	cd test/etcd/kubernetes && $(GO) test -count 1 -timeout 40m . $(KUBERNETES)
+	cd test/etcd/kubernetes && $(GO) test -count 1 -vet=off ./envtest
 
 # Vetted here and not by `make vet`, for it takes Kubernetes' clients to do so.
 .PHONY: compat-apiserver

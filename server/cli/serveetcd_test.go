@@ -84,3 +84,69 @@ func TestProgramNamedEtcd(t *testing.T) {
 		t.Errorf("%s, %v", out, err)
 	}
 }
+
+// A new member that has only envtest's flags doesn't wait for other members. With any sign of a cluster, it does.
+func TestOnlyASolitaryEtcdFoundsAtOnce(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	for _, c := range []struct {
+		flags string
+		waits bool
+	}{
+		{"--listen-peer-urls=http://127.0.0.1:7380 --unsafe-no-fsync=true", false},
+		{"--listen-peer-urls=http://127.0.0.1:7380", false},
+		{"--listen-peer-urls=http://127.0.0.1:0", false},
+		{"--listen-peer-urls=http://127.0.0.1:2380", true},
+		{"--listen-peer-urls=http://:7380", true},
+		{"--listen-peer-urls=http://127.0.0.1:7380 --name=a", true},
+		{"--listen-peer-urls=http://127.0.0.1:7380 --initial-advertise-peer-urls=http://127.0.0.1:7380", true},
+		{"--listen-peer-urls=http://127.0.0.1:7380 --initial-cluster=default=http://127.0.0.1:7380", true},
+	} {
+		bubble.Loopback(t, func(t testing.TB) {
+			began, client := time.Now(), nobody(t)
+			startEtcd(t, t.TempDir(), client, strings.Fields(c.flags)...)
+			awaitOutput(t, "written", "put", "a", "b", "--endpoint", client)
+			if took := time.Since(began); (took >= 900*time.Millisecond) != c.waits {
+				t.Errorf("%s: the first put took %v", c.flags, took)
+			}
+		})
+	}
+}
+
+func startEtcd(t testing.TB, dir, client string, flags ...string) *serving {
+	return start(t, append([]string{
+		"serve", "--etcd-flags", "--data-dir=" + dir, "--listen-client-urls=http://" + client, "--advertise-client-urls=http://" + client,
+	}, flags...)...)
+}
+
+// Members can be added to a solitary etcd. After a wipe, it must then rejoin them and not found a second cluster.
+func TestWipedSolitaryEtcdRejoins(t *testing.T) {
+	temp := t.TempDir()
+	for _, reboot := range []bool{false, true} {
+		t.Setenv("TMPDIR", t.TempDir())
+		bubble.Loopback(t, func(t testing.TB) {
+			dir, client, peer := t.TempDir(), nobody(t), "http://"+nobody(t)
+			first := startEtcd(t, dir, client, "--listen-peer-urls="+peer)
+			awaitOutput(t, "written", "put", "a", "kept", "--endpoint", client)
+			list := "--initial-cluster=default=" + peer
+			for _, name := range []string{"b", "c"} {
+				own, ownClient := "http://"+nobody(t), nobody(t)
+				list += "," + name + "=" + own
+				awaitOutput(t, own[len("http://"):], "approve", own, "--endpoint", client)
+				startEtcd(t, t.TempDir(), ownClient, "--name="+name, "--listen-peer-urls="+own, list, "--initial-cluster-state=existing")
+				awaitOutput(t, "kept", "get", "a", "--endpoint", ownClient)
+			}
+			time.Sleep(5 * time.Second) // all vote by then
+			restart := func(dir string) {
+				first.signals <- os.Interrupt
+				first.wait()
+				first = startEtcd(t, dir, client, "--listen-peer-urls="+peer)
+				awaitOutput(t, "kept", "get", "a", "--endpoint", client)
+			}
+			if reboot { // which empties the temporary directory
+				t.Setenv("TMPDIR", temp)
+				restart(dir)
+			}
+			restart(t.TempDir())
+		})
+	}
+}

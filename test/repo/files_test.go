@@ -27,6 +27,7 @@ var realFiles = map[string]string{
 	"server/internal/etcddir":                "it reads the data directory of etcd",
 	"server/internal/etcddata":               "it manages the data directory of etcd",
 	"server/internal/etcdflags/initial.go":   "it looks for the files of etcd",
+	"server/internal/etcdflags/solitary.go":  "its record must outlive the data directory",
 	"server/internal/config/token.go":        "it reads a file of the configuration",
 	"internal/kvshared/etcdsnap/realfile.go": "bbolt needs a real file",
 	"internal/kvshared/etcdsnap/write.go":    "bbolt needs a real file",

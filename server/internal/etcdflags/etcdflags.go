@@ -196,6 +196,9 @@ func (t *translator) configure(c *muster.Config) {
 		c.InitialState = muster.StateExisting
 	}
 	c.Readvertise = t.readvertise
+	if t.isSolitary() {
+		foundAtOnce(c, t.peerListen[0].Port())
+	}
 	c.PeerTLS.Rolling, c.PeerTLS.PlainPeers = true, t.plainPeers()
 	if isSocket(t.peerListen[0]) {
 		c.Network = t.sockets

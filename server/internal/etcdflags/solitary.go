@@ -1,0 +1,57 @@
+package etcdflags
+
+import (
+	"errors"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+)
+
+// A new node waits for the members of a cluster that may have had it; see [muster.Config.Single]. This file skips that
+// wait for the flags of test frameworks, such as controller-runtime's envtest.
+
+// isSolitary reports whether the flags describe a member that etcd could not have in a cluster with others. Such a
+// member has no name and advertises etcd's default peer URL, but listens on another port, and only on this machine.
+func (t *translator) isSolitary() bool {
+	for _, flag := range []string{"name", "initial-cluster", "initial-advertise-peer-urls", "discovery-srv", "discovery-token"} {
+		if t.given[flag] != "" {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(t.peerListen, func(u *url.URL) bool {
+		return u.Port() == "2380" || u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()
+	})
+}
+
+// foundAtOnce configures a solitary member with the given peer port to found its cluster without a wait.
+//
+// Unlike etcd, muster advertises that port, so an operator can add members after all. The member records that outside
+// its data directory, and a later node with this port then waits as usual. An outdated record costs only that wait.
+func foundAtOnce(c *muster.Config, port string) {
+	record := filepath.Join(os.TempDir(), "muster-has-peers-"+port)
+	_, err := os.Lstat(record)
+	c.FoundAtOnce = errors.Is(err, os.ErrNotExist)
+	note := func() { _ = os.Mkdir(record, 0o700) } // it may exist
+	onEvent, readvertise := c.OnEvent, c.Readvertise
+	c.OnEvent = func(e event.Event) {
+		switch e.(type) {
+		case event.MemberAdded, event.Joined:
+			note()
+		}
+		if onEvent != nil {
+			onEvent(e)
+		}
+	}
+	c.Readvertise = func(self cluster.Member, all cluster.Membership) string { // at each start of a member
+		if len(all.Members) > 1 {
+			note()
+		}
+		return readvertise(self, all)
+	}
+}
