@@ -10,7 +10,8 @@
 //   - migration: moves data between etcd and muster, by snapshot and live.
 //   - procedures: runs the procedures of operators on etcd and on muster.
 //   - robustness: kills members and checks the histories with etcd's validators.
+//   - startup: measures the start of an embedded server.
 //
 // Two directories are modules of their own: kubernetes runs the tests of Kubernetes'
-// storage layer, and apiserver runs a real kube-apiserver.
+// storage layer and envtest, and apiserver runs a real kube-apiserver.
 package etcd

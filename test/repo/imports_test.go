@@ -62,6 +62,7 @@ var allowed = map[string]string{
 	"kv":                files + "statemachine internal/kvshared internal/descriptors internal/fair internal/wait",
 	"server":            small + public + files + "kv internal/kvshared internal/compare internal/diagnose internal/network/certs internal/setting",
 	"server/cli":        small + public + files + "kv server internal/kvshared internal/network/certs internal/testkit/loopback",
+	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback",
 	"cmd/muster":        "server/cli",
 
 	"server/internal/testkit": public + "kv server internal",
@@ -118,11 +119,11 @@ func TestAdapterUsesThePublicAPI(t *testing.T) {
 }
 
 // TestNoEtcdClientOutsideTests: programs that embed muster don't link etcd's
-// client. Only the Lock and Election services use it.
+// client. Only the Lock and Election services use it, and the package that gives a client to tests.
 func TestNoEtcdClientOutsideTests(t *testing.T) {
 	t.Chdir(root)
 	for _, p := range parseTree(t) {
-		if p.path == "server/internal/lockapi" {
+		if p.path == "server/internal/lockapi" || p.path == "server/servertest" {
 			continue
 		}
 		for _, i := range p.imports {

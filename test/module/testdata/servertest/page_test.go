@@ -1,0 +1,9 @@
+// Package page has the tests of docs/testing.md, which the script appends to this file.
+package page
+
+import (
+	"testing"
+
+	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/servertest"
+)
