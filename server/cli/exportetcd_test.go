@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/internal/etcddir"
@@ -88,24 +89,24 @@ func TestEveryKindOfDirectoryIsFencedAndCanBeExported(t *testing.T) {
 func TestStartContinuesAnInterruptedFence(t *testing.T) {
 	t.Parallel()
 	const (
-		stage = "mkdir -p member-next.tmp/member/snap && cp %s/member/snap/db member-next.tmp/member/snap"
+		stage = "mkdir -p etcd-fence.tmp/member/snap && cp %s/member/snap/db etcd-fence.tmp/member/snap"
 		out   = " && mkdir etcd-before-crash && mv member etcd-before-crash"
-		in    = " && mv member-next.tmp/member ."
+		in    = " && mv etcd-fence.tmp/member ."
 	)
-	for _, done := range []string{stage, stage + out, stage + out + in} {
+	for _, done := range []string{stage, stage + " && rm -r etcd-fence.tmp", stage + out, stage + out + in} {
 		bubble.Loopback(t, func(t testing.TB) {
 			m, fenced := newEtcdMember(t, "a"), newEtcdMember(t, "a")
 			fenced.serveAlone()
 			m.restore()
 			m.importInPlace(exit.OK)
 			m.editRecord(func(r map[string]any) {
-				r["swap"] = map[string]any{"in": "member-next.tmp", "out": "etcd-before-crash"}
+				r["swap"] = map[string]any{"in": "etcd-fence.tmp", "out": "etcd-before-crash"}
 			})
 			m.shell(fmt.Sprintf(done, fenced.dir))
 			m.serveAlone()
 			m.expectFenced(true)
 			m.expectData()
-			m.shell("test -f etcd-before-crash/member/snap/db && test ! -e member-next.tmp")
+			m.shell("test -f etcd-before-*/member/snap/db && test ! -e etcd-fence.tmp")
 		})
 	}
 }
@@ -169,7 +170,15 @@ func TestExportRefusals(t *testing.T) {
 		m.export(exit.Usage, "want NAME=", "--initial-cluster=http://"+m.peer)
 		own := "--initial-cluster=a=http://" + m.peer
 		m.export(exit.Data, "--wal-dir", own, "--wal-dir", filepath.Join(m.dir, "missing", "wal"))
+		m.shell("mkdir etcd-export.tmp")
+		lock, err := fsys.OS.Lock(m.path("etcd-export.tmp/LOCK"))
+		m.check(err)
+		m.export(exit.Data, "is running", own)
+		m.start()
+		m.refusal("is running")
+		m.check(lock.Close())
 		m.expectData()
+		m.shell("test ! -e etcd-export.tmp")
 
 		m.shell("cp -a . ../intact && rm -r log machine")
 		m.export(exit.Data, "", own)

@@ -14,13 +14,29 @@ import (
 	"slices"
 	"strings"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/etcddir"
 	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/service/reserve"
 	"github.com/musterhq/muster/server/internal/snapshot"
 )
+
+// exportDir is the subdirectory in which Export prepares etcd's files. Export holds the lock of a node on it.
+const exportDir = "etcd-export.tmp"
+
+// checkNoExport returns an error if [Export] is running on a data directory.
+func checkNoExport(dir string) error {
+	if _, running := errors.AsType[*Refusal](checkStopped(filepath.Join(dir, exportDir))); running {
+		return refuse(fmt.Errorf("`muster export-etcd` is running on %s", dir), "Wait until it has ended.")
+	}
+	return nil
+}
 
 // ExportOptions configures [Export].
 type ExportOptions struct {
@@ -55,6 +71,9 @@ type Exported struct {
 // etcd's cluster ID is a hash of the data and of the voters. So only members with the same data serve together, and
 // they need a majority of the node's voters, one of which has every acknowledged write.
 func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, err error) {
+	if err := checkNoExport(dir); err != nil {
+		return out, err
+	}
 	r, err := resumeRecord(dir, opt.Log)
 	if err != nil {
 		return out, err
@@ -64,6 +83,9 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 		return Exported{Unchanged: true}, err
 	}
 	started := muster.LastStart(dir)
+	if started.IsZero() {
+		return out, refuse(fmt.Errorf("%s has no data of muster", dir), "Give the data directory of a stopped member.")
+	}
 	stored, err := muster.Inspect(dir)
 	if err != nil {
 		return out, salvage.ExplainDirectory(ctx, dir, err)
@@ -79,7 +101,15 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 	if err != nil {
 		return out, err
 	}
-	staging := filepath.Join(dir, stagingDir)
+	staging := filepath.Join(dir, exportDir)
+	if err := cmp.Or(os.RemoveAll(staging), reserve.Remove(fsys.OS, dir), os.Mkdir(staging, 0o700)); err != nil {
+		return out, err
+	}
+	lock, err := lockNode(staging)
+	if err != nil {
+		return out, err
+	}
+	defer lock.Close()
 	revision, sum, err := stageDatabase(ctx, dir, staging, opt)
 	if err != nil {
 		return out, errors.Join(err, os.RemoveAll(staging))
@@ -95,7 +125,7 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 	if err != nil {
 		return out, errors.Join(err, os.RemoveAll(staging))
 	}
-	movedTo, err := handOver(dir, &r, now, stagingDir)
+	movedTo, err := handOver(dir, &r, now, exportDir)
 	if err != nil {
 		return out, err
 	}
@@ -181,12 +211,16 @@ func etcdMembers(stored *muster.Inspection, scheme string, given map[string][]st
 // revision and a hash of the data.
 func stageDatabase(ctx context.Context, dir, staging string, opt ExportOptions) (revision int64, sum uint32, err error) {
 	db := etcddir.Database(staging)
-	if err := cmp.Or(checkStopped(dir), os.RemoveAll(staging), os.MkdirAll(filepath.Dir(db), 0o700)); err != nil {
+	if err := os.MkdirAll(filepath.Dir(db), 0o700); err != nil {
 		return 0, 0, err
 	}
 	saved, err := salvage.Save(ctx, dir, db, salvage.Options{Progress: opt.Progress, Inspect: func(s *kv.Store) (err error) {
 		if n := len(s.Quotas()); n > 0 {
 			opt.Log.Warn("etcd has no quotas for prefixes, so they no longer apply", "quotas", n)
+		}
+		if slices.ContainsFunc(s.Alarms(), isCorruption) {
+			return refuse(errors.New("the alarm CORRUPT is raised, so this member's data may be wrong"),
+				"Start the cluster, and do what `muster why` says.")
 		}
 		sum, revision, err = s.HashContent(ctx)
 		return err
@@ -203,6 +237,10 @@ func stageDatabase(ctx context.Context, dir, staging string, opt ExportOptions) 
 			command("muster", "snapshot", "save", "saved.db", "--data-dir", absolute(dir)))
 	}
 	return revision, sum, os.Truncate(db, saved.Bytes-snapshot.ChecksumLen)
+}
+
+func isCorruption(a *pb.AlarmMember) bool {
+	return a.Alarm == pb.AlarmType_CORRUPT && a.MemberID != etcdsnap.MigrationAlarm
 }
 
 // newEtcdCluster derives etcd's IDs from the members' names and a description of the data.
@@ -223,7 +261,7 @@ func newEtcdCluster(self string, members map[string][]string, data string) etcdd
 func clearWALDir(dir, walDir string) (string, error) {
 	walDir = absolute(walDir)
 	if inside, err := filepath.Rel(absolute(filepath.Join(dir, "member")), walDir); err == nil && filepath.IsLocal(inside) {
-		return filepath.Join(dir, stagingDir, "member", inside), nil
+		return filepath.Join(dir, exportDir, "member", inside), nil
 	}
 	if _, err := os.Stat(filepath.Dir(walDir)); err != nil {
 		return "", refuse(fmt.Errorf("etcd keeps its log in %s: %w", walDir, err), "Give the path of that directory with --wal-dir.")

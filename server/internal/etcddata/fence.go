@@ -9,11 +9,10 @@ import (
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/etcddir"
-	"github.com/musterhq/muster/server/internal/service/reserve"
 )
 
-// stagingDir is the subdirectory in which the next subdirectory "member" is prepared.
-const stagingDir = "member-next.tmp"
+// stagingDir is the subdirectory in which fence prepares the next subdirectory "member".
+const stagingDir = "etcd-fence.tmp"
 
 // fence replaces etcd's files by the stub, and keeps them in a subdirectory. Otherwise an etcd that is started by
 // mistake, as kubeadm does at an upgrade, would serve them without the node's writes. fence updates r.
@@ -29,7 +28,6 @@ func (s Start) fence(r *memberRecord) error {
 		return err
 	}
 	defer etcd.Close()
-	reserve.MakeRoomToStart(fsys.OS, dir)
 	_ = renewMark(dir) // it keeps the files from being imported again; if they are read-only, the move fails too
 	err = cmp.Or(os.RemoveAll(staging), writeText(filepath.Join(staging, placeholderFile), placeholderText), createStub(staging))
 	if err != nil {
@@ -55,7 +53,8 @@ func (s Start) fence(r *memberRecord) error {
 }
 
 // swapMember carries out r.Swap, and saves r. After a crash, the next call continues. If etcd has run meanwhile,
-// swapMember leaves its files where they are, because they may have new writes.
+// swapMember leaves its files where they are, because they may have new writes. It also does nothing if
+// the next subdirectory was deleted.
 func (r *memberRecord) swapMember(dir string) error {
 	planned := r.Swap
 	in, out := filepath.Join(dir, planned.In), filepath.Join(dir, planned.Out)
@@ -65,10 +64,10 @@ func (r *memberRecord) swapMember(dir string) error {
 		return err
 	}
 	switch _, err := os.Lstat(filepath.Join(in, "member")); {
-	case isMissing(err): // both were moved before a crash
-	case err != nil:
+	case isMissing(err) && !r.describes(now): // both were moved before a crash
+	case err != nil && !isMissing(err):
 		return err
-	case now.Content != nothing && !r.describes(now):
+	case err != nil, now.Content != nothing && !r.describes(now):
 		return r.save(dir)
 	default:
 		if err := moveMember(dir, out); err != nil && !isMissing(err) {

@@ -27,8 +27,10 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/etcddir"
 	"github.com/musterhq/muster/server/internal/restore"
+	"github.com/musterhq/muster/server/internal/service/reserve"
 )
 
 // Start describes the start of a node.
@@ -45,10 +47,15 @@ type Start struct {
 // crash, the next call continues.
 func Prepare(ctx context.Context, s Start) error {
 	dir := s.Node.DataDir
+	if err := checkNoExport(dir); err != nil {
+		return err
+	}
+	reserve.MakeRoomToStart(fsys.OS, dir)
 	r, err := resumeRecord(dir, s.Log)
 	if err != nil {
 		return err
 	}
+	_ = os.RemoveAll(filepath.Join(dir, exportDir)) // an interrupted export may have left a large file
 	now, err := inspectMember(dir)
 	if err != nil {
 		return err

@@ -61,7 +61,8 @@ func Create(dir, walDir string, c Cluster) error {
 	)
 }
 
-// editDatabase stores the members, and the position in the log up to which the database is current.
+// editDatabase stores the members, and the position in the log up to which the database is current. It deletes
+// the alarms, which name members of the old cluster.
 func (c Cluster) editDatabase(dir string, term, index uint64) error {
 	db, err := bolt.Open(Database(dir), 0o600, nil)
 	if err != nil {
@@ -69,7 +70,7 @@ func (c Cluster) editDatabase(dir string, term, index uint64) error {
 	}
 	err = db.Update(func(tx *bolt.Tx) error {
 		meta := tx.Bucket([]byte("meta"))
-		err := cmp.Or(meta.Put([]byte("term"), binary.BigEndian.AppendUint64(nil, term)),
+		err := cmp.Or(tx.DeleteBucket([]byte("alarm")), meta.Put([]byte("term"), binary.BigEndian.AppendUint64(nil, term)),
 			meta.Put([]byte("consistent_index"), binary.BigEndian.AppendUint64(nil, index)))
 		for id := range c.Members {
 			err = cmp.Or(err, tx.Bucket([]byte("members")).Put(strconv.AppendUint(nil, id, 16), c.encodeMember(id)))

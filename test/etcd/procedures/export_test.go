@@ -1,6 +1,7 @@
 package procedures
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -9,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
@@ -21,6 +24,7 @@ func TestSwapBack(t *testing.T) {
 		{name: "etcd has run after the last release", steps: etcdAfterReleasedImport},
 		{name: "after a failed first start", steps: exportAfterFailedStart},
 		{name: "after random requests", steps: exportAfterRandomRequests},
+		{name: "after the quota was reached", steps: exportAfterAlarm},
 		{name: "a cluster", steps: exportCluster},
 		{name: "a cluster whose members differ", steps: exportDifferingMembers},
 		{name: "with a log elsewhere", steps: exportWithWALDir},
@@ -139,6 +143,19 @@ func exportAfterRandomRequests(c *cluster) {
 	if got := m.dump(); !slices.Equal(got, want) || len(want) < 30 {
 		c.Fatalf("etcd has\n%s\nbut muster had\n%s", strings.Join(got, ""), strings.Join(want, ""))
 	}
+}
+
+// etcd would never end an alarm of one of muster's members.
+func exportAfterAlarm(c *cluster) {
+	m := c.found(1)[0]
+	m.put("key", "muster")
+	c.check(m.call(func(ctx context.Context, api api) error {
+		_, err := api.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 1, Alarm: pb.AlarmType_NOSPACE})
+		return err
+	}))
+	m.stop()
+	m.export()
+	m.runAs(etcdKind(), "muster", "etcd")
 }
 
 var exportedID = regexp.MustCompile(`cluster ID +(\w+)`)

@@ -113,7 +113,7 @@ func swapAndKill(c *cluster) {
 		}
 		m.Kill()
 	}
-	for _, name := range []string{"member-next.tmp/member/snap/db", "etcd-before-*"} { // these are from the fence
+	for _, name := range []string{"etcd-fence.tmp/member/snap/db", "etcd-before-*"} { // these are from the fence
 		m.start()
 		for m.Running() && !exists(filepath.Join(m.Dir, name)) && !exists(filepath.Join(m.Dir, "etcd-before-*")) {
 			time.Sleep(100 * time.Microsecond)

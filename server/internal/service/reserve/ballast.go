@@ -135,6 +135,11 @@ func (b *ballast) release(want amount) (released bool) {
 	return released
 }
 
+// Remove deletes the files that reserve space in dataDir. A member creates them again when it starts.
+func Remove(fs fsys.FS, dataDir string) error {
+	return fs.RemoveAll(filepath.Join(dataDir, ballastDir))
+}
+
 // MakeRoomToStart deletes as many of the files that reserve space in dataDir as a start on a full disk needs.
 func MakeRoomToStart(fs fsys.FS, dataDir string) {
 	const startBytes, startInodes = 512 << 10, 12
