@@ -32,7 +32,8 @@ func (e Forming) Text() string {
 // Founded reports that this node founded a new cluster, alone or with others.
 type Founded struct {
 	Cluster  cluster.ClusterID `json:"cluster"`
-	Founders []string          `json:"founders"` // names
+	Founders []string          `json:"founders"`           // names
+	Restored bool              `json:"restored,omitempty"` // the founders were restored, so the cluster begins with data
 }
 
 // Kind implements [Event].

@@ -11,10 +11,12 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	nodemetrics "github.com/musterhq/muster/metrics"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/service/compaction"
 )
 
 // firstProgramRequest is the lowest request type that the embedding program may use. The type is the first byte of a
@@ -66,5 +68,18 @@ func (c *callbacks) addTo(cfg *muster.Config) {
 			}
 		}
 		return c.requests.Answer(ctx, from, request)
+	}
+}
+
+// markNewCluster makes the node record an initial retention when it founds a cluster without data.
+func (c *Config) markNewCluster(fs fsys.FS, node *muster.Config) {
+	next := node.OnEvent
+	node.OnEvent = func(e event.Event) {
+		if f, ok := e.(event.Founded); ok && !f.Restored && c.AutoCompaction.Initial {
+			if err := compaction.Mark(fs, node.DataDir); err != nil && node.Logger != nil {
+				node.Logger.Warn("can't record the initial retention, so the cluster may keep all history", "err", err)
+			}
+		}
+		next(e)
 	}
 }

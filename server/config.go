@@ -207,7 +207,7 @@ type Limits struct {
 // log, which must fit in one message between members.
 const MaxRequestBytes = 32 << 20
 
-// AutoCompaction deletes old revisions. At most one field may be set. The zero value
+// AutoCompaction deletes old revisions. Period and Revisions exclude each other. The zero value
 // keeps all revisions.
 type AutoCompaction struct {
 	// Period is the time for which revisions are kept. As in etcd, compaction runs once
@@ -216,6 +216,9 @@ type AutoCompaction struct {
 	// Revisions is the number of revisions that are kept. As in etcd, compaction runs
 	// every five minutes.
 	Revisions int64
+	// Initial limits the setting to a cluster that was founded with it, and without data. An older, restored or
+	// imported cluster keeps its history. So Initial suits a default that also reaches existing installations.
+	Initial bool
 }
 
 // ParseAutoCompaction parses the values of etcd's flags --auto-compaction-mode and

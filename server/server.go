@@ -166,6 +166,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	nc.Confidential = func() bool { return cfg.confidential(store) }
 	cfg.guardSharedAuthority(&nc, store, cb)
 	cb.addTo(&nc)
+	cfg.markNewCluster(fsys.FromContext(ctx), &nc)
 	ctx = fair.WithMonitor(cfg.Tracing.nodeContext(ctx), &cb.backlog)
 	reserve.MakeRoomToStart(fsys.FromContext(ctx), nc.DataDir)
 	node, err := muster.Start(compare.NewContext(ctx, cb.guard), nc, storehook.Machine(ctx, store))

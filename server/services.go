@@ -30,7 +30,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		leases.Service(),
 		space.Service(m),
 		s.reserve.Service(),
-		compaction.Service(m, cfg.AutoCompaction.Period, cfg.AutoCompaction.Revisions),
+		compaction.Service(m, cfg.AutoCompaction.Period, cfg.AutoCompaction.Revisions, cfg.AutoCompaction.Initial),
 		hashcheck.Service(m, !cfg.NoDataComparison, hashcheck.Schedule(cfg.CorruptCheck)),
 		alarm.Service(m),
 		prefixes.Service(m),

@@ -97,6 +97,7 @@ var settings = []names{
 	{"--backup-s3-sse", "server.Config.Backup.S3SSE", variable},
 	{"--statefulset", noField, variable},
 	{"--statefulset-token", noField, variable},
+	{"--root-password-file", noField, variable},
 	{"--zone-label", noField, variable},
 	{"--token (MUSTER_TOKEN)", noField, "MUSTER_TOKEN"},
 

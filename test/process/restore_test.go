@@ -199,6 +199,23 @@ func TestRestoreWithExpect(t *testing.T) {
 	serveOneHistory(t, "monday", ms...)
 }
 
+// A restore must not delete history, even if the new machines have a package's default retention.
+func TestRestoredClusterHasNoInitialRetention(t *testing.T) {
+	t.Parallel()
+	file, ms := snapshotsOf(t, "monday")[0], founders(t, 2)
+	for _, m := range ms {
+		m.restore(file)
+		m.args = append(m.args, "--initial-auto-compaction-retention=1h")
+		m.start()
+	}
+	serveOneHistory(t, "monday", ms...)
+	for _, m := range ms {
+		if _, err := os.Stat(filepath.Join(m.dir, "compacts")); err == nil {
+			t.Errorf("%s compacts the restored history", m.name)
+		}
+	}
+}
+
 // As in etcd, a member that was restored with --initial-cluster needs no such flag at its start.
 func TestRestoreWithFlagsOfEtcdutl(t *testing.T) {
 	t.Parallel()

@@ -317,7 +317,7 @@ func (f *Formation) becomeFounder(raw []byte, notify []string) {
 	// then forgot its cluster could accept another genesis record.
 	f.d.Stage, f.d.Founded, f.d.Genesis, f.d.ClusterID = wire.InCluster, true, raw, id
 	f.finish()
-	f.out.Events = append(f.out.Events, event.Founded{Cluster: id, Founders: nodeNames(g.Founders)})
+	f.out.Events = append(f.out.Events, event.Founded{Cluster: id, Founders: nodeNames(g.Founders), Restored: f.d.Backup != ""})
 	for _, addr := range notify {
 		f.out.Calls = append(f.out.Calls, Call{Addr: addr, Request: wire.Request{Commit: &wire.Commit{Genesis: raw}}})
 	}

@@ -29,6 +29,7 @@ import (
 const (
 	AdminRequest        = 'v' // status, disk usage and plan; see package admin
 	BackupRequest       = 'b'
+	CompactionRequest   = 'C' // fails unless the cluster was founded with an initial retention
 	CredentialsRequest  = 'c'
 	HashRequest         = 'h'
 	ComparisonRequest   = 'H'

@@ -3,10 +3,12 @@
 package serveflags
 
 import (
+	"cmp"
 	"errors"
 	"log/slog"
 	"math"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -32,18 +34,20 @@ type Flags struct {
 	StatefulSet         bool
 	ZoneLabel           string
 
-	set           *pflag.FlagSet
-	server        server.Config // complete except for the following fields
-	discover      []string
-	joinTokenFile string
-	tokenFile     string
-	token         string
-	podToken      bool
-	role          string
-	witness       bool
-	gateway       bool
-	auditReads    bool
-	compaction    struct{ mode, retention string }
+	set              *pflag.FlagSet
+	server           server.Config // complete except for the following fields
+	discover         []string
+	joinTokenFile    string
+	tokenFile        string
+	token            string
+	podToken         bool
+	role             string
+	witness          bool
+	gateway          bool
+	auditReads       bool
+	compaction       struct{ mode, retention string }
+	initialRetention time.Duration
+	rootPasswordFile string
 }
 
 // groups are the sections of the help.
@@ -190,6 +194,9 @@ func (f *Flags) registerAuth(set *pflag.FlagSet) {
 		"type of the login tokens that users get when they log in: simple, "+
 			"or jwt,sign-method=METHOD,pub-key=FILE,priv-key=FILE,ttl=TIME with the same keys on every member")
 	config.DurationVar(set, &c.TokenTTL, "auth-token-ttl", 5*time.Minute, "how long a simple login token stays valid if it is not used")
+	set.StringVar(&f.rootPasswordFile, "root-password-file", "",
+		"file with a password for the user root; the member creates root and enables authentication before it serves a key; "+
+			"changes nothing if authentication is enabled already")
 	set.IntVar(&c.BcryptCost, "bcrypt-cost", 10,
 		"cost of password hashes, from 4 to 31; each step doubles the time to check or guess a password")
 	set.StringVar(&f.server.Audit.File, "audit-log", "",
@@ -212,6 +219,8 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 	config.Text("duration", parseRetention).Var(set, &f.compaction.retention, "auto-compaction-retention",
 		"how much history to keep: a duration such as 30m or 7d (without a unit: hours) or a number of revisions; "+
 			"0 keeps everything until a client compacts it")
+	config.DurationVar(set, &f.initialRetention, "initial-auto-compaction-retention", 0,
+		"the default of --auto-compaction-retention, but only in a cluster that was founded with this flag and without data")
 	set.StringVar(&f.server.SnapshotTempDir, "snapshot-temp-dir", "",
 		"directory in which snapshots for clients are prepared; needs up to three times the size of the data "+
 			"(default: inside the data directory)")
@@ -321,7 +330,16 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	if n.JoinToken, err = f.joinToken(); err != nil {
 		return cfg, err
 	}
+	if f.set.Changed("root-password-file") { // an empty name must not turn authentication off
+		b, err := textfile.ReadLimited(f.rootPasswordFile, textfile.MaxSettings)
+		if cfg.Auth.RootPassword = strings.TrimRight(string(b), "\r\n"); err != nil || cfg.Auth.RootPassword == "" {
+			return cfg, wording.Errorf("{--root-password-file}: %w", cmp.Or(err, errors.New("the file is empty")))
+		}
+	}
 	cfg.AutoCompaction, err = server.ParseAutoCompaction(f.compaction.mode, f.compaction.retention)
+	if f.initialRetention != 0 && !f.set.Changed("auto-compaction-retention") {
+		cfg.AutoCompaction = server.AutoCompaction{Period: f.initialRetention, Initial: true}
+	}
 	return cfg, err
 }
 
@@ -348,7 +366,7 @@ func (f *Flags) NodeConfig() *muster.Config { return &f.server.Node }
 // ClientListen returns the value of --listen.
 func (f *Flags) ClientListen() string { return f.server.Listen }
 
-// SetRootPassword sets [server.Auth.RootPassword], which has no flag.
+// SetRootPassword sets [server.Auth.RootPassword], unless --root-password-file is given.
 func (f *Flags) SetRootPassword(password string) { f.server.Auth.RootPassword = password }
 
 // HasName reports whether the node's name was set.

@@ -41,6 +41,36 @@ func TestStoreFlags(t *testing.T) {
 	}
 }
 
+// A file that is missing or empty must not leave the cluster open.
+func TestRootPasswordFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "password")
+	for _, name := range []string{path, ""} {
+		if _, err := parse(t, "--root-password-file", name); err == nil {
+			t.Errorf("the missing file %q is accepted", name)
+		}
+	}
+	for content, want := range map[string]string{" a:b $c\r\n": " a:b $c", "\n": "", "": ""} {
+		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if cfg, err := parse(t, "--root-password-file", path); cfg.Auth.RootPassword != want || (err != nil) != (want == "") {
+			t.Errorf("%q: %q, %v; want %q", content, cfg.Auth.RootPassword, err, want)
+		}
+	}
+}
+
+func TestRetentionOverridesTheInitialOne(t *testing.T) {
+	for flag, want := range map[string]server.AutoCompaction{
+		"--auto-compaction-mode=revision": {Period: time.Hour, Initial: true},
+		"--auto-compaction-retention=0":   {},
+		"--auto-compaction-retention=1m":  {Period: time.Minute},
+	} {
+		if cfg, err := parse(t, "--initial-auto-compaction-retention=1h", flag); err != nil || cfg.AutoCompaction != want {
+			t.Errorf("%s: %+v, %v; want %+v", flag, cfg.AutoCompaction, err, want)
+		}
+	}
+}
+
 func TestJoinTokenFileFromOtherPrograms(t *testing.T) {
 	for content, want := range map[string]string{
 		"0123456789abcdef\n":                  "0123456789abcdef",

@@ -9,6 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
@@ -16,14 +18,24 @@ import (
 )
 
 // Service returns the service that compacts the history on the same schedule as etcd. It keeps the
-// revisions of a period or, if that is 0, a number of revisions. If both are 0, it does nothing.
-func Service(m *service.Member, period time.Duration, revisions int64) service.Service {
+// revisions of a period or, if that is 0, a number of revisions. If both are 0, it compacts nothing. If initial
+// is set, it compacts only in a cluster whose founders have called [Mark].
+func Service(m *service.Member, period time.Duration, revisions int64, initial bool) service.Service {
+	requests := map[byte]muster.RequestHandler{
+		service.CompactionRequest: func(context.Context, cluster.NodeID, []byte) ([]byte, error) { return nil, checkMark(m) },
+	}
 	if period == 0 && revisions == 0 {
-		return service.Service{}
+		return service.Service{Requests: requests}
 	}
 	c := &compactor{period: period, revisions: revisions, node: m.Node, store: m.Store, timeout: m.RequestTimeout, log: m.Log}
 	c.avoidWrites = func() bool { return m.Node.Status().AvoidWrites }
-	return c.service()
+	s := c.service()
+	s.Requests, s.Run = requests, func(ctx context.Context) {
+		if !initial || awaitMark(ctx, m) {
+			c.sample(ctx)
+		}
+	}
+	return s
 }
 
 type compactor struct {
