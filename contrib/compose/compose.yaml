@@ -23,6 +23,7 @@ x-member: &member
     MUSTER_LISTEN: https://0.0.0.0:2379 # with https://, a member does not start without the token
     MUSTER_PEER_LISTEN: 0.0.0.0:2380
     MUSTER_LISTEN_METRICS: http://0.0.0.0:2381
+    MUSTER_INITIAL_AUTO_COMPACTION_RETENTION: 1h # a cluster that was founded without it keeps its history
 
 services:
   m1:

@@ -30,7 +30,10 @@ single: true
 # /var/lib/muster.
 data-dir: /var/lib/muster/data
 
-# How long old revisions are kept. By default, they are kept until a client compacts them.
+# How long old revisions are kept. The first key applies only to a cluster that was founded with
+# it, so an older or restored cluster keeps its history. The second key overrides the first, and
+# applies to any cluster; 0 keeps all revisions until a client compacts them.
+initial-auto-compaction-retention: 1h
 # auto-compaction-retention: 1h
 
 # Records who did what, in one line of JSON for each request.
