@@ -286,8 +286,8 @@ release-test: release ## install and run the release under systemd and Podman (n
 	$(DEPLOY_TEST) ./test/deploy/release
 
 .PHONY: chart-test
-chart-test: ## test the Helm chart against a Kubernetes control plane (needs root)
-	$(DEPLOY_TEST) ./test/deploy/chart
+chart-test: bin/etcd-v3.5.21 ## test the Helm chart against a Kubernetes control plane (needs root)
+	$(DEPLOY_TEST) ./test/deploy/chart -etcd $(abspath $<)
 
 .PHONY: controlplane-test
 controlplane-test: ## test a Kubernetes control plane while events flood its store

@@ -175,7 +175,9 @@ spec:
     app.kubernetes.io/name: muster
     app.kubernetes.io/instance: "muster"
   ports:
-    - {name: client, port: 2379, targetPort: client}
+    - name: client
+      port: 2379
+      targetPort: client
 ---
 apiVersion: v1
 kind: Service
@@ -207,7 +209,7 @@ metadata:
     app.kubernetes.io/name: muster
     app.kubernetes.io/instance: "muster"
   annotations:
-    checksum/pod-template: "39f5312b730782600fc96fffedecdccebf98a315beb7e12640d961bc2d11a50e"
+    checksum/pod-template: "ec63bfb91aa0eae9544b42be4dfb0570f1862284d9c79112c3a68f2ca713a686"
 spec:
   replicas: 3
   serviceName: muster-headless
@@ -275,6 +277,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            # A cluster that was founded without this variable keeps its history.
+            - {name: MUSTER_INITIAL_AUTO_COMPACTION_RETENTION, value: 1h}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}

@@ -15,9 +15,25 @@ fullnameOverride: ""
 clusterDomain: cluster.local
 
 # More flags of `muster serve`, without the dashes in front. For example:
-#   auto-compaction-retention: 1h
+#   auto-compaction-retention: 24h  # default: 1h in a new cluster; 0 keeps all history
 #   quota-backend-bytes: 8589934592
 config: {}
+
+# The chart also takes the values of Bitnami's etcd chart; files/bitnami.yaml lists them.
+# These turn authentication on, with a password for the user root:
+#
+# auth:
+#   rbac:
+#     create: true
+#     rootPassword: ""    # default: a random one, in the Secret that has the name of the Service
+#     existingSecret: ""  # your own Secret instead
+#     existingSecretPasswordKey: etcd-root-password
+#
+# These move a running release of Bitnami's chart to muster (docs/helm-migration.md):
+#
+# migration:
+#   step: follow      # and then switch
+#   waitSeconds: 120  # how long the switch may stop etcd's writes
 
 # The volume of each member. Kubernetes refuses to change these values later.
 persistence:

@@ -24,6 +24,7 @@ type container struct {
 	id      int32
 	ip, dir string
 	volumes map[string]string // directories by the name of the volume
+	secrets map[string]string // values of the variables that come from Secrets
 	process testproc.Process
 
 	wanted, exists  context.Context // end when the deletion of the pod begins, and when it is complete
@@ -88,6 +89,21 @@ func (c *container) syncVolumes() error {
 	return nil
 }
 
+// readSecrets reads the variables that come from Secrets.
+func (c *container) readSecrets() error {
+	c.secrets = map[string]string{}
+	for _, e := range c.spec.Env {
+		if ref := e.ValueFrom.SecretKeyRef; ref != nil {
+			var secret struct{ Data map[string][]byte }
+			if err := c.k.call("GET", c.path("secrets", ref.Name), "", &secret); err != nil {
+				return err
+			}
+			c.secrets[e.Name] = string(secret.Data[ref.Key])
+		}
+	}
+	return nil
+}
+
 // setUp is the script that prepares the namespaces. The bridge is in the network namespace
 // of process 1, which is the test. The libraries are for a muster that was built with cgo.
 const setUp = `
@@ -129,7 +145,7 @@ func (c *container) command(args []string) []string {
 	fields := map[string]string{"metadata.name": c.Metadata.Name, "spec.nodeName": c.Spec.NodeName}
 	references := []string{"$$", "$"}
 	for _, e := range c.spec.Env {
-		value := strings.NewReplacer(references...).Replace(e.Value) + fields[e.ValueFrom.FieldRef.FieldPath]
+		value := strings.NewReplacer(references...).Replace(e.Value) + fields[e.ValueFrom.FieldRef.FieldPath] + c.secrets[e.Name]
 		line, references = append(line, e.Name+"="+value), append(references, "$("+e.Name+")", value)
 	}
 	user := c.Spec.SecurityContext

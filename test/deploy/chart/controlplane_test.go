@@ -61,7 +61,7 @@ func startKubernetes(t *testing.T) *kubernetes {
 			"--disable-admission-plugins=TaintNodesByCondition"},
 		Scheduler: []string{"--leader-elect=false"},
 		ControllerManager: []string{"--leader-elect=false", "--pvclaimbinder-sync-period=3s",
-			"--controllers=statefulset,endpointslice,disruption,garbagecollector,serviceaccount,persistentvolume-binder,pvc-protection"},
+			"--controllers=statefulset,job,endpointslice,disruption,garbagecollector,serviceaccount,persistentvolume-binder,pvc-protection"},
 	})
 	check(t, err)
 	t.Cleanup(func() { check(t, k.plane.Stop()) })
@@ -101,7 +101,7 @@ func (k *kubernetes) createInfrastructure() {
 	}
 	for i := range 80 {
 		create("/api/v1/persistentvolumes", `{"metadata": {"name": "volume-%d"},
-			"spec": {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/unused"}}}`, i)
+			"spec": {"capacity": {"storage": "10Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/unused"}}}`, i)
 	}
 	for group, kinds := range map[string]string{"cert-manager.io": "Certificate Issuer", "monitoring.coreos.com": "PodMonitor ServiceMonitor PrometheusRule"} {
 		for kind := range strings.FieldsSeq(kinds) {

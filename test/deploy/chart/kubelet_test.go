@@ -29,7 +29,10 @@ type containerSpec struct {
 	Command, Args []string
 	Env           []struct {
 		Name, Value string
-		ValueFrom   struct{ FieldRef struct{ FieldPath string } }
+		ValueFrom   struct {
+			FieldRef     struct{ FieldPath string }
+			SecretKeyRef *struct{ Name, Key string }
+		}
 	}
 	Ports []struct {
 		Name          string
@@ -90,9 +93,9 @@ func (k *kubernetes) startKubelet() {
 }
 
 // run runs the container until its pod is deleted. Where a kubelet would restart or kill the
-// container, run returns an error: no scenario should need that.
+// container, run returns an error: no scenario should need that. Only the pod of a Job may fail.
 func (c *container) run() error {
-	for c.isBroken() || c.syncVolumes() != nil {
+	for c.isBroken() || c.syncVolumes() != nil || c.readSecrets() != nil {
 		if !sleep(c.wanted, time.Second) {
 			return nil
 		}
@@ -114,10 +117,11 @@ func (c *container) run() error {
 	select {
 	case <-c.wanted.Done():
 	case <-c.process.Done():
-		if c.wanted.Err() == nil && (c.Spec.RestartPolicy != "Never" || c.process.ExitCode() != 0) {
+		failed, job := c.process.ExitCode() != 0, c.Metadata.Labels["job-name"] != ""
+		if c.wanted.Err() == nil && (c.Spec.RestartPolicy != "Never" || failed && !job) {
 			return fmt.Errorf("ended by itself with code %d", c.process.ExitCode())
 		}
-		c.report("Succeeded", false)
+		c.report(map[bool]string{true: "Failed", false: "Succeeded"}[failed], false)
 		<-c.wanted.Done()
 		return nil
 	}

@@ -34,6 +34,8 @@ const (
 // that runs in the namespaces.
 var workDir = os.Getenv("CHART_TEST_DIR")
 
+var etcdDir = flag.String("etcd", "", "directory with the programs etcd and etcdutl, for the moves from etcd")
+
 func TestMain(m *testing.M) {
 	if flag.Parse(); workDir != "" || *update {
 		os.Exit(m.Run())
@@ -61,6 +63,11 @@ func runInNamespaces() error {
 	defer os.RemoveAll(dir)
 	if err := testproc.Build(context.Background(), root, filepath.Join(dir, "bin", "muster"), "./cmd/muster"); err != nil {
 		return err
+	}
+	if *etcdDir != "" {
+		if err := os.CopyFS(filepath.Join(dir, "bin"), os.DirFS(*etcdDir)); err != nil {
+			return err
+		}
 	}
 	// The scenarios mostly wait, so they all run at once.
 	args := []string{"--net", "--pid", "--mount-proc", "--kill-child", os.Args[0], "-test.parallel=12"}

@@ -19,11 +19,13 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testkube"
 )
 
-// release is an installation named muster in a namespace of its own.
+// release is an installation in a namespace of its own.
 type release struct {
 	t         *testing.T
 	k         *kubernetes
 	namespace string
+	set       string                 // the name of muster's StatefulSet
+	put       func() (string, error) // writes a new key, and returns it in base64
 	scheme    string
 	client    *http.Client
 	id        cluster.ClusterID // the first that was seen; it must not change
@@ -31,7 +33,8 @@ type release struct {
 }
 
 func (k *kubernetes) newRelease(t *testing.T, namespace string) *release {
-	r := &release{t: t, k: k, namespace: namespace, scheme: "http", client: &http.Client{Timeout: 10 * time.Second}}
+	r := &release{t: t, k: k, namespace: namespace, set: "muster", scheme: "http", client: &http.Client{Timeout: 10 * time.Second}}
+	r.put = r.putThroughService
 	check(t, k.call("POST", "/api/v1/namespaces", fmt.Sprintf(`{"metadata": {"name": %q, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}}`, namespace), nil))
 	t.Cleanup(func() {
 		_ = k.call("DELETE", r.statefulSet(), "", nil) // frees the CPU for other scenarios
@@ -47,7 +50,7 @@ func (k *kubernetes) newRelease(t *testing.T, namespace string) *release {
 }
 
 func (r *release) statefulSet() string {
-	return "/apis/apps/v1/namespaces/" + r.namespace + "/statefulsets/muster"
+	return "/apis/apps/v1/namespaces/" + r.namespace + "/statefulsets/" + r.set
 }
 
 // helm installs or upgrades the chart, with the given values in addition to the previous ones.
@@ -73,11 +76,11 @@ func (r *release) containers() (all []*container) {
 	return all
 }
 
-// pods returns the containers of the present pods by name.
+// pods returns the containers of the present pods of muster's StatefulSet by name.
 func (r *release) pods() map[string]*container {
 	pods := map[string]*container{}
 	for _, c := range r.containers() {
-		if c.exists.Err() == nil {
+		if c.exists.Err() == nil && c.Metadata.Labels["app.kubernetes.io/name"] == "muster" {
 			pods[c.Metadata.Name] = c
 		}
 	}
@@ -166,8 +169,8 @@ func (r *release) checkMember(c *container, members, voters int) (st cluster.Sta
 	return st, nil
 }
 
-// put writes a new key through a pod of the Service, and returns the key in base64.
-func (r *release) put() (string, error) {
+// putThroughService writes a new key through a pod of the Service, and returns the key in base64.
+func (r *release) putThroughService() (string, error) {
 	addrs := r.k.lookup("muster." + r.namespace + ".svc.cluster.local")
 	if len(addrs) == 0 {
 		return "", errors.New("the Service has no ready pod")
@@ -179,6 +182,19 @@ func (r *release) put() (string, error) {
 // change calls f and waits for the given numbers of members and voters, while a client writes.
 // A put may fail if its member stops, but the cluster must stay available.
 func (r *release) change(members, voters int, f func()) cluster.Status {
+	r.t.Helper()
+	pause := r.writeDuring(func() {
+		f()
+		r.settle(members, voters)
+	})
+	if pause > 2*r.client.Timeout {
+		r.t.Error("the cluster was unavailable")
+	}
+	return r.settle(members, voters)
+}
+
+// writeDuring calls f while a client writes. It returns the longest time without a successful put.
+func (r *release) writeDuring(f func()) time.Duration {
 	r.t.Helper()
 	var (
 		group   sync.WaitGroup
@@ -199,13 +215,12 @@ func (r *release) change(members, voters int, f func()) cluster.Status {
 		}
 	})
 	f()
-	r.settle(members, voters)
 	cancel()
 	group.Wait()
 	r.t.Logf("%d puts succeeded and %d failed %v; the longest pause was %.2f s", len(written), len(errs), errs[:min(1, len(errs))], pause.Seconds())
-	if len(written) == 0 || pause > 2*r.client.Timeout {
-		r.t.Error("the cluster was unavailable")
+	if len(written) == 0 {
+		r.t.Error("no put has succeeded")
 	}
 	r.written = append(r.written, written...)
-	return r.settle(members, voters)
+	return pause
 }

@@ -4,10 +4,14 @@ package chart
 
 import (
 	"flag"
+	"maps"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+
+	"go.yaml.in/yaml/v3"
 
 	"github.com/musterhq/muster"
 )
@@ -34,12 +38,28 @@ func TestGeneratedFilesAreCurrent(t *testing.T) {
 	}
 	version := regexp.MustCompile(`(?m)^(version|appVersion): .*$`)
 	generate(chartDir+"/Chart.yaml", version.ReplaceAllString(read(t, chartDir+"/Chart.yaml"), "$1: "+muster.Version))
+	generate(chartDir+"/values.schema.json", admitBitnamiValues(t, read(t, chartDir+"/values.schema.json")))
 	rendered := run(t, "", "helm", "template", "muster", chartDir, "--namespace=muster")
 	// Versions of helm differ in the empty lines that they print.
 	generate(manifests, manifestsHeader+regexp.MustCompile(`(?m)^(# Source: .*)?\n`).ReplaceAllString(rendered, ""))
 	for _, name := range []string{"alerts.yaml", "dashboard.json"} {
 		generate(chartDir+"/files/"+name, read(t, root+"/contrib/monitoring/"+name))
 	}
+}
+
+// admitBitnamiValues updates the patterns by which the schema admits the keys of files/bitnami.yaml.
+// The templates check these keys.
+func admitBitnamiValues(t *testing.T, schema string) string {
+	var table struct{ Values map[string]any }
+	check(t, yaml.Unmarshal([]byte(read(t, chartDir+"/files/bitnami.yaml")), &table))
+	pattern := regexp.MustCompile(`"\^\(.*\)\$"(: \{"description": "Bitnami's values(?: for (\w+))?")`)
+	return pattern.ReplaceAllStringFunc(schema, func(old string) string {
+		m, rules := pattern.FindStringSubmatch(old), table.Values
+		if m[2] != "" {
+			rules = rules[m[2]].(map[string]any)
+		}
+		return `"^(` + strings.Join(slices.Sorted(maps.Keys(rules)), "|") + `)$"` + m[1]
+	})
 }
 
 func TestLint(t *testing.T) {
@@ -50,7 +70,7 @@ func TestWrongValuesAreRefused(t *testing.T) {
 	for values, want := range map[string]string{
 		"replicas=2":                              "use 1 or 3",
 		"replicas=-1":                             "replicas",
-		"replicaCount=5":                          "replicaCount",
+		"replicaCont=5":                           "replicaCont",
 		"tls.clientAuth=true":                     "tls.enabled",
 		"token.existingSecret=a":                  "without token.enabled",
 		"config.token-file=a":                     "config.token-file",

@@ -17,12 +17,13 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
+type scenario struct {
+	name, namespace string
+	play            func(*testing.T, *release)
+}
+
 func TestInKubernetes(t *testing.T) {
-	k := startKubernetes(t)
-	for _, s := range []struct {
-		name, namespace string
-		play            func(*testing.T, *release)
-	}{
+	playAll(t, []scenario{
 		{"HelmScalesByTheNumberAlone", "scale", helmScales},
 		{"KubectlScalesTheManifests", "muster", kubectlScales},
 		{"WipedPodsFoundNoSecondCluster", "wipe", wipedPods},
@@ -34,7 +35,24 @@ func TestInKubernetes(t *testing.T) {
 		{"OneValueTurnsTheTokenOn", "token", oneValueForTheToken},
 		{"RunningReleaseMovesToTheToken", "move", moveToTheToken},
 		{"AllOptionsAreValid", "options", allOptions},
-	} {
+	})
+}
+
+// These scenarios run after the others, because two processors can't run all their pods at once.
+func TestAsSubchart(t *testing.T) {
+	playAll(t, []scenario{
+		{"SubchartOfAGateway", "gateway", subchartOfAGateway},
+		{"SubchartOfADatabase", "database", subchartOfADatabase},
+		{"ReleasedSubchartKeepsNamesAndHistory", "alias", releasedSubchart},
+		{"GatewayMovesFromEtcdAndBack", "gateway-move", gatewayMoves},
+		{"DatabaseMovesFromEtcd", "database-move", databaseMoves},
+	})
+}
+
+// playAll plays the scenarios at the same time, in a new Kubernetes cluster.
+func playAll(t *testing.T, scenarios []scenario) {
+	k := startKubernetes(t)
+	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
 			s.play(t, k.newRelease(t, s.namespace))
@@ -48,7 +66,7 @@ func (r *release) scale(n int) { r.kubectl(fmt.Sprint("scale statefulset muster 
 func (r *release) muster(args ...string) (out string) {
 	r.t.Helper()
 	await(r.t, func() (err error) {
-		out, err = r.pods()["muster-0"].exec(append([]string{"muster"}, args...)...)
+		out, err = r.pods()[r.set+"-0"].exec(append([]string{"muster"}, args...)...)
 		return err
 	})
 	return out
@@ -58,7 +76,7 @@ func (r *release) muster(args ...string) (out string) {
 func (r *release) awaitRecord() {
 	await(r.t, func() error {
 		var s struct{ Data map[string][]byte }
-		err := r.k.call("GET", "/api/v1/namespaces/"+r.namespace+"/secrets/muster-cluster", "", &s)
+		err := r.k.call("GET", "/api/v1/namespaces/"+r.namespace+"/secrets/"+r.set+"-cluster", "", &s)
 		if err == nil && string(s.Data["cluster-id"]) != r.id.String() {
 			err = errors.New("the Secret doesn't name the cluster")
 		}
@@ -187,6 +205,12 @@ func oneMember(t *testing.T, r *release) {
 	r.helm("replicas=3,joinToken.existingSecret=own")
 	r.settle(3, 3)
 	r.awaitRecord()
+	await(t, func() error {
+		if n := r.compactingPods(); n != 3 {
+			return fmt.Errorf("%d pods compact by default after the founder has lost its volume, want 3", n)
+		}
+		return nil
+	})
 }
 
 // issueCertificates simulates cert-manager. It writes the Secret of each Certificate, for the

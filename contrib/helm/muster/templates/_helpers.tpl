@@ -1,7 +1,7 @@
-{{/* The name of the StatefulSet. Kubernetes can't create its pods if it has more than 52 characters. */}}
+{{/* The name of the StatefulSet. A parent chart may call this template, also with its own context. */}}
 {{- define "muster.name" -}}
-{{- $name := contains "muster" .Release.Name | ternary .Release.Name (print .Release.Name "-muster") -}}
-{{- .Values.fullnameOverride | default $name | replace "." "-" | trunc 52 | trimSuffix "-" -}}
+{{- if and .Files (.Files.Get "files/bitnami.yaml") }}{{ include "muster.init" . }}{{ end -}}
+{{- (.muster).name | default (include "muster.fullname" (list . "muster")) -}}
 {{- end }}
 
 {{/* The domain in which each pod has its DNS name. */}}
@@ -21,17 +21,41 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 
 {{/* The metadata of an object, ending with its labels. The argument lists the root context and a suffix for the name. */}}
 {{- define "muster.metadata" -}}
+{{- include "muster.metadataNamed" (list (first .) (print (include "muster.name" (first .)) (last .))) }}
+{{- end }}
+
+{{/* Like muster.metadata, but the argument has the whole name. */}}
+{{- define "muster.metadataNamed" -}}
 {{- $root := first . -}}
 metadata:
-  name: {{ print (include "muster.name" $root) (last .) | quote }}
+  name: {{ last . | quote }}
   namespace: {{ $root.Release.Namespace | quote }}
   labels:
     {{- include "muster.selector" $root | nindent 4 }}
+    {{- with omit ($root.Values.commonLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end }}
+
+{{- define "muster.image" -}}
+{{- with .Values.image -}}
+image: {{ print .repository (empty .digest | ternary (print ":" (.tag | default $.Chart.AppVersion)) (print "@" .digest)) | quote }}
+imagePullPolicy: {{ .pullPolicy }}
+{{- end }}
+{{- end }}
+
+{{/* The variables with which muster's commands log in as root, or "" without a root password. */}}
+{{- define "muster.rootUser" }}
+{{- with .muster.password }}
+- name: ROOT_PASSWORD
+  valueFrom: {secretKeyRef: {name: {{ quote .secret }}, key: {{ quote .key }}}}
+- {name: MUSTER_USER, value: "root:$(ROOT_PASSWORD)"}
+{{- end }}
 {{- end }}
 
 {{/* The flags from .Values.config and .Values.backup. Kubernetes would expand $(NAME) in them, so each $ is doubled. */}}
 {{- define "muster.flags" -}}
-{{- $reserved := list "name" "cluster" "data-dir" "statefulset" "zone-label" "single" "seeds" "expect" "discover" "join-only" "join-token-file" "token" "token-file" "statefulset-token" "listen" "listen-metrics" "advertise" "peer-listen" "peer-advertise" "auto-tls" "tls-cert" "tls-key" "tls-ca" "tls-client-auth" "peer-tls-cert" "peer-tls-key" "peer-tls-ca" "etcd-flags" -}}
+{{- $reserved := list "name" "cluster" "data-dir" "statefulset" "zone-label" "single" "seeds" "expect" "discover" "join-only" "join-token-file" "token" "token-file" "statefulset-token" "listen" "listen-metrics" "advertise" "peer-listen" "peer-advertise" "auto-tls" "tls-cert" "tls-key" "tls-ca" "tls-client-auth" "peer-tls-cert" "peer-tls-key" "peer-tls-ca" "etcd-flags" "root-password-file" -}}
 {{- $flags := include "muster.backupFlags" . | fromYaml }}
 {{- range $flag, $value := .Values.config }}
 {{- if has $flag $reserved }}

@@ -8,13 +8,19 @@
 {{- $s3 := $backup.s3 | default dict }}
 {{- $host := print "$(POD_NAME)." (include "muster.domain" .) }}
 {{- $url := printf "%s://%s:2379" (include "muster.scheme" .) $host }}
+{{- /* A move needs a cluster without users, and copies etcd's. */}}
+{{- $password := and (ne .muster.step "follow") .muster.password }}
 {{- $affinity := deepCopy (.Values.affinity | default dict) }}
 {{- if not (or $affinity.podAntiAffinity (eq .Values.antiAffinity "none")) }}
 {{- $_ := set $affinity "podAntiAffinity" (include "muster.antiAffinity" . | fromYaml) }}
 {{- end -}}
 metadata:
   labels:
-    {{- merge (include "muster.selector" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 4 }}
+    {{- merge (include "muster.selector" . | fromYaml) (.Values.podLabels | default dict) (.Values.commonLabels | default dict) | toYaml | nindent 4 }}
+    {{- if .muster.step }}
+    # etcd's NetworkPolicy may admit only pods with this label.
+    {{ .muster.etcd }}-client: "true"
+    {{- end }}
   {{- with .Values.podAnnotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
@@ -27,7 +33,8 @@ spec:
   terminationGracePeriodSeconds: 3660
   securityContext:
     {{- toYaml .Values.podSecurityContext | nindent 4 }}
-  {{- range $key, $value := set (pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" "topologySpreadConstraints") "affinity" $affinity }}
+  {{- range $key, $value := set (pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" "topologySpreadConstraints"
+    "hostAliases" "schedulerName" "runtimeClassName" "shareProcessNamespace") "affinity" $affinity }}
   {{- if $value }}
   {{- dict $key $value | toYaml | nindent 2 }}
   {{- end }}
@@ -43,10 +50,7 @@ spec:
   {{- end }}
   containers:
     - name: muster
-      {{- with .Values.image }}
-      image: {{ print .repository (empty .digest | ternary (print ":" (.tag | default $.Chart.AppVersion)) (print "@" .digest)) | quote }}
-      imagePullPolicy: {{ .pullPolicy }}
-      {{- end }}
+      {{- include "muster.image" . | nindent 6 }}
       command: [muster, serve]
       args:
         - --statefulset
@@ -82,6 +86,9 @@ spec:
         - --peer-tls-key=/etc/muster/peer/tls.key
         - --peer-tls-ca=/etc/muster/peer/ca.crt
         {{- end }}
+        {{- if $password }}
+        - --root-password-file=/etc/muster/root/{{ $password.key }}
+        {{- end }}
         {{- with include "muster.flags" . }}
         {{- trim . | nindent 8 }}
         {{- end }}
@@ -90,6 +97,14 @@ spec:
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
         - name: NODE_NAME
           valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+        {{- if not (or .muster.step (hasKey .Values.config "auto-compaction-retention")) }}
+        # A cluster that was founded without this variable keeps its history.
+        - {name: MUSTER_INITIAL_AUTO_COMPACTION_RETENTION, value: 1h}
+        {{- end }}
+        {{- with include "muster.rootUser" . }}
+        # For the commands that kubectl exec runs.
+        {{- trim . | nindent 8 }}
+        {{- end }}
         {{- if and .Values.zones.label (not .Values.zones.readNode) }}
         - name: MUSTER_ZONE
           valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ .Values.zones.label }}']"}}
@@ -158,6 +173,9 @@ spec:
       volumeMounts:
         - {name: data, mountPath: /var/lib/muster}
         - {name: cluster, mountPath: /etc/muster/cluster, readOnly: true}
+        {{- if $password }}
+        - {name: root-password, mountPath: /etc/muster/root, readOnly: true}
+        {{- end }}
         {{- if $token.existingSecret }}
         - {name: cluster-token, mountPath: /etc/muster/token, readOnly: true}
         {{- end }}
@@ -178,6 +196,12 @@ spec:
     - name: cluster
       secret:
         secretName: {{ .Values.joinToken.existingSecret | default (print $name "-cluster") | quote }}
+    {{- with $password }}
+    - name: root-password
+      secret:
+        secretName: {{ quote .secret }}
+        items: [{key: {{ quote .key }}, path: {{ quote .key }}}]
+    {{- end }}
     {{- with $token.existingSecret }}
     - name: cluster-token
       secret:

@@ -3,7 +3,7 @@
 {{- $name := include "muster.name" . }}
 {{- $namespace := print "." .Release.Namespace }}
 {{- $names := list }}
-{{- range $host := list $name (print $name "-headless") (print "$(POD_NAME)." $name "-headless") }}
+{{- range $host := list .muster.service $name (print $name "-headless") (print "$(POD_NAME)." $name "-headless") | uniq }}
   {{- range list "" $namespace (print $namespace ".svc") (print $namespace ".svc." $.Values.clusterDomain) }}
     {{- $names = append $names (print $host .) }}
   {{- end }}

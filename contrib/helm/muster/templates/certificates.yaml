@@ -1,3 +1,4 @@
+{{- include "muster.init" . }}
 {{- /* Members and clients have separate authorities, so that a client's certificate can't be used to join. */}}
 {{- if .Values.tls.enabled }}
 {{- $name := include "muster.name" . }}
@@ -49,8 +50,12 @@ spec:
   dnsNames:
     - "*.{{ include "muster.domain" $ }}"
     {{- if eq $use "server" }}
-    {{- $service := print $name "." $.Release.Namespace }}
-    {{- concat (list $name $service (print $service ".svc") (print $service ".svc." $.Values.clusterDomain) "localhost") $options.extraDNSNames | toYaml | nindent 4 }}
+    {{- $names := list }}
+    {{- range list $.muster.service $name | uniq }}
+    {{- $service := print . "." $.Release.Namespace }}
+    {{- $names = concat $names (list . $service (print $service ".svc") (print $service ".svc." $.Values.clusterDomain)) }}
+    {{- end }}
+    {{- concat $names (list "localhost") $options.extraDNSNames | toYaml | nindent 4 }}
     {{- end }}
 {{- end }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- include "muster.init" . }}
 {{- /* The directory files has generated copies of the files in contrib/monitoring. */}}
 {{- $m := .Values.monitoring }}
 {{- $job := $m.job | default (printf "muster/%s/%s" .Release.Namespace (include "muster.name" .)) }}

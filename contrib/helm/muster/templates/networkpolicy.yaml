@@ -1,3 +1,4 @@
+{{- include "muster.init" . }}
 {{- if .Values.networkPolicy.enabled -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -14,6 +15,13 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "muster.selector" . | nindent 14 }}
+    {{- if .muster.step }}
+    - ports: [{port: 2379}]
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "muster.migrationSelector" . | nindent 14 }}
+    {{- end }}
     - ports: [{port: 2379}{{ with (.Values.token).extraPort }}, {port: {{ . }}}{{ end }}]
       {{- with .Values.networkPolicy.clientsFrom }}
       from:

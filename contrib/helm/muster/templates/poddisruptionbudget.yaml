@@ -1,3 +1,4 @@
+{{- include "muster.init" . }}
 {{- if .Values.podDisruptionBudget.enabled -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

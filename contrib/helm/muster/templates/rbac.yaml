@@ -1,3 +1,4 @@
+{{- include "muster.init" . }}
 {{- $name := include "muster.name" . -}}
 apiVersion: v1
 kind: ServiceAccount

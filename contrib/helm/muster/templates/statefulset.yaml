@@ -1,11 +1,13 @@
+{{- include "muster.init" . }}
 {{- $name := include "muster.name" . }}
 {{- $tls := .Values.tls }}
 {{- if eq (int .Values.replicas) 2 }}
-{{- fail "replicas: two members survive no more failures than one; use 1 or 3" }}
+{{- fail (print (empty .Values.replicaCount | ternary "replicas" "replicaCount") ": two members survive no more failures than one; use 1 or 3") }}
 {{- end }}
 {{- if and (not $tls.enabled) (or $tls.clientAuth $tls.serverSecret $tls.peerSecret $tls.certManager.issuerRef) }}
 {{- fail "the values under tls have no effect without tls.enabled=true" }}
 {{- end }}
+{{- include "muster.checkMigration" . }}
 {{- include "muster.checkToken" . }}
 {{- include "muster.checkBackup" . }}
 {{- $pod := include "muster.pod" . }}
@@ -16,6 +18,9 @@ kind: StatefulSet
 {{ include "muster.metadata" (list . "") }}
   annotations:
     checksum/pod-template: {{ $checksum | quote }}
+    {{- with .muster.step }}
+    muster/migration-step: {{ . }}
+    {{- end }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-headless
@@ -31,10 +36,23 @@ spec:
       kind: PersistentVolumeClaim
       metadata:
         name: data
+        {{- $annotations := .Values.persistence.annotations | default dict }}
+        {{- if .muster.bitnami }}
+          {{- /* muster.owners reads this from the claims, which outlast the release. */}}
+          {{- $_ := set $annotations "muster/origin" (empty .muster.step | ternary "replacement" "moved") }}
+        {{- end }}
+        {{- range $key, $value := dict "annotations" $annotations "labels" .Values.persistence.labels }}
+        {{- if $value }}
+        {{ $key }}: {{ toJson $value }}
+        {{- end }}
+        {{- end }}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ quote . }}
+        storageClassName: {{ eq . "-" | ternary "" . | quote }}
+        {{- end }}
+        {{- with .Values.persistence.selector }}
+        selector: {{ toJson . }}
         {{- end }}
         resources:
           requests:

@@ -1,0 +1,10 @@
+{{/*
+APISIX finds the Secret with the root password by this template, which came with Bitnami's chart.
+Templates are global, and the definition with the shortest path wins. This file is in a deep
+directory, so that other subcharts keep their own definition.
+*/}}
+{{- define "common.names.fullname" }}
+{{- $chart := .Values.nameOverride | default .Chart.Name }}
+{{- $name := contains $chart .Release.Name | ternary .Release.Name (print .Release.Name "-" $chart) }}
+{{- .Values.fullnameOverride | default $name | replace "." "-" | trunc 63 | trimSuffix "-" }}
+{{- end }}
