@@ -18,11 +18,14 @@ import (
 	"github.com/musterhq/muster/server/internal/etcdflags"
 )
 
-// Etcd configures a server that takes the place of an etcd.
+// ErrEtcdCluster is returned by [Start] for the data directory of one of several members of etcd, which only [Restore]
+// imports. It is a [muster.ErrData].
+var ErrEtcdCluster = etcddata.ErrCluster
+
+// Etcd configures a server that takes the place of an etcd. The zero value is valid.
 //
-// Whatever its fields are, [Start] imports the data directory of a stopped etcd with one member, and one that
-// `etcdutl snapshot restore` has made. It then moves etcd's files to a subdirectory, so that etcd can't serve them
-// any more. For the directory of one of several members, Start returns [muster.ErrData]; see [Restore].
+// [Start] imports the data directory of a stopped etcd with one member, and one that `etcdutl snapshot restore` has
+// made. It then moves etcd's files to a subdirectory, so that etcd can't serve them any more.
 type Etcd struct {
 	// MemberDir makes the server keep a subdirectory "member" in its data directory, for programs and scripts that
 	// manage etcd's directory. They can test for member/snap/db or member/wal to see whether the member exists, remove

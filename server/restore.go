@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"os"
 
@@ -35,7 +36,7 @@ type RestoreOptions struct {
 //
 // file may also be the data directory of a stopped etcd, and the same as dir. To move a cluster of several members,
 // stop them all, and call Restore on each with the peer addresses of all as Seeds. The members then serve only if they
-// have the same data.
+// have the same data. Restore refuses a dir whose member has served.
 func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
 	options := restore.Options{
 		Name:          opt.Name,
@@ -46,6 +47,9 @@ func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
 	}
 	log := slog.New(slog.DiscardHandler)
 	if etcddata.IsDirectory(file) {
+		if etcddata.HasServed(dir) {
+			return muster.Restoration{}, fmt.Errorf("%w: %s has a member that may have received writes", muster.ErrData, dir)
+		}
 		r, err := etcddata.Import(context.Background(), file, opt.EtcdWALDir, dir, options, log)
 		return r.Restoration, err
 	}

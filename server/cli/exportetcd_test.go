@@ -18,13 +18,14 @@ import (
 // test/etcd/procedures starts a real etcd on fenced and exported directories.
 
 // export runs `muster export-etcd`, and checks its exit code and that its output contains text.
-func (m *etcdMember) export(want exit.Code, text string, flags ...string) {
+func (m *etcdMember) export(want exit.Code, text string, flags ...string) (stderr string) {
 	m.t.Helper()
 	time.Sleep(time.Second) // the directories for previous files are named after the time
 	code, out, stderr := runCommand(m.t, nil, append([]string{"export-etcd", "--data-dir", m.dir}, flags...)...)
 	if code != want || !strings.Contains(out+stderr, text) {
 		m.t.Fatalf("exit %d, want %d and %q: %s%s", code, want, text, out, stderr)
 	}
+	return stderr
 }
 
 // expectFenced checks whether the data directory has files that etcd could open.
@@ -179,6 +180,10 @@ func TestExportRefusals(t *testing.T) {
 		m.check(lock.Close())
 		m.expectData()
 		m.shell("test ! -e etcd-export.tmp")
+
+		m.shell("rm -r member") // etcd's error about the stub suggests that
+		m.follow(m.export(exit.Data, "removed"), "rm -f")
+		m.expectData()
 
 		m.shell("cp -a . ../intact && rm -r log machine")
 		m.export(exit.Data, "", own)

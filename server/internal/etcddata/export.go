@@ -42,7 +42,7 @@ func checkNoExport(dir string) error {
 type ExportOptions struct {
 	// Members has the peer URLs of etcd's members, by name. Default: the node's voters.
 	Members map[string][]string
-	// WALDir is etcd's flag --wal-dir. Default: its value at the node's last start.
+	// WALDir is etcd's flag --wal-dir. Default: the last value that the node was imported or started with.
 	WALDir   string
 	Progress func(percent int) // may be nil
 	Log      *slog.Logger
@@ -62,6 +62,7 @@ type Exported struct {
 	Revision  int64    `json:"revision,omitempty"`
 	LastTerm  uint64   `json:"last_term,omitempty"` // of the node's log
 	LastIndex uint64   `json:"last_index,omitempty"`
+	WALDir    string   `json:"wal_dir,omitempty"`  // "" if the log is in member/wal
 	MovedTo   string   `json:"moved_to,omitempty"` // the subdirectory with the node's files
 }
 
@@ -91,13 +92,19 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 		return out, salvage.ExplainDirectory(ctx, dir, err)
 	}
 	if !KeepsNode(dir) {
-		return out, refuse(fmt.Errorf("%s was replaced, removed or used by etcd after muster's last start", filepath.Join(dir, "member")),
-			"Start muster on this directory: it says what your choices are.")
+		s := Start{Node: &muster.Config{DataDir: dir}}
+		return out, refuse(fmt.Errorf("%s was replaced, removed or used by etcd after muster's last start", s.path("member")),
+			"To export muster's data all the same, run this, and repeat the command:", s.forgetCommand(now.hasEtcdFiles()))
 	}
 	if r.Imported && stored.Restored && stored.Stage != "accepted" && IsDirectory(filepath.Join(dir, r.EtcdFiles)) {
 		return undoImport(dir, &r, now)
 	}
-	members, err := etcdMembers(&stored, r.PeerScheme, opt.Members)
+	members, err := etcdMembers(&stored, r.PeerURL, opt.Members)
+	if err != nil {
+		return out, err
+	}
+	opt.WALDir = cmp.Or(opt.WALDir, r.WALDir)
+	walDir, err := chooseWALDir(dir, opt.WALDir)
 	if err != nil {
 		return out, err
 	}
@@ -115,10 +122,7 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 		return out, errors.Join(err, os.RemoveAll(staging))
 	}
 	c := newEtcdCluster(stored.Name, members, fmt.Sprint(revision, sum))
-	walDir, err := clearWALDir(dir, cmp.Or(opt.WALDir, r.WALDir, filepath.Join(dir, "member", "wal")))
-	if err == nil {
-		err = etcddir.Create(staging, walDir, c)
-	}
+	err = etcddir.Create(staging, walDir, c)
 	if err == nil && !muster.LastStart(dir).Equal(started) {
 		err = refuse(errors.New("the node was started during the export"), "Stop it, and repeat the command.")
 	}
@@ -136,6 +140,7 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 		Revision:  revision,
 		LastTerm:  stored.LastTerm,
 		LastIndex: stored.LastIndex,
+		WALDir:    opt.WALDir,
 		MovedTo:   movedTo,
 	}, nil
 }
@@ -150,8 +155,8 @@ func undoImport(dir string, r *memberRecord, now memberDir) (Exported, error) {
 	return Exported{Original: true, MovedTo: movedTo}, err
 }
 
-// handOver moves the node's files away, and returns where they are. It replaces the subdirectory "member", which now
-// describes, by the one in the subdirectory from, unless that is "".
+// handOver moves the node's files away, and returns where they are. If from is not "", handOver also replaces the
+// subdirectory "member" by the one in from. now describes the current subdirectory "member".
 func handOver(dir string, r *memberRecord, now memberDir, from string) (string, error) {
 	var next memberRecord
 	switch {
@@ -167,14 +172,19 @@ func handOver(dir string, r *memberRecord, now memberDir, from string) (string, 
 	return filepath.Join(dir, r.Retired[len(r.Retired)-1].Dir), nil
 }
 
-// etcdMembers returns the peer URLs of etcd's members by name. scheme is that of the node's last start, or "" if it is
+// etcdMembers returns the peer URLs of etcd's members by name. ownURL is that of the node's last start, or "" if it is
 // unknown. given is the operator's list, and may be nil.
-func etcdMembers(stored *muster.Inspection, scheme string, given map[string][]string) (map[string][]string, error) {
+func etcdMembers(stored *muster.Inspection, ownURL string, given map[string][]string) (map[string][]string, error) {
 	voters := map[string][]string{}
 	var list []string
+	scheme, ownAddr, known := strings.Cut(ownURL, "://")
 	for _, m := range stored.Members {
+		if m.ID == stored.ID { // a restored member adds its address to the log only after a while
+			m.PeerAddr = cmp.Or(m.PeerAddr, ownAddr)
+		}
 		if m.Role == cluster.Voter && m.NodeRole != cluster.Witness && !stored.Restored {
-			voters[m.Name] = []string{cmp.Or(scheme, "http") + "://" + cmp.Or(m.MovesTo, m.PeerAddr)}
+			voters[m.Name] = []string{cmp.Or(scheme, "http") + "://" + cmp.Or(m.MovesTo, m.PeerAddr, "HOST:PORT")}
+			known = known && m.PeerAddr != ""
 			list = append(list, m.Name+"="+voters[m.Name][0])
 		}
 	}
@@ -196,8 +206,8 @@ func etcdMembers(stored *muster.Inspection, scheme string, given map[string][]st
 	case stored.Joint || stored.LogInDoubt || len(list) > len(voters):
 		return nil, refuse(errors.New("this member was stopped during a change of the members, or the end of its log is incomplete"),
 			"Start the cluster, wait until `muster why` reports nothing, stop it, and repeat the command.")
-	case given == nil && scheme == "":
-		return nil, askForMembers("the data directory doesn't say whether the members use TLS")
+	case given == nil && !known:
+		return nil, askForMembers("the data directory doesn't have the members' peer URLs")
 	case given == nil:
 		return voters, nil
 	case !slices.Equal(slices.Sorted(maps.Keys(given)), slices.Sorted(maps.Keys(voters))):
@@ -256,18 +266,20 @@ func newEtcdCluster(self string, members map[string][]string, data string) etcdd
 	return c
 }
 
-// clearWALDir returns the directory to which Export must write the log, so that etcd finds it in walDir. If walDir is
-// outside the subdirectory "member", clearWALDir renames it, because etcd would apply the old log to the new database.
-func clearWALDir(dir, walDir string) (string, error) {
-	walDir = absolute(walDir)
-	if inside, err := filepath.Rel(absolute(filepath.Join(dir, "member")), walDir); err == nil && filepath.IsLocal(inside) {
+// chooseWALDir returns the directory to which Export must write the log, given etcd's flag --wal-dir.
+func chooseWALDir(dir, flag string) (string, error) {
+	member := absolute(filepath.Join(dir, "member"))
+	flag = absolute(cmp.Or(flag, filepath.Join(member, "wal")))
+	if inside, err := filepath.Rel(member, flag); err == nil && filepath.IsLocal(inside) {
 		return filepath.Join(dir, exportDir, "member", inside), nil
 	}
-	if _, err := os.Stat(filepath.Dir(walDir)); err != nil {
-		return "", refuse(fmt.Errorf("etcd keeps its log in %s: %w", walDir, err), "Give the path of that directory with --wal-dir.")
+	const otherwise = "If etcd will have another --wal-dir, give it to this command too."
+	if _, err := os.Stat(filepath.Dir(flag)); err != nil {
+		return "", refuse(fmt.Errorf("can't write etcd's log to %s: %w", flag, err), otherwise)
 	}
-	if err := os.Rename(walDir, walDir+"."+etcdPrefix+timestamp()); !isMissing(err) {
-		return walDir, err
+	if etcddir.HasLog(flag) {
+		return "", refuse(fmt.Errorf("etcd's --wal-dir %s has a log that doesn't belong to the current data", flag),
+			otherwise, "Otherwise move that log away, and repeat the command:", command("mv", flag, flag+"."+timestamp()))
 	}
-	return walDir, nil
+	return flag, nil
 }

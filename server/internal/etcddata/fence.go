@@ -67,7 +67,7 @@ func (r *memberRecord) swapMember(dir string) error {
 	case isMissing(err) && !r.describes(now): // both were moved before a crash
 	case err != nil && !isMissing(err):
 		return err
-	case err != nil, now.Content != nothing && !r.describes(now):
+	case err != nil, now.Content != nothing && !r.describes(now): // the next one was deleted, or etcd has run
 		return r.save(dir)
 	default:
 		if err := moveMember(dir, out); err != nil && !isMissing(err) {

@@ -26,6 +26,9 @@ func IsDirectory(path string) bool {
 	return err == nil
 }
 
+// HasServed reports whether dir has a node that may have received writes.
+func HasServed(dir string) bool { return hasNode(dir) && hasServed(dir) }
+
 // Import creates a node in dir from the data directory of a stopped etcd, whose cluster may have
 // had other members. from and dir may be the same directory; the files of a node there are then
 // moved away. walDir is etcd's flag --wal-dir.
@@ -36,7 +39,7 @@ func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, 
 	if err == nil && source.hasStub() {
 		// Until the node has founded its cluster, etcd's fenced files are current, and the import may be repeated.
 		r, _ := loadRecord(from)
-		if files = filepath.Join(from, r.EtcdFiles); r.EtcdFiles == "" || hasNode(from) && hasServed(from) || !hasNode(from) && !r.Importing {
+		if files = filepath.Join(from, r.EtcdFiles); r.EtcdFiles == "" || HasServed(from) || !hasNode(from) && !r.Importing {
 			return restore.Result{}, s.refuseStub()
 		}
 	} else if source.mark.ID != "" {
@@ -97,7 +100,7 @@ func importDir(
 		if r, now, err = load(dir); err != nil {
 			return err
 		}
-		next := memberRecord{Member: now, Importing: true, FixedFounders: fixedFounders}
+		next := memberRecord{Member: now, Importing: true, FixedFounders: fixedFounders, WALDir: absolute(etcd.WALDir)}
 		if now.hasStub() {
 			next.EtcdFiles = r.EtcdFiles
 		}

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 
 	"github.com/musterhq/muster"
@@ -130,13 +131,11 @@ func (s Start) maintainMember(r memberRecord) {
 	if r.Member.Content == nothing || checkStopped(dir) != nil {
 		return
 	}
-	walDir := s.WALDir
-	if walDir != "" {
-		walDir = absolute(walDir)
-	}
+	listen, _, _ := strings.Cut(s.Node.PeerListen, ",")
+	peerURL, walDir := PeerScheme(s.Node)+"://"+cmp.Or(s.Node.PeerAdvertise, listen), cmp.Or(absolute(s.WALDir), r.WALDir)
 	var err error
-	if scheme := PeerScheme(s.Node); scheme != r.PeerScheme || s.EtcdFlags && walDir != r.WALDir {
-		r.PeerScheme, r.WALDir = scheme, walDir
+	if peerURL != r.PeerURL || walDir != r.WALDir {
+		r.PeerURL, r.WALDir = peerURL, walDir
 		err = r.save(dir)
 	}
 	if err := cmp.Or(err, renewMark(dir)); err != nil {

@@ -42,9 +42,9 @@ type Start struct {
 }
 
 // Prepare imports the subdirectory "member" if it has new files of etcd, and moves the node's files away
-// if that subdirectory was replaced or removed. It then fences etcd's files. If that is not safe, it returns an error that says what
-// the operator can do. Prepare may change how s.Node finds its cluster, and wrap its OnEvent. After a
-// crash, the next call continues.
+// if that subdirectory was replaced or removed. If neither is safe, it returns an error that says what
+// the operator can do. Otherwise it fences etcd's files. Prepare may change how s.Node finds its cluster, and wrap
+// its OnEvent. After a crash, the next call continues.
 func Prepare(ctx context.Context, s Start) error {
 	dir := s.Node.DataDir
 	if err := checkNoExport(dir); err != nil {
@@ -89,8 +89,8 @@ func Prepare(ctx context.Context, s Start) error {
 }
 
 // IsPending reports whether a node must not start on dir without [Prepare]: dir has etcd's files that have yet to be
-// imported or fenced, or a subdirectory "member" without its node. It returns false if a node has always run beside
-// etcd's files without importing them.
+// imported or fenced, or has lost the stub after an import, or has a subdirectory "member" without its node. It
+// returns false if a node has always run beside etcd's files without importing them.
 func IsPending(dir string) bool {
 	r, now, err := load(dir)
 	switch {
@@ -99,7 +99,7 @@ func IsPending(dir string) bool {
 	case !hasNode(dir):
 		return err != nil || now.hasEtcdFiles() || r.isSeparated(now)
 	}
-	return now.hasEtcdFiles() && !r.Created.IsZero()
+	return now.hasEtcdFiles() && !r.Created.IsZero() || r.EtcdFiles != "" && !now.hasStub()
 }
 
 // PeerScheme returns the scheme of the peer URLs of a node: http or https.

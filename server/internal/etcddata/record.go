@@ -87,9 +87,10 @@ type memberRecord struct {
 	// last copy of the data.
 	JoinOnly bool `json:"join_only,omitempty"`
 
-	// PeerScheme and WALDir are from the node's last start. [Export] needs them. Releases before 0.5.0 drop them.
-	PeerScheme string `json:"peer_scheme,omitempty"`
-	WALDir     string `json:"wal_dir,omitempty"`
+	// PeerURL is from the node's last start, and WALDir is the last value of etcd's flag --wal-dir that was given.
+	// [Export] needs both. Releases before 0.5.0 drop them.
+	PeerURL string `json:"peer_url,omitempty"`
+	WALDir  string `json:"wal_dir,omitempty"`
 
 	copied bool // see Created
 }

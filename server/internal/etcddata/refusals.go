@@ -15,10 +15,13 @@ import (
 	"github.com/musterhq/muster/server/internal/etcddir"
 )
 
+// ErrCluster is the kind of the [Refusal] for the directory of one of several members of etcd.
+var ErrCluster = fmt.Errorf("%w: it belongs to one of several members of an etcd cluster", muster.ErrData)
+
 // Refusal is an error with advice for the operator.
 type Refusal struct {
 	Err    error
-	Kind   error  // muster.ErrData or muster.ErrDisk
+	Kind   error  // muster.ErrData, muster.ErrDisk or ErrCluster
 	Advice string // may have several lines
 }
 
@@ -84,8 +87,9 @@ func (s Start) refuseCluster(etcd *etcddir.Dir) error {
 	if len(clientURLs) > 0 {
 		advice = append(advice, migrate...)
 	}
-	return refuse(fmt.Errorf("%s is the directory of one of %d members of an etcd cluster: the others may have later writes, "+
-		"and muster can't be a member beside them", s.Node.DataDir, len(etcd.Members)), advice...)
+	err := fmt.Errorf("%s is the directory of one of %d members of an etcd cluster: the others may have later writes, "+
+		"and muster can't be a member beside them", s.Node.DataDir, len(etcd.Members))
+	return &Refusal{Err: err, Kind: ErrCluster, Advice: strings.Join(advice, "\n")}
 }
 
 // initialCluster lists the members of etcd that have started, as the flag --initial-cluster does.
@@ -216,8 +220,9 @@ func (s Start) restoreCommand(source string, flags ...string) string {
 // path returns the absolute path of a file in the data directory.
 func (s Start) path(name string) string { return absolute(filepath.Join(s.Node.DataDir, name)) }
 
+// absolute returns the absolute form of a path, or "" for "".
 func absolute(path string) string {
-	if abs, err := filepath.Abs(path); err == nil {
+	if abs, err := filepath.Abs(path); err == nil && path != "" {
 		return abs
 	}
 	return path

@@ -30,6 +30,10 @@ type Cluster struct {
 	Self    uint64
 }
 
+// firstIndex is the index after which a new log begins. It is above the end of any log that etcd has written from index 1.
+// If etcd 3.5 finds such an old log, perhaps through --wal-dir, it therefore applies none of it to the new database.
+const firstIndex = 1_000_000_000_000
+
 // Create completes the data directory of a member of a new cluster, as `etcdutl snapshot restore` does. The directory
 // must have a [Database] without members and without the checksum of a snapshot file. Create writes the log to walDir.
 // All files are durable on return.
@@ -38,7 +42,7 @@ type Cluster struct {
 // would send a member that joins later only the log, which lacks the data.
 func Create(dir, walDir string, c Cluster) error {
 	ids := slices.Sorted(maps.Keys(c.Members))
-	term, last := new(uint64(1)), new(uint64(len(ids)))
+	term, last := new(uint64(1)), new(firstIndex+uint64(len(ids)))
 	conf := &raftpb.ConfState{Voters: ids}
 
 	var log segment
@@ -47,7 +51,8 @@ func Create(dir, walDir string, c Cluster) error {
 	log.add(snapshotRecord, marshal(&walpb.Snapshot{Index: new(uint64(0)), Term: new(uint64(0))}))
 	for i, id := range ids {
 		add := marshal(&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: &id, Context: c.encodeMember(id)})
-		log.add(entryRecord, marshal(&raftpb.Entry{Type: raftpb.EntryConfChange.Enum(), Term: term, Index: new(uint64(i + 1)), Data: add}))
+		index := firstIndex + uint64(i+1)
+		log.add(entryRecord, marshal(&raftpb.Entry{Type: raftpb.EntryConfChange.Enum(), Term: term, Index: &index, Data: add}))
 	}
 	log.add(stateRecord, marshal(&raftpb.HardState{Term: term, Vote: &ids[0], Commit: last}))
 	log.add(snapshotRecord, marshal(&walpb.Snapshot{Index: last, Term: term, ConfState: conf}))

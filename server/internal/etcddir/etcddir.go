@@ -60,6 +60,7 @@ type Dir struct {
 	HasV2Keys bool
 
 	LastTerm, LastIndex uint64 // of the last entry of the log
+	WALDir              string // the argument of Open
 
 	path    string
 	db      *bolt.DB
@@ -71,7 +72,7 @@ type Dir struct {
 // Open reads a data directory. walDir is the value of etcd's flag --wal-dir, and may be "". The
 // errors are [ErrRunning], [ErrLog], [etcdsnap.ErrDamaged] and those of the file system.
 func Open(path, walDir string) (*Dir, error) {
-	d := &Dir{path: path}
+	d := &Dir{path: path, WALDir: walDir}
 	stored, err := d.readDatabase()
 	if err == nil {
 		if err = d.readLog(walDir, stored); err != nil {

@@ -34,6 +34,12 @@ func findSegments(dir, walDir string) ([]string, error) {
 	return inGiven, nil
 }
 
+// HasLog reports whether a directory may have files of etcd's log.
+func HasLog(walDir string) bool {
+	paths, err := listSegments(walDir)
+	return len(paths) > 0 || err != nil
+}
+
 func listSegments(dir string) (paths []string, err error) {
 	files, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {

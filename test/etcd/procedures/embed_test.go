@@ -68,10 +68,20 @@ func embedOneMember(c *cluster) {
 
 func embedOnlyTheDirectory(c *cluster) {
 	m := c.stoppedEtcd()
-	s := c.embed(server.Config{Listen: m.Client, Node: muster.Config{DataDir: m.Dir, PeerListen: m.Peer, Single: true}})
+	cfg := server.Config{Listen: m.Client, Node: muster.Config{DataDir: m.Dir, PeerListen: m.Peer, Single: true}}
+	s := c.embed(cfg)
 	m.replaceValue("etcd", "muster")
 	c.check(s.Close())
 	m.expectFenced()
+
+	c.shell("cd " + m.Dir + " && rm -r member")
+	if _, err := server.Start(c.Context(), cfg); !errors.Is(err, muster.ErrData) {
+		c.Fatalf("without the stub, the start gives %v", err)
+	}
+	c.shell("cd " + m.Dir + " && mv etcd-before-*/member .")
+	if _, err := server.Restore(m.Dir, m.Dir, server.RestoreOptions{}); !errors.Is(err, muster.ErrData) {
+		c.Fatalf("the restore of outdated files gives %v", err)
+	}
 }
 
 func embedCluster(c *cluster) {
@@ -85,12 +95,12 @@ func embedCluster(c *cluster) {
 	c.stopAll(all...)
 	for _, m := range all {
 		cfg := m.fileConfig(all...)
-		if _, err := server.Start(c.Context(), cfg); !errors.Is(err, muster.ErrData) || !strings.Contains(err.Error(), "Stop etcd on all") {
+		if _, err := server.Start(c.Context(), cfg); !errors.Is(err, server.ErrEtcdCluster) || !strings.Contains(err.Error(), "Stop etcd on all") {
 			c.Fatalf("the start on one of three members gives %v", err)
 		}
 		_, err := server.Restore(m.Dir, m.Dir, server.RestoreOptions{Name: m.Name, Cluster: cfg.Node.Cluster, Seeds: strings.Join(seeds, ",")})
 		c.check(err)
-		c.embed(m.fileConfig(all...))
+		c.embed(cfg)
 	}
 	all[2].replaceValue("etcd", "muster")
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -28,6 +27,7 @@ func TestSwapBack(t *testing.T) {
 		{name: "a cluster", steps: exportCluster},
 		{name: "a cluster whose members differ", steps: exportDifferingMembers},
 		{name: "with a log elsewhere", steps: exportWithWALDir},
+		{name: "with the old log", steps: exportAndKeepOldLog},
 	}
 	for i := range procedures {
 		procedures[i].musterOnly = "it changes between etcd and muster"
@@ -218,20 +218,38 @@ func exportDifferingMembers(c *cluster) {
 }
 
 func exportWithWALDir(c *cluster) {
-	for _, walDir := range []func(*member) string{
-		func(m *member) string { return m.Dir + ".wal" },
-		func(m *member) string { return m.Dir + "/member/wal" },
-	} {
+	for _, walDir := range []string{".wal", "/member/wal"} {
 		m := c.founders(1)[0]
-		flag := "--wal-dir=" + walDir(m)
+		flag := "--wal-dir=" + m.Dir + walDir
 		m.runAs(etcdKind(), "", "etcd", flag)
-		m.runAs(system.Muster, "etcd", "muster", flag)
+		m.runAs(system.Muster, "etcd", "first", flag)
+		m.runAs(system.Muster, "first", "muster") // muster doesn't need the flag, but the export does
 		m.expectFenced(flag)
-		m.export()
-		if files, err := os.ReadDir(walDir(m)); len(files) != 1 {
-			c.Fatalf("the log has %d files: %v", len(files), err)
+		if walDir == ".wal" {
+			_, err := c.tool("muster", "export-etcd", "--data-dir="+m.Dir)
+			c.shell(regexp.MustCompile(`(?m)^  mv .*`).FindString(fmt.Sprint(err)))
 		}
+		m.export()
 		m.runAs(etcdKind(), "muster", "etcd again", flag)
 		m.runAs(system.Muster, "etcd again", "end", flag)
 	}
+}
+
+// etcd may refuse to start, but it must not apply its old log to the exported data.
+func exportAndKeepOldLog(c *cluster) {
+	m := c.stoppedEtcd()
+	m.runAs(system.Muster, "etcd", "muster")
+	oldLog := m.etcdFiles() + "/wal"
+	m.export()
+	m.start("--wal-dir=" + oldLog)
+	c.await("etcd ends or serves", func() error {
+		out, err := m.tryCtl("get", "key", "--print-value-only", "--command-timeout=1s", "--dial-timeout=1s")
+		if err == nil && out != "muster\n" {
+			c.Fatalf("the key has %q", out)
+		}
+		if !m.Running() {
+			return nil
+		}
+		return err
+	})
 }

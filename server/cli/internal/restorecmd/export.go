@@ -37,7 +37,7 @@ and values. If the command is interrupted, repeat it.`,
 	out := output.NewPrinter(p.Out, flags)
 	dir := flags.String("data-dir", "", "data directory of the stopped member")
 	members := flags.String("initial-cluster", "", "all voters as NAME=URL,... if etcd's peer URLs differ from those of the last start")
-	flags.StringVar(&opt.WALDir, "wal-dir", "", "etcd's --wal-dir (default: its value at the last start)")
+	flags.StringVar(&opt.WALDir, "wal-dir", "", "etcd's --wal-dir (default: the value that muster was last given)")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if *dir == "" {
 			return exit.Usagef("--data-dir is missing: it names the data directory of the stopped member")
@@ -74,6 +74,9 @@ func printExport(w io.Writer, dir string, r *etcddata.Exported) {
 	output.Field(w, "revision", "%d", r.Revision)
 	output.Field(w, "cluster ID", "%s", r.ClusterID)
 	output.Field(w, "members", "%s", strings.Join(r.Members, ", "))
+	if r.WALDir != "" {
+		output.Field(w, "--wal-dir", "%s", r.WALDir)
+	}
 	output.Field(w, "last entry", "term %d, index %d", r.LastTerm, r.LastIndex)
 	output.Printf(w, "\n%s is now the data directory of the etcd member %s. muster's files are in\n%s.\n", dir, r.Name, r.MovedTo)
 	if len(r.Members) > 1 {

@@ -159,7 +159,9 @@ func watchWidget(t *testing.T, env *envtest.Environment) {
 	informer, err := informers.GetInformer(ctx, newWidget(""))
 	must(t, err)
 	events := make(chan string, 10)
-	send := func(verb string, w any) { events <- verb + " " + w.(*unstructured.Unstructured).Object["color"].(string) }
+	send := func(verb string, w any) {
+		events <- verb + " " + w.(*unstructured.Unstructured).Object["color"].(string)
+	}
 	_, err = informer.AddEventHandler(toolscache.ResourceEventHandlerFuncs{
 		AddFunc:    func(w any) { send("add", w) },
 		UpdateFunc: func(_, w any) { send("update", w) },
