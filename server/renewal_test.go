@@ -467,7 +467,10 @@ func TestUncommittedChangeOfUsersDoesNotCount(t *testing.T) {
 				old := lt.Leader()
 				conn := old.Conn()
 				lt.Net.Partition([]string{old.Name, servertest.ClientHost})
-				lt.send(func(conn *grpc.ClientConn) { pb.NewAuthClient(conn).AuthDisable(lt.root, &pb.AuthDisableRequest{}) })
+				pending, giveUp := context.WithCancel(lt.root)
+				lt.send(func(conn *grpc.ClientConn) { pb.NewAuthClient(conn).AuthDisable(pending, &pb.AuthDisableRequest{}) })
+				// A member sends a command to the next leader while its caller still waits, and it would then be committed.
+				giveUp()
 				refuses := func() {
 					if ttl, err := renewOnce(lt.t.Context(), conn, 1); err == nil {
 						lt.t.Errorf("a caller without a user has renewed the lease: %d", ttl)
