@@ -76,7 +76,7 @@ func (c *Config) markNewCluster(fs fsys.FS, node *muster.Config) {
 	next := node.OnEvent
 	node.OnEvent = func(e event.Event) {
 		if f, ok := e.(event.Founded); ok && !f.Restored && c.AutoCompaction.Initial {
-			if err := compaction.Mark(fs, node.DataDir); err != nil && node.Logger != nil {
+			if err := compaction.Mark(fs, node.DataDir, f.Cluster); err != nil && node.Logger != nil {
 				node.Logger.Warn("can't record the initial retention, so the cluster may keep all history", "err", err)
 			}
 		}

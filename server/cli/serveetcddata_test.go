@@ -281,3 +281,26 @@ func TestInspectLeavesNoIncompleteRecord(t *testing.T) {
 		}
 	})
 }
+
+// A restore must not delete history, even if the previous cluster in the directory was founded with a retention.
+func TestRestoreInPlaceEndsTheInitialRetention(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		m := newEtcdMember(t, "a")
+		compacts := func() bool {
+			m.running = start(t, "serve", "--single", "--name", m.name, "--data-dir", m.dir, "--listen", m.client, "--peer-listen", m.peer,
+				"--initial-auto-compaction-retention=1h")
+			m.await("written", "put", "key", "value")
+			time.Sleep(time.Second)
+			m.stop()
+			return strings.Contains(m.running.stderr.String(), "so it compacts its history")
+		}
+		if !compacts() {
+			t.Fatal("the new cluster keeps all history")
+		}
+		m.importInPlace(exit.OK)
+		if compacts() {
+			t.Fatal("the restored cluster compacts")
+		}
+	})
+}

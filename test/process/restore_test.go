@@ -210,7 +210,7 @@ func TestRestoredClusterHasNoInitialRetention(t *testing.T) {
 	}
 	serveOneHistory(t, "monday", ms...)
 	for _, m := range ms {
-		if _, err := os.Stat(filepath.Join(m.dir, "compacts")); err == nil {
+		if marks, _ := filepath.Glob(filepath.Join(m.dir, "compacts*")); len(marks) > 0 {
 			t.Errorf("%s compacts the restored history", m.name)
 		}
 	}

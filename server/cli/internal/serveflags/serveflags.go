@@ -332,7 +332,10 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	}
 	if f.set.Changed("root-password-file") { // an empty name must not turn authentication off
 		b, err := textfile.ReadLimited(f.rootPasswordFile, textfile.MaxSettings)
-		if cfg.Auth.RootPassword = strings.TrimRight(string(b), "\r\n"); err != nil || cfg.Auth.RootPassword == "" {
+		if err == nil {
+			b, err = textfile.Unmark(b)
+		}
+		if cfg.Auth.RootPassword = strings.Trim(string(b), "\r\n"); err != nil || cfg.Auth.RootPassword == "" {
 			return cfg, wording.Errorf("{--root-password-file}: %w", cmp.Or(err, errors.New("the file is empty")))
 		}
 	}

@@ -49,7 +49,9 @@ func TestRootPasswordFile(t *testing.T) {
 			t.Errorf("the missing file %q is accepted", name)
 		}
 	}
-	for content, want := range map[string]string{" a:b $c\r\n": " a:b $c", "\n": "", "": ""} {
+	for content, want := range map[string]string{
+		" a:b $c\r\n": " a:b $c", "\ufeff\nab\n\n": "ab", "\xff\xfea\x00b\x00\r\x00\n\x00": "ab", "\n": "", "": "",
+	} {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}

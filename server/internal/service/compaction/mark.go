@@ -11,18 +11,21 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// markFile is an empty file in the data directory. It says that the cluster was founded without data, and with an
-// initial retention. It is not replicated state, so that members of earlier releases can serve in such a cluster.
-const markFile = "compacts"
-
-// Mark records in a data directory that its cluster was founded with an initial retention.
-func Mark(fs fsys.FS, dataDir string) error {
-	return fsys.WriteFile(fs, filepath.Join(dataDir, markFile), func(fsys.File) error { return nil })
+// markFile returns the path of an empty file, which says that a cluster was founded without data, and with an initial
+// retention. The name has the cluster's ID, because a restore may put another cluster into the same directory. The
+// mark is not replicated state, so that members of earlier releases can serve in such a cluster.
+func markFile(dataDir string, id cluster.ClusterID) string {
+	return filepath.Join(dataDir, "compacts-"+id.String())
 }
 
-// checkMark returns an error unless this member has the mark.
+// Mark records in a data directory that a cluster was founded with an initial retention.
+func Mark(fs fsys.FS, dataDir string, id cluster.ClusterID) error {
+	return fsys.WriteFile(fs, markFile(dataDir, id), func(fsys.File) error { return nil })
+}
+
+// checkMark returns an error unless this member has the mark of its cluster.
 func checkMark(m *service.Member) error {
-	_, err := m.Files().Stat(filepath.Join(m.DataDir, markFile))
+	_, err := m.Files().Stat(markFile(m.DataDir, m.Node.Status().ClusterID))
 	return err
 }
 
@@ -36,7 +39,7 @@ func awaitMark(ctx context.Context, m *service.Member) bool {
 		for _, other := range m.Node.Status().Members {
 			asking, cancel := context.WithTimeout(ctx, m.RequestTimeout)
 			if _, err := m.Node.Ask(asking, other.ID, []byte{service.CompactionRequest}); err == nil && other.NodeRole != cluster.Witness {
-				_ = Mark(m.Files(), m.DataDir) // the next round tries again
+				_ = Mark(m.Files(), m.DataDir, m.Node.Status().ClusterID) // the next round tries again
 			}
 			cancel()
 		}
