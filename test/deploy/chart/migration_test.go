@@ -164,8 +164,19 @@ func databaseMoves(t *testing.T, r *release) {
 		r.kubectl("delete pvc -l app.kubernetes.io/name=muster,app.kubernetes.io/instance=app")
 
 		a.helm(one + "migration.step=follow")
-		advice := a.refused(one+"migration.step=switch", "so set name=muster")
-		a.helm(one + "migration.step=switch " + strings.Fields(advice[strings.LastIndex(advice, "name="):])[0])
+		a.refused(one+"migration.step=switch", "so set name=muster")
+
+		// A switch that fails leaves the clients on etcd, and can be repeated.
+		repair := r.breakPod("app-muster-0")
+		a.refused(one+"migration.step=switch name=muster", "pre-upgrade hooks failed")
+		if _, running := a.etcdPods(); running != 1 || !strings.Contains(r.kubectl("get configmap client -o yaml"), "app-etcd-0") {
+			t.Error("the failed switch has taken etcd from its clients")
+		}
+		repair()
+		await(t, func() error {
+			_, err := a.try(one + "migration.step=switch name=muster")
+			return err
+		})
 		a.awaitNoEtcd()
 		r.settle(1, 1)
 	})

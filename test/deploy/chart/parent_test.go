@@ -64,14 +64,13 @@ func (a *app) helm(values string) {
 	check(a.t, err)
 }
 
-// refused checks that helm refuses the values with the given reason. It returns the message.
-func (a *app) refused(values, reason string) string {
+// refused checks that helm refuses the values with the given reason.
+func (a *app) refused(values, reason string) {
 	a.t.Helper()
 	out, err := a.try(values)
 	if err == nil || !strings.Contains(out, reason) {
 		a.t.Fatalf("%s: got error %v, want one about %q", values, err, reason)
 	}
-	return out
 }
 
 // config returns the endpoints and the password that the parent chart gives to its program.
