@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/servecmd"
+	"github.com/musterhq/muster/server/cli/internal/snapshotcmd"
 	"github.com/musterhq/muster/server/internal/config"
 )
 
@@ -38,13 +39,16 @@ func Main() {
 	os.Exit(int(runAs(p, os.Args[0], os.Args[1:])))
 }
 
-// run executes a command line.
-func run(p *process.Process, args []string) exit.Code {
+// run executes a command line of muster.
+func run(p *process.Process, args []string) exit.Code { return execute(p, rootCommand, args) }
+
+// execute executes a command line of the program whose root command newRoot returns.
+func execute(p *process.Process, newRoot func(*process.Process) *cobra.Command, args []string) exit.Code {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	out, ctx := process.NewCheckedOutput(ctx, process.Unchecked(p.Out))
 	p.Out, args = out, client.WithSwitchValues(servecmd.EtcdArgs(args))
-	root := rootCommand(p)
+	root := newRoot(p)
 	parsed := false // flags and arguments are correct
 	root.PersistentPreRun = func(*cobra.Command, []string) { parsed = true }
 	root.SetArgs(args)
@@ -69,6 +73,9 @@ func run(p *process.Process, args []string) exit.Code {
 // runAs executes a command line whose meaning depends on the name of the program. For
 // example, a link named etcd runs `muster serve --etcd-flags`.
 func runAs(p *process.Process, program string, args []string) exit.Code {
+	if container.Name(program) == "etcdutl" {
+		return execute(p, snapshotcmd.Etcdutl, args)
+	}
 	args, external := container.Command(program, args, p.Env)
 	if !external {
 		return run(p, args)
@@ -77,6 +84,6 @@ func runAs(p *process.Process, program string, args []string) exit.Code {
 	if err == nil {
 		err = syscall.Exec(path, args, os.Environ())
 	}
-	p.PrintError(exit.WithHint(err, "The image contains muster, etcd and etcdctl, but no shell."))
+	p.PrintError(exit.WithHint(err, "The image contains muster, etcd, etcdctl and etcdutl, but no shell."))
 	return exit.Usage
 }

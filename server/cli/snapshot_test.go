@@ -180,3 +180,37 @@ func TestSnapshotFormatsAndPipes(t *testing.T) {
 		}
 	})
 }
+
+// Kubernetes' manual writes etcdutl's flags before the command. etcdutl's other commands must not
+// run the commands of muster that have the same name.
+func TestUnderTheNameEtcdutl(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		file, dir := filepath.Join(t.TempDir(), "snapshot.db"), filepath.Join(t.TempDir(), "restored")
+		addr, _ := alone(t, "n1", t.TempDir())
+		runCommand(t, nil, "put", "a", "1", "--endpoint", addr)
+		runCommand(t, nil, "snapshot", "save", file, "--endpoint", addr)
+		for _, tt := range []struct {
+			line, says string
+			code       exit.Code
+		}{
+			{"snapshot status " + file, ", 2, 1, ", exit.OK},
+			{"--write-out=table snapshot status " + file, "REVISION", exit.OK},
+			{"-w json snapshot status " + file, `"revision":2`, exit.OK},
+			{"--data-dir " + dir + " snapshot restore " + file, "revision", exit.OK},
+			{"version", "etcdutl version: " + server.EtcdVersion, exit.OK},
+			{"defrag --data-dir " + dir, "muster frees the space", exit.Usage},
+			{"migrate --data-dir " + dir, `unknown command "migrate" for "etcdutl"`, exit.Usage},
+		} {
+			var out strings.Builder
+			code := runAs(&process.Process{Out: &out, Err: &out}, "/usr/local/bin/etcdutl", strings.Fields(tt.line))
+			if code != tt.code || !strings.Contains(out.String(), tt.says) {
+				t.Errorf("etcdutl %s: code %d, want %d and %q\n%s", tt.line, code, tt.code, tt.says, &out)
+			}
+		}
+		addr, _ = alone(t, "default", dir)
+		if _, out, errs := runCommand(t, nil, "get", "a", "--endpoint", addr); !strings.Contains(out, "1") {
+			t.Errorf("the restored member lacks the key: %s%s", out, errs)
+		}
+	})
+}

@@ -24,12 +24,15 @@ const (
 // Inside reports whether env is the environment of a container of the image.
 func Inside(env map[string]string) bool { return env["MUSTER_CONTAINER"] == "true" }
 
+// Name returns the name of a program, without its directory and without ".exe".
+func Name(program string) string { return strings.TrimSuffix(filepath.Base(program), ".exe") }
+
 // Command translates a command line. The image has several symbolic links to muster, and
 // each name selects a command. Command returns the arguments for muster. If external is
 // true, it returns the command line of another program instead.
 func Command(program string, args []string, env map[string]string) (_ []string, external bool) {
 	onlyFlags := len(args) == 0 || strings.HasPrefix(args[0], "-")
-	switch strings.TrimSuffix(filepath.Base(program), ".exe") {
+	switch Name(program) {
 	case "etcd", "run.sh":
 		if onlyFlags {
 			return slices.Concat([]string{"serve", "--etcd-flags"}, args), false
@@ -43,7 +46,7 @@ func Command(program string, args []string, env map[string]string) (_ []string, 
 			return []string{"serve"}, false
 		case onlyFlags:
 			return Command("etcd", args, env)
-		case strings.Contains(args[0], "/") || slices.Contains([]string{"muster", "etcd", "etcdctl", "sh", "bash"}, args[0]):
+		case strings.Contains(args[0], "/") || slices.Contains([]string{"muster", "etcd", "etcdctl", "etcdutl", "sh", "bash"}, args[0]):
 			return args, true
 		}
 	}

@@ -28,6 +28,7 @@ func TestCommand(t *testing.T) {
 		{line: "entrypoint --help", want: "--help"},
 		{line: "entrypoint serve --single", want: "serve --single"},
 		{line: "entrypoint etcdctl version", want: "etcdctl version", external: true},
+		{line: "entrypoint etcdutl version", want: "etcdutl version", external: true},
 		{line: "entrypoint /usr/local/bin/etcd", want: "/usr/local/bin/etcd", external: true},
 	} {
 		line := strings.Fields(tt.line)

@@ -1,4 +1,4 @@
-// Package snapshotcmd implements `muster snapshot`.
+// Package snapshotcmd implements `muster snapshot`, and the same commands under the name etcdutl.
 package snapshotcmd
 
 import (
@@ -18,6 +18,6 @@ func Snapshot(p *process.Process) *cobra.Command {
 It has etcd's format, so both ` + "`muster restore` and `etcdutl snapshot restore`" + `
 create a new cluster from it. For regular backups, see ` + "`muster help backup`.\n\n" + usage.WhichCommand,
 	}
-	cmd.AddCommand(restorecmd.SnapshotRestore(p), saveCommand(p), statusCommand(p))
+	cmd.AddCommand(restorecmd.SnapshotRestore(p), saveCommand(p), statusCommand(p, "table"))
 	return cmd
 }

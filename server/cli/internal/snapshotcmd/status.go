@@ -17,7 +17,8 @@ import (
 	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
-func statusCommand(p *process.Process) *cobra.Command {
+// statusCommand returns the command `snapshot status`. format is the default of --write-out.
+func statusCommand(p *process.Process, format string) *cobra.Command {
 	var opt snapshot.Options
 	var writeOut string
 	cmd := &cobra.Command{
@@ -32,7 +33,7 @@ or twice as much unless FILE is the plain snapshot.
 	}
 	out := output.NewPrinter(p.Out, cmd.Flags())
 	snapshotfile.AddReadFlags(cmd.Flags(), &opt)
-	cmd.Flags().StringVarP(&writeOut, "write-out", "w", "table",
+	cmd.Flags().StringVarP(&writeOut, "write-out", "w", format,
 		"format of the output, as for etcdutl: table, simple, json or fields")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		printText := statusFormats[writeOut]
