@@ -11,14 +11,14 @@ import (
 )
 
 func TestReleaseIsComplete(t *testing.T) {
-	targets := []string{"linux_amd64.tar.gz", "image_amd64.tar"}
+	targets := []string{"linux_amd64.tar.gz", "image_amd64.tar", "kubeadm_amd64.tar"}
 	files := []string{
 		"muster_" + version + "_amd64.deb", "muster-" + version + "-1.x86_64.rpm", "muster-" + version + ".tgz",
 		"muster.yaml", "compose.yaml", "compose-prometheus.yaml", "alerts.yaml", "dashboard.json", "prometheus.yaml",
 	}
 	if os.Getenv("QUICK") == "" {
 		targets = append(targets, "linux_arm64.tar.gz", "image_arm64.tar", "darwin_amd64.tar.gz", "darwin_arm64.tar.gz", "windows_amd64.zip", "windows_arm64.zip")
-		targets = append(targets, "linux_armv5.tar.gz")
+		targets = append(targets, "linux_armv5.tar.gz", "kubeadm_arm64.tar")
 		files = append(files, "muster_"+version+"_arm64.deb", "muster-"+version+"-1.aarch64.rpm")
 	}
 	for _, target := range targets {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/server"
 )
 
 const image = "ghcr.io/musterhq/muster:" + version
@@ -102,6 +103,36 @@ client-transport-security: {cert-file: /files/cert, key-file: /files/key, truste
 			}
 		})
 	}
+}
+
+// The image for kubeadm has the name and the paths that kubeadm and Kubernetes' manual expect, and
+// works on files that only root can use. test/deploy/kubeadm runs such an image with kubeadm.
+func TestImageForKubeadm(t *testing.T) {
+	if !withPodman(t) {
+		return
+	}
+	name := "ghcr.io/musterhq/muster/etcd:" + server.EtcdVersion + "-muster." + strings.Replace(version, "-", "_", 1)
+	contains(t, run(t, "podman", "load", "-i", dist(t, "muster_"+version+"_kubeadm_"+runtime.GOARCH+".tar")), name)
+	run(t, "mkdir", "-m", "700", "/run/etcd")
+	start := func(container, dir string) (exec string) {
+		// In kubeadm's pod, the root directory is writable.
+		startContainer(t, container, "--read-only=false --network none -v /run/etcd:/var/lib/etcd --entrypoint etcd "+name+" --data-dir="+dir)
+		awaitHealthy(t, container)
+		return "exec " + container + " /usr/local/bin/"
+	}
+	exec := start("first", "/var/lib/etcd/first")
+	for _, step := range []struct{ command, want string }{
+		{"etcdctl endpoint health", "is healthy"},
+		{"etcdctl put greeting hello", "OK"},
+		{"etcdctl member list", "started"},
+		{"etcdctl defrag", "Finished defragmenting"},
+		{"etcdctl snapshot save /var/lib/etcd/snapshot.db", "Snapshot saved"},
+		{"etcdutl --write-out=table snapshot status /var/lib/etcd/snapshot.db", "REVISION"},
+		{"etcdutl --data-dir /var/lib/etcd/second snapshot restore /var/lib/etcd/snapshot.db", "revision"},
+	} {
+		await(t, step.want, command(podman(exec+step.command)...))
+	}
+	await(t, "hello", command(podman(start("second", "/var/lib/etcd/second")+"etcdctl get greeting")...))
 }
 
 func TestImageExplainsWhyItDoesNotStart(t *testing.T) {

@@ -1,6 +1,8 @@
 // Command image builds muster's container image without a daemon or a base image. It
 // writes an archive for `docker load` and `podman load`. The same input always produces
 // the same archive.
+//
+// With -kubeadm, it builds the image for kubeadm, which has the same files.
 package main
 
 import (
@@ -14,6 +16,7 @@ import (
 	"os"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -25,7 +28,9 @@ import (
 )
 
 var (
-	tag      = flag.String("tag", "", "name and version of the image")
+	repo     = flag.String("repository", "", "name of the image, without a tag")
+	version  = flag.String("version", "", "version of muster")
+	kubeadm  = flag.String("kubeadm", "", "build the image for kubeadm, whose tag begins with this version of etcd")
 	arch     = flag.String("arch", "amd64", "architecture of the programs")
 	commit   = flag.String("commit", "", "commit that was built")
 	epoch    = flag.Int64("time", 0, "time of the commit, in Unix seconds")
@@ -46,8 +51,9 @@ const (
 // links maps symbolic links to their targets. muster selects a command by the name of
 // the link: see server/cli/internal/container.
 var links = map[string]string{
-	entrypoint:            binMuster,
-	"/usr/local/bin/etcd": binMuster,
+	entrypoint:               binMuster,
+	"/usr/local/bin/etcd":    binMuster,
+	"/usr/local/bin/etcdutl": binMuster,
 
 	"/opt/bitnami/etcd/bin/etcd":               binMuster,
 	"/opt/bitnami/etcd/bin/etcdctl":            binEtcdctl,
@@ -72,7 +78,13 @@ func main() {
 }
 
 func run() error {
-	ref, err := name.NewTag(*tag)
+	tag, settings := *repo+":"+*version, config()
+	if *kubeadm != "" {
+		// kubeadm appends /etcd to the repository. Its files belong to root, and it mounts the data directory.
+		tag = *repo + "/etcd:" + kubeadmTag(*kubeadm, *version)
+		settings.User, settings.WorkingDir, settings.Volumes = "0:0", "/", nil
+	}
+	ref, err := name.NewTag(tag)
 	if err != nil {
 		return err
 	}
@@ -86,7 +98,7 @@ func run() error {
 		return err
 	}
 	image, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{
-		OS: "linux", Architecture: *arch, Created: created, RootFS: v1.RootFS{Type: "layers"}, Config: config(ref.TagStr()),
+		OS: "linux", Architecture: *arch, Created: created, RootFS: v1.RootFS{Type: "layers"}, Config: settings,
 	})
 	if err != nil {
 		return err
@@ -97,7 +109,17 @@ func run() error {
 	return tarball.WriteToFile(*output, ref, image)
 }
 
-func config(version string) v1.Config {
+// kubeadmTag returns the tag of the image for kubeadm, such as 3.7.3-muster.0.5.0.
+//
+// kubeadm reads the tag as a semantic version of etcd. It chooses etcd's flags by it, and an upgrade
+// keeps the running image if that has a higher version. So the tag begins with the version of etcd,
+// and sorts above Kubernetes' own tags for that version, such as 3.7.3-0. A pre-release of muster
+// would sort above its release. Its suffix therefore follows "_", after which kubeadm compares nothing.
+func kubeadmTag(etcd, muster string) string {
+	return etcd + "-muster." + strings.Replace(muster, "-", "_", 1)
+}
+
+func config() v1.Config {
 	return v1.Config{
 		Entrypoint:   []string{entrypoint},
 		User:         "65532:65532",
@@ -116,7 +138,7 @@ func config(version string) v1.Config {
 			"org.opencontainers.image.description": "A replicated key-value store that speaks the etcd v3 API",
 			"org.opencontainers.image.source":      "https://github.com/musterhq/muster",
 			"org.opencontainers.image.licenses":    "Apache-2.0",
-			"org.opencontainers.image.version":     version,
+			"org.opencontainers.image.version":     *version,
 			"org.opencontainers.image.revision":    *commit,
 		},
 	}
