@@ -2,11 +2,15 @@ package process
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
@@ -52,6 +56,41 @@ func TestRemovedMemberStaysOutWithEtcdsFlags(t *testing.T) {
 	}
 	succeeds(t, ms[0], "approve", ms[2].peer)
 	voters(t, ms[2], 3)
+}
+
+// kubeadm reset empties the directory as soon as the member is removed, and once more if files are left. The member
+// is still stopping then. If it left a file, kubeadm would refuse to join that machine again.
+func TestRemovedMemberLeavesAnEmptiedDirectoryEmpty(t *testing.T) {
+	depth.Slow(t)
+	t.Parallel()
+	ms := named(t, 3)
+	for _, m := range ms {
+		m.asEtcd("new", ms...)
+	}
+	ready(t, ms...)
+	for range 2 {
+		gone := leader(t, ms)
+		ms = slices.DeleteFunc(ms, func(m *member) bool { return m == gone })
+		c := dial(t, ms...)
+		id := listed(t, c, gone).ID
+		began := time.Now()
+		eventually(t, gone.name+" is removed", func() bool {
+			_, err := c.MemberRemove(t.Context(), id)
+			return err == nil || errors.Is(err, rpctypes.ErrMemberNotFound)
+		})
+		for range 2 {
+			entries, _ := os.ReadDir(gone.dir)
+			for _, e := range entries {
+				_ = os.RemoveAll(filepath.Join(gone.dir, e.Name())) // the check below finds what remains
+			}
+		}
+		if gone.exit(); time.Since(began) < time.Second {
+			t.Errorf("%s has ended at once, so the kubelet may start it again before kubeadm stops the kubelet", gone.name)
+		}
+		if left, err := os.ReadDir(gone.dir); err != nil || len(left) > 0 {
+			t.Errorf("%s has left %v, %v", gone.name, left, err)
+		}
+	}
 }
 
 // The volumes of all members are not mounted. The value comes from a flag, a variable and a file.

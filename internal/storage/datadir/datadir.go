@@ -8,6 +8,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -278,8 +280,23 @@ func (d *Dir) Close() error {
 	if lock == nil {
 		return nil
 	}
+	d.removeLateFiles()
 	if err := lock.Close(); err != nil {
 		return fmt.Errorf("release lock of data directory %s: %w", d.path, err)
 	}
 	return nil
+}
+
+// removeLateFiles removes the files that the node has saved after somebody emptied its directory, as
+// kubeadm does with a member that it has just removed. They would keep a new node from starting there.
+func (d *Dir) removeLateFiles() {
+	names, err := d.fs.List(d.path)
+	if err != nil || slices.Contains(names, identityFile) || slices.Contains(names, logDir) {
+		return
+	}
+	for _, name := range names {
+		if slices.Contains([]string{stateFile, peersFile, keyringFile, hashesFile}, strings.TrimSuffix(name, tmpSuffix)) {
+			_ = d.fs.Remove(filepath.Join(d.path, name)) // the next Open reports a file that remains
+		}
+	}
 }

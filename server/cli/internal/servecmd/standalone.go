@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server"
@@ -78,6 +79,14 @@ func (m *standalone) supervise(ctx context.Context, srv *server.Server) (final b
 	go report(reporting, m.systemd, srv, m.log)
 	select {
 	case <-srv.Done():
+		if err := srv.Err(); m.flags.EtcdFlags && (errors.Is(err, muster.ErrRemoved) || errors.Is(err, muster.ErrDisk)) {
+			// kubeadm removes a member and empties its directory before it stops the kubelet, which would start a
+			// new node there. So end a second later, as etcd does. The node may notice the empty directory first.
+			select {
+			case <-time.After(time.Second):
+			case <-m.signals:
+			}
+		}
 		return false, endError(srv)
 	case <-m.signals:
 	}
