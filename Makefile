@@ -289,6 +289,10 @@ release-test: release ## install and run the release under systemd and Podman (n
 chart-test: bin/etcd-v3.5.21 ## test the Helm chart against a Kubernetes control plane (needs root)
 	$(DEPLOY_TEST) ./test/deploy/chart -etcd $(abspath $<)
 
+.PHONY: kubeadm-test
+kubeadm-test: bin/etcd-v3.5.21 ## follow docs/kubernetes.md with kubeadm, the kubelet and containerd (needs root)
+	$(DEPLOY_TEST) $(call depth,,-timeout 1h) ./test/deploy/kubeadm
+
 .PHONY: controlplane-test
 controlplane-test: ## test a Kubernetes control plane while events flood its store
 	$(DEPLOY_TEST) ./test/deploy/controlplane
@@ -319,7 +323,7 @@ arm-test: ## test a witness on an emulated 32-bit ARM processor (needs qemu-arm)
 	MUSTER_TEST_ARM=$(CURDIR)/bin/muster-arm $(GO) test -vet=off -count 1 ./test/process -run 32BitARM
 
 .PHONY: check-deploy
-check-deploy: console-test monitoring-test chart-test controlplane-test release-test backup-test arm-test ## the seven targets above
+check-deploy: console-test monitoring-test chart-test kubeadm-test controlplane-test release-test backup-test arm-test ## the eight targets above
 
 .PHONY: bench-etcd
 bench-etcd: ## compare the server with etcd (BENCH='-only reads,watch …'; -h tells more)
