@@ -216,8 +216,8 @@ type AutoCompaction struct {
 	// Revisions is the number of revisions that are kept. As in etcd, compaction runs
 	// every five minutes.
 	Revisions int64
-	// Initial limits the setting to a cluster that was founded with it, and without data. An older, restored or
-	// imported cluster keeps its history. So Initial suits a default that also reaches existing installations.
+	// Initial limits the setting to a cluster that was founded with it, and without data. An older, restored,
+	// imported or migrated cluster keeps its history. So Initial suits a default that also reaches existing installations.
 	Initial bool
 }
 

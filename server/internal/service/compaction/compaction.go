@@ -19,7 +19,7 @@ import (
 
 // Service returns the service that compacts the history on the same schedule as etcd. It keeps the
 // revisions of a period or, if that is 0, a number of revisions. If both are 0, it compacts nothing. If initial
-// is set, it compacts only in a cluster whose founders have called [Mark].
+// is set, it compacts only in a cluster whose founders have called [Mark], and to which no data was migrated.
 func Service(m *service.Member, period time.Duration, revisions int64, initial bool) service.Service {
 	requests := map[byte]muster.RequestHandler{
 		service.CompactionRequest: func(context.Context, cluster.NodeID, []byte) ([]byte, error) { return nil, checkMark(m) },
@@ -28,6 +28,7 @@ func Service(m *service.Member, period time.Duration, revisions int64, initial b
 		return service.Service{Requests: requests}
 	}
 	c := &compactor{period: period, revisions: revisions, node: m.Node, store: m.Store, timeout: m.RequestTimeout, log: m.Log}
+	c.initial = initial
 	c.avoidWrites = func() bool { return m.Node.Status().AvoidWrites }
 	s := c.service()
 	s.Requests, s.Run = requests, func(ctx context.Context) {
@@ -41,6 +42,7 @@ func Service(m *service.Member, period time.Duration, revisions int64, initial b
 type compactor struct {
 	period    time.Duration
 	revisions int64
+	initial   bool // see Service
 
 	node  service.Proposer
 	store interface {
@@ -120,6 +122,9 @@ func (c *compactor) compact(ctx context.Context, rev int64) bool {
 		return true
 	}
 	if c.store.Migration().ReadOnly() { // only etcd may compact, and the migration copies that
+		return false
+	}
+	if c.initial && c.store.Migration().Phase != "" { // the history is from an older cluster
 		return false
 	}
 	if c.avoidWrites != nil && c.avoidWrites() {
