@@ -3,6 +3,8 @@
 package chart
 
 import (
+	"errors"
+	"os"
 	"strings"
 	"testing"
 )
@@ -49,6 +51,11 @@ func TestBitnamiValuesAreHonoured(t *testing.T) {
 		{gateway, "auth.rbac.create=null", "--root-password-file", ""}, // Bitnami's default
 		{gateway, "auth.rbac.create=true auth.rbac.existingSecret=own", `secretName: "own"`, "etcd-root-password: "},
 		{gateway, "sidecars=null command= disasterRecovery.enabled=false persistence.accessModes={ReadWriteOnce}", image, ""},
+		{database, "config.auto-compaction-retention=24h", "--auto-compaction-retention=24h", "--auto-compaction-mode"},
+		{database, "config.auto-compaction-retention=5000", "--auto-compaction-mode=revision", ""},
+		{gateway, "logLevel=fatal", "--log-level=error", ""},
+		{gateway, "podLabels.release=x{{.Release.Name}}", "release: xapp", "{{.Release"},
+		{gateway, "fullnameOverride=store", `muster/statefulset: "store"`, ""}, // so two aliases select only their own pods
 		// Without a cluster to ask, the hook keeps a switch from starting an empty cluster.
 		{gateway, "migration.step=switch autoCompactionRetention=", "pre-install,pre-upgrade", "INITIAL_AUTO_COMPACTION"},
 	} {
@@ -80,10 +87,23 @@ func TestUnsupportedBitnamiValuesAreNamed(t *testing.T) {
 		"migration.step=follow":            "needs `helm upgrade`",
 		"migration.step=finish":            "step",
 
+		"nameOverride=" + strings.Repeat("x", 49):                         "longer than 52",
 		"extraEnvVars[0].name=ETCD_ROOT_PASSWORD extraEnvVars[0].value=p": "ETCD_ROOT_PASSWORD",
 	} {
 		if out, err := renderParent(chart, values); err == nil || !strings.Contains(out, want) {
 			t.Errorf("%s: got error %v, want one about %q", values, err, want)
+		}
+	}
+}
+
+// `helm template` can't see a running release, and other names would give it new, empty volumes.
+func TestRootPasswordKeepsTheNamesOfARelease(t *testing.T) {
+	parent := parentWith(t, "gateway", chartDir)
+	check(t, errors.Join(os.Remove(parent+"/values.yaml"), os.RemoveAll(parent+"/templates")))
+	for _, value := range []string{"rootPassword=p", "existingSecret=own"} {
+		out, err := renderParent(parent, "auth.rbac."+value)
+		if err != nil || !strings.Contains(out, "--root-password-file") || strings.Contains(out, "app-etcd") {
+			t.Errorf("%s: the objects have Bitnami's names, or no password; error: %v", value, err)
 		}
 	}
 }

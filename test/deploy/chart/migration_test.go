@@ -90,6 +90,11 @@ func gatewayMoves(t *testing.T, r *release) {
 		a.awaitRefusalOfStrangers("app-muster-0.app-muster-headless")
 		a.refused(auth, "a move from etcd is under way")
 		a.helm(auth + "migration.step=follow") // as after an interruption
+
+		// Kubernetes refuses this StatefulSet, but only after the hook has switched.
+		a.refused(auth+"migration.step=switch persistence.size=20Gi", "StatefulSet")
+		a.refused(auth, "don't roll back")
+		a.refused(auth+"migration.step=follow", "don't roll back")
 		a.helm(auth + "migration.step=switch")
 		a.awaitNoEtcd()
 		r.settle(3, 3)
@@ -159,6 +164,7 @@ func databaseMoves(t *testing.T, r *release) {
 	r.writeDuring(func() {
 		// Give up once before the switch.
 		a.helm(one + "migration.step=follow")
+		r.muster("migrate", "abort")
 		run(t, "", "helm", "rollback", "app", "1", "-n", r.namespace)
 		r.awaitNoMuster()
 		r.kubectl("delete pvc -l app.kubernetes.io/name=muster,app.kubernetes.io/instance=app")

@@ -22,7 +22,10 @@ table, the same part of the values, and its path.
     {{- end }}
     {{- include "muster.applyTable" (list $root $rule ($value | default dict) (print $path ".")) }}
   {{- else }}
-    {{- $_ := set $root.muster "found" true }}
+    {{- /* A password must not rename a release that `helm template` renders. */}}
+    {{- if not (regexMatch `^auth\.rbac\.(rootPassword|existingSecret)` $path) }}
+      {{- $_ := set $root.muster "found" true }}
+    {{- end }}
     {{- if kindIs "slice" $rule }}
       {{- $defaults := rest $rule | toStrings }}
       {{- $empty := and (empty $value) (not (and (kindIs "bool" $value) (has "true" $defaults))) }}
@@ -80,6 +83,14 @@ table, the same part of the values, and its path.
       {{- $_ := set $config $flag (print $value (eq $rule "milliseconds" | ternary "ms" "")) }}
     {{- end }}
   {{- end }}
+{{- end }}
+{{- $own := (first .).muster.ownFlags }}
+{{- if and (has "auto-compaction-retention" $own) (not (has "auto-compaction-mode" $own))
+  (not (regexMatch "^[0-9.e+]+$" (toString (get $config "auto-compaction-retention")))) }}
+  {{- $_ := unset $config "auto-compaction-mode" }}{{/* a duration is no number of revisions */}}
+{{- end }}
+{{- with get (dict "warning" "warn" "dpanic" "error" "panic" "error" "fatal" "error") (toString (get $config "log-level")) }}
+  {{- $_ := set $config "log-level" . }}
 {{- end }}
 {{- with $values.maxProcs }}
   {{- $env = append $env (dict "name" "GOMAXPROCS" "value" (toString .)) }}

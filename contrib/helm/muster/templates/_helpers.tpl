@@ -14,9 +14,13 @@
 {{ if or .Values.tls.enabled (and (.Values.token).enabled (not .Values.token.plainClients)) }}https{{ else }}http{{ end }}
 {{- end }}
 
+{{/* A parent may have the chart under several aliases. Releases with muster's own names can't change their selector. */}}
 {{- define "muster.selector" -}}
 app.kubernetes.io/name: muster
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- if (.muster).bitnami }}
+muster/statefulset: {{ .muster.name | quote }}
+{{- end }}
 {{- end }}
 
 {{/* The metadata of an object, ending with its labels. The argument lists the root context and a suffix for the name. */}}

@@ -22,6 +22,15 @@ are translated, so that the parent chart sees no change. It also sets .muster:
     {{- $_ := set .muster "found" true }}
   {{- end }}
   {{- include "muster.chooseNames" . }}
+  {{- if .muster.bitnami }}
+    {{- /* Bitnami's chart expands templates in these values. */}}
+    {{- range $key, $value := pick .Values "extraEnvVars" "podAnnotations" "podLabels" "commonLabels" }}
+      {{- if contains "{{" (toJson $value) }}
+        {{- $text := kindIs "string" $value | ternary (print "v:\n" (indent 2 (toString $value))) (toYaml (dict "v" $value)) }}
+        {{- $_ := set $.Values $key (tpl $text $ | fromYaml).v }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
   {{- include "muster.choosePassword" . }}
   {{- include "muster.translateVariables" (list . $table.variables) }}
   {{- include "muster.translateImage" . }}
@@ -49,6 +58,10 @@ A release that has volumes keeps its names whatever its values are.
 {{- if and $aliased (not $step) }}
   {{- $bitnami = or (contains "replacement" (include "muster.owners" (list . $etcd)))
     (and .muster.found (not (contains "muster" (include "muster.owners" (list . $own))))) | empty | not }}
+{{- end }}
+{{- $whole := .Values.fullnameOverride | default (contains $alias .Release.Name | ternary .Release.Name (print .Release.Name "-" $alias)) }}
+{{- if and $bitnami $aliased (gt (len $whole) 52) }}
+  {{- fail (printf "the name %s is longer than 52 characters: shorten the release's name, or set fullnameOverride" $whole) }}
 {{- end }}
 {{- $service := ternary $etcd $own $bitnami }}
 {{- $_ := merge .muster (dict "bitnami" $bitnami "aliased" $aliased "etcd" $etcd "step" $step

@@ -13,10 +13,14 @@
 {{- $etcdRuns := and (contains "etcd" $etcd) (lookup "apps/v1" "StatefulSet" .Release.Namespace $m.etcd) }}
 {{- $page := "See docs/helm-migration.md." }}
 {{- $steps := "upgrade with migration.step=follow, and then with migration.step=switch." }}
-{{- if eq $step "follow" }}
-  {{- if eq $running "switch" }}
-    {{- fail (cat "migration.step: the clients have switched to muster, so keep the step at switch." $page) }}
-  {{- else if not $etcdRuns }}
+{{- /* An upgrade can fail after its hook has switched, and before it has changed the StatefulSet. */}}
+{{- $tried := and (eq $running "follow") (lookup "batch/v1" "Job" .Release.Namespace (print $m.name "-switch")) | default dict }}
+{{- $finished := and (dig "status" "succeeded" 0 $tried) (ge $tried.metadata.creationTimestamp
+  (lookup "apps/v1" "StatefulSet" .Release.Namespace $m.name).metadata.creationTimestamp) }}
+{{- if or (and $finished (ne $step "switch")) (and (eq $running "switch") (eq $step "follow")) }}
+  {{- fail (cat "migration.step: the clients have switched to muster, so keep the step at switch, and don't roll back." $page) }}
+{{- else if eq $step "follow" }}
+  {{- if not $etcdRuns }}
     {{- fail (cat "migration.step=follow needs `helm upgrade` of a release that has etcd's StatefulSet" (print $m.etcd ".") $page) }}
   {{- else if and $own (not $running) }}
     {{- fail (printf "migration.step=follow needs a new cluster, but the StatefulSet %s or its claims data-%s-N exist. %s"
@@ -24,9 +28,8 @@
   {{- end }}
 {{- else if eq $running "follow" }}
   {{- $copy := lookup "batch/v1" "Job" .Release.Namespace (print $m.name "-follow") }}
-  {{- $tried := lookup "batch/v1" "Job" .Release.Namespace (print $m.name "-switch") }}
   {{- if not $step }}
-    {{- fail (cat "a move from etcd is under way: set migration.step to follow or switch, or give up with `helm rollback`." $page) }}
+    {{- fail (cat "a move from etcd is under way: set migration.step to follow or switch, or go back." $page) }}
   {{- else if not (or (dig "status" "succeeded" 0 $copy) $tried) }}
     {{- fail (printf "migration.step=switch: the Job %s-follow has not succeeded. Read its log, and repeat migration.step=follow." $m.name) }}
   {{- end }}

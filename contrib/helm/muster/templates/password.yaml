@@ -11,7 +11,7 @@
 {{- else if and $given $stored (ne $given $stored) (or $running .muster.step) }}
   {{- fail (join "\n" (list
     "auth.rbac.rootPassword differs from the running cluster's, and a new value doesn't change the password."
-    "To change it, run these commands, and repeat the upgrade:"
+    "To change it, run these commands, and repeat the upgrade. If the cluster has the new one already, skip the first."
     (printf "  kubectl -n %s exec -it %s-0 -- muster user passwd root" .Release.Namespace .muster.name)
     (printf "  kubectl -n %s delete secret %s" .Release.Namespace $name))) }}
 {{- else if and (not $given) (not $stored) (contains "--root-password-file=" (toJson $running)) }}
@@ -20,11 +20,9 @@
 apiVersion: v1
 kind: Secret
 {{ include "muster.metadataNamed" (list . $name) }}
-  {{- if not $given }}
   annotations:
     # The volumes outlast the release, and need this password.
     helm.sh/resource-policy: keep
-  {{- end }}
 type: Opaque
 data:
   {{ .muster.password.key }}: {{ coalesce $given $stored (randAlphaNum 24) | b64enc | quote }}
