@@ -136,7 +136,7 @@ func (c *cluster) change(image string) {
 	first.configure(image)
 	for _, n := range others {
 		first.follow("member remove", "other="+n.name)
-		n.follow("mv /var/lib/etcd /var/lib/etcd.removed")
+		n.follow("/var/lib/etcd.removed-")
 	}
 	first.follow("kind: InitConfiguration")
 	if image == etcdImage {
