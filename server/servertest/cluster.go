@@ -2,6 +2,7 @@ package servertest
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -105,12 +106,13 @@ func (c *Cluster) configure(cfg *server.Config, addr string) {
 func (c *Cluster) Leader() *Member {
 	c.t.Helper()
 	var leader *Member
-	eventually.True(c.t, "the cluster has a leader", func() bool {
+	eventually.NoError(c.t, "the cluster has a leader", func() error {
 		i := slices.IndexFunc(c.Members, (*Member).leads)
-		if i >= 0 {
-			leader = c.Members[i]
+		if i < 0 {
+			return fmt.Errorf("no quorum confirms one; %d of %d members run", len(c.running()), len(c.Members))
 		}
-		return i >= 0
+		leader = c.Members[i]
+		return nil
 	})
 	return leader
 }
@@ -119,7 +121,12 @@ func (c *Cluster) Leader() *Member {
 func (c *Cluster) Followers() []*Member {
 	c.t.Helper()
 	leader := c.Leader()
-	return slices.DeleteFunc(slices.Clone(c.Members), func(m *Member) bool { return m == leader || m.Server() == nil })
+	return slices.DeleteFunc(c.running(), func(m *Member) bool { return m == leader })
+}
+
+// running returns the members that are not down.
+func (c *Cluster) running() []*Member {
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m *Member) bool { return m.Server() == nil })
 }
 
 // Partition cuts the given members off from the others, and replaces an earlier partition. Messages between the two
@@ -140,13 +147,15 @@ func (c *Cluster) Heal() {
 	c.hosts.Logf("partition: healed")
 }
 
-// WaitReady waits until each running member has caught up with a leader.
+// WaitReady waits until each running member has caught up with a leader. It fails the test if no member runs.
 func (c *Cluster) WaitReady() {
 	c.t.Helper()
-	for _, m := range c.Members {
-		if m.Server() != nil {
-			m.await("the cluster is ready", func(ctx context.Context, s *server.Server) error { return s.Ready(ctx) })
-		}
+	running := c.running()
+	if len(running) == 0 {
+		c.t.Fatal("servertest: the cluster can't become ready, because all members are down")
+	}
+	for _, m := range running {
+		m.await("the cluster is ready", func(ctx context.Context, s *server.Server) error { return s.Ready(ctx) })
 	}
 }
 

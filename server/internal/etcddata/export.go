@@ -87,6 +87,9 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 	if started.IsZero() {
 		return out, refuse(fmt.Errorf("%s has no data of muster", dir), "Give the data directory of a stopped member.")
 	}
+	if err := checkStopped(dir); err != nil {
+		return out, err
+	}
 	stored, err := muster.Inspect(dir)
 	if err != nil {
 		return out, salvage.ExplainDirectory(ctx, dir, err)

@@ -220,7 +220,7 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 		"how much history to keep: a duration such as 30m or 7d (without a unit: hours) or a number of revisions; "+
 			"0 keeps everything until a client compacts it")
 	config.DurationVar(set, &f.initialRetention, "initial-auto-compaction-retention", 0,
-		"the default of --auto-compaction-retention, but only in a cluster that was founded with this flag and without data")
+		"the default of --auto-compaction-retention, but only in a cluster that had this flag when it was founded empty")
 	set.StringVar(&f.server.SnapshotTempDir, "snapshot-temp-dir", "",
 		"directory in which snapshots for clients are prepared; needs up to three times the size of the data "+
 			"(default: inside the data directory)")
@@ -331,12 +331,8 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 		return cfg, err
 	}
 	if f.set.Changed("root-password-file") { // an empty name must not turn authentication off
-		b, err := textfile.ReadLimited(f.rootPasswordFile, textfile.MaxSettings)
-		if err == nil {
-			b, err = textfile.Unmark(b)
-		}
-		if cfg.Auth.RootPassword = strings.Trim(string(b), "\r\n"); err != nil || cfg.Auth.RootPassword == "" {
-			return cfg, wording.Errorf("{--root-password-file}: %w", cmp.Or(err, errors.New("the file is empty")))
+		if cfg.Auth.RootPassword, err = readPassword(f.rootPasswordFile); err != nil {
+			return cfg, wording.Errorf("{--root-password-file}: %w", err)
 		}
 	}
 	cfg.AutoCompaction, err = server.ParseAutoCompaction(f.compaction.mode, f.compaction.retention)
@@ -406,4 +402,22 @@ func (f *Flags) joinToken() (string, error) {
 		return "", wording.Errorf("{--join-token-file}: %s is empty", f.joinTokenFile)
 	}
 	return string(b), nil
+}
+
+// readPassword returns the only line of a file.
+func readPassword(path string) (string, error) {
+	b, err := textfile.ReadLimited(path, textfile.MaxSettings)
+	if err == nil {
+		b, err = textfile.Unmark(b)
+	}
+	password := strings.Trim(string(b), "\r\n")
+	switch err = cmp.Or(err, textfile.CheckLine(password)); {
+	case err != nil:
+		return "", err
+	case password == "":
+		return "", errors.New("the file is empty")
+	case strings.ContainsAny(password, "\r\n"):
+		return "", errors.New("the file has several lines")
+	}
+	return password, nil
 }

@@ -51,6 +51,7 @@ func TestRootPasswordFile(t *testing.T) {
 	}
 	for content, want := range map[string]string{
 		" a:b $c\r\n": " a:b $c", "\ufeff\nab\n\n": "ab", "\xff\xfea\x00b\x00\r\x00\n\x00": "ab", "\n": "", "": "",
+		"# note\nab\n": "", "a\x00b\x00": "", "caf\xe9": "",
 	} {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)

@@ -74,8 +74,8 @@ func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) err
 	// endpoints and credentials. In both cases, the status and the switch check the quotas again.
 	if !r.ReadOnly() && next.Phase != migrationstate.Finished {
 		if theirs, err := remote.listQuotas(ctx); err == nil && lacks(m.quotas(), theirs) {
-			return refusedf("%v. Set the same quotas here with `muster quota set`, and run this command again. "+
-				"Or move the source by replacing its members, which also keeps its other settings", errQuotas)
+			return refusedf("%v. Move the source by replacing its members, which also keeps its other settings.\n"+
+				"Or set the same quotas here, and run this command again:%s", errQuotas, commandsToSet(m.quotas(), theirs))
 		}
 	}
 	// These steps come last, because a required feature rules out earlier releases for good.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
 
@@ -71,6 +72,15 @@ func lacks(have, wanted []etcdsnap.Quota) bool {
 	return slices.ContainsFunc(wanted, func(q etcdsnap.Quota) bool { return !slices.Contains(have, q) })
 }
 
+// commandsToSet returns a line with a command for each of the first 20 wanted quotas that are not in have.
+func commandsToSet(have, wanted []etcdsnap.Quota) (lines string) {
+	missing := slices.DeleteFunc(slices.Clone(wanted), func(q etcdsnap.Quota) bool { return slices.Contains(have, q) })
+	for _, q := range missing[:min(len(missing), 20)] {
+		lines += fmt.Sprintf("\n  muster quota set %s --keys %d --bytes %d", shell.QuoteBytes([]byte(q.Prefix)), q.MaxKeys, q.MaxBytes)
+	}
+	return lines
+}
+
 // checkQuotas returns an error unless this cluster has all prefix quotas of the source.
 func (m *Migrator) checkQuotas(ctx context.Context, source *remote) error {
 	theirs, err := source.quotas(ctx)
@@ -78,7 +88,8 @@ func (m *Migrator) checkQuotas(ctx context.Context, source *remote) error {
 	case err != nil || !lacks(m.quotas(), theirs):
 		return err
 	case m.Store.Migration().ReadOnly(): // so the operator can't set a quota here
-		return fmt.Errorf("%w; remove them there with `muster quota delete`, and set them here after the switch", errQuotas)
+		return fmt.Errorf("%w; compare `muster quota list` of both, remove the new ones there with `muster quota delete`, "+
+			"and set them here after the switch", errQuotas)
 	}
 	return fmt.Errorf("%w; compare `muster quota list` of both", errQuotas)
 }
