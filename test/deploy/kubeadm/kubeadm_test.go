@@ -53,6 +53,7 @@ func TestChangeOneMember(t *testing.T) {
 	c.change(musterImage)
 	c.change(etcdImage)
 	c.change(musterImage)
+	cp1.await(c.block("muster quota set"), "/registry/events/")
 
 	c.upgrade(cp1)
 	c.verify(musterImage, cp1)
