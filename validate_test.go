@@ -114,7 +114,7 @@ func invalidFields(file string) []invalidValues {
 var alwaysValid = []string{
 	"Policy.DeadAfter", "Policy.RemoveAfter", "Policy.JoinExpiry", // negative means never
 	"Policy.AllVote", "Policy.ListedOnly", "PeerTLS.SharedAuthority", "PeerTLS.Rolling", "PeerTLS.PlainPeers",
-	"TokenSource",
+	"TokenSource", "FoundAtOnce",
 	"KeepClusterName", "AdoptClusterName", "Readvertise",
 	"DiskSpace", "Confidential", "Answer", "PeerHTTP", "OnLogSync", "OnRoundTrip", "OnEvent",
 }
