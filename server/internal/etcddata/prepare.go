@@ -88,9 +88,13 @@ func Prepare(ctx context.Context, s Start) error {
 	return nil
 }
 
-// IsPending reports whether a node must not start on dir without [Prepare]: dir has etcd's files that have yet to be
-// imported or fenced, or has lost the stub after an import, or has a subdirectory "member" without its node. It
-// returns false if a node has always run beside etcd's files without importing them.
+// IsPending reports whether [Prepare] must run before a node starts on dir. That is the case if:
+//
+//   - etcd's files have yet to be imported or moved away,
+//   - the stub was removed after an import, or
+//   - the subdirectory "member" was copied without the node's files.
+//
+// IsPending returns false if a node has always run beside etcd's files without importing them.
 func IsPending(dir string) bool {
 	r, now, err := load(dir)
 	switch {

@@ -87,7 +87,7 @@ type memberRecord struct {
 	// last copy of the data.
 	JoinOnly bool `json:"join_only,omitempty"`
 
-	// PeerURL is from the node's last start, and WALDir is the last value of etcd's flag --wal-dir that was given.
+	// PeerURL is the node's peer URL at its last start. WALDir is the last value of --wal-dir that muster was given.
 	// [Export] needs both. Releases before 0.5.0 drop them.
 	PeerURL string `json:"peer_url,omitempty"`
 	WALDir  string `json:"wal_dir,omitempty"`

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// A new node waits for the members of a cluster that may have had it; see [muster.Config.Single]. This file skips that
-// wait for the flags of test frameworks, such as controller-runtime's envtest.
+// A new node waits a second before it founds a cluster, in case it is a member whose disk was wiped; see
+// [muster.Config.Single]. This file skips that wait for the flags of test frameworks, such as envtest.
 
 // isSolitary reports whether the flags describe a member that etcd could not have in a cluster with others. Such a
 // member has no name and advertises etcd's default peer URL, but listens on another port, and only on this machine.

@@ -210,7 +210,8 @@ func (c *cluster) verify(image string, nodes ...*node) {
 		members = append(members, fmt.Sprintf("started, %s, https://%s:2380, https://%[2]s:2379, false", n.name, n.address))
 	}
 	for _, n := range nodes {
-		// The API server has a connection to the store for each resource, and kubeadm doesn't wait until one is back.
+		// The API server has one connection to the store for each resource. Wait until those that kubeadm uses have
+		// reconnected, because kubeadm doesn't.
 		n.await(n.kubectl() + "get --raw /readyz; " + n.kubectl() + "get --all-namespaces --output=name " +
 			"configmaps,nodes,pods,leases,csr,roles,rolebindings,clusterroles,clusterrolebindings")
 		n.await(n.kubectl()+"get secrets", c.secrets...)

@@ -97,8 +97,8 @@ func (c slowConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Write sends nothing after the process has ended. Taking its host down doesn't reset the connections of the operating
-// system, on which the server could otherwise acknowledge a write that the host's disk lacks.
+// Write fails once the simulated process has been killed. Its real TCP connections stay open for a moment, so the
+// server could otherwise acknowledge a write that never reached the simulated disk.
 func (c slowConn) Write(b []byte) (int, error) {
 	if c.p.ended() {
 		return 0, ErrKilled
