@@ -4,6 +4,7 @@ package kubeadm
 
 import (
 	"crypto/tls"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/shell"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
 // cluster is a network with nodes, and a load balancer for their API servers.
@@ -186,8 +188,42 @@ func (c *cluster) upgrade(nodes ...*node) {
 	}
 	for _, n := range nodes {
 		n.run("systemctl restart kubelet")
+		// A new release of the kubelet replaces all static pods, because it computes other UIDs for them
+		// (kubernetes#116080). The old pods serve until then, so only the kubelet knows when that is over.
+		check(c.t, eventually.Within(awaitTimeout, n.checkStaticPods))
 		n.await(n.kubectl()+"version", "Server Version: v"+newKubernetes)
 	}
+}
+
+// checkStaticPods returns an error unless the node's kubelet reports that the member and the API server are ready.
+func (n *node) checkStaticPods() error {
+	out, err := n.try(n.kubectl() + "get --raw /api/v1/nodes/" + n.name + "/proxy/pods")
+	if err != nil {
+		return err
+	}
+	var pods struct {
+		Items []struct {
+			Status struct {
+				ContainerStatuses []struct {
+					Name  string
+					Ready bool
+				}
+			}
+		}
+	}
+	if err := json.Unmarshal([]byte(out), &pods); err != nil {
+		return fmt.Errorf("%s: %w\n%s", n.name, err, out)
+	}
+	ready := map[string]bool{}
+	for _, pod := range pods.Items {
+		for _, container := range pod.Status.ContainerStatuses {
+			ready[container.Name] = container.Ready
+		}
+	}
+	if !ready["etcd"] || !ready["kube-apiserver"] {
+		return fmt.Errorf("%s: want that etcd and kube-apiserver are ready, got %v", n.name, ready)
+	}
+	return nil
 }
 
 // kubectl returns the beginning of a command that uses the node's own API server, and so its own member.

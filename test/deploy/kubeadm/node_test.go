@@ -89,11 +89,13 @@ func (n *node) run(script string) string {
 	return out
 }
 
+// awaitTimeout is long, because a container that has lost its store may have to wait for the kubelet's back-off.
+const awaitTimeout = 3 * eventually.Timeout
+
 // await repeats a script until it succeeds with an output that contains all of wants.
 func (n *node) await(script string, wants ...string) (out string) {
 	n.t.Helper()
-	// A container that has lost its store may have to wait for the kubelet's back-off.
-	check(n.t, eventually.Within(3*eventually.Timeout, func() (err error) {
+	check(n.t, eventually.Within(awaitTimeout, func() (err error) {
 		if out, err = n.try(script); err != nil {
 			return err
 		}
