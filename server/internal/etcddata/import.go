@@ -107,7 +107,7 @@ func importDir(
 		next.Imported = etcd.IsAt(filepath.Join(dir, next.EtcdFiles))
 		return replaceNode(dir, &r, next, log)
 	}
-	out, err := restore.Run(ctx, restore.Etcd{Extract: etcd.Extract}, dir, opt)
+	out, err := restore.Run(ctx, restore.Etcd{Dir: etcd}, dir, opt)
 	if err != nil {
 		return out, err
 	}

@@ -9,13 +9,13 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/etcddir"
 )
 
 // Etcd is a [Source] that restores from the data directory of a stopped etcd. Options.BeforeWrite is called only after
 // all data has been converted, so that callback can safely delete the files of a previous node.
 type Etcd struct {
-	// Extract is the method of an etcddir.Dir.
-	Extract func(ctx context.Context, dir string) error
+	Dir *etcddir.Dir
 }
 
 // stagingDir is the subdirectory of the data directory in which etcd's data is converted.
@@ -54,7 +54,7 @@ func (e Etcd) convert(ctx context.Context, j *job, files string) (index uint64, 
 	if err := cmp.Or(j.fs.RemoveAll(files), j.fs.MkdirAll(files, 0o700)); err != nil {
 		return 0, "", err
 	}
-	if err := e.Extract(ctx, files); err != nil {
+	if err := e.Dir.Extract(ctx, files); err != nil {
 		return 0, "", err
 	}
 	if index, err = j.prepare(files); err != nil {
