@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/etcdflags"
 	"github.com/musterhq/muster/server/internal/middleware"
 )
 
@@ -205,7 +206,7 @@ type Limits struct {
 
 // MaxRequestBytes is the highest allowed value of Limits.RequestBytes. A write is one entry of the
 // log, which must fit in one message between members.
-const MaxRequestBytes = 32 << 20
+const MaxRequestBytes = etcdflags.MaxRequestBytes // 32 MiB
 
 // AutoCompaction deletes old revisions. Period and Revisions exclude each other. The zero value
 // keeps all revisions.
