@@ -290,7 +290,8 @@ func (d *Dir) Close() error {
 // removeLateFiles removes the files that the node has saved after somebody emptied its directory, as
 // kubeadm does with a member that it has just removed. They would keep a new node from starting there.
 //
-// A repair moves the identity and the log away too, and needs the other files. But it never removes the lock file.
+// The directory counts as emptied only if the lock file is gone too. An interrupted repair also leaves no identity
+// and no log, but keeps the lock file, and needs the remaining files.
 func (d *Dir) removeLateFiles() {
 	names, err := d.fs.List(d.path)
 	if err != nil || slices.Contains(names, lockFile) || slices.Contains(names, identityFile) || slices.Contains(names, logDir) {

@@ -91,10 +91,10 @@ func Prepare(ctx context.Context, s Start) error {
 // IsPending reports whether [Prepare] must run before a node starts on dir. That is the case if:
 //
 //   - etcd's files have yet to be imported or moved away,
-//   - the stub was removed after an import, or
+//   - the stub that replaces etcd's database was removed after an import, or
 //   - the subdirectory "member" was copied without the node's files.
 //
-// IsPending returns false if a node has always run beside etcd's files without importing them.
+// IsPending ignores etcd's files in the directory of a node that has never imported them.
 func IsPending(dir string) bool {
 	r, now, err := load(dir)
 	switch {

@@ -188,8 +188,8 @@ func (c *cluster) upgrade(nodes ...*node) {
 	}
 	for _, n := range nodes {
 		n.run("systemctl restart kubelet")
-		// A new release of the kubelet replaces all static pods, because it computes other UIDs for them
-		// (kubernetes#116080). The old pods serve until then, so only the kubelet knows when that is over.
+		// An upgraded kubelet computes different UIDs for the static pods, and so recreates them (kubernetes#116080).
+		// The old pods keep serving for a while, so a response from the API server doesn't show that the new ones run.
 		check(c.t, eventually.Within(awaitTimeout, n.checkStaticPods))
 		n.await(n.kubectl()+"version", "Server Version: v"+newKubernetes)
 	}
@@ -246,8 +246,8 @@ func (c *cluster) verify(image string, nodes ...*node) {
 		members = append(members, fmt.Sprintf("started, %s, https://%s:2380, https://%[2]s:2379, false", n.name, n.address))
 	}
 	for _, n := range nodes {
-		// The API server has one connection to the store for each resource. Wait until those that kubeadm uses have
-		// reconnected, because kubeadm doesn't.
+		// The API server has one connection to the store for each resource. kubeadm doesn't wait for these
+		// connections to be reestablished, so read each resource that kubeadm uses.
 		n.await(n.kubectl() + "get --raw /readyz; " + n.kubectl() + "get --all-namespaces --output=name " +
 			"configmaps,nodes,pods,leases,csr,roles,rolebindings,clusterroles,clusterrolebindings")
 		n.await(n.kubectl()+"get secrets", c.secrets...)
