@@ -38,7 +38,7 @@ func (r *Replica) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wir
 		c.Steps = steps(plan)
 		return c, nil
 	case r.isVoter(id) && r.awaitsResponses(), id == r.cfg.Self.ID && r.hasSuccessor():
-		return c, &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotActive, Reason: "the leader has just been elected"}
+		return c, &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotActive, Reason: "a member has not responded yet"}
 	case refused == nil:
 		return r.ownChange(plan, c.Why), nil
 	}
@@ -49,10 +49,16 @@ func (r *Replica) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wir
 	return c, reply
 }
 
-// awaitsResponses reports whether this leader is so new that a running member may not have responded to it yet.
+// awaitsResponses reports whether a member counts as silent, but may still respond within an election timeout. That
+// happens after an election, after the member was added, and after a message to it was lost. A stop can't be taken
+// back, so it must not rely on that member being gone.
 func (r *Replica) awaitsResponses() bool {
-	return r.tick-r.peers.began <= uint64(r.cfg.ElectionTicks) && slices.ContainsFunc(r.membership.Members, func(m cluster.Member) bool {
-		return m.ID != r.cfg.Self.ID && r.peers.known[m.ID] == nil && !r.links[m.ID].down()
+	return slices.ContainsFunc(r.membership.Members, func(m cluster.Member) bool {
+		if m.ID == r.cfg.Self.ID || r.links[m.ID].down() || r.peers.known[m.ID].active(r.tick, r.cfg.ElectionTicks) {
+			return false
+		}
+		silent, _ := r.peers.silence(m.ID, r.tick)
+		return silent <= r.cfg.ElectionTicks
 	})
 }
 
