@@ -216,3 +216,24 @@ func TestOnlyAWaitShowsAnOverload(t *testing.T) {
 		})
 	}
 }
+
+// TestTargetFitsTheTimeoutDuringOverload checks that the multiple of the base time leaves room before a caller's
+// deadline. Otherwise the window admits commands that time out in the log, and their outcome is unknown.
+func TestTargetFitsTheTimeoutDuringOverload(t *testing.T) {
+	const base = 60 * time.Millisecond
+	now := time.Now()
+	b := backlog{refusedAt: now}
+	b.window.Synced(0, base)
+	b.window.Synced(0, base) // a single slow sync doesn't count
+	for timeout, want := range map[time.Duration]int{
+		100 * time.Millisecond: 1, // no command is faster than the base time
+		300 * time.Millisecond: 1,
+		500 * time.Millisecond: 3,
+		5 * time.Second:        usualTarget.Bases,
+		noTimeout:              usualTarget.Bases,
+	} {
+		if got := b.target(nil, timeout, now).Bases; got != want {
+			t.Errorf("timeout %v: the target has %d base times, want %d", timeout, got, want)
+		}
+	}
+}
