@@ -108,9 +108,11 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 	// The remaining time would be a bad bound: it is always short at the front of a long queue, so the window would close.
 	if t.Delay = min(t.Delay, timeout/2); now.Sub(b.refusedAt) < recently {
 		t.Delay, t.Growth = min(t.Delay, timeout/8), sharedTarget.Growth
-		// If the base time is long, its multiple alone may reach the timeout.
-		fit := (timeout/2 - t.Delay) / max(b.window.BaseTime(), 1)
-		t.Bases = int(max(min(fit, time.Duration(t.Bases)), 1))
+		// The target also allows t.Bases times the latency of a single command. In a slow cluster, that part alone
+		// could reach the timeout.
+		for t.Bases > 1 && b.window.Time(t) > timeout/2 {
+			t.Bases--
+		}
 	}
 	// The window grows once for each sync, so on a slow disk a burst would time out first. Clients' commands may
 	// therefore always fill the log with as much work as one sync takes, unless the growth is restricted above.
