@@ -49,14 +49,14 @@ test: ## run all tests
 # Packages in which the race detector finds nothing: their code has no goroutines,
 # or they only start other programs. TestExplore has goroutines of its own.
 NO_RACES := internal/core/|server/internal/testkit/sim$$|test/
-# These tests process much data or simulate a long time. The race detector makes each take up to two minutes.
+# These tests process a lot of data or simulate a long time. The race detector makes each take up to two minutes.
 RACE_LARGE_SERVER := TestHeldHistory|TestHealthCheckDoesNotScan|TestAShorterRetention|TestReadsWaitOutAnOutage
 RACE_LARGE_BACKUPS := TestMonthlyCost|TestExpiredFilesStay|TestALostCatalog|TestMergedFilesRestore
 RACE_LARGE_STORE := TestMarkCompactedRemoves|TestStreamedExportEquals|TestImportCaches
 RACE_LARGE := $(RACE_LARGE_SERVER)|$(RACE_LARGE_BACKUPS)|$(RACE_LARGE_STORE)
 # The quick run skips them, and the tests that repeat one story with many faults or reasons.
 RACE_SKIP := $(call depth,$(RACE_LARGE)|Advice|Screens|Crash|PowerLoss|Every|BitFlips|Model|Metamorphic,)
-# It runs only the scenarios and the tests of processes that do many things at once.
+# The quick run includes only the scenarios and the tests of processes that do many things at once.
 RACE_SCENARIOS := $(call depth,Outcomes|Close|Growth|Lead|Transfer|Restarts|Compacted|NotSent|PeerTLS|Overloaded|Ask,.)
 RACE_PROCESSES := $(call depth,Load|Linearizable|Outlive,Load|Linearizable|Outlive|Restarts|Snapshot|Disk)
 # By default, each program with the race detector sleeps for a second before it exits.

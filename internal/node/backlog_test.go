@@ -217,10 +217,10 @@ func TestOnlyAWaitShowsAnOverload(t *testing.T) {
 	}
 }
 
-// TestTargetFitsTheTimeoutDuringOverload checks that the multiple of the base time leaves room before a caller's
-// deadline. Otherwise the window admits commands that time out in the log, and their outcome is unknown.
+// TestTargetFitsTheTimeoutDuringOverload checks that an overloaded member aims to apply a command within half of the
+// caller's timeout, even if each command is slow. A command that times out in the log has an unknown outcome.
 func TestTargetFitsTheTimeoutDuringOverload(t *testing.T) {
-	const base = 60 * time.Millisecond
+	const base = 60 * time.Millisecond // the latency of a single command
 	now := time.Now()
 	b := backlog{refusedAt: now}
 	b.window.Synced(0, base)

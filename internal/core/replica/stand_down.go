@@ -49,9 +49,9 @@ func (r *Replica) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wir
 	return c, reply
 }
 
-// awaitsResponses reports whether a member counts as silent, but may still respond within an election timeout. That
-// happens after an election, after the member was added, and after a message to it was lost. A stop can't be taken
-// back, so it must not rely on that member being gone.
+// awaitsResponses reports whether some member is inactive, but has been silent for at most an election timeout and
+// may still be running. That happens after an election, after the member was added, and after a message to it was
+// lost. A stopping voter waits for such a member, because the member may be needed to replace that voter.
 func (r *Replica) awaitsResponses() bool {
 	return slices.ContainsFunc(r.membership.Members, func(m cluster.Member) bool {
 		if m.ID == r.cfg.Self.ID || r.links[m.ID].down() || r.peers.known[m.ID].active(r.tick, r.cfg.ElectionTicks) {

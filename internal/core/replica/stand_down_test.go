@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// TestStopWaitsForMemberThatMayRespond checks that one of two voters doesn't stop because another member
-// has been silent for a moment. The remaining voter could not promote the learner, n3, alone.
+// TestStopWaitsForMemberThatMayRespond checks that a stopping voter waits for a member that has been silent
+// only briefly. The cluster has two voters, and needs both to promote the learner n3.
 func TestStopWaitsForMemberThatMayRespond(t *testing.T) {
 	for _, c := range []struct {
 		name              string
