@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -68,6 +69,8 @@ func found(t *testing.T, c *servertest.Cluster, size int, snapshots bool) *membe
 	m.lease = lease.ID
 	_, err = pb.NewAuthClient(m.Conn()).RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "reader"})
 	m.must(err)
+	// A change of the roles flushes the store in the background. That flush must not include the test's writes.
+	synctest.Wait()
 	return m
 }
 
