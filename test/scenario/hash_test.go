@@ -197,15 +197,28 @@ func TestDifferenceOutlastsMissedRounds(t *testing.T) {
 	})
 }
 
+// observedCapture calls notify before each capture.
+type observedCapture struct {
+	capturedHash
+	notify func()
+}
+
+func (c observedCapture) Capture() statemachine.Saver {
+	c.notify()
+	return c.capturedHash.Capture()
+}
+
 // The member tries again at each tick. If it tried again at once, time would stand still here.
 func TestJoinWaitsForACapturedHash(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
+		var captured atomic.Bool
 		opt := hashEvery(time.Second, counters{}.options(0, func(_ string, c *counter) statemachine.Memory {
-			return capturedHash{hashedCounter{counter: c, hashTime: 2 * time.Second}}
+			slow := capturedHash{hashedCounter{counter: c, hashTime: 2 * time.Second}}
+			return observedCapture{slow, func() { captured.Store(true) }}
 		}))
 		opt.Founders = 1
 		c := startCluster(t, opt)
-		time.Sleep(1500 * time.Millisecond)
+		c.Until(t.Context(), "n1 hashes its state", captured.Load)
 		began := time.Now()
 		c.Join(t.Context(), "n2")
 		if took := time.Since(began); took < time.Second {
