@@ -286,7 +286,7 @@ func TestHangingDiskBlocksFewGoroutinesAndNoCaller(t *testing.T) {
 			for range 3 * maxAbandoned {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				start := time.Now()
-				if err := call(ctx, d); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != time.Second {
+				if err := call(ctx, d); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) > time.Second+cancelGrace {
 					t.Errorf("%s hangs: got %v after %v", hanging, err, time.Since(start))
 				}
 				cancel()
@@ -298,6 +298,36 @@ func TestHangingDiskBlocksFewGoroutinesAndNoCaller(t *testing.T) {
 			close(release)
 			synctest.Wait() // the abandoned calls must not rename files while the directory is removed
 			check(t, call(t.Context(), d))
+		})
+	}
+}
+
+func TestNoFileChangesAfterACancelledCall(t *testing.T) {
+	put := func(ctx context.Context, d Target) error { return d.Put(ctx, "g", strings.NewReader("x"), 0) }
+	remove := func(ctx context.Context, d Target) error { return d.Delete(ctx, "f") }
+	for slow, call := range map[string]func(context.Context, Target) error{"write": put, "sync": put, "remove": remove} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			d := openHooked(t, hookedFS{before: func(operation, _ string) error {
+				if operation == slow {
+					cancel()
+					time.Sleep(cancelGrace / 4)
+				}
+				return nil
+			}})
+			check(t, os.WriteFile(d.path("f"), []byte("x"), 0o600))
+			if err := call(ctx, d); !errors.Is(err, context.Canceled) {
+				t.Errorf("slow %s: got %v", slow, err)
+			}
+			before, err := filepath.Glob(d.path("*"))
+			check(t, err)
+			time.Sleep(time.Minute)
+			after, err := filepath.Glob(d.path("*"))
+			check(t, err)
+			if !slices.Equal(before, after) {
+				t.Errorf("slow %s: the files change from %q to %q", slow, before, after)
+			}
 		})
 	}
 }

@@ -14,6 +14,8 @@ import (
 const (
 	// diskTimeout is how long a disk may take for one step, such as a write or an fsync.
 	diskTimeout = time.Minute
+	// cancelGrace is how long a caller whose context has ended still waits for the step that is running.
+	cancelGrace = 250 * time.Millisecond
 	// maxAbandoned limits the calls that still hang after their caller has given up, because each occupies
 	// a thread. At the limit, new calls wait.
 	maxAbandoned = 8
@@ -68,6 +70,21 @@ func await(ctx context.Context, result <-chan error) error {
 	}
 }
 
+// finish is like await, but waits up to cancelGrace longer. So unless the disk hangs, no file changes after
+// the caller has returned.
+func finish(ctx context.Context, result <-chan error) error {
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+	}
+	select {
+	case <-result:
+	case <-time.After(cancelGrace):
+	}
+	return context.Cause(ctx)
+}
+
 // pipe returns a pipe that breaks when ctx ends.
 func pipe(ctx context.Context) (*io.PipeReader, *io.PipeWriter) {
 	pr, pw := io.Pipe()
@@ -85,7 +102,7 @@ func (d disk) run(ctx context.Context, f func(progress func() error) error) erro
 		dog.restart()
 		return context.Cause(ctx)
 	}
-	return await(ctx, d.start(ctx, func() error { return f(progress) }))
+	return finish(ctx, d.start(ctx, func() error { return f(progress) }))
 }
 
 // write calls store with the content of r. Only the caller's goroutine reads r, so r is not used after
@@ -112,7 +129,7 @@ func (d disk) write(ctx context.Context, r io.Reader, store func(io.Reader) erro
 			break
 		}
 	}
-	return await(ctx, result)
+	return finish(ctx, result)
 }
 
 // read returns a reader of the file that open returns.
