@@ -13,8 +13,10 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -165,8 +167,7 @@ func (p putTarget) Put(_ context.Context, _ string, r io.Reader, _ int64) error 
 func TestAFailedWriteReturnsItsCauseAndLeavesNoFile(t *testing.T) {
 	c := newCluster(t, newFolder(t), 1)
 	c.work(5)
-	cause, released := errors.New("the cause"), make(chan struct{})
-	defer close(released)
+	cause := errors.New("the cause")
 	write := func(ctx context.Context, to target.Target, confirm func(Summary) error) (err error) {
 		c.view(func(v journal.View) {
 			_, _, err = WriteFull(ctx, to, v, FullOptions{WriteOptions: c.opt, Time: c.tick(), Confirm: confirm})
@@ -189,9 +190,16 @@ func TestAFailedWriteReturnsItsCauseAndLeavesNoFile(t *testing.T) {
 			t.Errorf("the target fails after %d bytes: got %v", read, err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		hanging := putTarget{put: func(r io.Reader) error { io.CopyN(io.Discard, r, read); cancel(); <-released; return nil }}
-		if err := write(ctx, hanging, nil); !errors.Is(err, context.Canceled) {
-			t.Errorf("the target hangs after %d bytes: got %v", read, err)
+		var returned atomic.Bool
+		slow := putTarget{put: func(r io.Reader) error {
+			defer returned.Store(true)
+			io.CopyN(io.Discard, r, read)
+			cancel()
+			time.Sleep(10 * time.Millisecond)
+			return cause
+		}}
+		if err := write(ctx, slow, nil); !errors.Is(err, context.Canceled) || !returned.Load() {
+			t.Errorf("cancelled after %d bytes: got %v; Put has returned: %t", read, err, returned.Load())
 		}
 	}
 	c.full() // reuses the buffers of the failed writes

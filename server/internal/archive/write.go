@@ -146,9 +146,7 @@ func nextChanges(
 type trailer interface{ encode() []byte }
 
 // upload writes the backup file f to the target, and returns f with its name and size. The function body writes the
-// file's records.
-//
-// body runs in the caller's goroutine, so it has ended when upload returns, even if the target hangs.
+// file's records. Both body and the call of t.Put have ended when upload returns.
 func upload(
 	ctx context.Context, t target.Target, f File, h header, opt WriteOptions, sizeHint int64,
 	body func(*encoder) (trailer, error),
@@ -173,13 +171,7 @@ func upload(
 	out := &countingWriter{w: w}
 	err = writeFile(out, h, recipients, body)
 	w.CloseWithError(err)
-	select {
-	case putErr := <-stored:
-		err = cmp.Or(err, putErr)
-	case <-ctx.Done():
-		err = ctx.Err()
-	}
-	if err != nil {
+	if err = cmp.Or(err, <-stored); err != nil {
 		return File{}, cmp.Or(ctx.Err(), err)
 	}
 	f.Size = out.n
