@@ -58,12 +58,20 @@ func TestServeReportsToSystemd(t *testing.T) {
 			t.Errorf("ready without the other member: %q", got)
 		}
 	}
-	member(1) // without NOTIFY_SOCKET: the first one has removed it
-	heard(t, c, "READY=1\nSTATUS=serving clients at "+first.client)
+	member(1)                       // without NOTIFY_SOCKET: the first one has removed it
+	heard(t, c, "READY=1\nSTATUS=") // the status may already warn that there are only two voters
 	heard(t, c, "WATCHDOG=1")
 	first.signals <- os.Interrupt
 	heard(t, c, "STOPPING=1\nSTATUS=stopping")
 	first.wait()
+}
+
+func TestServeTellsSystemdWhereItServes(t *testing.T) {
+	c := managerSocket(t)
+	s := startServe(t, nobody(t), "--single", "--data-dir", t.TempDir(), "--peer-listen", nobody(t))
+	heard(t, c, "STATUS=serving clients at "+s.client)
+	s.signals <- os.Interrupt
+	s.wait()
 }
 
 func TestServeTellsSystemdWhyItDoesNotStart(t *testing.T) {
