@@ -169,7 +169,8 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 	if cfg.Ready == nil {
 		api.SetCaughtUp()
 	}
-	srv := grpc.NewServer(append(api.Options(), grpc.UnaryInterceptor(Refuse))...)
+	// Stop must wait for the handlers, because the store is closed next.
+	srv := grpc.NewServer(append(api.Options(), grpc.UnaryInterceptor(Refuse), grpc.WaitForHandlers(true))...)
 	api.Register(srv)
 	r := &rig{node: n, lis: memconn.Listen(1 << 20), tempDir: tempDir, api: api, srv: srv, tokens: cfg.Auth.Tokens}
 	done := make(chan struct{})
