@@ -84,6 +84,11 @@ func (n *node) run(script string) string {
 	n.t.Helper()
 	began := time.Now()
 	out, err := n.try(script)
+	if err != nil && strings.Contains(out, "failed to back up etcd data") {
+		// The member has deleted a file while kubeadm copied its directory. The manual says to repeat the command.
+		n.t.Log(err)
+		out, err = n.try(script)
+	}
 	check(n.t, err)
 	n.t.Logf("%s, %.0fs: %.120s", n.name, time.Since(began).Seconds(), strings.Join(strings.Fields(script), " "))
 	return out
