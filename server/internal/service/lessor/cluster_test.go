@@ -328,8 +328,9 @@ func TestCutOffAtOnce(t *testing.T) {
 		if next := w.Leader(w.ctx); next.Name == old.Name {
 			t.Fatal("no other leads")
 		}
+		election := time.Since(begun) // split votes can prolong it
 		w.over(1)
-		within(t, "the lease is over", time.Since(begun), 15*time.Second, 18*time.Second)
+		within(t, "the lease is over", time.Since(begun), 15*time.Second, election+17*time.Second)
 	})
 }
 
