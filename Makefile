@@ -13,6 +13,8 @@ export PATH := $(CURDIR)/bin/tools/bin:$(PATH)
 GO ?= go
 # $(call depth,QUICK,FULL) selects a value by TEST_DEEP.
 depth = $(if $(TEST_DEEP),$(2),$(1))
+# $(call quick_flags,FLAGS) adds flags to GOFLAGS in a quick run, so that they also apply to what a test builds.
+quick_flags = $(call depth,GOFLAGS="$$($(GO) env GOFLAGS) $(1)",)
 # Inputs for each target. A count and no time: when its time is up, Go 1.26 may
 # call that a failure (go.dev/issue/75804).
 FUZZTIME ?= $(call depth,2000x,20000x)
@@ -59,8 +61,12 @@ RACE_SKIP := $(call depth,$(RACE_LARGE)|Advice|Screens|Crash|PowerLoss|Every|Bit
 # The quick run includes only the scenarios and the tests of processes that do many things at once.
 RACE_SCENARIOS := $(call depth,Outcomes|Close|Growth|Lead|Transfer|Restarts|Compacted|NotSent|PeerTLS|Overloaded|Ask,.)
 RACE_PROCESSES := $(call depth,Load|Linearizable|Outlive,Load|Linearizable|Outlive|Restarts|Snapshot|Disk)
+# The quick run leaves out debug information and the checks of unsafe pointers, and doesn't instrument the
+# arithmetic of TLS and bcrypt. checkptr must be the same in all packages, or inlined code fails its checks.
+RACE_ARITHMETIC := golang.org/x/crypto/blowfish $(patsubst %,crypto/internal/fips140/%/...,nistec edwards25519 bigmod mlkem)
+RACE_FLAGS := '-gcflags=all=-dwarf=false -d=checkptr=0' $(foreach p,$(RACE_ARITHMETIC),'-gcflags=$(p)=-dwarf=false -race=false')
 # By default, each program with the race detector sleeps for a second before it exits.
-RACE_TEST := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test -race -vet=off -timeout 30m
+RACE_TEST := $(call quick_flags,$(RACE_FLAGS)) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test -race -vet=off -timeout 30m
 
 .PHONY: race
 race: ## run the tests under the race detector, where it can find something
@@ -84,7 +90,8 @@ vet: ## go vet, here and in the other modules
 # The linter's cache holds the paths of the checkout that filled it. With those of a deleted
 # checkout, the linter reports findings that a comment or a rule excludes.
 LINT_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/golangci-lint/checkout$(subst /,-,$(CURDIR))
-LINT := GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(abspath $(LINTER)) run
+# The memory limit bounds the linter's heap if GOGC is high, as in CI.
+LINT := GOMEMLIMIT=4GiB GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(abspath $(LINTER)) run
 
 # The module of Kubernetes' tests is linted only at full depth: it has few files, but the
 # linter analyzes all that they import.
@@ -216,10 +223,13 @@ bin/etcd-v%:
 	$(GO) build -o out/ go.etcd.io/etcd/server/v3 go.etcd.io/etcd/etcdutl/v3; \
 	mv out/server out/etcd; mkdir -p "$(CURDIR)/bin"; mv out "$(abspath $@)"
 
+# In the quick run, compiling Kubernetes takes much longer than the tests, so it is not optimized.
+KUBERNETES_TEST := $(call quick_flags,'-gcflags=k8s.io/...=-N -l -dwarf=false') $(GO) test -count 1 -vet=off
+
 .PHONY: compat-kubernetes
 compat-kubernetes: ## the tests of Kubernetes' storage layer, and envtest, on muster (some five minutes of CPU time to compile, once)
-	cd test/etcd/kubernetes && $(GO) test -count 1 -timeout 40m . $(KUBERNETES)
-	cd test/etcd/kubernetes && $(GO) test -count 1 -vet=off ./envtest
+	cd test/etcd/kubernetes && $(KUBERNETES_TEST) -timeout 40m . $(KUBERNETES)
+	cd test/etcd/kubernetes && $(KUBERNETES_TEST) ./envtest
 
 # Vetted here and not by `make vet`, for it takes Kubernetes' clients to do so.
 .PHONY: compat-apiserver
@@ -318,8 +328,10 @@ backup-test: ## test backups with real S3 servers (needs rclone, and weed, the p
 	weed=$${MUSTER_TEST_WEED:-$$(command -v weed)} || { echo 'weed is missing: .ci/install installs it' >&2; exit 1; }; \
 	TEST_SLOW=1 MUSTER_TEST_WEED=$$weed $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./server/internal/target ./test/process -run 'TestContract|Backup'
 
-# Compiling takes most of the time. Without optimization it is faster, but emulated TLS handshakes time out.
-ARM_GO := GOOS=linux GOARCH=arm GOARM=5 CGO_ENABLED=0 nice $(GO)
+# Compiling takes most of the time. The quick run optimizes only the standard library, because emulated TLS
+# handshakes time out otherwise.
+ARM_FLAGS := '-gcflags=all=-N -l -dwarf=false' -gcflags=std=-dwarf=false
+ARM_GO := $(call quick_flags,$(ARM_FLAGS)) GOOS=linux GOARCH=arm GOARM=5 CGO_ENABLED=0 nice $(GO)
 
 .PHONY: arm-test
 arm-test: ## test a witness on an emulated 32-bit ARM processor (needs qemu-arm)

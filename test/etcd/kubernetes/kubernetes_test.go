@@ -25,7 +25,7 @@ const elsewhere = "^(TestPrepareKey|TestCompactorAndLeaseManagerMetrics)$"
 
 // TestStorage runs the tests of Kubernetes' storage layer.
 func TestStorage(t *testing.T) {
-	args := []string{"test", "-trimpath", "-count=1", "-timeout=20m", "-skip=" + elsewhere, "-run=" + *only}
+	args := []string{"test", "-trimpath", "-vet=off", "-count=1", "-timeout=20m", "-skip=" + elsewhere, "-run=" + *only}
 	served := filepath.Join(t.TempDir(), "served")
 	env := append(os.Environ(), "COMPAT_MUSTER="+build(t), "COMPAT_SERVED="+served)
 	if *against == "muster" {
