@@ -328,9 +328,10 @@ func TestCutOffAtOnce(t *testing.T) {
 		if next := w.Leader(w.ctx); next.Name == old.Name {
 			t.Fatal("no other leads")
 		}
-		election := time.Since(begun) // split votes can prolong it
+		// The new leader counts the grace period and the TTL from its election, which split votes can delay.
+		expiry := time.Since(begun) + lessor.DefaultGrace + 15*time.Second
 		w.over(1)
-		within(t, "the lease is over", time.Since(begun), 15*time.Second, election+17*time.Second)
+		within(t, "the lease is over", time.Since(begun), 15*time.Second, expiry+500*time.Millisecond)
 	})
 }
 
