@@ -225,13 +225,13 @@ bin/etcd-v%:
 	$(GO) build -o out/ go.etcd.io/etcd/server/v3 go.etcd.io/etcd/etcdutl/v3; \
 	mv out/server out/etcd; mkdir -p "$(CURDIR)/bin"; mv out "$(abspath $@)"
 
-# In the quick run, compiling Kubernetes takes much longer than the tests, so it is not optimized.
-KUBERNETES_TEST := $(call quick_flags,'-gcflags=k8s.io/...=-N -l -dwarf=false') $(GO) test -count 1 -vet=off
+# The quick run compiles Kubernetes without optimization, because compiling takes much longer than the tests.
+KUBERNETES_TEST := $(call quick_flags,'-gcflags=k8s.io/...=-N -l -dwarf=false') $(GO) test -count 1
 
 .PHONY: compat-kubernetes
 compat-kubernetes: ## the tests of Kubernetes' storage layer, and envtest, on muster (some five minutes of CPU time to compile, once)
 	cd test/etcd/kubernetes && $(KUBERNETES_TEST) -timeout 40m . $(KUBERNETES)
-	cd test/etcd/kubernetes && $(KUBERNETES_TEST) ./envtest
+	cd test/etcd/kubernetes && $(KUBERNETES_TEST) -vet=off ./envtest
 
 # Vetted here and not by `make vet`, for it takes Kubernetes' clients to do so.
 .PHONY: compat-apiserver
@@ -330,8 +330,8 @@ backup-test: ## test backups with real S3 servers (needs rclone, and weed, the p
 	weed=$${MUSTER_TEST_WEED:-$$(command -v weed)} || { echo 'weed is missing: .ci/install installs it' >&2; exit 1; }; \
 	TEST_SLOW=1 MUSTER_TEST_WEED=$$weed $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./server/internal/target ./test/process -run 'TestContract|Backup'
 
-# Compiling takes most of the time. The quick run optimizes only the standard library, because emulated TLS
-# handshakes time out otherwise.
+# Compiling takes most of the time, so the quick run turns optimization off. The standard library stays
+# optimized, or emulated TLS handshakes would time out.
 ARM_FLAGS := '-gcflags=all=-N -l -dwarf=false' -gcflags=std=-dwarf=false
 ARM_GO := $(call quick_flags,$(ARM_FLAGS)) GOOS=linux GOARCH=arm GOARM=5 CGO_ENABLED=0 nice $(GO)
 
