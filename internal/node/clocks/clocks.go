@@ -1,9 +1,11 @@
-// Package clocks compares a node's wall clock with those of the other members. It reports the clocks that differ, and
-// chooses the time of a command so that one wrong clock can't move the replicated time far ahead.
+// Package clocks compares a node's wall clock with those of the other members. It reports the clocks that differ, finds
+// the time on which most agree, and keeps one wrong clock from moving the replicated time far ahead.
 package clocks
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,14 +39,13 @@ type Monitor struct {
 	unused   atomic.Pointer[event.Reason] // why the last CommandTime did not use this node's clock, or nil
 	caughtUp atomic.Bool                  // the membership has been up to date since the start
 
-	skewMu sync.Mutex
-	skews  map[cluster.NodeID]skew // the last comparison with each peer
-
 	mu       sync.Mutex
-	poll     *clockPoll    // the last one, or nil
-	last     clock.Reading // of this node's clock
-	jumped   time.Time     // when this node's clock has last jumped, or the node has started
-	fallback clock.Reading // replaces this node's clock while a jump is delayed
+	skews    map[cluster.NodeID]skew // the last comparison with each peer
+	poll     *clockPoll              // the last one, or nil
+	last     clock.Reading           // of this node's clock
+	jumped   time.Time               // when this node's clock has last jumped, or the node has started
+	steady   clock.Reading           // the last time that was confirmed, or that followed no jump
+	fallback clock.Reading           // replaces this node's clock while a jump is delayed
 }
 
 // Cluster reaches the leader of the node's cluster.
@@ -65,7 +66,7 @@ type Machine interface {
 
 // Start starts the goroutine that compares the clocks until the node stops.
 func (c *Monitor) Start() {
-	c.watchClock()
+	c.vote()
 	c.Live.Go(c.compareClocks)
 }
 
@@ -74,15 +75,15 @@ func (c *Monitor) Start() {
 // time between the request and the response.
 type skew struct {
 	least, most time.Duration
-	at          time.Time
+	clock.Reading
 }
 
 // Ahead returns how much a peer's clock is ahead of this node's. It returns 0 unless a recent
 // comparison shows that the clocks certainly differ by more than clockSkew.
 func (c *Monitor) Ahead(id cluster.NodeID) time.Duration {
-	c.skewMu.Lock()
-	defer c.skewMu.Unlock()
-	if s := c.skews[id]; time.Since(s.at) < clockExpiry && (s.least > clockSkew || s.most < -clockSkew) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s := c.skews[id]; time.Since(s.At) < clockExpiry && (s.least > clockSkew || s.most < -clockSkew) {
 		return s.least/2 + s.most/2 // the sum may overflow
 	}
 	return 0
@@ -99,43 +100,59 @@ func (c *Monitor) compareClocks() {
 			return
 		case <-ticker.C:
 		}
-		c.watchClock()
+		c.vote()
 		if c.unused.Load() != nil {
 			c.tryCommandTime(c.Live.Context()) // so that the reason ends without a command
 		}
-		if peers := c.Transport.Peers(); len(peers) > 0 {
+		peers := c.Transport.Peers()
+		c.forgetAbsent(peers)
+		if len(peers) > 0 {
 			c.compareClock(peers[turn%len(peers)])
 		}
 	}
 }
 
-func (c *Monitor) compareClock(p transport.PeerStatus) {
-	if !p.Connected {
-		return
-	}
-	ctx, cancel := context.WithTimeout(c.Live.Context(), member.CallTimeout)
-	defer cancel()
-	r := c.read(ctx, p.Addr, p.ID)
-	if r.Wall.IsZero() || r.Wall.UnixMilli() == 0 {
-		return
-	}
-	own := c.wallTime()
-	c.skewMu.Lock()
-	defer c.skewMu.Unlock()
-	if c.skews == nil {
-		c.skews = map[cluster.NodeID]skew{}
-	}
-	// The peer has rounded its time down to a millisecond.
-	c.skews[p.ID] = skew{least: r.Wall.Sub(own), most: r.Wall.Add(r.Took + time.Millisecond).Sub(own), at: r.At}
+// forgetAbsent drops the clocks of removed members, and the expired ones of members that are down. The clock of a
+// connected peer stays: if this node's clock is far off, certificates seem invalid, and no new reading succeeds.
+func (c *Monitor) forgetAbsent(peers []transport.PeerStatus) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.skews, func(id cluster.NodeID, s skew) bool {
+		i := slices.IndexFunc(peers, func(p transport.PeerStatus) bool { return p.ID == id })
+		return i < 0 || !peers[i].Connected && time.Since(s.At) > clockExpiry
+	})
 }
 
-// read reads the clock of a member, which may be this one.
+func (c *Monitor) compareClock(p transport.PeerStatus) {
+	if p.Connected {
+		ctx, cancel := context.WithTimeout(c.Live.Context(), member.CallTimeout)
+		defer cancel()
+		c.read(ctx, p.Addr, p.ID)
+	}
+}
+
+// read reads the clock of a member, which may be this one. It records the clock of a peer.
 func (c *Monitor) read(ctx context.Context, addr string, id cluster.NodeID) clock.Reading {
-	return clock.Read(func() (time.Time, error) {
-		if id == c.Live.Self {
-			return c.wallTime(), nil
-		}
+	if id == c.Live.Self {
+		return clock.Reading{Wall: c.wallTime(), At: time.Now()}
+	}
+	r := clock.Read(func() (time.Time, error) {
 		_, hello, err := c.Transport.Call(ctx, addr, id, wire.Request{Probe: &wire.Probe{}})
 		return time.UnixMilli(hello.Now), err
 	})
+	if r.Wall.IsZero() || r.Wall.UnixMilli() == 0 {
+		return r
+	}
+	own := c.wallTime()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.skews == nil {
+		c.skews = map[cluster.NodeID]skew{}
+	}
+	if old := c.skews[id]; old.Now().After(r.Wall) && old.Now().Add(old.Took).Before(r.Wall.Add(r.Took)) {
+		r.Wall, r.Took = old.Now(), old.Took // the previous reading is more exact, and still fits
+	}
+	// The peer has rounded its time down to a millisecond.
+	c.skews[id] = skew{least: r.Wall.Sub(own), most: r.Wall.Add(r.Took + time.Millisecond).Sub(own), Reading: r}
+	return r
 }

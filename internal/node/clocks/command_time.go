@@ -38,6 +38,7 @@ func (c *Monitor) wallTime() time.Time { return c.Clock.Now().Round(0) }
 // clockPoll is a request for the clocks of all other members. Concurrent callers share it.
 type clockPoll struct {
 	members int
+	began   time.Time
 	done    chan struct{} // closed when the other fields are set
 
 	clocks []clock.Reading
@@ -45,11 +46,10 @@ type clockPoll struct {
 	ended  time.Time
 }
 
-// expired reports whether the poll has ended, and new callers need another one.
-func (p *clockPoll) expired() bool {
+func (p *clockPoll) isDone() bool {
 	select {
 	case <-p.done:
-		return !p.enough || time.Since(p.ended) > pollExpiry
+		return true
 	default:
 		return false
 	}
@@ -139,9 +139,15 @@ func (c *Monitor) delayJump(own, replicated time.Time) (time.Time, *event.Reason
 func (c *Monitor) watchClock() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	return c.watchClockLocked()
+}
+
+func (c *Monitor) watchClockLocked() time.Time {
 	own := c.wallTime()
 	if own.Sub(c.last.Now()).Abs() > timeTolerance {
 		c.jumped, c.fallback = time.Now(), c.last
+	}
+	if !agree(own, c.last.Now()) {
 		c.poll = nil // the other clocks may have been set too
 	}
 	c.last = clock.Reading{Wall: own, At: time.Now()}
@@ -158,17 +164,27 @@ func (c *Monitor) awaitPoll(ctx context.Context) (*clockPoll, error) {
 		c.caughtUp.Store(true)
 	}
 	c.watchClock()
-	v := c.Live.View()
-	c.mu.Lock()
-	p := c.poll
-	if p == nil || p.expired() || p.members != len(v.Membership.Members) {
-		p = &clockPoll{members: len(v.Membership.Members), done: make(chan struct{})}
-		c.poll = p
-		c.Go(func() { c.pollClocks(v, p) })
-	}
-	c.mu.Unlock()
+	p := c.currentPoll(func(p *clockPoll) bool {
+		expired := p.isDone() && (!p.enough || time.Since(p.ended) > pollExpiry)
+		return expired || p.members != len(c.Live.View().Membership.Members)
+	})
 	_, err := live.Receive(ctx, c.Live, p.done)
 	return p, err
+}
+
+// currentPoll returns the last poll. It starts a new one if there is none, or if the last one is outdated.
+func (c *Monitor) currentPoll(outdated func(*clockPoll) bool) *clockPoll {
+	c.mu.Lock()
+	if p := c.poll; p != nil && !outdated(p) {
+		c.mu.Unlock()
+		return p
+	}
+	v := c.Live.View()
+	p := &clockPoll{members: len(v.Membership.Members), began: time.Now(), done: make(chan struct{})}
+	c.poll = p
+	c.mu.Unlock() // Go waits for the event loop
+	c.Go(func() { c.pollClocks(v, p) })
+	return p
 }
 
 // pollClocks reads the members' clocks into p. It leaves out the clocks that can't be right.
@@ -206,7 +222,7 @@ func (c *Monitor) pollClocks(v *member.View, p *clockPoll) {
 		if !p.enough && (2*votes > len(voters) || r.from != self && r.from == v.Status.Leader) {
 			p.enough, grace = true, time.After(c.Live.ElectionTimeout/2) // the others may be down
 		}
-		if !isAhead(c.wallTime(), r.Wall) && !overflows(r.Wall) {
+		if agree(c.wallTime(), r.Wall) && !overflows(r.Wall) {
 			agreeing++
 		}
 		// The remaining clocks can't outvote this node's any more.

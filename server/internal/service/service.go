@@ -83,6 +83,7 @@ type Node interface {
 	Ready(ctx context.Context) error
 	Status() *cluster.Status
 	Glance() cluster.Glance
+	ClusterTime(ctx context.Context) cluster.Time
 	Lead(ctx context.Context, work func(ctx context.Context, term uint64)) error
 	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
 	Require(ctx context.Context, feature cluster.Feature) error

@@ -143,7 +143,7 @@ func (tt clockCase) run(t *testing.T, c *servertest.Cluster) {
 	for _, h := range r.hosts {
 		st := r.status(h)
 		expiryWaits := tt.members == 2 && strings.Contains(fmt.Sprint(st.Problems), "a clock is wrong")
-		if !st.OK && !expiryWaits || noticed != strings.Contains(fmt.Sprint(st.Notes), "the clock of") {
+		if !st.OK && !expiryWaits || (noticed && tt.members < 3) != strings.Contains(fmt.Sprint(st.Notes), "the clock of") {
 			t.Errorf("the status on %s is %+v", h.Name, st)
 		}
 	}

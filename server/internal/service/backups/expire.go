@@ -2,10 +2,12 @@ package backups
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
@@ -25,10 +27,7 @@ func (m *maintainer) markExpired(ctx context.Context) (current bool, err error) 
 	}
 	unwanted := namesOf(m.unwanted(st))
 	if len(unwanted) > 0 {
-		if st.Verified.Time.Sub(m.Clock.Now()) > maxClockLead && m.isOnlyMember() {
-			return false, nil // the clock was wrong
-		}
-		if err := m.checkClocks(ctx, st.Verified.Time); err != nil {
+		if passed, err := m.hasPassed(ctx, st.Verified.Time); !passed {
 			return false, err
 		}
 	}
@@ -61,8 +60,6 @@ func (m *maintainer) markExpired(ctx context.Context) (current bool, err error) 
 	return true, nil
 }
 
-func (u *uploader) isOnlyMember() bool { return len(u.Node.Status().Members) == 1 }
-
 // unwanted returns the backup files that neither the retention policy nor a named restore point (a hold) needs.
 func (m *maintainer) unwanted(st *state) []archive.File {
 	if st.Verified == nil {
@@ -83,22 +80,21 @@ func (m *maintainer) markOnlyFull() {
 	m.files.MarkOnlyFull(through)
 }
 
-// maxClockLead is how far the time of a backup may be ahead of all other members' clocks.
-const maxClockLead = 10 * time.Minute
-
-// checkClocks returns an error if the time of a backup is in the future for all other members that respond.
-// Retention counts back from that time, so a clock that is far ahead would make all older backups expire.
-func (u *uploader) checkClocks(ctx context.Context, taken time.Time) (err error) {
-	members := u.Node.Status()
-	for i, r := range u.askForClocks(ctx, members, u.ElectionTimeout) {
-		switch {
-		case r.At.IsZero():
-		case taken.Sub(r.Wall) <= maxClockLead:
-			return nil
-		default:
-			err = fmt.Errorf("a clock is wrong: the last backup is from %s, but %s says that it is %s",
-				formatTime(taken), members.Members[i].Name, formatTime(r.Wall))
-		}
+// hasPassed reports whether the time of a backup has come by every clock that may be right. Retention counts back
+// from that time, so a clock that is far ahead would make all older backups expire. It returns an error if the
+// operator must correct a clock.
+func (s *backups) hasPassed(ctx context.Context, taken time.Time) (bool, error) {
+	const margin = 10 * time.Minute
+	t, members := s.Node.ClusterTime(ctx), s.Node.Status()
+	isOtherVoter := func(m cluster.MemberStatus) bool { return m.Role == cluster.Voter && m.ID != members.Self.ID }
+	passed := taken.Sub(t.Now.Add(-t.Dissent.Abs())) <= margin
+	switch {
+	case t.Confirmed || !slices.ContainsFunc(members.Members, isOtherVoter):
+		return passed, nil
+	case t.Dissent == 0:
+		return false, errors.New("no other member has confirmed the time")
+	case !passed:
+		return false, fmt.Errorf("a clock is wrong: the members' clocks differ by %v", t.Dissent.Abs().Round(time.Minute))
 	}
-	return err
+	return true, nil
 }

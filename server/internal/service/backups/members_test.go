@@ -21,13 +21,16 @@ func init() { flushTimeout = 15 * time.Second } // the machine may be busy
 type otherMembers struct {
 	service.Node
 	responses [2]any
+	time      cluster.Time
 }
+
+func (n otherMembers) ClusterTime(context.Context) cluster.Time { return n.time }
 
 func (otherMembers) Status() *cluster.Status {
 	st := &cluster.Status{Self: cluster.Member{ID: 1}, Leader: 2}
 	for i, name := range []string{"n1", "n2", "n3"} {
 		st.Members = append(st.Members, cluster.MemberStatus{
-			Member: cluster.Member{ID: cluster.NodeID(i + 1), Name: name}, Active: true, Connected: true,
+			Member: cluster.Member{ID: cluster.NodeID(i + 1), Name: name, Role: cluster.Voter}, Active: true, Connected: true,
 		})
 	}
 	return st
@@ -40,18 +43,19 @@ func (n otherMembers) Ask(_ context.Context, to cluster.NodeID, _ []byte) ([]byt
 	return nil, muster.ErrUnreachable
 }
 
-func uploaderAmong(responses [2]any) *uploader {
-	return newUploader(&backups{Member: &service.Member{Node: otherMembers{responses: responses}}}, &state{backupRecord: &backupRecord{}})
-}
-
 func TestNothingExpiresByAClockThatIsAhead(t *testing.T) {
 	taken := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	earlier := taken.AddDate(-1, 0, 0)
-	for responses, want := range map[[2]any]bool{
-		{taken, taken}: true, {earlier, taken}: true, {nil, nil}: true, {earlier, earlier}: false, {nil, earlier}: false,
+	for now, want := range map[cluster.Time]bool{
+		{Now: taken, Confirmed: true}:      true,
+		{Now: taken, Dissent: time.Minute}: true,
+		{Now: taken}:                       false,
+		{Now: taken, Dissent: -time.Hour}:  false,
+		{Now: earlier, Confirmed: true}:    false,
 	} {
-		if err := uploaderAmong(responses).checkClocks(t.Context(), taken); (err == nil) != want {
-			t.Errorf("other clocks %v: %v", responses, err)
+		s := &backups{Member: &service.Member{Node: otherMembers{time: now}}}
+		if got, err := s.hasPassed(t.Context(), taken); got != want {
+			t.Errorf("at %+v: got %t, %v", now, got, err)
 		}
 	}
 }

@@ -27,7 +27,7 @@ type request struct {
 	Probe *probeRequest `json:"probe,omitempty"` // probeResponse
 	Work  bool          `json:"work,omitempty"`  // *Work
 	Flush bool          `json:"flush,omitempty"` // null
-	Clock bool          `json:"clock,omitempty"` // time.Time
+	Clock bool          `json:"clock,omitempty"` // time.Time; only releases up to 0.4.0 send it
 	Disk  bool          `json:"disk,omitempty"`  // diskID
 	Hold  *archive.Hold `json:"hold,omitempty"`  // Held
 	List  bool          `json:"list,omitempty"`  // Listing

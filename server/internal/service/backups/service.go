@@ -20,7 +20,7 @@ import (
 type backups struct {
 	*service.Member
 	Clock   clock.Clock // the time on which most members agree; shadows Member.Clock
-	clocks  *clusterClock
+	dissent dissent
 	journal journal.Store
 	disk    func() admin.DiskUsage
 	allowed *target.Allowlist
@@ -38,8 +38,8 @@ type backups struct {
 // member's configuration, or is nil. allowed holds the targets that the member may use.
 func Service(m *service.Member, configured *Settings, allowed *target.Allowlist, disk Disk) service.Service {
 	s := &backups{Member: m, journal: m.Store.Journal(), disk: disk.Usage, allowed: allowed}
-	s.clocks = newClusterClock(m.Clock)
-	s.Clock, m.StampTime = s.clocks.now, s.clocks.stamp
+	s.Clock = func() time.Time { return s.readClock(m.Context).Now }
+	m.StampTime = func(ctx context.Context) time.Time { return s.readClock(ctx).Now }
 	disk.OnShortage(s.yield)
 	return service.Service{
 		Run: func(ctx context.Context) {
@@ -48,7 +48,6 @@ func Service(m *service.Member, configured *Settings, allowed *target.Allowlist,
 			group.Go(func() { s.warnOfUnpinnedCredentials(ctx) })
 			group.Go(func() { s.limitPending(ctx) })
 			group.Go(func() { s.trackHeld(ctx) })
-			group.Go(func() { s.compareClocks(ctx) })
 			if configured != nil {
 				// The configuration comes first, because it may name another target or other keys.
 				applied := s.Node.Ready(ctx) == nil && s.tryConfiguration(ctx, *configured) == nil

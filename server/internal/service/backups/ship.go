@@ -1,7 +1,6 @@
 package backups
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -28,12 +27,9 @@ type shipper struct {
 	last          archive.File // the last file that this shipper has written
 	backlog       bool         // more changes were pending than fit in the last file
 
-	wrote, checked time.Time     // when last was written, and when the target was last used
-	idleUntil      time.Time     // the last time that was recorded without a file
-	otherClock     time.Duration // archive.Clocks.Other when last was written
-	wentBack       time.Duration // a small jump that no file with entries records yet
-	keepLast       bool          // last is the first file after a jump of a clock
-	superseded     chan string   // names for deleteSuperseded
+	wrote, checked time.Time   // when last was written, and when the target was last used
+	idleUntil      time.Time   // the last time that was recorded without a file
+	superseded     chan string // names for deleteSuperseded
 }
 
 // shipContinuously uploads the pending changes at intervals of half of Settings.MaxLoss. That leaves the other half for
@@ -61,7 +57,7 @@ func (u *uploader) shipContinuously(ctx context.Context) {
 		case untilDue <= 0:
 			ship = s.shipUnlessIdle
 		default:
-			u.Changes.Await(ctx, min(untilDue, clockCheckInterval), s.isUrgent)
+			u.Changes.Await(ctx, untilDue, s.isUrgent)
 			continue
 		}
 		began = time.Now()
@@ -81,20 +77,13 @@ func (s *shipper) interval() time.Duration {
 // isUrgent reports whether the pending changes must be uploaded before the interval has passed.
 func (s *shipper) isUrgent() bool {
 	large := s.journal.State().Bytes >= min(earlyBytes, s.policy.MaxPending/4)
-	_, clocks := s.clocks.read()
-	return s.shipNow.Load() || large || s.clockJumped(clocks)
+	return s.shipNow.Load() || large
 }
 
 // requestShipping has the pending changes uploaded at once.
 func (u *uploader) requestShipping() {
 	u.shipNow.Store(true)
 	u.Changes.Notify()
-}
-
-// clockJumped reports whether a disagreement between clocks has begun or ended since the last file of changes was
-// uploaded.
-func (s *shipper) clockJumped(now archive.Clocks) bool {
-	return (now.Other - s.otherClock).Abs() > archive.ClockTolerance
 }
 
 // flushTimeout limits how long a stop of the member, or of the backups, waits for the target. Tests raise it.
@@ -126,15 +115,13 @@ func (s *shipper) ship(ctx context.Context) error {
 	defer cancel()
 	quorumErr := s.readIndex(waiting) // the view then has every write acknowledged before the time above
 	var file archive.File
-	var clocks archive.Clocks
 	err := s.view(ctx, s.journal.View, func(ctx context.Context, v journal.View, r *backupRecord) (err error) {
 		opt := archive.ChangesOptions{WriteOptions: s.writeOptions(), Until: until, MaxBytes: maxFileBytes}
 		if r.Shipped != nil {
 			opt.Since = r.Shipped.Time
 		}
-		opt.Now, clocks = s.clocks.read()
-		opt.Clocks = s.withEarlierDoubts(clocks, opt.Since.Sub(opt.Now))
 		j := v.Journal()
+		opt.Now, opt.Clocks = s.timeOfFile(ctx, j.Start, opt.Since)
 		if quorumErr != nil {
 			// The quorum may never return, so this member ships its changes once. Other members may have more,
 			// so the file must not claim to be complete up to a later time.
@@ -156,7 +143,7 @@ func (s *shipper) ship(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.setLast(file, clocks)
+	s.setLast(file)
 	s.lastShipped.Store(file.To.Seq)
 	if quorumErr != nil || s.paused() {
 		return quorumErr
@@ -167,32 +154,16 @@ func (s *shipper) ship(ctx context.Context) error {
 	})
 }
 
-// withEarlierDoubts adds a recently ended clock disagreement to c, the information about clocks that the next backup
-// file will store. The file needs it because it may have entries from the time of that disagreement. back is how far
-// the previous file's timestamp is in the future, for example after a restart.
-func (s *shipper) withEarlierDoubts(c archive.Clocks, back time.Duration) archive.Clocks {
-	if !c.Confirmed && back > archive.ClockTolerance && back <= archive.SmallJump {
-		s.wentBack = back
-	} else if !s.last.Empty() { // that file has the evidence, and is not replaced
-		s.wentBack = 0
-	}
-	c.Other = cmp.Or(c.Other, s.otherClock, s.wentBack)
-	return c
-}
-
-// setLast remembers a file of changes that was written, and has the previous one deleted if that was empty. The files
-// on both sides of a jump of the clock stay, because they show a restore when the jump happened.
-func (s *shipper) setLast(file archive.File, clocks archive.Clocks) {
-	previous, jumped := s.last, s.clockJumped(clocks)
-	replaced := previous.Name != "" && previous.Empty() && previous.To == file.From && previous.Time.Before(file.Time)
-	if replaced && !jumped && !s.keepLast {
+// setLast remembers a file of changes that was written, and has the previous one deleted if that was empty.
+func (s *shipper) setLast(file archive.File) {
+	previous := s.last
+	if previous.Name != "" && previous.Empty() && previous.To == file.From && previous.Time.Before(file.Time) {
 		select {
 		case s.superseded <- previous.Name:
 		default: // the file expires later
 		}
 	}
-	s.last, s.keepLast, s.otherClock = file, jumped, clocks.Other
-	s.wrote, s.checked = time.Now(), time.Now()
+	s.last, s.wrote, s.checked = file, time.Now(), time.Now()
 }
 
 // addShipped records that a file of changes is on the target. The file may overlap the previous one: flush

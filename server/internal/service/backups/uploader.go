@@ -56,7 +56,6 @@ func (u *uploader) run(ctx context.Context) {
 		}
 	}
 	defer u.target.Close()
-	u.clocks.awaitComparison(ctx)
 	close(u.opened)
 	u.Changes.Notify()
 	u.Log.Info("this member takes the backups", "target", u.target.String(), "series", u.series)
