@@ -2,11 +2,14 @@ package cli
 
 import (
 	"bytes"
+	"crypto/rand"
+	"encoding/base64"
 	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/backupcmd"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
@@ -41,6 +44,59 @@ func TestUndoOfADeleteJustAfterIt(t *testing.T) {
 		o.try(exit.Failed, "backup undo --all --at-revision 1000 --yes", "1000")
 		o.try(exit.Failed, "backup undo --all --at 2001-01-01 --yes")
 		o.has("/app/a 1 /app/b 2 /apq 3")
+	})
+}
+
+func TestUndoForeseesTheQuotaOfAPrefix(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		to := t.TempDir()
+		o, _ := backedUp(t, to, "")
+		for _, line := range []string{
+			"put /old " + strings.Repeat("x", 300<<10), "del /old", "put /new 1", "quota set / --bytes 1KiB",
+			"user add root:r", "user grant-role root root", "user add u:p", "role add r", "user grant-role u r",
+			"role grant-permission r readwrite / --prefix", "auth enable",
+		} {
+			o.try(exit.OK, line)
+		}
+		const undo = "backup undo --prefix / --at-revision 2 --yes --user "
+		o.try(exit.Failed, undo+"root:r --dry-run -o json", `"obstacle": "the prefix`)
+		o.try(exit.Failed, undo+"root:r", "would exceed its quota", "Nothing was changed")
+		o.try(exit.Failed, undo+"u:p --from "+to, "would exceed its quota", "can't be checked")
+		o.try(exit.OK, "auth disable --user root:r")
+		o.has("/new 1")
+	})
+}
+
+func TestUndoInAFullStore(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		o := backupUser{TB: t}
+		o.endpoint, _ = alone(t, "n1", t.TempDir(), func(c *server.Config) { c.Limits.QuotaBytes = 1 << 20 })
+		put := func(want exit.Code, key string) {
+			value := make([]byte, 300<<10)
+			rand.Read(value)
+			o.try(want, "put "+key+" "+base64.StdEncoding.EncodeToString(value))
+		}
+		o.try(exit.OK, "backup set --max-loss 200ms --to "+t.TempDir())
+		o.try(exit.OK, "put /a 1")
+		o.try(exit.OK, "backup now")
+		put(exit.OK, "/a")
+		put(exit.OK, "/b")
+		o.try(exit.OK, "put /a longer")
+		o.try(exit.Failed, "backup undo --all --at-revision 3 --dry-run", "no room", "--skip-quota-check")
+		put(exit.Failed, "/c") // raises the alarm
+
+		const undo = "backup undo --all --at-revision 2 --yes"
+		o.try(exit.Failed, undo+" --dry-run", "NOSPACE")
+		o.try(exit.Unknown, undo, "Wrote 1 of 2", "muster compact 6 ")
+		o.has("/a longer")
+		o.try(exit.Failed, undo, "--make-room")
+		o.try(exit.Unknown, undo+" --make-room", "muster compact 7 ")
+		for _, line := range []string{"compact 7 --physical", "alarm disarm", undo} {
+			o.try(exit.OK, line)
+		}
+		o.has("/a 1")
 	})
 }
 

@@ -18,13 +18,17 @@ import (
 )
 
 // alone is a cluster of one on a directory, and where it serves.
-func alone(t testing.TB, name, dir string) (addr string, stop func()) {
+func alone(t testing.TB, name, dir string, changes ...func(*server.Config)) (addr string, stop func()) {
 	t.Helper()
-	s, err := server.Start(t.Context(), server.Config{
+	cfg := server.Config{
 		Listen: "127.0.0.1:0",
 		Node:   muster.Config{Name: name, DataDir: dir, PeerListen: "127.0.0.1:0", Single: true, Network: bubble.Network(t)},
 		Auth:   server.Auth{BcryptCost: 4}, // under the race detector, the default takes seconds for each password
-	})
+	}
+	for _, change := range changes {
+		change(&cfg)
+	}
+	s, err := server.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

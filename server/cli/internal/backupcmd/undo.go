@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/undo"
 	"github.com/musterhq/muster/server/cli/internal/usage"
 	"github.com/musterhq/muster/server/internal/service/backups"
+	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
 
 // undoRun holds the flags and the state of `muster backup undo`.
@@ -31,10 +32,12 @@ type undoRun struct {
 
 	prefix, key               string
 	all, yes, dryRun, showAll bool
+	skipQuotaCheck            bool
 	options                   undo.Options
 
 	status backups.Status // of the cluster's own backups
 	plan   *undo.Plan
+	after  int64 // revision of the last write
 	report UndoReport
 }
 
@@ -52,6 +55,9 @@ A key that somebody changes after the comparison is left alone, and reported. A 
 lease has ended is skipped, so that a lock does not come back for ever. If the command is
 interrupted, repeat it with the same moment. The exit code is 4 if only a part was written.
 
+If the earlier keys don't fit a quota, the command writes nothing, and --dry-run fails too.
+Under the alarm NOSPACE, an undo that frees space makes its deletes, and prints the next steps.
+
 Reading backups through the cluster needs the role root. Other users need --from.`,
 		Args: usage.Args(0, 1),
 	}
@@ -61,6 +67,9 @@ Reading backups through the cluster needs the role root. Other users need --from
 	flags.BoolVar(&u.all, "all", false, "bring back all keys, instead of --prefix")
 	flags.BoolVar(&u.options.KeepNew, "keep-new", false, "keep the keys that were created since")
 	flags.BoolVar(&u.options.WithoutLease, "without-lease", false, "restore keys whose lease has ended, without a lease")
+	flags.BoolVar(&u.options.MakeRoom, "make-room", false,
+		"for a full store: only delete, also the keys whose values have grown; a second undo brings those back")
+	flags.BoolVar(&u.skipQuotaCheck, "skip-quota-check", false, "write even if the keys don't seem to fit a quota")
 	flags.BoolVar(&u.dryRun, "dry-run", false, "only show what would change")
 	flags.BoolVar(&u.yes, "yes", false, "don't ask")
 	flags.BoolVar(&u.showAll, "show-all", false,
@@ -109,8 +118,12 @@ func (u *undoRun) run(ctx context.Context, scratch string) error {
 	if err := u.compare(ctx, cluster, scratch); err != nil {
 		return err
 	}
+	room, err := u.readRoom(ctx, pb.NewMaintenanceClient(conn))
+	if err != nil {
+		return err
+	}
+	obstacle := u.checkRoom(room)
 	asks := !u.yes && !u.dryRun && process.IsTerminal(u.proc.In)
-	var err error
 	if !u.session.JSON() {
 		err = u.printPlan(u.session)
 	} else if asks {
@@ -119,9 +132,12 @@ func (u *undoRun) run(ctx context.Context, scratch string) error {
 	switch {
 	case err != nil:
 		return err
-	case u.dryRun, u.plan.Counts.Writes() == 0:
+	case u.dryRun, u.plan.Counts.Writes() == 0, obstacle != nil && !u.plan.DeletesOnly:
+		err = obstacle
 	case u.yes, asks && u.proc.Confirm(ctx, "Make these changes?"):
-		err = u.apply(ctx)
+		if err = u.apply(ctx, obstacle); err == nil && room.Alarm {
+			defer fmt.Fprintln(u.proc.Err, "The alarm NOSPACE is still raised. "+u.howToFreeSpace())
+		}
 	case asks:
 		err = errors.New("nothing was changed")
 	default:
@@ -129,6 +145,44 @@ func (u *undoRun) run(ctx context.Context, scratch string) error {
 			"To make these changes, add --yes.")
 	}
 	return errors.Join(err, u.printResult())
+}
+
+// readRoom asks the cluster for its quotas, their usage, and the alarm NOSPACE.
+func (u *undoRun) readRoom(ctx context.Context, member pb.MaintenanceClient) (room undo.Room, _ error) {
+	alarms, alarmErr := member.Alarm(ctx, &pb.AlarmRequest{Alarm: pb.AlarmType_NOSPACE})
+	st, statusErr := member.Status(ctx, &pb.StatusRequest{})
+	room.Alarm, room.Used, room.Limit = len(alarms.GetAlarms()) > 0, st.GetDbSizeInUse(), st.GetDbSizeQuota()
+	ctx, cancel := u.session.Timeout(ctx)
+	defer cancel()
+	list, err := prefixes.Client{Admin: u.session.Reader()}.Quotas(ctx)
+	if room.Quotas, room.QuotasHidden = list.Quotas, err != nil; err != nil {
+		output.Printf(u.proc.Err, "warning: the quotas of prefixes can't be checked in advance: %v\n", err)
+	}
+	return room, cmp.Or(alarmErr, statusErr)
+}
+
+// checkRoom returns the reason why not all keys can be written, with advice, or nil.
+func (u *undoRun) checkRoom(room undo.Room) error {
+	err, hint := u.plan.Fit(room), "`muster quota list` shows the quotas, and `muster quota set` raises one."
+	switch {
+	case u.options.MakeRoom && u.plan.Counts.Writes() > 0:
+		err, hint = errors.New("--make-room only deletes"), ""
+	case err == nil, u.skipQuotaCheck && !room.Alarm:
+		return nil
+	case errors.Is(err, undo.ErrStoreFull):
+		hint = u.howToFreeSpace() + "\nIf the keys to undo fill the store themselves, first run this command with --make-room."
+		if !room.Alarm {
+			hint += "\nValues that compress well need less room; --skip-quota-check tries them."
+		}
+	}
+	u.report.Obstacle, u.report.DeletesOnly = err.Error(), u.plan.DeletesOnly
+	return exit.WithHint(err, hint)
+}
+
+// howToFreeSpace returns the commands that let a full store take puts again.
+func (u *undoRun) howToFreeSpace() string {
+	return fmt.Sprintf("To free the space of deleted keys and of all history, run:\n"+
+		"  muster compact %d --physical && muster alarm disarm", max(u.plan.LastRevision, u.after))
 }
 
 // compare compares the backed-up state with the cluster, and stores the result in u.plan.
@@ -161,8 +215,8 @@ func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch str
 	})
 }
 
-// apply carries out the plan, and records the result in u.report.
-func (u *undoRun) apply(ctx context.Context) error {
+// apply carries out the plan, and records the result in u.report. obstacle is the result of checkRoom.
+func (u *undoRun) apply(ctx context.Context, obstacle error) error {
 	progress, total := u.proc.NewStepProgress(), u.plan.Counts.Writes()
 	var missed int64 // number of keys that were not written, and that a repeated command would offer to write
 	result, err := u.plan.Apply(ctx, undo.ApplyOptions{
@@ -178,11 +232,14 @@ func (u *undoRun) apply(ctx context.Context) error {
 			}
 		},
 	})
-	u.report.Applied, u.report.Before = true, result.Before
+	u.report.Applied, u.report.Before, u.after = true, result.Before, result.After
 	u.report.Written, u.report.Unknown = result.Written, result.Unknown
 	hint := fmt.Sprintf("To write the rest, repeat the command with --at-revision %d.", u.report.Revision)
-	if errors.Is(err, rpctypes.ErrGRPCNoSpace) {
-		hint = "The cluster is out of space and refuses puts; `muster why` says how to make room.\n" + hint
+	if u.options.MakeRoom {
+		hint += " Leave out --make-room."
+	}
+	if err = cmp.Or(err, obstacle); obstacle != nil || errors.Is(err, rpctypes.ErrGRPCNoSpace) {
+		hint = u.howToFreeSpace() + "\n" + hint
 	}
 	if ctx.Err() != nil && err != nil {
 		err = errors.New("interrupted")

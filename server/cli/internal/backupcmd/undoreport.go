@@ -21,7 +21,9 @@ type UndoReport struct {
 	backupsource.RestorePoint
 	Compared     int64        `json:"compared_revision"`
 	Plan         undo.Counts  `json:"plan"`
-	Applied      bool         `json:"applied"` // false: the plan was only shown
+	Obstacle     string       `json:"obstacle,omitempty"`     // why not all keys can be written
+	DeletesOnly  bool         `json:"deletes_only,omitempty"` // the deletes are made despite Obstacle
+	Applied      bool         `json:"applied"`                // false: the plan was only shown
 	Written      int64        `json:"written"`
 	Unknown      bool         `json:"unknown,omitempty"`         // one more transaction may have been applied
 	Before       int64        `json:"revision_before,omitempty"` // an undo to this revision reverts this undo
@@ -78,6 +80,9 @@ func (u *undoRun) printPlan(out io.Writer) error {
 		output.Field(w, "skipped", "%s whose lease has ended; --without-lease restores such keys",
 			event.Count(int(n.Skip), "key"))
 	}
+	if u.report.DeletesOnly {
+		output.Field(w, "note", "no values are written yet, because %s", u.report.Obstacle)
+	}
 	if n.Writes() > 0 && !u.reversible() {
 		output.Field(w, "note", "this cluster does not back up its changes, so the undo can't be undone")
 	}
@@ -132,6 +137,8 @@ func (u *undoRun) printResult() error {
 		fmt.Fprintln(w, "\nThere is nothing to change.")
 	case u.dryRun:
 		fmt.Fprintln(w, "\nNothing was changed, because of --dry-run.")
+	case r.Obstacle != "" && !r.DeletesOnly:
+		fmt.Fprintln(w, "\nNothing was changed.")
 	case r.Before > 0:
 		fmt.Fprintf(w, "\nWrote %d of %s.\n", r.Written, event.Count(int(r.Plan.Writes()), "key"))
 		if r.Unknown {

@@ -93,7 +93,7 @@ func requireLeader(ctx context.Context, req any) context.Context {
 // onlyReads reports whether the request req changes nothing.
 func onlyReads(req any) bool {
 	switch r := req.(type) {
-	case *pb.RangeRequest, *pb.LeaseTimeToLiveRequest, *pb.LeaseLeasesRequest, *pb.AuthStatusRequest,
+	case *pb.RangeRequest, *pb.LeaseTimeToLiveRequest, *pb.LeaseLeasesRequest, *pb.AuthStatusRequest, *pb.StatusRequest,
 		*pb.AuthUserGetRequest, *pb.AuthUserListRequest, *pb.AuthRoleGetRequest, *pb.AuthRoleListRequest:
 		return true
 	case *pb.AlarmRequest:

@@ -3,6 +3,7 @@ package undo
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -37,6 +38,7 @@ type ApplyOptions struct {
 // Result describes what [Plan.Apply] has done, also if it has failed.
 type Result struct {
 	Before  int64 // a revision of the cluster just before the first write
+	After   int64 // the revision after the last transaction
 	Written int64 // number of keys that were created, changed or deleted
 	Unknown bool  // the last transaction may have been applied too
 }
@@ -55,8 +57,6 @@ type applier struct {
 	*Plan
 	report ApplyOptions
 	result Result
-	// These limits of a transaction are lowered when the cluster refuses one as too large.
-	maxSteps, maxBytes int
 }
 
 // Apply writes the keys in several transactions. It never overwrites a key that was changed since the
@@ -66,18 +66,27 @@ func (p *Plan) Apply(ctx context.Context, opt ApplyOptions) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	a := &applier{Plan: p, report: opt, result: Result{Before: before}, maxSteps: kv.MaxTxnOps, maxBytes: maxBatchBytes}
+	a := &applier{Plan: p, report: opt, result: Result{Before: before}}
 	opt.Begin(before)
+	err = p.batches(func(steps []*Step) error { return a.write(ctx, steps) })
+	return a.result, err
+}
+
+// batches calls visit with the steps of each transaction, in the order in which they are written.
+func (p *Plan) batches(visit func([]*Step) error) error {
 	var batch []*Step
 	var size int
-	// Free space first. Otherwise a prefix could reach its quota on the way to a state that fits it.
-	for _, shrinking := range []bool{true, false} {
+	passes := []effect{removes, shrinks, grows}
+	if p.deletesLast {
+		slices.Reverse(passes)
+	}
+	for _, pass := range passes {
 		err := p.Steps(func(s *Step) error {
-			if s.Action == Skip || s.shrinks() != shrinking {
+			if s.Action == Skip || s.effect() != pass || p.DeletesOnly && pass != removes {
 				return nil
 			}
-			if len(batch) >= a.maxSteps || size+s.size() > a.maxBytes {
-				if err := a.write(ctx, batch); err != nil {
+			if len(batch) >= p.maxSteps || size+s.size() > p.maxBytes {
+				if err := visit(batch); err != nil {
 					return err
 				}
 				batch, size = nil, 0
@@ -86,15 +95,30 @@ func (p *Plan) Apply(ctx context.Context, opt ApplyOptions) (Result, error) {
 			return nil
 		})
 		if err != nil {
-			return a.result, err
+			return err
 		}
 	}
-	err = a.write(ctx, batch)
-	return a.result, err
+	return visit(batch)
 }
 
-// shrinks reports whether s deletes its key, or makes its value shorter.
-func (s *Step) shrinks() bool { return s.Action == Delete || len(s.Value) < s.CurrentSize }
+// effect is what a step does to the size of its key.
+type effect int
+
+const (
+	removes effect = iota
+	shrinks
+	grows // or keeps the size
+)
+
+func (s *Step) effect() effect {
+	switch {
+	case s.Action == Delete:
+		return removes
+	case len(s.Value) < s.CurrentSize:
+		return shrinks
+	}
+	return grows
+}
 
 // size returns the bytes of keys and values that s adds to a transaction.
 func (s *Step) size() int { return 3*len(s.Key) + len(s.Value) }
@@ -107,6 +131,7 @@ func (a *applier) write(ctx context.Context, steps []*Step) error {
 			return err
 		}
 		resp, err := a.cluster.KV.Txn(ctx, transaction(steps))
+		a.result.After = max(a.result.After, resp.GetHeader().GetRevision())
 		unknown := exit.CodeOf(err) == exit.Unknown
 		switch {
 		case err == nil && resp.GetSucceeded():

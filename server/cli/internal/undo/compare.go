@@ -20,6 +20,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
+	"github.com/musterhq/muster/kv"
 )
 
 // Cluster sends requests to the running cluster. Its errors are those of a client.Conn.
@@ -41,6 +42,7 @@ type Options struct {
 	OneKey       bool             // Prefix is a whole key, and longer keys are left alone
 	KeepNew      bool             // don't delete the keys that the earlier state lacks
 	WithoutLease bool             // restore a key whose lease has ended without a lease, instead of skipping it
+	MakeRoom     bool             // only delete: the keys that the earlier state lacks, and those whose values have grown
 	Progress     func(keys int64) // called with the number of keys compared so far; may be nil
 }
 
@@ -85,11 +87,17 @@ type Plan struct {
 	// Revision is the cluster's revision at which the keys were compared. If that revision was compacted
 	// meanwhile, the remaining keys were compared at a later one, and LastRevision is higher.
 	Revision, LastRevision int64
+	// DeletesOnly makes Apply leave out all puts.
+	DeletesOnly bool
 
 	cluster Cluster
 	opt     Options
 	path    string         // of the file with the steps
 	leases  map[int64]bool // whether a lease exists
+
+	deletesLast bool // set by Fit
+	// These limits of a transaction are lowered when the cluster refuses one as too large.
+	maxSteps, maxBytes int
 }
 
 // partBytes is the approximate size of the parts in which the earlier state is read.
@@ -103,7 +111,8 @@ func Compare(ctx context.Context, c Cluster, earlier Store, path string, opt Opt
 		return nil, err
 	}
 	defer file.Close()
-	p := &Plan{cluster: c, opt: opt, path: path, leases: map[int64]bool{}}
+	p := &Plan{cluster: c, opt: opt, path: path, leases: map[int64]bool{}, DeletesOnly: opt.MakeRoom}
+	p.maxSteps, p.maxBytes = kv.MaxTxnOps, maxBatchBytes
 	w := bufio.NewWriter(file)
 	steps, compared := gob.NewEncoder(w), int64(0)
 	err = eachPair(ctx, StateOf(earlier, opt), p.eachCurrent, func(old, current *mvccpb.KeyValue) error {
@@ -248,6 +257,9 @@ func (p *Plan) decide(ctx context.Context, old, current *mvccpb.KeyValue) (*Step
 	case current == nil:
 		p.Counts.Create++
 		s.Action = Create
+	case p.opt.MakeRoom && s.effect() == shrinks:
+		p.Counts.Delete++
+		s.Action, s.Value = Delete, nil
 	default:
 		p.Counts.Change++
 		s.Action = Change
