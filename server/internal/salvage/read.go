@@ -1,32 +1,39 @@
 package salvage
 
 import (
-	"cmp"
 	"context"
-	"errors"
+	"path/filepath"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/scratch"
 )
 
-// Read calls read with a temporary copy of the newest intact state of a stopped member. The copy is in the directory
-// work, which Read replaces and finally removes. On the member's own disk, the copy consists mostly of hard links.
-func Read(ctx context.Context, remains *muster.Remains, work string, read func(*kv.Store)) (err error) {
-	s := &saver{fs: fsys.FromContext(ctx), remains: remains, work: work}
-	if err := cmp.Or(s.fs.RemoveAll(work), fsys.Mkdir(s.fs, work, 0o700)); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, s.fs.RemoveAll(work)) }()
-	sources, err := s.findSources(ctx)
-	if err != nil {
-		return err
-	}
-	best, err := s.choose(ctx, sources)
-	if err != nil {
-		return err
-	}
-	defer best.store.Close()
-	read(best.store)
-	return nil
+// Read calls read with a temporary copy of the newest intact state of a stopped member. The copy is beside the directory
+// temp; see [scratch.Use]. On the member's own disk, the copy consists mostly of hard links.
+func Read(ctx context.Context, remains *muster.Remains, temp string, read func(*kv.Store)) error {
+	s := &saver{fs: fsys.FromContext(ctx), remains: remains}
+	return s.withBest(ctx, filepath.Dir(temp), func(best state) error {
+		read(best.store)
+		return nil
+	})
+}
+
+// withBest rebuilds the member's best state below the directory temp, and calls use with it.
+func (s *saver) withBest(ctx context.Context, temp string, use func(state) error) error {
+	return scratch.Use(s.fs, temp, func(work string) error {
+		s.work = work
+		sources, err := s.findSources(ctx)
+		if err != nil {
+			return err
+		}
+		best, err := s.choose(ctx, sources)
+		if err != nil {
+			return err
+		}
+		defer best.store.Close()
+		best.report.Damage = s.describeDamage(sources)
+		return use(best)
+	})
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/filekind"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/scratch"
 	"github.com/musterhq/muster/server/internal/snapshot"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -45,63 +46,52 @@ type Options struct {
 var ErrNothingLeft = fmt.Errorf("%w: neither the store, nor a snapshot, nor the beginning of the log can be read", muster.ErrData)
 
 // Save writes a snapshot of the stopped member with the data directory dir to a file at path, which is complete
-// and synced on return. Meanwhile it keeps temporary files in the directory path + ".work", and it removes those
-// that an interrupted call has left there. The errors include those of [muster.OpenRemains].
-func Save(ctx context.Context, dir, path string, opt Options) (_ Report, err error) {
+// and synced on return. Meanwhile it keeps temporary files beside path.
+// The errors include those of [muster.OpenRemains].
+func Save(ctx context.Context, dir, path string, opt Options) (r Report, err error) {
 	remains, err := muster.OpenRemains(ctx, dir)
 	if err != nil {
 		return Report{}, ExplainDirectory(ctx, dir, err)
 	}
 	defer remains.Close()
-	s := &saver{opt: opt, fs: fsys.FromContext(ctx), remains: remains, work: path + ".work"}
-	if err := s.fs.RemoveAll(s.work); err != nil {
-		return Report{}, err
-	}
-	if err := fsys.Mkdir(s.fs, s.work, 0o700); err != nil {
-		return Report{}, err
-	}
-	defer func() { err = errors.Join(err, s.fs.RemoveAll(s.work)) }()
-	sources, err := s.findSources(ctx)
-	if err != nil {
-		return Report{}, err
-	}
-	best, err := s.choose(ctx, sources)
+	s := &saver{opt: opt, fs: fsys.FromContext(ctx), remains: remains}
+	err = s.withBest(ctx, filepath.Dir(path), func(best state) (err error) {
+		r = best.report
+		r.OtherMembers, r.BetterCopy = !remains.Alone, remains.BetterCopy
+		if r.Complete = r.isComplete(); !r.Complete && r.Revision <= 1 && r.Index <= 1 {
+			return ErrNothingLeft
+		}
+		if opt.Inspect != nil {
+			if err := opt.Inspect(best.store); err != nil {
+				return err
+			}
+		}
+		r.Bytes, err = snapshot.SaveAs(ctx, best.store, path, cmp.Or(opt.Name, path), opt.Progress)
+		return err
+	})
 	if err != nil {
 		return Report{}, s.explainNoStore(dir, err)
 	}
-	defer best.store.Close()
-	r := best.report
-	r.Damage, r.OtherMembers, r.BetterCopy = s.describeDamage(sources), !remains.Alone, remains.BetterCopy
-	if r.Complete = r.isComplete(); !r.Complete && r.Revision <= 1 && r.Index <= 1 {
-		return Report{}, s.explainNoStore(dir, ErrNothingLeft)
-	}
-	if opt.Inspect != nil {
-		if err := opt.Inspect(best.store); err != nil {
-			return Report{}, err
-		}
-	}
-	r.Bytes, err = snapshot.SaveAs(ctx, best.store, path, cmp.Or(opt.Name, path), opt.Progress)
-	return r, err
+	return r, nil
 }
 
 // Stream is like [Save], but calls use with a temporary file, which it creates below the directory temp.
 // An empty temp stands for the system's default.
 func Stream(ctx context.Context, dir, temp string, opt Options, use func(io.Reader) error) (r Report, err error) {
 	fs := fsys.FromContext(ctx)
-	if temp, err = fsys.MkdirTemp(fs, temp, "muster-snapshot-"); err != nil {
-		return r, err
-	}
-	defer func() { err = errors.Join(err, fs.RemoveAll(temp)) }()
-	path := filepath.Join(temp, "db")
-	if r, err = Save(ctx, dir, path, opt); err != nil {
-		return r, err
-	}
-	f, err := fs.Open(path)
-	if err != nil {
-		return r, err
-	}
-	defer f.Close()
-	return r, use(f)
+	err = scratch.Use(fs, temp, func(temp string) (err error) {
+		path := filepath.Join(temp, "db")
+		if r, err = Save(ctx, dir, path, opt); err != nil {
+			return err
+		}
+		f, err := fs.Open(path)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		return use(f)
+	})
+	return r, err
 }
 
 // ExplainDirectory returns err, the error of opening dir as a data directory. If dir has another of muster's formats,

@@ -2,13 +2,13 @@ package snapshot
 
 import (
 	"context"
-	"errors"
 	"io"
 
 	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/scratch"
 )
 
 // Options configures how [Describe] and [Open] read a snapshot. The zero value is valid.
@@ -32,22 +32,20 @@ type Info struct {
 // Options.TempDir.
 func Describe(ctx context.Context, r io.Reader, opt Options) (info Info, err error) {
 	fs := fsys.FromContext(ctx)
-	dir, err := fsys.MkdirTemp(fs, opt.TempDir, tempPrefix)
-	if err != nil {
-		return info, tempError(err)
-	}
-	defer func() { err = errors.Join(err, fs.RemoveAll(dir)) }()
 	f, err := Open(ctx, r, opt)
 	if err != nil {
 		return info, err
 	}
 	defer f.Close()
-	if err := f.Extract(ctx, dir); err != nil {
-		return info, err
-	}
 	info.Bytes = f.digest.size
-	info.SnapshotInfo, err = kv.InspectSnapshot(ctx, storefs.For(fs), dir)
-	return info, withName(r, err)
+	err = scratch.Use(fs, opt.TempDir, func(dir string) (err error) {
+		if err := f.Extract(ctx, dir); err != nil {
+			return err
+		}
+		info.SnapshotInfo, err = kv.InspectSnapshot(ctx, storefs.For(fs), dir)
+		return withName(r, err)
+	})
+	return info, err
 }
 
 // File is a snapshot whose checksums have been verified.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/server/cli/internal/backupsource"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/session"
 	"github.com/musterhq/muster/server/cli/internal/usage"
@@ -35,6 +36,18 @@ For a single file with the current state, see ` + "`muster help snapshot`.\n" + 
 func longCommand(p *process.Process, cmd *cobra.Command, run session.Run) *cobra.Command {
 	return session.ServerCommand(p, cmd, func(_ context.Context, s *session.Session, args []string) error {
 		return run(cmd.Context(), s, args)
+	})
+}
+
+// sourceCommand is like longCommand, for a command that reads backups and needs no cluster with --from.
+func sourceCommand(source *backupsource.Source, cmd *cobra.Command, run session.Run) *cobra.Command {
+	return longCommand(source.Process, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+		s.Local = source.Direct()
+		if err := source.Parse(); err != nil {
+			return err
+		}
+		defer source.Close()
+		return run(ctx, s, args)
 	})
 }
 

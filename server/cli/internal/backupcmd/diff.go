@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -55,12 +54,8 @@ With --output json, each line is one object. The exit code is 0 also if the stat
 	d := &diffRun{source: backupsource.New(p, cmd.Flags()).WithKeys().WithScratch()}
 	cmd.Flags().StringVar(&d.prefix, "prefix", "", "compare only the keys that begin with this text")
 	cmd.Flags().BoolVar(&d.values, "values", false, "also print the values")
-	return longCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
-		d.session, s.Local = s, d.source.Direct()
-		if err := d.source.Parse(); err != nil {
-			return err
-		}
-		defer d.source.Close()
+	return sourceCommand(d.source, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+		d.session = s
 		err := process.Interruptible(ctx, func(ctx context.Context) error { return d.run(ctx, args) })
 		if ctx.Err() != nil { // the output has failed
 			// The temporary files are removed, so a closed pipe may now end the process silently, as `| head` expects.
@@ -113,15 +108,9 @@ func (d *diffRun) load(ctx context.Context, side *diffSide, use func() error) (e
 			return err
 		}
 	}
-	return d.source.InScratch(func(scratch string) error {
-		dir, point, err := d.source.Extract(ctx, scratch, opt.Prefix)
-		if err != nil {
-			return err
-		}
-		return kv.EditSnapshot(vfs.Default, dir, func(store *kv.Store, _ uint64) error {
-			side.Revision, side.Time, side.state = point.Revision, point.Time, undo.StateOf(store, opt)
-			return use()
-		})
+	return d.source.WithStore(ctx, opt.Prefix, func(store *kv.Store, point backupsource.RestorePoint) error {
+		side.Revision, side.Time, side.state = point.Revision, point.Time, undo.StateOf(store, opt)
+		return use()
 	})
 }
 

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/event"
@@ -35,11 +34,7 @@ times the size of all keys and values.`,
 	source := backupsource.New(p, cmd.Flags()).WithKeys().WithMoment().WithScratch()
 	overwrite := cmd.Flags().Bool("overwrite", false,
 		"replace FILE if it exists, once the new snapshot is complete and verified")
-	return longCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
-		s.Local = source.Direct()
-		if err := source.Parse(); err != nil {
-			return err
-		}
+	return sourceCommand(source, cmd, func(ctx context.Context, s *session.Session, args []string) error {
 		result := exportResult{File: args[0]}
 		if result.File == "-" {
 			if s.Writer = p.Err; process.IsTerminal(process.Unchecked(p.Out)) {
@@ -51,7 +46,6 @@ times the size of all keys and values.`,
 			return err
 		}
 		snapshotfile.WarnUncompressed(p, result.File)
-		defer source.Close()
 		err := process.Interruptible(ctx, func(ctx context.Context) error {
 			if err := source.Open(ctx, s); err != nil {
 				return err
@@ -61,7 +55,7 @@ times the size of all keys and values.`,
 					return err
 				}
 			}
-			return source.InScratch(func(scratch string) error { return export(ctx, p, source, scratch, &result) })
+			return export(ctx, p, source, &result)
 		})
 		if err != nil {
 			return err
@@ -82,16 +76,11 @@ type exportResult struct {
 }
 
 // export writes the restore point that source selects to result.File as a snapshot, and fills in the rest of result.
-func export(
-	ctx context.Context, p *process.Process, source *backupsource.Source, scratch string, result *exportResult,
-) (err error) {
-	var dir string
-	if dir, result.RestorePoint, err = source.Extract(ctx, scratch, nil); err != nil {
-		return err
-	}
+func export(ctx context.Context, p *process.Process, source *backupsource.Source, result *exportResult) error {
 	step := p.NewStepProgress()
 	progress := func(percent int) { step("preparing the snapshot: %d %%", percent) }
-	return kv.EditSnapshot(vfs.Default, dir, func(store *kv.Store, _ uint64) error {
+	return source.WithStore(ctx, nil, func(store *kv.Store, point backupsource.RestorePoint) error {
+		result.RestorePoint = point
 		if result.File == "-" {
 			prepared := func(size int64) { result.Bytes = size }
 			return snapshot.Save(ctx, p.Out, store, snapshot.SaveOptions{Progress: progress, Prepared: prepared})

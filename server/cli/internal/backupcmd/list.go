@@ -36,11 +36,7 @@ the names of the files and the catalog; ` + "`muster backup verify`" + ` reads t
 		Args: usage.NoArgs,
 	}
 	source := backupsource.New(p, cmd.Flags())
-	return longCommand(p, cmd, func(ctx context.Context, s *session.Session, _ []string) error {
-		s.Local = source.Direct()
-		if err := source.Parse(); err != nil {
-			return err
-		}
+	return sourceCommand(source, cmd, func(ctx context.Context, s *session.Session, _ []string) error {
 		listings, err := listBackups(ctx, s, source)
 		if err != nil {
 			return err
@@ -65,7 +61,6 @@ func listBackups(ctx context.Context, s *session.Session, source *backupsource.S
 		l, err := backups.Client{Admin: s.Reader()}.List(ctx, s.RequestTimeout())
 		return []backups.Listing{l}, err
 	}
-	defer source.Close()
 	all, err := source.FindSeries(ctx)
 	for _, series := range all {
 		l := backups.NewListing(source.Config.Location, series, func(string) bool { return false })

@@ -56,12 +56,11 @@ gap or an unreadable file. With --output json, each line is one object.`,
 	flags.BoolVar(&l.options.Values, "values", false, "also print the values")
 	flags.BoolVar(&l.showAll, "show-all", false,
 		fmt.Sprintf("list each key also if a revision deletes more than %d", shownKeys))
-	return longCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
-		l.session, s.Local = s, l.source.Direct()
-		if err := cmp.Or(l.selectKeys(args), l.source.Parse()); err != nil {
+	return sourceCommand(l.source, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+		l.session = s
+		if err := l.selectKeys(args); err != nil {
 			return err
 		}
-		defer l.source.Close()
 		return l.run(ctx)
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -203,13 +202,10 @@ func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch str
 			return err
 		}
 	}
-	var dir string
-	if dir, u.report.RestorePoint, err = u.source.Extract(ctx, scratch, u.options.Prefix); err != nil {
-		return err
-	}
 	progress := u.proc.NewStepProgress()
 	u.options.Progress = func(keys int64) { progress("comparing: %d keys", keys) }
-	return kv.EditSnapshot(vfs.Default, dir, func(earlier *kv.Store, _ uint64) (err error) {
+	return u.source.WithStore(ctx, u.options.Prefix, func(earlier *kv.Store, point backupsource.RestorePoint) (err error) {
+		u.report.RestorePoint = point
 		u.plan, err = undo.Compare(ctx, cluster, earlier, filepath.Join(scratch, "plan"), u.options)
 		return err
 	})

@@ -59,12 +59,7 @@ missing or unreadable, or if there is a gap. It can't know whether the backups a
 		Args: usage.NoArgs,
 	}
 	source := backupsource.New(p, cmd.Flags()).WithKeys().WithScratch()
-	return longCommand(p, cmd, func(ctx context.Context, s *session.Session, _ []string) (err error) {
-		s.Local = source.Direct()
-		if err := source.Parse(); err != nil {
-			return err
-		}
-		defer source.Close()
+	return sourceCommand(source, cmd, func(ctx context.Context, s *session.Session, _ []string) (err error) {
 		v := &verification{Checked: []string{}, Failures: []string{}}
 		st := backups.Status{OK: true}
 		if source.Direct() {

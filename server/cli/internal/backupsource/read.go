@@ -6,14 +6,18 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"slices"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
 	"github.com/musterhq/muster/server/cli/internal/session"
 	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/scratch"
 )
 
 // Relist lists the backup files again, and updates b.Series.
@@ -95,30 +99,28 @@ func (b *Source) revisionArgument(revision any) string {
 
 // InScratch calls use with a new directory below --temp-dir, and removes the directory.
 func (b *Source) InScratch(use func(dir string) error) error {
-	const hint = "--temp-dir names another place for temporary files."
-	dir, err := os.MkdirTemp(b.tempDir, "muster-backup-")
-	if err != nil {
-		return exit.WithHint(err, hint)
-	}
-	err = use(dir)
-	if err := os.RemoveAll(dir); err != nil {
-		output.Printf(b.Process.Err, "warning: a copy of the data is left in %s: %v\n", dir, err)
+	err := scratch.Use(fsys.OS, b.tempDir, use)
+	if errors.Is(err, scratch.ErrCreate) {
+		return exit.WithHint(err, "--temp-dir names another place for temporary files.")
 	}
 	return err
 }
 
-// Extract writes the keys with a prefix, as they were at the selected restore point, to a new directory below
-// scratch. If prefix is nil, it writes all keys with their history.
-func (b *Source) Extract(ctx context.Context, scratch string, prefix []byte) (dir string, point RestorePoint, err error) {
-	var x archive.Extracted
-	err = b.Read(ctx, func(opt archive.ReadOptions) (err error) {
-		if dir, err = os.MkdirTemp(scratch, "store-"); err == nil {
+// WithStore calls use with a temporary store that has the keys with a prefix, as they were at the selected restore
+// point. If prefix is nil, the store has all keys with their history.
+func (b *Source) WithStore(ctx context.Context, prefix []byte, use func(*kv.Store, RestorePoint) error) error {
+	return b.InScratch(func(dir string) error {
+		var x archive.Extracted
+		err := b.Read(ctx, func(opt archive.ReadOptions) (err error) {
 			opt.Prefix, opt.NoHistory = prefix, prefix != nil
 			x, err = archive.Extract(ctx, b.Target, b.Series, b.Moment, dir, opt)
+			return err
+		})
+		if err != nil {
+			return err
 		}
-		return err
+		return kv.EditSnapshot(vfs.Default, dir, func(s *kv.Store, _ uint64) error { return use(s, b.RestorePoint(x)) })
 	})
-	return dir, b.RestorePoint(x), err
 }
 
 // RestorePoint describes the state that a command has read from the backups.
@@ -165,9 +167,9 @@ func (p RestorePoint) Print(w io.Writer) {
 
 // Verify checks that the backups can restore the state that at selects, by restoring it in a temporary directory.
 func (b *Source) Verify(ctx context.Context, at archive.Moment) (v archive.Verified, err error) {
-	err = b.InScratch(func(scratch string) error {
+	err = b.InScratch(func(dir string) error {
 		return b.Read(ctx, func(opt archive.ReadOptions) (err error) {
-			v, err = archive.Verify(ctx, b.Target, b.Series, at, scratch, opt)
+			v, err = archive.Verify(ctx, b.Target, b.Series, at, dir, opt)
 			return err
 		})
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/scratch"
 )
 
 // Back copies the writes of a muster cluster (from) to an etcd cluster (to), which must
@@ -66,6 +67,7 @@ var (
 func isPermanent(err error) bool {
 	for _, target := range []error{
 		errDiffers, errHistoryLost, errSameCluster, errAlarm, errLimits, errOldEtcd, errTempDir, errDisarmed, errQuotas,
+		scratch.ErrCreate,
 	} {
 		if errors.Is(err, target) {
 			return true
@@ -194,22 +196,18 @@ func (b *back) finish(ctx context.Context) (int64, error) {
 
 // verify compares the history, users, passwords and roles, by a snapshot of each cluster.
 func (b *back) verify(ctx context.Context) error {
-	fs := fsys.FromContext(ctx)
-	dir, err := fsys.MkdirTemp(fs, "", "muster-migrate-back")
-	if err != nil {
-		return fmt.Errorf("%w; %w", err, errTempDir)
-	}
-	defer func() { _ = fs.RemoveAll(dir) }()
-	b.report("comparing snapshots of both sides in " + dir)
-	theirs, err := b.etcd.snapshot(ctx, dir, "etcd", func(string) {})
-	if err != nil {
-		return err
-	}
-	ours, err := b.muster.snapshot(ctx, dir, "muster", func(string) {})
-	if err != nil {
-		return err
-	}
-	return compareSnapshots(ctx, ours, theirs)
+	return scratch.Use(fsys.FromContext(ctx), "", func(dir string) error {
+		b.report("comparing snapshots of both sides in " + dir)
+		theirs, err := b.etcd.snapshot(ctx, dir, "etcd", func(string) {})
+		if err != nil {
+			return err
+		}
+		ours, err := b.muster.snapshot(ctx, dir, "muster", func(string) {})
+		if err != nil {
+			return err
+		}
+		return compareSnapshots(ctx, ours, theirs)
+	})
 }
 
 // stopWrites raises the alarm that stops writes to muster, unless an operator has cleared it during this call of
