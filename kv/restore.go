@@ -25,6 +25,8 @@ type FoundingOptions struct {
 	MarkCompacted bool
 	// KeepAlarms keeps the raised alarms, as etcd does. By default they are cleared.
 	KeepAlarms bool
+	// BackupRecord replaces the state of the server's backups. Only muster itself needs it.
+	BackupRecord string
 }
 
 // SnapshotInfo describes the content of a snapshot.
@@ -110,7 +112,7 @@ func (s *Store) prepareFounding(d *engine.Database, opt FoundingOptions) (uint64
 	if opt.MarkCompacted {
 		st.Compacted = st.Current
 	}
-	if err := journaldb.Remove(d.DB); err != nil {
+	if err := journaldb.Reset(d.DB, opt.BackupRecord); err != nil {
 		return 0, err
 	}
 	deleted := [][]byte{leaseTermKey()}

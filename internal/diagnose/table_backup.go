@@ -23,6 +23,9 @@ var (
 		"backups on the target are damaged or missing: {what}",
 		"the cluster takes a new full backup by itself, and `muster backup list` shows what can be restored; "+
 			"put the files back from a copy, or accept the loss with `muster backup dismiss`")
+	BackupHoldLost = reason[func(hold, series string) Reason](event.CodeBackupDamaged,
+		"the hold {hold} can't be restored, because its files on the target are missing or damaged",
+		"copy the files into the folder {series} on the target, or give the hold up with `muster backup release {hold}`")
 	BackupNotAllowed = reason[func(member, cause string) Reason](event.CodeBackupNotAllowed,
 		"{member} takes no backups, because its configuration doesn't allow the cluster's target: {cause}",
 		"choose an allowed target with `muster backup set`; or add the target to {--backup-allow}, and restart the member")

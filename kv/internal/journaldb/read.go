@@ -122,15 +122,20 @@ func (w *walker) damaged() error {
 	return fmt.Errorf("damaged store: entry %d of the journal is missing or invalid", w.after+1)
 }
 
-// Remove deletes the backup journal and its state. The caller must flush the database.
-func Remove(db *pebble.DB) (err error) {
-	if _, ok, err := engine.Get(db, stateKey); err != nil || !ok {
+// Reset deletes the backup journal and its state. If record is not empty, it becomes the record of the backup service.
+// The caller must flush the database.
+func Reset(db *pebble.DB, record string) (err error) {
+	if _, ok, err := engine.Get(db, stateKey); err != nil || !ok && record == "" {
 		return err
 	}
 	b := db.NewBatch()
 	defer func() { err = cmp.Or(err, b.Close()) }()
 	lower, upper := mvcc.JournalBounds()
-	if err := errors.Join(b.DeleteRange(lower, upper, nil), b.Delete(stateKey, nil), b.Delete(serviceRecordKey, nil)); err != nil {
+	err = errors.Join(b.DeleteRange(lower, upper, nil), b.Delete(stateKey, nil), b.Delete(serviceRecordKey, nil))
+	if err == nil && record != "" {
+		err = (&Writer{StoredState: StoredState{version: 1, serviceRecord: []byte(record)}}).Write(b)
+	}
+	if err != nil {
 		return err
 	}
 	return db.Apply(b, pebble.NoSync)

@@ -233,6 +233,7 @@ var followedElsewhere = map[string]string{
 	"server/internal/service/backups TestOutageOfTheTargetLeavesNoGap": "BackupFailing BackupNone BackupFullOverdue BackupChangesOverdue",
 	"server/internal/service/backups TestPendingChangesAreBounded":     "BackupGap",
 	"server/internal/service/backups TestDamageIsNoticed":              "BackupDamaged",
+	"server/internal/service/backups TestALostHoldIsReported":          "BackupHoldLost",
 	"server/internal/service/backups TestEachMemberEnforcesItsList":    "BackupNotAllowed",
 	"server/internal/service/backups TestConfigurationIsAppliedOnce":   "BackupNotSet",
 	"server/test/fairness TestWhyOnAnyMemberNamesTheFlowToRoot":        "RequestsQueued",

@@ -40,6 +40,7 @@ type Extracted struct {
 	// Incomplete is set if a revision was requested, and the changes that follow it are missing. The keys are
 	// exact. Leases, users and roles change without a new revision, so they may be in an earlier state.
 	Incomplete bool `json:"incomplete,omitempty"`
+	Encrypted  bool `json:"-"` // a file has needed a key
 }
 
 // Extract writes the store as of a restore point to the empty directory dir, as kv.Load does. After an error, dir is
@@ -288,6 +289,7 @@ func (x *extraction) result(r *replay) Extracted {
 	if x.plan.located && out.Time.After(x.at.Time) { // the last change has the time of a wrong clock
 		out.Time = x.at.Time.UTC()
 	}
+	out.Encrypted = r.encrypted || x.summary.Encrypted
 	out.Incomplete = x.at.Revision != 0 && !r.passed && r.point.Position.Seq < x.chains.newest().Position.Seq
 	for _, e := range x.skipped {
 		out.Skipped, out.SkippedFiles = append(out.Skipped, e.Error()), append(out.SkippedFiles, e.name)

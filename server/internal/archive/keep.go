@@ -165,7 +165,14 @@ func (s *Series) Unwanted(k Keep, verified string, holds []Hold) []File {
 	for _, unusable := range []map[string]bool{nil, bad} {
 		c.unusable = unusable
 		for _, h := range holds {
-			if p := c.plan(h.Moment()); p != nil {
+			p := c.plan(h.Moment())
+			for f := range s.All {
+				// A hold that lacks files may need any earlier file when the others arrive.
+				if p == nil && f.From.Seq <= h.Position || f.Full && f.To.Seq == h.Position && f.Time.Equal(h.Time) {
+					held[f.Name] = true
+				}
+			}
+			if p != nil {
 				held[p.full.Name] = true
 				for _, j := range p.changes {
 					held[j.file.Name] = true

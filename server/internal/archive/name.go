@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
@@ -82,18 +83,12 @@ func parsePosition(text string) (p journal.Position) {
 }
 
 // SeriesName returns a new, random name for a backup series of the cluster with this name and ID.
-func SeriesName(cluster, id string) string { return SeriesPrefix(cluster, id) + randomHex(4) }
-
-// SeriesPrefix returns the start of the names that [SeriesName] returns. id may be empty.
-func SeriesPrefix(cluster, id string) string {
-	name := plainName(cluster, 40)
-	if name == "" {
-		name = "muster"
-	}
+func SeriesName(cluster, id string) string {
+	name := cmp.Or(plainName(cluster, 40), "muster")
 	if id = plainName(id, 32); id != "" {
 		name += "-" + id
 	}
-	return name + "-"
+	return name + "-" + randomHex(4)
 }
 
 // plainName reduces text to at most limit lower-case letters, digits and hyphens.

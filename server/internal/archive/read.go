@@ -12,6 +12,7 @@ import (
 	"hash"
 	"io"
 	"io/fs"
+	"slices"
 	"syscall"
 
 	"github.com/klauspost/compress/zstd"
@@ -29,12 +30,22 @@ func Check(ctx context.Context, t target.Target, f File) (summary Summary, err e
 	return summary, err
 }
 
-// IsEncrypted reports whether f is encrypted. It reads only the header.
-func IsEncrypted(ctx context.Context, t target.Target, f File) (encrypted bool, err error) {
-	err = readFile(ctx, t, &f, func(r *reader) error {
-		encrypted = r.header.AgeBytes > 0
-		return errStop
-	})
+// EndsEncrypted reports whether the newest file of s whose header is intact is encrypted.
+func (s *Series) EndsEncrypted(ctx context.Context, t target.Target) (encrypted bool, err error) {
+	files := slices.Concat(s.Fulls, s.Changes)
+	slices.SortFunc(files, func(a, b File) int { return cmp.Or(cmp.Compare(b.To.Seq, a.To.Seq), b.Time.Compare(a.Time)) })
+	for _, f := range files {
+		if f.Merged { // its first part may be much older
+			continue
+		}
+		err = readFile(ctx, t, &f, func(r *reader) error {
+			encrypted = r.header.AgeBytes > 0
+			return errStop
+		})
+		if err == nil || !ConcernsOneFile(ctx, t, s.Name, err) {
+			break
+		}
+	}
 	return encrypted, err
 }
 

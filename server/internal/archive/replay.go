@@ -23,6 +23,7 @@ type replay struct {
 
 	point     Point // the state that has been loaded so far
 	passed    bool  // an entry after the moment was seen
+	encrypted bool  // a file of changes has needed a key
 	files     int   // number of files of changes that were read
 	unchecked int   // bytes loaded since the free space was checked
 }
@@ -62,6 +63,7 @@ func (r *replay) applyChanges(src *reader) error {
 	if src.file.To.Seq <= r.point.Position.Seq { // an earlier part of a merged file
 		return nil
 	}
+	r.encrypted = r.encrypted || src.header.AgeBytes > 0
 	var apply bool // whether the current entry is applied
 	entry := func(en *journal.Entry) error {
 		if apply = false; r.passed || en.Seq <= r.point.Position.Seq {

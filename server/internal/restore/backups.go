@@ -39,6 +39,10 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 	if err := b.checkNeighbors(ctx, j, expected); err != nil {
 		return err
 	}
+	endsEncrypted, err := b.Series.EndsEncrypted(ctx, b.Target) // the moment may be from before the first key was set
+	if err != nil {
+		return err
+	}
 	if err := j.beforeWrite(); err != nil {
 		return err
 	}
@@ -55,6 +59,7 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 			if got.Position != at {
 				return 0, errMispredicted
 			}
+			r.KeyRequired = got.Encrypted || endsEncrypted
 			return j.prepare(files)
 		})
 		switch {

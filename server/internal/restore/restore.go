@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/salvage"
+	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
 
@@ -67,6 +68,9 @@ type Result struct {
 	// Backups is always "off": a restored cluster doesn't inherit the backup settings. If it did, a cluster that is
 	// restored for a test would write to the backup storage of the original cluster.
 	Backups string `json:"backups"`
+	// KeyRequired is set if the old cluster's backups were encrypted. The new cluster then takes none until an operator
+	// gives it a public key, or chooses plain text.
+	KeyRequired bool `json:"key_required,omitempty"`
 
 	FromBackups *archive.Extracted `json:"-"` // set for [Backups]
 	FromMember  *salvage.Report    `json:"-"` // set for [Member]
@@ -121,6 +125,12 @@ func (j *job) beforeWrite() error {
 func (j *job) prepare(files string) (index uint64, err error) {
 	r, fs := &j.result, storefs.For(j.fs)
 	opt := kv.FoundingOptions{BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted, KeepAlarms: true}
+	if err := kv.ReadSnapshot(fs, files, j.noteEncryption); err != nil {
+		return 0, err
+	}
+	if r.KeyRequired { // the features also keep this node apart from one that an earlier release has restored
+		opt.BackupRecord, j.required = backups.RecordRequiringKey, cluster.Features{backups.Feature, backups.Feature2}
+	}
 	if index, err = kv.PrepareFounding(fs, files, opt); err != nil {
 		return 0, err
 	}
@@ -128,7 +138,7 @@ func (j *job) prepare(files string) (index uint64, err error) {
 		r.StartRevision, _ = s.Revision()
 		r.Revision, r.Alarms = r.StartRevision-r.BumpRevision, []string{}
 		if len(s.Quotas()) > 0 {
-			j.required = cluster.Features{prefixes.Feature}
+			j.required = append(j.required, prefixes.Feature)
 		}
 		for _, a := range s.Alarms() {
 			if kind := a.GetAlarm().String(); !slices.Contains(r.Alarms, kind) {
@@ -137,6 +147,13 @@ func (j *job) prepare(files string) (index uint64, err error) {
 		}
 		return nil
 	})
+}
+
+// noteEncryption sets Result.KeyRequired if s is the store of a cluster that encrypts its backups.
+func (j *job) noteEncryption(s *kv.Store) error {
+	to, err := backups.DestinationOf(s.Journal().State())
+	j.result.KeyRequired = j.result.KeyRequired || to.Encrypted || err != nil
+	return nil
 }
 
 // create creates the data directory of the restored node. The callback write puts the restored store into an empty

@@ -55,6 +55,7 @@ func (m Member) restore(ctx context.Context, j *job) error {
 	if to, err := j.fs.Stat(j.dir); cmp.Or(fromErr, err) == nil && fsys.SameFile(from, to) {
 		j.opt.BeforeWrite = m.retire
 	}
+	m.Save.Inspect = j.noteEncryption
 	report, err := salvage.Stream(ctx, m.Dir, snapshot.TempDirFor(j.fs, j.dir), m.Save, func(file io.Reader) error {
 		return Snapshot{File: file, Read: m.Read}.restore(ctx, j)
 	})

@@ -185,7 +185,7 @@ func (f *settingsFlags) change(current backups.Settings) (c backups.Change, err 
 		}
 		c.Grace = ""
 	}
-	return c, nil
+	return c, c.CheckKeys()
 }
 
 // readRecipients returns the public keys for the values of --encrypt-to. Only "none" gives an empty list.

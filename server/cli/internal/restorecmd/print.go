@@ -23,6 +23,9 @@ func printRestore(w io.Writer, r *restore.Result, seeds, command string) {
 	}
 	output.Field(w, "backups", "%s, unless the new cluster's configuration sets them: run `muster backup set`", r.Backups)
 	output.Field(w, "", "the earlier settings, such as --encrypt-to and --keep, are not restored")
+	if r.KeyRequired {
+		output.Field(w, "", "the old backups were encrypted, so none are taken until you add --encrypt-to KEY, or --encrypt-to none")
+	}
 	output.Field(w, "", "existing backups stay as they are; the new cluster writes a series of its own")
 
 	output.Printf(w, "\nRestored into %s: member %s (%s) of the new cluster %q, from snapshot %s.\n\n",

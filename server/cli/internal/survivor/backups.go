@@ -120,8 +120,8 @@ func (c *Comparison) compare(ctx context.Context, member *muster.Inspection, sto
 	if err != nil {
 		return err
 	}
-	if n := len(own.Fulls); n > 0 && !c.Encrypted { // the member may have missed a change of the settings
-		c.Encrypted, _ = archive.IsEncrypted(ctx, t, own.Fulls[n-1])
+	if !c.Encrypted { // the member may have missed a change of the settings
+		c.Encrypted, _ = own.EndsEncrypted(ctx, t)
 	}
 	if windows := own.Windows(); len(windows) > 0 {
 		c.Verdict, c.Newest = NotNewer, windows[len(windows)-1].Last

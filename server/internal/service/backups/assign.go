@@ -50,7 +50,6 @@ func (a *assigner) step(ctx context.Context, st *state) error {
 		return a.update(ctx, func(e *edit) error {
 			if e.Epoch == st.Epoch {
 				e.startSeries(newSeriesName(members), members, a.Clock.Now())
-				e.Automatic = true
 			}
 			return nil
 		})

@@ -166,11 +166,17 @@ func (c *cluster) settings() backups.Settings {
 // set sets backups, and waits until all is well.
 func (c *cluster) set(s backups.Settings) backups.Status {
 	c.t.Helper()
+	c.change(s)
+	return c.awaitOK()
+}
+
+// change sets backups.
+func (c *cluster) change(s backups.Settings) {
+	c.t.Helper()
 	eventually.NoError(c.t, "backups are set", func() error {
 		_, err := c.client().Set(c.context(), s)
 		return err
 	})
-	return c.awaitOK()
 }
 
 // await waits until the status fulfills a condition.

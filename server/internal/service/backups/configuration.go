@@ -59,7 +59,7 @@ func (s *backups) tryConfiguration(ctx context.Context, given Settings) error {
 		self, _ := members.Known(s.Node.Glance().Self)
 		p, err := e.configure(self.Name, given, members, s.Clock.Now())
 		if err == nil {
-			err = s.checkRetention(ctx, before.Settings, p)
+			err = s.checkRetention(ctx, &before, p)
 		}
 		if err != nil {
 			return err
@@ -110,9 +110,8 @@ func (r *backupRecord) configure(self string, given Settings, members *cluster.S
 		return p, err
 	}
 	on := r.On || slices.Contains(changed, "to") // only a new target overrides `muster backup off`
-	automatic := (r.Automatic || r.Owner != ownerOf(members)) && len(given.Recipients) == 0
-	r.set(p.Settings, r.seriesFor(members), members, now)
-	r.On, r.Automatic = on, automatic
+	r.set(p.Settings, len(given.Recipients) > 0 && slices.Contains(changed, "encrypt_to"), r.seriesFor(members), members, now)
+	r.On = on
 	r.Configuration, r.Configured = checksum(given), r.On && given.withDefaults().Equal(p.withDefaults())
 	return p, nil
 }

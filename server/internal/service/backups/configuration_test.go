@@ -66,7 +66,7 @@ func runSettingsStep(t *testing.T, r *backupRecord, words []string) {
 		if (err != nil) != (verb == "refused") {
 			t.Fatalf("%v: %v", words, err)
 		} else if err == nil {
-			r.set(p.Settings, r.seriesFor(members), members, time.Time{})
+			r.set(p.Settings, false, r.seriesFor(members), members, time.Time{})
 		}
 	case "off":
 		r.On = false

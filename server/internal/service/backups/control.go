@@ -70,10 +70,17 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	if err := s.allowed.CheckOnDisk(p.Config); err != nil {
 		return nil, refusal("nothing was changed: " + err.Error())
 	}
-	if err := s.checkRetention(ctx, old.Settings, p); err != nil {
+	if err := s.checkRetention(ctx, old.backupRecord, p); err != nil {
 		return nil, err
 	}
 	series := old.seriesFor(members)
+	keysChosen := slices.Contains(change.Only, "encrypt_to") || change.Only == nil && len(change.Recipients) > 0
+	next := *old.backupRecord
+	next.Failures = nil // set would modify the shared map
+	next.set(p.Settings, keysChosen, series, members, time.Time{})
+	if err := next.Settings.CheckKeys(); err != nil {
+		return nil, fmt.Errorf("nothing was changed: %w", err)
+	}
 	changed := Changed{Done: "backups are set", Series: series, Settings: p.withDefaults()}
 	if change.omitsKeys(old.Settings) {
 		if change.hasAllLimits() { // an older program sends this for --encrypt-to none, and would report success
@@ -81,17 +88,11 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 		}
 		changed.Warnings = append(changed.Warnings, "the backups stay encrypted; "+howToEndEncryption)
 	}
-	if len(old.Holds) > 0 && !p.HasAddressOf(old.Settings) {
-		changed.Warnings = append(changed.Warnings, "the held restore points are not copied; they stay in "+old.Settings.Location)
+	if len(next.Holds) > 0 && !p.HasAddressOf(old.Settings) {
+		changed.Warnings = append(changed.Warnings, fmt.Sprintf("the held restore points are not copied, and count as missing "+
+			"unless the new target has them: copy the folder %s from %s, or release the holds", series, old.Settings.Location))
 	}
 	sameTarget := old.On && old.Settings.Config == p.Config // other settings can be changed while the target is down
-	automatic := (old.Automatic || series != old.Series) &&
-		len(change.Recipients) == 0 && !slices.Contains(change.Only, "encrypt_to")
-	if automatic && !sameTarget {
-		if err := s.refusePlainText(ctx, p); err != nil {
-			return nil, err
-		}
-	}
 	if !sameTarget && slices.ContainsFunc(p.features(), func(f cluster.Feature) bool { return !members.Features.Has(f) }) {
 		// Requiring a feature can't be undone, so the target is probed first. This probe names no series,
 		// so that it leaves no folder behind if Require fails.
@@ -102,11 +103,7 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	if err := s.require(ctx, p); err != nil {
 		return nil, err
 	}
-	probed := &backupRecord{Settings: p.Settings, Series: series}
-	if sameTarget && series == old.Series {
-		probed.Markers = old.Markers // so that the probes don't create the folder on the disk below a mount point
-	}
-	probes := s.exerciseAll(ctx, probed, members.Members)
+	probes := s.exerciseAll(ctx, &next, members.Members)
 	if err := refuseUnlessOneWrites(probes); err != nil && !sameTarget {
 		return nil, err
 	}
@@ -128,8 +125,8 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 		if e.On != old.On || e.Series != old.Series || !e.Settings.Equal(old.Settings) {
 			return errSettingsChanged
 		}
-		e.set(p.Settings, series, members, s.Clock.Now())
-		e.Configured, e.Automatic = false, automatic
+		e.set(p.Settings, keysChosen, series, members, s.Clock.Now())
+		e.Configured = false
 		for id, marker := range markers {
 			e.setMarker(id, marker)
 		}
@@ -167,15 +164,11 @@ func refuseUnlessOneWrites(probes []probe) error {
 	return refusal(fmt.Sprintf("nothing was changed, because no member can write to the target: %v", probes[0].err))
 }
 
-// set switches backups on with the given settings.
-func (r *backupRecord) set(settings Settings, series string, members *cluster.Status, now time.Time) {
-	if series != r.Series {
+// set switches backups on with the given settings. keysChosen says that the operator has named keys, or plain text.
+func (r *backupRecord) set(settings Settings, keysChosen bool, series string, members *cluster.Status, now time.Time) {
+	moved := !settings.HasAddressOf(r.Settings)
+	if series != r.Series || moved {
 		r.startSeries(series, members, now)
-	} else if !settings.HasAddressOf(r.Settings) {
-		// The new address may lead to the same files, so everything that protects them stays.
-		old := r.progress
-		r.startSeries(series, members, now)
-		r.Holds, r.Disks, r.Writers = old.Holds, old.Disks, old.Writers
 	}
 	if !r.On || r.Settings.MaxLoss == MaxLossOff && settings.MaxLoss != MaxLossOff {
 		r.Since = now
@@ -192,7 +185,11 @@ func (r *backupRecord) set(settings Settings, series string, members *cluster.St
 		r.Shipped, r.Gap, r.ChainStart = nil, nil, 0
 		delete(r.Failures, taskShip)
 	}
-	r.On, r.Settings = true, settings
+	r.Settings = settings
+	if r.Previous != "" && (keysChosen || moved || !r.On) { // checkPrevious need not decide, or can't
+		r.leavePrevious(!keysChosen)
+	}
+	r.On = true
 }
 
 // updateWhileOn is like update, but fails if backups are off. It therefore proposes nothing before the cluster
@@ -252,6 +249,9 @@ func (s *backups) serveDismiss(ctx context.Context, _ *http.Request) (any, error
 		for i := range e.Damage {
 			e.Damage[i].Dismissed = true
 			done.Done = "the damaged and missing files are no longer reported"
+		}
+		if len(e.LostHolds) > 0 {
+			done.Done += ", except for lost holds, which `muster backup release NAME` gives up"
 		}
 	})
 	return done, err

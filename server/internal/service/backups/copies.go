@@ -89,9 +89,10 @@ func (u *uploader) checkWriters(ctx context.Context, s *archive.Series, marker s
 	if err != nil {
 		return err
 	}
-	known := u.current().Writers[marker] // empty if a member of an earlier release has changed the record
+	writers := u.current().Writers                                  // empty if a member of an earlier release has changed the record
+	known := slices.Concat(slices.Collect(maps.Values(writers))...) // catalogs may be copied from another folder
 	for _, id := range s.Catalogs {
-		if id.Generation == s.Catalogs[0].Generation && len(known) > 0 && !slices.Contains(known, id.Writer) {
+		if id.Generation == s.Catalogs[0].Generation && len(writers[marker]) > 0 && !slices.Contains(known, id.Writer) {
 			foreign = id.NameIn(s.Name)
 		}
 	}
@@ -150,9 +151,14 @@ func (r *backupRecord) addWriter(writer string, catalogs []archive.CatalogID) {
 			known = append(known, id.Writer)
 		}
 	}
+	// The writers of folders that are no longer in use stay under the empty marker.
 	writers := map[string][]string{}
-	for marker := range maps.Values(r.Markers) {
-		writers[marker] = r.Writers[marker]
+	for _, marker := range slices.Sorted(maps.Keys(r.Writers)) {
+		all := r.Writers[marker]
+		if !slices.Contains(slices.Collect(maps.Values(r.Markers)), marker) {
+			marker, all = "", slices.Concat(all, writers[""])
+		}
+		writers[marker] = all[:min(len(all), maxUsed*maxWriters)]
 	}
 	writers[r.Marker], r.Writers = known, writers
 }

@@ -108,8 +108,8 @@ func (m *maintainer) findMissing(st *state) (found []damage) {
 }
 
 // report stores the result of a check of the backup files in the cluster's replicated state. It adds the damage reports
-// in found, and removes earlier reports whose files are intact again.
-func (m *maintainer) report(ctx context.Context, found []damage, intact map[string]bool) error {
+// in found, and removes earlier reports whose files are intact again. before is the state from before the listing.
+func (m *maintainer) report(ctx context.Context, before *state, found []damage, intact map[string]bool) error {
 	listed, redundant := map[string]bool{}, m.files.Redundant()
 	anyBad, archived := len(m.files.Missing) > 0, 0
 	for f := range m.files.All {
@@ -119,17 +119,15 @@ func (m *maintainer) report(ctx context.Context, found []damage, intact map[stri
 			archived++
 		}
 	}
-	holdIsLost := len(m.files.Missing) > 0 &&
-		slices.ContainsFunc(m.current().Holds, func(h archive.Hold) bool { return m.files.CheckHold(h) != nil })
 	ended := func(d damage) bool {
 		repaired := intact[d.Name] || redundant[d.Name] || d.Others && !anyBad || d.Wanted != (wanted{}) && d.Wanted.isIn(m.files)
 		// A damaged file is reported until it is deleted, and a missing file until its changes would have expired.
-		// Holds don't expire.
 		old := m.listed.Sub(d.Found) > max(m.policy.keep.Window, time.Hour)
 		stillBad := listed[d.Name] || d.Others && anyBad
-		return repaired || old && !stillBad && !holdIsLost
+		return repaired || old && !stillBad
 	}
 	err := m.update(ctx, func(e *edit) {
+		e.checkHolds(m.files, before.Holds)
 		e.Damage = slices.DeleteFunc(e.Damage, ended)
 		for _, d := range found {
 			e.addDamage(d)

@@ -1,86 +1,66 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// minRecoveredTerm is below the term of every cluster that was restored or re-formed, and above that of all others.
-// See [muster.Node.Lead].
-const minRecoveredTerm = 1 << 40
+// keyRequired takes the place of the public keys in a cluster whose earlier backups were encrypted to keys that it
+// doesn't know. Like a key, it stays until an operator replaces it, also on members of release 0.4.0. It is no valid
+// key, so no release can write a backup with it.
+const keyRequired = "required"
 
-// checkPlainText returns an error if a restored or re-formed cluster is about to write its first backup without
-// encryption, although the backups of its predecessor are encrypted. A restore brings back no settings, and the member
-// around which a cluster was re-formed may have missed the last ones.
-func (u *uploader) checkPlainText(ctx context.Context, st *state) error {
-	members := u.Node.Status()
-	if !st.Automatic || len(u.policy.Recipients) > 0 || st.newest() != nil || members.Term < minRecoveredTerm {
+// RecordRequiringKey is the first backup record of a cluster that was restored from encrypted backups. The cluster
+// must require [Feature] and [Feature2]. All restored nodes need the same record, so it must never change.
+const RecordRequiringKey = `{"settings":{"encrypt_to":["` + keyRequired + `"]}}`
+
+// CheckKeys returns an error if an operator must still choose between public keys and plain text.
+func (s Settings) CheckKeys() error {
+	if !slices.Equal(s.Recipients, []string{keyRequired}) {
 		return nil
 	}
-	return checkPredecessor(ctx, u.target, members)
+	return refusal("this cluster has no public key, but its backups may have been encrypted before it was restored or " +
+		"re-formed: run `muster backup set` with `--encrypt-to KEY`, or choose plain text with `--encrypt-to none`")
 }
 
-// refusePlainText makes the check of checkPlainText for the new target of p, so that the request to set it fails.
-// If this member can't read the target in time, the check is left to the uploader.
-func (s *backups) refusePlainText(ctx context.Context, p policy) error {
-	members := s.Node.Status()
-	if len(p.Recipients) > 0 || members.Term < minRecoveredTerm {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, s.RequestTimeout/4) // the probes need the rest
-	defer cancel()
-	t, err := s.openTarget(ctx, p.Config, target.Options{DataDir: s.DataDir})
-	if err == nil {
-		defer t.Close()
-		err = checkPredecessor(ctx, t, members)
-	}
-	if errors.Is(err, errNoPublicKey) {
-		return refusal("nothing was changed: " + err.Error())
-	}
-	return nil
-}
-
-var errNoPublicKey = errors.New("this cluster has no public key: " +
-	"run `muster backup set` with `--encrypt-to KEY`, or choose plain text with `--encrypt-to none`")
-
-// checkPredecessor returns errNoPublicKey if the newest full backup that the cluster's predecessor wrote to t is
-// encrypted.
-func checkPredecessor(ctx context.Context, t target.Target, members *cluster.Status) error {
-	id := "" // a restored cluster has only the name of its predecessor
-	if members.Generation > 0 {
-		id = members.ClusterID.String()
-	}
-	all, err := archive.FindSeries(ctx, t)
-	var last archive.File
-	for _, s := range all {
-		if n := len(s.Fulls); n > 0 && strings.HasPrefix(s.Name, archive.SeriesPrefix(members.Cluster, id)) &&
-			s.Fulls[n-1].Time.After(last.Time) {
-			last = s.Fulls[n-1]
-		}
-	}
-	encrypted := false
-	if last.Name != "" && !errors.Is(err, target.ErrUnavailable) {
-		encrypted, err = archive.IsEncrypted(ctx, t, last)
-	}
-	switch {
-	case errors.Is(err, target.ErrUnavailable): // other errors may be about the folders of other clusters
+// checkPrevious reads the series that the cluster wrote before it was re-formed. That proves that the target is
+// mounted, and shows whether the surviving member has missed an order to encrypt. If it succeeds, it begins a new epoch
+// and returns errReplaced.
+func (u *uploader) checkPrevious(ctx context.Context, st *state) error {
+	t, err := u.openTarget(ctx, u.policy.Config, target.Options{Create: st.mayCreate(u.self.ID), Folder: st.Previous})
+	if err != nil {
 		return err
-	case encrypted:
-		return fmt.Errorf("the earlier backup %s is encrypted, but %w", last.Name, errNoPublicKey)
 	}
-	return ctx.Err()
+	defer t.Close()
+	previous, err := archive.ReadSeries(ctx, t, st.Previous)
+	if err != nil {
+		return err
+	}
+	encrypted, err := previous.EndsEncrypted(ctx, t)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(u.update(ctx, func(e *edit) { e.leavePrevious(encrypted) }), errReplaced)
 }
 
-// checkRetention returns an error if p shortens the retention of the settings old while a member runs a release
-// without a grace period. If that member uploads, it deletes the expired files at once.
-func (s *backups) checkRetention(ctx context.Context, old Settings, p policy) error {
+// leavePrevious lets a re-formed cluster create its new series. With needsKey, that series may not have plain text.
+func (r *backupRecord) leavePrevious(needsKey bool) {
+	if needsKey && len(r.Settings.Recipients) == 0 {
+		r.Settings.Recipients = []string{keyRequired}
+	}
+	r.Previous, r.Used = "", nil
+	r.Epoch++
+}
+
+// checkRetention returns an error if a member of an earlier release could delete too much with the new settings p.
+// Release 0.4.0 ends the holds that a new target lacks, and 0.3.0 deletes expired files without a grace period.
+func (s *backups) checkRetention(ctx context.Context, r *backupRecord, p policy) error {
+	old := r.Settings
 	before, err := old.parse()
 	if err != nil || p.keep.Covers(before.keep) || !p.HasAddressOf(old) || s.Node.Status().Features.Has(Feature2) {
 		return nil

@@ -20,48 +20,74 @@ import (
 )
 
 func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
-	for _, how := range []string{"restored", "restored without settings", "re-formed"} {
+	for _, how := range []string{"backups", "earlier backups", "member", "twice", "re-formed", "re-formed and moved"} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			bubble.Loopback(t, func(t testing.TB) {
 				c := newCluster(t, 1, func(c *cluster, cfg *server.Config) { cfg.Backup.To = c.dir })
-				dir, plain := c.series(c.dir, c.awaitOK().Series)
+				name, cfg := c.awaitOK().Series, &c.configs[0]
+				c.awaitShipped(c.put("plain", ""))
 				c.stop(0)
-				recovered := c.copyDisk(0)
+				stale := c.copyDisk(0)
 				c.start(0)
-				_, recipient, err := archive.NewKey()
+				private, recipient, err := archive.NewKey()
 				c.check(err)
 				s := c.settings()
 				s.Recipients = []string{recipient}
 				c.set(s)
+				c.put("secret", "")
 				c.now()
 				c.stop(0)
-				if how != "re-formed" {
-					c.check(os.RemoveAll(recovered))
-					_, err = restore.Run(c.context(), restore.Backups{Target: dir, Series: plain}, recovered, restore.Options{Name: "n1"})
-				} else {
-					_, err = muster.ForceNew(recovered, muster.ForceNewOptions{})
+				restoreFrom := func(from restore.Source) {
+					cfg.Node.DataDir = t.TempDir()
+					r, err := restore.Run(c.context(), from, cfg.Node.DataDir, restore.Options{Name: "n1"})
+					if err != nil || !r.KeyRequired {
+						t.Fatalf("%+v, %v", r, err)
+					}
 				}
-				c.check(err)
-				c.configs[0].Node.DataDir = recovered
-				if how == "restored without settings" {
-					c.configs[0].Backup.To = ""
-					c.start(0)
-					_, err = c.client().Set(c.context(), c.settings())
-					if err == nil || !strings.Contains(err.Error(), "--encrypt-to none") {
-						t.Fatalf("settings without a key: %v", err)
-					}
-				} else {
-					c.start(0)
-					if text := c.awaitReason(event.CodeBackupFailing); !strings.Contains(text, "--encrypt-to none") {
-						t.Error(text)
-					}
-					_, err = c.client().Set(c.context(), c.settings()) // says nothing about encryption
+				var from restore.Backups
+				from.Target, from.Series = c.series(c.dir, name)
+				switch how {
+				case "backups":
+					file := filepath.Join(t.TempDir(), "key")
+					c.check(os.WriteFile(file, private, 0o600))
+					from.Read.Keys, err = archive.ReadKeys(file)
 					c.check(err)
-					c.now()
+					restoreFrom(from)
+				case "earlier backups":
+					from.At.Revision = 1
+					restoreFrom(from)
+				case "twice":
+					restoreFrom(restore.Member{Dir: cfg.Node.DataDir})
+					fallthrough
+				case "member":
+					restoreFrom(restore.Member{Dir: cfg.Node.DataDir})
+				default:
+					cfg.Node.DataDir = stale
+					_, err = muster.ForceNew(stale, muster.ForceNewOptions{})
+					c.check(err)
 				}
-				if folders, _ := filepath.Glob(c.dir + "/*/[fc][uh]*"); len(folders) != 2 {
-					t.Errorf("the folders of full backups and changes are %q", folders)
+				if how != "re-formed" {
+					c.dir = t.TempDir()
+				}
+				cfg.Backup.To = c.dir
+				before, _ := filepath.Glob(c.dir + "/*/[fc][uh]*/*")
+				c.start(0)
+				if text := c.awaitReason(event.CodeBackupFailing); !strings.Contains(text, "--encrypt-to none") {
+					t.Error(text)
+				}
+				c.put("a", "")
+				c.now()
+				_, err = c.client().Off(c.context())
+				c.check(err)
+				c.stop(0)
+				c.start(0)
+				s = c.settings()
+				if _, err = c.client().Set(c.context(), s); err == nil || !strings.Contains(err.Error(), "--encrypt-to none") {
+					t.Errorf("settings without a key: %v", err)
+				}
+				if after, _ := filepath.Glob(c.dir + "/*/[fc][uh]*/*"); len(after) != len(before) {
+					t.Errorf("the files %q have become %q", before, after)
 				}
 				s.Recipients = []string{backups.None}
 				c.set(s)

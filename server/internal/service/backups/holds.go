@@ -124,11 +124,19 @@ func (r *backupRecord) addHold(h archive.Hold) error {
 	return nil
 }
 
-// adoptHolds updates the named restore points (holds) after a change of the backup target, which has the series s. A
-// hold stays if s has its files. The holds in the catalog are added, because the cluster may have returned to an
-// earlier target.
+// checkHolds records which holds s can't restore. It skips those that are not in earlier, the holds at the time when s
+// was listed.
+func (r *backupRecord) checkHolds(s *archive.Series, earlier []archive.Hold) {
+	r.LostHolds = nil
+	for _, h := range r.Holds {
+		if slices.ContainsFunc(earlier, func(e archive.Hold) bool { return sameHold(e, h) }) && s.CheckHold(h) != nil {
+			r.LostHolds = append(r.LostHolds, h.Name)
+		}
+	}
+}
+
+// adoptHolds adds the holds in the catalog of s, because the cluster may have returned to an earlier target.
 func (r *backupRecord) adoptHolds(s *archive.Series) {
-	r.Holds = slices.DeleteFunc(r.Holds, func(h archive.Hold) bool { return s.CheckHold(h) != nil })
 	for _, h := range s.Catalog.Holds {
 		if !slices.ContainsFunc(r.Holds, func(other archive.Hold) bool { return other.Name == h.Name }) {
 			r.Holds = append(r.Holds, h)
@@ -147,6 +155,7 @@ func (s *backups) serveRelease(ctx context.Context, r *http.Request) (any, error
 	err := s.updateWhileOn(ctx, func(e *edit) {
 		before := len(e.Holds)
 		e.Holds = slices.DeleteFunc(e.Holds, func(other archive.Hold) bool { return other.Name == h.Name })
+		e.LostHolds = slices.DeleteFunc(e.LostHolds, func(name string) bool { return name == h.Name })
 		found = len(e.Holds) < before
 	})
 	if err == nil && !found {

@@ -112,7 +112,7 @@ const (
 // per request.
 func (m *maintainer) interval() time.Duration {
 	d := minPassInterval
-	if !m.policy.IsDirectory() && m.current().openDamage() == nil {
+	if !m.policy.IsDirectory() && m.current().openDamage() == nil && len(m.current().LostHolds) == 0 {
 		d = min(max(18*cmp.Or(m.policy.maxLoss, maxPassInterval), d), maxPassInterval) // about 36 new files
 	}
 	if m.files != nil {

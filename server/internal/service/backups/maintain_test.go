@@ -220,7 +220,8 @@ func TestAHoldOutlivesRetentionAndAChangeOfTheTarget(t *testing.T) {
 			}
 		}
 		s.Keep, s.Grace, s.Location = "1s", "0s", t.TempDir()
-		c.set(s)
+		c.change(s)
+		c.now()
 		s.Location = c.dir
 		c.stop(c.index(c.set(s).Member))
 		c.awaitDeleted(fulls[1])

@@ -180,9 +180,9 @@ func isShared(markers map[cluster.NodeID]string) bool {
 const notShared = "the members don't share the target: each backup is only on the member that took it, " +
 	"and is lost with that member's disk"
 
-// mayCreate reports whether a member may create the target's directory and the folder of the series. It may not if
-// it has used the folder before, or if other members share the folder. A missing folder then means that a disk is
-// not mounted.
+// mayCreate reports whether a member may create the target's directory and the folder of the series. Once the series
+// has begun there, a missing folder means that a disk is not mounted, unless each member is known to have its own.
 func (r *backupRecord) mayCreate(id cluster.NodeID) bool {
-	return r.Markers[id] == "" && (len(r.Markers) < 2 || !isShared(r.Markers))
+	begun := len(r.Markers) > 1 || r.Verified != nil || slices.Contains(r.Used, r.Settings.address())
+	return r.Markers[id] == "" && (!begun || !isShared(r.Markers))
 }

@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -68,10 +69,13 @@ type progress struct {
 	Verified *full `json:"verified,omitempty"` // the newest verified full backup
 	FullDue  bool  `json:"full_due,omitempty"` // a full backup is needed at once
 
-	// Automatic is set if no operator has said whether this series is to be encrypted; see checkPlainText.
-	Automatic bool `json:"automatic,omitempty"`
+	// Previous is the series that a re-formed cluster wrote before, until checkPrevious has read it.
+	Previous string `json:"previous,omitempty"`
+	// Used has the addresses of the last targets on which this series, or Previous, had a folder; see mayCreate.
+	Used []string `json:"used,omitempty"`
 
-	Holds []archive.Hold `json:"holds,omitempty"` // they need Feature2
+	Holds     []archive.Hold `json:"holds,omitempty"`      // they need Feature2
+	LostHolds []string       `json:"lost_holds,omitempty"` // names of the holds that the target can't restore
 	// Uptime is the latest value of archive.Catalog.Uptime. The catalog on the target is updated less often.
 	Uptime time.Duration `json:"uptime_ns,omitempty"`
 
@@ -141,9 +145,24 @@ func (r *backupRecord) nextFull(every time.Duration, now time.Time) time.Time {
 	return last.Time.Add(every)
 }
 
-// startSeries switches to the backup series with the given name, and discards the progress.
+// maxUsed limits progress.Used.
+const maxUsed = 8
+
+// startSeries discards the progress, for another series or another target.
 func (r *backupRecord) startSeries(name string, st *cluster.Status, now time.Time) {
-	r.Series, r.Owner, r.Since, r.progress = name, ownerOf(st), now, progress{}
+	next := progress{Previous: r.Previous, Used: r.Used}
+	if len(r.Markers) > 0 {
+		next.Used = append([]string{r.Settings.address()}, r.Used[:min(len(r.Used), maxUsed-1)]...)
+	}
+	switch {
+	case name == r.Series: // the new target may have the same files, now or later, so everything that protects them stays
+		next.Holds, next.Disks, next.Writers = r.Holds, r.Disks, r.Writers
+	case r.Owner != ownerOf(st):
+		next.Previous = cmp.Or(r.Previous, r.Series)
+	default: // a copy of the cluster
+		next = progress{}
+	}
+	r.Series, r.Owner, r.Since, r.progress = name, ownerOf(st), now, next
 	r.Epoch++
 }
 

@@ -49,7 +49,7 @@ func serviceInMemory(t *testing.T) *backups {
 		Node: c, Log: slog.New(slog.DiscardHandler), RequestTimeout: time.Hour, ElectionTimeout: time.Hour,
 	}}
 	err := s.update(t.Context(), func(e *edit) error {
-		e.set(Settings{Config: target.Config{Location: t.TempDir()}}, "series", c.Status(), time.Now())
+		e.set(Settings{Config: target.Config{Location: t.TempDir()}}, false, "series", c.Status(), time.Now())
 		e.Uploader = 2
 		return nil
 	})
@@ -116,9 +116,9 @@ func TestSuccessEndsAFailureThatWasAppliedMeanwhile(t *testing.T) {
 
 func TestBucketOnAnotherServerIsAnotherTarget(t *testing.T) {
 	r, members := backupRecord{}, otherMembers{}.Status()
-	r.set(Settings{Config: target.Config{Location: "s3://bucket", Endpoint: "old.example"}}, "series", members, time.Now())
+	r.set(Settings{Config: target.Config{Location: "s3://bucket", Endpoint: "old.example"}}, false, "series", members, time.Now())
 	r.Verified = &full{}
-	r.set(Settings{Config: target.Config{Location: "s3://bucket", Endpoint: "new.example"}}, "series", members, time.Now())
+	r.set(Settings{Config: target.Config{Location: "s3://bucket", Endpoint: "new.example"}}, false, "series", members, time.Now())
 	if r.Verified != nil {
 		t.Error("the backup on the old server still counts")
 	}

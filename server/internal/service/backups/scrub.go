@@ -36,7 +36,7 @@ func (m *maintainer) scrub(ctx context.Context, all bool) error {
 		m.updateCatalog(ctx) // commands list faster with a catalog, and the next steps may take long
 	}
 	found, intact, readErr := m.readBack(ctx, m.dueFiles(all), all)
-	if err := m.report(ctx, append(m.findMissing(before), found...), intact); err != nil {
+	if err := m.report(ctx, before, append(m.findMissing(before), found...), intact); err != nil {
 		return err // the states are discarded, so the next scrub finds the same damage
 	}
 	if readErr != nil {
@@ -59,12 +59,8 @@ func (m *maintainer) setKnownStates(st *state) {
 			continue
 		}
 		f.OnlyFull = f.Full && m.policy.maxLoss == 0
-		switch {
-		case st.isDamaged(f.Name):
-		case st.Verified != nil && f.Name == st.Verified.Name && f.Tag == st.Verified.Tag:
+		if st.Verified != nil && f.Name == st.Verified.Name && f.Tag == st.Verified.Tag && !st.isDamaged(f.Name) {
 			f.Health, f.Checked = archive.Intact, m.catalog.uptime()
-		case !m.files.Catalog.Exists() && !f.Merged && !f.Time.After(st.Inventory.Time):
-			f.Health = archive.Intact // an uploader without a catalog has read the file
 		}
 	}
 }

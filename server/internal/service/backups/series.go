@@ -21,6 +21,12 @@ func (u *uploader) open(ctx context.Context) (err error) {
 	if st.Epoch != u.epoch {
 		return errReplaced
 	}
+	if err := st.Settings.CheckKeys(); err != nil {
+		return err
+	}
+	if st.Previous != "" {
+		return u.checkPrevious(ctx, st)
+	}
 	if st.Disks[u.self.ID] != u.ownDisk() {
 		if err := u.checkDisks(ctx); err != nil {
 			return err
@@ -31,9 +37,6 @@ func (u *uploader) open(ctx context.Context) (err error) {
 		return err
 	}
 	series, err := archive.ReadSeries(ctx, u.target, u.series)
-	if err == nil {
-		err = u.checkPlainText(ctx, st)
-	}
 	if err == nil {
 		u.catalog = newCatalog(series, st.Uptime)
 		err = u.checkSeries(ctx, series)
@@ -57,6 +60,9 @@ func (u *uploader) checkSeries(ctx context.Context, s *archive.Series) error {
 	return u.update(ctx, func(e *edit) {
 		if e.Marker == "" {
 			e.adoptHolds(s)
+		}
+		if !u.isOpen() { // the first pass may take long
+			e.checkHolds(s, e.Holds)
 		}
 		u.recordMarker(e, marker)
 		e.addWriter(u.catalog.writer, s.Catalogs)

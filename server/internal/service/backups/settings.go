@@ -64,12 +64,13 @@ func (s Settings) Equal(o Settings) bool {
 }
 
 // HasAddressOf reports whether s and o have the same location and server. A trailing slash makes no difference.
-func (s Settings) HasAddressOf(o Settings) bool {
-	if s.Location != "" && o.Location != "" && s.IsDirectory() && o.IsDirectory() {
-		return filepath.Clean(s.Directory()) == filepath.Clean(o.Directory())
-	}
-	return strings.TrimRight(s.Location, "/") == strings.TrimRight(o.Location, "/") && s.Endpoint == o.Endpoint
+func (s Settings) HasAddressOf(o Settings) bool { return s.address() == o.address() }
 
+func (s Settings) address() string {
+	if s.Location != "" && s.IsDirectory() {
+		return filepath.Clean(s.Directory())
+	}
+	return strings.TrimRight(s.Location, "/") + " " + s.Endpoint
 }
 
 // Check returns an error if the backup settings are invalid. It does no I/O.
@@ -111,7 +112,10 @@ func (s Settings) parse() (p policy, err error) {
 	if s.Location == "" {
 		return p, errors.New("backups need a target: a directory, or s3://BUCKET/PREFIX")
 	}
-	if err := cmp.Or(s.Config.Check(), archive.CheckRecipients(s.Recipients)); err != nil {
+	if s.CheckKeys() == nil {
+		err = archive.CheckRecipients(s.Recipients)
+	}
+	if err := cmp.Or(s.Config.Check(), err); err != nil {
 		return p, err
 	}
 	if s.IsDirectory() && !filepath.IsAbs(s.Directory()) {

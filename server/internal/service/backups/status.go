@@ -122,6 +122,9 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	case st.Gap != nil && !st.endsGap(st.Verified):
 		reasons = append(reasons, diagnose.BackupGap(formatTime(st.Gap.From)))
 	}
+	for _, name := range st.LostHolds {
+		reasons = append(reasons, diagnose.BackupHoldLost(name, st.Series))
+	}
 	if open := st.openDamage(); len(open) > 0 {
 		text := open[0].Text
 		if len(open) > 1 {

@@ -173,6 +173,8 @@ func (m *maintainer) verifyOnRequest(ctx context.Context, st *state) {
 		// instead, because the reports may be out of date.
 		if open := e.openDamage(); len(open) > 0 && (scrubbed || errors.Is(err, archive.ErrDamaged)) {
 			err = errors.New(open[0].Text)
+		} else if err == nil && len(e.LostHolds) > 0 {
+			err = fmt.Errorf("files of the hold %s are missing or damaged", e.LostHolds[0])
 		}
 		e.VerifyJob.end(st.VerifyJob.Requested, result, err)
 	})
