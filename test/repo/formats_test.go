@@ -86,7 +86,7 @@ var features = map[string]struct{ release, requiredBy string }{
 	"migration-encrypted-credentials": {"0.3.0",
 		"`muster migrate` with a password or a private key; the leader, for such a migration of an earlier release"},
 	"backup":       {"0.3.0", "the first `muster backup set`, or `--backup-to`"},
-	"backup-2":     {"0.4.0", "a hold, a grace period other than 24 hours, or server-side encryption"},
+	"backup-2":     {"0.4.0", "a hold, a grace period other than 24 hours, or server-side encryption; a restore from encrypted backups"},
 	"prefix-quota": {"0.4.0", "the first `muster quota set`; a restore of data with quotas"},
 	"muster/token": {"0.3.0",
 		"founding or joining with a cluster token; in a running cluster, the leader, once all members have the token"},
