@@ -28,6 +28,19 @@ type RestoreOptions struct {
 	EtcdWALDir string
 	// Progress, if set, is called from time to time with a percentage.
 	Progress func(percent int)
+	// Missing, if set, is called before a successful return with each kind of data that the source is known to lack, or
+	// that can't be restored, such as the keys of etcd's v2 API.
+	Missing func(what string)
+}
+
+// finish reports the missing data of a restore, and returns the results of [Restore].
+func (o RestoreOptions) finish(r restore.Result, err error) (muster.Restoration, error) {
+	if err == nil && o.Missing != nil {
+		for _, what := range r.Missing {
+			o.Missing(what)
+		}
+	}
+	return r.Restoration, err
 }
 
 // Restore creates the data directory of a new cluster with the content of a snapshot.
@@ -50,8 +63,7 @@ func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
 		if etcddata.HasServed(dir) {
 			return muster.Restoration{}, fmt.Errorf("%w: %s has a member that may have received writes", muster.ErrData, dir)
 		}
-		r, err := etcddata.Import(context.Background(), file, opt.EtcdWALDir, dir, options, log)
-		return r.Restoration, err
+		return opt.finish(etcddata.Import(context.Background(), file, opt.EtcdWALDir, dir, options, log))
 	}
 	f, err := os.Open(file)
 	if err != nil {
@@ -59,8 +71,7 @@ func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
 	}
 	defer f.Close()
 	from := restore.Snapshot{File: f, Read: snapshot.Options{SkipHashCheck: opt.SkipHashCheck, Progress: opt.Progress}}
-	r, err := etcddata.Restore(context.Background(), from, dir, options, false, log)
-	return r.Restoration, err
+	return opt.finish(etcddata.Restore(context.Background(), from, dir, options, false, log))
 }
 
 // SnapshotStatus describes the content of a snapshot.

@@ -105,7 +105,7 @@ func TestASeriesThatContainsAnotherIsSelectedByItsPath(t *testing.T) {
 	})
 }
 
-func TestRestoreWarnsIfTheNewestFilesAreMissing(t *testing.T) {
+func TestScriptsCanTellThatTheNewestFilesAreMissing(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		to := t.TempDir()
@@ -113,12 +113,28 @@ func TestRestoreWarnsIfTheNewestFilesAreMissing(t *testing.T) {
 		o.putAndBackUp("1", time.Second)
 		time.Sleep(time.Second) // for the catalog
 		stop()
+		commands := func() map[string]exit.Code {
+			return map[string]exit.Code{
+				"restore --data-dir " + t.TempDir():                 exit.Incomplete,
+				"restore --at-revision 1 --data-dir " + t.TempDir(): exit.Incomplete,
+				"backup export " + t.TempDir() + "/db":              exit.Incomplete,
+				"backup diff 1 newest":                              exit.Incomplete,
+				"backup log --all":                                  exit.Failed,
+			}
+		}
+		from := " -o json --from " + to
+		for command := range commands() {
+			o.find(`("missing": ?\[\])`, o.try(exit.OK, command+from))
+		}
 		newest, _ := filepath.Glob(to + "/*/*/*_r2_*")
 		for _, path := range newest {
 			if err := os.Remove(path); err != nil {
 				t.Fatal(err)
 			}
 		}
-		o.try(exit.OK, "restore --from "+to+" --data-dir "+t.TempDir(), "had a newer state")
+		for command, code := range commands() {
+			o.find(`("missing": ?\[\s*")`, o.try(code, command+from))
+		}
+		o.try(exit.OK, "backup diff 1 1"+from) // the keys of that revision are exact
 	})
 }

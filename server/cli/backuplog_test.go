@@ -63,6 +63,23 @@ func TestBackupLogLeadsToTheUndo(t *testing.T) {
 	})
 }
 
+// The catalog doesn't list the newest files yet, but the cluster knows how far it has uploaded.
+func TestTheClusterKnowsOfALostEnd(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		to := t.TempDir()
+		o, _ := backedUp(t, to, "--max-loss 10m")
+		time.Sleep(time.Second) // for the catalog
+		o.try(exit.OK, "put /a 1")
+		o.try(exit.OK, "backup log /a")
+		newest, _ := filepath.Glob(to + "/*/changes/*_r2_*")
+		for _, path := range newest {
+			os.Remove(path)
+		}
+		o.try(exit.Incomplete, "backup export "+t.TempDir()+"/db", "(revision 2)")
+	})
+}
+
 func TestBackupLogSaysWhatIsNotShipped(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {

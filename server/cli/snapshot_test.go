@@ -121,6 +121,19 @@ func TestSnapshotOfAStoppedMember(t *testing.T) {
 		try(exit.Usage, "exists already", save)
 		try(exit.OK, `"complete": true`, save+" --overwrite --skip-lost-entries -o json")
 		try(exit.OK, `"keys": 1`, "snapshot status -o json "+file)
+		try(exit.OK, `"missing": []`, "restore -o json "+dir+" --data-dir "+t.TempDir())
+
+		// Lose a write: keep the store from before it, and no log.
+		os.CopyFS(tmp+"/old", os.DirFS(dir+"/machine"))
+		addr, stop = alone(t, "n1", dir)
+		try(exit.OK, "", "put b 2 --endpoint "+addr)
+		stop()
+		for _, name := range []string{"/machine", "/snapshot", "/log"} {
+			os.RemoveAll(dir + name)
+		}
+		os.Rename(tmp+"/old", dir+"/machine")
+		try(exit.Incomplete, "writes after revision 2", save+" --overwrite")
+		try(exit.Incomplete, `"all writes after`, "restore -o json "+dir+" --data-dir "+t.TempDir())
 		if left, err := filepath.Glob(file + "?*"); err != nil || len(left) != 0 {
 			t.Errorf("the commands have left %v, %v", left, err)
 		}

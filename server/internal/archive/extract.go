@@ -40,7 +40,9 @@ type Extracted struct {
 	// Incomplete is set if a revision was requested, and the changes that follow it are missing. The keys are
 	// exact. Leases, users and roles change without a new revision, so they may be in an earlier state.
 	Incomplete bool `json:"incomplete,omitempty"`
-	Encrypted  bool `json:"-"` // a file has needed a key
+	// Missing describes the data that the requested state lacks because files are lost. It is not nil.
+	Missing   []string `json:"missing"`
+	Encrypted bool     `json:"-"` // a file has needed a key
 }
 
 // Extract writes the store as of a restore point to the empty directory dir, as kv.Load does. After an error, dir is
@@ -290,7 +292,17 @@ func (x *extraction) result(r *replay) Extracted {
 		out.Time = x.at.Time.UTC()
 	}
 	out.Encrypted = r.encrypted || x.summary.Encrypted
-	out.Incomplete = x.at.Revision != 0 && !r.passed && r.point.Position.Seq < x.chains.newest().Position.Seq
+	known := newChains(x.chains.series.withMissing()).newest()
+	endsEarly := !r.passed && out.Position.Seq < known.Position.Seq
+	out.Incomplete, out.Missing = endsEarly && x.at.Revision != 0, []string{}
+	switch seq := out.Position.Seq; {
+	case endsEarly && x.at == Moment{}:
+		out.Missing = append(out.Missing, DescribeLostEnd(out.Point, known))
+	case out.Incomplete && x.opt.Prefix == nil && // a caller with a prefix reads only keys
+		!x.chains.series.hasOnlyFull(x.chains.windows(), seq, seq+1):
+		out.Missing = append(out.Missing,
+			fmt.Sprintf("possibly changes of leases, users and roles at revision %d: a gap follows it", out.Revision))
+	}
 	for _, e := range x.skipped {
 		out.Skipped, out.SkippedFiles = append(out.Skipped, e.Error()), append(out.SkippedFiles, e.name)
 	}

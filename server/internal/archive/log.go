@@ -58,7 +58,7 @@ func Log(ctx context.Context, t target.Target, s *Series, opt LogOptions) error 
 	if l.passed() {
 		return nil
 	}
-	newest := l.chains.newest()
+	newest := newChains(l.known).newest()
 	if err := l.skipTo(newest); err != nil {
 		return err
 	}
@@ -76,7 +76,8 @@ type logReader struct {
 	free   freeList[decompressor]
 
 	chains  *chains
-	windows []Window
+	known   *Series  // includes the files that the catalog lists, but the target lacks
+	windows []Window // of known
 	horizon func(*link) uint64
 	files   []File // the files that may have further entries, sorted by From.Seq
 
@@ -87,19 +88,19 @@ type logReader struct {
 }
 
 func (l *logReader) list(s *Series) {
-	l.chains = newChains(s)
-	l.windows, l.horizon = l.chains.windows(), l.chains.horizons()
+	l.chains, l.known = newChains(s), s.withMissing()
+	l.windows, l.horizon = l.known.Windows(), l.chains.horizons()
 	l.files = slices.DeleteFunc(slices.Clone(s.Changes), File.Empty)
 }
 
 // seek sets l.at to the start of the backup series, or to the end of a file shortly before opt.Since.
 func (l *logReader) seek() {
-	fulls := l.chains.series.Fulls
+	fulls, changes := l.known.Fulls, slices.DeleteFunc(slices.Clone(l.known.Changes), File.Empty)
 	if len(fulls) > 0 {
 		l.at = fulls[0].point()
 	}
-	if len(l.files) > 0 && (len(fulls) == 0 || l.files[0].From.Seq < l.at.Position.Seq) {
-		l.at = Point{Position: l.files[0].From} // a name doesn't show the revision and the time at its start
+	if len(changes) > 0 && (len(fulls) == 0 || changes[0].From.Seq < l.at.Position.Seq) {
+		l.at = Point{Position: changes[0].From} // a name doesn't show the revision and the time at its start
 	}
 	// A file can have entries that are later than its Time, so the last file before the moment is read too.
 	for f := l.next(l.at.Position); f != nil && l.endsEarly(f); {
@@ -299,7 +300,7 @@ func (l *logReader) skipTo(to Point) error {
 	if to.Position.Seq <= from.Position.Seq || !l.wants(from, to) {
 		return nil
 	}
-	onlyFull := l.cause == nil && l.hasOnlyFull(from.Position.Seq, to.Position.Seq)
+	onlyFull := l.cause == nil && l.chains.series.hasOnlyFull(l.windows, from.Position.Seq, to.Position.Seq)
 	return l.opt.Unlisted(Unlisted{From: from, To: to, OnlyFull: onlyFull, Err: l.cause})
 }
 
@@ -309,13 +310,12 @@ func (l *logReader) wants(from, to Point) bool {
 }
 
 // hasOnlyFull reports whether the changes between two journal positions have expired or were never uploaded.
-func (l *logReader) hasOnlyFull(from, to uint64) (only bool) {
-	s := l.chains.series
+func (s *Series) hasOnlyFull(windows []Window, from, to uint64) (only bool) {
 	later := func(f File) bool { return !f.Full && f.To.Seq > from }
 	if !slices.ContainsFunc(s.Changes, later) && !slices.ContainsFunc(s.Missing, later) {
 		return true
 	}
-	for _, w := range l.windows {
+	for _, w := range windows {
 		if seq := w.Last.Position.Seq; from <= seq && seq < to {
 			if only = w.OnlyFull; !only {
 				break

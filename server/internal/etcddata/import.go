@@ -35,7 +35,7 @@ func HasServed(dir string) bool { return hasNode(dir) && hasServed(dir) }
 func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, log *slog.Logger) (restore.Result, error) {
 	s := Start{Node: &muster.Config{DataDir: from, Name: opt.Name, Cluster: opt.Cluster}, WALDir: walDir}
 	source, err := inspectMember(from)
-	files := from
+	files, missing := from, []string{}
 	if err == nil && source.hasStub() {
 		// Until the node has founded its cluster, etcd's fenced files are current, and the import may be repeated.
 		r, _ := loadRecord(from)
@@ -43,8 +43,7 @@ func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, 
 			return restore.Result{}, s.refuseStub()
 		}
 	} else if source.mark.ID != "" {
-		log.Warn("etcd's files lack the writes that muster has taken since it first imported them",
-			"muster_data_dir", source.mark.DataDir)
+		missing = append(missing, "any writes that muster has taken in "+source.mark.DataDir+" since it imported these files")
 	}
 	etcd, err := etcddir.Open(files, walDir)
 	if err != nil {
@@ -58,12 +57,13 @@ func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, 
 		return restore.Result{}, err
 	}
 	if etcd.HasV2Keys {
-		log.Warn("the keys of etcd's v2 API are not imported")
+		missing = append(missing, "the keys of etcd's v2 API, which are not imported")
 	}
 	out, err := importDir(ctx, etcd, dir, opt, true, log)
 	if err != nil {
 		return out, s.explain(err)
 	}
+	out.Missing = missing
 	log.Info("imported etcd's data", "revision", out.StartRevision, "last_term", etcd.LastTerm, "last_index", etcd.LastIndex)
 	return out, nil
 }

@@ -60,6 +60,7 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 				return 0, errMispredicted
 			}
 			r.KeyRequired = got.Encrypted || endsEncrypted
+			r.Missing = got.Missing
 			return j.prepare(files)
 		})
 		switch {

@@ -55,6 +55,8 @@ type Options struct {
 type Result struct {
 	muster.Restoration
 	Source Kind `json:"source"`
+	// Missing describes the data that the source is known to lack. It is not nil.
+	Missing []string `json:"missing"`
 
 	Revision      int64 `json:"revision"` // of the state in the source
 	BumpRevision  int64 `json:"bump_revision"`
@@ -79,7 +81,7 @@ type Result struct {
 // Run creates dir as the data directory of a founder of a new cluster. After an error it can be called again;
 // see [muster.Restore].
 func Run(ctx context.Context, from Source, dir string, opt Options) (Result, error) {
-	j := &job{dir: dir, opt: opt, fs: fsys.FromContext(ctx), result: Result{Backups: "off"}}
+	j := &job{dir: dir, opt: opt, fs: fsys.FromContext(ctx), result: Result{Backups: "off", Missing: []string{}}}
 	j.chooseRevisions(0)
 	if err := from.restore(ctx, j); err != nil {
 		return Result{}, err

@@ -59,7 +59,7 @@ func (m Member) restore(ctx context.Context, j *job) error {
 	report, err := salvage.Stream(ctx, m.Dir, snapshot.TempDirFor(j.fs, j.dir), m.Save, func(file io.Reader) error {
 		return Snapshot{File: file, Read: m.Read}.restore(ctx, j)
 	})
-	j.result.Source, j.result.FromMember = KindMember, &report
+	j.result.Source, j.result.FromMember, j.result.Missing = KindMember, &report, report.Missing()
 	return err
 }
 

@@ -2,7 +2,6 @@ package salvage
 
 import (
 	"context"
-	"path/filepath"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -10,11 +9,11 @@ import (
 	"github.com/musterhq/muster/server/internal/scratch"
 )
 
-// Read calls read with a temporary copy of the newest intact state of a stopped member. The copy is beside the directory
+// Read calls read with a temporary copy of the newest intact state of a stopped member. The copy is below the directory
 // temp; see [scratch.Use]. On the member's own disk, the copy consists mostly of hard links.
 func Read(ctx context.Context, remains *muster.Remains, temp string, read func(*kv.Store)) error {
 	s := &saver{fs: fsys.FromContext(ctx), remains: remains}
-	return s.withBest(ctx, filepath.Dir(temp), func(best state) error {
+	return s.withBest(ctx, temp, func(best state) error {
 		read(best.store)
 		return nil
 	})

@@ -14,7 +14,7 @@ import (
 type Report struct {
 	Bytes    int64 `json:"bytes"`
 	Revision int64 `json:"revision"`
-	// Complete is set if the salvaged snapshot file has every write that the member had.
+	// Complete is set if [Report.Missing] is empty.
 	Complete bool `json:"complete"`
 	// OtherMembers is set if the cluster had other members, which may have later writes.
 	OtherMembers bool `json:"other_members,omitempty"`
@@ -45,8 +45,9 @@ func (r *Report) isBetterThan(o *Report) bool {
 	return cmp.Or(cmp.Compare(r.Revision, o.Revision), unnamed(o)-unnamed(r), len(o.Store.Keys)-len(r.Store.Keys)) > 0
 }
 
-// Missing says what the salvaged snapshot file lacks, in one line for each fact.
-func (r *Report) Missing() (lines []string) {
+// Missing says what the salvaged snapshot file lacks, in one line for each fact. The result is not nil.
+func (r *Report) Missing() []string {
+	lines := []string{}
 	add := func(when bool, format string, args ...any) {
 		if when {
 			lines = append(lines, fmt.Sprintf(format, args...))
@@ -58,6 +59,7 @@ func (r *Report) Missing() (lines []string) {
 		add(skipped, "the writes of %s; later writes may have other revisions and results than they had", describeEntries(lost))
 	}
 	add(r.OpenEnd, "any writes after revision %d: the end of the log is lost, so their number is unknown", r.Revision)
+	add(r.BetterCopy != "", "acknowledged writes that %s has; keep the data directory of %[1]s", r.BetterCopy)
 	loss := &r.Store
 	add(loss.Applied, "any writes after revision %d: the store has lost its place in the log", r.Revision)
 	for _, k := range loss.Keys {

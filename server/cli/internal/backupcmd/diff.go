@@ -28,6 +28,7 @@ type diffRun struct {
 	source  *backupsource.Source
 	prefix  string
 	values  bool
+	missing []string // the data that either state lacks
 }
 
 // diffSide is one of the two states that are compared.
@@ -51,7 +52,7 @@ the backups, or now for the running cluster. With --from, now means newest.
 With --output json, each line is one object. The exit code is 0 also if the states differ.`,
 		Args: usage.Args(2, 2),
 	}
-	d := &diffRun{source: backupsource.New(p, cmd.Flags()).WithKeys().WithScratch()}
+	d := &diffRun{source: backupsource.New(p, cmd.Flags()).WithKeys().WithScratch(), missing: []string{}}
 	cmd.Flags().StringVar(&d.prefix, "prefix", "", "compare only the keys that begin with this text")
 	cmd.Flags().BoolVar(&d.values, "values", false, "also print the values")
 	return sourceCommand(d.source, cmd, func(ctx context.Context, s *session.Session, args []string) error {
@@ -110,6 +111,7 @@ func (d *diffRun) load(ctx context.Context, side *diffSide, use func() error) (e
 	}
 	return d.source.WithStore(ctx, opt.Prefix, func(store *kv.Store, point backupsource.RestorePoint) error {
 		side.Revision, side.Time, side.state = point.Revision, point.Time, undo.StateOf(store, opt)
+		d.missing = append(d.missing, point.Missing...)
 		return use()
 	})
 }
@@ -135,14 +137,14 @@ func (d *diffRun) print(ctx context.Context, a, b diffSide) error {
 	case err != nil:
 	case d.session.JSON():
 		fmt.Fprintf(w, "%s\n", output.CompactJSON(map[string]any{
-			"type": "end", "series": d.source.Name, "a": a, "b": b,
+			"type": "end", "series": d.source.Name, "a": a, "b": b, "missing": d.missing,
 			"created": n.Create, "changed": n.Change, "deleted": n.Delete, "unchanged": n.Unchanged,
 		}))
 	default:
 		output.Field(w, "keys", "%d created, %d changed, %d deleted, %d unchanged",
 			n.Create, n.Change, n.Delete, n.Unchanged)
 	}
-	return cmp.Or(err, w.Flush())
+	return cmp.Or(err, w.Flush(), exit.IfMissing(d.missing))
 }
 
 func (d *diffRun) format(diff undo.Difference) string {

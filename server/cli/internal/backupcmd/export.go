@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/backupsource"
+	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/session"
@@ -60,11 +62,11 @@ times the size of all keys and values.`,
 		if err != nil {
 			return err
 		}
-		return s.Print(result, func(w io.Writer) {
+		return cmp.Or(s.Print(result, func(w io.Writer) {
 			result.Print(w)
 			output.Field(w, "exported", "%s: %s",
 				snapshotfile.Describe(result.File, "to standard output"), event.Bytes(result.Bytes))
-		})
+		}), exit.IfMissing(result.Missing))
 	})
 }
 

@@ -33,6 +33,7 @@ type logRun struct {
 	changes    int64           // number of changes that were listed
 	lines      int64           // number of lines of the table
 	unreadable map[string]bool // names of files
+	missing    []string        // the periods that make the list incomplete
 	incomplete error           // why changes that the backups should have are not listed
 }
 
@@ -48,7 +49,7 @@ gap or an unreadable file. With --output json, each line is one object.`,
 		Args: usage.Args(0, 1),
 	}
 	flags := cmd.Flags()
-	l := &logRun{source: backupsource.New(p, flags).WithKeys(), unreadable: map[string]bool{}}
+	l := &logRun{source: backupsource.New(p, flags).WithKeys(), unreadable: map[string]bool{}, missing: []string{}}
 	flags.StringVar(&l.prefix, "prefix", "", "list the changes of the keys that begin with this text")
 	flags.BoolVar(&l.all, "all", false, "list the changes of all keys")
 	flags.StringVar(&l.since, "since", "", "begin at this time (such as 10:04 or '1h ago'), revision or hold")
@@ -190,7 +191,7 @@ func (l *logRun) printUnlisted(u archive.Unlisted) error {
 	kind, reason := "gap", "the backups have a gap"
 	incomplete := errors.New("the list is incomplete: some changes are missing or can't be read")
 	switch {
-	case u.Pending:
+	case u.Pending && u.From.Revision >= l.source.Uploaded.Revision:
 		kind, reason = "not_shipped", "they are not on the target; `muster backup diff newest now` shows their result"
 	case u.OnlyFull:
 		kind, reason = "only_full", "there are only full backups; `muster backup diff` compares them"
@@ -207,6 +208,9 @@ func (l *logRun) printUnlisted(u archive.Unlisted) error {
 	}
 	text := fmt.Sprintf("the changes up to revision %d (%s) are not listed: %s",
 		u.To.Revision, logTime(u.To.Time), output.Escape(reason))
+	if kind == "gap" || kind == "unreadable" {
+		l.missing = append(l.missing, fmt.Sprintf("revisions %d to %d: %s", u.From.Revision+1, u.To.Revision, reason))
+	}
 	first := archive.Point{Revision: u.From.Revision + 1, Time: u.From.Time}
 	return l.printLine(first, "?", text, map[string]any{"type": kind, "from": u.From, "to": u.To, "reason": reason})
 }
@@ -242,7 +246,7 @@ func (l *logRun) printEnd() error {
 	w, suggestions := l.session, l.suggestions()
 	if w.JSON() {
 		return l.printLine(archive.Point{}, "", "", map[string]any{
-			"type": "end", "series": l.source.Name, "changes": l.changes, "undo": suggestions,
+			"type": "end", "series": l.source.Name, "changes": l.changes, "undo": suggestions, "missing": l.missing,
 		})
 	}
 	switch {

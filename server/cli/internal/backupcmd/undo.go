@@ -168,6 +168,8 @@ func (u *undoRun) checkRoom(room undo.Room) error {
 		err, hint = errors.New("--make-room only deletes"), ""
 	case err == nil, u.skipQuotaCheck && !room.Alarm:
 		return nil
+	case u.plan.DeletesOnly:
+		hint = "Without --dry-run, the command makes the deletes, and prints the next steps."
 	case errors.Is(err, undo.ErrStoreFull):
 		hint = u.howToFreeSpace() + "\nIf the keys to undo fill the store themselves, first run this command with --make-room."
 		if !room.Alarm {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -140,13 +139,10 @@ func (b *Source) RestorePoint(x archive.Extracted) RestorePoint {
 			"warning: the backups don't cover %s exactly; this is a full backup from later in that second\n",
 			output.TimeWithUTC(at))
 	}
-	if i := slices.IndexFunc(b.Series.Missing, func(f archive.File) bool {
-		return f.To.Seq > x.Position.Seq
-	}); i >= 0 && b.Moment == (archive.Moment{}) {
-		output.Printf(b.Process.Err, "warning: the backups had a newer state, but its file is missing: %s\n",
-			b.Series.Missing[i].Name)
+	if b.Moment == (archive.Moment{}) && x.Revision < b.Uploaded.Revision { // the catalog may not list those files yet
+		x.Missing = []string{archive.DescribeLostEnd(x.Point, b.Uploaded)}
 	}
-	if x.Incomplete {
+	if x.Incomplete && len(x.Missing) == 0 {
 		output.Printf(b.Process.Err,
 			"warning: the changes after %s are not on the target; the keys are those of revision %d, "+
 				"but later changes of leases, users and roles at that revision are missing, if there were any\n",

@@ -50,9 +50,10 @@ type Source struct {
 	Keys   *archive.Keys
 
 	// These are set by Open.
-	Target target.Target
-	Series *archive.Series
-	Name   string // of the series, also if the target is the folder of the series
+	Target   target.Target
+	Series   *archive.Series
+	Name     string        // of the series, also if the target is the folder of the series
+	Uploaded archive.Point // the newest state that the cluster has uploaded; zero with --from
 
 	clockLead time.Duration // see archive.ReadOptions.ReaderAhead; set by AwaitMoment
 }
@@ -176,6 +177,9 @@ func (b *Source) openCluster(ctx context.Context, s *session.Session) error {
 	}
 	if st.Series == "" {
 		return exit.WithHint(errors.New("this cluster has taken no backups"), "To read those of another cluster, add --from TARGET.")
+	}
+	if st.Shipped != nil {
+		b.Uploaded = *st.Shipped
 	}
 	remote := backups.Client{Admin: s.Reader()}.Target(s.RequestTimeout())
 	b.Name, b.Target = st.Series, target.Waiting(remote, readOptions(b.Process).Wait)

@@ -5,6 +5,7 @@ package exit
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
@@ -15,14 +16,15 @@ type Code int
 
 // The exit codes.
 const (
-	OK      Code = 0
-	Failed  Code = 1
-	Usage   Code = 2
-	Removed Code = 3
-	Unknown Code = 4
-	Data    Code = 5
-	Disk    Code = 6
-	Output  Code = 7
+	OK         Code = 0
+	Failed     Code = 1
+	Usage      Code = 2
+	Removed    Code = 3
+	Unknown    Code = 4
+	Data       Code = 5
+	Disk       Code = 6
+	Output     Code = 7
+	Incomplete Code = 8
 )
 
 // Meanings describes the exit codes, in order.
@@ -38,6 +40,8 @@ var Meanings = []string{
 		"or it requires a feature that this release lacks; nothing in it was changed",
 	Disk:   "the disk failed, or was full at the start; the node stopped, and no acknowledged write is lost",
 	Output: "the output could not be written; a change that the command has made stays in effect",
+	Incomplete: "the command has finished and its result can be used, but its source is known to lack data; " +
+		"the JSON field missing lists that data",
 }
 
 // Error is an error with an exit code, and perhaps a hint about what to do next.
@@ -61,6 +65,15 @@ func Usagef(format string, args ...any) error {
 // WithHint returns err with a hint about what to do next.
 func WithHint(err error, hint string) error {
 	return &Error{Err: err, Code: CodeOf(err), Hint: hint}
+}
+
+// IfMissing returns the error of a command that has finished without the listed data, or nil if the list is empty.
+func IfMissing(missing []string) error {
+	if len(missing) == 0 {
+		return nil
+	}
+	err := errors.New("the command has finished, but its result lacks data")
+	return &Error{Err: err, Code: Incomplete, Hint: "Missing:\n  - " + strings.Join(missing, "\n  - ")}
 }
 
 // CodeOf returns the exit code for an error.

@@ -1,6 +1,7 @@
 package restorecmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,13 +70,13 @@ func (c *restoreCall) fromBackups(ctx context.Context) error {
 	if len(b.MomentFlags()) == 0 {
 		r.BackupsEnd = b.Newest().Time
 	}
-	return c.out.Print(r, func(w io.Writer) {
+	return cmp.Or(c.out.Print(r, func(w io.Writer) {
 		r.Print(w)
 		if !r.BackupsEnd.IsZero() {
 			output.Field(w, "backups end", "%s; any later writes are missing", output.TimeWithUTC(r.BackupsEnd.Local()))
 		}
 		printRestore(w, &r.Result, c.opt.Seeds, r.Command)
-	})
+	}), exit.IfMissing(r.Missing))
 }
 
 // warn prints a warning of [restore.Backups].

@@ -60,6 +60,8 @@ Likewise FILE may be the data directory of a stopped muster member, even a damag
 command then restores what is intact, and lists what is missing. If FILE is the same as DIR,
 it moves the member's files to a subdirectory.
 
+If the source is known to lack data, the command restores the rest and exits with 8.
+
 The new cluster has a new ID, so members of the old cluster can't connect to it.
 Keys, their history, leases, users, roles and alarms are restored; backups record no alarms.
 The settings for backups are not restored.
@@ -231,10 +233,10 @@ func (c *restoreCall) fromPath(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	return c.out.Print(r, func(w io.Writer) {
+	return cmp.Or(c.out.Print(r, func(w io.Writer) {
 		output.Field(w, "revision", "%d", r.Revision)
 		printRestore(w, &r, c.opt.Seeds, "")
-	})
+	}), exit.IfMissing(r.Missing))
 }
 
 func (c *restoreCall) fromSnapshot(ctx context.Context, path string) (r restore.Result, err error) {

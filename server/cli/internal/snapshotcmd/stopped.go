@@ -1,6 +1,7 @@
 package snapshotcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -41,8 +42,9 @@ func saveStopped(
 	result := struct {
 		File string `json:"file"`
 		salvage.Report
-	}{file, r}
-	return out.Print(result, func(w io.Writer) {
+		Missing []string `json:"missing"`
+	}{file, r, r.Missing()}
+	err = out.Print(result, func(w io.Writer) {
 		output.Printf(w, "saved %s: %s at revision %d\n",
 			snapshotfile.Describe(file, "to standard output"), event.Bytes(r.Bytes), r.Revision)
 		snapshotfile.PrintSalvage(w, &r)
@@ -60,6 +62,7 @@ func saveStopped(
 				"Add --bump-revision 1000000000 --mark-compacted, so that clients that watch read everything again.")
 		}
 	})
+	return cmp.Or(err, exit.IfMissing(result.Missing))
 }
 
 // streamStopped writes a snapshot of the stopped member in dir to standard output.

@@ -15,23 +15,14 @@ func SalvageProgress(p *process.Process) func(percent int) {
 	return func(percent int) { progress("saving: %d %%", percent) }
 }
 
-// PrintSalvage prints what was damaged, and what is missing.
+// PrintSalvage prints what was damaged. The caller reports what is missing, with exit.IfMissing.
 func PrintSalvage(w io.Writer, r *salvage.Report) {
-	list := func(title string, lines []string) {
-		if len(lines) > 0 {
-			output.Printf(w, "\n%s\n", title)
-		}
-		for _, line := range lines {
-			output.Printf(w, "  - %s\n", line)
-		}
-	}
 	output.Printf(w, "source: %s at log index %d, and the log up to index %d\n", r.From, r.FromIndex, r.Index)
-	list("Damaged:", r.Damage)
-	list("Missing:", r.Missing())
-	if r.BetterCopy != "" {
-		output.Printf(w, "\nThis member lacks acknowledged writes, which %s has. Keep the data directory of %[1]s.\n",
-			r.BetterCopy)
-		return
+	if len(r.Damage) > 0 {
+		fmt.Fprintln(w, "\nDamaged:")
+	}
+	for _, line := range r.Damage {
+		output.Printf(w, "  - %s\n", line)
 	}
 	if r.Complete {
 		fmt.Fprintln(w, "\nNothing is missing: every write that this member had is saved.")

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -45,9 +43,6 @@ type Comparison struct {
 
 // DefaultTimeout is a timeout for [CompareBackups] that doesn't hold up a recovery for long.
 const DefaultTimeout = 15 * time.Second
-
-// workDir is the subdirectory of the data directory that has a copy of the store during a comparison.
-const workDir = "compare-backups.tmp"
 
 // CompareBackups compares an inspected member with the backups on the target that is recorded in its store. It uses
 // the target only if it is allowed, and writes nothing to it. Reading the member and reading the target may each
@@ -89,15 +84,10 @@ func readStore(ctx context.Context, member *muster.Inspection, read func(*kv.Sto
 	if member.LogInDoubt { // force-new gives up the entries after the intact end
 		remains.LastIndex = min(remains.LastIndex, member.LastIndex)
 	}
-	if err = salvage.Read(ctx, remains, filepath.Join(member.Dir, workDir), read); err == nil || ctx.Err() != nil {
+	if err = salvage.Read(ctx, remains, member.Dir, read); err == nil || ctx.Err() != nil {
 		return err
 	}
-	temp, tempErr := os.MkdirTemp("", "muster-") // the member's disk may be full or read-only
-	if tempErr != nil {
-		return err
-	}
-	defer func() { _ = os.RemoveAll(temp) }()
-	return salvage.Read(ctx, remains, filepath.Join(temp, workDir), read)
+	return salvage.Read(ctx, remains, "", read) // the member's disk may be full or read-only
 }
 
 // compare compares the stopped member with the backups, and stores the result in c.
