@@ -393,7 +393,7 @@ func (s *Server) Alive(ctx context.Context) error { return s.node.Alive(ctx) }
 // Stop stops the server. The node transfers leadership, and requests in flight may
 // finish until ctx ends. Idle streams, and responses that clients don't read, are
 // ended within a second. Requests to Config.HTTPHandlers get at most
-// Config.RequestTimeout. The member that uploads backups takes up to two seconds to ship
+// Config.RequestTimeout. While backups are on, the member takes up to four seconds to ship
 // the last changes. The node remains a member.
 func (s *Server) Stop(ctx context.Context) error {
 	s.leaving.Store(true)

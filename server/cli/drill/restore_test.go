@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -38,6 +39,47 @@ func saveSnapshot(e *episode, d dice) bool {
 func backUpNow(e *episode, d dice) bool {
 	client := backups.Client{Admin: e.root.admin(pick(d, e.all()...))}
 	return e.options.backups && e.try("backup now", func(ctx context.Context) error { return errorOf(client.Now(ctx)) })
+}
+
+// stopInAnyOrder stops all members while the clients write. The backups must then have every acknowledged write.
+func stopInAnyOrder(e *episode, d dice) bool {
+	if !e.options.backups {
+		return false
+	}
+	members, pause := e.everyone(), pick(d, 0, 100*time.Millisecond, 2*time.Second)
+	d.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+	status, err := e.awaitShipped(1)
+	for _, m := range members {
+		e.say("the operator stops %s", m.Name)
+		defer m.hold()()
+		m.Stop()
+		e.sleep(pause)
+	}
+	if err == nil {
+		err = e.checkLastWrites(status.Series)
+	}
+	if err != nil {
+		e.fail("after a clean stop: %v", err)
+	}
+	return true
+}
+
+// checkLastWrites checks that a series restores the newest revision that any client has seen.
+func (r *run) checkLastWrites(name string) error {
+	ctx := r.all()[0].Context()
+	dir, err := target.Open(ctx, target.Config{Location: backupDir}, target.Options{})
+	if err != nil {
+		return err
+	}
+	series, err := archive.ReadSeries(ctx, dir, name)
+	if err != nil {
+		return err
+	}
+	got, err := archive.Verify(ctx, dir, series, archive.Moment{}, "", archive.ReadOptions{})
+	if _, newest := r.history.revisions(); err == nil && got.Revision < newest {
+		return fmt.Errorf("the backups end at revision %d, but a client has seen revision %d", got.Revision, newest)
+	}
+	return err
 }
 
 func (r *run) checkSnapshotFile() error {

@@ -18,6 +18,7 @@ var steps = []action{
 	{"snapshot-save", 3, ordinary, saveSnapshot},
 	{"backup-now", 2, ordinary, backUpNow},
 	{"backup-hold", 2, ordinary, holdBackup},
+	{"stop-all", 5, alone, stopInAnyOrder},
 	{"rotate", 3, ordinary, rotateAuthority},
 	{"leave-alone", 2, alone, leaveAlone},
 }

@@ -69,6 +69,9 @@ func WriteFull(ctx context.Context, t target.Target, v journal.View, opt FullOpt
 // ChangesOptions configures [WriteChanges].
 type ChangesOptions struct {
 	WriteOptions
+	// From and FromRevision are the state after which the file begins. The default is the start of the journal.
+	From         journal.Position
+	FromRevision int64
 	// Since is the Time of the previous backup file, or zero. The view of the store that is backed up must have all
 	// changes that were acknowledged before Until. Now is a time after that view was opened. To limit the effect of a
 	// wrong clock, each entry's timestamp is raised to just after Since if it is earlier, and then lowered to Now if it
@@ -119,14 +122,15 @@ func nextChanges(
 	ctx context.Context, v journal.View, times header, opt ChangesOptions,
 ) (f File, size int64, hasQuotas bool, err error) {
 	j := v.Journal()
-	f = File{From: j.Start, To: j.Start, Revision: j.StartRevision, Time: opt.Until}
-	if j.Start == j.End {
+	from := cmp.Or(opt.From, j.Start)
+	f = File{From: from, To: from, Revision: cmp.Or(opt.FromRevision, j.StartRevision), Time: opt.Until}
+	if from == j.End {
 		return f, 0, false, nil
 	}
 	const bytesPerEntry = 32 // an estimate, so that entries without keys count too
 	errLimit := errors.New("the file has reached its limit")
 	var latest int64
-	err = v.Entries(ctx, j.Start.Seq, j.End.Seq, func(en *journal.Entry) error {
+	err = v.Entries(ctx, from.Seq, j.End.Seq, func(en *journal.Entry) error {
 		latest = max(latest, times.entryTime(en.Stamp))
 		if opt.MaxBytes > 0 && size >= opt.MaxBytes {
 			f.Time = time.Unix(0, min(latest-1, opt.Until.UnixNano()))

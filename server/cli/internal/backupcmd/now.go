@@ -2,6 +2,7 @@ package backupcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -23,13 +24,20 @@ func nowCommand(p *process.Process) *cobra.Command {
 		Short: "Take a full backup, and wait until it is verified",
 		Long: `Take a full backup, and wait until it is verified. The cluster does the work, so you may
 interrupt this command. --timeout limits each request, not the backup. If the target
-stops responding, the backup fails, usually within a minute.`,
+stops responding, the backup fails, usually within a minute. If nothing has changed since
+the last full backup, that file is read back instead.
+
+If the cluster can't write, the member that responds backs up its own data, and this
+command must keep running. It then fails unless a quorum confirms that the data is current.`,
 		Args: usage.NoArgs,
 	}
 	noWait := cmd.Flags().Bool("no-wait", false, "return as soon as the backup is requested")
 	return session.ServerCommand(p, cmd, func(ctx context.Context, s *session.Session, _ []string) error {
 		request, err := s.Backups().Now(ctx)
 		if err != nil {
+			if st, _ := s.BackupStatus(cmd.Context()); st.ReadOnly {
+				return saveAlone(cmd.Context(), p, s)
+			}
 			return err
 		}
 		result := struct {
@@ -39,7 +47,9 @@ stops responding, the backup fails, usually within a minute.`,
 		}{Done: "a full backup was requested; `muster backup status` shows its progress", Request: request}
 		if !*noWait {
 			st, err := awaitJob(cmd.Context(), p, s, request, func(st backups.Status) backups.Job { return st.NowJob })
-			if err != nil {
+			if errors.Is(err, errReadOnly) {
+				return saveAlone(cmd.Context(), p, s)
+			} else if err != nil {
 				return err
 			}
 			if st.NowJob.Error != "" {
@@ -51,7 +61,28 @@ stops responding, the backup fails, usually within a minute.`,
 	})
 }
 
+// saveAlone has one member take a full backup.
+func saveAlone(ctx context.Context, p *process.Process, s *session.Session) error {
+	output.Printf(p.Err, "The cluster can't write, so one member backs up its own data.\n")
+	saved, err := backups.Client{Admin: s.Reader()}.Save(ctx)
+	if err == nil {
+		err = s.Print(saved, func(w io.Writer) { output.Printf(w, "%s\n", saved.Done) })
+	}
+	if err != nil || saved.Current {
+		return err
+	}
+	return &exit.Error{
+		Err:  fmt.Errorf("the backup is on the target, but %s can't confirm that it has the newest writes", saved.Full.Member),
+		Code: exit.Incomplete,
+		Hint: "Repeat the command with the --endpoint of each other member that still runs.",
+	}
+}
+
+var errReadOnly = errors.New("the cluster can't write, so it can't finish the request")
+
 const (
+	// maxReadOnly is how long a command waits for a cluster that can't write. That is enough for an election.
+	maxReadOnly = 10 * time.Second
 	// pollInterval is the time between two requests of a command that waits for the cluster.
 	pollInterval = 100 * time.Millisecond
 	// maxSilence is the time without any status after which such a command gives up.
@@ -64,7 +95,7 @@ func awaitJob(
 	ctx context.Context, p *process.Process, s *session.Session, request uint64, job func(backups.Status) backups.Job,
 ) (backups.Status, error) {
 	reader, progress := backups.Client{Admin: s.Reader()}, p.NewStepProgress()
-	for responded := time.Now(); ; {
+	for responded, writable := time.Now(), time.Now(); ; {
 		limited, cancel := s.Timeout(ctx)
 		st, err := reader.Status(limited)
 		cancel()
@@ -79,6 +110,8 @@ func awaitJob(
 			progress("still trying: %v", err)
 		case job(st).Done >= request:
 			return st, nil
+		case st.ReadOnly && time.Since(writable) > maxReadOnly:
+			return st, exit.WithHint(errReadOnly, "`muster why` names the cause.")
 		case st.Work != nil:
 			progress("%s: %d %%", st.Work.What, st.Work.Percent)
 		case len(st.Problems) > 0:
@@ -88,6 +121,9 @@ func awaitJob(
 		}
 		if err == nil {
 			responded = time.Now()
+		}
+		if !st.ReadOnly {
+			writable = time.Now()
 		}
 		if err := wait.Sleep(ctx, pollInterval); err != nil {
 			return st, err

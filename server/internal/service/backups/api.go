@@ -40,6 +40,8 @@ type Status struct {
 	OK       bool      `json:"ok"`
 	Problems []Problem `json:"problems"`
 	Notes    []string  `json:"notes,omitempty"` // facts that need no action, such as a past gap
+	// ReadOnly is set if the member has no quorum, or if min-copies refuses writes. Client.Save still works then.
+	ReadOnly bool `json:"read_only,omitempty"`
 
 	LastFull *Full          `json:"last_full,omitempty"` // the newest verified full backup
 	NextFull time.Time      `json:"next_full,omitzero"`
@@ -67,7 +69,7 @@ type Problem struct {
 // Full describes a full backup that was verified by reading it back.
 type Full struct {
 	Name     string    `json:"name"`
-	Time     time.Time `json:"time"`
+	Time     time.Time `json:"time"` // when it was taken, or last found to have the current state
 	Revision int64     `json:"revision"`
 	Bytes    int64     `json:"bytes"`
 	Member   string    `json:"member"`
@@ -102,4 +104,11 @@ type Held struct {
 	Done string `json:"done"`
 	archive.Hold
 	Warning string `json:"warning,omitempty"`
+}
+
+// Saved is the response to a request that one member takes a full backup by itself.
+type Saved struct {
+	Done    string `json:"done"`
+	Full    *Full  `json:"full"`
+	Current bool   `json:"current"` // a quorum has confirmed that the backup has all acknowledged writes
 }

@@ -66,6 +66,11 @@ func (c Client) Release(ctx context.Context, name string) (admin.Done, error) {
 // when Status.NowJob.Done reaches that number.
 func (c Client) Now(ctx context.Context) (uint64, error) { return c.request(ctx, "/v1/backup/now") }
 
+// Save makes the member take and verify a full backup of its own data. The cluster need not be able to write.
+func (c Client) Save(ctx context.Context) (Saved, error) {
+	return admin.Post[Saved](ctx, c.Admin, "/v1/backup/save", nil)
+}
+
 // Verify requests that all backup files are read back, and that the newest restore point is restored and compared with
 // the cluster. It returns the number of the request, which has ended when Status.VerifyJob.Done reaches it.
 func (c Client) Verify(ctx context.Context) (uint64, error) {

@@ -208,11 +208,7 @@ func (s *backups) updateWhileOn(ctx context.Context, change func(*edit)) error {
 }
 
 func (s *backups) serveOff(ctx context.Context, _ *http.Request) (any, error) {
-	if uploader := s.current().Uploader; uploader != 0 {
-		flushing, cancel := context.WithTimeout(ctx, flushTimeout)
-		defer cancel()
-		_, _ = ask[any](flushing, s, uploader, request{Flush: true}) // backups can be switched off even if the target is broken
-	}
+	s.askForFlush(ctx) // backups can be switched off even if the target is broken
 	err := s.updateWhileOn(ctx, func(e *edit) {
 		e.On, e.Configured, e.Uploader, e.Failures = false, false, 0, nil
 		e.Epoch++

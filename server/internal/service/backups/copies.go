@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"hash/crc32"
@@ -85,19 +86,16 @@ func (u *uploader) checkDisks(ctx context.Context) error {
 
 // checkWriters starts a new backup series if another copy of the cluster has written to s.
 func (u *uploader) checkWriters(ctx context.Context, s *archive.Series, marker string) error {
-	foreign, err := u.findForeign(ctx, s) // the record is current afterwards
-	if err != nil {
+	if err := u.readIndex(ctx); err != nil { // so that no file of this cluster is newer than the local journal
 		return err
 	}
-	writers := u.current().Writers                                  // empty if a member of an earlier release has changed the record
-	known := slices.Concat(slices.Collect(maps.Values(writers))...) // catalogs may be copied from another folder
-	for _, id := range s.Catalogs {
-		if id.Generation == s.Catalogs[0].Generation && len(writers[marker]) > 0 && !slices.Contains(known, id.Writer) {
-			foreign = id.NameIn(s.Name)
-		}
-	}
-	if foreign == "" {
-		return nil
+	var foreign archive.File
+	err := u.journal.View(ctx, func(ctx context.Context, v journal.View) (err error) {
+		foreign, err = u.current().findForeign(ctx, v, s, marker)
+		return err
+	})
+	if err != nil || foreign.Name == "" {
+		return err
 	}
 	if u.isOpen() && len(s.Catalogs) > 0 && u.current().Epoch == u.epoch {
 		// Both copies run, and this one was first. A catalog from an unknown writer makes the other leave too,
@@ -109,7 +107,7 @@ func (u *uploader) checkWriters(ctx context.Context, s *archive.Series, marker s
 			return err
 		}
 	}
-	return u.leaveSeries(ctx, "another copy of this cluster has written "+foreign)
+	return u.leaveSeries(ctx, "another copy of this cluster has written "+foreign.Name)
 }
 
 // finalLead is added to the generation number of the last catalog (list of backup files) that a cluster writes before
@@ -163,33 +161,32 @@ func (r *backupRecord) addWriter(writer string, catalogs []archive.CatalogID) {
 	writers[r.Marker], r.Writers = known, writers
 }
 
-// findForeign returns the name of a file with a state that this cluster never had, or "". Such files exist if the
-// members' disks were copied or rolled back, and the other copy of the cluster has continued the series.
-func (u *uploader) findForeign(ctx context.Context, series *archive.Series) (name string, err error) {
-	if err := u.readIndex(ctx); err != nil { // so that no file of this cluster is newer than the local journal
-		return "", err
+// findForeign returns the first file of s with a state that v never had, or else a catalog from an unknown uploader, or
+// else the zero File. Unless v is out of date, such files mean that the members' disks were copied or rolled back, and
+// that the other copy of the cluster has continued the series.
+func (r *backupRecord) findForeign(ctx context.Context, v journal.View, s *archive.Series, marker string) (first archive.File, err error) {
+	j := v.Journal()
+	unmatched, last := map[journal.Position]archive.File{}, j.Start.Seq
+	for f := range s.All {
+		if f.To.Seq >= j.Start.Seq && f.To != j.Start {
+			unmatched[f.To], last = *f, max(last, f.To.Seq)
+		}
 	}
-	err = u.journal.View(ctx, func(ctx context.Context, v journal.View) error {
-		j := v.Journal()
-		unmatched, last := map[journal.Position]string{}, j.Start.Seq
-		for _, files := range [][]archive.File{series.Fulls, series.Changes} {
-			for _, f := range files {
-				if f.To.Seq >= j.Start.Seq && f.To != j.Start {
-					unmatched[f.To], last = f.Name, max(last, f.To.Seq)
-				}
-			}
+	err = v.Entries(ctx, j.Start.Seq, min(last, j.End.Seq), func(e *journal.Entry) error {
+		delete(unmatched, e.Position)
+		return nil
+	}, nil)
+	for _, f := range unmatched {
+		if first.Name == "" || f.To.Seq < first.To.Seq {
+			first = f
 		}
-		if len(unmatched) == 0 {
-			return nil
+	}
+	// Catalogs may be copied from another folder. There are no writers if an earlier release has changed the record.
+	known := slices.Concat(slices.Collect(maps.Values(r.Writers))...)
+	for _, id := range s.Catalogs {
+		if id.Generation == s.Catalogs[0].Generation && len(r.Writers[marker]) > 0 && !slices.Contains(known, id.Writer) {
+			first.Name = cmp.Or(first.Name, id.NameIn(s.Name))
 		}
-		err := v.Entries(ctx, j.Start.Seq, min(last, j.End.Seq), func(e *journal.Entry) error {
-			delete(unmatched, e.Position)
-			return nil
-		}, nil)
-		for _, name = range unmatched {
-			break
-		}
-		return err
-	})
-	return name, err
+	}
+	return first, err
 }

@@ -15,7 +15,7 @@
 //
 // Nothing depends on there being only one uploader. Files on the target are immutable, and their names
 // identify their content, so a replaced uploader can only add a redundant file. Its changes of the backup record
-// are refused.
+// are refused. So any member can save its data by itself when it stops, or when the cluster can't write (alone.go).
 //
 // Writes of clients never wait for the target. If the journal keeps too much compacted history on a member's
 // disk, that member drops the journal (pending.go). The backups then have a gap until the next full backup.

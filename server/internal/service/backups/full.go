@@ -16,8 +16,9 @@ import (
 	"github.com/musterhq/muster/server/internal/service/hashcheck"
 )
 
-// takeFull uploads a full backup. It fails and leaves no file if other members contradict the backup's hash.
+// takeFull uploads a full backup, unless the last one still has the store's state.
 func (u *uploader) takeFull(ctx context.Context) error {
+	now := u.Clock.Now()
 	if err := u.readIndex(ctx); err != nil {
 		return err
 	}
@@ -25,30 +26,19 @@ func (u *uploader) takeFull(ctx context.Context) error {
 	if err := u.learnMarkers(ctx); err != nil {
 		return err
 	}
-	var taken full
-	reports := u.current().Damage
-	err := u.view(ctx, u.journal.ViewForScan, func(ctx context.Context, v journal.View, r *backupRecord) error {
-		began, now := time.Now(), u.Clock.Now()
+	st := u.current()
+	if u.hasCurrentFull(ctx, st, now) {
 		u.requestShipping()
-		st, err := v.State()
-		if err != nil {
-			return err
-		}
-		// The survey starts before the upload, because a compaction changes the other members' hashes.
-		members, at := u.Node.Status(), kv.KeysHash{Revision: st.Revision, Compacted: st.Compacted}
-		survey := compare.StartSurvey(ctx, members, hashcheck.KeysAt(u.Node, at))
-		defer survey.Close()
-		file, summary, err := archive.WriteFull(ctx, u.target, v, archive.FullOptions{
-			WriteOptions: u.writeOptions(), Time: now, SizeHint: u.Store.Used(),
-			Progress: u.work.begin("uploading a full backup"),
-			Confirm: func(s archive.Summary) (err error) {
-				verdict := survey.Finish(uint64(s.Hash), max(time.Since(began), u.RequestTimeout))
-				taken.Agreed, err = agreedBy(members, verdict, st.Revision)
-				return err
-			},
-		})
-		taken.Full = Full{Name: file.Name, Time: file.Time, Revision: file.Revision, Bytes: file.Size, Member: u.self.Name}
-		taken.Position, taken.Summary, taken.Job, taken.Took = file.To, summary, r.NowJob.Requested, time.Since(began)
+		same := *st.Verified
+		same.Time, same.Job = now, st.NowJob.Requested
+		same.Checked = unchangedNote + strings.TrimPrefix(same.Checked, unchangedNote)
+		return u.recordVerified(ctx, same)
+	}
+	var taken full
+	err := u.view(ctx, u.journal.ViewForScan, func(ctx context.Context, v journal.View, r *backupRecord) (err error) {
+		u.requestShipping()
+		taken, _, err = u.writeFull(ctx, v, u.Clock.Now())
+		taken.Job = r.NowJob.Requested
 		return err
 	})
 	if err != nil {
@@ -56,9 +46,58 @@ func (u *uploader) takeFull(ctx context.Context) error {
 	}
 	return u.update(ctx, func(e *edit) {
 		// Damage that was found meanwhile may be in changes that follow this backup.
-		same := slices.EqualFunc(e.Damage, reports, func(a, b damage) bool { return a.Text == b.Text })
+		same := slices.EqualFunc(e.Damage, st.Damage, func(a, b damage) bool { return a.Text == b.Text })
 		e.Uploaded, e.FullDue = &taken, e.FullDue && !same
 	})
+}
+
+const unchangedNote = "nothing has changed since the last file, which was "
+
+// hasCurrentFull reports whether the last verified full backup has the store's state, and is still on the target. For an
+// operator's request it reads the file back; otherwise it leaves that to the scrub.
+//
+// A file is used for at most the first period of the retention. Older files expire only when a new one is verified, and
+// a rule of the bucket may delete files by their age.
+func (u *uploader) hasCurrentFull(ctx context.Context, st *state, now time.Time) bool {
+	last := st.Verified
+	if last == nil || last.Position != u.journal.State().End || st.FullDue || st.Uploaded != nil || st.hasFailed(taskVerify) {
+		return false
+	}
+	file, found, _ := archive.FindFull(ctx, u.target, last.Name) // the upload reports a failed target
+	if age := now.Sub(file.Time); !found || file.Tag != last.Tag || file.Size != last.Bytes || age < 0 || age >= u.policy.keep.Window {
+		return false
+	}
+	return !st.NowJob.pending() || u.checkFull(ctx, last, file) == nil
+}
+
+// writeFull uploads a full backup of v, which was the cluster's state at the given time. It fails and leaves no file if
+// other members contradict the backup's hash.
+func (u *uploader) writeFull(ctx context.Context, v journal.View, at time.Time) (taken full, file archive.File, err error) {
+	began := time.Now()
+	st, err := v.State()
+	if err != nil {
+		return taken, file, err
+	}
+	// The survey starts before the upload, because a compaction changes the other members' hashes.
+	members, keys := u.Node.Status(), kv.KeysHash{Revision: st.Revision, Compacted: st.Compacted}
+	survey := compare.StartSurvey(ctx, members, hashcheck.KeysAt(u.Node, keys))
+	defer survey.Close()
+	file, taken.Summary, err = archive.WriteFull(ctx, u.target, v, archive.FullOptions{
+		WriteOptions: u.writeOptions(), Time: at, SizeHint: u.Store.Used(),
+		Progress: u.work.begin("uploading a full backup"),
+		Confirm: func(s archive.Summary) (err error) {
+			verdict := survey.Finish(uint64(s.Hash), max(time.Since(began), u.RequestTimeout))
+			taken.Agreed, err = agreedBy(members, verdict, st.Revision)
+			return err
+		},
+	})
+	taken.Full = Full{Name: file.Name, Time: file.Time, Revision: file.Revision, Bytes: file.Size, Member: u.self.Name}
+	taken.Position, taken.Took = file.To, time.Since(began)
+	return taken, file, err
+}
+
+func (f *Full) describe() string {
+	return fmt.Sprintf("%s has backed up revision %d: %s", f.Member, f.Revision, f.Checked)
 }
 
 // agreedBy returns the name of another member that has this member's hash, or "" if none has responded: a cluster

@@ -22,15 +22,15 @@ func (s *backups) hasUrgentWork(st *state) bool {
 
 // paused reports whether the backups have nothing to do that is worth a command now.
 func (s *backups) paused() bool {
-	return s.Node.Status().AvoidWrites && s.allShipped() && !s.hasUrgentWork(s.current())
+	return (s.Node.Status().AvoidWrites || s.writesRefused()) && s.allShipped() && !s.hasUrgentWork(s.current())
 }
 
-// awaitResume waits while the backup record should not be changed. It also waits for pending changes to be shipped, but
-// only until they are overdue.
+// awaitResume waits while the backup record can't or should not be changed. It also waits for pending changes to be
+// shipped, but only until they are overdue.
 func (s *backups) awaitResume(ctx context.Context) error {
-	for ctx.Err() == nil && s.Node.Status().AvoidWrites {
+	for ctx.Err() == nil && (s.Node.Status().AvoidWrites || s.writesRefused()) {
 		st := s.current()
-		if !s.allShipped() && st.shippingIsLate(s.Clock.Now()) || s.hasUrgentWork(st) {
+		if !s.writesRefused() && (!s.allShipped() && st.shippingIsLate(s.Clock.Now()) || s.hasUrgentWork(st)) {
 			break
 		}
 		s.awaitChange(ctx, st, s.ElectionTimeout/2)

@@ -91,7 +91,11 @@ func (s *backups) whyDrop(st *state, j *journal.State, needsSpace bool) string {
 
 // readIndex waits until this member has applied every command that was committed before the call.
 func (s *backups) readIndex(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, s.RequestTimeout)
+	return s.readIndexWithin(ctx, s.RequestTimeout)
+}
+
+func (s *backups) readIndexWithin(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	_, err := s.Node.ReadIndex(ctx)
 	return err

@@ -94,7 +94,9 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 		}
 	case req.TaskCodes:
 	case req.Flush:
-		s.flush(ctx)
+		if err := s.flush(ctx); err != nil && !s.allShipped() {
+			s.Log.Warn("the pending changes were not shipped on request", "err", err)
+		}
 	case req.Clock:
 		resp = s.Member.Clock.Now()
 	case req.Disk:
@@ -205,7 +207,11 @@ func (s *backups) askReader(ctx context.Context, name string, req request) (any,
 		return nil, errOff
 	}
 	req.Outage = true
-	resp, err := ask[json.RawMessage](ctx, s, cmp.Or(st.Uploader, s.Node.Glance().Self), req)
+	reader := st.Uploader
+	if reader == 0 || s.writesRefused() { // an uploader that has failed can't be replaced then
+		reader = s.Node.Glance().Self
+	}
+	resp, err := ask[json.RawMessage](ctx, s, reader, req)
 	if o := (outage{}); err == nil && len(resp) < chunkBytes && json.Unmarshal(resp, &o) == nil && o.Text != "" {
 		return nil, errors.New(o.Text) // not a refusal, so clients try again
 	}

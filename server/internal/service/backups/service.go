@@ -31,13 +31,15 @@ type backups struct {
 	uploader atomic.Pointer[uploader] // nil unless this member uploads
 	notSet   atomic.Pointer[string]   // why this member's configuration is not applied yet; nil: it is
 
-	lastShipped atomic.Uint64 // journal position at the end of the last file of changes that this member has written
+	lastShipped atomic.Uint64         // journal position at the end of the last file of changes that this member has written
+	saving      mutex                 // is locked during saveAlone
+	saved       atomic.Pointer[saved] // the last result of saveAlone
 }
 
 // Service returns the service that takes the cluster's backups. configured holds the settings in this
 // member's configuration, or is nil. allowed holds the targets that the member may use.
 func Service(m *service.Member, configured *Settings, allowed *target.Allowlist, disk Disk) service.Service {
-	s := &backups{Member: m, journal: m.Store.Journal(), disk: disk.Usage, allowed: allowed}
+	s := &backups{Member: m, journal: m.Store.Journal(), disk: disk.Usage, allowed: allowed, saving: newMutex()}
 	s.Clock = func() time.Time { return s.readClock(m.Context).Now }
 	m.StampTime = func(ctx context.Context) time.Time { return s.readClock(ctx).Now }
 	disk.OnShortage(s.yield)
@@ -48,6 +50,7 @@ func Service(m *service.Member, configured *Settings, allowed *target.Allowlist,
 			group.Go(func() { s.warnOfUnpinnedCredentials(ctx) })
 			group.Go(func() { s.limitPending(ctx) })
 			group.Go(func() { s.trackHeld(ctx) })
+			group.Go(func() { s.saveWhileStuck(ctx) })
 			if configured != nil {
 				// The configuration comes first, because it may name another target or other keys.
 				applied := s.Node.Ready(ctx) == nil && s.tryConfiguration(ctx, *configured) == nil
@@ -60,7 +63,7 @@ func Service(m *service.Member, configured *Settings, allowed *target.Allowlist,
 			}
 			s.uploadWhileChosen(ctx)
 		},
-		Flush:    s.flush,
+		Flush:    s.saveAtStop,
 		Lead:     s.assign,
 		Requests: map[byte]muster.RequestHandler{service.BackupRequest: s.respond},
 		Routes: map[string]admin.Func{
@@ -70,6 +73,7 @@ func Service(m *service.Member, configured *Settings, allowed *target.Allowlist,
 			"POST /v1/backup/dismiss": s.serveDismiss,
 			"POST /v1/backup/ship":    s.serveShip,
 			"POST /v1/backup/now":     s.serveJob("a full backup", func(r *backupRecord) *Job { return &r.NowJob }),
+			"POST /v1/backup/save":    s.serveSave,
 			"POST /v1/backup/verify":  s.serveJob("a verification", func(r *backupRecord) *Job { return &r.VerifyJob }),
 			"POST /v1/backup/hold":    s.serveHold,
 			"POST /v1/backup/release": s.serveRelease,

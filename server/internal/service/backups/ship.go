@@ -86,22 +86,26 @@ func (u *uploader) requestShipping() {
 	u.Changes.Notify()
 }
 
-// flushTimeout limits how long a stop of the member, or of the backups, waits for the target. Tests raise it.
+// flushTimeout limits how long a request to ship the pending changes waits for the target. Tests raise it.
 var flushTimeout = 2 * time.Second
 
-// flush uploads one file with the changes that await backup, if this member is the uploader. It does not wait for the
-// periodic upload, which may be blocked for lack of a quorum. If both write a file, one of the two is redundant.
-func (s *backups) flush(ctx context.Context) {
-	u, j := s.uploader.Load(), s.journal.State()
+// askForFlush makes the uploading member call flush.
+func (s *backups) askForFlush(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	_, _ = ask[any](ctx, s, s.current().Uploader, request{Flush: true}) // the record shows the result
+}
+
+// flush uploads one file with the pending changes, if this member is the uploader. It does not wait for the periodic
+// upload. If both write a file, one of the two is redundant.
+func (s *backups) flush(ctx context.Context) error {
+	u := s.uploader.Load()
 	if u == nil || !u.isOpen() || u.policy.maxLoss == 0 {
-		return
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
-	once := shipper{uploader: u, quorumTimeout: 500 * time.Millisecond}
-	if err := once.ship(ctx); once.last.Name == "" && j.Start != j.End && !s.paused() {
-		s.Log.Warn("the last changes were not shipped", "err", err)
-	}
+	return (&shipper{uploader: u, quorumTimeout: u.ElectionTimeout / 2}).ship(ctx)
 }
 
 // ship writes one file of changes, and trims the journal. If nothing has changed, ship writes an empty file,
@@ -111,33 +115,13 @@ func (s *shipper) ship(ctx context.Context) error {
 		return nil
 	}
 	until := s.Clock.Now()
-	waiting, cancel := context.WithTimeout(ctx, s.quorumTimeout)
-	defer cancel()
-	quorumErr := s.readIndex(waiting) // the view then has every write acknowledged before the time above
+	if err := s.readIndexWithin(ctx, s.quorumTimeout); err != nil { // the view then has every write acknowledged by until
+		return err
+	}
 	var file archive.File
 	err := s.view(ctx, s.journal.View, func(ctx context.Context, v journal.View, r *backupRecord) (err error) {
-		opt := archive.ChangesOptions{WriteOptions: s.writeOptions(), Until: until, MaxBytes: maxFileBytes}
-		if r.Shipped != nil {
-			opt.Since = r.Shipped.Time
-		}
-		j := v.Journal()
-		opt.Now, opt.Clocks = s.timeOfFile(ctx, j.Start, opt.Since)
-		if quorumErr != nil {
-			// The quorum may never return, so this member ships its changes once. Other members may have more,
-			// so the file must not claim to be complete up to a later time.
-			written := s.last.Name != "" && s.last.From == j.Start
-			if j.End == j.Start { // only the record may know for how long nothing has changed
-				written = r.LastFile.IsZero() || !s.last.Time.Before(opt.Since)
-			} else if s.last.Empty() {
-				written = false
-			}
-			if r.Shipped == nil || written {
-				return quorumErr
-			}
-			opt.Until = opt.Since
-		}
-		file, err = archive.WriteChanges(ctx, s.target, v, opt)
-		s.backlog = err == nil && file.To != j.End
+		file, err = s.writeChanges(ctx, v, r.startOf(v.Journal()), until)
+		s.backlog = err == nil && file.To != v.Journal().End
 		return err
 	})
 	if err != nil {
@@ -145,13 +129,30 @@ func (s *shipper) ship(ctx context.Context) error {
 	}
 	s.setLast(file)
 	s.lastShipped.Store(file.To.Seq)
-	if quorumErr != nil || s.paused() {
-		return quorumErr
+	if s.paused() {
+		return nil
 	}
 	return s.update(ctx, func(e *edit) {
 		e.addShipped(file)
 		e.trim = file.To.Seq
 	})
+}
+
+// startOf returns the state at the start of j, with the time of the last shipment.
+func (r *backupRecord) startOf(j *journal.State) archive.Point {
+	p := archive.Point{Position: j.Start, Revision: j.StartRevision}
+	if r.Shipped != nil {
+		p.Time = r.Shipped.Time
+	}
+	return p
+}
+
+// writeChanges writes the file of changes that follows the given point. v must have all writes acknowledged by until.
+func (u *uploader) writeChanges(ctx context.Context, v journal.View, after archive.Point, until time.Time) (archive.File, error) {
+	opt := archive.ChangesOptions{WriteOptions: u.writeOptions(), Since: after.Time, Until: until, MaxBytes: maxFileBytes}
+	opt.Now, opt.Clocks = u.timeOfFile(ctx, after.Position, after.Time)
+	opt.From, opt.FromRevision = after.Position, after.Revision
+	return archive.WriteChanges(ctx, u.target, v, opt)
 }
 
 // setLast remembers a file of changes that was written, and has the previous one deleted if that was empty.

@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -47,7 +48,15 @@ func (s *backups) status(ctx context.Context) (Status, error) {
 	}
 	out.NextFull = st.nextFull(st.policy.every, now)
 	out.OK = quorumErr == nil && len(out.Problems) == 0 && st.endsGap(st.Verified) && !st.isDamaged(st.Verified.Name)
-	if s.paused() {
+	if own := s.saved.Load(); own != nil && own.version == st.version && s.allShipped() {
+		out.LastFull, out.PendingBytes = cmp.Or(own.full, out.LastFull), 0
+		if st.policy.maxLoss > 0 {
+			out.Shipped = &own.point
+		}
+	}
+	if out.ReadOnly = quorumErr != nil || s.writesRefused(); out.ReadOnly {
+		out.Notes = append(out.Notes, "until the cluster can write again, each member saves its own data to the target")
+	} else if s.paused() {
 		out.Notes = append(out.Notes, "backups pause while a member is away, until a client writes or a change is overdue")
 	}
 	if !isShared(st.Markers) {

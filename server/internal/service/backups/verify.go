@@ -47,8 +47,13 @@ func (u *uploader) verifyUploaded(ctx context.Context, f full) error {
 		return err
 	}
 	f.Took += time.Since(began)
-	shipped := u.policy.maxLoss == 0 || u.awaitEarlierChanges(ctx, f)
 	u.Log.Info("took and verified a full backup", "file", f.Name, "revision", f.Revision, "bytes", f.Bytes, "took", f.Took)
+	return u.recordVerified(ctx, f)
+}
+
+// recordVerified makes f the newest verified full backup.
+func (u *uploader) recordVerified(ctx context.Context, f full) error {
+	shipped := u.policy.maxLoss == 0 || u.awaitEarlierChanges(ctx, f)
 	return u.update(ctx, func(e *edit) {
 		done := e.NowJob.Done
 		e.setVerified(f)
@@ -90,7 +95,7 @@ func (e *edit) setVerified(f full) {
 		f.Job = e.NowJob.Requested
 	}
 	e.Uploaded, e.Verified = nil, &f
-	e.NowJob.end(f.Job, fmt.Sprintf("%s has backed up revision %d: %s", f.Member, f.Revision, f.Checked), nil)
+	e.NowJob.end(f.Job, f.describe(), nil)
 }
 
 // verifyFull restores a full backup if this member can, and otherwise verifies only its checksum. It returns a
@@ -109,13 +114,18 @@ func (u *uploader) verifyFull(ctx context.Context, f *full, file archive.File) (
 		}
 		obstacle = "the disk of " + u.self.Name + " has too little free space"
 	}
+	const text = "written from data with %s, read back and compared with its checksum; not restored, because %s"
+	return fmt.Sprintf(text, hash, obstacle), u.checkFull(ctx, f, file)
+}
+
+// checkFull reads the file of a full backup, and compares it with its checksum.
+func (u *uploader) checkFull(ctx context.Context, f *full, file archive.File) error {
 	u.work.begin("reading a full backup back")
 	summary, err := archive.Check(ctx, u.target, file)
 	if err == nil && summary != f.Summary {
 		err = fmt.Errorf("%w: %s is not the file that was uploaded", archive.ErrDamaged, file.Name)
 	}
-	const text = "written from data with %s, read back and compared with its checksum; not restored, because %s"
-	return fmt.Sprintf(text, hash, obstacle), err
+	return err
 }
 
 // restoreAndCompare restores the backups up to a journal position in a scratch directory, and compares its hash with

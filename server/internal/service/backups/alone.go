@@ -1,0 +1,263 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/target"
+)
+
+// Choosing an uploader and recording its progress are writes. So when the cluster can't write, and when a member stops,
+// that member saves its data alone: it adds the files that the target lacks, and changes nothing else. A store has only
+// committed changes, so the files of several members can overlap but not contradict each other.
+
+// saved is what a member has found on the target, or added to it, without recording that in the backup record.
+type saved struct {
+	version uint64 // of the backup record
+	point   archive.Point
+	full    *Full // nil unless the member has taken a full backup
+	current bool  // a quorum has confirmed that point has all acknowledged writes
+}
+
+// errBehind means that a member has nothing to save.
+const errBehind = refusal("the target already has newer data than this member")
+
+// readOnly reports whether this member knows that it can't change the backup record now.
+func (s *backups) readOnly() bool { return s.Node.Glance().Leader == 0 || s.writesRefused() }
+
+// writesRefused reports whether the cluster has fewer members with data than min-copies demands.
+func (s *backups) writesRefused() bool {
+	d := s.Node.Status().Degraded
+	return d != nil && d.Refused
+}
+
+// saveWhileStuck saves this member's data whenever the store has stopped changing, and no uploader can be expected to
+// ship its last changes.
+func (s *backups) saveWhileStuck(ctx context.Context) {
+	var retry backoff
+	var last journal.State
+	done := false // the state last is saved
+	isOn := func() bool { return s.journal.State().On }
+	for s.Changes.Await(ctx, service.NoTimeout, isOn) && wait.Sleep(ctx, s.ElectionTimeout) == nil {
+		st, j := s.current(), s.journal.State()
+		if j.Version != last.Version || j.End != last.End {
+			last, done, retry = *j, false, backoff{}
+			continue
+		}
+		now := s.uploaderTime(st)
+		// An election or a short partition is not worth a full backup before its time.
+		mayTakeFull := s.writesRefused() || !st.nextFull(st.policy.every, now).After(now)
+		pending := st.policy.maxLoss > 0 && (!s.allShipped() || !st.LastFile.IsZero())
+		abandoned := !s.allShipped() && st.shippingIsLate(now) && !st.uploaderFails() // for example, the disks are full
+		if due := s.readOnly() && (pending || mayTakeFull) || abandoned; !due || done || !retry.over() {
+			continue
+		}
+		began := time.Now()
+		err := s.untilChange(ctx, st, func(ctx context.Context) error {
+			_, err := s.saveAlone(ctx, func(restorable bool) bool { return !restorable && mayTakeFull && s.readOnly() })
+			return err
+		})
+		if done = err == nil || errors.Is(err, errBehind); !done && ctx.Err() == nil && !s.changedSince(st) {
+			if retry.pause == 0 {
+				s.Log.Warn("the backups have stopped, and this member has failed to save its data; it keeps trying", "err", err)
+			}
+			retry.failed(max(time.Second, time.Since(began)), max(10*time.Second, time.Since(began)))
+		}
+	}
+}
+
+// untilChange calls work with a context that ends when the backup record is no longer st.
+func (s *backups) untilChange(ctx context.Context, st *state, work func(context.Context) error) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watching.Go(func() {
+		s.awaitChange(ctx, st, service.NoTimeout)
+		cancel()
+	})
+	return work(ctx)
+}
+
+// saveAtStop saves the changes that this member has applied, which include all that it has acknowledged. It can't leave
+// them to the other members, because those may be about to stop too.
+func (s *backups) saveAtStop(ctx context.Context) {
+	st, end := s.current(), s.journal.State().End.Seq
+	if st.policy.maxLoss == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*flushTimeout)
+	defer cancel()
+	if s.uploader.Load() != nil {
+		_ = s.flush(ctx) // saveAlone tries again
+	} else if !isShared(st.Markers) && !s.allShipped() { // only the uploader's directory has the earlier files
+		s.askForFlush(ctx)
+		_ = s.readIndexWithin(ctx, s.ElectionTimeout/2) // applies the uploader's change of the record
+	}
+	st = s.current()
+	shipped := s.lastShipped.Load() >= end || st.Shipped != nil && st.Shipped.Position.Seq >= end
+	if shipped && st.endsGap(st.newest()) && !st.FullDue && st.LastFile.IsZero() {
+		return
+	}
+	if _, err := s.saveAlone(ctx, func(restorable bool) bool { return !restorable }); err != nil && !errors.Is(err, errBehind) {
+		s.Log.Warn("the last changes were not shipped", "err", err)
+	}
+}
+
+// serveSave takes a full backup on this member. The client decides how long that may take.
+func (s *backups) serveSave(_ context.Context, r *http.Request) (any, error) {
+	got, err := s.saveAlone(r.Context(), func(bool) bool { return true })
+	if err != nil {
+		return nil, refusal("the backup failed: " + err.Error())
+	}
+	return Saved{Done: got.full.describe(), Full: got.full, Current: got.current}, nil
+}
+
+// saveAlone ships the changes that the target lacks. It then takes a full backup if wantsFull returns true; restorable
+// says whether the target can restore this member's state without one. saveAlone fails unless it can afterwards.
+func (s *backups) saveAlone(ctx context.Context, wantsFull func(restorable bool) bool) (got saved, err error) {
+	err = s.saving.do(ctx, func() error {
+		st := s.current()
+		u := newUploader(s, st)
+		series, err := u.openExisting(ctx, st)
+		if err != nil {
+			return err
+		}
+		defer u.target.Close()
+		until := s.Clock.Now()
+		got.current = s.readIndexWithin(ctx, s.ElectionTimeout/2) == nil
+		return u.view(ctx, s.journal.View, func(ctx context.Context, v journal.View, r *backupRecord) (err error) {
+			j := v.Journal()
+			foreign, err := r.findForeign(ctx, v, series, cmp.Or(r.Markers[u.self.ID], r.Marker))
+			switch {
+			case err != nil:
+				return err
+			case foreign.To.Seq > j.End.Seq && !got.current:
+				return errBehind
+			case foreign.Name != "":
+				return fmt.Errorf("another copy of this cluster has written %s", foreign.Name)
+			case !got.current:
+				if err := u.checkMissedKeys(ctx, series); err != nil {
+					return err
+				}
+				if until, err = lastKnownCurrent(ctx, v, r, until); err != nil {
+					return err
+				}
+			}
+			series = series.Usable().Without(r.isDamaged)
+			if got.point, err = u.shipRest(ctx, v, r, series, until); err != nil {
+				return err
+			}
+			err = series.CheckHold(archive.Hold{Position: j.End.Seq})
+			if wantsFull(err == nil) {
+				got.full, err = u.takeUnrecordedFull(ctx, v, until)
+			}
+			if got.version = j.Version; err == nil {
+				s.saved.Store(&got)
+				s.lastShipped.Store(j.End.Seq)
+			}
+			return err
+		})
+	})
+	return got, err
+}
+
+// openExisting opens the target and lists the series, if an uploader has begun it there. It writes nothing.
+func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Series, err error) {
+	switch old, known := st.Disks[u.self.ID]; {
+	case !st.On || st.err != nil:
+		return nil, cmp.Or[error](st.err, errOff)
+	case len(st.Markers) == 0 || st.Owner != ownerOf(u.Node.Status()) || st.Previous != "":
+		return nil, errors.New("the cluster has not begun its series of backups yet")
+	case known && u.ownDisk().isCopyOf(old):
+		return nil, errors.New("this member runs on a copy of the data directory that wrote the backups")
+	}
+	if u.target, err = u.openTarget(ctx, u.policy.Config, target.Options{Folder: u.series, DataDir: u.DataDir}); err != nil {
+		return nil, err
+	}
+	s, err = archive.ReadSeries(ctx, u.target, u.series)
+	if err == nil && len(s.Fulls) == 0 && !archive.IsSeries(ctx, u.target, u.series) {
+		err = fmt.Errorf("%s does not have the series %s", u.target, u.series)
+	}
+	if err != nil {
+		u.target.Close()
+	}
+	return s, err
+}
+
+// checkMissedKeys returns an error if this member would write plain text after an encrypted file.
+func (u *uploader) checkMissedKeys(ctx context.Context, s *archive.Series) error {
+	if len(u.policy.Recipients) > 0 {
+		return nil
+	}
+	encrypted, err := s.EndsEncrypted(ctx, u.target)
+	if encrypted {
+		return errors.New("the newest backup is encrypted, but this member has no public key and can't confirm its settings")
+	}
+	return err
+}
+
+// lastKnownCurrent returns the latest time, up to now, at which v is known to have been the cluster's state. A command
+// follows all writes that were acknowledged before it was proposed, so each time in the journal and the record counts.
+func lastKnownCurrent(ctx context.Context, v journal.View, r *backupRecord, now time.Time) (time.Time, error) {
+	j, times := v.Journal(), []time.Time{r.shippedUntil(now), r.Inventory.Time}
+	var stamp int64
+	err := v.Entries(ctx, j.Start.Seq, j.End.Seq, func(e *journal.Entry) error {
+		stamp = max(stamp, e.Stamp)
+		return nil
+	}, nil)
+	if last := slices.MaxFunc(append(times, time.Unix(0, stamp)), time.Time.Compare); last.Before(now) {
+		return last, err
+	}
+	return now, err
+}
+
+// shipRest writes the changes of v that s lacks, and adds the new files to s. It returns the end of the last file.
+func (u *uploader) shipRest(
+	ctx context.Context, v journal.View, r *backupRecord, s *archive.Series, until time.Time,
+) (end archive.Point, _ error) {
+	j := v.Journal()
+	end = r.startOf(j)
+	idle := !r.LastFile.IsZero() // only the record knows for how long nothing has changed
+	for _, f := range s.Changes {
+		if seq := end.Position.Seq; f.From.Seq <= seq && (f.To.Seq > seq || f.To.Seq == seq && !f.Time.Before(end.Time)) {
+			end, idle = endOf(f), false
+		}
+	}
+	for ; u.policy.maxLoss > 0 && (end.Position != j.End || idle); idle = false {
+		f, err := u.writeChanges(ctx, v, end, until)
+		if err != nil {
+			return end, err
+		}
+		s.Add(f)
+		end = endOf(f)
+		u.Log.Info("this member has shipped its last changes itself", "file", f.Name, "revision", f.Revision)
+	}
+	return end, nil
+}
+
+// takeUnrecordedFull uploads and verifies a full backup of v, which was the cluster's state at the given time.
+func (u *uploader) takeUnrecordedFull(ctx context.Context, v journal.View, at time.Time) (*Full, error) {
+	taken, file, err := u.writeFull(ctx, v, at)
+	if err == nil {
+		taken.Checked, err = u.verifyFull(ctx, &taken, file)
+	}
+	if errors.Is(err, archive.ErrDamaged) { // the damage can't be recorded
+		return nil, errors.Join(err, u.target.Delete(ctx, file.Name))
+	}
+	return &taken.Full, err
+}
+
+func endOf(f archive.File) archive.Point {
+	return archive.Point{Position: f.To, Revision: f.Revision, Time: f.Time}
+}
