@@ -157,5 +157,8 @@ func TestVerifyFailsWhileAHoldCannotBeRestored(t *testing.T) {
 		if job := c.verify(); job.Error == "" {
 			t.Errorf("verify: %+v", job)
 		}
+		_, err = c.client().Release(c.context(), "precious")
+		c.check(err)
+		c.awaitOK()
 	})
 }

@@ -152,14 +152,26 @@ func (s *backups) serveRelease(ctx context.Context, r *http.Request) (any, error
 		return nil, err
 	}
 	found := false
-	err := s.updateWhileOn(ctx, func(e *edit) {
-		before := len(e.Holds)
-		e.Holds = slices.DeleteFunc(e.Holds, func(other archive.Hold) bool { return other.Name == h.Name })
-		e.LostHolds = slices.DeleteFunc(e.LostHolds, func(name string) bool { return name == h.Name })
-		found = len(e.Holds) < before
-	})
+	err := s.updateWhileOn(ctx, func(e *edit) { found = e.release(h.Name) })
 	if err == nil && !found {
 		err = refusal(fmt.Sprintf("there is no hold %q; `muster backup list` shows the holds", h.Name))
 	}
 	return admin.Done{Done: h.Name + " is released; its files now expire like all others"}, err
+}
+
+// release removes a hold, and reports whether it existed. Releasing a lost hold accepts the loss of the held file.
+func (r *backupRecord) release(name string) bool {
+	at := slices.IndexFunc(r.Holds, func(h archive.Hold) bool { return h.Name == name })
+	if at < 0 {
+		return false
+	}
+	for i, d := range r.Damage {
+		f, _, _ := archive.ParseName(d.Name)
+		if seq := r.Holds[at].Position; slices.Contains(r.LostHolds, name) && f.From.Seq <= seq && seq <= f.To.Seq {
+			r.Damage[i].Dismissed = true
+		}
+	}
+	r.Holds = slices.Delete(r.Holds, at, at+1)
+	r.LostHolds = slices.DeleteFunc(r.LostHolds, func(lost string) bool { return lost == name })
+	return true
 }
