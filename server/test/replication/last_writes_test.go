@@ -89,7 +89,7 @@ func TestBackupsGoOnWhileMinCopiesRefusesWrites(t *testing.T) {
 
 			saved, err := backups.Client{Admin: leader.Admin()}.Save(t.Context())
 			check(t, err)
-			if st := backupStatus(t, leader); !saved.Current || saved.Full.Revision != 6 || !st.ReadOnly || *st.LastFull != *saved.Full {
+			if st := backupStatus(t, leader); len(saved.Missing) > 0 || saved.Full.Revision != 6 || !st.ReadOnly || *st.LastFull != *saved.Full {
 				t.Errorf("saved %+v; the status is %+v", saved, st)
 			}
 
@@ -114,8 +114,8 @@ func TestSurvivorOfALostMajorityShipsItsChanges(t *testing.T) {
 			t.Errorf("the backups have %d of 5 keys", keys)
 		}
 		saved, err := backups.Client{Admin: hosts[2].Admin()}.Save(t.Context())
-		if check(t, err); saved.Current || saved.Full.Time.After(lost) {
-			t.Errorf("a member without a quorum claims to be current: %v at %v", saved.Current, saved.Full.Time)
+		if check(t, err); len(saved.Missing) == 0 || saved.Full.Time.After(lost) {
+			t.Errorf("a member without a quorum claims to be current: %v at %v", saved.Missing, saved.Full.Time)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +29,7 @@ stops responding, the backup fails, usually within a minute. If nothing has chan
 the last full backup, that file is read back instead.
 
 If the cluster can't write, the member that responds backs up its own data, and this
-command must keep running. It then fails unless a quorum confirms that the data is current.`,
+command must keep running. It exits with 8 unless a quorum confirms that data as current.`,
 		Args: usage.NoArgs,
 	}
 	noWait := cmd.Flags().Bool("no-wait", false, "return as soon as the backup is requested")
@@ -68,14 +69,7 @@ func saveAlone(ctx context.Context, p *process.Process, s *session.Session) erro
 	if err == nil {
 		err = s.Print(saved, func(w io.Writer) { output.Printf(w, "%s\n", saved.Done) })
 	}
-	if err != nil || saved.Current {
-		return err
-	}
-	return &exit.Error{
-		Err:  fmt.Errorf("the backup is on the target, but %s can't confirm that it has the newest writes", saved.Full.Member),
-		Code: exit.Incomplete,
-		Hint: "Repeat the command with the --endpoint of each other member that still runs.",
-	}
+	return cmp.Or(err, exit.IfMissing(saved.Missing))
 }
 
 var errReadOnly = errors.New("the cluster can't write, so it can't finish the request")

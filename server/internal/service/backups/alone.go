@@ -120,7 +120,12 @@ func (s *backups) serveSave(_ context.Context, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, refusal("the backup failed: " + err.Error())
 	}
-	return Saved{Done: got.full.describe(), Full: got.full, Current: got.current}, nil
+	response := Saved{Done: got.full.describe(), Full: got.full, Missing: []string{}}
+	if !got.current {
+		response.Missing = append(response.Missing, fmt.Sprintf("any writes after revision %d: %s can't confirm that it has "+
+			"the newest, so repeat the command on each other member that runs", got.full.Revision, got.full.Member))
+	}
+	return response, nil
 }
 
 // saveAlone ships the changes that the target lacks. It then takes a full backup if wantsFull returns true; restorable

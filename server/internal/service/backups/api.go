@@ -108,7 +108,7 @@ type Held struct {
 
 // Saved is the response to a request that one member takes a full backup by itself.
 type Saved struct {
-	Done    string `json:"done"`
-	Full    *Full  `json:"full"`
-	Current bool   `json:"current"` // a quorum has confirmed that the backup has all acknowledged writes
+	Done    string   `json:"done"`
+	Full    *Full    `json:"full"`
+	Missing []string `json:"missing"` // empty if a quorum has confirmed that the backup has all acknowledged writes
 }

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/archive"
@@ -188,7 +190,10 @@ func TestAClockThatWasAYearAheadDeletesNothing(t *testing.T) {
 			h.Stop()
 			h.SetClockOffset(offset)
 			startErr := h.Start()
-			time.Sleep(d)
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(5 * time.Second) {
+				_, err := pb.NewKVClient(h.Conn()).Put(t.Context(), &pb.PutRequest{Key: []byte("a")})
+				startErr = errors.Join(startErr, err)
+			}
 			l, err := client.List(t.Context(), patience)
 			if err := errors.Join(startErr, err); err != nil {
 				t.Fatal(err)
