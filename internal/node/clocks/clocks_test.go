@@ -94,3 +94,25 @@ func TestOnlyLargeAndRecentSkewIsReported(t *testing.T) {
 		}
 	})
 }
+
+func TestClusterTimeIsConfirmedOnlyByAMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for name, tt := range map[string]struct {
+			ahead         []time.Duration
+			want, dissent time.Duration
+			confirmed     bool
+		}{
+			"own clock is behind":    {[]time.Duration{-5 * time.Second, 0, 0}, 0, 0, true},
+			"own clock is ahead":     {[]time.Duration{year, 0, 0}, 0, 0, true},
+			"another clock is wrong": {[]time.Duration{0, -year, 0}, 0, 0, true},
+			"one member is down":     {[]time.Duration{0, 0}, 0, 0, true},
+			"two clocks disagree":    {[]time.Duration{time.Hour, 0}, time.Hour, -time.Hour, false},
+			"no member responds":     {[]time.Duration{time.Hour}, time.Hour, 0, false},
+		} {
+			got := start(t, 3, tt.ahead...).ClusterTime(t.Context())
+			if time.Until(got.Now) != tt.want || got.Dissent != tt.dissent || got.Confirmed != tt.confirmed {
+				t.Errorf("%s: got %+v", name, got)
+			}
+		}
+	})
+}

@@ -47,7 +47,6 @@ func Gaps(windows []Window) (gaps []Gap) {
 // other. Chains are built from the names of the files, and corrected when a file has been read.
 type chains struct {
 	series  *Series
-	times   timeline
 	changes []*File // the files that have entries, sorted by To.Seq
 	// until maps a position in the store's history to the latest time at which the store was still in that state. The
 	// empty backup files of an idle cluster contribute only to this map, through their names. They are never opened,
@@ -70,14 +69,13 @@ type junction struct {
 func newChains(s *Series) *chains {
 	c := &chains{
 		series:   s,
-		times:    newTimeline(s, time.Now()),
 		until:    make(map[journal.Position]time.Time, len(s.Changes)),
 		unusable: map[string]bool{},
 		contains: map[junction]bool{},
 	}
 	for f := range s.All {
-		if t := c.times.earliest(f); t.After(c.until[f.To]) {
-			c.until[f.To] = t
+		if f.Time.After(c.until[f.To]) {
+			c.until[f.To] = f.Time
 		}
 		if f.From != f.To {
 			c.changes = append(c.changes, f)
@@ -196,7 +194,6 @@ func (c *chains) windows() []Window {
 			continue
 		}
 		w := Window{First: fulls[i].point(), Last: c.end(l)}
-		w.First.Time = c.times.latest(&fulls[i])
 		if w.Last.Time.Before(w.First.Time) {
 			w.Last.Time = w.First.Time
 		}

@@ -56,8 +56,8 @@ func (c *cluster) checkTimes(from, to time.Time) (refusal error) {
 			if m == nil || must(strconv.ParseInt(m[1], 10, 64)) > want.Revision || must(strconv.ParseInt(m[2], 10, 64)) < want.Revision {
 				c.t.Errorf("revision %d is no candidate: %v", want.Revision, err)
 			}
-		default:
-			c.t.Errorf("the error doesn't name the clocks: %v", err)
+		case !errors.Is(err, ErrNoRestorePoint):
+			c.t.Errorf("the error names no revisions: %v", err)
 		}
 		refusal = err
 	}
@@ -105,12 +105,14 @@ func TestAWrongClockNeverGivesAWrongState(t *testing.T) {
 func TestTimesAroundARunAYearAheadAreRestored(t *testing.T) {
 	c := newCluster(t, newFolder(t), 1)
 	c.runWithClocks(20, 0, 0)
-	jumped := c.since
+	jumped := c.last().Time.Add(-time.Second)
 	c.runWithClocks(20, aYear, aYear)
 	c.remove(c.ship()) // the next file replaces an empty one
-	returned := c.since
-	for range 20 {
-		c.put("a", "3")
+	var returned time.Time
+	for i := range 20 {
+		if written := c.put("a", "3"); i == nearbyFiles+1 {
+			returned = written.Time
+		}
 		c.ship()
 	}
 	last := c.full()
@@ -119,7 +121,7 @@ func TestTimesAroundARunAYearAheadAreRestored(t *testing.T) {
 			if err := errors.Join(c.checkTimes(c.history[1].Time, jumped), c.checkTimes(returned, last.Time)); err != nil {
 				t.Error(err)
 			}
-			wantError(t, c.checkTimes(jumped, returned), "2027-12-01", "2026-12-01")
+			wantError(t, c.checkTimes(jumped, returned), "not confirmed")
 			if w := c.series().Windows(); len(w) != 1 || w[0].Last != last.point() {
 				t.Errorf("the windows are %+v", w)
 			}
@@ -167,5 +169,37 @@ func TestTheReadersClockCountsUnlessMembersHaveAgreed(t *testing.T) {
 				c.t.Errorf("confirmed: %t, error: %v", confirmed, err)
 			}
 		})
+	}
+}
+
+// Members without a quorum date their files like the last recorded one, and their files overlap.
+func TestFilesShippedWithoutAQuorumKeepTheirTimes(t *testing.T) {
+	c := newCluster(t, newFolder(t), 1)
+	c.clocks = Clocks{Compared: true}
+	c.runWithClocks(2, 0, 0)
+	since := c.since
+	for range nearbyFiles + 4 {
+		var f File
+		for range 2 {
+			c.put("a", "shipped without a quorum")
+			opt := ChangesOptions{WriteOptions: c.opt, Since: since, Until: since, Now: c.tick(), Clocks: c.clocks}
+			c.view(func(v journal.View) { f = must(WriteChanges(t.Context(), c, v, opt)) })
+		}
+		c.trim(f)
+	}
+	if err := c.checkTimes(c.history[1].Time, c.last().Time); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestAnUnconfirmedClockLeavesConfirmedTimesAlone(t *testing.T) {
+	c := newCluster(t, newFolder(t), 1)
+	c.clocks = Clocks{Compared: true, Confirmed: true}
+	c.runWithClocks(4, 0, 0)
+	end := c.last().Time
+	c.clocks = Clocks{Compared: true, Other: aYear}
+	c.runWithClocks(2, -aYear, 0)
+	if err := c.checkTimes(c.history[1].Time, end); err != nil {
+		t.Error(err)
 	}
 }

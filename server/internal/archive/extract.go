@@ -121,9 +121,6 @@ func prepare(ctx context.Context, t target.Target, s *Series, at Moment, opt Rea
 		return nil, err
 	}
 	x := &extraction{target: t, chains: newChains(s), at: at, opt: opt, free: make(freeList[decompressor], 1)}
-	if err := cmp.Or(x.chains.checkSteps(at.Time), x.chains.checkFuture(at.Time, time.Now())); err != nil {
-		return nil, err
-	}
 	return x, x.choose(ctx)
 }
 
@@ -140,9 +137,6 @@ func (x *extraction) choose(ctx context.Context) error {
 		}
 		if x.plan == nil {
 			err := x.chains.explain(x.at)
-			if !x.at.Time.IsZero() && len(x.skipped) == 0 {
-				err = cmp.Or(x.explainByClock(ctx), err)
-			}
 			for _, e := range slices.Backward(x.skipped[:min(len(x.skipped), 5)]) { // the others probably have the same cause
 				err = fmt.Errorf("%w; %w", e, err)
 			}
@@ -231,19 +225,25 @@ func (x *extraction) tryKeys(ctx context.Context, f *File) error {
 // reports whether any call returned true.
 func (x *extraction) scan(ctx context.Context, f *File, match func(Point) bool) (found bool, err error) {
 	err = readFile(ctx, x.target, f, func(r *reader) error {
-		entry := func(en *journal.Entry) error {
-			found = found || match(r.header.pointAfter(en))
-			return nil
-		}
-		_, err := r.decode(x.opt.Keys, x.free, func(d *decoder) error {
-			return d.changes(r.file, entry, func(etcdsnap.Change) error { return nil })
-		})
+		err := x.eachEntry(r, func(en *journal.Entry) { found = found || match(r.header.pointAfter(en)) })
 		if err == nil && found {
 			return errStop
 		}
 		return err
 	})
 	return found, err
+}
+
+// eachEntry calls visit for the entries of a file of changes, and verifies the file.
+func (x *extraction) eachEntry(r *reader, visit func(*journal.Entry)) error {
+	entry := func(en *journal.Entry) error {
+		visit(en)
+		return nil
+	}
+	_, err := r.decode(x.opt.Keys, x.free, func(d *decoder) error {
+		return d.changes(r.file, entry, func(etcdsnap.Change) error { return nil })
+	})
+	return err
 }
 
 // run restores the backup files in x.plan to dir. If a file turns out to be unusable, run starts again with other

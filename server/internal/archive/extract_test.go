@@ -185,7 +185,7 @@ func TestStampsOfAWrongClockAreClamped(t *testing.T) {
 	c := newCluster(t, newFolder(t), 1)
 	c.full()
 	c.clocks = Clocks{Compared: true, Confirmed: true}
-	start, empty := c.last(), c.ship()
+	empty := c.ship()
 	putWithClock := func(offset time.Duration) state {
 		c.now = c.now.Add(offset)
 		defer func() { c.now = c.now.Add(-offset) }()
@@ -194,9 +194,9 @@ func TestStampsOfAWrongClockAreClamped(t *testing.T) {
 	putWithClock(-1000 * time.Hour)
 	fast := putWithClock(1000 * time.Hour)
 	c.ship()
+	c.now = c.now.Add(time.Minute)
 	later := c.ship()
 
-	c.restores(Moment{Time: empty.Time}, start)
 	wantError(t, c.failure(Moment{Time: empty.Time.Add(1)}), "clocks disagree", "revisions 1 to 3")
 	c.restores(Moment{Time: later.Time}, fast)
 }

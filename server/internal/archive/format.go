@@ -178,7 +178,12 @@ func (c Clocks) encode() []byte {
 	return b
 }
 
-func decodeClocks(trailer []byte) Clocks {
+// clocks decodes the trailer of a file of changes that r has read to its end.
+func (r *reader) clocks() Clocks {
+	trailer, err := r.src.Peek(trailerLen)
+	if err != nil {
+		return Clocks{}
+	}
 	flags, other := trailer[summaryLen-1], time.Duration(binary.BigEndian.Uint64(trailer))
 	return Clocks{Compared: flags&flagCompared != 0, Confirmed: flags&flagConfirmed != 0, Other: other}
 }

@@ -1,68 +1,91 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/units"
 )
 
-// These limit how many backup files are read before and after a restore time to look for wrong clocks.
+// ErrClocks is wrapped by the error for a time whose state depends on a clock that is not confirmed.
+var ErrClocks = errors.New("clocks disagree")
+
 const (
+	// ClockTolerance is the difference up to which two clocks count as agreeing.
+	ClockTolerance = time.Second
+	// maxCommitDelay is the longest delay between an entry's timestamp and its commit that is no sign of a wrong clock.
+	maxCommitDelay = 30 * time.Second
+
+	// These limit how many files of changes are read before and after the requested time.
 	nearbyFiles = 8
 	nearbyBytes = 1 << 20
 )
 
-// shipment holds the timestamps found in one file of changes, or in one part of a merged file.
+// shipment holds what one file of changes, or one part of a merged file, says about clocks.
 type shipment struct {
 	header
-	clocks             Clocks
-	wrong              *wrongPeriod // nil: the names don't contradict its times
-	minStamp, maxStamp int64        // 0 if no entry has a stamp
+	Clocks
+	early, late time.Duration // how far the stamps of entries lie before Since, and after Now
+	back        time.Duration // how far Now is before the time of the previous file
 }
 
-// timedEntry is a journal entry just before or just after the time to restore.
-type timedEntry struct {
-	Point
-	stamp    int64
-	shipment int // index in locator.shipments
+// doubt returns how wrong the times in s may be, or 0.
+func (s *shipment) doubt() time.Duration {
+	period, outside := time.Duration(s.Now-s.start()), s.late
+	if s.early > maxCommitDelay {
+		outside = max(outside, s.early)
+	}
+	if s.Confirmed { // the entries were committed in this period, whatever their stamps say
+		outside = min(outside, period)
+	} else if outside > ClockTolerance {
+		outside += min(period, time.Minute)
+	}
+	if d := max(s.Other.Abs(), outside, s.back); d > ClockTolerance {
+		return d
+	}
+	return 0
 }
 
-// locator finds the last backed-up entry before a requested restore time, and the first entry after it. Only these two
-// need reliable timestamps. If all members' clocks agree about them, every other entry is before or after that time by
-// its order in the log.
+// locator finds the last entry before a time, and the first one after it. Only these two need reliable timestamps,
+// because the log orders all others.
 type locator struct {
 	*extraction
-	shipments  []*shipment
-	read       Point       // the last entry that was read
-	last, next *timedEntry // nil if there is none
-
-	stampPassed bool  // an entry with a stamp after the time was read
-	byStamps    int64 // the revision before that entry, or 0
+	shipments      []shipment
+	read           journal.Position // of the last entry that was read
+	last, next     Point            // zero if there is none
+	lastIn, nextIn int              // indexes in shipments
 }
 
-// locate converts the time that the user wants to restore into a position in the backed-up history of the store. It
-// fails if the members' clocks disagreed then, and would give different positions.
+// locate replaces the time in x.plan with a position in the journal. It fails if the position depends on a clock that
+// is not confirmed.
 func (x *extraction) locate(ctx context.Context) error {
-	l := &locator{extraction: x}
-	if err := l.readAll(ctx); err != nil {
+	p, first := x.plan, len(x.plan.changes)
+	for first > 0 && p.changes[first-1].file.Time.After(x.at.Time) {
+		first--
+	}
+	l, err := x.readTimes(ctx, first)
+	if err == nil && l.last == (Point{}) && first > 0 { // files shipped without a quorum are dated before their entries
+		l, err = x.readTimes(ctx, 0)
+	}
+	if err != nil {
 		return err
 	}
-	if err := l.checkClocks(); err != nil {
-		return err
+	if l.last.Position.Seq < p.full.To.Seq {
+		l.last = p.full.point()
 	}
-	end, full := x.plan.last(), x.plan.full
-	at := Moment{Seq: end.To.Seq}
-	switch {
-	case l.last != nil:
-		at.Seq = max(l.last.Position.Seq, full.To.Seq)
-	case l.next != nil:
-		at.Seq = l.next.Position.Seq - 1
+	if d := max(l.doubt(), l.disorder(ctx)); d > 0 {
+		low, high := x.chains.series.revisionsAround(x.at.Time, d)
+		return fmt.Errorf("%w: the times around %s are not confirmed, because a clock may have been wrong by %v; "+
+			"the state at that time is one of the revisions %d to %d (revision %d by the recorded times)", ErrClocks,
+			units.FormatTime(x.at.Time), d.Round(time.Second), min(low, l.last.Revision), max(high, l.last.Revision), l.last.Revision)
 	}
-	if at.Seq > end.To.Seq { // the plan has ended early, at a file whose time is too late
+	at := Moment{Seq: l.last.Position.Seq}
+	if at.Seq > p.last().To.Seq { // the plan has ended early, at a file whose time is too late
 		if x.plan = x.chains.plan(at); x.plan == nil {
 			return x.chains.explain(at)
 		}
@@ -72,140 +95,186 @@ func (x *extraction) locate(ctx context.Context) error {
 	return nil
 }
 
-// readAll reads the timestamps in the backup files written shortly before and after the requested restore time. It
-// skips a file that can't be read, unless the restore needs that file.
-func (l *locator) readAll(ctx context.Context) error {
-	files, needed := l.chains.around(l.plan), map[*File]bool{}
-	for _, j := range l.plan.changes {
-		needed[j.file] = true
-	}
-	ahead := startReadAhead(ctx, l.target, files)
+// readTimes reads the timestamps in x.plan.changes[first:] and in the files nearby. It skips a file that can't be
+// read, unless the restore needs that file.
+func (x *extraction) readTimes(ctx context.Context, first int) (*locator, error) {
+	l, files := &locator{extraction: x}, x.chains.around(x.plan, first)
+	ahead := startReadAhead(ctx, x.target, files)
 	defer ahead.stop()
 	for _, j := range files {
-		before := *l
-		err := readFile(ctx, ahead, j.file, func(r *reader) error { return l.readShipment(r, j.file, needed[j.file]) })
+		before, planned := *l, j.at != journal.Position{}
+		err := readFile(ctx, ahead, j.file, func(r *reader) error { return l.readShipment(r, planned) })
 		switch {
 		case err == nil:
-		case needed[j.file], !errors.Is(err, ErrNoKey) && !ConcernsOneFile(ctx, l.target, l.chains.series.Name, err):
-			return err
+		case planned, !errors.Is(err, ErrNoKey) && !ConcernsOneFile(ctx, x.target, x.chains.series.Name, err):
+			return nil, err
 		default:
 			*l = before
 		}
 	}
-	return nil
+	return l, nil
 }
 
-// readShipment reads the timestamps in the backup file f, or in a part of it. planned says whether the restore needs f.
-func (l *locator) readShipment(r *reader, f *File, planned bool) error {
-	s := &shipment{header: r.header, wrong: l.chains.times.wrong[f.Name]}
-	if s.wrong != nil && f.Merged && s.wrong.contains(r.file.Time) && !s.wrong.contains(f.Time) {
-		s.wrong = nil // this part is from before the jump
+// around returns p.changes[first:] with the files of changes that precede and follow them. If none follows, it adds
+// the empty file that covers the requested time. Only the files of p have their field at set.
+func (c *chains) around(p *plan, first int) []junction {
+	var before, after []junction
+	for _, f := range c.changes {
+		if f.To.Seq <= p.full.To.Seq {
+			before = append(before, junction{file: f})
+		} else if f.To.Seq > p.last().To.Seq {
+			after = append(after, junction{file: f})
+		}
 	}
-	if l.next != nil && len(l.shipments) > l.next.shipment+nearbyFiles && !f.Empty() {
+	covers := func(f File) bool { return f.Empty() && f.To == p.last().To && !f.Time.Before(p.at.Time) }
+	if i := slices.IndexFunc(c.series.Changes, covers); i >= 0 && after == nil {
+		after = []junction{{file: &c.series.Changes[i]}}
+	}
+	nearby := func(files []junction) []junction {
+		n := 0
+		for size := int64(0); n < min(len(files), nearbyFiles) && size < nearbyBytes; n++ {
+			size += files[n].file.Size
+		}
+		return files[:n]
+	}
+	before = append(before, p.changes[:first]...)
+	slices.Reverse(before)
+	before = nearby(before)
+	slices.Reverse(before)
+	return slices.Concat(before, p.changes[first:], nearby(after))
+}
+
+// readShipment reads the timestamps in a file of changes, or in a part of one.
+func (l *locator) readShipment(r *reader, planned bool) error {
+	s, at, full := shipment{header: r.header}, l.at.Time, l.plan.full.To
+	if planned && s.Now <= at.UnixNano() && s.To.Seq > l.read.Seq { // the earlier entries existed by then too
+		l.next = Point{}
+	}
+	if l.next == (Point{}) {
+		l.nextIn = len(l.shipments)
+	} else if len(l.shipments) > l.nextIn+nearbyFiles {
 		return errStop
 	}
-	l.shipments = append(l.shipments, s)
-	entry := func(en *journal.Entry) error {
-		if en.Stamp != 0 {
-			if s.minStamp == 0 || en.Stamp < s.minStamp {
-				s.minStamp = en.Stamp
-			}
-			s.maxStamp = max(s.maxStamp, en.Stamp)
+	s.back = time.Duration(s.Since - s.Now)
+	if n := len(l.shipments); n > 0 && l.shipments[n-1].To.Seq < s.To.Seq {
+		s.back = max(s.back, time.Duration(l.shipments[n-1].Time-s.Now))
+	}
+	err := l.eachEntry(r, func(en *journal.Entry) {
+		if d := time.Duration(en.Stamp - s.entryTime(en.Stamp)); en.Stamp != 0 {
+			s.early, s.late = max(s.early, -d), max(s.late, d)
 		}
 		// Files may overlap, and a file after the plan may follow a gap or belong to a copy of the cluster.
-		full := l.plan.full.To
-		follows := l.read.Position.Next(en.Stamp, en.Revision) == en.Position || full.Next(en.Stamp, en.Revision) == en.Position
-		if en.Seq > l.read.Position.Seq && (planned || follows || en.Seq <= full.Seq) {
-			l.add(s, en)
+		follows := l.read.Next(en.Stamp, en.Revision) == en.Position || full.Next(en.Stamp, en.Revision) == en.Position
+		if en.Seq <= l.read.Seq || !planned && !follows && en.Seq > full.Seq {
+			return
 		}
-		return nil
-	}
-	_, err := r.decode(l.opt.Keys, l.free, func(d *decoder) error {
-		return d.changes(r.file, entry, func(etcdsnap.Change) error { return nil })
+		l.read = en.Position
+		switch p := s.pointAfter(en); {
+		case l.next != Point{}:
+		case p.Time.After(at) && en.Seq > full.Seq:
+			l.next = p
+		default:
+			l.last, l.lastIn = p, len(l.shipments)
+		}
 	})
-	if err == nil {
-		trailer, _ := r.src.Peek(trailerLen) // decode has found it in the buffer
-		s.clocks = decodeClocks(trailer)
+	s.Clocks = r.clocks()
+	if l.isFuture(time.Unix(0, s.Now).Add(s.Other - 24*time.Hour)) { // the other clock can't have been the right one
+		s.Other = 0
 	}
+	l.shipments = append(l.shipments, s)
 	return err
 }
 
-// add examines the timestamp of the next journal entry, which belongs to the file s.
-func (l *locator) add(s *shipment, en *journal.Entry) {
-	e := timedEntry{s.pointAfter(en), en.Stamp, len(l.shipments) - 1}
-	stamp := time.Unix(0, en.Stamp)
-	if s.hasRightStamp(en.Stamp) {
-		e.Time = stamp
-	} else if s.wrong != nil {
-		e.Time = s.wrong.from.Time.Add(1)
+// doubt returns how wrong the files say that their times may be. It returns 0 if an error of that size can't move an
+// entry to the other side of the requested time.
+func (l *locator) doubt() (d time.Duration) {
+	at, slow := l.at.Time, 0
+	for i, s := range l.shipments {
+		distance := max(l.lastIn-i, i-l.nextIn, 0)
+		if distance > nearbyFiles || i < l.lastIn && l.shipments[l.lastIn].Confirmed {
+			continue
+		}
+		if distance == 0 && !s.Confirmed {
+			if now := time.Unix(0, s.Now); l.isFuture(now) {
+				return max(now.Sub(at), now.Sub(l.last.Time))
+			}
+			d = max(d, l.opt.ReaderAhead.Abs())
+		}
+		// Members notice a wrong clock only after some seconds, or when it is corrected. So nearby files count too,
+		// unless the error is so large that it would show in the order of the files.
+		if distance == 0 || !s.Compared || s.doubt() < time.Minute {
+			d = max(d, s.doubt())
+		}
+		// Release 0.3.0 didn't compare clocks. One early stamp is a slow commit, but several are a wrong clock.
+		if !s.Compared && s.early > ClockTolerance {
+			if slow++; slow > 1 {
+				d = max(d, s.early+time.Duration(s.Now-s.start()))
+			}
+		}
 	}
-	if !l.stampPassed && stamp.After(l.at.Time) {
-		l.stampPassed, l.byStamps = true, l.read.Revision
+	const margin = 10 * time.Second // a clock that was set during a restart has moved further than the files show
+	if d += margin; d > margin && (at.Sub(l.last.Time) <= d || l.next != Point{} && l.next.Time.Sub(at) <= d) {
+		return d
 	}
-	switch l.read = e.Point; {
-	case l.next != nil:
-	case e.Time.After(l.at.Time) && en.Seq > l.plan.full.To.Seq:
-		l.next = &e
-	default:
-		l.last = &e
-	}
+	return 0
 }
 
-// around returns the files of changes (incremental backups) written shortly before and after the time that the plan p
-// restores, oldest first. The first empty file after that time is placed at the end.
-func (c *chains) around(p *plan) (files []junction) {
-	first := len(p.changes)
-	for first > 0 && c.times.latest(p.changes[first-1].file).After(p.at.Time) {
-		first--
+// disorder returns by how much an earlier file is dated after the last entry, or a later file before the next one.
+// A clock has then gone back. It returns 0 if there is no such file, or if a majority has outvoted its clock.
+func (l *locator) disorder(ctx context.Context) time.Duration {
+	if d := l.last.Time.Sub(l.at.Time); d > ClockTolerance { // the full backup is dated before its last entry
+		return l.last.Time.Sub(l.plan.full.Time)
 	}
-	// nearby returns the first files of a sequence, which ends when next returns nil.
-	nearby := func(next func() *File) (found []junction) {
-		for size := int64(0); len(found) < nearbyFiles && size < nearbyBytes; {
-			f := next()
-			if f == nil {
-				break
-			}
-			found, size = append(found, junction{file: f}), size+f.Size
+	written, following, confirmed := l.last.Time, l.next.Time, false
+	if len(l.shipments) > 0 {
+		last, next := l.shipments[l.lastIn], l.shipments[l.nextIn]
+		written = time.Unix(0, max(last.Now, written.UnixNano()))
+		following = time.Unix(0, min(next.Time, unixNano(following)))
+		confirmed = last.Confirmed && next.Confirmed
+	}
+	var size time.Duration
+	proven := false
+	for f := range l.chains.series.All {
+		d, later := f.Time.Sub(written), f.From.Seq > l.last.Position.Seq
+		if later {
+			d = following.Sub(f.Time)
 		}
-		return found
-	}
-	find := func(in func(func(*File) bool), match func(*File) bool) *File {
-		for f := range in {
-			if match(f) && !c.unusable[f.Name] {
-				return f
-			}
+		if d <= 2*ClockTolerance || !later && (f.To.Seq >= l.last.Position.Seq || l.isFuture(f.Time)) {
+			continue
 		}
-		return nil
+		if size, proven = max(size, d), proven || f.Full && !confirmed; proven || f.Full {
+			continue
+		}
+		err := readFile(ctx, l.target, f, func(r *reader) error {
+			_, err := r.finish()
+			backdated := later && r.header.Now >= following.UnixNano() // it was shipped without a quorum
+			proven = proven || !backdated && (!confirmed || r.clocks().Confirmed)
+			return err
+		})
+		proven = proven || err != nil
 	}
-	// containing returns a file that has the entry with this number, or nil.
-	containing := func(seq uint64) *File {
-		return find(slices.Values(c.changes), func(f *File) bool { return f.From.Seq < seq && seq <= f.To.Seq })
+	if !proven {
+		return 0
 	}
+	return size
+}
 
-	i, start := first, p.full.To.Seq
-	if len(p.changes) > 0 {
-		start = p.changes[0].file.From.Seq
-	}
-	files = nearby(func() (f *File) {
-		if i--; i >= 0 {
-			return p.changes[i].file
-		}
-		if f = containing(start); f != nil {
-			start = f.From.Seq
-		}
-		return f
+// isFuture reports whether t has not come yet by this machine's clock, although the requested time has.
+func (l *locator) isFuture(t time.Time) bool {
+	return time.Until(t) > time.Minute && time.Until(l.at.Time) <= ClockTolerance
+}
+
+// revisionsAround returns the lowest and the highest revision that the cluster can have had within d of a time.
+func (s *Series) revisionsAround(at time.Time, d time.Duration) (low, high int64) {
+	files := slices.SortedFunc(s.All, func(a, b *File) int {
+		return cmp.Or(cmp.Compare(a.To.Seq, b.To.Seq), a.Time.Compare(b.Time))
 	})
-	slices.Reverse(files)
-	end := p.last().To.Seq
-	files = slices.Concat(files, p.changes[first:], nearby(func() (f *File) {
-		if f = containing(end + 1); f != nil {
-			end = f.To.Seq
-		}
-		return f
-	}))
-	isNext := func(f *File) bool { return f.Empty() && f.To == p.last().To && f.Time.After(p.at.Time) }
-	if f := find(c.series.All, isNext); f != nil {
-		files = append(files, junction{file: f})
+	first, last := 0, len(files)-1
+	for first < last && at.Sub(files[first].Time) > d && at.Sub(files[first+1].Time) > d {
+		first++
 	}
-	return files
+	for last > first && files[last].Time.Sub(at) > d && files[last-1].Time.Sub(at) > d {
+		last--
+	}
+	return files[first].Revision, files[last].Revision
 }

@@ -43,6 +43,9 @@ type Unlisted struct {
 // Log reports the changes of keys in a backup series, oldest first. It reports each change once, and only after the
 // checksum of its file was verified. It continues after gaps and unreadable files.
 func Log(ctx context.Context, t target.Target, s *Series, opt LogOptions) error {
+	if err := opt.locateLimits(ctx, t, s); err != nil {
+		return err
+	}
 	l := &logReader{target: t, opt: opt, free: make(freeList[decompressor], 1), failed: map[string]bool{}}
 	l.list(s)
 	l.seek()
@@ -67,6 +70,25 @@ func Log(ctx context.Context, t target.Target, s *Series, opt LogOptions) error 
 		return nil
 	}
 	return opt.Unlisted(Unlisted{From: newest, To: opt.Current, Pending: true})
+}
+
+// locateLimits replaces the times in opt.Since and opt.Until with positions, so that an entry with a wrong timestamp
+// between them is listed too. A time that the backups don't cover stays. The error wraps [ErrClocks].
+func (opt *LogOptions) locateLimits(ctx context.Context, t target.Target, s *Series) error {
+	// The list begins one entry after the state of one nanosecond before opt.Since.
+	for step, limit := range []*Moment{0: &opt.Until, 1: &opt.Since} {
+		if limit.Time.IsZero() {
+			continue
+		}
+		x, err := prepare(ctx, t, s, Moment{Time: limit.Time.Add(-time.Duration(step))}, ReadOptions{Keys: opt.Keys})
+		if errors.Is(err, ErrClocks) {
+			return err
+		}
+		if err == nil && x.plan.located {
+			*limit = Moment{Seq: x.plan.at.Seq + uint64(step)}
+		}
+	}
+	return nil
 }
 
 // logReader holds the state of one call of [Log].
@@ -103,9 +125,9 @@ func (l *logReader) seek() {
 		l.at = Point{Position: changes[0].From} // a name doesn't show the revision and the time at its start
 	}
 	// A file can have entries that are later than its Time, so the last file before the moment is read too.
-	for f := l.next(l.at.Position); f != nil && l.endsEarly(f); {
+	for f := l.next(l.at.Position); f != nil && l.early(f.point()); {
 		following := l.next(f.To)
-		if following == nil || !l.endsEarly(following) {
+		if following == nil || !l.early(following.point()) {
 			break
 		}
 		l.at, f = f.point(), following
@@ -114,21 +136,6 @@ func (l *logReader) seek() {
 }
 
 func (l *logReader) early(p Point) bool { return l.opt.Since != Moment{} && l.opt.Since.compare(p) > 0 }
-
-func (l *logReader) endsEarly(f *File) bool {
-	return l.early(Point{Position: f.To, Revision: f.Revision, Time: l.chains.times.latest(f)})
-}
-
-// pointAfter returns the restore point just after a journal entry. If the uploading member's clock was wrong, the point
-// has the entry's own timestamp.
-func (l *logReader) pointAfter(part *reader, en *journal.Entry) Point {
-	s := shipment{header: part.header, wrong: l.chains.times.wrong[part.file.Name]}
-	p := s.pointAfter(en)
-	if s.hasRightStamp(en.Stamp) {
-		p.Time = time.Unix(0, en.Stamp).UTC()
-	}
-	return p
-}
 
 // passed reports whether all further changes are after opt.Until.
 func (l *logReader) passed() bool {
@@ -255,7 +262,7 @@ func (l *logReader) readPart(part *reader, verify func() error) error {
 		if at.Position.Next(en.Stamp, en.Revision) != en.Position {
 			return damaged(part.file.Name, "entry %d is from another copy of the cluster than those before it", en.Seq)
 		}
-		if at = l.pointAfter(part, en); start.Revision == 0 {
+		if at = part.header.pointAfter(en); start.Revision == 0 {
 			start.Revision, start.Time = at.Revision, at.Time
 		}
 		wanted = !l.early(at) && l.opt.Until.compare(at) >= 0

@@ -115,11 +115,15 @@ func TestLogReadsMergedFiles(t *testing.T) {
 	c.logs(before, LogOptions{Since: Moment{Revision: 4}}, "c@4 unreadable:5-5 e@6")
 }
 
-func TestLogCorrectsTheClockOfAnUploader(t *testing.T) {
+func TestLogRefusesOnlyLimitsThatDependOnAWrongClock(t *testing.T) {
 	c := newCluster(t, newFolder(t), 1)
 	c.full()
-	c.shipEach("a b c")
+	c.clocks = Clocks{Compared: true, Confirmed: true}
+	c.shipEach("a b")
 	since := c.tick()
+	c.shipEach("c")
+	unconfirmed := c.tick()
+	c.clocks = Clocks{Compared: true, Other: time.Hour}
 	for _, key := range []string{"d", "e"} {
 		c.put(key, "")
 		c.now = c.now.Add(-time.Hour)
@@ -127,7 +131,8 @@ func TestLogCorrectsTheClockOfAnUploader(t *testing.T) {
 		c.now = c.now.Add(time.Hour)
 	}
 	c.shipEach("f")
-	c.logs(c.series(), LogOptions{Since: Moment{Time: since}}, "d@5 e@6 f@7")
+	c.logs(c.series(), LogOptions{Since: Moment{Time: since}}, "c@4 d@5 e@6 f@7")
+	wantError(t, Log(t.Context(), c, c.series(), LogOptions{Since: Moment{Time: unconfirmed}}), "not confirmed", "revisions")
 }
 
 func TestLogVerifiesALargeFileFirst(t *testing.T) {

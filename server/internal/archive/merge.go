@@ -44,7 +44,7 @@ func (s *Series) Mergeable(usable func(File) bool) (groups [][]File) {
 	}
 	var all []*group
 	byEnd, copies := map[journal.Position]*group{}, s.Copies(usable)
-	edges := newTimeline(s, time.Now()).edges
+	var previous File           // the last file with entries
 	exists := map[string]bool{} // a damaged merged file is not written again, because files are never replaced
 	for i, f := range s.Changes {
 		if f.Merged {
@@ -53,24 +53,23 @@ func (s *Series) Mergeable(usable func(File) bool) (groups [][]File) {
 		if rest := s.Changes[i+1:]; len(rest) > 0 && rest[0].From == f.From && usable(rest[0]) {
 			continue // the upload was repeated, and the next file has these changes too
 		}
+		if f.Empty() {
+			continue
+		}
+		// The name of a merged file has only the last time, so it would hide that a clock went back.
+		wentBack := f.To.Seq > previous.To.Seq && f.Time.Before(previous.Time)
+		previous = f
 		small := f.Size <= aheadBytes
 		if f.Merged {
 			small = f.Size <= maxMergedBytes/4 && fullsBefore(f) < len(s.Fulls)
 		}
-		if _, copied := copies[f.Name]; copied || !small || f.Empty() || !usable(f) || edges[f.Name] {
+		if _, copied := copies[f.Name]; copied || !small || !usable(f) || wentBack {
 			continue
 		}
 		g := byEnd[f.From]
 		delete(byEnd, f.From)
-		if g != nil {
-			// The name of a merged file has only the last time, so it must not hide a clock that went back.
-			last := g.files[len(g.files)-1]
-			if len(g.files) == maxMergedFiles || g.bytes+f.Size > maxMergedBytes ||
-				fullsBefore(last) != fullsBefore(f) || f.Time.Before(last.Time) {
-				g = nil
-			}
-		}
-		if g == nil {
+		if g == nil || len(g.files) == maxMergedFiles || g.bytes+f.Size > maxMergedBytes ||
+			fullsBefore(g.files[0]) != fullsBefore(f) {
 			g = new(group)
 			all = append(all, g)
 		}

@@ -93,7 +93,7 @@ func (c *chains) plan(at Moment) *plan {
 func (c *chains) planFullAtSecond(at Moment) *plan {
 	for i := range c.series.Fulls {
 		f := &c.series.Fulls[i]
-		if !c.unusable[f.Name] && c.times.wrong[f.Name] == nil && f.Time.Truncate(time.Second).Equal(at.Time) {
+		if !c.unusable[f.Name] && f.Time.Truncate(time.Second).Equal(at.Time) {
 			return &plan{at: Moment{Seq: f.To.Seq}, full: f}
 		}
 	}
@@ -120,13 +120,8 @@ func (c *chains) searchFor(at Moment) (s search, reached func(Point) bool) {
 	case !at.Time.IsZero():
 		// The last files before the moment give its approximate position. Comparing positions as well as
 		// times keeps a file with a wrong time from beginning or ending the chain.
-		seq := max(c.lastSeqBefore(c.series.Fulls, at.Time), c.lastSeqBefore(c.series.Changes, at.Time))
-		s.begins = func(full *File) bool {
-			if p := c.times.wrong[full.Name]; p != nil { // the entries then show whether the backup is before the moment
-				return p.from.Time.IsZero() && full == &c.series.Fulls[0] || !c.times.latest(full).After(at.Time)
-			}
-			return !full.Time.After(at.Time) && full.To.Seq <= seq
-		}
+		seq := max(lastSeqBefore(c.series.Fulls, at.Time), lastSeqBefore(c.series.Changes, at.Time))
+		s.begins = func(full *File) bool { return !full.Time.After(at.Time) && full.To.Seq <= seq }
 		reached = func(p Point) bool { return !p.Time.Before(at.Time) && p.Position.Seq >= seq }
 	case at.Revision != 0:
 		// Leases and users may change after the revision is reached, so go on until it is passed.
@@ -141,10 +136,10 @@ func (c *chains) searchFor(at Moment) (s search, reached func(Point) bool) {
 }
 
 // lastSeqBefore returns the last journal sequence number of the newest backup file whose time is not after t, or 0.
-func (c *chains) lastSeqBefore(files []File, t time.Time) (seq uint64) {
+func lastSeqBefore(files []File, t time.Time) (seq uint64) {
 	var latest time.Time
 	for i := range files {
-		if f := &files[i]; !f.Time.After(t) && !f.Time.Before(latest) && c.times.wrong[f.Name] == nil {
+		if f := &files[i]; !f.Time.After(t) && !f.Time.Before(latest) {
 			seq, latest = f.To.Seq, f.Time
 		}
 	}
