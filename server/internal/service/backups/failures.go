@@ -116,12 +116,12 @@ func (r *backupRecord) stored() storedBackupRecord {
 	return s
 }
 
-// othersKnowCodes reports whether all other members that run confirm that they understand the codes of tasks.
-func (s *backups) othersKnowCodes(ctx context.Context) bool {
+// othersAccept reports whether all other members that run accept req. An earlier release refuses unknown requests.
+func (s *backups) othersAccept(ctx context.Context, req request) bool {
 	ctx, cancel := context.WithTimeout(ctx, s.ElectionTimeout/2)
 	defer cancel()
 	for _, m := range reachableOthers(s.Node.Status()) {
-		if _, err := ask[any](ctx, s, m.ID, request{TaskCodes: true}); err != nil {
+		if _, err := ask[any](ctx, s, m.ID, req); err != nil {
 			return false
 		}
 	}

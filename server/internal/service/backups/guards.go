@@ -61,6 +61,10 @@ func (r *backupRecord) leavePrevious(needsKey bool) {
 // Release 0.4.0 ends the holds that a new target lacks, and 0.3.0 deletes expired files without a grace period.
 func (s *backups) checkRetention(ctx context.Context, r *backupRecord, p policy) error {
 	old := r.Settings
+	if len(r.Holds) > 0 && !p.HasAddressOf(old) && !s.othersAccept(ctx, request{KeepsHolds: true}) {
+		return refusal("nothing was changed: a member doesn't respond, or runs a release that forgets holds when the " +
+			"target changes; upgrade all members, or release the holds")
+	}
 	before, err := old.parse()
 	if err != nil || p.keep.Covers(before.keep) || !p.HasAddressOf(old) || s.Node.Status().Features.Has(Feature2) {
 		return nil

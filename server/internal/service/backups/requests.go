@@ -34,7 +34,8 @@ type request struct {
 	Files *filesRequest `json:"files,omitempty"` // page
 	File  *fileRequest  `json:"file,omitempty"`  // chunk
 
-	TaskCodes bool `json:"task_codes,omitempty"` // null; a release without the codes refuses the request
+	TaskCodes  bool `json:"task_codes,omitempty"`  // null; a release without the codes refuses the request
+	KeepsHolds bool `json:"keeps_holds,omitempty"` // null; see checkRetention
 
 	// Outage may be set with List, Files and File. If the target is unavailable, the response is then an outage.
 	Outage bool `json:"outage,omitempty"`
@@ -92,7 +93,7 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 		if u := s.uploader.Load(); u != nil {
 			resp = u.currentWork()
 		}
-	case req.TaskCodes:
+	case req.TaskCodes, req.KeepsHolds:
 	case req.Flush:
 		if err := s.flush(ctx); err != nil && !s.allShipped() {
 			s.Log.Warn("the pending changes were not shipped on request", "err", err)

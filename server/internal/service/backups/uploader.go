@@ -162,7 +162,7 @@ func (u *uploader) recordFailure(ctx context.Context, t task, before *state, err
 			successor = probes[i].member.ID
 		}
 	}
-	legacy := !u.othersKnowCodes(ctx)
+	legacy := !u.othersAccept(ctx, request{TaskCodes: true})
 	_ = u.update(ctx, func(e *edit) { // without a quorum, the backups become overdue instead
 		e.setFailure(t, failure{Member: u.self.Name, Epoch: u.epoch, Error: errorText(err)})
 		e.legacyFailures = legacy
