@@ -84,6 +84,7 @@
 //   - query: reads as of one revision, range requests, sorting
 //   - recent: a cache of the metadata of recently written keys
 //   - journaldb: the records of the journal, and reading the changes of its entries
-//   - load, bulk: building a database from a backup; writing tables, and sorting on disk
+//   - load, bulk: building a database from a backup or a file; writing tables, and sorting on disk
+//   - reorder: listing the versions by revision, for an export
 //   - watch, auth, quota: watches; users and roles; the records of quotas
 package kv

@@ -6,17 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 
 	"github.com/cockroachdb/pebble/v2"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv/internal/bulk"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/reorder"
 )
 
 // Export is a copy of a store in etcd's bbolt format. With its SHA-256 appended, it is a
@@ -24,29 +24,24 @@ import (
 type Export struct {
 	Size int64 // in bytes
 
-	from exportSource
+	stream *exportStream
 }
 
-// exportSource is where an [Export] reads from: a temporary file, or a stream.
-type exportSource interface {
-	io.Reader
-	release() error
+// exportStream connects an [Export] to the goroutine that writes it.
+type exportStream struct {
+	*io.PipeReader
+	cancel context.CancelFunc
+	done   chan error // gets the error of deleting the temporary files, and is then closed
 }
 
 // Read implements [io.Reader].
-func (e *Export) Read(b []byte) (int, error) { return e.from.Read(b) }
+func (e *Export) Read(b []byte) (int, error) { return e.stream.Read(b) }
 
-// Close releases the temporary file or the stream of the export.
-func (e *Export) Close() error { return e.from.release() }
-
-// exportedFile is an export in a temporary directory.
-type exportedFile struct {
-	fsys.File
-	fs  fsys.FS
-	dir string
+// Close ends the export, and deletes its temporary file.
+func (e *Export) Close() error {
+	e.stream.cancel()
+	return errors.Join(e.stream.Close(), <-e.stream.done)
 }
-
-func (f exportedFile) release() error { return errors.Join(f.Close(), f.fs.RemoveAll(f.dir)) }
 
 // MkdirTemp creates a directory for temporary files in Options.TempDir. The caller must
 // remove it.
@@ -65,9 +60,9 @@ func (s *Store) MkdirTemp() (string, error) {
 // writes. Concurrent calls run one after the other. From time to time it calls
 // progress, which may be nil, with a percentage. The caller must close the Export.
 //
-// Export prefers a temporary file in Options.TempDir, which needs up to three times the size
-// of all keys and values. If less than twice that is free, the copy is produced while it is
-// read. That is slower, and ctx must then last until the Export is closed.
+// Export sorts all keys and values in a temporary file in Options.TempDir, if three times their size is free.
+// Otherwise it sorts only the keys, if necessary without any file, and reads the values from the store while the
+// Export is read. That is slower, and ctx must then last until the Export is closed.
 func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export, error) {
 	select {
 	case s.exporting <- struct{}{}:
@@ -75,83 +70,64 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	e, err := s.exportToFile(ctx, progress)
-	if diskio.IsFull(err) {
-		return s.exportStream(ctx, exportWindowBytes)
-	}
-	return e, err
-}
-
-func (s *Store) exportToFile(ctx context.Context, progress func(percent int)) (_ *Export, err error) {
-	fs, _ := storefs.Files(s.opt.FS)
-	dir, err := s.MkdirTemp()
-	if err != nil {
+	versions := &reorder.Versions{Scratch: bulk.Scratch{FileBytes: 32 << 20}, MemoryBytes: 64 << 20, Progress: progress}
+	versions.Scratch.FS, _ = storefs.Files(s.opt.FS)
+	if dir, err := s.MkdirTemp(); err == nil {
+		versions.Scratch.Dir = dir
+	} else if !diskio.IsFull(err) {
 		return nil, err
 	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, fs.RemoveAll(dir))
-		}
+	return s.startExport(ctx, versions)
+}
+
+// startExport starts the goroutine that writes an export, and waits until the size is known. That goroutine closes
+// versions.
+func (s *Store) startExport(ctx context.Context, versions *reorder.Versions) (*Export, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	r, w := io.Pipe()
+	e := &Export{stream: &exportStream{r, cancel, make(chan error, 1)}}
+	prepared := make(chan error, 2) // only the first value is read
+	go func() {
+		err := s.writeExport(ctx, w, versions, func(size int64) { e.Size = size; prepared <- nil })
+		w.CloseWithError(err)
+		prepared <- err
+		e.stream.done <- versions.Close()
+		close(e.stream.done)
 	}()
-	path := filepath.Join(dir, "db")
-	if err := s.export(ctx, fs, path, progress); err != nil {
-		return nil, err
+	if err := <-prepared; err != nil {
+		return nil, errors.Join(err, e.Close())
 	}
-	info, err := fs.Stat(path)
-	if err != nil {
-		return nil, err
-	}
-	file, err := fs.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	return &Export{Size: info.Size(), from: exportedFile{file, fs, dir}}, nil
+	return e, nil
 }
 
-func (s *Store) export(ctx context.Context, fs fsys.FS, path string, progress func(percent int)) (err error) {
-	w, err := etcdsnap.Create(fs, path)
-	if err != nil {
-		return err
+// writeExport writes the store to out in etcd's format. It calls prepared before the first write.
+func (s *Store) writeExport(ctx context.Context, out *io.PipeWriter, versions *reorder.Versions, prepared func(size int64)) error {
+	var w *etcdsnap.Writer
+	write := func(ctx context.Context) error {
+		// When ctx ends, end a write that waits for the reader. It would keep the store from being closed.
+		defer context.AfterFunc(ctx, func() { out.CloseWithError(ctx.Err()) })()
+		prepared(w.Size())
+		return w.Write(out, versions.Records(ctx, mvcc.WithValues))
 	}
-	defer func() { err = errors.Join(err, w.Close()) }()
-	var exported etcdsnap.State
-	var total, size, added int64
-	report := func(written int64) {
-		if progress != nil {
-			progress(int(min(100, 50*(added+written)/max(total, 1))))
-		}
-	}
-	err = s.readSnapshot(func(sn *pebble.Snapshot, st *engine.State) error {
-		if exported, err = exportState(sn, st); err != nil {
+	err := s.readSnapshot(func(sn *pebble.Snapshot, st *engine.State) error {
+		exported, err := exportState(sn, st)
+		if err != nil {
 			return err
 		}
-		// The first pass only measures, so that an export that can't fit never fills the member's disk.
-		err := eachVersion(ctx, sn, st.Current, st.Compacted, withEvents, func(c mvcc.Change) error {
-			total, size = total+1, size+int64(len(c.Key)+len(c.Value))
-			return nil
-		})
-		if err = cmp.Or(err, fsys.CheckSpace(fs, filepath.Dir(path), 2*etcdsnap.SpaceToWrite(total, size))); err != nil {
+		if err := versions.Sort(sn, func(visit func(mvcc.Change) error) error {
+			return eachVersion(ctx, sn, st.Current, st.Compacted, withEvents, visit)
+		}); err != nil {
 			return err
 		}
-		kv := &mvccpb.KeyValue{}
-		return eachVersion(ctx, sn, st.Current, st.Compacted, withEvents, func(c mvcc.Change) error {
-			if added++; added%256 == 0 {
-				report(0)
-			}
-			return w.Add(exportChange(kv, &c))
-		})
+		if w, err = etcdsnap.NewWriter(exported, versions.Records(ctx, mvcc.KeysOnly)); err != nil || versions.Copied() {
+			return err
+		}
+		return write(ctx)
 	})
-	if err != nil {
+	if err != nil || !versions.Copied() {
 		return err
 	}
-	return w.Finish(ctx, exported, report)
-}
-
-// exportChange converts the key change c to etcd's format without copying its key and value. The result uses kv.
-func exportChange(kv *mvccpb.KeyValue, c *mvcc.Change) etcdsnap.Change {
-	kv.Key, kv.Value, kv.ModRevision = c.Key, c.Value, c.Main
-	kv.CreateRevision, kv.Version, kv.Lease = c.Create, c.Version, c.Lease
-	return etcdsnap.Change{KeyValue: kv, Sub: c.Sub}
+	return write(context.WithoutCancel(ctx)) // a slow reader no longer keeps history on the disk
 }
 
 // exportState reads everything that an export contains except the keys, such as leases and users.

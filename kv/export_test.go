@@ -1,20 +1,25 @@
 package kv
 
 import (
+	"bytes"
+	"context"
+	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/bulk"
+	"github.com/musterhq/muster/kv/internal/reorder"
 )
 
 // exportFile exports a store and returns the path of the file.
@@ -70,6 +75,7 @@ func TestImportedStoreFollowsTheModel(t *testing.T) {
 			}
 			imported := importFile(t, exportFile(t, w.s), FoundingOptions{KeepAlarms: true}).Store
 			w.checkKeysHash(imported)
+			imported.checkInvariants(t)
 			must(t, imported.Purged(t.Context()))
 			if got, want := describeExport(t, imported), describeExport(t, w.s); got != want {
 				t.Fatalf("the imported store exports\n%s\nwant\n%s", got, want)
@@ -98,29 +104,69 @@ func TestExportKeepsBumpedRevisionAndAlarms(t *testing.T) {
 	again.expect(all(), "a=1@2.2.1", false, 1)
 }
 
-// If the memtables leave no room in the cache, each imported key reads the filters of several tables again.
-func TestImportCachesTheFiltersOfTables(t *testing.T) {
-	const keys = 30_000 // they fill several memtables
-	path, dir, value := filepath.Join(t.TempDir(), "db"), t.TempDir(), make([]byte, 1000)
-	w, err := etcdsnap.Create(fsys.OS, path)
-	must(t, err)
-	for i := range int64(keys) {
-		key := fmt.Append(nil, i*7919%keys)
-		kv := &mvccpb.KeyValue{Key: key, Value: value, CreateRevision: i + 2, ModRevision: i + 2, Version: 1}
-		must(t, w.Add(etcdsnap.Change{KeyValue: kv}))
-	}
-	must(t, w.Finish(t.Context(), etcdsnap.State{Revision: keys + 1, Compacted: -1}, func(int64) {}))
-	must(t, w.Close())
-	f, err := etcdsnap.Open(t.Context(), path)
-	must(t, err)
-
-	s := newTemporaryWriter(vfs.Default)
-	must(t, os.Mkdir(filepath.Join(dir, engine.SnapshotDB), 0o700))
-	must(t, s.engine.WithSnapshot(dir, func(d *engine.Database) error {
-		err := s.importFile(t.Context(), d, f, false, nil)
-		if misses := d.DB.Metrics().BlockCache.Misses; misses > keys/3 {
-			t.Errorf("%d keys have caused %d cache misses", keys, misses)
+func TestExportIsTheSameWithAnyFreeSpace(t *testing.T) {
+	d := newDriver(t)
+	rnd := rand.New(rand.NewPCG(1, 2))
+	for _, writes := range []int{0, 1, 30, 1500} {
+		for range writes {
+			if key := fmt.Sprint("key\x00", rnd.IntN(400)); rnd.IntN(20) == 0 {
+				d.do(&pb.DeleteRangeRequest{Key: []byte(key), RangeEnd: []byte(key + "z")})
+			} else {
+				d.do(&pb.PutRequest{Key: []byte(key), Value: make([]byte, []int{0, 10, 200, 5000}[rnd.IntN(4)])})
+			}
 		}
-		return err
-	}))
+		if writes > 1 {
+			d.compactAllBut(int64(writes / 2))
+		}
+		want, err := os.ReadFile(exportFile(t, d.Store))
+		must(t, err)
+		for _, c := range []struct {
+			free, failAt int64
+			memory       int
+		}{
+			{free: 1 << 30, memory: 1 << 20},
+			{free: 1 << 30, memory: 1 << 20, failAt: 10_000}, // the disk fills up meanwhile
+			{free: 300_000, memory: 1 << 20},
+			{free: 1, memory: 1 << 20},
+			{free: 1, memory: 2000},
+		} {
+			disk := crashfs.New()
+			must(t, disk.MkdirAll("/tmp", 0o700))
+			disk.SetCapacity(crashfs.Capacity{Bytes: c.free})
+			disk.SetHook(func(op crashfs.Op) error {
+				if c.failAt > 0 && op.Offset > c.failAt {
+					return syscall.ENOSPC
+				}
+				return nil
+			})
+			scratch := bulk.Scratch{FS: disk, Dir: "/tmp", FileBytes: 10_000}
+			e, err := d.startExport(t.Context(), &reorder.Versions{Scratch: scratch, MemoryBytes: c.memory})
+			must(t, err)
+			if used, _ := disk.Used(); used > c.free/3 {
+				t.Errorf("%+v: the export uses %d bytes", c, used)
+			}
+			got, err := io.ReadAll(e)
+			must(t, errors.Join(err, e.Close()))
+			if used, _ := disk.Used(); int64(len(got)) != e.Size || !bytes.Equal(got, want) || used > 0 {
+				t.Errorf("%d writes, %+v: the export differs, or has left %d bytes", writes, c, used)
+			}
+		}
+	}
+}
+
+func TestUnreadExportDoesNotKeepTheStoreOpen(t *testing.T) {
+	d := newDriver(t)
+	d.put("a", "1")
+	ctx, cancel := context.WithCancel(t.Context())
+	copied, err := d.Export(ctx, nil)
+	must(t, err)
+	streamed, err := d.startExport(ctx, &reorder.Versions{MemoryBytes: 1 << 20})
+	must(t, err)
+	cancel()
+	must(t, d.Close())
+	if _, err := io.ReadAll(streamed); !errors.Is(err, context.Canceled) {
+		t.Errorf("reading an export without a copy: %v", err)
+	}
+	_, err = copied.Read(make([]byte, 10))
+	must(t, errors.Join(err, copied.Close(), streamed.Close()))
 }

@@ -92,7 +92,7 @@ func (v *journalView) Versions(ctx context.Context, visit func(etcdsnap.Change) 
 			unreported, percent = 0, max(percent, v.percentBefore(c.Key))
 			progress(percent)
 		}
-		return visit(exportChange(kv, &c))
+		return visit(c.Export(kv))
 	})
 	if err != nil {
 		return 0, err
@@ -135,7 +135,7 @@ func (v *journalView) Entries(
 			return err
 		}
 		size += int64(len(c.Key) + len(c.Value))
-		return change(exportChange(kv, &c))
+		return change(c.Export(kv))
 	}
 	return journaldb.Entries(v.snapshot, after, through, func(e *journal.Entry, before int64) error {
 		if err := ctx.Err(); err != nil {

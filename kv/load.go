@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,7 +77,7 @@ func loadWith(ctx context.Context, dir string, scratch bulk.Scratch, fill func(j
 		if err != nil {
 			return err
 		}
-		st.Applied = firstIndex
+		st.Applied = cmp.Or(st.Applied, firstIndex)
 		return e.Rewrite(d, st)
 	})
 }

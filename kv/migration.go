@@ -17,7 +17,9 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
+	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/load"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/kv/internal/query"
 )
@@ -75,7 +77,7 @@ func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit f
 		var size int
 		err := eachVersion(ctx, sn, last, first, readable, func(c mvcc.Change) (err error) {
 			batch = append(batch, etcdsnap.Change{KeyValue: c.KeyValue(), Sub: c.Sub})
-			if size += len(c.Key) + len(c.Value) + kvOverhead; size >= importBatchBytes {
+			if size += len(c.Key) + len(c.Value) + kvOverhead; size >= 1<<20 {
 				batch, size, err = nil, 0, visit(batch)
 			}
 			return err
@@ -179,5 +181,48 @@ func (a *applier) migrate(step *migrationstate.Step) error {
 	}
 	a.setUnversioned(engine.MigrationKey(), stored)
 	a.cached.migration = &r
+	return nil
+}
+
+// importChanges writes changes of another store at their own revisions. They must be in
+// order, and newer than all versions in this store.
+func (a *applier) importChanges(changes []etcdsnap.Change) error {
+	for _, c := range changes {
+		previous, exists, err := a.latest(c.Key, false)
+		if err != nil {
+			return err
+		}
+		if exists && c.Version == 1 { // the other store has compacted the delete in between
+			a.writer.MissedDelete = true
+		}
+		a.pending.Imported = true
+		a.moveAttachment(c.Key, previous.Lease, c.Lease)
+		// The size of the changes is bounded, so they don't count towards a partial batch.
+		a.pending.Changes = append(a.pending.Changes, mvcc.Change{
+			Key: c.Key, Value: c.Value, Revision: mvcc.Revision{Main: c.ModRevision, Sub: c.Sub},
+			Meta: mvcc.Meta{Create: c.CreateRevision, Version: c.Version, Lease: c.Lease},
+		})
+	}
+	return nil
+}
+
+// importLeases adds or replaces leases.
+func (a *applier) importLeases(leases []etcdsnap.Lease) {
+	for _, imported := range leases {
+		l := Lease(load.LimitLease(imported))
+		a.setUnversioned(mvcc.LeaseKey(l.ID), encodeLease(l))
+		a.leaseChanged(l, nil)
+		a.leaseChanged(l, LeaseFollower.LeaseGranted)
+	}
+}
+
+// importAuth replaces all users and roles.
+func (a *applier) importAuth(imported etcdsnap.Auth) error {
+	next, changed, err := auth.Replace(a.cached.auth, imported.Enabled, imported.Revision, imported.Users, imported.Roles)
+	if err != nil {
+		return err
+	}
+	a.setAuth(next, changed)
+	a.cached.tokens.ForgetAll()
 	return nil
 }

@@ -179,13 +179,3 @@ func (a *applier) resetQuotaCounts() {
 		a.storeQuota(i, quota.Record{Quota: r.Quota, Uncounted: a.baseRevision})
 	}
 }
-
-// importQuotas sets the quotas of a snapshot file, after its keys have been imported.
-func (a *applier) importQuotas(imported []etcdsnap.Quota) error {
-	for _, q := range imported {
-		if !q.Valid() || a.setQuota(q) != nil {
-			return etcdsnap.Damaged("invalid quota for the prefix %.100q", q.Prefix)
-		}
-	}
-	return nil
-}

@@ -30,7 +30,6 @@ var realFiles = map[string]string{
 	"server/internal/etcdflags/solitary.go":  "its record must outlive the data directory",
 	"server/internal/config/token.go":        "it reads a file of the configuration",
 	"internal/kvshared/etcdsnap/realfile.go": "bbolt needs a real file",
-	"internal/kvshared/etcdsnap/write.go":    "bbolt needs a real file",
 	"server/internal/target/directory.go":    "it resolves symbolic links",
 	"internal/node/statehash/replay.go":      "it reads the executable",
 	"kv/options.go":                          "it sets the default",
@@ -50,7 +49,7 @@ const mostRealCalls = 1
 // reaches in another way escapes those faults.
 func TestFilesGoThroughTheSeam(t *testing.T) {
 	t.Chdir(root)
-	limited := []string{"internal/kvshared/etcdsnap/write.go", "server/internal/target/directory.go", "server/internal/audit/file.go"}
+	limited := []string{"server/internal/target/directory.go", "server/internal/audit/file.go"}
 	exempt := slices.Collect(maps.Keys(realFiles))
 	for _, p := range parseTree(t) {
 		inFolder := func(folder string) bool { return within(p.path, folder) }

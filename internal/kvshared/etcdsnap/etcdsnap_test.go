@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -18,8 +17,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 func must(t *testing.T, err error) {
@@ -29,7 +26,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// sample writes a database from shuffled changes, in many runs.
+// sample writes a database with some of everything.
 func sample(t *testing.T) (path string, st State, changes []Change) {
 	t.Helper()
 	for i := range int64(600) {
@@ -43,15 +40,29 @@ func sample(t *testing.T) (path string, st State, changes []Change) {
 		Revision: 1000, Compacted: 5, Leases: []Lease{{1, 60, 30}}, Alarms: []*pb.AlarmMember{{MemberID: 1, Alarm: pb.AlarmType_NOSPACE}},
 		Auth: Auth{true, 7, []*authpb.User{{Name: []byte("root"), Password: []byte("hash")}}, []*authpb.Role{{Name: []byte("r")}}},
 	}
-	path = filepath.Join(t.TempDir(), "db")
-	w, err := Create(fsys.OS, path)
-	must(t, err)
-	w.sorter.runBytes = 8 << 10
-	for _, i := range rand.New(rand.NewPCG(1, 1)).Perm(len(changes)) {
-		must(t, w.Add(changes[i]))
+	return writeDatabase(t, st, changes), st, changes
+}
+
+func writeDatabase(t *testing.T, st State, changes []Change) (path string) {
+	t.Helper()
+	records := func(visit func(Record) error) error {
+		for _, c := range changes {
+			data, err := proto.Marshal(c.Stored())
+			if err = cmp.Or(err, visit(Record{c.Position(), c.Deleted(), len(data), data})); err != nil {
+				return err
+			}
+		}
+		return nil
 	}
-	must(t, errors.Join(w.Finish(t.Context(), st, func(int64) {}), w.Close()))
-	return path, st, changes
+	w, err := NewWriter(st, records)
+	must(t, err)
+	var out bytes.Buffer
+	if must(t, w.Write(&out, records)); int64(out.Len()) != w.Size() {
+		t.Fatalf("wrote %d bytes, but announced %d", out.Len(), w.Size())
+	}
+	path = filepath.Join(t.TempDir(), "db")
+	must(t, os.WriteFile(path, out.Bytes(), 0o600))
+	return path
 }
 
 func readAll(path string) (st State, all []Change, err error) {

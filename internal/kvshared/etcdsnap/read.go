@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"runtime/debug"
 	"slices"
 	"time"
@@ -19,6 +20,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/storage/filekind"
@@ -69,6 +71,9 @@ func Open(ctx context.Context, path string) (*File, error) {
 		return cmp.Or(checkVersion(tx), f.readRevisions(tx), f.readLeasesAndAlarms(tx), f.Auth.read(tx), f.readQuotas(tx))
 	})
 }
+
+// OpenRaw opens the file for reading values at the offsets that [File.Scan] reports.
+func (f *File) OpenRaw() (fsys.File, error) { return f.fs.Open(f.path) }
 
 // view calls read with the open database.
 func (f *File) view(read func(*bolt.Tx) error) error {
@@ -176,13 +181,28 @@ func each(tx *bolt.Tx, bucket string, decode func(key, value []byte) error) erro
 // The result is empty at the end of the file. If etcd was compacting when it took the
 // snapshot, the result may include compacted changes.
 func (f *File) Changes(after Position, maxBytes int) (changes []Change, err error) {
-	err = f.view(func(tx *bolt.Tx) error {
-		cursor := tx.Bucket([]byte(keyBucket)).Cursor()
+	_, err = f.Scan(after, maxBytes, func(c Change, _ int64) error {
+		changes = append(changes, Change{proto.CloneOf(c.KeyValue), c.Sub})
+		return nil
+	})
+	return changes, err
+}
+
+// changeOverhead is the approximate size of a change besides its key and value, in bytes. It must never change,
+// because the log index of a restored node depends on where [File.Scan] stops.
+const changeOverhead = 64
+
+// Scan is like [File.Changes], but copies nothing, so visit must not keep the change. valueAt is the offset of the
+// change's value in the file, or 0 if that is unknown. Scan returns the position of the last change, or after if there
+// is none.
+func (f *File) Scan(after Position, maxBytes int, visit func(c Change, valueAt int64) error) (Position, error) {
+	err := f.view(func(tx *bolt.Tx) error {
+		cursor, mapped, kv := tx.Bucket([]byte(keyBucket)).Cursor(), tx.DB().Info().Data, &mvccpb.KeyValue{}
 		key, value := cursor.Seek(after.Next(after.Revision).append(nil))
 		for ; key != nil && maxBytes > 0; key, value = cursor.Next() {
 			p, deleted, ok := parsePosition(key)
-			c := Change{&mvccpb.KeyValue{}, p.Sub}
-			ok = ok && after.Less(p) && p.Revision <= f.Revision && proto.Unmarshal(value, c.KeyValue) == nil
+			c := Change{kv, p.Sub}
+			ok = ok && after.Less(p) && p.Revision <= f.Revision && int64(len(value)) < f.Size && decodeInPlace(value, kv)
 			if ok && len(value) == 0 {
 				continue // it only marks a bumped revision
 			}
@@ -192,12 +212,46 @@ func (f *File) Changes(after Position, maxBytes int) (changes []Change, err erro
 			if !ok || !c.Valid() || c.Deleted() != deleted || c.ModRevision != p.Revision {
 				return Damaged("invalid change of a key after revision %d", after.Revision)
 			}
-			changes, after = append(changes, c), p
-			maxBytes -= len(value) + changeOverhead
+			valueAt := int64(reflect.ValueOf(&kv.Value).Elem().Pointer() - mapped)
+			if valueAt < 0 || valueAt > f.Size-int64(len(kv.Value)) {
+				valueAt = 0 // bbolt may copy a small bucket to the heap
+			}
+			if err := visit(c, valueAt); err != nil {
+				return err
+			}
+			after, maxBytes = p, maxBytes-len(value)-changeOverhead
 		}
 		return nil
 	})
-	return changes, err
+	return after, err
+}
+
+// decodeInPlace is like [proto.Unmarshal], but the key and the value of kv alias b. It reports whether b is valid.
+func decodeInPlace(b []byte, kv *mvccpb.KeyValue) bool {
+	const fields = 7 // by their numbers in etcd's kv.proto
+	var ints [fields]uint64
+	var data [fields][]byte
+	for len(b) > 0 {
+		field, kind, n := protowire.ConsumeTag(b)
+		if n < 0 {
+			return false
+		}
+		switch b = b[n:]; {
+		case field < fields && kind == protowire.VarintType:
+			ints[field], n = protowire.ConsumeVarint(b)
+		case field < fields && kind == protowire.BytesType:
+			data[field], n = protowire.ConsumeBytes(b)
+		default:
+			n = protowire.ConsumeFieldValue(field, kind, b)
+		}
+		if n < 0 {
+			return false
+		}
+		b = b[n:]
+	}
+	kv.Key, kv.CreateRevision, kv.ModRevision = data[1], int64(ints[2]), int64(ints[3])
+	kv.Version, kv.Value, kv.Lease = int64(ints[4]), data[5], int64(ints[6])
+	return true
 }
 
 // Missing returns the elements of puts that the file does not contain. It looks them up

@@ -25,14 +25,21 @@ type pageWriter struct {
 	err  error
 }
 
-// begin starts a page in w.buf. size includes the header, and may span several pages.
+// pagesFor returns the number of pages that size bytes take.
+func pagesFor(size int) int { return (size + pageLen - 1) / pageLen }
+
+// appendHeader appends the header of a page with count elements. size includes the header, and may span several pages.
+func appendHeader(dst []byte, id uint64, flags uint16, count, size int) []byte {
+	dst = binary.NativeEndian.AppendUint64(dst, id)
+	dst = binary.NativeEndian.AppendUint16(dst, flags)
+	dst = binary.NativeEndian.AppendUint16(dst, uint16(count))
+	return binary.NativeEndian.AppendUint32(dst, uint32(pagesFor(size)-1))
+}
+
+// begin starts the next page in w.buf.
 func (w *pageWriter) begin(flags uint16, count, size int) (id uint64) {
-	pages := (size + pageLen - 1) / pageLen
-	id, w.next = w.next, w.next+uint64(pages)
-	w.buf = binary.NativeEndian.AppendUint64(w.buf[:0], id)
-	w.buf = binary.NativeEndian.AppendUint16(w.buf, flags)
-	w.buf = binary.NativeEndian.AppendUint16(w.buf, uint16(count))
-	w.buf = binary.NativeEndian.AppendUint32(w.buf, uint32(pages-1))
+	id, w.next = w.next, w.next+uint64(pagesFor(size))
+	w.buf = appendHeader(w.buf[:0], id, flags, count, size)
 	return id
 }
 
@@ -69,7 +76,7 @@ type element struct {
 	key []byte
 
 	valueLen int    // in a leaf
-	value    []byte // may be nil while pages are only counted
+	value    []byte // ignored while pages are only counted
 	flags    uint32
 
 	child uint64 // in a branch
@@ -83,43 +90,102 @@ type level struct {
 	size     int
 }
 
+func (l *level) add(e element) { l.elements, l.size = append(l.elements, e), l.size+e.size() }
+
+// fits reports whether e can be added without making the page longer.
+func (l *level) fits(e element) bool { return pagesFor(l.size+e.size()) == pagesFor(l.size) }
+
+// appendElements appends the part of a leaf page or a branch page that follows its header.
+func (l *level) appendElements(dst []byte, flags uint16) []byte {
+	offset := len(l.elements) * elementLen // from an element to its key
+	for _, e := range l.elements {
+		if flags == leafFlag {
+			dst = binary.NativeEndian.AppendUint32(dst, e.flags)
+		}
+		dst = binary.NativeEndian.AppendUint32(dst, uint32(offset))
+		dst = binary.NativeEndian.AppendUint32(dst, uint32(len(e.key)))
+		if flags == leafFlag {
+			dst = binary.NativeEndian.AppendUint32(dst, uint32(e.valueLen))
+		} else {
+			dst = binary.NativeEndian.AppendUint64(dst, e.child)
+		}
+		offset += len(e.key) + e.valueLen - elementLen
+	}
+	for _, e := range l.elements {
+		dst = append(append(dst, e.key...), e.value...)
+	}
+	return dst
+}
+
+// minElements is the least number of elements in a page, except in the last leaf. bbolt panics when it deletes a key
+// below a branch page with fewer, although Tx.Check accepts such a page.
+const minElements = 2
+
 // tree builds a B+tree from elements in ascending order. It writes each page before its parent, so it holds only one
 // page of each level.
 type tree struct {
 	w      *pageWriter
 	levels []level // the leaves first
+	data   []byte  // the keys and values of the pending leaf
 }
 
-// put adds an element to the leaves. The caller must not change its slices afterwards.
-func (t *tree) put(e element) { t.add(0, e) }
+func newTree(w *pageWriter) *tree { return &tree{w: w, levels: []level{{size: pageHeaderLen}}} }
 
-func (t *tree) add(depth int, e element) {
-	if depth == len(t.levels) {
-		t.levels = append(t.levels, level{size: pageHeaderLen})
+// put adds a copy of an element to the leaves.
+func (t *tree) put(e element) {
+	if l := &t.levels[0]; len(l.elements) >= minElements && !l.fits(e) {
+		t.flush(0)
+		t.data = t.data[:0]
 	}
-	// As in bbolt, a page has at least two elements. Otherwise large keys would make the tree grow for ever.
-	if l := t.levels[depth]; len(l.elements) >= 2 && l.size+e.size() > pageLen {
-		t.flush(depth)
+	if e.key = t.keep(e.key); t.w.out != nil {
+		e.value = t.keep(e.value)
 	}
-	l := &t.levels[depth]
-	l.elements, l.size = append(l.elements, e), l.size+e.size()
+	t.levels[0].add(e)
+}
+
+// keep returns a copy of b that is valid until the pending leaf is written.
+func (t *tree) keep(b []byte) []byte {
+	t.data = append(t.data, b...)
+	return t.data[len(t.data)-len(b):]
 }
 
 // flush writes the pending page of one level of the B+tree, and adds it to its parent.
 func (t *tree) flush(depth int) {
-	first := bytes.Clone(t.levels[depth].elements[0].key)
-	t.add(depth+1, element{key: first, child: t.writePage(depth)})
+	e := element{key: bytes.Clone(t.levels[depth].elements[0].key)}
+	e.child = t.writePage(depth)
+	parent := depth + 1
+	if parent == len(t.levels) {
+		t.levels = append(t.levels, level{size: pageHeaderLen})
+	}
+	if l := &t.levels[parent]; len(l.elements) > minElements && !l.fits(e) {
+		// e may be the last element of its level, so the next branch page also gets the element before e.
+		moved := l.elements[len(l.elements)-1]
+		l.elements, l.size = l.elements[:len(l.elements)-1], l.size-moved.size()
+		t.flush(parent)
+		t.levels[parent].add(moved)
+	}
+	t.levels[parent].add(e)
 }
 
 // finish writes the remaining pages, and returns the ID of the root.
 func (t *tree) finish() uint64 {
-	if len(t.levels) == 0 {
-		t.levels = []level{{size: pageHeaderLen}}
-	}
 	for depth := 0; depth < len(t.levels)-1; depth++ {
 		t.flush(depth)
 	}
 	return t.writePage(len(t.levels) - 1)
+}
+
+// finishBucket is like finish, but returns the element for the list of buckets. As in bbolt, a small bucket is stored
+// inside that element.
+func (t *tree) finishBucket(name string) element {
+	e := element{key: []byte(name), value: make([]byte, bucketHeaderLen), valueLen: bucketHeaderLen, flags: bucketFlag}
+	if l := t.levels[0]; len(t.levels) == 1 && l.size <= pageLen/4 {
+		e.value = l.appendElements(appendHeader(e.value, 0, leafFlag, len(l.elements), l.size), leafFlag)
+		e.valueLen += l.size
+	} else {
+		binary.NativeEndian.PutUint64(e.value, t.finish())
+	}
+	return e
 }
 
 func (t *tree) writePage(depth int) (id uint64) {
@@ -128,27 +194,9 @@ func (t *tree) writePage(depth int) (id uint64) {
 	if depth == 0 {
 		flags = leafFlag
 	}
-	id = w.begin(flags, len(l.elements), l.size)
-	if w.out == nil {
-		return id
+	if id = w.begin(flags, len(l.elements), l.size); w.out != nil {
+		w.buf = l.appendElements(w.buf, flags)
+		w.end()
 	}
-	offset := len(l.elements) * elementLen // from an element to its key
-	for _, e := range l.elements {
-		if depth == 0 {
-			w.buf = binary.NativeEndian.AppendUint32(w.buf, e.flags)
-		}
-		w.buf = binary.NativeEndian.AppendUint32(w.buf, uint32(offset))
-		w.buf = binary.NativeEndian.AppendUint32(w.buf, uint32(len(e.key)))
-		if depth == 0 {
-			w.buf = binary.NativeEndian.AppendUint32(w.buf, uint32(e.valueLen))
-		} else {
-			w.buf = binary.NativeEndian.AppendUint64(w.buf, e.child)
-		}
-		offset += len(e.key) + e.valueLen - elementLen
-	}
-	for _, e := range l.elements {
-		w.buf = append(append(w.buf, e.key...), e.value...)
-	}
-	w.end()
 	return id
 }

@@ -3,6 +3,7 @@ package bulk
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"container/heap"
 	"context"
 	"encoding/binary"
@@ -27,15 +28,21 @@ type Sorter struct {
 }
 
 // offsets locates a key in Sorter.data, and the value that follows the key.
-type offsets struct{ start, keyEnd, end int }
+type offsets struct {
+	start, keyEnd, end uint32
+	digits             uint64 // the eight bytes of the key by which it is being sorted
+}
 
 const recordBytes = 3 * 8 // memory of a record
 
 // Add adds a copy of a key-value pair.
 func (s *Sorter) Add(key, value []byte) error {
 	start := len(s.data)
+	if need := len(key) + len(value); start+need > cap(s.data) { // append grows in small steps, and copies each time
+		s.data = slices.Grow(s.data, need+min(3*start, s.Scratch.FileBytes-start))
+	}
 	s.data = append(append(s.data, key...), value...)
-	s.records = append(s.records, offsets{start, start + len(key), len(s.data)})
+	s.records = append(s.records, offsets{start: uint32(start), keyEnd: uint32(start + len(key)), end: uint32(len(s.data))})
 	if len(s.data)+recordBytes*len(s.records) < s.Scratch.FileBytes {
 		return nil
 	}
@@ -45,8 +52,29 @@ func (s *Sorter) Add(key, value []byte) error {
 func (s *Sorter) key(r offsets) []byte   { return s.data[r.start:r.keyEnd] }
 func (s *Sorter) value(r offsets) []byte { return s.data[r.keyEnd:r.end] }
 
-func (s *Sorter) sort() {
-	slices.SortFunc(s.records, func(a, b offsets) int { return bytes.Compare(s.key(a), s.key(b)) })
+// sort sorts records whose keys are equal in their first skip bytes. It sorts by eight bytes at a time, because
+// comparing whole keys would miss the processor's cache in each comparison.
+func (s *Sorter) sort(records []offsets, skip int) {
+	const fewRecords, longPrefix = 8, 256
+	if len(records) <= fewRecords || skip >= longPrefix {
+		slices.SortFunc(records, func(a, b offsets) int { return bytes.Compare(s.key(a), s.key(b)) })
+		return
+	}
+	for i, r := range records {
+		var digits [8]byte
+		key := s.key(r)
+		copy(digits[:], key[min(skip, len(key)):])
+		records[i].digits = binary.BigEndian.Uint64(digits[:])
+	}
+	slices.SortFunc(records, func(a, b offsets) int { return cmp.Compare(a.digits, b.digits) })
+	for len(records) > 0 {
+		equal := 1
+		for equal < len(records) && records[equal].digits == records[0].digits {
+			equal++
+		}
+		s.sort(records[:equal], skip+8)
+		records = records[equal:]
+	}
 }
 
 func (s *Sorter) writeRun() error {
@@ -57,7 +85,7 @@ func (s *Sorter) writeRun() error {
 	if err != nil {
 		return err
 	}
-	s.sort()
+	s.sort(s.records, 0)
 	w := bufio.NewWriterSize(s.file, 64<<10)
 	for _, r := range s.records { // Flush returns the errors
 		for _, b := range [...][]byte{s.key(r), s.value(r)} {
@@ -77,14 +105,25 @@ func (s *Sorter) writeRun() error {
 	return nil
 }
 
-// Drain visits all key-value pairs in the order of their keys, until visit fails, and then empties the sorter. visit
-// must not keep its arguments.
-func (s *Sorter) Drain(ctx context.Context, visit func(key, value []byte) error) (err error) {
-	defer func() { err = errors.Join(err, s.Close()) }()
+// Flush writes the last run, if the sorter has a file. [Sorter.Each] then needs no more disk space.
+func (s *Sorter) Flush() error {
+	if s.file == nil || len(s.records) == 0 {
+		return nil
+	}
+	return s.writeRun()
+}
+
+// Drain is like [Sorter.Each], and then empties the sorter.
+func (s *Sorter) Drain(ctx context.Context, visit func(key, value []byte) error) error {
+	return errors.Join(s.Each(ctx, visit), s.Close())
+}
+
+// Each visits all key-value pairs in the order of their keys, until visit fails. visit must not keep its arguments.
+func (s *Sorter) Each(ctx context.Context, visit func(key, value []byte) error) error {
 	if s.file != nil {
 		return s.merge(ctx, visit)
 	}
-	s.sort()
+	s.sort(s.records, 0)
 	for _, r := range s.records {
 		if err := visit(s.key(r), s.value(r)); err != nil {
 			return err
@@ -95,17 +134,14 @@ func (s *Sorter) Drain(ctx context.Context, visit func(key, value []byte) error)
 
 // merge merges the sorted runs, and visits their key-value pairs in order.
 func (s *Sorter) merge(ctx context.Context, visit func(key, value []byte) error) (err error) {
-	if err := s.writeRun(); err != nil {
+	if err := s.Flush(); err != nil {
 		return err
 	}
 	s.data, s.records = nil, nil
-	bufferBytes := min(max(s.Scratch.FileBytes/len(s.runEnds), 512), 256<<10)
+	bufferBytes := min(max(s.Scratch.FileBytes/len(s.runEnds), 32<<10), 256<<10, s.Scratch.FileBytes)
 	var runs runHeap
 	start := int64(0)
 	for _, end := range s.runEnds {
-		if end == start {
-			continue
-		}
 		r := &run{in: bufio.NewReaderSize(io.NewSectionReader(s.file, start, end-start), bufferBytes)}
 		if r.key, err = r.read(nil); err != nil {
 			return err

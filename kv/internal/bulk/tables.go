@@ -9,12 +9,11 @@ import (
 	"path/filepath"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv/internal/engine"
 )
 
 // Scratch is a directory for temporary files, on the file system of the database.
@@ -32,6 +31,7 @@ func (s Scratch) checkSpace() error { return fsys.CheckSpace(s.FS, s.Dir, s.MinF
 // Tables writes sorted key-value pairs to tables, and adds these to a database.
 type Tables struct {
 	scratch Scratch
+	name    string
 	db      *pebble.DB
 	options sstable.WriterOptions
 
@@ -42,9 +42,9 @@ type Tables struct {
 	cuts   [][]byte // the remaining starts of the tables that were ingested last
 }
 
-// NewTables returns a writer of tables for db. The caller must close it.
-func NewTables(s Scratch, db *pebble.DB, options sstable.WriterOptions) *Tables {
-	return &Tables{scratch: s, db: db, options: options}
+// NewTables returns a writer of tables for db, whose temporary files begin with name. The caller must close it.
+func NewTables(s Scratch, name string, db *pebble.DB, options sstable.WriterOptions) *Tables {
+	return &Tables{scratch: s, name: name, db: db, options: options}
 }
 
 // Set adds a key-value pair. The keys must ascend until the next call of Ingest.
@@ -71,12 +71,12 @@ func (t *Tables) startTable(first []byte) error {
 	if err := t.scratch.checkSpace(); err != nil {
 		return err
 	}
-	path := filepath.Join(t.scratch.Dir, fmt.Sprint("table-", len(t.paths))) // Ingest has removed earlier ones
-	f, err := storefs.For(t.scratch.FS).Create(path, vfs.WriteCategoryUnspecified)
+	path := filepath.Join(t.scratch.Dir, fmt.Sprint(t.name, "-", len(t.paths))) // Ingest has removed earlier ones
+	w, err := engine.CreateTable(storefs.For(t.scratch.FS), path, t.options)
 	if err != nil {
 		return err
 	}
-	t.writer, t.size = sstable.NewWriter(objstorageprovider.NewFileWritable(f), t.options), 0
+	t.writer, t.size = w, 0
 	t.paths, t.starts = append(t.paths, path), append(t.starts, bytes.Clone(first))
 	return nil
 }

@@ -6,9 +6,6 @@ import (
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
-	"github.com/cockroachdb/pebble/v2/sstable"
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -31,12 +28,11 @@ func (e *Engine) Prune(ctx context.Context, d *Database, compacted int64, tableB
 // start of the next part, or nil.
 func (e *Engine) prunePart(ctx context.Context, d *Database, compacted int64, from []byte, limit int) ([]byte, error) {
 	path := e.Path(TempPrefix + "pruned")
-	f, err := e.FS.Create(path, vfs.WriteCategoryUnspecified)
+	table, err := CreateTable(e.FS, path, e.TableOptions(d))
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = e.FS.Remove(path) }() // the file is gone if it was ingested
-	table := sstable.NewWriter(objstorageprovider.NewFileWritable(f), e.TableOptions(d))
 	next, err := mvcc.VisitRetained(d.DB, compacted, from, limit, table.Set)
 	if err = cmp.Or(err, table.Close(), ctx.Err()); err != nil {
 		return nil, err

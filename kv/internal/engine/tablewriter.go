@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"sync"
 
+	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
+	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -28,6 +30,15 @@ func newTableWriter(f vfs.File, pace func() bool) *tableWriter {
 	w := &tableWriter{File: f, pace: pace, buf: tableBuffers.Get().(*bufio.Writer)}
 	w.buf.Reset(f)
 	return w
+}
+
+// CreateTable creates a table that a database will ingest. Writing it is not paced.
+func CreateTable(disk vfs.FS, path string, options sstable.WriterOptions) (*sstable.Writer, error) {
+	f, err := disk.Create(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return nil, err
+	}
+	return sstable.NewWriter(objstorageprovider.NewFileWritable(newTableWriter(f, func() bool { return false })), options), nil
 }
 
 // Write implements vfs.File.

@@ -3,59 +3,82 @@ package load
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
-	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// scanVersions checks all key versions in the database. It passes their events, and the records that attach keys to
-// leases, to add. It returns the size of the versions that are compacted.
-func (l *Loader) scanVersions(add func(key, value []byte) error) (obsolete int64, err error) {
+// scan is one pass over all key versions, in the order of the database. It checks them, and derives their events, their
+// index entries, and the records that attach keys to leases.
+type scan struct {
+	*Loader
+	checkOnly bool        // derive nothing, because more versions will follow
+	last      mvcc.Change // the previous version, without its value; it has no key at first
+}
+
+// addStored adds all key versions in the database, and ends the scan. It returns the size of those that are compacted.
+func (s *scan) addStored() (obsolete int64, err error) {
 	var reader mvcc.Reader
-	var last mvcc.Change // the previous version of the scan, without its value; it has no key at first
 	lower, upper := mvcc.VersionBounds()
-	err = mvcc.VisitEntries(l.database.DB, lower, upper, func(it *pebble.Iterator) (bool, error) {
+	err = mvcc.VisitEntries(s.database.DB, lower, upper, func(it *pebble.Iterator) (bool, error) {
 		c, err := reader.Decode(it)
-		if err = cmp.Or(err, l.ctx.Err()); err != nil {
+		if err = cmp.Or(err, s.ctx.Err()); err != nil {
 			return false, err
 		}
-		if len(c.Value) >= engine.LargeValue {
-			l.database.NoteChanges([]mvcc.Change{c})
-		}
-		sameKey := bytes.Equal(c.Key, last.Key)
-		if c.Main < l.compacted() && (c.Deleted() || sameKey && last.Main <= l.compacted()) {
+		if s.isObsolete(&c, &s.last) {
 			obsolete += int64(len(it.Key()) + len(it.Value()))
 		}
-		if sameKey {
-			err = l.addEvent(&last, &c, add)
-		} else if err = l.addEvent(&last, nil, add); err == nil && c.Lease != 0 {
-			l.key = mvcc.AppendAttachment(l.key[:0], c.Lease, c.Key)
-			err = add(l.key, nil)
-		}
-		last = mvcc.Change{Key: append(last.Key[:0], c.Key...), Revision: c.Revision, Meta: c.Meta}
+		err = s.add(&c)
 		it.Next()
 		return true, err
 	})
-	if err != nil {
-		return 0, err
-	}
-	return obsolete, l.addEvent(&last, nil, add)
+	return obsolete, cmp.Or(err, s.end())
 }
 
-// addEvent checks a key version, and calls add with a key-value pair from which the event log, the list of changed
+// isObsolete reports whether the compaction has made the key version c unreadable. previous is the version before c in
+// the order of the database.
+func (l *Loader) isObsolete(c, previous *mvcc.Change) bool {
+	return c.Main < l.compacted() && (c.Deleted() || previous.Main <= l.compacted() && bytes.Equal(c.Key, previous.Key))
+}
+
+// add adds the next key version.
+func (s *scan) add(c *mvcc.Change) (err error) {
+	if bytes.Equal(c.Key, s.last.Key) {
+		err = s.addEvent(&s.last, c)
+	} else if err = s.addEvent(&s.last, nil); err == nil && c.Lease != 0 && !s.checkOnly {
+		s.key = mvcc.AppendAttachment(s.key[:0], c.Lease, c.Key)
+		err = s.derived.Add(s.key, nil)
+	}
+	if err == nil && s.indexed && !s.checkOnly && !s.isObsolete(c, &s.last) {
+		var length [binary.MaxVarintLen64]byte
+		s.key = mvcc.ToIndexKey(mvcc.AppendSuffix(mvcc.AppendPrefix(s.key[:0], c.Key), c.Revision))
+		s.value = appendValue(s.value[:0], c.Main, c.Meta, binary.AppendUvarint(length[:0], uint64(len(c.Value))))
+		err = s.index.Set(s.key, s.value)
+	}
+	s.last = mvcc.Change{Key: append(s.last.Key[:0], c.Key...), Revision: c.Revision, Meta: c.Meta}
+	return err
+}
+
+// end must be called after the last key version.
+func (s *scan) end() error {
+	s.scanned = !s.checkOnly
+	return s.addEvent(&s.last, nil)
+}
+
+// addEvent checks a key version, and derives a key-value pair from which the event log, the list of changed
 // keys by revision, is rebuilt. older is the previous version of the same key, or nil. The value of that pair is the
 // kind of the event, followed by the user key. The event log starts at the compacted revision.
-func (l *Loader) addEvent(c, older *mvcc.Change, add func(key, value []byte) error) error {
+func (s *scan) addEvent(c, older *mvcc.Change) error {
 	if c.Key == nil {
 		return nil
 	}
-	if !l.follows(c, older) {
+	if !s.follows(c, older) {
 		return etcdsnap.Damaged("the version of key %q at revision %d does not fit the history of that key", c.Key, c.Main)
 	}
-	if c.Main < l.compacted() {
+	if c.Main < s.compacted() || s.checkOnly {
 		return nil
 	}
 	kind := mvcc.Updated
@@ -65,8 +88,8 @@ func (l *Loader) addEvent(c, older *mvcc.Change, add func(key, value []byte) err
 	case c.Version == 1 && (older == nil || older.Deleted()): // see mvcc.Writer.MissedDelete
 		kind = mvcc.Created
 	}
-	l.key, l.value = mvcc.AppendEventKey(l.key[:0], c.Revision), append(append(l.value[:0], byte(kind)), c.Key...)
-	return add(l.key, l.value)
+	s.key, s.value = mvcc.AppendEventKey(s.key[:0], c.Revision), append(append(s.value[:0], byte(kind)), c.Key...)
+	return s.derived.Add(s.key, s.value)
 }
 
 // follows reports whether c can be the next key version after older, which may be nil.
@@ -82,12 +105,12 @@ func (l *Loader) follows(c, older *mvcc.Change) bool {
 	return c.Deleted() || c.Version == older.Version+1 && c.Create == older.Create
 }
 
-// writeDerived writes the event log and the lease attachments, which scanVersions has derived from the key versions.
+// writeDerived writes the event log and the lease attachments, which a scan has derived from the key versions.
 func (l *Loader) writeDerived() error {
 	var log mvcc.EventWriter
 	var last mvcc.Revision
 	set := l.tables.Set
-	err := l.sorter.Drain(l.ctx, func(key, value []byte) error {
+	err := l.derived.Drain(l.ctx, func(key, value []byte) error {
 		r, isEvent := mvcc.SplitEventKey(key)
 		if !isEvent {
 			return set(key, value) // attachments sort before all events

@@ -1,16 +1,16 @@
-// Package load builds the database of a store from a backup; see kv.Load.
+// Package load builds the database of a store from a backup or from a file in etcd's format; see kv.Load and kv.Import.
 //
-// It makes no random reads or writes, so its time is nearly proportional to the size of the backup.
-// It has three steps, and each writes one set of tables:
+// It looks nothing up in the database, so its time is nearly proportional to the size of the input.
+// A backup takes three steps, and each writes one set of tables:
 //
 //  1. The versions of the full backup arrive sorted, and are written as they come.
 //  2. The changes of the entries are sorted by key.
-//  3. One scan of all versions checks them, and derives the event log and the keys of leases.
+//  3. One scan of all versions checks them, and derives the event log, the keys of leases and the keys-only index.
 //
 // Compacted history is removed after the scan. If there are many changes, step 2 and the removal also run in between,
 // so that the disk needs room for the data, not for all changes.
 //
-// The index of the keys is not written. A store with large values builds that index in the background when it is opened.
+// A file has only changes, so step 3 runs on the output of step 2, and compacted history is never written.
 package load
 
 import (
@@ -36,7 +36,9 @@ type Loader struct {
 	engine   *engine.Engine
 	database *engine.Database
 	tables   *bulk.Tables
-	sorter   bulk.Sorter
+	index    *bulk.Tables
+	sorter   bulk.Sorter // of key changes
+	derived  bulk.Sorter // of events, and of the records that attach keys to leases
 	err      error
 
 	begin       engine.State // the revisions of the full backup, or of the last merge; zero before Begin
@@ -44,6 +46,8 @@ type Loader struct {
 	unversioned unversioned
 
 	stored, sorted int64 // bytes of the versions in the tables and in the sorter, before compression
+	indexed        bool  // there is a large value, so the store needs the keys-only index
+	scanned        bool  // all versions are written, and their records are derived
 
 	position   *journal.Position // of the last entry; nil before the first one
 	nextChange mvcc.Revision     // the lowest revision of the next change; zero if the last entry changes no keys
@@ -53,14 +57,22 @@ type Loader struct {
 
 // New returns a loader that fills the empty database d. The caller must close it.
 func New(ctx context.Context, e *engine.Engine, d *engine.Database, scratch bulk.Scratch) *Loader {
-	tables := bulk.NewTables(scratch, d.DB, e.TableOptions(d))
-	return &Loader{ctx: ctx, engine: e, database: d, tables: tables, sorter: bulk.Sorter{Scratch: scratch}}
+	indexOptions := e.TableOptions(d)
+	indexOptions.DisableValueBlocks = true // as when the engine writes the index
+	return &Loader{
+		ctx:      ctx,
+		engine:   e,
+		database: d,
+		tables:   bulk.NewTables(scratch, "table", d.DB, e.TableOptions(d)),
+		index:    bulk.NewTables(scratch, "index", d.DB, indexOptions),
+		sorter:   bulk.Sorter{Scratch: scratch},
+		derived:  bulk.Sorter{Scratch: scratch},
+	}
 }
 
 // Close closes the temporary files that are still open after an error.
 func (l *Loader) Close() {
-	_ = l.tables.Close()
-	_ = l.sorter.Close()
+	_ = cmp.Or(l.tables.Close(), l.index.Close(), l.sorter.Close(), l.derived.Close())
 }
 
 // step calls f, unless an earlier step has failed or Begin was not called.
@@ -119,12 +131,18 @@ func (l *Loader) encode(c etcdsnap.Change) error {
 		return etcdsnap.Damaged("invalid change of key %q at revision %d", c.GetKey(), c.GetModRevision())
 	}
 	l.key = mvcc.AppendSuffix(mvcc.AppendPrefix(l.key[:0], c.Key), mvcc.Revision{Main: c.ModRevision, Sub: c.Sub})
-	if l.value = l.value[:0]; !c.Deleted() {
-		var head [mvcc.MaxMetaLen]byte
-		n := mvcc.PutMeta(head[:], c.ModRevision, mvcc.Meta{Create: c.CreateRevision, Version: c.Version, Lease: c.Lease})
-		l.value = append(append(l.value, head[:n]...), c.Value...)
-	}
+	l.value = appendValue(l.value[:0], c.ModRevision, mvcc.Meta{Create: c.CreateRevision, Version: c.Version, Lease: c.Lease}, c.Value)
+	l.indexed = l.indexed || len(c.Value) >= engine.LargeValue
 	return nil
+}
+
+// appendValue appends the Pebble value of a key version or of an index entry. That of a delete is empty.
+func appendValue(dst []byte, main int64, m mvcc.Meta, value []byte) []byte {
+	if m.Version == 0 {
+		return dst
+	}
+	var head [mvcc.MaxMetaLen]byte
+	return append(append(dst, head[:mvcc.PutMeta(head[:], main, m)]...), value...)
 }
 
 // Entry implements [journal.Loader].
@@ -134,7 +152,7 @@ func (l *Loader) Entry(e *journal.Entry) error {
 			return err
 		}
 		if l.mergeIsDue() {
-			if err := l.merge(func(_, _ []byte) error { return nil }); err != nil {
+			if err := l.merge(&scan{Loader: l, checkOnly: true}); err != nil {
 				return err
 			}
 		}
@@ -198,9 +216,8 @@ func (l *Loader) mergeIsDue() bool {
 	return l.compacted() > l.begin.Compacted && l.sorted >= max(l.stored/2, int64(l.sorter.Scratch.FileBytes)/2)
 }
 
-// merge moves the buffered key changes into the database, checks all key versions, and removes compacted history. It
-// calls derived with the event log entries and lease attachments that follow from the key versions.
-func (l *Loader) merge(derived func(key, value []byte) error) error {
+// merge moves the buffered key changes into the database, passes all key versions to s, and removes compacted history.
+func (l *Loader) merge(s *scan) error {
 	if err := l.tables.Ingest(l.ctx); err != nil {
 		return err
 	}
@@ -210,7 +227,7 @@ func (l *Loader) merge(derived func(key, value []byte) error) error {
 	if err := l.tables.Ingest(l.ctx); err != nil {
 		return err
 	}
-	obsolete, err := l.scanVersions(derived)
+	obsolete, err := s.addStored()
 	l.begin = engine.State{Current: l.state.Current, Compacted: l.compacted()}
 	l.stored, l.sorted = l.stored+l.sorted-obsolete, 0
 	if err != nil || obsolete == 0 {
@@ -221,14 +238,23 @@ func (l *Loader) merge(derived func(key, value []byte) error) error {
 
 // Finish completes the database, except for its record of the revisions: the caller writes the returned state.
 func (l *Loader) Finish() (engine.State, error) {
-	ingest := func() error { return l.tables.Ingest(l.ctx) }
-	merge := func() error { return l.merge(l.sorter.Add) }
-	writeUnversioned := func() error { return l.unversioned.write(l.state.Current, l.tables.Set) }
-	for _, f := range []func() error{merge, l.writeDerived, writeUnversioned, ingest} {
-		if err := l.step(f); err != nil {
-			return engine.State{}, err
+	err := l.step(func() error {
+		if !l.scanned {
+			if err := l.merge(&scan{Loader: l}); err != nil {
+				return err
+			}
 		}
-	}
+		if err := l.writeDerived(); err != nil {
+			return err
+		}
+		if err := l.unversioned.write(l.state.Current, l.tables.Set); err != nil {
+			return err
+		}
+		if l.indexed {
+			l.database.Index.Phase.Store(engine.IndexComplete)
+		}
+		return cmp.Or(l.tables.Ingest(l.ctx), l.index.Ingest(l.ctx))
+	})
 	l.state.Compacted = l.compacted()
-	return l.state, nil
+	return l.state, err
 }

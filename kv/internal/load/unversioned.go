@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
@@ -19,6 +20,11 @@ import (
 // maxLeaseTTL is kv.MaxLeaseTTL.
 const maxLeaseTTL = 9_000_000_000
 
+// LimitLease returns a lease of etcd with times that the store accepts.
+func LimitLease(l etcdsnap.Lease) etcdsnap.Lease {
+	return etcdsnap.Lease{ID: l.ID, TTL: min(max(l.TTL, 1), maxLeaseTTL), Remaining: min(max(l.Remaining, 0), maxLeaseTTL)}
+}
+
 // unversioned holds the leases, users, roles and quotas in memory, as a running store does.
 type unversioned struct {
 	leases       map[int64]etcdsnap.Lease
@@ -27,6 +33,11 @@ type unversioned struct {
 	quotas       map[string]etcdsnap.Quota
 	authEnabled  bool
 	authRevision uint64
+
+	// These fields are set only for a file in etcd's format.
+	alarms        []*pb.AlarmMember
+	keepEmptyAuth bool  // write the settings of authentication even if they are the default
+	uncounted     int64 // see quota.Record; 0: the revision of the store
 }
 
 func newUnversioned() unversioned {
@@ -85,21 +96,27 @@ func update[M userOrRole](all map[string]M, changed []M, deleted []string) error
 	return nil
 }
 
-// write passes the records of the leases, users, roles and quotas to set, sorted by key. revision is that of the store.
+// write passes all records to set, sorted by key. revision is that of the store.
 func (u *unversioned) write(revision int64, set func(key, value []byte) error) error {
 	for _, id := range slices.SortedFunc(maps.Keys(u.leases), func(a, b int64) int { return cmp.Compare(uint64(a), uint64(b)) }) {
 		if err := set(mvcc.LeaseKey(id), mvcc.EncodeLease(u.leases[id].TTL, u.leases[id].Remaining)); err != nil {
 			return err
 		}
 	}
+	if len(u.alarms) > 0 {
+		stored, err := proto.MarshalOptions{Deterministic: true}.Marshal(&pb.AlarmResponse{Alarms: u.alarms})
+		if err = cmp.Or(err, set(mvcc.AlarmsKey(), stored)); err != nil {
+			return err
+		}
+	}
 	for _, prefix := range slices.Sorted(maps.Keys(u.quotas)) {
-		r := quota.Record{Quota: u.quotas[prefix], Uncounted: revision}
+		r := quota.Record{Quota: u.quotas[prefix], Uncounted: cmp.Or(u.uncounted, revision)}
 		if err := set(mvcc.QuotaKey(prefix), r.Append(nil)); err != nil {
 			return err
 		}
 	}
 	empty := auth.New()
-	if !u.authEnabled && u.authRevision == empty.Revision() && len(u.users)+len(u.roles) == 0 {
+	if !u.keepEmptyAuth && !u.authEnabled && u.authRevision == empty.Revision() && len(u.users)+len(u.roles) == 0 {
 		return nil // a store that never had users has no records of them
 	}
 	users, roles := slices.Collect(maps.Values(u.users)), slices.Collect(maps.Values(u.roles))

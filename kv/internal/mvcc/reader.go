@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 )
 
@@ -59,6 +60,13 @@ func (c *Change) KeyValue() *mvccpb.KeyValue {
 		Value:          bytes.Clone(c.Value),
 		Lease:          c.Lease,
 	}
+}
+
+// Export converts the change to etcd's format without copying its key and value. The result uses kv.
+func (c *Change) Export(kv *mvccpb.KeyValue) etcdsnap.Change {
+	kv.Key, kv.Value, kv.ModRevision = c.Key, c.Value, c.Main
+	kv.CreateRevision, kv.Version, kv.Lease = c.Create, c.Version, c.Lease
+	return etcdsnap.Change{KeyValue: kv, Sub: c.Sub}
 }
 
 // Reader reads the versions of keys from a database. Its iterators may see versions

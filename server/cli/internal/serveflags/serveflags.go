@@ -222,7 +222,7 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 	config.DurationVar(set, &f.initialRetention, "initial-auto-compaction-retention", 0,
 		"the default of --auto-compaction-retention, but only in a cluster that had this flag when it was founded empty")
 	set.StringVar(&f.server.SnapshotTempDir, "snapshot-temp-dir", "",
-		"directory in which snapshots for clients are prepared; needs up to three times the size of the data "+
+		"directory in which snapshots for clients are prepared; fastest with room for three times the data "+
 			"(default: inside the data directory)")
 	config.SizeVar(set, &f.server.CacheBytes, "cache-bytes", memory.CgroupLimit().CacheBytes(128<<20),
 		"how many bytes of the store to cache in memory; the default is at most an eighth of the container's or service's memory limit")

@@ -1,0 +1,129 @@
+package reorder
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math/rand/v2"
+	"slices"
+	"sort"
+
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// packedKeys sorts entries without a file. It divides the revisions into parts that are small enough to be sorted
+// one at a time. A scan fills as many consecutive parts as fit into memory.
+type packedKeys struct {
+	limit int // for all parts, in bytes
+	scan  func(visit func(entry) error) error
+
+	random   rand.PCG
+	samples  []mvcc.Revision
+	parts    []part
+	from, to int // parts[from:to] are filled
+}
+
+// part holds the entries from one revision up to the next part, in the order of their keys. An entry takes 10 to 30
+// bytes, because it shares most of its key with the previous one.
+type part struct {
+	first   mvcc.Revision
+	data    []byte
+	lastKey []byte
+}
+
+const (
+	samplesPerPart = 16
+	partsPerLimit  = 16 // an unpacked part takes about this fraction of the limit
+	unpackedBytes  = 48 // size of an entry in memory, besides its key
+)
+
+func compare(a, b mvcc.Revision) int {
+	return cmp.Or(cmp.Compare(a.Main, b.Main), cmp.Compare(a.Sub, b.Sub))
+}
+
+// sample must be called with each key version, before divide.
+func (p *packedKeys) sample(c *mvcc.Change) {
+	if p.random.Uint64()%uint64(p.limit/partsPerLimit/samplesPerPart) < uint64(len(c.Key)+unpackedBytes) {
+		p.samples = append(p.samples, c.Revision)
+	}
+}
+
+// divide chooses the first revision of each part.
+func (p *packedKeys) divide() {
+	slices.SortFunc(p.samples, compare)
+	p.parts = []part{{}}
+	for i := samplesPerPart; i < len(p.samples); i += samplesPerPart {
+		p.parts = append(p.parts, part{first: p.samples[i]})
+	}
+}
+
+// each visits the entries in the order of their revisions.
+func (p *packedKeys) each(visit func(entry) error) error {
+	var entries []entry
+	var keys []byte
+	for i := range p.parts {
+		if i < p.from || i >= p.to {
+			if err := p.fill(i); err != nil {
+				return err
+			}
+		}
+		entries, keys = p.parts[i].unpack(entries[:0], keys[:0])
+		slices.SortFunc(entries, func(a, b entry) int { return compare(a.Revision, b.Revision) })
+		for _, e := range entries {
+			if err := visit(e); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// fill scans the store for the entries of the part with the index from, and of as many following parts as fit.
+func (p *packedKeys) fill(from int) error {
+	for i := range p.parts {
+		p.parts[i].data, p.parts[i].lastKey = nil, nil
+	}
+	p.from, p.to = from, len(p.parts)
+	size := 0
+	return p.scan(func(e entry) error {
+		i := sort.Search(len(p.parts), func(i int) bool { return e.Less(p.parts[i].first) }) - 1
+		if i < p.from || i >= p.to {
+			return nil
+		}
+		for size += p.parts[i].add(e); size > p.limit && p.to > p.from+1; p.to-- {
+			last := &p.parts[p.to-1]
+			size, last.data = size-len(last.data), nil
+		}
+		return nil
+	})
+}
+
+// add appends an entry, and returns its packed size.
+func (p *part) add(e entry) int {
+	before, shared := len(p.data), 0
+	for shared < min(len(e.data), len(p.lastKey)) && e.data[shared] == p.lastKey[shared] {
+		shared++
+	}
+	rest := e.data[shared:]
+	for _, n := range [...]uint64{uint64(e.Main - p.first.Main), uint64(e.Sub), e.head, uint64(shared), uint64(len(rest))} {
+		p.data = binary.AppendUvarint(p.data, n)
+	}
+	p.data, p.lastKey = append(p.data, rest...), append(p.lastKey[:shared], rest...)
+	return len(p.data) - before
+}
+
+// unpack appends the part's entries to entries, and the bytes of their keys to keys.
+func (p *part) unpack(entries []entry, keys []byte) ([]entry, []byte) {
+	data := p.data
+	next := func() uint64 {
+		v, n := binary.Uvarint(data)
+		data = data[n:]
+		return v
+	}
+	for e := (entry{}); len(data) > 0; entries = append(entries, e) {
+		e.Main, e.Sub, e.head = p.first.Main+int64(next()), uint32(next()), next()
+		start, shared, rest := len(keys), next(), next()
+		keys = append(append(keys, e.data[:shared]...), data[:rest]...)
+		e.data, data = keys[start:], data[rest:]
+	}
+	return entries, keys
+}
