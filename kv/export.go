@@ -19,10 +19,11 @@ import (
 	"github.com/musterhq/muster/kv/internal/reorder"
 )
 
-// Export is a copy of a store in etcd's bbolt format. With its SHA-256 appended, it is a
-// snapshot that etcdutl and [Import] can restore.
+// Export is a copy of a store that is a snapshot file once its SHA-256 is appended. That of [Store.Export] has
+// etcd's bbolt format, which etcdutl and [Import] can restore.
 type Export struct {
-	Size int64 // in bytes
+	Size     int64 // in bytes
+	Revision int64 // of the last write in the copy
 
 	stream *exportStream
 }
@@ -88,7 +89,7 @@ func (s *Store) startExport(ctx context.Context, versions *reorder.Versions) (*E
 	e := &Export{stream: &exportStream{r, cancel, make(chan error, 1)}}
 	prepared := make(chan error, 2) // only the first value is read
 	go func() {
-		err := s.writeExport(ctx, w, versions, func(size int64) { e.Size = size; prepared <- nil })
+		err := s.writeExport(ctx, w, versions, func(size, revision int64) { e.Size, e.Revision = size, revision; prepared <- nil })
 		w.CloseWithError(err)
 		prepared <- err
 		e.stream.done <- versions.Close()
@@ -101,15 +102,17 @@ func (s *Store) startExport(ctx context.Context, versions *reorder.Versions) (*E
 }
 
 // writeExport writes the store to out in etcd's format. It calls prepared before the first write.
-func (s *Store) writeExport(ctx context.Context, out *io.PipeWriter, versions *reorder.Versions, prepared func(size int64)) error {
+func (s *Store) writeExport(ctx context.Context, out *io.PipeWriter, versions *reorder.Versions, prepared func(size, revision int64)) error {
 	var w *etcdsnap.Writer
+	var revision int64
 	write := func(ctx context.Context) error {
 		// When ctx ends, end a write that waits for the reader. It would keep the store from being closed.
 		defer context.AfterFunc(ctx, func() { out.CloseWithError(ctx.Err()) })()
-		prepared(w.Size())
+		prepared(w.Size(), revision)
 		return w.Write(out, versions.Records(ctx, mvcc.WithValues))
 	}
 	err := s.readSnapshot(func(sn *pebble.Snapshot, st *engine.State) error {
+		revision = st.Current
 		exported, err := exportState(sn, st)
 		if err != nil {
 			return err

@@ -1,0 +1,343 @@
+package engine
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/musterhq/muster/internal/kvshared/storefs"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// CleanCopy writes a snapshot of d that may leave the cluster to the new directory dir, and returns its state. No byte
+// of its files belongs to the backup journal, the settings of backups or of a migration, earlier passwords, or, unless
+// keepCompacted is set, compacted history. All tables are verified.
+//
+// A table that has only wanted key versions is hard-linked. The other tables with versions are filtered one by one, and
+// keep their levels. All other records are read through Pebble, and written to new tables.
+func (e *Engine) CleanCopy(
+	ctx context.Context, d *Database, dir string, keepCompacted bool, progress func(percent int),
+) (st *State, err error) {
+	c := &copier{e: e, ctx: ctx, options: e.TableOptions(d), compacted: -1, next: 1}
+	c.from, c.to = e.FS.PathJoin(dir, "source"), e.FS.PathJoin(dir, SnapshotDB)
+	if err := e.FS.MkdirAll(c.to, 0o700); err != nil {
+		return nil, err
+	}
+	err = e.WithCheckpoint(d, c.from, func(r pebble.Reader) (err error) {
+		c.db = r.(*pebble.DB)
+		if st, err = ReadState(r, nil); err != nil {
+			return err
+		}
+		migration, err := ReadMigration(r)
+		if err = cmp.Or(err, c.index.load(r)); err != nil {
+			return err
+		}
+		if migration.Last.Revision > st.Current { // only the migration's record tells that these versions don't count
+			return errors.New("a migration from etcd has copied only a part of a revision; try again, or use etcd's format")
+		}
+		if !keepCompacted {
+			c.compacted = st.Compacted
+		}
+		if err := c.plan(); err != nil {
+			return err
+		}
+		return c.copyTables(progress)
+	})
+	if err == nil {
+		err = writeManifest(e.FS, c.to, c.tables, c.next)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return e.snapshotState(c.to) // this also proves that Pebble accepts the manifest
+}
+
+// copier is the state of one call of [Engine.CleanCopy].
+type copier struct {
+	e         *Engine
+	ctx       context.Context
+	db        *pebble.DB // a checkpoint in the directory from
+	from, to  string
+	index     Index
+	options   sstable.WriterOptions
+	compacted int64 // the history before this revision is left out
+	tables    []*copiedTable
+	next      uint64 // the first unused file number
+}
+
+// copiedTable describes a table of the checkpoint. Once that is copied, it describes the copy; Size is 0 if there is none.
+type copiedTable struct {
+	pebble.SSTableInfo
+	level   int
+	number  uint64
+	filter  bool // the table may have records that must be left out
+	covered bool // a range deletion overlaps the table's versions
+}
+
+func (c *copier) source(t *copiedTable) string {
+	return c.e.FS.PathJoin(c.from, t.BackingSSTNum.String()+tableSuffix)
+}
+
+func (c *copier) target(t *copiedTable) string {
+	return c.e.FS.PathJoin(c.to, fmt.Sprintf("%06d%s", t.number, tableSuffix))
+}
+
+// isVersioned reports whether a Pebble key is in the keyspace of the versions, or in that of a complete index.
+func (c *copier) isVersioned(key []byte) bool {
+	versions, _ := mvcc.VersionBounds()
+	index, _ := mvcc.IndexBounds()
+	return bytes.HasPrefix(key, versions) || c.index.Complete() && bytes.HasPrefix(key, index)
+}
+
+// plan lists the tables, and decides which must be filtered. A table can have a compacted version in two ways: Pebble
+// still returns the version, or some table has the tombstone with which the purge has deleted it.
+func (c *copier) plan() error {
+	levels, err := c.db.SSTables(pebble.WithProperties())
+	if err != nil {
+		return err
+	}
+	for level, tables := range levels {
+		for _, info := range tables {
+			t := &copiedTable{SSTableInfo: info, level: level, number: uint64(info.FileNum)}
+			first, last := t.Smallest.UserKey, t.Largest.UserKey
+			t.filter = t.Virtual || t.Properties.NumRangeDeletions > 0 || !c.isVersioned(first) || first[0] != last[0]
+			c.tables, c.next = append(c.tables, t), max(c.next, t.number+1)
+		}
+	}
+	for _, t := range c.tables {
+		if t.Virtual || t.Properties.NumDeletions > 0 {
+			if err := c.markDeleted(t); err != nil {
+				return err
+			}
+		}
+	}
+	if c.compacted <= 0 {
+		return nil
+	}
+	markVersion, markEntry := c.marker(), c.marker()
+	return mvcc.VisitCompacted(c.ctx, c.db, c.compacted, c.index.Complete(), func(key []byte) {
+		markVersion(mvcc.ToVersionKey(key))
+		markEntry(mvcc.ToIndexKey(key))
+	})
+}
+
+// marker returns a function that marks all tables that may have a Pebble key for filtering. The keys must ascend.
+func (c *copier) marker() func(key []byte) {
+	var next []byte // keys before this one can only be in marked tables
+	return func(key []byte) {
+		if bytes.Compare(key, next) < 0 {
+			return
+		}
+		next = []byte{0xff}
+		for _, t := range c.tables {
+			if first := t.Smallest.UserKey; bytes.Compare(first, key) <= 0 {
+				t.filter = t.filter || bytes.Compare(key, t.Largest.UserKey) <= 0
+			} else if !t.filter && bytes.Compare(first, next) < 0 {
+				next = first
+			}
+		}
+	}
+}
+
+// markDeleted marks all tables in which the tombstones that the copy of t leaves out may hide a version.
+func (c *copier) markDeleted(t *copiedTable) error {
+	if c.compacted > 0 {
+		mark := c.marker()
+		err := c.scan(t, func(key pebble.InternalKey, _ []byte) error {
+			if !isSet(key) && mvcc.IsBefore(key.UserKey, c.compacted) {
+				mark(key.UserKey)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	file, err := c.e.OpenTable(c.source(t))
+	if err != nil {
+		return err
+	}
+	defer closeQuietly(file)
+	it, err := file.NewRawRangeDelIter(c.ctx, sstable.NoFragmentTransforms, sstable.NoReadEnv)
+	if err != nil || it == nil {
+		return err
+	}
+	defer it.Close()
+	s, err := it.First()
+	for ; s != nil; s, err = it.Next() {
+		if !c.isVersioned(s.Start) { // the store never deletes a range that spans keyspaces
+			continue
+		}
+		for _, u := range c.tables {
+			older := u.SmallestSeqNum <= max(s.LargestSeqNum(), t.SmallestSeqNum)
+			if older && bytes.Compare(u.Smallest.UserKey, s.End) < 0 && bytes.Compare(s.Start, u.Largest.UserKey) <= 0 {
+				u.filter, u.covered = true, true
+			}
+		}
+	}
+	return err
+}
+
+func isSet(key pebble.InternalKey) bool {
+	return key.Kind() == pebble.InternalKeyKindSet || key.Kind() == pebble.InternalKeyKindSetWithDelete
+}
+
+// scan visits the versions and index entries in the file of t, and Pebble's tombstones for them.
+func (c *copier) scan(t *copiedTable, visit func(key pebble.InternalKey, value []byte) error) (err error) {
+	file, err := c.e.OpenTable(c.source(t))
+	if err != nil {
+		return err
+	}
+	defer closeQuietly(file)
+	var transforms sstable.IterTransforms
+	if t.SmallestSeqNum == t.LargestSeqNum { // only the manifest has the sequence number of an ingested table
+		transforms.SyntheticSeqNum = sstable.SyntheticSeqNum(t.LargestSeqNum)
+	}
+	it, err := file.NewIter(transforms, nil, nil, sstable.AssertNoBlobHandles)
+	if err != nil {
+		return err
+	}
+	defer func() { err = cmp.Or(err, it.Error(), it.Close()) }()
+	first, _ := mvcc.IndexBounds()
+	for kv := it.SeekGE(slices.MaxFunc([][]byte{first, t.Smallest.UserKey}, bytes.Compare), 0); kv != nil; kv = it.Next() {
+		if n := bytes.Compare(kv.K.UserKey, t.Largest.UserKey); n > 0 || n == 0 && t.Largest.IsExclusiveSentinel() {
+			break // a virtual table is only a part of its file
+		}
+		value, _, err := kv.Value(nil)
+		if err == nil && c.isVersioned(kv.K.UserKey) {
+			err = visit(kv.K, value)
+		}
+		if err = cmp.Or(err, c.ctx.Err()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyTables writes all tables of the copy, and leaves their descriptions in c.tables.
+func (c *copier) copyTables(progress func(percent int)) error {
+	var need int64
+	for _, t := range c.tables {
+		if t.filter {
+			need += 2 * int64(t.Size) // the member must keep room for its own writes
+		}
+	}
+	fs, _ := storefs.Files(c.e.FS)
+	if err := fsys.CheckSpace(fs, c.to, need); err != nil {
+		return err
+	}
+	var others []*copiedTable
+	g, ctx := errgroup.WithContext(c.ctx)
+	g.SetLimit(min(max(runtime.GOMAXPROCS(0)/2, 2), 4))
+	c.ctx = ctx
+	g.Go(func() (err error) {
+		others, err = c.writeOthers()
+		return err
+	})
+	for i, t := range c.tables {
+		progress(100 * i / len(c.tables))
+		g.Go(func() error {
+			if t.filter {
+				return c.filter(t)
+			}
+			if err := c.e.verifyTable(c.source(t), func(int) error { return ctx.Err() }); err != nil {
+				return err
+			}
+			return vfs.LinkOrCopy(c.e.FS, c.source(t), c.target(t))
+		})
+	}
+	err := g.Wait()
+	c.tables = slices.DeleteFunc(append(c.tables, others...), func(t *copiedTable) bool { return t.Size == 0 })
+	return err
+}
+
+// filter writes the copy of t. Dropping a tombstone is safe, because plan has marked all tables that it applies to.
+func (c *copier) filter(t *copiedTable) (err error) {
+	view, err := c.db.NewIter(nil)
+	if err != nil {
+		return err
+	}
+	out := tableCopy{c: c, table: t}
+	var buf []byte
+	err = c.scan(t, func(key pebble.InternalKey, value []byte) error {
+		keep := !mvcc.IsBefore(key.UserKey, c.compacted)
+		if isSet(key) && (!keep || t.covered) {
+			if buf = append(buf[:0], key.UserKey...); c.index.Complete() {
+				mvcc.ToIndexKey(buf)
+			}
+			keep = mvcc.IsRetained(view, buf, c.compacted)
+		}
+		if err := view.Error(); err != nil || !keep {
+			return err
+		}
+		return out.add(key, value)
+	})
+	return cmp.Or(err, view.Close(), out.finish())
+}
+
+// writeOthers writes the records that are neither versions nor index entries to new tables of the last level.
+func (c *copier) writeOthers() (tables []*copiedTable, err error) {
+	const lastLevel = 6
+	out := tableCopy{table: &copiedTable{}}
+	var space byte
+	var size int
+	err = mvcc.VisitPortable(c.db, c.compacted, func(key, value []byte) error {
+		if key[0] != space || size >= TableBytes {
+			if err := cmp.Or(out.finish(), c.ctx.Err()); err != nil {
+				return err
+			}
+			out = tableCopy{c: c, table: &copiedTable{level: lastLevel, number: c.next}}
+			tables, space, size = append(tables, out.table), key[0], 0
+			c.next++
+		}
+		size += len(key) + len(value)
+		return out.add(pebble.MakeInternalKey(key, 0, pebble.InternalKeyKindSet), value)
+	})
+	return tables, cmp.Or(err, out.finish())
+}
+
+// tableCopy writes a table of the copy. It creates the file for the first record.
+type tableCopy struct {
+	c     *copier
+	table *copiedTable
+	w     sstable.RawWriter
+}
+
+func (t *tableCopy) add(key pebble.InternalKey, value []byte) error {
+	if t.w == nil {
+		f, err := t.c.e.FS.Create(t.c.target(t.table), vfs.WriteCategoryUnspecified)
+		if err != nil {
+			return err
+		}
+		buffered := newTableWriter(f, func() bool { return false })
+		t.w = sstable.NewRawWriter(objstorageprovider.NewFileWritable(buffered), t.c.options)
+	}
+	return t.w.Add(key, value, false)
+}
+
+// finish closes the file, and sets the size and the bounds of t.table.
+func (t *tableCopy) finish() error {
+	w := t.w
+	if t.w, t.table.Size = nil, 0; w == nil {
+		return nil
+	}
+	if err := w.Close(); err != nil {
+		return err
+	}
+	m, err := w.Metadata()
+	if err == nil {
+		t.table.Size, t.table.Smallest, t.table.Largest = m.Size, m.SmallestPoint.Clone(), m.LargestPoint.Clone()
+	}
+	return err
+}

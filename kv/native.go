@@ -1,0 +1,59 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
+	"github.com/musterhq/muster/kv/internal/engine"
+)
+
+// NativeOptions configures [Store.ExportNative]. The zero value is valid.
+type NativeOptions struct {
+	// KeepCompacted allows compacted values to stay in the copy, which saves the time to rewrite their tables. A
+	// restored store doesn't serve them, but whoever has the copy can read them.
+	KeepCompacted bool
+	Progress      func(percent int) // called from time to time; may be nil
+}
+
+// ExportNative is like [Store.Export], but the copy consists of the store's verified tables, so only muster can
+// restore it. The tables that have compacted values are rewritten in the store's directory. If twice their size is not
+// free there, the error wraps ENOSPC. Until the Export is closed, it keeps tables on disk that the store has replaced.
+func (s *Store) ExportNative(ctx context.Context, opt NativeOptions) (*Export, error) {
+	select {
+	case s.exporting <- struct{}{}:
+		defer func() { <-s.exporting }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if opt.Progress == nil {
+		opt.Progress = func(int) {}
+	}
+	e, dir := &Export{}, s.engine.Path(fmt.Sprint(engine.TempPrefix, s.tempDirs.Add(1)))
+	var files *snapshotv1.Image
+	err := s.engine.Use(func(d *engine.Database) error {
+		st, err := s.engine.CleanCopy(ctx, d, dir, opt.KeepCompacted, opt.Progress)
+		if err != nil {
+			return err
+		}
+		header := snapshotv1.Header{Applied: st.Applied, Revision: st.Current, Compacted: st.Compacted}
+		if files, err = snapshotv1.Open(s.opt.FS, dir, header); err == nil {
+			e.Size, err = files.Size()
+		}
+		return err
+	})
+	if err != nil {
+		return nil, errors.Join(err, s.opt.FS.RemoveAll(dir))
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	r, w := io.Pipe()
+	e.Revision, e.stream = files.Revision, &exportStream{r, cancel, make(chan error, 1)}
+	go func() {
+		w.CloseWithError(files.Write(ctx, w))
+		e.stream.done <- s.opt.FS.RemoveAll(dir)
+		close(e.stream.done)
+	}()
+	return e, nil
+}
