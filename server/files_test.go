@@ -89,7 +89,7 @@ func TestSnapshotsAreOnTheFileSystemOfTheContext(t *testing.T) {
 		h := c.Found(1, nil)[0]
 		putVersion(t, h, "saved")
 		var file bytes.Buffer
-		if _, err := snapshot.Stream(t.Context(), h.Conn(), &file, func(string, int) {}); err != nil {
+		if _, err := (&snapshot.Download{Conn: h.Conn()}).Stream(t.Context(), &file); err != nil {
 			t.Fatal(err)
 		}
 		restored := c.Add()

@@ -1,48 +1,79 @@
 package cli
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
 
-// Scripts save to a file from mktemp, or to the same name each night.
-func TestSnapshotSaveToAFileThatExists(t *testing.T) {
+// expectOutput runs a command line, and checks its exit code and a part of its output.
+func expectOutput(t testing.TB, want exit.Code, says, line string) {
+	t.Helper()
+	if code, out, errs := runCommand(t, nil, strings.Fields(line)...); code != want || !strings.Contains(out+errs, says) {
+		t.Fatalf("muster %s: code %d, want %d and %q\n%s%s", line, code, want, says, out, errs)
+	}
+}
+
+func TestNativeSnapshotsRestoreAndConvert(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
-		dir := t.TempDir()
-		file, link := filepath.Join(dir, "backup"), filepath.Join(dir, "link")
-		if err := os.WriteFile(file, nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Symlink(file, link); err != nil {
-			t.Fatal(err)
-		}
-		addr, stop := alone(t, "n1", filepath.Join(dir, "n1"))
-		defer stop()
-		for _, step := range []struct {
-			line string
-			code exit.Code
-			says string
-		}{
-			{"snapshot save " + file, exit.OK, "saved"},
-			{"put a 1", exit.OK, "revision 2"},
-			{"snapshot save " + file, exit.Usage, "add --overwrite"},
-			{"snapshot save --overwrite " + link, exit.Usage, "not a regular file"},
-			{"snapshot save --overwrite " + dir, exit.Usage, "not a regular file"},
-			{"snapshot save --overwrite " + file + " --timeout 100ms --endpoint " + nobody(t), exit.Failed, "can't connect"},
-			{"snapshot status -w json " + file, exit.OK, `"revision":1,`},
-			{"snapshot save --overwrite " + file, exit.OK, "saved"},
-			{"snapshot status -w json " + file, exit.OK, `"revision":2,`},
-		} {
-			code, out, stderr := runCommand(t, []string{"MUSTER_ENDPOINT=" + addr, "ETCDCTL_COMMAND_TIMEOUT=1m"}, strings.Fields(step.line)...)
-			if code != step.code || !strings.Contains(out+stderr, step.says) {
-				t.Fatalf("muster %s: exit %d, want %d and %q\n%s%s", step.line, code, step.code, step.says, out, stderr)
+		dir := t.TempDir() + string(filepath.Separator)
+		addr, stop := alone(t, "n1", dir+"n1")
+		save := "snapshot save --endpoint " + addr + " " + dir
+		expectOutput(t, exit.OK, "", "put a 1 --endpoint "+addr)
+		expectOutput(t, exit.OK, `"current": true`, save+"etcd -o json")
+		expectOutput(t, exit.OK, "at revision 2,", save+"plain --format native")
+		expectOutput(t, exit.OK, `"revision": 2`, save+"packed.tgz --format native --keep-compacted -o json")
+		expectOutput(t, exit.Usage, "needs --format native", save+"x --keep-compacted")
+		stop()
+		expectOutput(t, exit.OK, "at revision 2", "snapshot save --format native "+dir+"stopped --data-dir "+dir+"n1")
+		expectOutput(t, exit.OK, "at revision 2", "snapshot convert --format native "+dir+"etcd "+dir+"back")
+		want, _ := os.ReadFile(dir + "etcd")
+		for _, name := range []string{"plain", "packed.tgz", "stopped", "back"} {
+			expectOutput(t, exit.OK, "at revision 2", "snapshot convert --overwrite "+dir+name+" "+dir+"converted")
+			if got, err := os.ReadFile(dir + "converted"); err != nil || !bytes.Equal(got, want) {
+				t.Errorf("the conversion of %s differs from the file that was saved in etcd's format: %v", name, err)
 			}
 		}
+		expectOutput(t, exit.OK, "", "restore "+dir+"plain --name r1 --data-dir "+dir+"r1")
+		addr, _ = alone(t, "r1", dir+"r1")
+		expectOutput(t, exit.OK, `"value": "1"`, "get a -o json --endpoint "+addr)
+	})
+}
+
+func TestSnapshotSaveWithoutAQuorum(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		peers := []string{"127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"}
+		start := func(i int) *server.Server {
+			s, err := server.Start(t.Context(), server.Config{Listen: "127.0.0.1:0", Node: muster.Config{
+				Name: "abc"[i : i+1], DataDir: t.TempDir(), PeerListen: peers[i], Seeds: peers, Network: bubble.Network(t),
+			}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { s.Close() })
+			return s
+		}
+		a, begin := start(0), time.Now()
+		save := "snapshot save --overwrite --timeout 2s --endpoint " + a.ClientAddr() + " " + filepath.Join(t.TempDir(), "file")
+		expectOutput(t, exit.Failed, "timed out after 2s", save)
+		if took := time.Since(begin); took > 6*time.Second { // it includes `muster why`
+			t.Errorf("a node without a cluster held the command for %v", took)
+		}
+		b, c := start(1), start(2)
+		expectOutput(t, exit.OK, "", "put a 1 --timeout 1m --endpoint "+a.ClientAddr())
+		b.Close()
+		c.Close()
+		expectOutput(t, exit.OK, "could not confirm that it is current", save)
+		expectOutput(t, exit.OK, `"current": false`, save+" -o json")
 	})
 }

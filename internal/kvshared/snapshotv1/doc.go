@@ -1,6 +1,5 @@
-// Package snapshotv1 reads and writes the snapshot files of release 0.1.0. Such a file
-// contains a directory with a snapshot of the state machine. Later releases save
-// snapshots in etcd's format (package etcdsnap), and restore both.
+// Package snapshotv1 reads and writes native snapshot files. Such a file contains a
+// directory with a snapshot of the state machine. Release 0.1.0 had no other format.
 //
 // Package snapshot verifies the SHA-256 at the end of the file.
 //

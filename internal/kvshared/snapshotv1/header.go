@@ -38,7 +38,7 @@ const (
 	maxHeader  = 64 << 20
 	maxTotal   = 1 << 50 // bytes in all files together
 	crcLen     = 4
-	bufferSize = 64 << 10
+	bufferSize = 256 << 10
 )
 
 // Size returns the length of the snapshot file in bytes, without the SHA-256 at its end.

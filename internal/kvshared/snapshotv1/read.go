@@ -1,6 +1,7 @@
 package snapshotv1
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
@@ -14,13 +15,15 @@ import (
 // Verify reads a snapshot file up to the end of its last file, and verifies the checksums of the header and the files.
 // It returns [etcdsnap.ErrDamaged] or an error of r.
 func Verify(r io.Reader) (Header, error) {
-	return read(r, func(f File) error { return readFile(r, f, io.Discard) })
+	buf := make([]byte, bufferSize)
+	return read(r, func(f File) error { return readFile(r, f, io.Discard, buf) })
 }
 
 // Extract writes the files of a snapshot file into dir, which must be empty, and verifies their checksums. On return
 // the files are synced, but dir itself is not. After an error, dir may hold some of the files. The errors are those of
 // Verify and of fs.
 func Extract(r io.Reader, fs vfs.FS, dir string) (Header, error) {
+	buf := make([]byte, bufferSize)
 	return read(r, func(f File) error {
 		name := fs.PathJoin(dir, f.Path)
 		if err := fs.MkdirAll(fs.PathDir(name), 0o700); err != nil {
@@ -30,7 +33,7 @@ func Extract(r io.Reader, fs vfs.FS, dir string) (Header, error) {
 		if err != nil {
 			return err
 		}
-		return errors.Join(readFile(r, f, out), out.Sync(), out.Close())
+		return errors.Join(readFile(r, f, out, buf), out.Sync(), out.Close())
 	})
 }
 
@@ -48,11 +51,11 @@ func read(r io.Reader, consume func(File) error) (Header, error) {
 	return h, nil
 }
 
-func readFile(in io.Reader, f File, out io.Writer) error {
+func readFile(in io.Reader, f File, out io.Writer, buf []byte) error {
 	sum := crc32.New(castagnoli)
 	// The checksum comes first, because a vfs.File may change the buffer that it writes.
-	if _, err := io.CopyN(io.MultiWriter(sum, out), in, f.Size); err != nil {
-		return cut(err, "in "+f.Path)
+	if n, err := io.CopyBuffer(io.MultiWriter(sum, out), io.LimitReader(in, f.Size), buf); err != nil || n < f.Size {
+		return cut(cmp.Or(err, io.EOF), "in "+f.Path)
 	}
 	var want [crcLen]byte
 	if _, err := io.ReadFull(in, want[:]); err != nil {

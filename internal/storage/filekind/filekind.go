@@ -17,13 +17,13 @@ type Kind int
 
 // These are the kinds of files and directories that the package recognizes.
 const (
-	Unknown       Kind = iota
-	Snapshot           // in etcd's format
-	OldSnapshot        // of release 0.1.0
-	LibraryBackup      // from Node.Backup
-	BackupFile         // a file of a series
-	MemberFile         // a file of a data directory
-	Packed             // as `muster snapshot save` compresses a snapshot
+	Unknown        Kind = iota
+	Snapshot            // in etcd's format
+	NativeSnapshot      // with the tables of the store
+	LibraryBackup       // from Node.Backup
+	BackupFile          // a file of a series
+	MemberFile          // a file of a data directory
+	Packed              // as `muster snapshot save` compresses a snapshot
 	Tar
 	BackupKey
 	Token
@@ -54,8 +54,8 @@ var kinds = [...]struct {
 		offset: 16,
 		magic:  []string{"\xed\xda\x0c\xed", "\xed\x0c\xda\xed"},
 	},
-	OldSnapshot: { // it begins with MUSTBAK1, like a LibraryBackup
-		name:   "a snapshot file of muster 0.1.0",
+	NativeSnapshot: { // it begins with MUSTBAK1, like a LibraryBackup
+		name:   "a snapshot file in muster's native format",
 		reader: readsSnapshot,
 		offset: 16,
 		magic:  []string{`{"version":1,"applied":`},

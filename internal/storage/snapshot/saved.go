@@ -97,7 +97,7 @@ func ReadSaved(r io.Reader) (*Saved, error) {
 // checkSavedHead returns an error unless head begins a snapshot file of a known version. head and err are the results of
 // reading the first bytes of r.
 func checkSavedHead(r io.Reader, head []byte, err error) error {
-	if !bytes.HasPrefix(head, []byte(savedMagic)) || filekind.Of(head) == filekind.OldSnapshot {
+	if !bytes.HasPrefix(head, []byte(savedMagic)) || filekind.Of(head) == filekind.NativeSnapshot {
 		if other := filekind.DescribeInput(fsys.OS, r, head); other != "" {
 			return &filekind.Error{
 				Input:       "not in the format of Node.Backup: the input",

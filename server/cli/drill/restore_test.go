@@ -26,9 +26,11 @@ import (
 // saveSnapshot saves a snapshot file, which the last check restores.
 func saveSnapshot(e *episode, d dice) bool {
 	m := pick(d, e.all()...)
+	format := pick(d, snapshot.Etcd, snapshot.Native, snapshot.NativeWithCompacted)
 	var file bytes.Buffer
 	saved := e.try("snapshot save at "+m.Name, func(ctx context.Context) error {
-		return errorOf(snapshot.Stream(ctx, e.root.conn(m), &file, func(string, int) {}))
+		download := snapshot.Download{Conn: e.root.conn(m), Format: format}
+		return errorOf(download.Stream(ctx, &file))
 	})
 	if saved {
 		e.snapshotFile.Store(&file)

@@ -60,6 +60,7 @@ type Store interface {
 	HashContent(ctx context.Context) (sum uint32, rev int64, err error)
 	HashKV(ctx context.Context, rev int64) (kv.KeysHash, error)
 	Export(ctx context.Context, progress func(percent int)) (*kv.Export, error)
+	ExportNative(ctx context.Context, opt kv.NativeOptions) (*kv.Export, error)
 }
 
 const (

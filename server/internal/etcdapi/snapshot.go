@@ -3,6 +3,7 @@ package etcdapi
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -19,7 +20,9 @@ import (
 )
 
 const (
-	snapshotChunk = 64 << 10 // maximum bytes in one message
+	// snapshotChunk is the maximum of bytes in one message. For a message above 32 KiB, gRPC clears a buffer of 1 MiB
+	// on both sides.
+	snapshotChunk = 32<<10 - 128
 	// maxSnapshots limits the snapshots that are sent at the same time. Each keeps
 	// a copy of the store on disk.
 	maxSnapshots = 4
@@ -40,7 +43,7 @@ func newSnapshotLimit(bytesPerSecond int64) *rate.Limiter {
 
 // Snapshot implements etcd's Maintenance.Snapshot. It sends the state of this
 // member at the time of the request, as a database of etcd, followed by
-// its SHA-256.
+// its SHA-256. muster's own client can ask for more; see [snapshot.FormatKey] and [snapshot.ProgressKey].
 func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
 	if s.cfg.CheckData != nil {
 		if err := s.cfg.CheckData(); err != nil {
@@ -54,12 +57,16 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStre
 			"muster: %d snapshots are being sent by this member already: try again when one is done, or ask another member", maxSnapshots)
 	}
 	w := &snapshotWriter{out: out, limit: s.snapshotLimit}
+	format := snapshot.Format(strings.Join(metadata.ValueFromIncomingContext(out.Context(), snapshot.FormatKey), ","))
 	done := make(chan error, 1)
 	go func() { // ends with the stream, which gRPC ends when this method returns
 		defer func() { <-s.snapshots }()
-		opt := snapshot.SaveOptions{Prepared: func(size int64) { w.left = size }}
+		opt := snapshot.SaveOptions{Format: format, NoChecksum: format != snapshot.Etcd}
+		opt.Prepared = func(size, _ int64) { w.left = size }
 		if len(metadata.ValueFromIncomingContext(out.Context(), snapshot.ProgressKey)) > 0 {
 			opt.Progress = w.sendProgress
+			opt.Prepared = func(size, revision int64) { w.left, w.header = size, s.headerAt(revision) }
+			_ = w.send(&pb.SnapshotResponse{RemainingBytes: 100, Version: string(format)}) // an error ends the context
 		}
 		done <- snapshot.Save(out.Context(), w, s.cfg.Store, opt)
 	}()
@@ -68,6 +75,10 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStre
 	for {
 		select {
 		case err := <-done:
+			if diskio.IsFull(err) && format != snapshot.Etcd {
+				return status.Errorf(codes.ResourceExhausted,
+					"muster: the member can't prepare a native snapshot: %v; free some space, or use etcd's format", err)
+			}
 			if diskio.IsFull(err) {
 				return status.Error(codes.ResourceExhausted, wording.Sprintf(
 					"muster: the member can't prepare a snapshot: %v; free some space, or start it with {--snapshot-temp-dir}", err))
@@ -89,8 +100,9 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStre
 // snapshotWriter sends everything that is written to it to the client.
 type snapshotWriter struct {
 	out     grpc.ServerStreamingServer[pb.SnapshotResponse]
-	left    int64 // bytes that are not sent yet
-	percent int   // the progress that was sent last
+	left    int64              // bytes that are not sent yet
+	percent int                // the progress that was sent last
+	header  *pb.ResponseHeader // for the next message; may be nil
 	limit   *rate.Limiter
 	sending atomic.Pointer[time.Time] // since when a message is being sent; nil between messages
 }
@@ -98,6 +110,7 @@ type snapshotWriter struct {
 func (w *snapshotWriter) send(m *pb.SnapshotResponse) error {
 	w.sending.Store(new(time.Now()))
 	defer w.sending.Store(nil)
+	m.Header, w.header = w.header, nil
 	return w.out.Send(m)
 }
 

@@ -84,7 +84,7 @@ func extract(t *testing.T, dir string) (kv.SnapshotInfo, error) {
 	}
 	defer d.Close()
 	files := t.TempDir()
-	if err := d.Extract(t.Context(), files); err != nil {
+	if err := d.Extract(t.Context(), files, nil); err != nil {
 		return kv.SnapshotInfo{}, err
 	}
 	return kv.InspectSnapshot(t.Context(), vfs.Default, files)

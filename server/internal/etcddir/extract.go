@@ -34,8 +34,9 @@ func (r request) caller() kv.Caller {
 // a commit only later, and a single member commits its whole log when it starts.
 //
 // The errors are [ErrAmbiguous] and those of [kv.Import].
-func (d *Dir) Extract(ctx context.Context, dir string) error {
-	if err := kv.Import(ctx, Database(d.path), dir, nil); err != nil {
+// It calls progress as [kv.Import] does.
+func (d *Dir) Extract(ctx context.Context, dir string, progress func(percent int)) error {
+	if err := kv.Import(ctx, Database(d.path), dir, progress); err != nil {
 		return err
 	}
 	return kv.EditSnapshot(vfs.Default, dir, func(s *kv.Store, applied uint64) error {

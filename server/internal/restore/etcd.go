@@ -54,7 +54,7 @@ func (e Etcd) convert(ctx context.Context, j *job, files string) (index uint64, 
 	if err := cmp.Or(j.fs.RemoveAll(files), j.fs.MkdirAll(files, 0o700)); err != nil {
 		return 0, "", err
 	}
-	if err := e.Dir.Extract(ctx, files); err != nil {
+	if err := e.Dir.Extract(ctx, files, j.opt.EtcdProgress); err != nil {
 		return 0, "", err
 	}
 	if index, err = j.prepare(files); err != nil {

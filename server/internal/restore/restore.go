@@ -49,6 +49,8 @@ type Options struct {
 
 	// BeforeWrite, if not nil, is called after the source has been checked, and before the node's files are written.
 	BeforeWrite func() error
+	// EtcdProgress, if not nil, is called while the database of an [Etcd] is read.
+	EtcdProgress func(percent int)
 }
 
 // Result describes a restore.

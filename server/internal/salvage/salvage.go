@@ -33,6 +33,8 @@ import (
 type Options struct {
 	// Name selects the format of the file by its extension; see [snapshot.SaveAs]. Default: the path.
 	Name string
+	// Format is the format of the snapshot in that file.
+	Format snapshot.Format
 	// SkipLost also applies the log entries that follow a lost one. The result is a state that the cluster never
 	// had: revisions may differ, and transactions may take another branch.
 	SkipLost bool
@@ -66,7 +68,7 @@ func Save(ctx context.Context, dir, path string, opt Options) (r Report, err err
 				return err
 			}
 		}
-		r.Bytes, err = snapshot.SaveAs(ctx, best.store, path, cmp.Or(opt.Name, path), opt.Progress)
+		r.Bytes, err = snapshot.SaveAs(ctx, best.store, path, cmp.Or(opt.Name, path), opt.Format, opt.Progress)
 		return err
 	})
 	if err != nil {

@@ -3,8 +3,10 @@ package snapshot
 import (
 	"bufio"
 	"context"
+	"errors"
 	"io"
 	"path/filepath"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -16,40 +18,43 @@ import (
 
 // ProgressKey is the gRPC metadata key by which a client of Maintenance.Snapshot asks muster
 // for progress while it prepares the file. muster then first sends responses without a
-// blob, in which remaining_bytes is the remaining percentage. etcd ignores the key.
+// blob, in which remaining_bytes is the remaining percentage. It sends the first one at once, and
+// the revision in the header of the first blob. etcd ignores the key.
 const ProgressKey = "muster-snapshot-progress"
 
-// Download saves a snapshot of a server to path, syncs and verifies it, and returns its size.
-// It calls progress with the step "preparing" or "receiving". If the file does not fit on the
-// disk, Download returns an error that wraps ENOSPC as soon as the size is known. After an
-// error, the caller must remove the file.
-func Download(
-	ctx context.Context, conn grpc.ClientConnInterface, path string, progress func(step string, percent int),
-) (size int64, err error) {
-	return DownloadAs(ctx, conn, path, "", progress)
+// Download is one request for the snapshot of a server.
+type Download struct {
+	Conn     grpc.ClientConnInterface
+	Format   Format
+	Progress func(step string, percent int) // is called for each response, with "preparing" or "receiving"; may be nil
+
+	Revision int64 // of the received snapshot; 0 if the server hasn't named it
 }
 
-// DownloadAs is like [Download], but writes the format that the extension of name stands for:
-// gzip, zstd, zip, tar, or tar with gzip or zstd. It returns the size of the file.
-func DownloadAs(
-	ctx context.Context, conn grpc.ClientConnInterface, path, name string, progress func(step string, percent int),
-) (size int64, err error) {
-	return writeFile(ctx, path, name, func(write func(io.Reader, int64) error) error {
-		return receive(ctx, conn, progress, write)
+// SaveAs saves the snapshot to path, syncs and verifies the file, and returns its size. The file is packed as the
+// extension of name says: with gzip, zstd, zip, tar, or tar and gzip or zstd. If the file does not fit on the disk,
+// SaveAs returns an error that wraps ENOSPC as soon as the size is known. After an error, the caller must remove the file.
+func (d *Download) SaveAs(ctx context.Context, path, name string) (size int64, err error) {
+	return writeFile(ctx, path, name, d.Format, func(write func(io.Reader, int64) error) error {
+		return d.receive(ctx, write)
 	})
 }
 
-// writeFile writes a snapshot to path in the format of name, syncs and verifies the file, and returns its
+// writeFile writes a snapshot to path, packed as name says, syncs and verifies the file, and returns its
 // size. produce must call write once, with the plain snapshot and its size.
-func writeFile(ctx context.Context, path, name string, produce func(write func(io.Reader, int64) error) error) (size int64, err error) {
+func writeFile(
+	ctx context.Context, path, name string, f Format, produce func(write func(io.Reader, int64) error) error,
+) (size int64, err error) {
 	fs := fsys.FromContext(ctx)
 	file, err := fsys.Private(fs).Create(path)
 	if err != nil {
 		return 0, err
 	}
 	defer file.Close()
-	err = produce(func(r io.Reader, size int64) error {
-		p, w := packingOf(name), &fileWriter{fs: fs, dir: filepath.Dir(path), file: file}
+	p := packingOf(name)
+	err = produce(func(r io.Reader, plainSize int64) error {
+		size = plainSize
+		w := &fileWriter{fs: fs, dir: filepath.Dir(path), file: file}
 		if !p.compresses() {
 			if err := w.expect(size); err != nil {
 				return err
@@ -66,6 +71,9 @@ func writeFile(ctx context.Context, path, name string, produce func(write func(i
 	}
 	if err != nil {
 		return 0, err
+	}
+	if f != Etcd && p.compression == "" && p.archive == "" {
+		return size, nil // this process has computed the SHA-256 of exactly these bytes
 	}
 	return verifyFile(ctx, fs, path)
 }
@@ -84,43 +92,65 @@ func verifyFile(ctx context.Context, fs fsys.FS, path string) (size int64, err e
 	return info.Size(), Verify(ctx, file)
 }
 
-// Stream writes a snapshot of a server to w, verifies it on the way, and returns its size. It calls
-// progress as [Download] does. After an error, what was written must not be used.
-func Stream(
-	ctx context.Context, conn grpc.ClientConnInterface, w io.Writer, progress func(step string, percent int),
-) (size int64, err error) {
-	err = receive(ctx, conn, progress, func(r io.Reader, _ int64) error {
-		d, err := scan(ctx, io.TeeReader(r, w), false)
+// Stream writes the snapshot to w, verifies it on the way, and returns its size. After an error, what was
+// written must not be used.
+func (d *Download) Stream(ctx context.Context, w io.Writer) (size int64, err error) {
+	err = d.receive(ctx, func(r io.Reader, _ int64) (err error) {
+		if d.Format != Etcd {
+			size, err = io.Copy(w, r)
+			return err
+		}
+		read, err := scan(ctx, io.TeeReader(r, w), false)
 		if err == nil {
-			size = d.size
+			size = read.size
 		}
 		return err
 	})
 	return size, err
 }
 
-// receive requests a snapshot, and calls use as soon as the server has announced its size.
-func receive(ctx context.Context, conn grpc.ClientConnInterface, progress func(string, int), use func(io.Reader, int64) error) error {
-	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, ProgressKey, "1"))
+var errOnlyEtcd = errors.New("this member can't save a native snapshot, because it runs etcd, or muster 0.4.0 " +
+	"or earlier; upgrade it, or leave out --format")
+
+// receive requests the snapshot, and calls use as soon as the server has announced its size.
+func (d *Download) receive(ctx context.Context, use func(io.Reader, int64) error) error {
+	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, ProgressKey, "1", FormatKey, string(d.Format)))
 	defer cancel()
-	stream, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})
+	progress := d.Progress
+	if progress == nil {
+		progress = func(string, int) {}
+	}
+	stream, err := pb.NewMaintenanceClient(d.Conn).Snapshot(ctx, &pb.SnapshotRequest{})
 	if err != nil {
 		return err
 	}
-	for {
-		m, err := stream.Recv()
-		if err == io.EOF {
-			return etcdsnap.Damaged("the server has sent nothing")
-		}
-		if err != nil {
-			return err
-		}
-		if len(m.Blob) > 0 {
-			size := int64(len(m.Blob)) + int64(m.RemainingBytes) + ChecksumLen // remaining_bytes omits the checksum
-			return use(&blobReader{stream: stream, blob: m.Blob, size: size, progress: progress}, size)
-		}
+	m, err := stream.Recv()
+	if err == nil && d.Format != Etcd && m.Version != string(d.Format) {
+		return errOnlyEtcd
+	}
+	for ; err == nil && len(m.Blob) == 0; m, err = stream.Recv() {
 		progress("preparing", 100-int(m.RemainingBytes))
 	}
+	if err == io.EOF {
+		return etcdsnap.Damaged("the server has sent nothing")
+	}
+	if err != nil {
+		return err
+	}
+	d.Revision = m.GetHeader().GetRevision()
+	size := int64(len(m.Blob)) + int64(m.RemainingBytes) + ChecksumLen // remaining_bytes omits the checksum
+	blobs := &blobReader{stream: stream, blob: m.Blob, size: size, progress: progress}
+	if d.Format == Etcd {
+		return use(blobs, size)
+	}
+	r, w := io.Pipe()
+	var receiver sync.WaitGroup
+	receiver.Go(func() { w.CloseWithError(completeNative(w, blobs)) })
+	err = use(r, size)
+	cancel()
+	r.CloseWithError(err)
+	receiver.Wait()
+	return err
 }
 
 // blobReader reads the blobs in the responses of Maintenance.Snapshot.

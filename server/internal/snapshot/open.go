@@ -15,6 +15,7 @@ import (
 type Options struct {
 	SkipHashCheck bool              // accept a snapshot in etcd's format whose checksum is missing or wrong
 	Progress      func(percent int) // called from time to time while the snapshot is extracted
+	Verified      func(bytes int64) // called from time to time before that, with the number of bytes read
 	Entry         string            // name of the snapshot in an archive; needed if the archive has several
 	// TempDir is the directory for temporary files. A snapshot that is not a plain, regular file is
 	// copied there, because etcd's format can't be read in order. The default is [os.TempDir].
@@ -31,21 +32,34 @@ type Info struct {
 // free space as the uncompressed snapshot takes. It needs twice that if the input must first be copied there; see
 // Options.TempDir.
 func Describe(ctx context.Context, r io.Reader, opt Options) (info Info, err error) {
-	fs := fsys.FromContext(ctx)
-	f, err := Open(ctx, r, opt)
-	if err != nil {
-		return info, err
-	}
-	defer f.Close()
-	info.Bytes = f.digest.size
-	err = scratch.Use(fs, opt.TempDir, func(dir string) (err error) {
-		if err := f.Extract(ctx, dir); err != nil {
-			return err
-		}
-		info.SnapshotInfo, err = kv.InspectSnapshot(ctx, storefs.For(fs), dir)
+	err = withExtracted(ctx, r, opt, func(dir string, size int64) (err error) {
+		info.Bytes = size
+		info.SnapshotInfo, err = kv.InspectSnapshot(ctx, storefs.For(fsys.FromContext(ctx)), dir)
 		return withName(r, err)
 	})
 	return info, err
+}
+
+// WithStore verifies a snapshot, and calls read with a store that has its content. It needs space as [Describe] does.
+func WithStore(ctx context.Context, r io.Reader, opt Options, read func(*kv.Store) error) error {
+	return withExtracted(ctx, r, opt, func(dir string, _ int64) error {
+		return kv.ReadSnapshot(storefs.For(fsys.FromContext(ctx)), dir, read)
+	})
+}
+
+// withExtracted calls use with a temporary directory that has the snapshot's store, and the plain snapshot's size.
+func withExtracted(ctx context.Context, r io.Reader, opt Options, use func(dir string, size int64) error) error {
+	f, err := Open(ctx, r, opt)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return scratch.Use(fsys.FromContext(ctx), opt.TempDir, func(dir string) error {
+		if err := f.Extract(ctx, dir); err != nil {
+			return err
+		}
+		return use(dir, f.digest.size)
+	})
 }
 
 // File is a snapshot whose checksums have been verified.
@@ -74,6 +88,9 @@ func Open(ctx context.Context, r io.Reader, opt Options) (*File, error) {
 			}
 			f.path, snapshot = f.temp.path, io.TeeReader(snapshot, f.temp)
 		}
+		if opt.Verified != nil {
+			snapshot = io.TeeReader(snapshot, &counter{report: opt.Verified})
+		}
 		f.digest, err = scan(ctx, snapshot, opt.SkipHashCheck)
 		return err
 	})
@@ -88,7 +105,7 @@ func Open(ctx context.Context, r io.Reader, opt Options) (*File, error) {
 
 // Extract converts the snapshot to the files of a store in the empty directory dir.
 func (f *File) Extract(ctx context.Context, dir string) error {
-	if f.NoHistory && !f.digest.oldFormat {
+	if f.NoHistory && !f.digest.native {
 		return withName(f.input, kv.ImportCompacted(ctx, f.path, dir, f.progress))
 	}
 	return withName(f.input, f.digest.extract(ctx, f.path, dir, f.progress))
@@ -110,7 +127,7 @@ func isSnapshot(f io.ReaderAt) bool {
 
 // extract converts the plain snapshot at path, which d describes, to the files of a store in dir.
 func (d *digest) extract(ctx context.Context, path, dir string, progress func(percent int)) error {
-	if !d.oldFormat {
+	if !d.native {
 		return kv.Import(ctx, path, dir, progress)
 	}
 	fs := fsys.FromContext(ctx)
@@ -122,6 +139,23 @@ func (d *digest) extract(ctx context.Context, path, dir string, progress func(pe
 		return err
 	}
 	defer f.Close()
-	_, err = snapshotv1.Extract(contextReader{ctx, io.NewSectionReader(f, 0, d.size)}, storefs.For(fs), dir)
+	var in io.Reader = contextReader{ctx, io.NewSectionReader(f, 0, d.size)}
+	if progress != nil {
+		in = io.TeeReader(in, &counter{report: func(n int64) { progress(int(100 * n / d.size)) }})
+	}
+	_, err = snapshotv1.Extract(in, storefs.For(fs), dir)
 	return err
+}
+
+// counter reports the total number of bytes that were written to it.
+type counter struct {
+	total  int64
+	report func(total int64)
+}
+
+// Write implements io.Writer.
+func (c *counter) Write(b []byte) (int, error) {
+	c.total += int64(len(b))
+	c.report(c.total)
+	return len(b), nil
 }

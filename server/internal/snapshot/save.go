@@ -1,9 +1,9 @@
 // Package snapshot saves, verifies, describes and restores snapshot files: copies of the
 // whole store, from which a new cluster can be founded.
 //
-// A snapshot is a database in etcd's format (package etcdsnap) or in the format of release
-// 0.1.0 (package backup), followed by its SHA-256. [Save] writes the first format, and the
-// other functions read both. They also find a snapshot in compressed data (gzip, zstd, bzip2) and
+// A snapshot is a database in etcd's format (package etcdsnap) or in the native format
+// (package snapshotv1), followed by its SHA-256. The functions that read a snapshot
+// accept both. They also find a snapshot in compressed data (gzip, zstd, bzip2) and
 // in an archive (tar, zip), which they recognise by content.
 //
 // Paths refer to the file system that the context carries; see package fsys.
@@ -29,24 +29,31 @@ const ChecksumLen = sha256.Size
 // Store is the part of [kv.Store] that [Save] uses.
 type Store interface {
 	Export(ctx context.Context, progress func(percent int)) (*kv.Export, error)
+	ExportNative(ctx context.Context, opt kv.NativeOptions) (*kv.Export, error)
 }
 
 // SaveOptions configures [Save]. The zero value is valid.
 type SaveOptions struct {
-	Progress func(percent int) // called from time to time while the snapshot is prepared
-	Prepared func(size int64)  // called before the first write, with the number of bytes to come
+	Progress   func(percent int)          // called from time to time while the snapshot is prepared
+	Prepared   func(size, revision int64) // called before the first write; size includes the checksum
+	Format     Format
+	NoChecksum bool // leave out the checksum; see [FormatKey]
 }
 
 // Save writes a snapshot of everything that s has applied to w. The checksum gets a Write
 // call of its own. Save first prepares a temporary file; see [kv.Store.Export] for its size.
 func Save(ctx context.Context, w io.Writer, s Store, opt SaveOptions) error {
-	db, err := s.Export(ctx, opt.Progress)
+	db, err := opt.Format.export(ctx, s, opt.Progress)
 	if err != nil {
 		return err
 	}
 	defer db.Close()
 	if opt.Prepared != nil {
-		opt.Prepared(db.Size + ChecksumLen)
+		opt.Prepared(db.Size+ChecksumLen, db.Revision)
+	}
+	if opt.NoChecksum {
+		_, err := io.CopyBuffer(w, contextReader{ctx, db}, make([]byte, bufferSize))
+		return err
 	}
 	sum := sha256.New()
 	if _, err := io.CopyBuffer(io.MultiWriter(sum, w), contextReader{ctx, db}, make([]byte, bufferSize)); err != nil {
@@ -56,14 +63,14 @@ func Save(ctx context.Context, w io.Writer, s Store, opt SaveOptions) error {
 	return err
 }
 
-// SaveAs is like [DownloadAs] for a store in this process. It calls progress as [Save] does.
-func SaveAs(ctx context.Context, s Store, path, name string, progress func(percent int)) (size int64, err error) {
-	db, err := s.Export(ctx, progress)
+// SaveAs is like [Download.SaveAs] for a store in this process. It calls progress as [Save] does.
+func SaveAs(ctx context.Context, s Store, path, name string, f Format, progress func(percent int)) (size int64, err error) {
+	db, err := f.export(ctx, s, progress)
 	if err != nil {
 		return 0, err
 	}
 	defer db.Close()
-	return writeFile(ctx, path, name, func(write func(io.Reader, int64) error) error {
+	return writeFile(ctx, path, name, f, func(write func(io.Reader, int64) error) error {
 		sum := sha256.New()
 		return write(io.MultiReader(io.TeeReader(contextReader{ctx, db}, sum), &sumReader{hash: sum}), db.Size+ChecksumLen)
 	})

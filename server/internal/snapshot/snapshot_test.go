@@ -50,7 +50,7 @@ func sample(t *testing.T, valueBytes int) (s *kv.Store, etcdFormat, oldFormat []
 	}
 	var saved, old bytes.Buffer
 	var announced int64
-	must(t, Save(t.Context(), &saved, s, SaveOptions{Prepared: func(size int64) { announced = size }}))
+	must(t, Save(t.Context(), &saved, s, SaveOptions{Prepared: func(size, _ int64) { announced = size }}))
 	if announced != int64(saved.Len()) {
 		t.Fatalf("Save announced %d bytes and wrote %d", announced, saved.Len())
 	}

@@ -123,7 +123,7 @@ type search struct {
 // nameOtherKind describes the input r, which has no snapshot. It returns nil if r has none of muster's formats.
 func (s *search) nameOtherKind(r io.Reader) *filekind.Error {
 	text := filekind.DescribeInput(fsys.FromContext(s.ctx), r, s.head,
-		filekind.Packed, filekind.Tar, filekind.Snapshot, filekind.OldSnapshot)
+		filekind.Packed, filekind.Tar, filekind.Snapshot, filekind.NativeSnapshot)
 	if text != "" && s.other == nil {
 		return &filekind.Error{Input: "not a snapshot: it", Description: text}
 	}

@@ -38,10 +38,10 @@ func withName(r io.Reader, err error) error {
 // digest computes the size and checksum of a snapshot that is written to it. The last bytes are the stored checksum, so
 // it hashes them with a delay of [ChecksumLen] bytes.
 type digest struct {
-	oldFormat bool // that of release 0.1.0
-	size      int64
-	sum       hash.Hash // of all bytes before tail
-	tail      []byte
+	native bool
+	size   int64
+	sum    hash.Hash // of all bytes before tail
+	tail   []byte
 }
 
 func (d *digest) Write(b []byte) (int, error) {
@@ -57,9 +57,9 @@ func scan(ctx context.Context, r io.Reader, skipHashCheck bool) (*digest, error)
 	d := &digest{sum: sha256.New()}
 	in := bufio.NewReaderSize(io.TeeReader(contextReader{ctx, r}, d), bufferSize)
 	start, err := in.Peek(blockLen)
-	switch d.oldFormat = snapshotv1.Detect(start); {
+	switch d.native = snapshotv1.Detect(start); {
 	case err != nil && err != io.EOF:
-	case d.oldFormat:
+	case d.native:
 		_, err = snapshotv1.Verify(in) // its checksums tell which file is damaged
 	case !etcdsnap.Detect(start):
 		err = etcdsnap.ErrForeign
@@ -70,8 +70,8 @@ func scan(ctx context.Context, r io.Reader, skipHashCheck bool) (*digest, error)
 	switch {
 	case err != io.EOF:
 		return nil, err
-	case skipHashCheck && !d.oldFormat:
-	case d.size%blockLen == 0 && !d.oldFormat:
+	case skipHashCheck && !d.native:
+	case d.size%blockLen == 0 && !d.native:
 		return nil, ErrNoChecksum
 	case d.size%blockLen != ChecksumLen:
 		return nil, etcdsnap.Damaged("the file is incomplete")

@@ -79,17 +79,10 @@ type exportResult struct {
 
 // export writes the restore point that source selects to result.File as a snapshot, and fills in the rest of result.
 func export(ctx context.Context, p *process.Process, source *backupsource.Source, result *exportResult) error {
-	step := p.NewStepProgress()
-	progress := func(percent int) { step("preparing the snapshot: %d %%", percent) }
-	return source.WithStore(ctx, nil, func(store *kv.Store, point backupsource.RestorePoint) error {
+	defer p.ShowElapsed("saving")()
+	return source.WithStore(ctx, nil, func(store *kv.Store, point backupsource.RestorePoint) (err error) {
 		result.RestorePoint = point
-		if result.File == "-" {
-			prepared := func(size int64) { result.Bytes = size }
-			return snapshot.Save(ctx, p.Out, store, snapshot.SaveOptions{Progress: progress, Prepared: prepared})
-		}
-		return snapshotfile.WriteWhole(result.File, func(part string) (err error) {
-			result.Bytes, err = snapshot.SaveAs(ctx, store, part, result.File, progress)
-			return err
-		})
+		result.Bytes, err = snapshotfile.Save(ctx, p, store, result.File, snapshot.Etcd)
+		return err
 	})
 }

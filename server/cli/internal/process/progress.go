@@ -1,11 +1,39 @@
 package process
 
 import (
+	"context"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/cli/internal/output"
 )
+
+// progressShown is set by each line of progress, and reset by ShowElapsed.
+var progressShown atomic.Bool
+
+// ShowElapsed covers the steps of a long command that can't measure their progress. Until stop is called, it prints
+// the elapsed time whenever there was no line of progress for two seconds. It prints only to a terminal.
+func (p *Process) ShowElapsed(activity string) (stop func()) {
+	if !IsTerminal(p.Err) {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var printer sync.WaitGroup
+	printer.Go(func() {
+		for start := time.Now(); wait.Sleep(ctx, 2*time.Second) == nil; {
+			if !progressShown.Swap(false) {
+				output.Printf(p.Err, "still %s, after %s\n", activity, time.Since(start).Round(time.Second))
+			}
+		}
+	})
+	return func() {
+		cancel()
+		printer.Wait()
+	}
+}
 
 // NewProgress returns a function that prints a line to standard error, at most once a
 // second. It prints nothing in the first second.
@@ -14,6 +42,7 @@ func (p *Process) NewProgress() func(format string, args ...any) {
 	return func(format string, args ...any) {
 		if time.Since(printed) >= time.Second {
 			printed = time.Now()
+			progressShown.Store(true)
 			output.Printf(p.Err, format+"\n", args...)
 		}
 	}
@@ -29,6 +58,7 @@ func (p *Process) NewStepProgress() func(format string, args ...any) {
 		}
 		if line := fmt.Sprintf(format, args...); line != last {
 			printed, last = time.Now(), line
+			progressShown.Store(true)
 			output.Printf(p.Err, "%s\n", line)
 		}
 	}

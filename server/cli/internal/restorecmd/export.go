@@ -49,6 +49,7 @@ and values. If the command is interrupted, repeat it.`,
 			return err
 		}
 		opt.Progress = snapshotfile.SalvageProgress(p)
+		defer p.ShowElapsed("exporting")()
 		var r etcddata.Exported
 		err = process.Interruptible(cmd.Context(), func(ctx context.Context) (err error) {
 			r, err = etcddata.Export(ctx, *dir, opt)

@@ -159,6 +159,7 @@ func addRestore(p *process.Process, cmd *cobra.Command, likeEtcdutl bool) {
 		if err := c.parse(); err != nil {
 			return err
 		}
+		defer p.ShowElapsed("restoring")()
 		if len(args) == 0 {
 			return c.fromBackups(cmd.Context())
 		}
@@ -196,8 +197,8 @@ func (c *restoreCall) parse() (err error) {
 			opt.Cluster = cmp.Or(cluster, opt.Cluster)
 		}
 	}
-	progress := c.proc.NewProgress()
-	c.read.Progress = func(percent int) { progress("restoring: %d %%", percent) }
+	snapshotfile.ShowReading(c.proc, &c.read, "restoring")
+	opt.EtcdProgress = c.read.Progress
 	c.log, err = logging.New(c.proc.Err, "info", "text")
 	return err
 }

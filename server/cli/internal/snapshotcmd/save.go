@@ -1,12 +1,15 @@
 package snapshotcmd
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/status"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/server/cli/internal/client"
@@ -23,13 +26,15 @@ import (
 func saveCommand(p *process.Process) *cobra.Command {
 	var overwrite bool
 	var dir string
+	var flags formatFlags
 	var stopped salvage.Options
 	var cmd *cobra.Command
 	cmd = session.ServerCommand(p, &cobra.Command{
 		Use:   "save FILE",
 		Short: "Save a snapshot of a running or stopped member to a new file",
 		Long: `Save a snapshot of a running member to FILE. The snapshot has all writes that this
-member has applied, so use a member that is up to date. The data is written to
+member has applied. The command warns if the member can't confirm within half of --timeout
+that these are all acknowledged writes. The data is written to
 FILE.part first, and renamed when it is complete and verified. A FILE that exists and
 is not empty is replaced only with --overwrite.
 
@@ -40,18 +45,22 @@ The member prepares the file on its own disk, where it needs up to three times t
 of all keys and values. A member that is short of space streams the snapshot instead,
 which is slower and needs no space.
 
+With --format native, the file consists of the store's own tables. It is smaller, and much
+faster to save and restore. etcd can read it only after ` + "`muster snapshot convert`" + `.
+
 With --data-dir, the command reads the data directory of a stopped member instead, and
 changes nothing in it. If files are damaged, it saves the newest state that is intact,
 and lists the revisions, log entries and keys that are missing. It prepares the file
 beside FILE, where it needs up to five times the size of all keys and values.`,
 		Args: usage.Args(1, 1),
 	}, func(ctx context.Context, s *session.Session, args []string) error {
-		start, file, save := time.Now(), args[0], saveSnapshot
-		if file == "-" {
-			save, s.Writer = streamSnapshot, p.Err
-		} else if err := snapshotfile.CheckName(file, overwrite); err != nil {
+		file := args[0]
+		format, err := flags.parse()
+		if err = cmp.Or(err, checkOutput(p, s.Printer, file, overwrite)); err != nil {
 			return err
 		}
+		stopped.Format = format
+		defer p.ShowElapsed("saving")()
 		switch s.Local = cmd.Flags().Changed("data-dir"); {
 		case s.Local && cmd.Flags().Changed("endpoint"):
 			return exit.Usagef("--data-dir and --endpoint can't be used together")
@@ -60,16 +69,9 @@ beside FILE, where it needs up to five times the size of all keys and values.`,
 		case stopped.SkipLost:
 			return exit.Usagef("--skip-lost-entries needs --data-dir")
 		}
-		n, err := save(context.WithoutCancel(ctx), p, s, file) // --timeout limits only the time to connect
-		if err != nil {
-			return err
-		}
-		return s.Print(map[string]any{"file": file, "bytes": n}, func(w io.Writer) {
-			output.Printf(w, "saved %s: %s in %s, checksum verified\n",
-				snapshotfile.Describe(file, "to standard output"), event.Bytes(n),
-				time.Since(start).Round(time.Millisecond))
-		})
+		return saveRunning(context.WithoutCancel(ctx), p, s, file, format) // --timeout doesn't limit the transfer
 	})
+	flags.add(cmd)
 	cmd.Flags().BoolVar(&overwrite, "overwrite", false,
 		"replace FILE if it exists, once the new snapshot is complete and verified")
 	cmd.Flags().StringVar(&dir, "data-dir", "", "read this data directory of a stopped member, even if it is damaged")
@@ -78,43 +80,102 @@ beside FILE, where it needs up to five times the size of all keys and values.`,
 	return cmd
 }
 
-// saveSnapshot saves a snapshot to a file, and returns the size of the file.
-func saveSnapshot(ctx context.Context, p *process.Process, s *session.Session, file string) (n int64, err error) {
-	snapshotfile.WarnUncompressed(p, file)
-	conn, err := s.Dial(ctx)
-	if err != nil {
-		return 0, err
+// formatFlags are the flags that select the format of a new snapshot.
+type formatFlags struct {
+	name          string
+	keepCompacted bool
+}
+
+func (f *formatFlags) add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.name, "format", "etcd", "format of the file: etcd, or native, which is faster but only for muster")
+	cmd.Flags().BoolVar(&f.keepCompacted, "keep-compacted", false,
+		"with --format native: save time by accepting that the file may contain compacted values, such as deleted secrets")
+}
+
+func (f *formatFlags) parse() (snapshot.Format, error) {
+	switch {
+	case f.name == "native" && f.keepCompacted:
+		return snapshot.NativeWithCompacted, nil
+	case f.name == "native":
+		return snapshot.Native, nil
+	case f.name != "etcd":
+		return "", exit.Usagef("--format %q: want etcd or native", f.name)
+	case f.keepCompacted:
+		return "", exit.Usagef("--keep-compacted needs --format native")
 	}
-	defer conn.Close()
-	err = process.Interruptible(ctx, func(ctx context.Context) error {
-		return snapshotfile.WriteWhole(file, func(part string) (err error) {
-			if n, err = snapshot.DownloadAs(ctx, conn, part, file, saveProgress(p)); err != nil {
-				return client.ReadError(err)
+	return snapshot.Etcd, nil
+}
+
+// checkOutput returns an error if a snapshot may not be written to file. If that is standard output, it makes out
+// print to standard error.
+func checkOutput(p *process.Process, out *output.Printer, file string, overwrite bool) error {
+	if file != "-" {
+		snapshotfile.WarnUncompressed(p, file)
+		return snapshotfile.CheckName(file, overwrite)
+	}
+	if out.Writer = p.Err; process.IsTerminal(process.Unchecked(p.Out)) {
+		return snapshotfile.ErrTerminal
+	}
+	return nil
+}
+
+// savedFile describes a snapshot that a command has written.
+type savedFile struct {
+	File     string `json:"file"`
+	Bytes    int64  `json:"bytes"`
+	Revision int64  `json:"revision"`
+}
+
+// saveRunning runs `muster snapshot save` without --data-dir.
+func saveRunning(ctx context.Context, p *process.Process, s *session.Session, file string, format snapshot.Format) error {
+	var r struct {
+		savedFile
+		Exact   bool `json:"revision_exact"` // if false, the file may have later revisions too
+		Current bool `json:"current"`
+	}
+	var before client.Freshness
+	var after *pb.StatusResponse
+	start, progress, d := time.Now(), p.NewProgress(), snapshot.Download{Format: format}
+	download := func(ctx context.Context, receive func(context.Context) (int64, error)) (err error) {
+		before, err = s.ReadMember(ctx, func(ctx context.Context, member grpc.ClientConnInterface, responded func()) (err error) {
+			d.Conn, d.Progress = member, func(step string, percent int) {
+				responded()
+				progress("%s the snapshot: %d %%", step, percent)
 			}
-			return nil
+			if r.Bytes, err = receive(ctx); err == nil && d.Revision == 0 { // etcd, or muster up to 0.4.0
+				ctx, cancel := s.Timeout(ctx)
+				defer cancel()
+				after, _ = pb.NewMaintenanceClient(member).Status(ctx, &pb.StatusRequest{})
+			}
+			return err
 		})
-	})
-	return n, err
-}
-
-// streamSnapshot writes a snapshot to standard output, and returns its size.
-func streamSnapshot(ctx context.Context, p *process.Process, s *session.Session, _ string) (int64, error) {
-	if process.IsTerminal(process.Unchecked(p.Out)) {
-		return 0, snapshotfile.ErrTerminal
+		return err
 	}
-	conn, err := s.Dial(ctx)
+	var err error
+	if file == "-" {
+		err = download(ctx, func(ctx context.Context) (int64, error) { return d.Stream(ctx, p.Out) })
+	} else {
+		err = process.Interruptible(ctx, func(ctx context.Context) error {
+			return snapshotfile.WriteWhole(file, func(part string) error {
+				return download(ctx, func(ctx context.Context) (int64, error) { return d.SaveAs(ctx, part, file) })
+			})
+		})
+	}
 	if err != nil {
-		return 0, err
+		return err
 	}
-	defer conn.Close()
-	n, err := snapshot.Stream(ctx, conn, p.Out, saveProgress(p))
-	if _, fromServer := status.FromError(err); err != nil && fromServer {
-		return n, client.ReadError(err)
-	}
-	return n, err
-}
-
-func saveProgress(p *process.Process) func(step string, percent int) {
-	progress := p.NewProgress()
-	return func(step string, percent int) { progress("%s the snapshot: %d %%", step, percent) }
+	r.File, r.Revision, r.Current = file, cmp.Or(d.Revision, before.Revision, 1), before.Current
+	r.Exact = d.Revision > 0 || after.GetHeader().GetRevision() == r.Revision
+	return s.Print(r, func(w io.Writer) {
+		revision := fmt.Sprint(r.Revision)
+		if !r.Exact {
+			revision += " or later"
+		}
+		output.Printf(w, "saved %s: %s in %s, at revision %s, checksum verified\n", snapshotfile.Describe(file, "to standard output"),
+			event.Bytes(r.Bytes), time.Since(start).Round(time.Millisecond), revision)
+		if !r.Current {
+			fmt.Fprintln(p.Err, "warning: the member could not confirm that it is current, so the snapshot may lack "+
+				"acknowledged writes; `muster why` tells the reason")
+		}
+	})
 }

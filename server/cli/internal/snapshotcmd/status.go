@@ -40,6 +40,7 @@ or twice as much unless FILE is the plain snapshot.
 		if printText == nil {
 			return exit.Usagef("--write-out %q: want table, simple, json or fields", writeOut)
 		}
+		defer p.ShowElapsed("reading the snapshot")()
 		var info snapshot.Info
 		err := snapshotfile.Read(cmd.Context(), p, args[0], func(ctx context.Context, r io.Reader) (err error) {
 			info, err = snapshot.Describe(ctx, r, opt)

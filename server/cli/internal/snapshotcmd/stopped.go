@@ -29,7 +29,6 @@ func saveStopped(
 			r, err = streamStopped(ctx, p, dir, opt)
 			return err
 		}
-		snapshotfile.WarnUncompressed(p, file)
 		return snapshotfile.WriteWhole(file, func(part string) (err error) {
 			opt.Name = file
 			r, err = salvage.Save(ctx, dir, part, opt)
@@ -67,9 +66,6 @@ func saveStopped(
 
 // streamStopped writes a snapshot of the stopped member in dir to standard output.
 func streamStopped(ctx context.Context, p *process.Process, dir string, opt salvage.Options) (salvage.Report, error) {
-	if process.IsTerminal(process.Unchecked(p.Out)) {
-		return salvage.Report{}, snapshotfile.ErrTerminal
-	}
 	return salvage.Stream(ctx, dir, "", opt, func(f io.Reader) error {
 		_, err := io.Copy(p.Out, f)
 		return err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
@@ -29,6 +30,13 @@ func AddReadFlags(flags *pflag.FlagSet, opt *snapshot.Options) {
 	flags.StringVar(&opt.Entry, "entry", "", "name of the snapshot in an archive that holds several")
 	// Command lines for etcdutl, and for the etcdctl of etcd 3.4, have these flags.
 	usage.IgnoreFlags(flags, "timeout", "endpoints", "cacert", "cert", "key")
+}
+
+// ShowReading makes opt print the progress of verifying a snapshot, and then that of the activity that extracts it.
+func ShowReading(p *process.Process, opt *snapshot.Options, activity string) {
+	progress := p.NewProgress()
+	opt.Verified = func(bytes int64) { progress("verifying the snapshot: %s", event.Bytes(bytes)) }
+	opt.Progress = func(percent int) { progress("%s: %d %%", activity, percent) }
 }
 
 // Read calls read with the file, or with standard input if file is "-". A signal ends the

@@ -1,6 +1,7 @@
 package snapshotfile
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
 	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 // CheckName returns an error if a snapshot may not be saved as file. An empty file, as from
@@ -52,6 +54,22 @@ func WriteWhole(file string, write func(part string) error) error {
 		return err
 	}
 	return fsys.SyncDir(fsys.OS, filepath.Dir(file))
+}
+
+// Save writes a snapshot of a store to file, or to standard output if file is "-", and returns its size.
+func Save(ctx context.Context, p *process.Process, s snapshot.Store, file string, f snapshot.Format) (size int64, err error) {
+	step := p.NewStepProgress()
+	progress := func(percent int) { step("preparing the snapshot: %d %%", percent) }
+	if file == "-" {
+		opt := snapshot.SaveOptions{Format: f, Progress: progress, Prepared: func(n, _ int64) { size = n }}
+		err = snapshot.Save(ctx, p.Out, s, opt)
+		return size, err
+	}
+	err = WriteWhole(file, func(part string) (err error) {
+		size, err = snapshot.SaveAs(ctx, s, part, file, f, progress)
+		return err
+	})
+	return size, err
 }
 
 // ErrTerminal is the error of a command that would write a snapshot to a terminal.

@@ -33,10 +33,10 @@ func (s *session) withSnapshot(ctx context.Context, use func(*etcdsnap.File) err
 // snapshot downloads a snapshot to dir. name names the cluster in messages, and the file.
 func (r *remote) snapshot(ctx context.Context, dir, name string, report func(activity string)) (*etcdsnap.File, error) {
 	path := filepath.Join(dir, name)
-	_, err := snapshot.Download(ctx, r.conn, path, func(step string, percent int) {
+	download := snapshot.Download{Conn: r.conn, Progress: func(step string, percent int) {
 		report(fmt.Sprintf("%s a snapshot of %s: %d %%", step, name, percent))
-	})
-	if err != nil {
+	}}
+	if _, err := download.SaveAs(ctx, path, ""); err != nil {
 		return nil, fmt.Errorf("take a snapshot of %s: %w", name, err)
 	}
 	f, err := etcdsnap.Open(ctx, path)
