@@ -31,8 +31,9 @@ type Export struct {
 // exportStream connects an [Export] to the goroutine that writes it.
 type exportStream struct {
 	*io.PipeReader
-	cancel context.CancelFunc
-	done   chan error // gets the error of deleting the temporary files, and is then closed
+	cancel   context.CancelFunc
+	done     chan struct{} // closed when the goroutine ends
+	versions *reorder.Versions
 }
 
 // Read implements [io.Reader].
@@ -41,7 +42,9 @@ func (e *Export) Read(b []byte) (int, error) { return e.stream.Read(b) }
 // Close ends the export, and deletes its temporary file.
 func (e *Export) Close() error {
 	e.stream.cancel()
-	return errors.Join(e.stream.Close(), <-e.stream.done)
+	_ = e.stream.Close() // closing a pipe never fails
+	<-e.stream.done
+	return e.stream.versions.Close()
 }
 
 // MkdirTemp creates a directory for temporary files in Options.TempDir. The caller must
@@ -81,18 +84,16 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export
 	return s.startExport(ctx, versions)
 }
 
-// startExport starts the goroutine that writes an export, and waits until the size is known. That goroutine closes
-// versions.
+// startExport starts the goroutine that writes an export, and waits until the size is known. The export owns versions.
 func (s *Store) startExport(ctx context.Context, versions *reorder.Versions) (*Export, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	r, w := io.Pipe()
-	e := &Export{stream: &exportStream{r, cancel, make(chan error, 1)}}
+	e := &Export{stream: &exportStream{r, cancel, make(chan struct{}), versions}}
 	prepared := make(chan error, 2) // only the first value is read
 	go func() {
 		err := s.writeExport(ctx, w, versions, func(size, revision int64) { e.Size, e.Revision = size, revision; prepared <- nil })
 		w.CloseWithError(err)
 		prepared <- err
-		e.stream.done <- versions.Close()
 		close(e.stream.done)
 	}()
 	if err := <-prepared; err != nil {
