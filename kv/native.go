@@ -39,6 +39,7 @@ func (s *Store) ExportNative(ctx context.Context, opt NativeOptions) (*Export, e
 			return err
 		}
 		header := snapshotv1.Header{Applied: st.Applied, Revision: st.Current, Compacted: st.Compacted}
+		header.EncryptedBackups = d.State.Load().Journal.Encrypts()
 		if files, err = snapshotv1.Open(s.opt.FS, dir, header); err == nil {
 			e.Size, err = files.Size()
 		}

@@ -8,6 +8,7 @@ package journal
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
@@ -67,11 +68,17 @@ type State struct {
 	OwnBytes      int64 // sum of the sizes of the entries themselves
 
 	Version uint64 // number of commands of type [Command] that were applied
-	Record  []byte // state of the backup service; the store does not interpret it
+	Record  []byte // state of the backup service; the store reads it only through Encrypts
 }
 
 // Holds reports whether the backup journal keeps the store from purging history before the revision compacted.
 func (s *State) Holds(compacted int64) bool { return s.On && s.StartRevision < compacted }
+
+// Encrypts reports whether the settings in s.Record rule out backups in plain text, or can't be read.
+func (s *State) Encrypts() bool {
+	var r struct{ Settings map[string]any }
+	return len(s.Record) > 0 && (json.Unmarshal(s.Record, &r) != nil || r.Settings["encrypt_to"] != nil)
+}
 
 // Command changes the [State]. It is applied regardless of alarms, permissions and migrations.
 type Command struct {

@@ -22,6 +22,8 @@ type Header struct {
 	Revision  int64  `json:"revision"` // of the last write
 	Compacted int64  `json:"compacted"`
 	Files     []File `json:"files"` // in the order in which they follow
+
+	EncryptedBackups bool `json:"encrypted_backups,omitempty"` // see journal.State.Encrypts
 }
 
 // File describes one file in a snapshot file.

@@ -129,9 +129,6 @@ func (j *job) beforeWrite() error {
 func (j *job) prepare(files string) (index uint64, err error) {
 	r, fs := &j.result, storefs.For(j.fs)
 	opt := kv.FoundingOptions{BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted, KeepAlarms: true}
-	if err := kv.ReadSnapshot(fs, files, j.noteEncryption); err != nil {
-		return 0, err
-	}
 	if r.KeyRequired { // the features also keep this node apart from one that an earlier release has restored
 		opt.BackupRecord, j.required = backups.RecordRequiringKey, cluster.Features{backups.Feature, backups.Feature2}
 	}
@@ -155,8 +152,7 @@ func (j *job) prepare(files string) (index uint64, err error) {
 
 // noteEncryption sets Result.KeyRequired if s is the store of a cluster that encrypts its backups.
 func (j *job) noteEncryption(s *kv.Store) error {
-	to, err := backups.DestinationOf(s.Journal().State())
-	j.result.KeyRequired = j.result.KeyRequired || to.Encrypted || err != nil
+	j.result.KeyRequired = s.Journal().State().Encrypts()
 	return nil
 }
 

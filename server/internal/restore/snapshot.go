@@ -37,6 +37,7 @@ func (s Snapshot) restore(ctx context.Context, j *job) error {
 		if err := file.Extract(ctx, files); err != nil {
 			return 0, err
 		}
+		j.result.KeyRequired = j.result.KeyRequired || file.EncryptedBackups
 		return j.prepare(files)
 	})
 }

@@ -66,6 +66,8 @@ func withExtracted(ctx context.Context, r io.Reader, opt Options, use func(dir s
 type File struct {
 	Sum       []byte // SHA-256 of the whole plain snapshot
 	NoHistory bool   // if the caller sets it, Extract may leave out the history
+	// EncryptedBackups is set by Extract for a native snapshot of a cluster that encrypts its backups.
+	EncryptedBackups bool
 
 	input    io.Reader
 	digest   *digest
@@ -108,7 +110,7 @@ func (f *File) Extract(ctx context.Context, dir string) error {
 	if f.NoHistory && !f.digest.native {
 		return withName(f.input, kv.ImportCompacted(ctx, f.path, dir, f.progress))
 	}
-	return withName(f.input, f.digest.extract(ctx, f.path, dir, f.progress))
+	return withName(f.input, f.extract(ctx, dir))
 }
 
 // Close deletes the temporary copy, if there is one.
@@ -125,25 +127,26 @@ func isSnapshot(f io.ReaderAt) bool {
 	return detect(start[:n]) == formatSnapshot
 }
 
-// extract converts the plain snapshot at path, which d describes, to the files of a store in dir.
-func (d *digest) extract(ctx context.Context, path, dir string, progress func(percent int)) error {
+func (f *File) extract(ctx context.Context, dir string) error {
+	d, progress := f.digest, f.progress
 	if !d.native {
-		return kv.Import(ctx, path, dir, progress)
+		return kv.Import(ctx, f.path, dir, progress)
 	}
 	fs := fsys.FromContext(ctx)
 	if err := fsys.CheckSpace(fs, dir, d.size); err != nil {
 		return err
 	}
-	f, err := fs.Open(path)
+	file, err := fs.Open(f.path)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	var in io.Reader = contextReader{ctx, io.NewSectionReader(f, 0, d.size)}
+	defer file.Close()
+	var in io.Reader = contextReader{ctx, io.NewSectionReader(file, 0, d.size)}
 	if progress != nil {
 		in = io.TeeReader(in, &counter{report: func(n int64) { progress(int(100 * n / d.size)) }})
 	}
-	_, err = snapshotv1.Extract(in, storefs.For(fs), dir)
+	header, err := snapshotv1.Extract(in, storefs.For(fs), dir)
+	f.EncryptedBackups = header.EncryptedBackups
 	return err
 }
 

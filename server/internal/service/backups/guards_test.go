@@ -3,6 +3,7 @@ package backups_test
 import (
 	"context"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,11 +17,13 @@ import (
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/restore"
+	"github.com/musterhq/muster/server/internal/salvage"
 	"github.com/musterhq/muster/server/internal/service/backups"
+	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
 func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
-	for _, how := range []string{"backups", "earlier backups", "member", "twice", "re-formed", "re-formed and moved"} {
+	for _, how := range []string{"backups", "earlier backups", "native", "twice", "re-formed", "re-formed and moved"} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			bubble.Loopback(t, func(t testing.TB) {
@@ -59,9 +62,14 @@ func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
 					restoreFrom(from)
 				case "twice":
 					restoreFrom(restore.Member{Dir: cfg.Node.DataDir})
-					fallthrough
-				case "member":
 					restoreFrom(restore.Member{Dir: cfg.Node.DataDir})
+				case "native":
+					opt := salvage.Options{Format: snapshot.Native}
+					_, err = salvage.Stream(c.context(), cfg.Node.DataDir, t.TempDir(), opt, func(file io.Reader) error {
+						restoreFrom(restore.Snapshot{File: file})
+						return nil
+					})
+					c.check(err)
 				default:
 					cfg.Node.DataDir = stale
 					_, err = muster.ForceNew(stale, muster.ForceNewOptions{})
