@@ -31,9 +31,9 @@ type Export struct {
 // exportStream connects an [Export] to the goroutine that writes it.
 type exportStream struct {
 	*io.PipeReader
-	cancel   context.CancelFunc
-	done     chan struct{} // closed when the goroutine ends
-	versions *reorder.Versions
+	cancel context.CancelFunc
+	done   chan struct{} // closed when the goroutine ends
+	remove func() error  // deletes the temporary files
 }
 
 // Read implements [io.Reader].
@@ -44,7 +44,7 @@ func (e *Export) Close() error {
 	e.stream.cancel()
 	_ = e.stream.Close() // closing a pipe never fails
 	<-e.stream.done
-	return e.stream.versions.Close()
+	return e.stream.remove()
 }
 
 // MkdirTemp creates a directory for temporary files in Options.TempDir. The caller must
@@ -88,7 +88,7 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export
 func (s *Store) startExport(ctx context.Context, versions *reorder.Versions) (*Export, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	r, w := io.Pipe()
-	e := &Export{stream: &exportStream{r, cancel, make(chan struct{}), versions}}
+	e := &Export{stream: &exportStream{r, cancel, make(chan struct{}), versions.Close}}
 	prepared := make(chan error, 2) // only the first value is read
 	go func() {
 		err := s.writeExport(ctx, w, versions, func(size, revision int64) { e.Size, e.Revision = size, revision; prepared <- nil })

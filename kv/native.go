@@ -50,10 +50,10 @@ func (s *Store) ExportNative(ctx context.Context, opt NativeOptions) (*Export, e
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r, w := io.Pipe()
-	e.Revision, e.stream = files.Revision, &exportStream{r, cancel, make(chan error, 1)}
+	remove := func() error { return s.opt.FS.RemoveAll(dir) }
+	e.Revision, e.stream = files.Revision, &exportStream{r, cancel, make(chan struct{}), remove}
 	go func() {
 		w.CloseWithError(files.Write(ctx, w))
-		e.stream.done <- s.opt.FS.RemoveAll(dir)
 		close(e.stream.done)
 	}()
 	return e, nil
