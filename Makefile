@@ -354,6 +354,7 @@ bench-lib: ## compare the library with hashicorp/raft and dragonboat
 
 # The command for each file of bench/results.
 measure-large = ./etcd -only large -duration 1m -timeout 4h $(BENCH)
+measure-snapshots = ./etcd -only snapshots -timeout 4h $(BENCH)
 measure-controlplane = ./etcd -only controlplane -rounds 1 $(BENCH)
 measure-rates = ./etcd -only rates -duration 30s $(BENCH)
 measure-delays = ./etcd -only delays -rates 200 -duration 15s $(BENCH)
@@ -365,8 +366,8 @@ measure-requests = ./etcd -only puts,reads,txn,watch,lease -to all -clients 1,10
 measure-costs = ./etcd -only costs -sizes 200000 $(BENCH)
 measure-limits = ./etcd -only memory,lists,failover -warmup 500ms $(BENCH)
 measure-library = ./lib -duration 1500ms
-# The first two are the likeliest to fail: they need a large disk, and the programs of .ci/install.
-RESULTS = large controlplane rates delays idle fill expiry floods requests costs limits library
+# The first three are the likeliest to fail: they need a large disk, and the programs of .ci/install.
+RESULTS = large snapshots controlplane rates delays idle fill expiry floods requests costs limits library
 # New results wait here until all are complete, so that all runs see an unchanged tree.
 MEASURED = bin/bench-results/$(shell git rev-parse --short=8 HEAD)
 

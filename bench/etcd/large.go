@@ -35,12 +35,19 @@ type largeStore struct {
 // large returns the suite that times what an operator does with a large store.
 func (s settings) large() suite {
 	filling := fillTime((s.largeMB + s.largeEtcdMB) / 2)
+	largeStep := func(name string, takes time.Duration, step largeFunc) load {
+		return storeStep("large store: "+name, takes, s.largeSize, step)
+	}
 	return suite{
 		name: "large",
 		about: fmt.Sprintf("3 member processes, values of 10 KB of which %d %% are history, "+
-			"%d updates a second except during the fill and the restore", historyPercent, largeRate),
-		once:    true,
-		prepare: prepareLarge,
+			"%d updates a second except during the fill", historyPercent, largeRate),
+		once: true,
+		prepare: func(_ context.Context, s settings, dir string) error {
+			return s.checkDisk(dir, "-large-mb and -large-etcd-mb", func(sys system) int64 {
+				return int64(sys.largeDisk * float64(s.largeSize(sys.name)))
+			})
+		},
 		write: measure.WriteColumns(measure.Stored, measure.Seconds, measure.P50, measure.P99, measure.Failed,
 			measure.CPUSeconds, measure.Device, measure.MemberPeak, measure.MemberDisk),
 		loads: []load{
@@ -49,7 +56,6 @@ func (s settings) large() suite {
 			largeStep("restart after kill -9", filling/20, onFollower(largeStore.restart)),
 			largeStep("replace a member", filling/10, onFollower(largeStore.replace)),
 			largeStep("save a snapshot", filling/5, onFollower(largeStore.save)),
-			largeStep("restore the snapshot", filling/5, largeStore.restore), // ends the cluster
 		},
 	}
 }
@@ -62,8 +68,8 @@ func (s settings) largeSize(system string) int {
 	return s.largeMB
 }
 
-// prepareLarge returns an error if the disk is too small for the large store. It builds etcdutl if needed.
-func prepareLarge(ctx context.Context, s settings, dir string) error {
+// checkDisk returns an error if the disk is too small for a system. flags names the flags that set the size.
+func (s settings) checkDisk(dir, flags string, megabytes func(system) int64) error {
 	free, err := measure.FreeBytes(dir)
 	if err != nil {
 		return err
@@ -74,23 +80,20 @@ func prepareLarge(ctx context.Context, s settings, dir string) error {
 		if err != nil {
 			return err
 		}
-		if need := int64(sys.largeDisk*float64(s.largeSize(name))) + logsMB; need > free/megabyte {
+		if need := megabytes(sys) + logsMB; need > free/megabyte {
 			return fmt.Errorf("the large store of %s needs about %d MB, but %s has %d MB free; "+
-				"lower -large-mb and -large-etcd-mb, or set -data-dir", name, need, filepath.Dir(dir), free/megabyte)
+				"lower %s, or set -data-dir", name, need, filepath.Dir(dir), free/megabyte, flags)
 		}
 	}
-	if !slices.Contains(s.systems, "etcd") {
-		return nil
-	}
-	return s.buildProgram(ctx, dir, "etcdutl", etcdModule, buildEtcdutl)
+	return nil
 }
 
 // largeFunc measures one step on the large store.
 type largeFunc func(largeStore, context.Context, *measure.Sample) error
 
-func largeStep(name string, takes time.Duration, step largeFunc) load {
+func storeStep(name string, takes time.Duration, megabytes func(system string) int, step largeFunc) load {
 	run := func(ctx context.Context, r *rig, srv *servers, sample *measure.Sample) error {
-		size := r.largeSize(srv.system.name)
+		size := megabytes(srv.system.name)
 		l := largeStore{rig: r, srv: srv, objects: bulkObjects(size)}
 		l.values = l.objects.keys
 		l.objects.keys -= l.values * historyPercent / 100
@@ -98,7 +101,7 @@ func largeStep(name string, takes time.Duration, step largeFunc) load {
 		sample.StoredBytes = int64(size) * megabyte
 		return err
 	}
-	return scenario("large store: "+name, "updates", takes, run)
+	return scenario(name, "updates", takes, run)
 }
 
 func (l largeStore) fill(ctx context.Context, sample *measure.Sample) error {
@@ -235,12 +238,7 @@ func (l largeStore) save(ctx context.Context, m *testproc.Member) error {
 }
 
 // restore deletes the cluster, and measures the time until a single member serves the saved snapshot.
-func (l largeStore) restore(ctx context.Context, sample *measure.Sample) (err error) {
-	if _, err := os.Stat(l.snapshotFile()); err != nil { // -load has left out the earlier steps
-		if err := onFollower(largeStore.save)(l, ctx, sample); err != nil {
-			return err
-		}
-	}
+func (l largeStore) restore(ctx context.Context, sample *measure.Sample, file string) (err error) {
 	for _, m := range l.srv.members {
 		m.Kill()
 		if err := os.RemoveAll(m.Dir); err != nil {
@@ -255,7 +253,7 @@ func (l largeStore) restore(ctx context.Context, sample *measure.Sample) (err er
 	var command measure.Usage
 	sample.Window, err = l.srv.withResources(func() (_ measure.Window, err error) {
 		begin := time.Now()
-		command, err = runToEnd(ctx, &m.Process, l.binaries[sys.restorer], sys.restoreArgs(m, l.snapshotFile()))
+		command, err = runToEnd(ctx, &m.Process, l.binaries[sys.restorer], sys.restoreArgs(m, file))
 		if err == nil {
 			err = l.startAndWait(ctx, m)
 		}

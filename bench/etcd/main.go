@@ -54,8 +54,8 @@ type settings struct {
 	kills      int
 	leases     int
 
-	fillMB, largeMB, largeEtcdMB int // megabytes of values
-	plane                        planeSettings
+	fillMB, largeMB, largeEtcdMB, snapshotMB int // megabytes of values
+	plane                                    planeSettings
 }
 
 // The values of the flag -to.
@@ -69,7 +69,7 @@ func parse(args []string) (settings, error) {
 	var only, load, names, targets, clients, rates, sizes, etcd, etcdutl, muster string
 	f := flag.NewFlagSet("bench-etcd", flag.ContinueOnError)
 	f.StringVar(&only, "only", "puts,reads,txn,watch,lease,memory,rates,delays,idle,fill,expiry,floods,costs,lists,failover",
-		"`suites` to run, separated by commas; large runs only if it is named")
+		"`suites` to run, separated by commas; large and snapshots run only if they are named")
 	f.StringVar(&load, "load", "", "run only the loads whose names contain this `text`")
 	f.StringVar(&names, "systems", "etcd,muster", "`systems` to measure, in the order of the table")
 	f.StringVar(&targets, "to", toLeader+","+toAll, "members that the clients connect to: leader (puts and keep-alives only), all")
@@ -98,7 +98,8 @@ func parse(args []string) (settings, error) {
 	f.IntVar(&s.fillMB, "fill-mb", 1000, "fill: `megabytes` of values")
 	f.IntVar(&s.largeMB, "large-mb", 10_000, "large: `megabytes` of values in muster, with their history")
 	f.IntVar(&s.largeEtcdMB, "large-etcd-mb", 5000, "large: `megabytes` of values in etcd, with their history")
-	f.StringVar(&etcdutl, "etcdutl", "", "large: `program` to run as etcdutl (default: built from the pinned module)")
+	f.IntVar(&s.snapshotMB, "snapshot-mb", 10_000, "snapshots: `megabytes` of values, with their history")
+	f.StringVar(&etcdutl, "etcdutl", "", "snapshots: `program` to run as etcdutl (default: built from the pinned module)")
 	s.plane.addFlags(f)
 	if err := f.Parse(args); err != nil {
 		return s, err
@@ -134,8 +135,8 @@ func parse(args []string) (settings, error) {
 	if min(s.conns, s.keys, s.rounds, s.values, s.listers, s.kills) < 1 || s.maxMemory < 1 {
 		return s, errors.New("-conns, -keys, -rounds, -values, -lists, -kills and -max-memory: want at least 1")
 	}
-	if min(s.leases, s.fillMB) < 1 || min(s.largeMB, s.largeEtcdMB) < 10 {
-		return s, errors.New("-leases and -fill-mb: want at least 1; -large-mb and -large-etcd-mb: want at least 10")
+	if min(s.leases, s.fillMB) < 1 || min(s.largeMB, s.largeEtcdMB, s.snapshotMB) < 10 {
+		return s, errors.New("-leases and -fill-mb: want at least 1; -large-mb, -large-etcd-mb and -snapshot-mb: want at least 10")
 	}
 	if s.plane.nodes < 1 || s.plane.duration <= 0 {
 		return s, errors.New("-nodes and -roll-time: want more than 0")

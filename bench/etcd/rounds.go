@@ -28,6 +28,11 @@ func (s settings) points(u suite, about measure.About) []point {
 	var ps []point
 	for _, l := range u.loads {
 		report := &measure.Report{About: about, Title: l.name, Size: l.cluster.size, Unit: l.unit, Systems: s.systems, Subject: "muster"}
+		if l.only != "" {
+			if report.Systems = []string{l.only}; !slices.Contains(s.systems, l.only) {
+				continue
+			}
+		}
 		if l.clients == nil {
 			l.clients = s.clients
 		}
@@ -78,6 +83,10 @@ func (s settings) measure(ctx context.Context, dir string, u suite, ps []point) 
 
 // measureGroup starts one system, and measures all benchmark cases of the group on it.
 func (s settings) measureGroup(ctx context.Context, dir, system string, round int, group []point) {
+	group = slices.DeleteFunc(slices.Clone(group), func(p point) bool { return p.only != "" && p.only != system })
+	if len(group) == 0 {
+		return
+	}
 	done := 0
 	err := ctx.Err()
 	if err == nil {

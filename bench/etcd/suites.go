@@ -36,6 +36,7 @@ type load struct {
 	clients []int // nil: those of the flag -clients
 	ops     int64 // number of operations to measure; 0: as many as fit into -duration
 	cluster cluster
+	only    string // the one system that has this load; "": all
 	// start prepares a steady load for n clients.
 	start func(ctx context.Context, r *rig, n int) (job, error)
 	// run, if not nil, is called instead of start. It measures the load in its own way, and
@@ -97,6 +98,7 @@ func (s settings) allSuites() []suite {
 		s.failover(),
 		s.controlPlane(),
 		s.large(),
+		s.snapshots(),
 	}
 }
 

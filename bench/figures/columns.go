@@ -20,8 +20,9 @@ func (r results) columnTables() map[string]string {
 		"expiry": columnTable(r.expiry, withRatio, measure.Seconds, measure.P50, measure.P99, measure.Failed),
 		"controlplane": columnTable(r.controlPlane, withRatio,
 			measure.CPUSeconds, measure.Memory, measure.MemberDisk, measure.Device, measure.P50, measure.P99, measure.Failed),
-		"floods": floodTable(r.floods),
-		"large":  largeTable(r.large),
+		"floods":           floodTable(r.floods),
+		"large":            largeTable(r.large),
+		"save and restore": saveTable(r.snapshots),
 	}
 }
 
@@ -70,8 +71,23 @@ func floodTable(reports []*measure.Report) string {
 		columnTable(reports, medians, measure.P50, measure.P99, measure.Failed, measure.Flood, kept, measure.MemberPeak)
 }
 
-// largeTable has no ratios of times, because the two stores differ in size.
+// saveTable has the times of saving and restoring. Some steps exist only for muster.
+func saveTable(reports []*measure.Report) string {
+	cell := func(r *measure.Report, c measure.Column) string {
+		if len(r.Systems) == 1 {
+			return number(r.Median("muster", c.Of))
+		}
+		return withRatio(r, c)
+	}
+	about := reports[0].About
+	return fmt.Sprintf("Both hold %.0f MB of values. This table is from commit %s,\non %d cores of an %s.\n\n",
+		reports[0].Median("muster", measure.Stored.Of), about.Commit, about.CPUs, about.CPU) +
+		columnTable(reports, cell, measure.Seconds, measure.CPUSeconds, measure.MemberPeak)
+}
+
+// largeTable has no ratios of times, because the two stores differ in size. It leaves snapshots to saveTable.
 func largeTable(reports []*measure.Report) string {
+	reports = slices.DeleteFunc(slices.Clone(reports), func(r *measure.Report) bool { return strings.Contains(r.Title, "snapshot") })
 	steady := slices.IndexFunc(reports, func(r *measure.Report) bool { return strings.Contains(r.Title, "steady") })
 	r := reports[steady]
 	disk := measure.Column{Of: func(w measure.Window) float64 { return float64(w.MemberDisk) / float64(w.StoredBytes) }}

@@ -28,7 +28,7 @@ func main() {
 type results struct {
 	requests, costs, limits, library                       []*measure.Report
 	rates, delays, idle, fill, expiry, large, controlPlane []*measure.Report
-	floods                                                 []*measure.Report // its table names its own commit
+	floods, snapshots                                      []*measure.Report // their tables name their own commits
 }
 
 // generate returns the content of each generated file, by name.
@@ -61,7 +61,7 @@ func readResults() (results, error) {
 	for name, reports := range map[string]*[]*measure.Report{
 		"requests": &r.requests, "costs": &r.costs, "limits": &r.limits, "library": &r.library,
 		"rates": &r.rates, "delays": &r.delays, "idle": &r.idle, "fill": &r.fill, "expiry": &r.expiry,
-		"large": &r.large, "controlplane": &r.controlPlane, "floods": &r.floods,
+		"large": &r.large, "controlplane": &r.controlPlane, "floods": &r.floods, "snapshots": &r.snapshots,
 	} {
 		text, err := os.ReadFile("results/" + name + ".json")
 		if err != nil {
@@ -77,7 +77,7 @@ func readResults() (results, error) {
 			if len(report.Failed) > 0 {
 				return r, fmt.Errorf("%s: measurements have failed: %v", name, report.Failed)
 			}
-			if name != "floods" {
+			if name != "floods" && name != "snapshots" {
 				origins[report.About.Commit+" on "+report.About.CPU] = name
 			}
 		}
