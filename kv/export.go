@@ -103,7 +103,9 @@ func (s *Store) startExport(ctx context.Context, versions *reorder.Versions) (*E
 }
 
 // writeExport writes the store to out in etcd's format. It calls prepared before the first write.
-func (s *Store) writeExport(ctx context.Context, out *io.PipeWriter, versions *reorder.Versions, prepared func(size, revision int64)) error {
+func (s *Store) writeExport(
+	ctx context.Context, out *io.PipeWriter, versions *reorder.Versions, prepared func(size, revision int64),
+) error {
 	var w *etcdsnap.Writer
 	var revision int64
 	write := func(ctx context.Context) error {

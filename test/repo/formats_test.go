@@ -45,7 +45,7 @@ var formats = []format{
 	{"commands and records of quotas", "1", "0.4.0", "99587708", "kv/internal/quota", "",
 		"also a part of journal entries, and the bucket `musterQuotas` of a snapshot file"},
 	{"snapshot", "1", "0.1.0", "2f86c49", "internal/storage/snapshot", "manifestVersion", ""},
-	{"snapshot file", "1", "0.1.0", "c6d9fb1", "internal/kvshared/snapshotv1", "version", "of `muster snapshot save`"},
+	{"snapshot file", "1", "0.1.0", "c6d9fb1", "internal/kvshared/snapshotv1", "version", "of `muster snapshot save --format native`"},
 	{"snapshot file", "3.6.0", "0.2.0", "248149f", "internal/kvshared/etcdsnap", "storageVersion",
 		"the second format: etcd's, with its storage version"},
 	{"file of `Node.Backup`", "1", "0.3.0", "b2ea93a", "internal/storage/snapshot", "savedVersion", ""},
