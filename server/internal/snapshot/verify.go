@@ -45,10 +45,11 @@ type digest struct {
 }
 
 func (d *digest) Write(b []byte) (int, error) {
-	d.size, d.tail = d.size+int64(len(b)), append(d.tail, b...)
-	n := max(0, len(d.tail)-ChecksumLen)
-	d.sum.Write(d.tail[:n])
-	d.tail = append(d.tail[:0], d.tail[n:]...)
+	ofB := max(0, len(b)-ChecksumLen)
+	ofTail := max(0, len(d.tail)+len(b)-ChecksumLen) - ofB
+	d.sum.Write(d.tail[:ofTail])
+	d.sum.Write(b[:ofB])
+	d.size, d.tail = d.size+int64(len(b)), append(append(d.tail[:0], d.tail[ofTail:]...), b[ofB:]...)
 	return len(b), nil
 }
 

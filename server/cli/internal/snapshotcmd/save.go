@@ -41,9 +41,8 @@ is not empty is replaced only with --overwrite.
 If FILE ends in .gz, .zst, .zip, .tar, .tar.gz or .tar.zst, it gets that format. If FILE
 is -, the plain snapshot goes to standard output; keep it only if the exit code is 0.
 
-The member prepares the file on its own disk, where it needs up to three times the size
-of all keys and values. A member that is short of space streams the snapshot instead,
-which is slower and needs no space.
+The member sorts all keys and values on its own disk, if three times their size is free.
+Otherwise it reads the values one by one, which is slower and needs no space.
 
 With --format native, the file consists of the store's own tables. It is smaller, and much
 faster to save and restore. etcd can read it only after ` + "`muster snapshot convert`" + `.
