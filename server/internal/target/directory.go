@@ -106,8 +106,7 @@ func resolveLinks(path string) string {
 }
 
 // checkRoot returns an error if the backup directory or its subfolder d.folder is missing, which suggests an unmounted
-// disk. A missing subfolder is accepted if the directory is still the one that was opened: the disk is then still
-// mounted, and the subfolder was only deleted. The error does not wrap fs.ErrNotExist.
+// disk. The error does not wrap fs.ErrNotExist.
 func (d *directory) checkRoot() error {
 	info, err := d.fs.Stat(d.root)
 	switch {
@@ -115,7 +114,7 @@ func (d *directory) checkRoot() error {
 		return unavailable{errors.New("the directory does not exist: create it, or mount its disk")}
 	case err == nil && !info.IsDir():
 		return errors.New("it is a file, not a directory")
-	case err != nil || fsys.SameFile(info, d.opened):
+	case err != nil || d.folder == "" && fsys.SameFile(info, d.opened):
 		return err
 	case d.folder == "":
 		if names, err := d.fs.List(d.root); d.waits && err == nil && len(names) == 0 {

@@ -126,6 +126,8 @@ func TestOnlyOpenWithCreateMakesTheFolder(t *testing.T) {
 	target, err := Open(t.Context(), c, Options{Folder: "a", Create: true})
 	check(t, err)
 	check(t, put(t, target, "a/b/f", nil))
+	check(t, os.RemoveAll(filepath.Join(c.Location, "a")))
+	wantError(t, put(t, target, "a/f", nil), "the folder a is missing")
 	check(t, os.Rename(c.Location, c.Location+".away"))
 	check(t, os.Mkdir(c.Location, 0o700))
 	_, readErr := read(t, target, "a/b/f", 0)

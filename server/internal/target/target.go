@@ -62,8 +62,7 @@ type Options struct {
 	// the directory, so that backups don't end up on the disk below a mount point. Buckets are never created.
 	Create bool
 	// Folder names a folder that the directory must contain. If the directory is a mount point, it still exists
-	// while its disk is not mounted, and only the missing folder shows that. Put creates Folder again only in
-	// the same directory in which Open has found it. Buckets ignore Folder.
+	// while its disk is not mounted, and only the missing folder shows that. Buckets ignore Folder.
 	Folder string
 	// DataDir is the data directory of the member that writes. A target inside of DataDir is refused. If both
 	// are on one file system, Put fails before it uses the last free space.
