@@ -61,17 +61,8 @@ func (d disk) start(ctx context.Context, f func() error) <-chan error {
 	return result
 }
 
-func await(ctx context.Context, result <-chan error) error {
-	select {
-	case err := <-result:
-		return err
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
-// finish is like await, but waits up to cancelGrace longer. So unless the disk hangs, no file changes after
-// the caller has returned.
+// finish waits for the result of a call, until cancelGrace after ctx has ended. So unless the disk hangs, no file
+// changes after the caller has returned.
 func finish(ctx context.Context, result <-chan error) error {
 	select {
 	case err := <-result:
@@ -146,30 +137,10 @@ func (d disk) read(ctx context.Context, open func() (io.ReadCloser, error)) (io.
 		_ = f.Close()
 		return pw.CloseWithError(err)
 	})
-	if err := await(ctx, opened); err != nil {
+	if err := finish(ctx, opened); err != nil {
 		dog.close()
 		return nil, err
 	}
 	dog.pause()
-	return &diskReader{ctx, pr, dog}, nil
-}
-
-type diskReader struct {
-	ctx  context.Context
-	pipe *io.PipeReader
-	dog  *watchdog
-}
-
-func (r *diskReader) Read(p []byte) (int, error) {
-	if err := context.Cause(r.ctx); err != nil { // the pipe breaks only a little later
-		return 0, fmt.Errorf("%w", err)
-	}
-	r.dog.restart()
-	defer r.dog.pause()
-	return r.pipe.Read(p)
-}
-
-func (r *diskReader) Close() error {
-	r.dog.close()
-	return r.pipe.Close()
+	return watchedReader{pr, ctx, dog}, nil
 }

@@ -193,7 +193,7 @@ func (c *call) send(ctx context.Context, req *http.Request, timeout time.Duratio
 		return nil, connectionError{cause(ctx, err)}
 	}
 	dog.pause()
-	resp.Body = responseBody{resp.Body, ctx, dog}
+	resp.Body = responseBody{watchedReader{resp.Body, ctx, dog}}
 	if c.download && (resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusPartialContent) {
 		dog.timeout = c.bucket.timeout
 		return resp, nil
@@ -267,28 +267,14 @@ func (r requestBody) Read(p []byte) (int, error) {
 	return r.ReadCloser.Read(p)
 }
 
-// responseBody wraps the body of an HTTP response. The [watchdog] timer that cancels a stalled request runs only while
-// a read is in progress.
-type responseBody struct {
-	body io.ReadCloser
-	ctx  context.Context
-	dog  *watchdog
-}
+// responseBody is the body of an HTTP response. If it breaks off, the target counts as unavailable.
+type responseBody struct{ watchedReader }
 
 func (r responseBody) Read(p []byte) (n int, err error) {
-	if err = r.ctx.Err(); err == nil { // the transport closes the connection only a little later
-		r.dog.restart()
-		n, err = r.body.Read(p)
-		r.dog.pause()
-	}
+	n, err = r.watchedReader.Read(p)
 	if err == nil || err == io.EOF {
 		return n, err
 	}
 	// The error is not wrapped: a caller would take io.ErrUnexpectedEOF for a file that is too short.
 	return n, cmp.Or[error](context.Cause(r.ctx), unavailable{errors.New("the response keeps breaking off: " + err.Error())})
-}
-
-func (r responseBody) Close() error {
-	defer r.dog.close()
-	return r.body.Close()
 }

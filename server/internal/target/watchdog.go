@@ -3,6 +3,7 @@ package target
 import (
 	"context"
 	"fmt"
+	"io"
 	"time"
 )
 
@@ -36,6 +37,27 @@ func (w *watchdog) pause() { w.timer.Stop() }
 func (w *watchdog) close() {
 	w.timer.Stop()
 	w.cancel(nil)
+}
+
+// watchedReader reads a file or a response. Its watchdog runs only while a read is in progress.
+type watchedReader struct {
+	body io.ReadCloser
+	ctx  context.Context
+	dog  *watchdog
+}
+
+func (r watchedReader) Read(p []byte) (int, error) {
+	if err := context.Cause(r.ctx); err != nil { // the pipe or the connection breaks only a little later
+		return 0, fmt.Errorf("%w", err)
+	}
+	r.dog.restart()
+	defer r.dog.pause()
+	return r.body.Read(p)
+}
+
+func (r watchedReader) Close() error {
+	defer r.dog.close()
+	return r.body.Close()
 }
 
 // reportStall passes err to report if it is a timeout of the target, and returns err. report may be nil.
