@@ -14,8 +14,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/klauspost/compress/zstd"
-
 	"github.com/musterhq/muster/server/internal/target"
 )
 
@@ -212,12 +210,8 @@ func ReadCatalog(ctx context.Context, t target.Target, series string, ids []Cata
 }
 
 func decodeCatalog(file []byte) (c Catalog, ok bool) {
-	z, err := zstd.NewReader(bytes.NewReader(file), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8*window))
-	if err != nil {
-		return c, false
-	}
-	defer z.Close()
-	text, err := io.ReadAll(io.LimitReader(z, maxCatalogBytes)) // this verifies zstd's checksum
-	ok = err == nil && json.Unmarshal(text, &c) == nil && c.Format == catalogVersion
+	d := new(decompressor).open(bytes.NewReader(file))
+	text, err := io.ReadAll(io.LimitReader(d.r, maxCatalogBytes)) // this verifies zstd's checksum
+	ok = cmp.Or(d.err, err) == nil && json.Unmarshal(text, &c) == nil && c.Format == catalogVersion
 	return c, ok
 }

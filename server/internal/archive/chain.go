@@ -193,7 +193,7 @@ func (c *chains) windows() []Window {
 		if l == nil {
 			continue
 		}
-		w := Window{First: fulls[i].point(), Last: c.end(l)}
+		w := Window{First: fulls[i].Point(), Last: c.end(l)}
 		if w.Last.Time.Before(w.First.Time) {
 			w.Last.Time = w.First.Time
 		}

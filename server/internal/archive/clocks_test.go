@@ -122,7 +122,7 @@ func TestTimesAroundARunAYearAheadAreRestored(t *testing.T) {
 				t.Error(err)
 			}
 			wantError(t, c.checkTimes(jumped, returned), "not confirmed")
-			if w := c.series().Windows(); len(w) != 1 || w[0].Last != last.point() {
+			if w := c.series().Windows(); len(w) != 1 || w[0].Last != last.Point() {
 				t.Errorf("the windows are %+v", w)
 			}
 		})

@@ -35,8 +35,6 @@ type Extracted struct {
 	Full    string   `json:"full"`              // name of the full backup
 	Changes int      `json:"changes"`           // number of files of changes
 	Skipped []string `json:"skipped,omitempty"` // errors of damaged files in whose place other files were read
-	// SkippedFiles names, for each element of Skipped, the backup file that the restore could not use.
-	SkippedFiles []string `json:"-"`
 	// Incomplete is set if a revision was requested, and the changes that follow it are missing. The keys are
 	// exact. Leases, users and roles change without a new revision, so they may be in an earlier state.
 	Incomplete bool `json:"incomplete,omitempty"`
@@ -61,7 +59,7 @@ type extraction struct {
 	chains  *chains
 	at      Moment
 	opt     ReadOptions
-	free    freeList[decompressor]
+	buffers decompressor
 	reserve int64 // bytes that must stay free on the disk
 
 	plan    *plan
@@ -120,7 +118,7 @@ func prepare(ctx context.Context, t target.Target, s *Series, at Moment, opt Rea
 	if err := at.check(); err != nil {
 		return nil, err
 	}
-	x := &extraction{target: t, chains: newChains(s), at: at, opt: opt, free: make(freeList[decompressor], 1)}
+	x := &extraction{target: t, chains: newChains(s), at: at, opt: opt}
 	return x, x.choose(ctx)
 }
 
@@ -240,7 +238,7 @@ func (x *extraction) eachEntry(r *reader, visit func(*journal.Entry)) error {
 		visit(en)
 		return nil
 	}
-	_, err := r.decode(x.opt.Keys, x.free, func(d *decoder) error {
+	_, err := r.decode(x.opt.Keys, &x.buffers, func(d *decoder) error {
 		return d.changes(r.file, entry, func(etcdsnap.Change) error { return nil })
 	})
 	return err
@@ -304,7 +302,7 @@ func (x *extraction) result(r *replay) Extracted {
 			fmt.Sprintf("possibly changes of leases, users and roles at revision %d: a gap follows it", out.Revision))
 	}
 	for _, e := range x.skipped {
-		out.Skipped, out.SkippedFiles = append(out.Skipped, e.Error()), append(out.SkippedFiles, e.name)
+		out.Skipped = append(out.Skipped, e.Error())
 	}
 	return out
 }

@@ -41,7 +41,7 @@ func TestRandomMomentsRestoreToTheRecordedState(t *testing.T) {
 				}
 			}
 			last := c.ship()
-			if w := c.series().Windows(); !slices.Equal(w, []Window{{First: first.point(), Last: last.point()}}) {
+			if w := c.series().Windows(); !slices.Equal(w, []Window{{First: first.Point(), Last: last.Point()}}) {
 				t.Fatalf("the windows are %+v; want one from %s to %s", w, first.Name, last.Name)
 			}
 			c.restores(Moment{}, c.last())
@@ -222,7 +222,7 @@ func TestDamagedAndMissingFilesAreBypassed(t *testing.T) {
 			spoil(c.folder, short)
 			got, digest, err := c.extract(listed, Moment{})
 			if err != nil || digest != c.last().digest || got.Full != older.Name || got.Changes != 3 ||
-				!slices.Equal(got.SkippedFiles, []string{newer.Name, short.Name}) || !strings.Contains(got.Skipped[0], newer.Name) {
+				len(got.Skipped) != 2 || !strings.Contains(got.Skipped[0], newer.Name) || !strings.Contains(got.Skipped[1], short.Name) {
 				t.Fatalf("got %+v, %v; want a restore from %s, %s and %s", got, err, older.Name, long.Name, overlapping.Name)
 			}
 

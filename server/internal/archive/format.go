@@ -187,24 +187,3 @@ func (r *reader) clocks() Clocks {
 	flags, other := trailer[summaryLen-1], time.Duration(binary.BigEndian.Uint64(trailer))
 	return Clocks{Compared: flags&flagCompared != 0, Confirmed: flags&flagConfirmed != 0, Other: other}
 }
-
-// freeList keeps a few large objects for reuse. A sync.Pool would lose them, because a busy member
-// runs several garbage collections between two files.
-type freeList[T any] chan *T
-
-// get returns an object for reuse, or nil if there is none.
-func (l freeList[T]) get() *T {
-	select {
-	case v := <-l:
-		return v
-	default:
-		return nil
-	}
-}
-
-func (l freeList[T]) put(v *T) {
-	select {
-	case l <- v:
-	default:
-	}
-}

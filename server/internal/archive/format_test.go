@@ -42,7 +42,7 @@ func ignore[T any](T) error { return nil }
 func readAll(src io.Reader, f File, keys *Keys) error {
 	r, err := newReader(context.Background(), src, f)
 	if err == nil {
-		_, err = r.decode(keys, nil, func(d *decoder) error {
+		_, err = r.decode(keys, new(decompressor), func(d *decoder) error {
 			if f.Full {
 				return d.full(f, ignore, ignore)
 			}
@@ -318,7 +318,7 @@ func FuzzRecords(f *testing.F) {
 	}
 	eachGoldenFile(f, func(file File, content []byte) {
 		r := must(newReader(f.Context(), bytes.NewReader(content), file))
-		must(r.decode(nil, nil, func(d *decoder) error { f.Add(must(io.ReadAll(d.r))); return nil }))
+		must(r.decode(nil, new(decompressor), func(d *decoder) error { f.Add(must(io.ReadAll(d.r))); return nil }))
 	})
 	f.Fuzz(func(t *testing.T, body []byte) {
 		if once := recode(body); once != nil && !bytes.Equal(recode(once), once) {

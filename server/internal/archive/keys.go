@@ -21,7 +21,8 @@ const (
 	maxRecipients = 100
 )
 
-func hasPrivateKey(text string) bool { return strings.Contains(strings.ToUpper(text), privatePrefix) }
+// HasPrivateKey reports whether text contains a private key of age, which must not appear in a message.
+func HasPrivateKey(text string) bool { return strings.Contains(strings.ToUpper(text), privatePrefix) }
 
 // CheckRecipients returns an error unless all are public keys of age. It never quotes a private key.
 func CheckRecipients(recipients []string) error {
@@ -59,7 +60,7 @@ func parseRecipients(keys []string) ([]age.Recipient, error) {
 // describeBadRecipient says why key is not a public key.
 func describeBadRecipient(key string) string {
 	switch {
-	case hasPrivateKey(key):
+	case HasPrivateKey(key):
 		return "is a private key; keep it secret, and give its public key, which begins with age1"
 	case strings.HasPrefix(key, publicPrefix):
 		return "is mistyped or incomplete, or needs a plugin of age, which muster does not run"
@@ -79,7 +80,7 @@ func ReadKeys(paths ...string) (*Keys, error) {
 		text, err := textfile.ReadSettings(path)
 		switch {
 		case err == nil:
-		case hasPrivateKey(path):
+		case HasPrivateKey(path):
 			return nil, errors.New("give the name of the file that has the private key, not the key itself")
 		case CheckRecipients([]string{path}) == nil:
 			return nil, errors.New("a public key can't decrypt backups; give the file that has the private key")

@@ -76,7 +76,7 @@ func (x *extraction) locate(ctx context.Context) error {
 		return err
 	}
 	if l.last.Position.Seq < p.full.To.Seq {
-		l.last = p.full.point()
+		l.last = p.full.Point()
 	}
 	if d := max(l.doubt(), l.disorder(ctx)); d > 0 {
 		low, high := x.chains.series.revisionsAround(x.at.Time, d)

@@ -46,7 +46,7 @@ func Log(ctx context.Context, t target.Target, s *Series, opt LogOptions) error 
 	if err := opt.locateLimits(ctx, t, s); err != nil {
 		return err
 	}
-	l := &logReader{target: t, opt: opt, free: make(freeList[decompressor], 1), failed: map[string]bool{}}
+	l := &logReader{target: t, opt: opt, failed: map[string]bool{}}
 	l.list(s)
 	l.seek()
 	for {
@@ -93,9 +93,9 @@ func (opt *LogOptions) locateLimits(ctx context.Context, t target.Target, s *Ser
 
 // logReader holds the state of one call of [Log].
 type logReader struct {
-	target target.Target
-	opt    LogOptions
-	free   freeList[decompressor]
+	target  target.Target
+	opt     LogOptions
+	buffers decompressor
 
 	chains  *chains
 	known   *Series  // includes the files that the catalog lists, but the target lacks
@@ -119,18 +119,18 @@ func (l *logReader) list(s *Series) {
 func (l *logReader) seek() {
 	fulls, changes := l.known.Fulls, slices.DeleteFunc(slices.Clone(l.known.Changes), File.Empty)
 	if len(fulls) > 0 {
-		l.at = fulls[0].point()
+		l.at = fulls[0].Point()
 	}
 	if len(changes) > 0 && (len(fulls) == 0 || changes[0].From.Seq < l.at.Position.Seq) {
 		l.at = Point{Position: changes[0].From} // a name doesn't show the revision and the time at its start
 	}
 	// A file can have entries that are later than its Time, so the last file before the moment is read too.
-	for f := l.next(l.at.Position); f != nil && l.early(f.point()); {
+	for f := l.next(l.at.Position); f != nil && l.early(f.Point()); {
 		following := l.next(f.To)
-		if following == nil || !l.early(following.point()) {
+		if following == nil || !l.early(following.Point()) {
 			break
 		}
-		l.at, f = f.point(), following
+		l.at, f = f.Point(), following
 		l.dropFinished()
 	}
 }
@@ -286,7 +286,7 @@ func (l *logReader) readPart(part *reader, verify func() error) error {
 		streaming = true
 		return report()
 	}
-	_, err := part.decode(l.opt.Keys, l.free, func(d *decoder) error { return d.changes(part.file, entry, change) })
+	_, err := part.decode(l.opt.Keys, &l.buffers, func(d *decoder) error { return d.changes(part.file, entry, change) })
 	switch {
 	case err != nil && streaming: // no other file can continue in the middle of an entry, so err is not wrapped
 		return fmt.Errorf("the list ends within revision %d: %s", l.at.Revision, err.Error())

@@ -45,8 +45,8 @@ func (f File) nameIn(series string) string {
 // Empty reports whether f is a file of changes without entries.
 func (f File) Empty() bool { return !f.Full && f.From == f.To }
 
-// point returns the restore point at the end of f.
-func (f File) point() Point { return Point{Position: f.To, Revision: f.Revision, Time: f.Time} }
+// Point returns the restore point at the end of f.
+func (f File) Point() Point { return Point{Position: f.To, Revision: f.Revision, Time: f.Time} }
 
 // ParseName returns the backup file with this name, which is relative to the target, and the name of its series. ok is
 // false unless muster could have written exactly this name.

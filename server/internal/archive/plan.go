@@ -114,7 +114,7 @@ func (c *chains) lastFileBefore(at Moment) *File {
 // revision. It also returns a function that reports whether a sequence of files with a given end goes far enough for
 // that restore.
 func (c *chains) searchFor(at Moment) (s search, reached func(Point) bool) {
-	s.begins = func(full *File) bool { return at.compare(full.point()) >= 0 }
+	s.begins = func(full *File) bool { return at.compare(full.Point()) >= 0 }
 	reached = func(p Point) bool { return at.compare(p) <= 0 }
 	switch {
 	case !at.Time.IsZero():
@@ -150,7 +150,7 @@ func lastSeqBefore(files []File, t time.Time) (seq uint64) {
 func (c *chains) newest() (p Point) {
 	for f := range c.series.All {
 		if cmp.Or(cmp.Compare(f.To.Seq, p.Position.Seq), f.Time.Compare(p.Time)) > 0 {
-			p = f.point()
+			p = f.Point()
 		}
 	}
 	return p

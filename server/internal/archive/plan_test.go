@@ -61,7 +61,7 @@ func TestAMomentHasAPlanIfAndOnlyIfItIsInAWindow(t *testing.T) {
 				continue
 			}
 			for _, f := range s.Fulls {
-				if compareFiles(f, *p.full) > 0 && at.compare(f.point()) >= 0 {
+				if compareFiles(f, *p.full) > 0 && at.compare(f.Point()) >= 0 {
 					t.Fatalf("seed %d: %+v begins with %s, not with %s", seed, at, p.full.Name, f.Name)
 				}
 			}

@@ -158,18 +158,13 @@ func (r *reader) payload(keys *Keys) (io.Reader, error) {
 }
 
 // decode calls read with a decoder of the backup file's records, and verifies the file. read sees data before it is
-// verified, so the caller must discard the effects of read if decode fails. free may be nil.
-func (r *reader) decode(keys *Keys, free freeList[decompressor], read func(*decoder) error) (Summary, error) {
+// verified, so the caller must discard the effects of read if decode fails.
+func (r *reader) decode(keys *Keys, z *decompressor, read func(*decoder) error) (Summary, error) {
 	payload, err := r.payload(keys)
 	if err != nil {
 		return Summary{}, err
 	}
-	z, err := newDecompressor(free)
-	if err != nil {
-		return Summary{}, err
-	}
-	defer z.release(free)
-	d := &decoder{r: z.records, err: z.zstd.Reset(payload)}
+	d := z.open(payload)
 	readErr := read(d)
 	if errors.Is(readErr, syscall.ENOSPC) {
 		return Summary{}, readErr
@@ -187,23 +182,19 @@ func (r *reader) decode(keys *Keys, free freeList[decompressor], read func(*deco
 	return summary, nil
 }
 
-// decompressor holds the buffers with which the body of one backup file is read. There is no global free list of
-// decompressors, because each contains a channel, and tests in virtual time must not share channels.
+// decompressor holds the buffers with which backup files are read, one at a time. The zero value is ready for use.
+// None is kept globally, because each contains a channel, and tests in virtual time must not share channels.
 type decompressor struct {
 	zstd    *zstd.Decoder
 	records *bufio.Reader
 }
 
-func newDecompressor(free freeList[decompressor]) (*decompressor, error) {
-	if z := free.get(); z != nil {
-		return z, nil
+// open returns a decoder of the compressed records in payload. It is valid until the next call.
+func (z *decompressor) open(payload io.Reader) *decoder {
+	if z.zstd == nil { // NewReader can't fail: the options are constant
+		z.zstd, _ = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8*window))
+		z.records = bufio.NewReaderSize(nil, 32<<10)
 	}
-	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8*window))
-	return &decompressor{zstd: z, records: bufio.NewReaderSize(z, 32<<10)}, err
-}
-
-func (z *decompressor) release(free freeList[decompressor]) {
-	_ = z.zstd.Reset(nil) // fails only after Close
 	z.records.Reset(z.zstd)
-	free.put(z)
+	return &decoder{r: z.records, err: z.zstd.Reset(payload)}
 }

@@ -38,12 +38,12 @@ func (r *replay) fill(ctx context.Context, l journal.Loader) error {
 	full := r.plan.full
 	err := readFile(ctx, r.target, full, func(src *reader) (err error) {
 		src.progress = progress
-		r.summary, err = src.decode(r.opt.Keys, r.free, func(d *decoder) error {
+		r.summary, err = src.decode(r.opt.Keys, &r.buffers, func(d *decoder) error {
 			return d.full(*full, l.Begin, func(c etcdsnap.Change) error { return r.load(c, l.Version) })
 		})
 		return err
 	})
-	r.point = full.point()
+	r.point = full.Point()
 	for ; err == nil && !r.passed && r.files < len(r.plan.changes); r.files++ {
 		err = readFile(ctx, ahead, r.plan.changes[r.files].file, func(src *reader) error {
 			src.progress = progress
@@ -92,7 +92,7 @@ func (r *replay) applyChanges(src *reader) error {
 		}
 		return r.load(c, r.loader.Change)
 	}
-	_, err := src.decode(r.opt.Keys, r.free, func(d *decoder) error { return d.changes(src.file, entry, change) })
+	_, err := src.decode(r.opt.Keys, &r.buffers, func(d *decoder) error { return d.changes(src.file, entry, change) })
 	if err == nil && (r.passed || r.plan.at.Seq == r.point.Position.Seq) {
 		return errStop
 	}

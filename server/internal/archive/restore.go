@@ -25,9 +25,9 @@ func Predict(ctx context.Context, t target.Target, s *Series, at Moment, opt Rea
 // an entry after the requested time, or if a file turns out to be damaged. The restore then starts again.
 func (x *extraction) predict(ctx context.Context) (Point, error) {
 	for {
-		r, last := &replay{extraction: x, point: x.plan.full.point()}, x.plan.changes
+		r, last := &replay{extraction: x, point: x.plan.full.Point()}, x.plan.changes
 		if n := len(last); n > 2 {
-			r.point, last = last[n-3].file.point(), last[n-2:]
+			r.point, last = last[n-3].file.Point(), last[n-2:]
 		}
 		var err error
 		for i := 0; i < len(last) && err == nil && !r.passed; i++ {
@@ -41,10 +41,6 @@ func (x *extraction) predict(ctx context.Context) (Point, error) {
 		}
 	}
 }
-
-// ScratchPrefix begins the names of the directories that [Verify] creates. A process that is killed
-// leaves its directory behind.
-const ScratchPrefix = "verify-backup-"
 
 // Verified is the result of [Verify].
 type Verified struct {
@@ -66,7 +62,7 @@ func Verify(
 		return Verified{}, err
 	}
 	fs := fsys.FromContext(ctx)
-	dir, err := fsys.MkdirTemp(fs, scratch, ScratchPrefix)
+	dir, err := fsys.MkdirTemp(fs, scratch, "verify-backup-")
 	if err != nil {
 		return Verified{}, fmt.Errorf("create a scratch directory: %w", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"filippo.io/age"
@@ -203,14 +204,15 @@ type compressor struct {
 	full          bool
 }
 
-// compressors holds an idle compressor for full backups (true), and one for files of changes.
-var compressors = map[bool]freeList[compressor]{true: make(freeList[compressor], 1), false: make(freeList[compressor], 1)}
+// compressors holds an idle compressor for full backups (true), and one for files of changes. A sync.Pool would lose
+// them, because a busy member runs several garbage collections between two files.
+var compressors = map[bool]*atomic.Pointer[compressor]{true: {}, false: {}}
 
 // newCompressor returns a compressor for a full backup or for a file of changes. Full backups get a more expensive
 // setting, which also shrinks data without repeated strings, such as base64. Changes don't, because the extra CPU time
 // would slow down the cluster's writes.
 func newCompressor(full bool) (*compressor, error) {
-	if c := compressors[full].get(); c != nil {
+	if c := compressors[full].Swap(nil); c != nil {
 		return c, nil
 	}
 	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
@@ -223,7 +225,7 @@ func (c *compressor) release() {
 	c.zstd.Reset(nil)
 	c.records.Reset(c.zstd)
 	c.file.Reset(nil)
-	compressors[c.full].put(c)
+	compressors[c.full].Store(c)
 }
 
 // writeFile writes the header, the body and the trailer of a backup file to w.

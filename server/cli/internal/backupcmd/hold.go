@@ -32,15 +32,11 @@ A hold ` + usage.EndsWayBack("0.4.0") + `.`,
 		Args: usage.Args(1, 1),
 	}
 	source := (&backupsource.Source{Process: p, Flags: cmd.Flags()}).WithKeys().WithMoment().WithScratch()
-	return longCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
+	return sourceCommand(source, cmd, func(ctx context.Context, s *session.Session, args []string) error {
 		h := archive.Hold{Name: args[0]}
 		if err := backups.CheckHoldName(h.Name); err != nil {
 			return exit.Usagef("%w", err)
 		}
-		if err := source.Parse(); err != nil {
-			return err
-		}
-		defer source.Close()
 		var err error
 		if len(source.MomentFlags()) == 0 {
 			err = backUpForHold(ctx, p, s, h.Name)

@@ -197,7 +197,7 @@ func readRecipients(values []string) (keys []string, _ error) {
 		return nil, errors.New("want public keys, or only the word none")
 	}
 	for _, value := range values {
-		if _, err := os.Stat(value); err != nil && (strings.HasPrefix(value, "age1") || backupsource.IsPrivateKey(value)) {
+		if _, err := os.Stat(value); err != nil && (strings.HasPrefix(value, "age1") || archive.HasPrivateKey(value)) {
 			keys = append(keys, value)
 			continue
 		}

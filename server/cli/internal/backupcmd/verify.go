@@ -69,7 +69,9 @@ missing or unreadable, or if there is a gap. It can't know whether the backups a
 				return v.compareWithCluster(ctx, s, source)
 			})
 		}
-		if err != nil {
+		if errors.Is(err, archive.ErrDamaged) || errors.Is(err, archive.ErrNoRestorePoint) {
+			v.failed("%v", err) // the cause is in the backups, and not on this machine
+		} else if err != nil {
 			return err
 		}
 		err = statusError(st)
@@ -132,11 +134,6 @@ func verifyInCluster(ctx context.Context, p *process.Process, s *session.Session
 	return st, nil
 }
 
-// isUnrestorable reports whether a restore has failed because of the backups, and not because of this machine.
-func isUnrestorable(err error) bool {
-	return errors.Is(err, archive.ErrDamaged) || errors.Is(err, archive.ErrNoRestorePoint)
-}
-
 func (v *verification) noteRestored(r archive.Verified) {
 	r.Series = v.Series
 	v.Restored = &r
@@ -150,15 +147,6 @@ func (v *verification) noteRestored(r archive.Verified) {
 // compareWithCluster restores the newest backed-up state on this machine, and compares it with the cluster. If the
 // cluster has compacted its history since, it compares the newest full backup with its recorded hash.
 func (v *verification) compareWithCluster(ctx context.Context, s *session.Session, b *backupsource.Source) error {
-	err := v.compareHashes(ctx, s, b)
-	if isUnrestorable(err) {
-		v.failed("%v", err)
-		return nil
-	}
-	return err
-}
-
-func (v *verification) compareHashes(ctx context.Context, s *session.Session, b *backupsource.Source) error {
 	if err := b.Open(ctx, s); err != nil {
 		return err
 	}

@@ -46,8 +46,6 @@ func (v *verification) checkTarget(ctx context.Context, b *backupsource.Source) 
 	switch {
 	case errors.Is(err, archive.ErrNoKey) && b.Keys == nil:
 		v.passed("only checksums, because the backups are encrypted; with --identity FILE, they are restored too")
-	case isUnrestorable(err):
-		v.failed("%v", err)
 	case err != nil:
 		return err
 	default:

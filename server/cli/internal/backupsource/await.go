@@ -14,7 +14,6 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/session"
 	"github.com/musterhq/muster/server/cli/internal/undo"
 	"github.com/musterhq/muster/server/internal/archive"
-	"github.com/musterhq/muster/server/internal/service/backups"
 )
 
 // OpenCurrent is like Open, but also lets the cluster upload the changes that are not backed up yet. It returns the
@@ -136,7 +135,11 @@ func (b *Source) compareClock(cluster, before, after time.Time) {
 	lead := max(before.Sub(cluster), 0) + min(after.Sub(cluster), 0)
 	if lead.Abs() > maxClockDifference && b.clockLead == 0 {
 		b.clockLead = lead
-		output.Printf(b.Process.Err, "warning: this machine's clock is %s the cluster's, by which backups record times\n",
-			backups.DescribeLead(lead))
+		direction := "ahead of"
+		if lead < 0 {
+			direction = "behind"
+		}
+		output.Printf(b.Process.Err, "warning: this machine's clock is %v %s the cluster's, by which backups record times\n",
+			lead.Abs().Round(time.Second), direction)
 	}
 }

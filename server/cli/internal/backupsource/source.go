@@ -11,10 +11,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
+	"golang.org/x/time/rate"
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/shell"
@@ -139,7 +139,7 @@ func (b *Source) Parse() (err error) {
 	if file := b.Process.Env[IdentityVariable]; file != "" && len(b.identities) == 0 && b.Flags.Lookup("identity") != nil {
 		b.identities = []string{file}
 	}
-	if slices.ContainsFunc(b.identities, IsPrivateKey) {
+	if slices.ContainsFunc(b.identities, archive.HasPrivateKey) {
 		return exit.Usagef("--identity and %s take the name of a file, not the key itself", IdentityVariable)
 	}
 	if len(b.identities) > 0 {
@@ -313,21 +313,10 @@ func (b *Source) errSeveralSeries(all []*archive.Series) error {
 // readOptions returns the options for reading the backup storage directly. With them, the command waits and retries
 // while the storage is unavailable.
 func readOptions(p *process.Process) target.Options {
-	var mu sync.Mutex // several files may be read at a time
-	var last time.Time
+	notices := &rate.Sometimes{Interval: time.Second / 2} // several files may be read at a time
 	return target.Options{Wait: func(message string) {
-		mu.Lock()
-		defer mu.Unlock()
-		if time.Since(last) >= time.Second/2 {
-			last = time.Now()
-			output.Printf(p.Err, "%s\n", message)
-		}
+		notices.Do(func() { output.Printf(p.Err, "%s\n", message) })
 	}}
-}
-
-// IsPrivateKey reports whether text contains a private key of age, which must not appear in a message.
-func IsPrivateKey(text string) bool {
-	return strings.Contains(strings.ToUpper(text), "AGE-SECRET-KEY-")
 }
 
 // explainTarget returns err, the error of looking for backups in c. If c has another of muster's formats, the result

@@ -1,6 +1,7 @@
 package undo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -209,12 +210,7 @@ func (a *applier) omitModified(ctx context.Context, steps []*Step, resp *pb.TxnR
 }
 
 // firstKey returns the first key of a response, or nil.
-func firstKey(resp *pb.RangeResponse) *mvccpb.KeyValue {
-	if kvs := resp.GetKvs(); len(kvs) > 0 {
-		return kvs[0]
-	}
-	return nil
-}
+func firstKey(resp *pb.RangeResponse) *mvccpb.KeyValue { return cmp.Or(resp.GetKvs()...) }
 
 // omitEndedLeases checks the leases of the steps again, and returns the steps that can still be written.
 // If all leases still exist, it returns refusal, the error of the transaction.

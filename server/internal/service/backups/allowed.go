@@ -3,8 +3,6 @@ package backups
 import (
 	"context"
 
-	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/target"
@@ -20,14 +18,6 @@ func (s *backups) openTarget(ctx context.Context, c target.Config, opt target.Op
 
 // open is a variable so that tests can have buckets in virtual time.
 var open = target.Open
-
-// whyNotAllowed returns a reason if this member's configuration doesn't allow the backup target c.
-func (s *backups) whyNotAllowed(c target.Config) []event.Reason {
-	if err := s.allowed.Check(c); err != nil {
-		return []event.Reason{diagnose.BackupNotAllowed(s.Node.Status().Self.Name, err.Error())}
-	}
-	return nil
-}
 
 // warnOfUnpinnedCredentials logs a warning if the cluster's settings could send this member's credentials anywhere.
 func (s *backups) warnOfUnpinnedCredentials(ctx context.Context) {

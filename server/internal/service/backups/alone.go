@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
@@ -63,7 +62,7 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 			continue
 		}
 		began := time.Now()
-		err := s.untilChange(ctx, st, func(ctx context.Context) error {
+		err := s.runWhile(ctx, func(now *state) bool { return now.version == st.version }, func(ctx context.Context) error {
 			_, err := s.saveAlone(ctx, func(restorable bool) bool { return !restorable && mayTakeFull && s.readOnly() })
 			return err
 		})
@@ -74,19 +73,6 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 			retry.failed(max(time.Second, time.Since(began)), max(10*time.Second, time.Since(began)))
 		}
 	}
-}
-
-// untilChange calls work with a context that ends when the backup record is no longer st.
-func (s *backups) untilChange(ctx context.Context, st *state, work func(context.Context) error) error {
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	watching.Go(func() {
-		s.awaitChange(ctx, st, service.NoTimeout)
-		cancel()
-	})
-	return work(ctx)
 }
 
 // saveAtStop saves the changes that this member has applied, which include all that it has acknowledged. It can't leave
@@ -236,7 +222,7 @@ func (u *uploader) shipRest(
 	idle := !r.LastFile.IsZero() // only the record knows for how long nothing has changed
 	for _, f := range s.Changes {
 		if seq := end.Position.Seq; f.From.Seq <= seq && (f.To.Seq > seq || f.To.Seq == seq && !f.Time.Before(end.Time)) {
-			end, idle = endOf(f), false
+			end, idle = f.Point(), false
 		}
 	}
 	for ; u.policy.maxLoss > 0 && (end.Position != j.End || idle); idle = false {
@@ -245,7 +231,7 @@ func (u *uploader) shipRest(
 			return end, err
 		}
 		s.Add(f)
-		end = endOf(f)
+		end = f.Point()
 		u.Log.Info("this member has shipped its last changes itself", "file", f.Name, "revision", f.Revision)
 	}
 	return end, nil
@@ -261,8 +247,4 @@ func (u *uploader) takeUnrecordedFull(ctx context.Context, v journal.View, at ti
 		return nil, errors.Join(err, u.target.Delete(ctx, file.Name))
 	}
 	return &taken.Full, err
-}
-
-func endOf(f archive.File) archive.Point {
-	return archive.Point{Position: f.To, Revision: f.Revision, Time: f.Time}
 }

@@ -125,8 +125,3 @@ func essentials(c archive.Catalog) (files []archive.CatalogEntry) {
 	}
 	return files
 }
-
-// readSeries is like archive.ReadSeries, with this uploader's catalog.
-func (u *uploader) readSeries(ctx context.Context) (*archive.Series, error) {
-	return archive.ReadSeriesWith(ctx, u.target, u.series, u.catalog.current())
-}

@@ -126,12 +126,6 @@ func (r remote) listInPages(ctx context.Context) (Listing, error) {
 // for another timeout, in which the cluster can choose a new uploader.
 func (c Client) Target(timeout time.Duration) target.Target { return remote{c.Admin, timeout} }
 
-// page is a part of the list of backup files.
-type page struct {
-	Files []target.File `json:"files"`
-	More  bool          `json:"more"`
-}
-
 // chunk is a part of a backup file.
 type chunk struct {
 	Data    []byte `json:"data"`
@@ -194,7 +188,7 @@ func getWithin[Response any](ctx context.Context, r remote, path string, query u
 
 func (r remote) List(ctx context.Context, folder string) (files []target.File, err error) {
 	for after := ""; ; after = files[len(files)-1].Name {
-		p, err := getRetrying[page](ctx, r, "/v1/backup/files", url.Values{"folder": {folder}, "after": {after}})
+		p, err := getRetrying[target.Page](ctx, r, "/v1/backup/files", url.Values{"folder": {folder}, "after": {after}})
 		if files = append(files, p.Files...); err != nil || !p.More || len(p.Files) == 0 {
 			return files, err
 		}
@@ -205,7 +199,7 @@ func (r remote) List(ctx context.Context, folder string) (files []target.File, e
 func (r remote) ReadDir(ctx context.Context, folder, after string, limit int) (out target.Page, _ error) {
 	for {
 		query := url.Values{"folder": {folder}, "after": {after}, "limit": {strconv.Itoa(cmp.Or(limit, 1000))}}
-		p, err := getRetrying[page](ctx, r, "/v1/backup/files", query)
+		p, err := getRetrying[target.Page](ctx, r, "/v1/backup/files", query)
 		if out.Files, out.More = append(out.Files, p.Files...), p.More; err != nil || limit > 0 || !p.More || len(p.Files) == 0 {
 			return out, err
 		}

@@ -85,11 +85,3 @@ func (s *backups) notesOnClocks() []string {
 	return []string{fmt.Sprintf("the clock of %s has jumped, or differs from another member's, by %v: "+
 		"--at refuses the times around changes, but --at-revision works", s.Node.Status().Self.Name, d.Abs().Round(time.Second))}
 }
-
-// DescribeLead returns a text such as "5s ahead of" or "1h0m0s behind".
-func DescribeLead(lead time.Duration) string {
-	if lead = lead.Round(time.Second); lead < 0 {
-		return fmt.Sprint(-lead, " behind")
-	}
-	return fmt.Sprint(lead, " ahead of")
-}

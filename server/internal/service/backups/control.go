@@ -212,7 +212,8 @@ func (s *backups) serveOff(ctx context.Context, _ *http.Request) (any, error) {
 	err := s.updateWhileOn(ctx, func(e *edit) {
 		e.On, e.Configured, e.Uploader, e.Failures = false, false, 0, nil
 		e.Epoch++
-		e.failJobs(errOff)
+		e.NowJob.end(e.NowJob.Requested, "", errOff)
+		e.VerifyJob.end(e.VerifyJob.Requested, "", errOff)
 	})
 	if errors.Is(err, errOff) {
 		return admin.Done{Done: "backups were off already"}, nil
@@ -231,12 +232,6 @@ func (s *backups) serveShip(ctx context.Context, _ *http.Request) (any, error) {
 	}
 	_, err := ask[any](ctx, s, uploader, request{Flush: true})
 	return admin.Done{Done: "a shipment was attempted"}, err
-}
-
-// failJobs ends all requested backups and verifications with an error.
-func (r *backupRecord) failJobs(err error) {
-	r.NowJob.end(r.NowJob.Requested, "", err)
-	r.VerifyJob.end(r.VerifyJob.Requested, "", err)
 }
 
 func (s *backups) serveDismiss(ctx context.Context, _ *http.Request) (any, error) {

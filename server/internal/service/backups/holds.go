@@ -87,7 +87,7 @@ func (s *backups) hold(ctx context.Context, h archive.Hold) (Held, error) {
 	}
 	held := Held{Done: fmt.Sprintf("revision %d is held as %s", h.Revision, h.Name), Hold: h}
 	err := u.catalog.exclusive.do(ctx, func() error {
-		series, err := u.readSeries(ctx)
+		series, err := archive.ReadSeriesWith(ctx, u.target, u.series, u.catalog.current())
 		if err == nil {
 			err = series.CheckHold(h)
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -131,24 +130,14 @@ const (
 // forEach calls do with the numbers from 0 to n-1, several at a time. It stops at the first error. If limited is set,
 // it also stops after stepTime, and the next pass then follows at once.
 func (m *maintainer) forEach(ctx context.Context, n int, limited bool, do func(context.Context, int) error) error {
-	group, ctx := errgroup.WithContext(ctx)
-	began := time.Now()
-	var taken atomic.Int64
-	for range min(n, parallelFiles) {
-		group.Go(func() (err error) {
-			for err == nil && (!limited || time.Since(began) < stepTime) {
-				i := int(taken.Add(1)) - 1
-				if i >= n {
-					break
-				}
-				err = cmp.Or(do(ctx, i), ctx.Err())
-			}
-			return err
-		})
+	group, running := errgroup.WithContext(ctx)
+	group.SetLimit(parallelFiles)
+	for i, began := 0, time.Now(); i < n && running.Err() == nil; i++ {
+		if limited && time.Since(began) >= stepTime {
+			m.passWithin(0)
+			break
+		}
+		group.Go(func() error { return do(running, i) })
 	}
-	err := group.Wait()
-	if err == nil && int(taken.Load()) < n {
-		m.passWithin(0)
-	}
-	return err
+	return cmp.Or(group.Wait(), ctx.Err())
 }

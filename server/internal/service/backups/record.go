@@ -117,12 +117,7 @@ type full struct {
 }
 
 // newest returns the newest full backup that is not known to be damaged, or nil.
-func (r *backupRecord) newest() *full {
-	if r.Uploaded != nil {
-		return r.Uploaded
-	}
-	return r.Verified
-}
+func (r *backupRecord) newest() *full { return cmp.Or(r.Uploaded, r.Verified) }
 
 // endsGap reports whether the full backup f, which may be nil, was taken after the last period whose changes were not
 // uploaded.

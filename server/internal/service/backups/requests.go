@@ -31,7 +31,7 @@ type request struct {
 	Disk  bool          `json:"disk,omitempty"`  // diskID
 	Hold  *archive.Hold `json:"hold,omitempty"`  // Held
 	List  bool          `json:"list,omitempty"`  // Listing
-	Files *filesRequest `json:"files,omitempty"` // page
+	Files *filesRequest `json:"files,omitempty"` // target.Page
 	File  *fileRequest  `json:"file,omitempty"`  // chunk
 
 	TaskCodes  bool `json:"task_codes,omitempty"`  // null; a release without the codes refuses the request
@@ -166,8 +166,7 @@ func (s *backups) listing(ctx context.Context) (l Listing, err error) {
 	return l, err
 }
 
-func readPage(ctx context.Context, t target.Target, series string, req *filesRequest) (_ page, err error) {
-	var p target.Page
+func readPage(ctx context.Context, t target.Target, series string, req *filesRequest) (p target.Page, err error) {
 	folder, after := path.Join(series, req.Folder), ""
 	if req.After != "" {
 		after = series + "/" + req.After
@@ -181,7 +180,7 @@ func readPage(ctx context.Context, t target.Target, series string, req *filesReq
 	for i := range files {
 		files[i].Name = strings.TrimPrefix(files[i].Name, series+"/")
 	}
-	return page{Files: files[:min(len(files), pageFiles)], More: p.More || len(files) > pageFiles}, err
+	return target.Page{Files: files[:min(len(files), pageFiles)], More: p.More || len(files) > pageFiles}, err
 }
 
 func readChunk(ctx context.Context, t target.Target, name string, offset int64) (chunk, error) {

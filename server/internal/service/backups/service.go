@@ -116,25 +116,27 @@ func (s *backups) uploadWhileChosen(ctx context.Context) {
 		case st.Owner != ownerOf(s.Node.Status()): // the node's status may lag behind its store
 			s.awaitChange(ctx, st, s.ElectionTimeout)
 		default:
-			s.uploadDuringEpoch(ctx, st)
+			u := newUploader(s, st)
+			s.uploader.Store(u)
+			_ = s.runWhile(ctx, func(now *state) bool { return now.Epoch == u.epoch }, u.run) // it ends only with its context
+			s.uploader.Store(nil)
 		}
 	}
 }
 
-// uploadDuringEpoch uploads backups until ctx ends, or until the assignment of this member as the uploader (the epoch
-// in st) ends.
-func (s *backups) uploadDuringEpoch(ctx context.Context, st *state) {
-	u := newUploader(s, st)
-	s.uploader.Store(u)
-	epoch, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup
-	running.Go(func() { u.run(epoch) })
-	for st.Epoch == u.epoch && s.awaitChange(ctx, st, service.NoTimeout) {
-		st = s.current()
-	}
-	cancel()
-	running.Wait()
-	s.uploader.Store(nil)
+// runWhile calls work with a context that ends when valid returns false for the backup record.
+func (s *backups) runWhile(ctx context.Context, valid func(*state) bool, work func(context.Context) error) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watching.Go(func() {
+		for st := s.current(); valid(st) && s.awaitChange(ctx, st, service.NoTimeout); {
+			st = s.current()
+		}
+		cancel()
+	})
+	return work(ctx)
 }
 
 // backoff is a pause that doubles with each failure.

@@ -183,7 +183,7 @@ func (r *backupRecord) addShipped(file archive.File) {
 		}
 		r.ChainStart, r.Inventory.Seq = file.From.Seq, file.From.Seq
 	}
-	r.Shipped = &point{Position: file.To, Revision: file.Revision, Time: file.Time}
+	r.Shipped = new(point(file.Point()))
 	r.LastFile = time.Time{}
 }
 

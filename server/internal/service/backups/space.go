@@ -3,6 +3,7 @@ package backups
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"syscall"
 	"time"
@@ -55,16 +56,9 @@ func (s *backups) cancelWork() (canceled bool) {
 
 func diskIsLow(d admin.DiskUsage) bool { return d.Total > 0 && d.Free < min(d.Total/10, 1<<30) }
 
-var errNoSpace error = noSpaceError{}
-
-// noSpaceError is an ENOSPC that names the member's disk, so that nobody suspects the target.
-type noSpaceError struct{}
-
-func (noSpaceError) Error() string {
-	return "the attempt was given up, because the member's own disk was running out of space"
-}
-
-func (noSpaceError) Unwrap() error { return syscall.ENOSPC }
+// errNoSpace names the member's disk, so that nobody suspects the target.
+var errNoSpace = fmt.Errorf("the attempt was given up, because the member's own disk was running out of space (%w)",
+	syscall.ENOSPC)
 
 // whileSpaceLasts calls work with a context that ends when the disk runs out of space, and returns errNoSpace then.
 // It is for work that takes space: a restore in a scratch directory, or an open view, whose data the store can't free.

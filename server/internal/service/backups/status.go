@@ -108,7 +108,9 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	if !st.On {
 		return reasons
 	}
-	reasons = append(reasons, s.whyNotAllowed(st.Settings.Config)...)
+	if err := s.allowed.Check(st.Settings.Config); err != nil {
+		reasons = append(reasons, diagnose.BackupNotAllowed(s.Node.Status().Self.Name, err.Error()))
+	}
 	local := len(reasons) // the reasons from here on are about the uploader
 	for _, t := range tasks {
 		if f, failed := st.Failures[t]; failed {

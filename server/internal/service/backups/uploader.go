@@ -26,9 +26,9 @@ type uploader struct {
 	series string
 	self   cluster.Member
 
-	target   target.Target // set before opened is closed
+	target   target.Target // set before opened
 	catalog  *catalog      // likewise
-	opened   chan struct{}
+	opened   atomic.Bool
 	work     activity    // of the loop that takes full backups
 	jobWork  activity    // of `muster backup verify`
 	updating mutex       // is locked during a change of the record
@@ -38,7 +38,7 @@ type uploader struct {
 func newUploader(s *backups, st *state) *uploader {
 	return &uploader{
 		backups: s, epoch: st.Epoch, policy: st.policy, series: st.Series, self: s.Node.Status().Self,
-		opened: make(chan struct{}), updating: newMutex(),
+		updating: newMutex(),
 	}
 }
 
@@ -48,15 +48,15 @@ var (
 )
 
 // run opens the backup target, and then takes backups until ctx ends.
-func (u *uploader) run(ctx context.Context) {
+func (u *uploader) run(ctx context.Context) error {
 	var retry backoff
 	for u.attempt(ctx, taskOpen, &retry, u.open) != nil {
 		if wait.Sleep(ctx, max(retry.remaining(), minPause)) != nil {
-			return
+			return ctx.Err()
 		}
 	}
 	defer u.target.Close()
-	close(u.opened)
+	u.opened.Store(true)
 	u.Changes.Notify()
 	u.Log.Info("this member takes the backups", "target", u.target.String(), "series", u.series)
 	var group sync.WaitGroup
@@ -66,24 +66,18 @@ func (u *uploader) run(ctx context.Context) {
 	}
 	group.Go(func() { u.maintain(ctx) })
 	u.takeFulls(ctx)
+	return ctx.Err()
 }
 
 // isOpen reports whether the backup target may be used.
-func (u *uploader) isOpen() bool {
-	select {
-	case <-u.opened:
-		return true
-	default:
-		return false
-	}
-}
+func (u *uploader) isOpen() bool { return u.opened.Load() }
 
 // takeFulls takes and verifies full backups when they are due.
 func (u *uploader) takeFulls(ctx context.Context) {
 	var fullRetry, verifyRetry backoff
 	var requests uint64 // number of requests for jobs of both kinds
 	for ctx.Err() == nil {
-		st, now, wall := u.current(), time.Now(), u.Clock.Now()
+		wall, now, st := u.Clock.Now(), time.Now(), u.current()               // the clock is read first, because that may block
 		if n := st.NowJob.Requested + st.VerifyJob.Requested; n != requests { // a new request is tried at once, without the backoff
 			requests, fullRetry.until, verifyRetry.until = n, now, now
 		}
@@ -95,24 +89,15 @@ func (u *uploader) takeFulls(ctx context.Context) {
 		switch {
 		case st.Epoch != u.epoch:
 		case untilVerify == 0:
-			u.verifyIfUploaded(ctx, &fullRetry, &verifyRetry)
+			verify := func(ctx context.Context) error { return u.verifyUploaded(ctx, *st.Uploaded) }
+			if errors.Is(u.attempt(ctx, taskVerify, &verifyRetry, verify), archive.ErrDamaged) {
+				fullRetry.until = verifyRetry.until // the target may damage every file, so the next backup waits too
+			}
 		case untilFull == 0:
 			_ = u.attempt(ctx, taskFull, &fullRetry, u.takeFull)
 		}
 		u.work.Store(nil)
 		u.awaitChange(ctx, st, min(untilFull, untilVerify, clockCheckInterval))
-	}
-}
-
-// verifyIfUploaded verifies the full backup that was uploaded last, if that is still to be done.
-func (u *uploader) verifyIfUploaded(ctx context.Context, fullRetry, verifyRetry *backoff) {
-	f := u.current().Uploaded
-	if f == nil {
-		return
-	}
-	verify := func(ctx context.Context) error { return u.verifyUploaded(ctx, *f) }
-	if errors.Is(u.attempt(ctx, taskVerify, verifyRetry, verify), archive.ErrDamaged) {
-		fullRetry.until = verifyRetry.until // the target may damage every file, so the next backup waits too
 	}
 }
 
