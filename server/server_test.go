@@ -66,6 +66,8 @@ func (n *fakeNode) Authority() *muster.Authority { return nil }
 
 func (n *fakeNode) Repairs() (found, repaired uint64) { return 0, 0 }
 
+func (n *fakeNode) ClusterTime(context.Context) cluster.Time { return cluster.Time{} }
+
 func (n *fakeNode) Inspect(context.Context) (muster.Inspection, error) {
 	return muster.Inspection{}, nil
 }
