@@ -85,8 +85,8 @@ func TestImportLeavesNoWorkForTheFirstStart(t *testing.T) {
 	started.checkIndex(t)
 	must(t, ReadSnapshot(vfs.Default, dir, func(s *Store) error {
 		d := s.engine.Live()
-		if debt := d.DB.Metrics().Compact.EstimatedDebt; !d.Index.Complete() || debt > 10_000 {
-			t.Errorf("the index is complete: %t; bytes to merge: %d", d.Index.Complete(), debt)
+		if size := d.DB.Metrics().Levels[0].TablesSize; !d.Index.Complete() || size > 10_000 {
+			t.Errorf("the index is complete: %t; bytes in level 0: %d", d.Index.Complete(), size)
 		}
 		if got := len(versions(t, s)); got != want {
 			t.Errorf("%d versions were imported, but only %d remain after a purge", got, want)
