@@ -91,7 +91,7 @@ func TestReadersAndWriters(t *testing.T) {
 	i, _ := image(t)
 	b := whole(t, i)
 	in := bytes.NewReader(b)
-	if _, err := read(in, func(f File) error { return readFile(in, f, spoiler{}) }); err != nil {
+	if _, err := read(in, func(f File) error { return readFile(in, f, spoiler{}, nil) }); err != nil {
 		t.Errorf("written to files that change what they are given: %v", err)
 	}
 	for _, at := range []int{3, 100, len(b) / 2} {

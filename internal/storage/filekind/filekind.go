@@ -55,7 +55,7 @@ var kinds = [...]struct {
 		magic:  []string{"\xed\xda\x0c\xed", "\xed\x0c\xda\xed"},
 	},
 	NativeSnapshot: { // it begins with MUSTBAK1, like a LibraryBackup
-		name:   "a snapshot file in muster's native format",
+		name:   "a native snapshot file of muster 0.1.0 or later",
 		reader: readsSnapshot,
 		offset: 16,
 		magic:  []string{`{"version":1,"applied":`},
