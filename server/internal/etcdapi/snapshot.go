@@ -1,7 +1,6 @@
 package etcdapi
 
 import (
-	"bytes"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -132,8 +131,8 @@ func (w *snapshotWriter) Write(b []byte) (n int, err error) {
 		}
 		w.left -= int64(len(chunk))
 		remaining := uint64(max(0, w.left-snapshot.ChecksumLen)) // as in etcd, the checksum does not count
-		// gRPC may keep a message, but the caller reuses b.
-		if err := w.send(&pb.SnapshotResponse{RemainingBytes: remaining, Blob: bytes.Clone(chunk), Version: storageVersion}); err != nil {
+		// The caller reuses b. Send encodes the message before it returns, and no stats handler reads the blob.
+		if err := w.send(&pb.SnapshotResponse{RemainingBytes: remaining, Blob: chunk, Version: storageVersion}); err != nil {
 			return n, err
 		}
 		n += len(chunk)
