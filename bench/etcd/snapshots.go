@@ -43,7 +43,8 @@ func (s settings) snapshots() suite {
 			step("copy and checksum the native file", "muster", largeStore.copyNative),
 			step("first full backup, with its check", "muster", largeStore.firstBackup),
 			step("full backup of an unchanged store", "muster", func(l largeStore, ctx context.Context, sample *measure.Sample) error {
-				return l.timeCommands(ctx, sample, []string{"backup", "now"})
+				now := []string{"backup", "now"} // the first one has the key that is written before each step
+				return errors.Join(l.timeCommands(ctx, new(measure.Sample), now), l.timeCommands(ctx, sample, now))
 			}),
 			step("restore from etcd's format, and start", "", func(l largeStore, ctx context.Context, sample *measure.Sample) error {
 				return l.restore(ctx, sample, l.snapshotFile())
