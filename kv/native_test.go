@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
@@ -109,6 +110,37 @@ func TestNativeExportHasWhatEtcdsFormatHas(t *testing.T) {
 				d = restoreBackup(t, file, FoundingOptions{MarkCompacted: true})
 			}
 		}
+	}
+}
+
+func TestStoreFromNativeExportFollowsTheModel(t *testing.T) {
+	for seed := range uint64(4) {
+		w := newWorld(t, seed)
+		defer w.s.Close()
+		for range 3 {
+			for range 50 {
+				w.read()
+				w.write()
+			}
+			file, err := readExport(w.s.ExportNative(t.Context(), NativeOptions{}))
+			must(t, err)
+			w.s = restoreBackup(t, file, FoundingOptions{KeepAlarms: true}).Store
+			w.checkKeysHash(w.s)
+			w.s.checkInvariants(t)
+		}
+	}
+}
+
+// A move back to etcd leaves this alarm raised. A cluster that was restored with it would refuse all writes.
+func TestNativeExportLeavesOutTheAlarmOfAMigration(t *testing.T) {
+	d := newDriver(t)
+	for _, member := range []uint64{1, etcdsnap.MigrationAlarm} {
+		d.do(&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: member, Alarm: pb.AlarmType_CORRUPT})
+	}
+	file, err := readExport(d.ExportNative(t.Context(), NativeOptions{}))
+	must(t, err)
+	if got := restoreBackup(t, file, FoundingOptions{KeepAlarms: true}).Alarms(); len(got) != 1 || got[0].MemberID != 1 {
+		t.Errorf("the restored store has the alarms %v, want only that of member 1", got)
 	}
 }
 

@@ -4,8 +4,13 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 )
 
 // IsBefore reports whether key is the Pebble key of a version or an index entry from before a revision.
@@ -66,7 +71,9 @@ func VisitPortable(db pebble.Reader, compacted int64, visit func(key, value []by
 			case err != nil:
 			case isEvents && first.Main < compacted:
 				err = visitEventsFrom(compacted, key, value, visit)
-			case space != metaSpace, bytes.Equal(key, MetaKey("state")), bytes.Equal(key, AlarmsKey()):
+			case space == metaSpace && bytes.Equal(key, AlarmsKey()):
+				err = visitAlarms(value, visit)
+			case space != metaSpace, bytes.Equal(key, MetaKey("state")):
 				err = visit(key, value)
 			}
 			it.Next()
@@ -79,14 +86,25 @@ func VisitPortable(db pebble.Reader, compacted int64, visit func(key, value []by
 	return nil
 }
 
+// visitAlarms visits the record of the alarms without the alarm by which a migration has stopped the old cluster's writes.
+func visitAlarms(record []byte, visit func(key, record []byte) error) error {
+	var list pb.AlarmResponse
+	decodeErr := proto.Unmarshal(record, &list)
+	list.Alarms = slices.DeleteFunc(list.Alarms, func(a *pb.AlarmMember) bool { return a.MemberID == etcdsnap.MigrationAlarm })
+	record, err := proto.Marshal(&list)
+	return cmp.Or(decodeErr, err, visit(AlarmsKey(), record))
+}
+
 // visitEventsFrom visits a record of the event log without its events before the given revision.
 func visitEventsFrom(revision int64, key, record []byte, visit func(key, record []byte) error) error {
 	var w EventWriter
 	events, err := AppendEvents(nil, key, record)
 	for _, e := range events {
-		kind := Updated // correct for a created key too
+		kind := Updated
 		if e.Deleted {
 			kind = Deleted
+		} else if e.Created {
+			kind = Created
 		}
 		if err == nil && e.Main >= revision {
 			err = w.Add(e.Revision, kind, e.Key, visit)
