@@ -68,6 +68,28 @@ func TestUndoForeseesTheQuotaOfAPrefix(t *testing.T) {
 	})
 }
 
+// The quota of the store has room only for compressed values, and that of the prefix not for both states.
+func TestUndoThatFitsIsNotRefused(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		o, to := backupUser{TB: t}, t.TempDir()
+		o.endpoint, _ = alone(t, "n1", t.TempDir(), func(c *server.Config) { c.Limits.QuotaBytes = 1 << 20 })
+		o.try(exit.OK, "backup set --max-loss 200ms --to "+to)
+		o.try(exit.OK, "backup now")
+		for _, key := range []string{"/old1", "/old2", "/old3", "/old4", "/new1", "/new2", "/new3"} {
+			o.try(exit.OK, "put "+key+" "+strings.Repeat("x", 300<<10))
+		}
+		for _, line := range []string{
+			"del /old --prefix", "quota set / --keys 4", "backup now",
+			"user add root:r", "user grant-role root root", "user add u:p", "role add r", "user grant-role u r",
+			"role grant-permission r readwrite / --prefix", "auth enable",
+		} {
+			o.try(exit.OK, line)
+		}
+		o.try(exit.OK, "backup undo --prefix / --at-revision 5 --yes --user u:p --from "+to, "Wrote 7 ")
+	})
+}
+
 func TestUndoInAFullStore(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {

@@ -173,7 +173,7 @@ func (u *undoRun) checkRoom(room undo.Room) error {
 	case errors.Is(err, undo.ErrStoreFull):
 		hint = u.howToFreeSpace() + "\nIf the keys to undo fill the store themselves, first run this command with --make-room."
 		if !room.Alarm {
-			hint += "\nValues that compress well need less room; --skip-quota-check tries them."
+			hint += "\nThe size is an estimate; --skip-quota-check tries the writes anyway."
 		}
 	}
 	u.report.Obstacle, u.report.DeletesOnly = err.Error(), u.plan.DeletesOnly
@@ -238,6 +238,10 @@ func (u *undoRun) apply(ctx context.Context, obstacle error) error {
 	}
 	if err = cmp.Or(err, obstacle); obstacle != nil || errors.Is(err, rpctypes.ErrGRPCNoSpace) {
 		hint = u.howToFreeSpace() + "\n" + hint
+	}
+	if kv.IsQuotaExceeded(err) {
+		hint = "If you know that the earlier keys fit the quota, --make-room deletes the newer ones first.\n" + hint
+		err = exit.WithHint(err, hint)
 	}
 	if ctx.Err() != nil && err != nil {
 		err = errors.New("interrupted")

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -77,13 +76,19 @@ func (p *Plan) Apply(ctx context.Context, opt ApplyOptions) (Result, error) {
 func (p *Plan) batches(visit func([]*Step) error) error {
 	var batch []*Step
 	var size int
-	passes := []effect{removes, shrinks, grows}
+	passes := []effect{grows, removes, shrinks, grows}
 	if p.deletesLast {
-		slices.Reverse(passes)
+		passes = []effect{grows, grows, shrinks, removes}
 	}
-	for _, pass := range passes {
+	for i, pass := range passes {
+		keys, bytes := p.earlyKeys, p.earlyBytes // the first pass takes the puts that add this much
 		err := p.Steps(func(s *Step) error {
 			if s.Action == Skip || s.effect() != pass || p.DeletesOnly && pass != removes {
+				return nil
+			}
+			early := pass == grows && (keys > 0 || bytes > 0)
+			addedKeys, addedBytes := growth([]*Step{s}, nil)
+			if keys, bytes = keys-addedKeys, bytes-addedBytes; early != (i == 0) {
 				return nil
 			}
 			if len(batch) >= p.maxSteps || size+s.size() > p.maxBytes {
@@ -95,6 +100,9 @@ func (p *Plan) batches(visit func([]*Step) error) error {
 			batch, size = append(batch, s), size+s.size()
 			return nil
 		})
+		if err == nil && i == 0 && len(batch) > 0 { // deletes in the same transaction would hide a lack of room
+			batch, size, err = nil, 0, visit(batch)
+		}
 		if err != nil {
 			return err
 		}

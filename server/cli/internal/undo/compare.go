@@ -95,7 +95,9 @@ type Plan struct {
 	path    string         // of the file with the steps
 	leases  map[int64]bool // whether a lease exists
 
-	deletesLast bool // set by Fit
+	// Fit sets the order of the writes.
+	deletesLast           bool
+	earlyKeys, earlyBytes int64 // how much is added before anything is deleted
 	// These limits of a transaction are lowered when the cluster refuses one as too large.
 	maxSteps, maxBytes int
 }

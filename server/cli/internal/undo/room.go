@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/klauspost/compress/s2"
+
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
@@ -22,8 +24,20 @@ type Room struct {
 // ErrStoreFull is wrapped by the error of [Plan.Fit] if the whole store lacks room, and not only a prefix.
 var ErrStoreFull = errors.New("the store has no room for the earlier values")
 
-// versionOverhead estimates the bytes that the store needs for a key's version, in addition to [Step.size].
-const versionOverhead = 64
+// storedSize estimates the bytes that the steps add to the store, which compresses its tables block by block. Until a
+// compaction, even a delete makes the store grow.
+func storedSize(steps []*Step) int64 {
+	const blockBytes, versionOverhead, keyCopies = 16 << 10, 40, 3 // a key is also in the event log and in the index
+	var keys, values []byte
+	for _, s := range steps {
+		keys, values = append(keys, s.Key...), append(values, s.Value...)
+	}
+	size := len(steps)*versionOverhead + keyCopies*len(s2.EncodeSnappy(nil, keys))
+	for block := range slices.Chunk(values, blockBytes) {
+		size += len(s2.EncodeSnappy(nil, block))
+	}
+	return int64(size)
+}
 
 // growth returns the keys and bytes that the steps add to the usage of a prefix's quota.
 func growth(steps []*Step, prefix []byte) (keys, size int64) {
@@ -40,13 +54,14 @@ func growth(steps []*Step, prefix []byte) (keys, size int64) {
 // alarm is raised and the plan frees space, Fit also sets p.DeletesOnly, because the deletes lead out of the alarm.
 func (p *Plan) Fit(room Room) error {
 	quotas := slices.Clone(room.Quotas)
-	var netKeys, netBytes, written, needed int64
+	var netKeys, netBytes, written, needed, transactions int64
 	var limited bool // a quota covers some of the keys
 	err := p.batches(func(steps []*Step) error {
 		for i := range quotas {
 			q := &quotas[i]
 			keys, size := growth(steps, q.Raw)
-			q.Keys, q.Bytes, limited = q.Keys+keys, q.Bytes+size, limited || keys != 0 || size != 0
+			q.Keys, q.Bytes = q.Keys+keys, q.Bytes+size
+			limited = limited || slices.ContainsFunc(steps, func(s *Step) bool { return bytes.HasPrefix(s.Key, q.Raw) })
 			switch {
 			case keys > 0 && q.MaxKeys > 0 && q.Keys > q.MaxKeys:
 				return fmt.Errorf("the prefix %q would exceed its quota of %s", q.Raw, event.Count(int(q.MaxKeys), "key"))
@@ -61,14 +76,15 @@ func (p *Plan) Fit(room Room) error {
 		if cost := kv.Cost(transaction(steps)); cost > 0 {
 			needed = max(needed, written+cost)
 		}
-		for _, s := range steps { // until a compaction, even a delete makes the store grow
-			written += int64(s.size() + versionOverhead)
-		}
+		written, transactions = written+storedSize(steps), transactions+1
 		return nil
 	})
 	// A prefix could reach its quota on the way to a state that fits it, unless space is freed first. In other cases,
 	// the current keys stay until the earlier ones are back, in case of a refusal that can't be foreseen.
-	p.deletesLast = !limited && (!room.QuotasHidden || netKeys > 0 || netBytes > 0)
+	p.deletesLast = !limited && !room.QuotasHidden
+	if room.QuotasHidden && transactions > 1 { // an unknown quota that accepts the net growth accepts the final state
+		p.earlyKeys, p.earlyBytes = netKeys, netBytes
+	}
 	switch {
 	case err != nil || needed == 0:
 		return err
@@ -76,7 +92,7 @@ func (p *Plan) Fit(room Room) error {
 		p.DeletesOnly = netBytes < 0 && p.Counts.Delete > 0
 		return fmt.Errorf("%w: the alarm NOSPACE is raised", ErrStoreFull)
 	case room.Limit > 0 && room.Used+needed >= room.Limit:
-		return fmt.Errorf("%w: they need up to %s, and %s of its quota of %s are in use",
+		return fmt.Errorf("%w: they need about %s, and %s of its quota of %s are in use",
 			ErrStoreFull, event.Bytes(needed), event.Bytes(room.Used), event.Bytes(room.Limit))
 	}
 	return nil
