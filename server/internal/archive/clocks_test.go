@@ -203,3 +203,19 @@ func TestAnUnconfirmedClockLeavesConfirmedTimesAlone(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestAClockThatStaysWrongForLongGivesNoWrongState(t *testing.T) {
+	for _, offset := range []time.Duration{-30 * time.Second, 30 * time.Second} {
+		c := newCluster(t, newFolder(t), 1)
+		c.runWithClocks(20, 0, 0)
+		c.runWithClocks(60, offset, offset)
+		c.runWithClocks(20, 0, 0)
+		c.full()
+		for range 2 { // before and after a merge
+			c.readAt(t, func() { wantError(t, c.checkTimes(c.history[1].Time, c.last().Time), "not confirmed") })
+			for _, group := range c.series().Mergeable(func(File) bool { return true }) {
+				must(Merge(t.Context(), c, c.opt.Series, group))
+			}
+		}
+	}
+}

@@ -78,7 +78,7 @@ func (x *extraction) locate(ctx context.Context) error {
 	if l.last.Position.Seq < p.full.To.Seq {
 		l.last = p.full.Point()
 	}
-	if d := max(l.doubt(), l.disorder(ctx)); d > 0 {
+	if d := max(l.doubt(), l.disorder(ctx), l.betweenJumps(ctx)); d > 0 {
 		low, high := x.chains.series.revisionsAround(x.at.Time, d)
 		return fmt.Errorf("%w: the times around %s are not confirmed, because a clock may have been wrong by %v; "+
 			"the state at that time is one of the revisions %d to %d (revision %d by the recorded times)", ErrClocks,
@@ -212,11 +212,68 @@ func (l *locator) doubt() (d time.Duration) {
 			}
 		}
 	}
+	return l.ifDecisive(d)
+}
+
+// ifDecisive returns d with a margin if an error of that size can move an entry across the requested time, or else 0.
+func (l *locator) ifDecisive(d time.Duration) time.Duration {
 	const margin = 10 * time.Second // a clock that was set during a restart has moved further than the files show
-	if d += margin; d > margin && (at.Sub(l.last.Time) <= d || l.next != Point{} && l.next.Time.Sub(at) <= d) {
+	if d += margin; d > margin && (l.at.Time.Sub(l.last.Time) <= d || l.next != Point{} && l.next.Time.Sub(l.at.Time) <= d) {
 		return d
 	}
 	return 0
+}
+
+// betweenJumps returns how wrong the times may be if the last entry lies between a jump back and the nearest pause of
+// that length, or else 0. A clock that goes wrong and is corrected jumps once in each direction, and the jump forward
+// looks like a pause. The files in between can't record the error, because only the second jump reveals it.
+func (l *locator) betweenJumps(ctx context.Context) (doubt time.Duration) {
+	const reach = 100 // in sizes of the jump; otherwise a small correction would match any old pause
+	copies, seq := l.chains.series.Copies(func(File) bool { return true }), l.last.Position.Seq
+	files := slices.DeleteFunc(slices.Clone(l.chains.series.Changes), func(f File) bool { return copies[f.Name].Merged })
+	confirmed := len(l.shipments) > 0 && l.shipments[l.lastIn].Confirmed && l.shipments[l.nextIn].Confirmed
+	for i := 1; i < len(files); i++ {
+		back, step := files[i-1].Time.Sub(files[i].Time), 1
+		near := func(t time.Time) bool { return t.Sub(files[i].Time).Abs()/reach <= back }
+		if back <= 2*ClockTolerance || files[i-1].To.Seq > files[i].To.Seq {
+			continue
+		}
+		outvoted := false
+		_ = readFile(ctx, l.target, &files[i], func(r *reader) error { // the names suffice to refuse
+			_, err := r.finish()
+			if err == nil {
+				back, outvoted = max(back, r.clocks().Other-ClockTolerance), confirmed && !r.clocks().Confirmed
+			}
+			return cmp.Or(err, errStop)
+		})
+		if seq <= files[i].From.Seq {
+			step = -1
+		}
+		var pause time.Duration
+		inside := false
+		for j := i + step; !outvoted && near(l.at.Time) && pause == 0 && j >= 0 && j < len(files) && near(files[j-step].Time); j += step {
+			f, previous := &files[j], files[max(j-1, 0)].Time
+			visit := func(h header) {
+				t := time.Unix(0, h.Time)
+				if t.Sub(previous) >= back && (pause == 0 || step < 0) {
+					pause, inside = t.Sub(previous), step < 0 && seq >= h.From.Seq || step > 0 && seq <= h.To.Seq
+				}
+				previous = t
+			}
+			if f.Merged && (j == 0 || f.Time.Sub(previous) >= back) {
+				_ = readFile(ctx, l.target, f, func(r *reader) error { // unreadable parts count as a pause
+					visit(r.header)
+					_, err := r.finish()
+					return err
+				})
+			}
+			visit(headerOf(*f))
+		}
+		if inside {
+			doubt = max(doubt, l.ifDecisive(pause))
+		}
+	}
+	return doubt
 }
 
 // disorder returns by how much an earlier file is dated after the last entry, or a later file before the next one.
