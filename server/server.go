@@ -405,7 +405,16 @@ func (s *Server) Stop(ctx context.Context) error {
 	}
 	s.node.HandOver(first)
 	cancel()
+	// A request that waits for a quorum, or a long download, can use up ctx. The last changes must not wait for that.
+	flushed := make(chan struct{})
+	early := time.AfterFunc(2*idleTimeout, func() {
+		defer close(flushed)
+		s.services.Flush(ctx)
+	})
 	s.drain(ctx)
+	if !early.Stop() {
+		<-flushed
+	}
 	s.services.Flush(ctx)
 	err := s.node.Stop(ctx)
 	<-s.done

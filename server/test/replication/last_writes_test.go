@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -93,6 +94,13 @@ func TestBackupsGoOnWhileMinCopiesRefusesWrites(t *testing.T) {
 				t.Errorf("saved %+v; the status is %+v", saved, st)
 			}
 
+			disk := fsys.FromContext(leader.Context())
+			check(t, disk.Rename(sharedBackups, sharedBackups+".away"))
+			if time.Sleep(time.Minute); backupStatus(t, leader).OK {
+				t.Error("the status is OK without the target")
+			}
+			check(t, disk.Rename(sharedBackups+".away", sharedBackups))
+
 			start(t, uploader)
 			time.Sleep(2 * time.Minute)
 			if keys, _ := restoredKeys(t, leader, sharedBackups); keys != 6 || !backupStatus(t, leader).OK {
@@ -129,6 +137,41 @@ func TestMemberThatIsBehindTheTargetSavesNothing(t *testing.T) {
 		time.Sleep(time.Minute)
 		if _, err := (backups.Client{Admin: hosts[2].Admin()}).Save(t.Context()); !strings.Contains(fmt.Sprint(err), "newer data") {
 			t.Errorf("the error is %v", err)
+		}
+	})
+}
+
+// Otherwise a restore to a time would return later writes.
+func TestBackupWithoutAQuorumIsNotDatedBeforeItsWrites(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.Found(2, func(h *servertest.Host) { h.Config.Backup = server.Backup{To: sharedBackups, MaxLoss: -1} })
+		time.Sleep(5 * time.Second)
+		written := time.Now()
+		putMany(t, hosts[0], "key", 1, 10)
+		time.Sleep(2 * time.Second) // the journal is dropped
+		hosts[1].Kill()
+		lost := time.Now()
+		time.Sleep(5 * time.Second)
+		saved, err := backups.Client{Admin: hosts[0].Admin()}.Save(t.Context())
+		if check(t, err); saved.Full.Time.Before(written) || saved.Full.Time.After(lost) {
+			t.Errorf("the backup is dated %v, want %v to %v", saved.Full.Time, written, lost)
+		}
+	})
+}
+
+func TestStopShipsWhileARequestWaitsForAQuorum(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := foundThreeWithBackups(t, c, sharedBackups)
+		putMany(t, hosts[1], "key", 5, 10)
+		hosts[0].Kill()
+		hosts[2].Kill()
+		kv := pb.NewKVClient(hosts[1].Conn())
+		go func() { _, _ = kv.Put(t.Context(), &pb.PutRequest{Key: []byte("waits")}) }()
+		time.Sleep(10 * time.Millisecond)
+		c.SetSharedDelay(3 * time.Second)
+		hosts[1].Stop()
+		if keys, _ := restoredKeys(t, hosts[1], sharedBackups); keys != 5 {
+			t.Errorf("the backups have %d of 5 keys", keys)
 		}
 	})
 }

@@ -40,6 +40,14 @@ func (s *backups) writesRefused() bool {
 	return d != nil && d.Refused
 }
 
+// savedSince returns the last result of saveAlone, or nil if the store or the backup record st has changed since.
+func (s *backups) savedSince(st *state) *saved {
+	if own := s.saved.Load(); own != nil && own.version == st.version && s.allShipped() {
+		return own
+	}
+	return nil
+}
+
 // saveWhileStuck saves this member's data whenever the store has stopped changing, and no uploader can be expected to
 // ship its last changes.
 func (s *backups) saveWhileStuck(ctx context.Context) {
@@ -50,6 +58,7 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 	for s.Changes.Await(ctx, service.NoTimeout, isOn) && wait.Sleep(ctx, s.ElectionTimeout) == nil {
 		st, j := s.current(), s.journal.State()
 		if j.Version != last.Version || j.End != last.End {
+			s.notSaved.Store(nil)
 			last, done, retry = *j, false, backoff{}
 			continue
 		}
@@ -66,8 +75,12 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 			_, err := s.saveAlone(ctx, func(restorable bool) bool { return !restorable && mayTakeFull && s.readOnly() })
 			return err
 		})
-		if done = err == nil || errors.Is(err, errBehind); !done && ctx.Err() == nil && !s.changedSince(st) {
-			if retry.pause == 0 {
+		if err == nil || errors.Is(err, errBehind) {
+			s.notSaved.Store(nil)
+			// With a quorum the status can be OK, so the member goes on checking the target.
+			done, retry = !s.writesRefused(), backoff{until: time.Now().Add(maxCheckInterval)}
+		} else if ctx.Err() == nil && !errors.Is(err, context.Canceled) && !s.changedSince(st) {
+			if s.notSaved.Swap(new(errorText(err))) == nil {
 				s.Log.Warn("the backups have stopped, and this member has failed to save its data; it keeps trying", "err", err)
 			}
 			retry.failed(max(time.Second, time.Since(began)), max(10*time.Second, time.Since(began)))
@@ -92,7 +105,7 @@ func (s *backups) saveAtStop(ctx context.Context) {
 	}
 	st = s.current()
 	shipped := s.lastShipped.Load() >= end || st.Shipped != nil && st.Shipped.Position.Seq >= end
-	if shipped && st.endsGap(st.newest()) && !st.FullDue && st.LastFile.IsZero() {
+	if shipped && st.endsGap(st.newest()) && !st.FullDue && st.LastFile.IsZero() || s.savedSince(st) != nil {
 		return
 	}
 	if _, err := s.saveAlone(ctx, func(restorable bool) bool { return !restorable }); err != nil && !errors.Is(err, errBehind) {
@@ -127,6 +140,12 @@ func (s *backups) saveAlone(ctx context.Context, wantsFull func(restorable bool)
 		defer u.target.Close()
 		until := s.Clock.Now()
 		got.current = s.readIndexWithin(ctx, s.ElectionTimeout/2) == nil
+		if now := s.current(); now.On && now.Series == st.Series && now.Settings.Equal(st.Settings) {
+			u.epoch = now.Epoch // a stop often changes the uploader
+		}
+		if own := s.savedSince(st); own != nil {
+			got.full = own.full
+		}
 		return u.view(ctx, s.journal.View, func(ctx context.Context, v journal.View, r *backupRecord) (err error) {
 			j := v.Journal()
 			foreign, err := r.findForeign(ctx, v, series, cmp.Or(r.Markers[u.self.ID], r.Marker))
@@ -176,7 +195,7 @@ func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Seri
 	if u.target, err = u.openTarget(ctx, u.policy.Config, target.Options{Folder: u.series, DataDir: u.DataDir}); err != nil {
 		return nil, err
 	}
-	s, err = archive.ReadSeries(ctx, u.target, u.series)
+	s, err = archive.ListSeries(ctx, u.target, u.series, archive.Catalog{}) // a stop has time for few requests
 	if err == nil && len(s.Fulls) == 0 && !archive.IsSeries(ctx, u.target, u.series) {
 		err = fmt.Errorf("%s does not have the series %s", u.target, u.series)
 	}
@@ -201,7 +220,12 @@ func (u *uploader) checkMissedKeys(ctx context.Context, s *archive.Series) error
 // lastKnownCurrent returns the latest time, up to now, at which v is known to have been the cluster's state. A command
 // follows all writes that were acknowledged before it was proposed, so each time in the journal and the record counts.
 func lastKnownCurrent(ctx context.Context, v journal.View, r *backupRecord, now time.Time) (time.Time, error) {
-	j, times := v.Journal(), []time.Time{r.shippedUntil(now), r.Inventory.Time}
+	j, times := v.Journal(), []time.Time{r.shippedUntil(now), r.Inventory.Time, r.Dropped}
+	if f := r.newest(); f != nil && f.Position == j.End {
+		times = append(times, f.Time)
+	} else if j.Start == j.End && r.Dropped.IsZero() && (r.Shipped == nil || r.Shipped.Position != j.End) {
+		return now, nil // an earlier release has dropped the journal, and any earlier time may precede v's last write
+	}
 	var stamp int64
 	err := v.Entries(ctx, j.Start.Seq, j.End.Seq, func(e *journal.Entry) error {
 		stamp = max(stamp, e.Stamp)

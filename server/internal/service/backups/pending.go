@@ -59,7 +59,7 @@ func (s *backups) dropPending(ctx context.Context, needsSpace func() bool) {
 		if e.journal.Start != j.Start || e.Epoch != st.Epoch { // shipped meanwhile, or the settings have changed
 			return journal.ErrStale
 		}
-		e.trim = e.journal.End.Seq
+		e.trim, e.Dropped = e.journal.End.Seq, s.Clock.Now()
 		return nil
 	})
 	if err == nil && st.policy.maxLoss > 0 {

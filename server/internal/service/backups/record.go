@@ -61,6 +61,8 @@ type progress struct {
 	// without an upload, as in an idle cluster. If a member of an older release drops this field, the uploader sets it
 	// again.
 	LastFile time.Time `json:"last_file,omitzero"`
+	// Dropped is when the journal, with the times of its changes, was last dropped. An older release may omit it.
+	Dropped time.Time `json:"dropped,omitzero"`
 	// ChainStart is the position from which the changes up to Shipped have no gap. A restore can apply these
 	// changes only to a full backup that was taken at or after ChainStart.
 	ChainStart uint64 `json:"chain_start,omitempty"`

@@ -30,6 +30,7 @@ type backups struct {
 	cached   atomic.Pointer[state]
 	uploader atomic.Pointer[uploader] // nil unless this member uploads
 	notSet   atomic.Pointer[string]   // why this member's configuration is not applied yet; nil: it is
+	notSaved atomic.Pointer[string]   // why saveWhileStuck fails, or nil
 
 	lastShipped atomic.Uint64         // journal position at the end of the last file of changes that this member has written
 	saving      mutex                 // is locked during saveAlone

@@ -48,7 +48,7 @@ func (s *backups) status(ctx context.Context) (Status, error) {
 	}
 	out.NextFull = st.nextFull(st.policy.every, now)
 	out.OK = quorumErr == nil && len(out.Problems) == 0 && st.endsGap(st.Verified) && !st.isDamaged(st.Verified.Name)
-	if own := s.saved.Load(); own != nil && own.version == st.version && s.allShipped() {
+	if own := s.savedSince(st); own != nil {
 		out.LastFull, out.PendingBytes = cmp.Or(own.full, out.LastFull), 0
 		if st.policy.maxLoss > 0 {
 			out.Shipped = &own.point
@@ -110,6 +110,9 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	}
 	if err := s.allowed.Check(st.Settings.Config); err != nil {
 		reasons = append(reasons, diagnose.BackupNotAllowed(s.Node.Status().Self.Name, err.Error()))
+	}
+	if cause := s.notSaved.Load(); cause != nil && s.readOnly() {
+		reasons = append(reasons, diagnose.BackupFailing("this member", "save its data", *cause))
 	}
 	local := len(reasons) // the reasons from here on are about the uploader
 	for _, t := range tasks {
