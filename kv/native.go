@@ -16,6 +16,8 @@ type NativeOptions struct {
 	// restored store doesn't serve them, but whoever has the copy can read them.
 	KeepCompacted bool
 	Progress      func(percent int) // called from time to time; may be nil
+	// EncryptedBackups marks the copy as that of a cluster that encrypts its backups, even if the store doesn't say so.
+	EncryptedBackups bool
 }
 
 // ExportNative is like [Store.Export], but the copy consists of the store's verified tables, so only muster can
@@ -39,7 +41,7 @@ func (s *Store) ExportNative(ctx context.Context, opt NativeOptions) (*Export, e
 			return err
 		}
 		header := snapshotv1.Header{Applied: st.Applied, Revision: st.Current, Compacted: st.Compacted}
-		header.EncryptedBackups = d.State.Load().Journal.Encrypts()
+		header.EncryptedBackups = opt.EncryptedBackups || d.State.Load().Journal.Encrypts()
 		if files, err = snapshotv1.Open(s.opt.FS, dir, header); err == nil {
 			e.Size, err = files.Size()
 		}

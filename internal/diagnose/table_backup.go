@@ -14,8 +14,8 @@ var (
 		"a full backup is due every {every}, but the last verified one is from {last}",
 		"check with `muster backup status`; `muster backup now` takes one, or says why it can't")
 	BackupChangesOverdue = reason[func(until, maxLoss string) Reason](event.CodeBackupOverdue,
-		"the changes since {until} are not backed up, although at most {maxLoss} should be missing",
-		"check with `muster backup status`; the changes are shipped as soon as the cluster has a quorum and the target takes them")
+		"any changes since {until} are not backed up, although at most {maxLoss} should be missing",
+		"check with `muster backup status`; `muster backup now` saves them, also without a quorum, or says why it can't")
 	BackupGap = reason[func(from string) Reason](event.CodeBackupOverdue,
 		"no moment after {from} can be restored, because changes were not backed up",
 		"wait for the full backup that ends the gap; `muster backup status` shows its progress")

@@ -39,7 +39,7 @@ func (o backupUser) run(line string) (code exit.Code, stdout, stderr string) {
 	time.Sleep(commandTime)
 	_ = eventually.Within(time.Minute, func() error { // the caller checks the result
 		code, stdout, stderr = runCommand(o, env, strings.Fields(line)...)
-		if code == exit.Failed && strings.Contains(stdout, "the changes since") {
+		if code == exit.Failed && strings.Contains(stdout, "any changes since") {
 			return errors.New(stdout)
 		}
 		return nil

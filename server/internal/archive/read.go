@@ -30,9 +30,20 @@ func Check(ctx context.Context, t target.Target, f File) (summary Summary, err e
 	return summary, err
 }
 
-// EndsEncrypted reports whether the newest file of s whose header is intact is encrypted.
-func (s *Series) EndsEncrypted(ctx context.Context, t target.Target) (encrypted bool, err error) {
+// EndsEncrypted reports whether the catalog of s, or its newest file whose header is intact, shows encryption.
+func (s *Series) EndsEncrypted(ctx context.Context, t target.Target) (bool, error) {
+	return s.MayEndEncrypted(ctx, t, false)
+}
+
+// MayEndEncrypted is like [Series.EndsEncrypted]. With strict, a newest file that is lost counts as encrypted.
+func (s *Series) MayEndEncrypted(ctx context.Context, t target.Target, strict bool) (encrypted bool, err error) {
+	if s.Catalog.Encrypted {
+		return true, nil
+	}
 	files := slices.Concat(s.Fulls, s.Changes)
+	if strict {
+		files = append(files, s.Missing...)
+	}
 	slices.SortFunc(files, func(a, b File) int { return cmp.Or(cmp.Compare(b.To.Seq, a.To.Seq), b.Time.Compare(a.Time)) })
 	for _, f := range files {
 		if f.Merged { // its first part may be much older
@@ -44,6 +55,9 @@ func (s *Series) EndsEncrypted(ctx context.Context, t target.Target) (encrypted 
 		})
 		if err == nil || !ConcernsOneFile(ctx, t, s.Name, err) {
 			break
+		}
+		if strict {
+			return true, nil
 		}
 	}
 	return encrypted, err

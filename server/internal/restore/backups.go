@@ -39,7 +39,8 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 	if err := b.checkNeighbors(ctx, j, expected); err != nil {
 		return err
 	}
-	endsEncrypted, err := b.Series.EndsEncrypted(ctx, b.Target) // the moment may be from before the first key was set
+	// The moment may be from before the first key was set.
+	endsEncrypted, err := b.Series.MayEndEncrypted(ctx, b.Target, b.Read.Keys != nil)
 	if err != nil {
 		return err
 	}

@@ -110,7 +110,7 @@ func (d *Download) Stream(ctx context.Context, w io.Writer) (size int64, err err
 }
 
 var errOnlyEtcd = errors.New("this member can't save a native snapshot, because it runs etcd, or muster 0.4.0 " +
-	"or earlier; upgrade it, or leave out --format")
+	"or earlier; leave out --format, and then run `muster snapshot convert FILE NEW-FILE --format native`")
 
 // receive requests the snapshot, and calls use as soon as the server has announced its size.
 func (d *Download) receive(ctx context.Context, use func(io.Reader, int64) error) error {

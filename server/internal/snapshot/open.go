@@ -32,8 +32,8 @@ type Info struct {
 // free space as the uncompressed snapshot takes. It needs twice that if the input must first be copied there; see
 // Options.TempDir.
 func Describe(ctx context.Context, r io.Reader, opt Options) (info Info, err error) {
-	err = withExtracted(ctx, r, opt, func(dir string, size int64) (err error) {
-		info.Bytes = size
+	err = withExtracted(ctx, r, opt, func(dir string, f *File) (err error) {
+		info.Bytes = f.digest.size
 		info.SnapshotInfo, err = kv.InspectSnapshot(ctx, storefs.For(fsys.FromContext(ctx)), dir)
 		return withName(r, err)
 	})
@@ -41,14 +41,28 @@ func Describe(ctx context.Context, r io.Reader, opt Options) (info Info, err err
 }
 
 // WithStore verifies a snapshot, and calls read with a store that has its content. It needs space as [Describe] does.
-func WithStore(ctx context.Context, r io.Reader, opt Options, read func(*kv.Store) error) error {
-	return withExtracted(ctx, r, opt, func(dir string, _ int64) error {
-		return kv.ReadSnapshot(storefs.For(fsys.FromContext(ctx)), dir, read)
+func WithStore(ctx context.Context, r io.Reader, opt Options, read func(Loaded) error) error {
+	return withExtracted(ctx, r, opt, func(dir string, f *File) error {
+		return kv.ReadSnapshot(storefs.For(fsys.FromContext(ctx)), dir, func(s *kv.Store) error {
+			return read(Loaded{s, f.EncryptedBackups})
+		})
 	})
 }
 
-// withExtracted calls use with a temporary directory that has the snapshot's store, and the plain snapshot's size.
-func withExtracted(ctx context.Context, r io.Reader, opt Options, use func(dir string, size int64) error) error {
+// Loaded is the store of a snapshot file.
+type Loaded struct {
+	*kv.Store
+	encryptedBackups bool
+}
+
+// ExportNative implements [Store]. It preserves File.EncryptedBackups, which only the file's header records.
+func (l Loaded) ExportNative(ctx context.Context, opt kv.NativeOptions) (*kv.Export, error) {
+	opt.EncryptedBackups = l.encryptedBackups
+	return l.Store.ExportNative(ctx, opt)
+}
+
+// withExtracted calls use with a temporary directory that has the snapshot's store, and with the opened file.
+func withExtracted(ctx context.Context, r io.Reader, opt Options, use func(dir string, f *File) error) error {
 	f, err := Open(ctx, r, opt)
 	if err != nil {
 		return err
@@ -58,7 +72,7 @@ func withExtracted(ctx context.Context, r io.Reader, opt Options, use func(dir s
 		if err := f.Extract(ctx, dir); err != nil {
 			return err
 		}
-		return use(dir, f.digest.size)
+		return use(dir, f)
 	})
 }
 

@@ -1,11 +1,11 @@
 package backupcmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -69,7 +69,14 @@ func saveAlone(ctx context.Context, p *process.Process, s *session.Session) erro
 	if err == nil {
 		err = s.Print(saved, func(w io.Writer) { output.Printf(w, "%s\n", saved.Done) })
 	}
-	return cmp.Or(err, exit.IfMissing(saved.Missing))
+	if err != nil || len(saved.Missing) == 0 {
+		return err
+	}
+	return &exit.Error{
+		Err:  errors.New("the backup may lack " + strings.Join(saved.Missing, "; ")),
+		Code: exit.Incomplete,
+		Hint: "To include the unconfirmed end of a member's log, stop it and run `muster snapshot save FILE --data-dir DIR`.",
+	}
 }
 
 var errReadOnly = errors.New("the cluster can't write, so it can't finish the request")

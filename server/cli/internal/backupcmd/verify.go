@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/backupsource"
 	"github.com/musterhq/muster/server/cli/internal/client"
+	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/session"
@@ -119,6 +120,9 @@ func verifyInCluster(ctx context.Context, p *process.Process, s *session.Session
 	limited, cancel := s.Timeout(ctx)
 	defer cancel()
 	request, err := s.Backups().Verify(limited)
+	if err != nil && st.ReadOnly {
+		err = exit.WithHint(err, "While the cluster can't write, use `muster backup verify --from TARGET`.")
+	}
 	if err != nil {
 		return st, err
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/cli/internal/output"
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/snapshotfile"
@@ -46,7 +45,7 @@ snapshot beside NEW-FILE, or in TMPDIR if NEW-FILE is -.
 		defer p.ShowElapsed("converting")()
 		snapshotfile.ShowReading(p, &opt, "reading the snapshot")
 		err = snapshotfile.Read(cmd.Context(), p, args[0], func(ctx context.Context, in io.Reader) error {
-			return snapshot.WithStore(ctx, in, opt, func(store *kv.Store) (err error) {
+			return snapshot.WithStore(ctx, in, opt, func(store snapshot.Loaded) (err error) {
 				r.Revision, _ = store.Revision()
 				r.Bytes, err = snapshotfile.Save(ctx, p, store, r.File, format)
 				return err

@@ -91,6 +91,7 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 // saveAtStop saves the changes that this member has applied, which include all that it has acknowledged. It can't leave
 // them to the other members, because those may be about to stop too.
 func (s *backups) saveAtStop(ctx context.Context) {
+	defer s.storeLastCatalog(ctx)
 	st, end := s.current(), s.journal.State().End.Seq
 	if st.policy.maxLoss == 0 {
 		return

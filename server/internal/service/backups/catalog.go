@@ -95,11 +95,34 @@ func (m *maintainer) repairCatalog(ctx context.Context) error {
 	return err
 }
 
+// storeLastCatalog adds the newest files to the stored catalog, if this member is the uploader and is about to stop
+// uploading. Readers can then tell if those files get lost. A restore needs no catalog, so a failure is only logged.
+func (s *backups) storeLastCatalog(ctx context.Context) {
+	u := s.uploader.Load()
+	if u == nil || !u.isOpen() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout/2)
+	defer cancel()
+	err := u.catalog.exclusive.do(ctx, func() error {
+		files, err := archive.ReadSeries(ctx, u.target, u.series)
+		if err != nil || len(files.Catalogs) == 0 || files.Catalogs[0].Writer != u.catalog.writer {
+			return err // another member may have taken over
+		}
+		u.catalog.setFiles(files, files.Catalog.Time)
+		_, err = u.writeCatalog(ctx)
+		return err
+	})
+	if err != nil {
+		s.Log.Info("the backup catalog may not list the last files", "err", err)
+	}
+}
+
 // writeCatalog writes the backup catalog if it has changed, and returns its ID then. catalog.exclusive must be locked.
 func (u *uploader) writeCatalog(ctx context.Context) (archive.CatalogID, error) {
 	c := u.catalog
 	next := c.current()
-	next.Holds, next.Grace = u.current().Holds, u.policy.grace
+	next.Holds, next.Grace, next.Encrypted = u.current().Holds, u.policy.grace, len(u.policy.Recipients) > 0
 	if !next.Exists() || c.stored.Exists() && slices.EqualFunc(next.Holds, c.stored.Holds, sameHold) &&
 		slices.Equal(essentials(next), essentials(c.stored)) {
 		return archive.CatalogID{}, nil

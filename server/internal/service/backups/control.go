@@ -209,6 +209,9 @@ func (s *backups) updateWhileOn(ctx context.Context, change func(*edit)) error {
 
 func (s *backups) serveOff(ctx context.Context, _ *http.Request) (any, error) {
 	s.askForFlush(ctx) // backups can be switched off even if the target is broken
+	limited, cancel := context.WithTimeout(ctx, flushTimeout/2)
+	defer cancel()
+	_, _ = ask[any](limited, s, s.current().Uploader, request{Catalog: true}) // release 0.4.0 refuses it
 	err := s.updateWhileOn(ctx, func(e *edit) {
 		e.On, e.Configured, e.Uploader, e.Failures = false, false, 0, nil
 		e.Epoch++
@@ -242,7 +245,7 @@ func (s *backups) serveDismiss(ctx context.Context, _ *http.Request) (any, error
 			done.Done = "the damaged and missing files are no longer reported"
 		}
 		if len(e.LostHolds) > 0 {
-			done.Done += ", except for lost holds, which `muster backup release NAME` gives up"
+			done.Done += "; a lost hold is still reported until you run `muster backup release NAME`"
 		}
 	})
 	return done, err

@@ -3,6 +3,7 @@ package backups
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -34,6 +35,7 @@ func (u *uploader) takeFull(ctx context.Context) error {
 		same.Checked = unchangedNote + strings.TrimPrefix(same.Checked, unchangedNote)
 		return u.recordVerified(ctx, same)
 	}
+	st = u.current() // hasCurrentFull may have recorded damage
 	var taken full
 	err := u.view(ctx, u.journal.ViewForScan, func(ctx context.Context, v journal.View, r *backupRecord) (err error) {
 		u.requestShipping()
@@ -51,7 +53,7 @@ func (u *uploader) takeFull(ctx context.Context) error {
 	})
 }
 
-const unchangedNote = "nothing has changed since the last file, which was "
+const unchangedNote = "the data is unchanged, so the last full backup is reused; it was "
 
 // hasCurrentFull reports whether the last verified full backup has the store's state, and is still on the target. For an
 // operator's request it reads the file back; otherwise it leaves that to the scrub.
@@ -67,7 +69,15 @@ func (u *uploader) hasCurrentFull(ctx context.Context, st *state, now time.Time)
 	if age := now.Sub(file.Time); !found || file.Tag != last.Tag || file.Size != last.Bytes || age < 0 || age >= u.policy.keep.Window {
 		return false
 	}
-	return !st.NowJob.pending() || u.checkFull(ctx, last, file) == nil
+	if !st.NowJob.pending() {
+		return true
+	}
+	err := u.checkFull(ctx, last, file)
+	if errors.Is(err, archive.ErrDamaged) {
+		u.Log.Error("a backup on the target is damaged or missing", "err", err)
+		_ = u.recordDamage(ctx, file, err) // otherwise the scrub finds the damage
+	}
+	return err == nil
 }
 
 // writeFull uploads a full backup of v, which was the cluster's state at the given time. It fails and leaves no file if

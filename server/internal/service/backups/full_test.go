@@ -44,5 +44,30 @@ func TestUnchangedStoreKeepsItsFullBackup(t *testing.T) {
 		c.check(os.Chtimes(name, time.Time{}, info.ModTime()))
 		c.now()
 		expect("after damage that a listing doesn't show", true)
+		time.Sleep(20 * time.Second)
+		if st := c.await("anything", func(backups.Status) bool { return true }); len(st.Problems) != 1 || st.LastFull.Name != last.Name {
+			t.Errorf("the damage must be reported, and cause only one backup: %+v", st)
+		}
 	})
+}
+
+func TestLastCatalogKnowsTheLastChanges(t *testing.T) {
+	t.Parallel()
+	for _, off := range []bool{false, true} {
+		bubble.Loopback(t, func(t testing.TB) {
+			c := newCluster(t, 1, nil)
+			name := c.set(c.settings()).Series
+			time.Sleep(time.Second)
+			c.put("a", "")
+			if off {
+				_, err := c.client().Off(c.context())
+				c.check(err)
+			}
+			c.check(c.running().Stop(c.context()))
+			c.check(os.RemoveAll(filepath.Join(c.dir, name, "changes")))
+			if _, s := c.series(c.dir, name); len(s.Missing) == 0 {
+				t.Errorf("off=%t: no file is known to be missing", off)
+			}
+		})
+	}
 }

@@ -1,6 +1,7 @@
 package backups_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -23,7 +24,9 @@ import (
 )
 
 func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
-	for _, how := range []string{"backups", "earlier backups", "native", "twice", "re-formed", "re-formed and moved"} {
+	for _, how := range []string{
+		"backups", "earlier backups", "native", "converted", "twice", "re-formed", "re-formed and moved",
+	} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			bubble.Loopback(t, func(t testing.TB) {
@@ -63,9 +66,16 @@ func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
 				case "twice":
 					restoreFrom(restore.Member{Dir: cfg.Node.DataDir})
 					restoreFrom(restore.Member{Dir: cfg.Node.DataDir})
-				case "native":
+				case "native", "converted":
 					opt := salvage.Options{Format: snapshot.Native}
 					_, err = salvage.Stream(c.context(), cfg.Node.DataDir, t.TempDir(), opt, func(file io.Reader) error {
+						if how == "converted" {
+							var converted bytes.Buffer
+							c.check(snapshot.WithStore(c.context(), file, snapshot.Options{}, func(s snapshot.Loaded) error {
+								return snapshot.Save(c.context(), &converted, s, snapshot.SaveOptions{Format: snapshot.Native})
+							}))
+							file = &converted
+						}
 						restoreFrom(restore.Snapshot{File: file})
 						return nil
 					})
@@ -123,6 +133,41 @@ func TestARequestedBackupWaitsForTheChangesOfAnOutage(t *testing.T) {
 		job := c.now()
 		if _, err := c.restore(series, during); err != nil {
 			t.Errorf("after %+v: %v", job, err)
+		}
+	})
+}
+
+func TestLossOfTheOnlyEncryptedFileStillRequiresAKey(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		c := newCluster(t, 1, nil)
+		s := c.settings()
+		s.MaxLoss = backups.MaxLossOff
+		c.set(s)
+		time.Sleep(time.Second)
+		_, recipient, err := archive.NewKey()
+		c.check(err)
+		s.Recipients = []string{recipient}
+		c.set(s)
+		c.now()
+		time.Sleep(time.Second)
+		st := c.awaitOK()
+		c.stop(0)
+		for _, lose := range []func(string) error{func(name string) error { return os.WriteFile(name, nil, 0o600) }, os.Remove} {
+			c.check(lose(filepath.Join(c.dir, st.LastFull.Name)))
+			var from restore.Backups
+			from.Target, from.Series = c.series(c.dir, st.Series)
+			expect := func(want bool) {
+				t.Helper()
+				if r, err := restore.Run(c.context(), from, t.TempDir(), restore.Options{Name: "n1"}); err != nil || r.KeyRequired != want {
+					t.Errorf("%+v, %v", r, err)
+				}
+			}
+			expect(true)
+			from.Series.Catalog.Encrypted = false // as release 0.4.0 writes it
+			expect(false)
+			from.Read.Keys = new(archive.Keys)
+			expect(true)
 		}
 	})
 }

@@ -36,6 +36,7 @@ type request struct {
 
 	TaskCodes  bool `json:"task_codes,omitempty"`  // null; a release without the codes refuses the request
 	KeepsHolds bool `json:"keeps_holds,omitempty"` // null; see checkRetention
+	Catalog    bool `json:"catalog,omitempty"`     // null; see storeLastCatalog
 
 	// Outage may be set with List, Files and File. If the target is unavailable, the response is then an outage.
 	Outage bool `json:"outage,omitempty"`
@@ -98,6 +99,8 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 		if err := s.flush(ctx); err != nil && !s.allShipped() {
 			s.Log.Warn("the pending changes were not shipped on request", "err", err)
 		}
+	case req.Catalog:
+		s.storeLastCatalog(ctx)
 	case req.Clock:
 		resp = s.Member.Clock.Now()
 	case req.Disk:
@@ -208,7 +211,8 @@ func (s *backups) askReader(ctx context.Context, name string, req request) (any,
 	}
 	req.Outage = true
 	reader := st.Uploader
-	if reader == 0 || s.writesRefused() { // an uploader that has failed can't be replaced then
+	// A cluster that can't write can't replace a failed uploader.
+	if reader == 0 || s.writesRefused() || s.readOnly() && isShared(st.Markers) {
 		reader = s.Node.Glance().Self
 	}
 	resp, err := ask[json.RawMessage](ctx, s, reader, req)

@@ -63,7 +63,8 @@ func (s *backups) status(ctx context.Context) (Status, error) {
 		out.Notes = append(out.Notes, notShared)
 	}
 	if g := st.Gap; g != nil && now.Sub(g.To) < st.policy.keep.Window {
-		out.Notes = append(out.Notes, fmt.Sprintf("changes after %s were not backed up; `muster backup list` shows the gap", formatTime(g.From)))
+		out.Notes = append(out.Notes, fmt.Sprintf("changes between %s and %s were not backed up; `muster backup list` shows the gap",
+			formatTime(g.From), formatTime(g.To)))
 	}
 	out.Notes = append(out.Notes, st.notesOnFiles(now)...)
 	if m, ok := s.Node.Status().Member(st.Uploader); ok {
@@ -132,7 +133,11 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	case j.Version == st.version && st.Shipped != nil && st.Shipped.Position.Seq < j.Start.Seq: // the journal was dropped
 		reasons = append(reasons, diagnose.BackupGap(formatTime(st.restorable().Time)))
 	case st.shippingIsLate(now) && !paused:
-		reasons = append(reasons, diagnose.BackupChangesOverdue(formatTime(st.shippedUntil(now)), st.Settings.MaxLoss))
+		until := st.shippedUntil(now)
+		if own := s.savedSince(st); own != nil { // other members may still have later changes
+			until = own.point.Time
+		}
+		reasons = append(reasons, diagnose.BackupChangesOverdue(formatTime(until), st.Settings.MaxLoss))
 	case st.Gap != nil && !st.endsGap(st.Verified):
 		reasons = append(reasons, diagnose.BackupGap(formatTime(st.Gap.From)))
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/wait"
@@ -126,7 +127,7 @@ func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(
 	default: // an attempt may be expensive
 		retry.failed(max(time.Second, took), max(min(u.policy.every, 30*time.Second), took))
 	}
-	if !failedBefore {
+	if !failedBefore && !errors.Is(err, muster.ErrStopped) {
 		u.Log.Warn("a backup task has failed and will be retried", "task", t.String(), "err", err)
 	}
 	u.recordFailure(ctx, t, before, err)

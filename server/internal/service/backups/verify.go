@@ -39,9 +39,7 @@ func (u *uploader) verifyUploaded(ctx context.Context, f full) error {
 		}
 	}
 	if errors.Is(err, archive.ErrDamaged) {
-		return errors.Join(err, u.update(ctx, func(e *edit) {
-			e.addDamage(damage{Name: file.Name, Tag: file.Tag, Text: errorText(err), Found: u.Clock.Now()})
-		}))
+		return errors.Join(err, u.recordDamage(ctx, file, err))
 	}
 	if err != nil {
 		return err
@@ -49,6 +47,13 @@ func (u *uploader) verifyUploaded(ctx context.Context, f full) error {
 	f.Took += time.Since(began)
 	u.Log.Info("took and verified a full backup", "file", f.Name, "revision", f.Revision, "bytes", f.Bytes, "took", f.Took)
 	return u.recordVerified(ctx, f)
+}
+
+// recordDamage reports a damaged file in the backup record.
+func (u *uploader) recordDamage(ctx context.Context, file archive.File, cause error) error {
+	return u.update(ctx, func(e *edit) {
+		e.addDamage(damage{Name: file.Name, Tag: file.Tag, Text: errorText(cause), Found: u.Clock.Now()})
+	})
 }
 
 // recordVerified makes f the newest verified full backup.
