@@ -128,8 +128,8 @@ func TestNothingIsWrittenToAnEmptyMountPoint(t *testing.T) {
 	})
 }
 
-// An emptied directory is still the same directory, so no disk is missing.
-func TestBackupsContinueInAnEmptiedDirectory(t *testing.T) {
+// An empty directory may be a mount point, so only the operator can say that the files are gone.
+func TestBackupsContinueInAnEmptiedDirectoryOnceItHasTheFolder(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)
@@ -138,6 +138,8 @@ func TestBackupsContinueInAnEmptiedDirectory(t *testing.T) {
 		series := c.set(s).Series
 		c.check(os.Rename(filepath.Join(c.dir, series), c.dir+".deleted"))
 		revision := c.put("a", "")
+		c.awaitReason(event.CodeBackupFailing)
+		c.check(os.Mkdir(filepath.Join(c.dir, series), 0o700))
 		c.awaitReason(event.CodeBackupDamaged)
 		c.await("a new full backup", func(st backups.Status) bool { return st.LastFull != nil && st.LastFull.Revision == revision })
 		c.stop(0) // so that retention deletes no file during the restore
