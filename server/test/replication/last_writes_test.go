@@ -101,6 +101,13 @@ func TestBackupsGoOnWhileMinCopiesRefusesWrites(t *testing.T) {
 			}
 			check(t, disk.Rename(sharedBackups+".away", sharedBackups))
 
+			leader.Kill()
+			start(t, leader)
+			time.Sleep(10 * time.Second)
+			if saved, err = (backups.Client{Admin: leader.Admin()}).Save(t.Context()); err != nil || saved.Full.Revision != 6 {
+				t.Errorf("after a restart, the member has saved %+v: %v", saved.Full, err)
+			}
+
 			start(t, uploader)
 			time.Sleep(2 * time.Minute)
 			if keys, _ := restoredKeys(t, leader, sharedBackups); keys != 6 || !backupStatus(t, leader).OK {
