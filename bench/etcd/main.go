@@ -98,7 +98,7 @@ func parse(args []string) (settings, error) {
 	f.IntVar(&s.fillMB, "fill-mb", 1000, "fill: `megabytes` of values")
 	f.IntVar(&s.largeMB, "large-mb", 10_000, "large: `megabytes` of values in muster, with their history")
 	f.IntVar(&s.largeEtcdMB, "large-etcd-mb", 5000, "large: `megabytes` of values in etcd, with their history")
-	f.IntVar(&s.snapshotMB, "snapshot-mb", 10_000, "snapshots: `megabytes` of values, with their history")
+	f.IntVar(&s.snapshotMB, "snapshot-mb", 1000, "snapshots: `megabytes` of values, with their history")
 	f.StringVar(&etcdutl, "etcdutl", "", "snapshots: `program` to run as etcdutl (default: built from the pinned module)")
 	s.plane.addFlags(f)
 	if err := f.Parse(args); err != nil {
