@@ -58,6 +58,9 @@ func (s *Server) catchUp(ctx context.Context, required route.State) error {
 		if ok, err := s.mayUseOwnState(ctx); ok || err != nil {
 			return err
 		}
+		if g := s.cfg.Node.Glance(); g.Leader == g.Self { // its log has every committed change of the users
+			return s.catchUpUnlessRefusing(ctx)
+		}
 	}
 	err := s.readIndex(ctx)
 	if err == nil {

@@ -119,7 +119,8 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 // to those too. It must also have read the body, because the result is true only now.
 func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 	ctx := s.HTTPContext(r)
-	mustCatchUp := required <= route.SinceStart // the certificate may have been revoked
+	// The certificate may have been revoked. Only profiles and recoveries can't wait for that to be known.
+	mustCatchUp := required <= route.SinceStart || required == route.SinceJoin && r.Method == http.MethodPost
 	if !mustCatchUp && s.hasRootCertificate(ctx) {
 		return nil
 	}

@@ -134,8 +134,7 @@ var Sections = []Section{
 			Doc: "none"},
 		{Pattern: "POST /v1/backup/now", Command: "`backup now`",
 			Doc: "none. The backup has ended when `now_job.done` in the status reaches `request` in the response."},
-		// A restarted leader can't catch up while min-copies blocks its log. The caller gets no keys.
-		{Pattern: "POST /v1/backup/save", Rule: Rule{Root, Local, Change, Keep}, Command: "`backup now`",
+		{Pattern: "POST /v1/backup/save", Rule: Rule{Root, SinceJoin, Change, Keep}, Command: "`backup now`",
 			Doc: "none. For a cluster that can't write: this member takes a full backup, and responds when it is verified."},
 		{Pattern: "POST /v1/backup/verify", Command: "`backup verify`",
 			Doc: "the same, with `verify_job`"},

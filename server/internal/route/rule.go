@@ -57,7 +57,7 @@ const (
 	// SinceStart requires a member that has caught up at least once since it was started.
 	SinceStart
 	// SinceJoin is like SinceStart, except that a restarted member uses the state that it had when it stopped, if
-	// the leader has the same users or no leader is found.
+	// the leader has the same users or no leader is found. For the leader itself, LatestOrRefusing is enough.
 	SinceJoin
 	// Predicted is like SinceJoin, but it is enough that the member has the committed entries in its log, even if it
 	// has not applied them. The handler checks the caller against the users that those entries will produce.
