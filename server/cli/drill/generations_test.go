@@ -17,6 +17,9 @@ func replaceGeneration(e *episode, d dice) bool {
 	if e.options.etcdFlags || len(old) > 3 || e.voters != len(e.everyone()) || e.voters == 2 {
 		return false
 	}
+	if e.options.witness && len(e.Hosts()) == 2 { // the next machine would be the witness, which can't take the data
+		return false
+	}
 	var delays []time.Duration
 	for range old {
 		delays = append(delays, d.between(0, 500*time.Millisecond))
