@@ -92,7 +92,9 @@ func TestAWrongClockNeverGivesAWrongState(t *testing.T) {
 					end := c.last().Time
 					c.readAt(t, func() {
 						_ = c.checkTimes(c.history[1].Time, end)
-						if err := c.checkTimes(end.Add(-time.Second), end); files[1] > 0 && err != nil {
+						// These files record no jumps, so one that is out of order leaves all times in doubt.
+						inOrder := who == "proposer" || offset == aYear || when == "at first" && offset < 0
+						if err := c.checkTimes(end.Add(-time.Second), end); files[1] > 0 && inOrder && err != nil {
 							t.Errorf("long after the clock was corrected: %v", err)
 						}
 					})
@@ -217,5 +219,21 @@ func TestAClockThatStaysWrongForLongGivesNoWrongState(t *testing.T) {
 				must(Merge(t.Context(), c, c.opt.Series, group))
 			}
 		}
+	}
+}
+
+// A pause looks like a jump forward, so it says nothing about when a clock went wrong or was corrected.
+func TestAPauseDoesNotConfirmAWrongClock(t *testing.T) {
+	for _, offset := range []time.Duration{-30 * time.Second, 30 * time.Second} {
+		c := newCluster(t, newFolder(t), 1)
+		c.clocks = Clocks{Compared: true}
+		c.runWithClocks(20, 0, 0)
+		for range 3 {
+			c.runWithClocks(20, offset, offset)
+			c.now = c.now.Add(40 * time.Second)
+		}
+		c.runWithClocks(20, offset, offset)
+		c.runWithClocks(20, 0, 0)
+		c.readAt(t, func() { wantError(t, c.checkTimes(c.history[1].Time, c.last().Time), "not confirmed") })
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -20,45 +21,44 @@ const (
 	ClockTolerance = time.Second
 	// maxCommitDelay is the longest delay between an entry's timestamp and its commit that is no sign of a wrong clock.
 	maxCommitDelay = 30 * time.Second
+	// restartMargin is added to a clock's possible error. A clock that was set back during a restart has moved further
+	// than the files show, by the duration of the restart.
+	restartMargin = 10 * time.Second
 
 	// These limit how many files of changes are read before and after the requested time.
 	nearbyFiles = 8
 	nearbyBytes = 1 << 20
 )
 
-// shipment holds what one file of changes, or one part of a merged file, says about clocks.
-type shipment struct {
+// fileTimes holds what one file of changes, or one part of a merged file, records about clocks.
+type fileTimes struct {
 	header
 	Clocks
 	early, late time.Duration // how far the stamps of entries lie before Since, and after Now
-	back        time.Duration // how far Now is before the time of the previous file
 }
 
-// doubt returns how wrong the times in s may be, or 0.
-func (s *shipment) doubt() time.Duration {
-	period, outside := time.Duration(s.Now-s.start()), s.late
-	if s.early > maxCommitDelay {
-		outside = max(outside, s.early)
+// possibleError returns how wrong the times of the file's entries may be.
+func (f *fileTimes) possibleError() time.Duration {
+	period, outside := time.Duration(f.Now-f.start()), f.late
+	if f.early > maxCommitDelay {
+		outside = max(outside, f.early)
 	}
-	if s.Confirmed { // the entries were committed in this period, whatever their stamps say
+	if f.Confirmed { // the entries were committed in this period, whatever their stamps say
 		outside = min(outside, period)
 	} else if outside > ClockTolerance {
 		outside += min(period, time.Minute)
 	}
-	if d := max(s.Other.Abs(), outside, s.back); d > ClockTolerance {
-		return d
-	}
-	return 0
+	return max(f.Other.Abs(), outside, time.Duration(f.Since-f.Now))
 }
 
 // locator finds the last entry before a time, and the first one after it. Only these two need reliable timestamps,
 // because the log orders all others.
 type locator struct {
 	*extraction
-	shipments      []shipment
+	files          []fileTimes
 	read           journal.Position // of the last entry that was read
 	last, next     Point            // zero if there is none
-	lastIn, nextIn int              // indexes in shipments
+	lastIn, nextIn int              // indexes in files
 }
 
 // locate replaces the time in x.plan with a position in the journal. It fails if the position depends on a clock that
@@ -78,8 +78,12 @@ func (x *extraction) locate(ctx context.Context) error {
 	if l.last.Position.Seq < p.full.To.Seq {
 		l.last = p.full.Point()
 	}
-	if d := max(l.doubt(), l.disorder(ctx), l.betweenJumps(ctx)); d > 0 {
-		low, high := x.chains.series.revisionsAround(x.at.Time, d)
+	d, distance := max(l.recordedError(), l.jumpError(ctx)), x.at.Time.Sub(l.last.Time)
+	if l.next != (Point{}) {
+		distance = min(distance, l.next.Time.Sub(x.at.Time))
+	}
+	if d > ClockTolerance && distance <= d+restartMargin { // the nearest entry may belong on the other side
+		low, high := x.chains.series.revisionsAround(x.at.Time, d+restartMargin)
 		return fmt.Errorf("%w: the times around %s are not confirmed, because a clock may have been wrong by %v; "+
 			"the state at that time is one of the revisions %d to %d (revision %d by the recorded times)", ErrClocks,
 			units.FormatTime(x.at.Time), d.Round(time.Second), min(low, l.last.Revision), max(high, l.last.Revision), l.last.Revision)
@@ -103,7 +107,7 @@ func (x *extraction) readTimes(ctx context.Context, first int) (*locator, error)
 	defer ahead.stop()
 	for _, j := range files {
 		before, planned := *l, j.at != journal.Position{}
-		err := readFile(ctx, ahead, j.file, func(r *reader) error { return l.readShipment(r, planned) })
+		err := readFile(ctx, ahead, j.file, func(r *reader) error { return l.readEntries(r, planned) })
 		switch {
 		case err == nil:
 		case planned, !errors.Is(err, ErrNoKey) && !ConcernsOneFile(ctx, x.target, x.chains.series.Name, err):
@@ -144,24 +148,21 @@ func (c *chains) around(p *plan, first int) []junction {
 	return slices.Concat(before, p.changes[first:], nearby(after))
 }
 
-// readShipment reads the timestamps in a file of changes, or in a part of one.
-func (l *locator) readShipment(r *reader, planned bool) error {
-	s, at, full := shipment{header: r.header}, l.at.Time, l.plan.full.To
-	if planned && s.Now <= at.UnixNano() && s.To.Seq > l.read.Seq { // the earlier entries existed by then too
+// readEntries reads a file of changes, or a part of a merged file, and updates l.last and l.next. planned says
+// whether the restore needs the file.
+func (l *locator) readEntries(r *reader, planned bool) error {
+	f, at, full := fileTimes{header: r.header}, l.at.Time, l.plan.full.To
+	if planned && f.Now <= at.UnixNano() && f.To.Seq > l.read.Seq { // the earlier entries existed by then too
 		l.next = Point{}
 	}
 	if l.next == (Point{}) {
-		l.nextIn = len(l.shipments)
-	} else if len(l.shipments) > l.nextIn+nearbyFiles {
+		l.nextIn = len(l.files)
+	} else if len(l.files) > l.nextIn+nearbyFiles {
 		return errStop
 	}
-	s.back = time.Duration(s.Since - s.Now)
-	if n := len(l.shipments); n > 0 && l.shipments[n-1].To.Seq < s.To.Seq {
-		s.back = max(s.back, time.Duration(l.shipments[n-1].Time-s.Now))
-	}
 	err := l.eachEntry(r, func(en *journal.Entry) {
-		if d := time.Duration(en.Stamp - s.entryTime(en.Stamp)); en.Stamp != 0 {
-			s.early, s.late = max(s.early, -d), max(s.late, d)
+		if d := time.Duration(en.Stamp - f.entryTime(en.Stamp)); en.Stamp != 0 {
+			f.early, f.late = max(f.early, -d), max(f.late, d)
 		}
 		// Files may overlap, and a file after the plan may follow a gap or belong to a copy of the cluster.
 		follows := l.read.Next(en.Stamp, en.Revision) == en.Position || full.Next(en.Stamp, en.Revision) == en.Position
@@ -169,157 +170,118 @@ func (l *locator) readShipment(r *reader, planned bool) error {
 			return
 		}
 		l.read = en.Position
-		switch p := s.pointAfter(en); {
+		switch p := f.pointAfter(en); {
 		case l.next != Point{}:
 		case p.Time.After(at) && en.Seq > full.Seq:
 			l.next = p
 		default:
-			l.last, l.lastIn = p, len(l.shipments)
+			l.last, l.lastIn = p, len(l.files)
 		}
 	})
-	s.Clocks = r.clocks()
-	if l.isFuture(time.Unix(0, s.Now).Add(s.Other - 24*time.Hour)) { // the other clock can't have been the right one
-		s.Other = 0
+	f.Clocks = r.clocks()
+	if l.isCertainlyWrong(time.Unix(0, f.Now).Add(f.Other)) {
+		f.Other = 0
 	}
-	l.shipments = append(l.shipments, s)
+	l.files = append(l.files, f)
 	return err
 }
 
-// doubt returns how wrong the files say that their times may be. It returns 0 if an error of that size can't move an
-// entry to the other side of the requested time.
-func (l *locator) doubt() (d time.Duration) {
-	at, slow := l.at.Time, 0
-	for i, s := range l.shipments {
-		distance := max(l.lastIn-i, i-l.nextIn, 0)
-		if distance > nearbyFiles || i < l.lastIn && l.shipments[l.lastIn].Confirmed {
+// confirmed reports whether a majority of clocks has confirmed the times of l.last and l.next.
+func (l *locator) confirmed() bool {
+	return len(l.files) > 0 && l.files[l.lastIn].Confirmed && l.files[l.nextIn].Confirmed
+}
+
+// recordedError returns how wrong the times of l.last and l.next may be, according to the files around them.
+func (l *locator) recordedError() (d time.Duration) {
+	if l.last.Time.Sub(l.at.Time) > ClockTolerance { // the full backup is dated before its last entry
+		d = l.last.Time.Sub(l.plan.full.Time)
+	}
+	slow := 0
+	for i, f := range l.files {
+		now := time.Unix(0, f.Now)
+		switch distance := max(l.lastIn-i, i-l.nextIn, 0); {
+		case distance > nearbyFiles, distance > 0 && l.confirmed():
 			continue
-		}
-		if distance == 0 && !s.Confirmed {
-			if now := time.Unix(0, s.Now); l.isFuture(now) {
-				return max(now.Sub(at), now.Sub(l.last.Time))
-			}
+		case i < l.lastIn && f.Compared: // the writer repeats a difference between clocks for as long as it matters
+			continue
+		case distance > 0 || f.Confirmed:
+		case l.isFuture(now):
+			return max(now.Sub(l.at.Time), now.Sub(l.last.Time))
+		default:
 			d = max(d, l.opt.ReaderAhead.Abs())
 		}
-		// Members notice a wrong clock only after some seconds, or when it is corrected. So nearby files count too,
-		// unless the error is so large that it would show in the order of the files.
-		if distance == 0 || !s.Compared || s.doubt() < time.Minute {
-			d = max(d, s.doubt())
-		}
+		d = max(d, f.possibleError())
 		// Release 0.3.0 didn't compare clocks. One early stamp is a slow commit, but several are a wrong clock.
-		if !s.Compared && s.early > ClockTolerance {
+		if !f.Compared && f.early > ClockTolerance {
 			if slow++; slow > 1 {
-				d = max(d, s.early+time.Duration(s.Now-s.start()))
+				d = max(d, f.early+time.Duration(f.Now-f.start()))
 			}
 		}
 	}
-	return l.ifDecisive(d)
+	return d
 }
 
-// ifDecisive returns d with a margin if an error of that size can move an entry across the requested time, or else 0.
-func (l *locator) ifDecisive(d time.Duration) time.Duration {
-	const margin = 10 * time.Second // a clock that was set during a restart has moved further than the files show
-	if d += margin; d > margin && (l.at.Time.Sub(l.last.Time) <= d || l.next != Point{} && l.next.Time.Sub(l.at.Time) <= d) {
-		return d
+// Jump records that the clock by which backups are dated has jumped, or that another clock has contradicted it.
+// Nobody knows for how long a clock was wrong before, so all times up to Seq may be off by the size of the jump.
+type Jump struct {
+	Seq       uint64    `json:"position"`
+	From      time.Time `json:"from"` // the time by the previous setting, or by the other clock
+	To        time.Time `json:"to"`
+	Confirmed bool      `json:"confirmed,omitempty"` // most clocks have jumped, so confirmed times may be off too
+}
+
+// Back returns how far the clock went back. It is negative for a jump forward.
+func (j Jump) Back() time.Duration { return j.From.Sub(j.To) }
+
+// jumpError returns the size of the largest jump that leaves the requested time unconfirmed.
+func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
+	for _, j := range append(l.unrecordedJumps(ctx), l.chains.series.Catalog.Jumps...) {
+		// If it is known which side of the jump was wrong, recordedError refuses that side.
+		decided := l.confirmed() && !j.Confirmed || l.isCertainlyWrong(j.From) || l.isCertainlyWrong(j.To)
+		shownTwice := l.at.Time.After(j.To) && l.at.Time.Before(j.From) && !l.isFuture(j.From)
+		if !decided && (l.last.Position.Seq <= j.Seq || shownTwice) {
+			d = max(d, j.Back().Abs())
+		}
 	}
-	return 0
+	return d
 }
 
-// betweenJumps returns how wrong the times may be if the last entry lies between a jump back and the nearest pause of
-// that length, or else 0. A clock that goes wrong and is corrected jumps once in each direction, and the jump forward
-// looks like a pause. The files in between can't record the error, because only the second jump reveals it.
-func (l *locator) betweenJumps(ctx context.Context) (doubt time.Duration) {
-	const reach = 100 // in sizes of the jump; otherwise a small correction would match any old pause
-	copies, seq := l.chains.series.Copies(func(File) bool { return true }), l.last.Position.Seq
-	files := slices.DeleteFunc(slices.Clone(l.chains.series.Changes), func(f File) bool { return copies[f.Name].Merged })
-	confirmed := len(l.shipments) > 0 && l.shipments[l.lastIn].Confirmed && l.shipments[l.nextIn].Confirmed
-	for i := 1; i < len(files); i++ {
-		back, step := files[i-1].Time.Sub(files[i].Time), 1
-		near := func(t time.Time) bool { return t.Sub(files[i].Time).Abs()/reach <= back }
-		if back <= 2*ClockTolerance || files[i-1].To.Seq > files[i].To.Seq {
+// unrecordedJumps returns a jump for each file that is dated before the previous one, unless the catalog records it.
+// The catalog may be lost, or from release 0.4.0. Which times are wrong is then unknown, so the jump covers them all.
+func (l *locator) unrecordedJumps(ctx context.Context) (jumps []Jump) {
+	var previous File
+	for _, f := range l.chains.series.Changes {
+		if f.To.Seq < previous.To.Seq { // previous contains f
 			continue
 		}
-		outvoted := false
-		_ = readFile(ctx, l.target, &files[i], func(r *reader) error { // the names suffice to refuse
+		j := Jump{Seq: math.MaxUint64, From: previous.Time, To: f.Time, Confirmed: true}
+		previous = f
+		covers := func(known Jump) bool { return known.Seq >= f.From.Seq && known.Back().Abs()+restartMargin >= j.Back() }
+		if j.Back() <= 2*ClockTolerance || slices.ContainsFunc(l.chains.series.Catalog.Jumps, covers) {
+			continue
+		}
+		// The name of a file that was shipped without a quorum has an earlier time than its header.
+		_ = readFile(ctx, l.target, &f, func(r *reader) error { // after an error, the name counts
 			_, err := r.finish()
 			if err == nil {
-				back, outvoted = max(back, r.clocks().Other-ClockTolerance), confirmed && !r.clocks().Confirmed
+				j.To, j.Confirmed = time.Unix(0, r.header.Now), r.clocks().Confirmed
 			}
-			return cmp.Or(err, errStop)
-		})
-		if seq <= files[i].From.Seq {
-			step = -1
-		}
-		var pause time.Duration
-		inside := false
-		for j := i + step; !outvoted && near(l.at.Time) && pause == 0 && j >= 0 && j < len(files) && near(files[j-step].Time); j += step {
-			f, previous := &files[j], files[max(j-1, 0)].Time
-			visit := func(h header) {
-				t := time.Unix(0, h.Time)
-				if t.Sub(previous) >= back && (pause == 0 || step < 0) {
-					pause, inside = t.Sub(previous), step < 0 && seq >= h.From.Seq || step > 0 && seq <= h.To.Seq
-				}
-				previous = t
-			}
-			if f.Merged && (j == 0 || f.Time.Sub(previous) >= back) {
-				_ = readFile(ctx, l.target, f, func(r *reader) error { // unreadable parts count as a pause
-					visit(r.header)
-					_, err := r.finish()
-					return err
-				})
-			}
-			visit(headerOf(*f))
-		}
-		if inside {
-			doubt = max(doubt, l.ifDecisive(pause))
-		}
-	}
-	return doubt
-}
-
-// disorder returns by how much an earlier file is dated after the last entry, or a later file before the next one.
-// A clock has then gone back. It returns 0 if there is no such file, or if a majority has outvoted its clock.
-func (l *locator) disorder(ctx context.Context) time.Duration {
-	if d := l.last.Time.Sub(l.at.Time); d > ClockTolerance { // the full backup is dated before its last entry
-		return l.last.Time.Sub(l.plan.full.Time)
-	}
-	written, following, confirmed := l.last.Time, l.next.Time, false
-	if len(l.shipments) > 0 {
-		last, next := l.shipments[l.lastIn], l.shipments[l.nextIn]
-		written = time.Unix(0, max(last.Now, written.UnixNano()))
-		following = time.Unix(0, min(next.Time, unixNano(following)))
-		confirmed = last.Confirmed && next.Confirmed
-	}
-	var size time.Duration
-	proven := false
-	for f := range l.chains.series.All {
-		d, later := f.Time.Sub(written), f.From.Seq > l.last.Position.Seq
-		if later {
-			d = following.Sub(f.Time)
-		}
-		if d <= 2*ClockTolerance || !later && (f.To.Seq >= l.last.Position.Seq || l.isFuture(f.Time)) {
-			continue
-		}
-		if size, proven = max(size, d), proven || f.Full && !confirmed; proven || f.Full {
-			continue
-		}
-		err := readFile(ctx, l.target, f, func(r *reader) error {
-			_, err := r.finish()
-			backdated := later && r.header.Now >= following.UnixNano() // it was shipped without a quorum
-			proven = proven || !backdated && (!confirmed || r.clocks().Confirmed)
 			return err
 		})
-		proven = proven || err != nil
+		if j.Back() > 0 {
+			jumps = append(jumps, j)
+		}
 	}
-	if !proven {
-		return 0
-	}
-	return size
+	return jumps
 }
 
 // isFuture reports whether t has not come yet by this machine's clock, although the requested time has.
 func (l *locator) isFuture(t time.Time) bool {
 	return time.Until(t) > time.Minute && time.Until(l.at.Time) <= ClockTolerance
 }
+
+// isCertainlyWrong reports whether t is so far in the future that an error of this machine's clock can't explain it.
+func (l *locator) isCertainlyWrong(t time.Time) bool { return l.isFuture(t.Add(-24 * time.Hour)) }
 
 // revisionsAround returns the lowest and the highest revision that the cluster can have had within d of a time.
 func (s *Series) revisionsAround(at time.Time, d time.Duration) (low, high int64) {

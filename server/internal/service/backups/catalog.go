@@ -123,8 +123,9 @@ func (u *uploader) writeCatalog(ctx context.Context) (archive.CatalogID, error) 
 	c := u.catalog
 	next := c.current()
 	next.Holds, next.Grace, next.Encrypted = u.current().Holds, u.policy.grace, len(u.policy.Recipients) > 0
+	next.Jumps = u.current().Jumps
 	if !next.Exists() || c.stored.Exists() && slices.EqualFunc(next.Holds, c.stored.Holds, sameHold) &&
-		slices.Equal(essentials(next), essentials(c.stored)) {
+		slices.Equal(next.Jumps, c.stored.Jumps) && slices.Equal(essentials(next), essentials(c.stored)) {
 		return archive.CatalogID{}, nil
 	}
 	c.newest++ // the file may appear even after an error

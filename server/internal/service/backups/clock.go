@@ -1,8 +1,10 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -52,6 +54,44 @@ func (s *backups) timeOfFile(ctx context.Context, from journal.Position, since t
 		return t.Now, archive.Clocks{Compared: true, Other: s.dissent.size}
 	}
 	return t.Now, archive.Clocks{Compared: true, Confirmed: t.Confirmed}
+}
+
+const (
+	// maxJumps limits progress.Jumps.
+	maxJumps = 8
+	// correctionPeriod is for how long after a jump back a restart counts as its possible correction.
+	correctionPeriod = 7 * 24 * time.Hour
+)
+
+// noteJump records a jump if another clock contradicts the current time t, or if the last shipment is dated after t.
+// writer identifies the uploader's process.
+func (e *edit) noteJump(t cluster.Time, writer string) {
+	j := archive.Jump{Seq: e.journal.End.Seq, From: t.Now.Add(t.Dissent).UTC(), To: t.Now.UTC()}
+	last := cmp.Or(e.Shipped, &point{Time: t.Now}).Time
+	if t.Dissent == 0 && last.After(t.Now) {
+		disputed := slices.ContainsFunc(e.Jumps, func(old archive.Jump) bool { return old.Seq >= e.Shipped.Position.Seq })
+		j.From, j.Confirmed = last.UTC(), t.Confirmed && !disputed
+	}
+	for i, old := range e.Jumps { // a jump forward during a restart looks like a pause
+		if writer != e.ShippedBy && old.Back() > 0 && t.Now.Sub(last) >= old.Back() && last.Sub(old.To) < correctionPeriod {
+			e.Jumps[i].Seq = j.Seq
+		}
+	}
+	e.ShippedBy = writer
+	switch n := len(e.Jumps); {
+	case j.Back().Abs() <= archive.ClockTolerance:
+	case n > 0 && t.Dissent != 0 && (e.Jumps[n-1].Back()-j.Back()).Abs() <= archive.ClockTolerance: // it still lasts
+		e.Jumps[n-1].Seq = j.Seq
+	case n < maxJumps:
+		e.Jumps = append(e.Jumps, j)
+	default: // the larger of the two oldest jumps stands for both
+		a, b := e.Jumps[0], &e.Jumps[1]
+		b.Seq, b.Confirmed = max(a.Seq, b.Seq), a.Confirmed || b.Confirmed
+		if a.Back().Abs() > b.Back().Abs() {
+			b.From, b.To = a.From, a.To
+		}
+		e.Jumps = append(e.Jumps[1:], j)
+	}
 }
 
 // peekClock returns the cluster's time without waiting for other members.

@@ -180,3 +180,27 @@ func TestBackupsBecomeOverdueAfterAClockWasAhead(t *testing.T) {
 		}
 	})
 }
+
+// The names of the files stay in order if the clock is corrected while nobody writes.
+func TestACorrectionOfAnIdleMembersClockIsRemembered(t *testing.T) {
+	t.Parallel()
+	for _, offset := range []time.Duration{15 * time.Second, -15 * time.Second} {
+		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+			r := clockRun{t, c.Found(1, func(h *servertest.Host) { h.SetClockOffset(offset) })}
+			r.set()
+			var points []archive.Point
+			for range 6 {
+				points = append(points, r.write()...)
+			}
+			if offset < 0 { // only a running member notices a jump forward
+				r.hosts[0].SetClockOffset(0)
+				time.Sleep(5 * time.Second)
+			}
+			r.restart(r.hosts[0], 0)
+			time.Sleep(30 * time.Second)
+			r.write()
+			r.restore(r.write(), false)
+			r.restore(points, true)
+		})
+	}
+}

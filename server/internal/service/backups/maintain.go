@@ -50,11 +50,12 @@ func (u *uploader) maintain(ctx context.Context) {
 
 // affectsFilesSince reports whether the backup state has changed since last in a way that requires checking the backup
 // files at once. That is so if a new full backup was verified, the named restore points have changed, or fewer damage
-// reports are open. It is also so if the clock has gone back, because the names of new files then sort before the known
-// ones.
+// reports are open. It is also so after a jump of the clock: the catalog must record the jump, and the names of new
+// files may sort before the known ones.
 func (st *state) affectsFilesSince(last *state) bool {
 	return st.Verified != nil && (last.Verified == nil || st.Verified.Name != last.Verified.Name) ||
 		!slices.EqualFunc(st.Holds, last.Holds, sameHold) || len(st.openDamage()) < len(last.openDamage()) ||
+		len(st.Jumps) != len(last.Jumps) || st.Jumps != nil && st.ShippedBy != last.ShippedBy ||
 		st.Shipped != nil && last.Shipped != nil && st.Shipped.Time.Before(last.Shipped.Time)
 }
 

@@ -63,6 +63,9 @@ type progress struct {
 	LastFile time.Time `json:"last_file,omitzero"`
 	// Dropped is when the journal, with the times of its changes, was last dropped. An older release may omit it.
 	Dropped time.Time `json:"dropped,omitzero"`
+	// Jumps are copied to the catalog. An older release may omit them.
+	Jumps     []archive.Jump `json:"jumps,omitempty"`
+	ShippedBy string         `json:"shipped_by,omitempty"` // the catalog.writer that has set Shipped
 	// ChainStart is the position from which the changes up to Shipped have no gap. A restore can apply these
 	// changes only to a full backup that was taken at or after ChainStart.
 	ChainStart uint64 `json:"chain_start,omitempty"`
@@ -153,7 +156,7 @@ func (r *backupRecord) startSeries(name string, st *cluster.Status, now time.Tim
 	}
 	switch {
 	case name == r.Series: // the new target may have the same files, now or later, so everything that protects them stays
-		next.Holds, next.Disks, next.Writers = r.Holds, r.Disks, r.Writers
+		next.Holds, next.Disks, next.Writers, next.Jumps = r.Holds, r.Disks, r.Writers, r.Jumps
 	case r.Owner != ownerOf(st):
 		next.Previous = cmp.Or(r.Previous, r.Series)
 	default: // a copy of the cluster

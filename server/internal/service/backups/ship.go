@@ -133,6 +133,7 @@ func (s *shipper) ship(ctx context.Context) error {
 		return nil
 	}
 	return s.update(ctx, func(e *edit) {
+		e.noteJump(s.peekClock(), s.catalog.writer)
 		e.addShipped(file)
 		e.trim = file.To.Seq
 	})
