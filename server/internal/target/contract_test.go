@@ -124,7 +124,9 @@ func wantEntries(t *testing.T, target Target, folder, after string, limit int, w
 			t.Fatalf("limit %d: got %+v", limit, page)
 		}
 		slices.Sort(names)
-		got, next, more = append(got, names...), page.Last(), page.More
+		if got, more = append(got, names...), page.More; more {
+			next = got[len(got)-1]
+		}
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("folder %q after %q, limit %d: got %.200s, want %.200s", folder, after, limit, fmt.Sprint(got), fmt.Sprint(want))

@@ -250,8 +250,8 @@ func (d *directory) Delete(ctx context.Context, name string) error {
 
 func (d *directory) List(ctx context.Context, folder string) ([]File, error) {
 	var files []File
-	err := d.walk(ctx, folder, func(name string, info fs.FileInfo) error {
-		if checkName(name) == nil {
+	err := d.walk(ctx, folder, nil, func(name string, info fs.FileInfo) error {
+		if !info.IsDir() && checkName(name) == nil {
 			files = append(files, describe(name, info))
 		}
 		return nil
@@ -267,120 +267,74 @@ func describe(name string, info fs.FileInfo) File {
 }
 
 func (d *directory) ReadDir(ctx context.Context, folder, after string, limit int) (Page, error) {
-	below, err := folderPrefix(folder)
-	if err != nil {
-		return Page{}, d.wrap(err)
+	var entries []File // those of the page, and at least one more if another page follows
+	var lastFolder string
+	wanted := func(name string) bool {
+		// The file a.b is read after the folder a, but sorts before a/.
+		complete := limit > 0 && len(entries) > limit && name > lastFolder
+		return !complete && follows(name+"/", after)
 	}
-	var entries []File
-	err = d.disk.run(ctx, func(progress func() error) (err error) {
-		entries, err = d.readEntries(below, after, limit, progress)
-		return cmp.Or(err, d.checkRoot())
+	err := d.walk(ctx, folder, wanted, func(name string, info fs.FileInfo) error {
+		if info.IsDir() {
+			entries, lastFolder = append(entries, File{Name: name + "/"}), max(lastFolder, name+"/")
+			return fs.SkipDir
+		}
+		if name > after {
+			entries = append(entries, describe(name, info))
+		}
+		return nil
 	})
 	if err != nil {
-		return Page{}, d.wrap(err)
+		return Page{}, err
 	}
 	return NewPage(entries, folder, after, limit), nil
 }
 
-// readEntries returns the directory entries for one page of a listing, and at least one more if another page follows.
-func (d *directory) readEntries(below, after string, limit int, progress func() error) ([]File, error) {
-	names, err := d.fs.List(d.path(below))
-	if err != nil && !isMissing(err) {
-		return nil, err
-	}
-	slices.Sort(names)
-	var entries []File
-	var last string
-	for _, name := range names {
-		// The file a.b is read after the folder a, but sorts before a/.
-		if name = below + name; limit > 0 && len(entries) > limit && name > last {
-			break
-		}
-		if !follows(name+"/", after) {
-			continue
-		}
-		info, err := fsys.Lstat(d.fs, d.path(name))
-		switch err = cmp.Or(err, progress()); {
-		case isMissing(err):
-		case err != nil:
-			return nil, err
-		case info.IsDir():
-			entries, last = append(entries, File{Name: name + "/"}), max(last, name+"/")
-		case info.Mode().IsRegular() && name > after:
-			entries = append(entries, describe(name, info))
-		}
-	}
-	return entries, nil
-}
-
 func (d *directory) Clean(ctx context.Context, folder string, age time.Duration) error {
-	return d.walk(ctx, folder, func(name string, info fs.FileInfo) error {
-		if !isTemporary(path.Base(name)) || age > 0 && time.Since(info.ModTime()) < age {
+	return d.walk(ctx, folder, nil, func(name string, info fs.FileInfo) error {
+		if info.IsDir() || !isTemporary(path.Base(name)) || age > 0 && time.Since(info.ModTime()) < age {
 			return nil
 		}
-		if err := d.fs.Remove(d.path(name)); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
+		return d.fs.Remove(d.path(name))
 	})
 }
 
-// walk calls visit for each regular file below a folder. After an error, visit may still be running.
-func (d *directory) walk(ctx context.Context, folder string, visit func(name string, info fs.FileInfo) error) error {
+// walk calls visit for each regular file and folder below a folder, in the order of the names within each folder.
+// It enters a folder unless visit returns fs.SkipDir. If wanted is not nil, walk looks only at the names that it accepts.
+// A missing folder is empty. After an error, visit may still be running.
+func (d *directory) walk(
+	ctx context.Context, folder string, wanted func(name string) bool, visit func(name string, info fs.FileInfo) error,
+) error {
 	start, err := folderPrefix(folder)
 	if err != nil {
 		return d.wrap(err)
 	}
 	return d.wrap(d.disk.run(ctx, func(progress func() error) error {
-		var denied error
-		found := false
 		for pending := []string{start}; len(pending) > 0; pending = pending[1:] {
-			prefix := pending[0]
-			entries, err := d.readFolder(prefix, progress)
-			if start == "" && prefix != "" && errors.Is(err, fs.ErrPermission) {
-				// The root may contain folders of other users, which are skipped.
-				if prefix != "lost+found/" {
-					denied = err
-				}
-			} else if err != nil {
+			names, err := d.fs.List(d.path(pending[0]))
+			if err != nil && !isMissing(err) {
 				return err
 			}
-			for _, info := range entries {
-				if info.IsDir() {
-					pending = append(pending, prefix+info.Name()+"/")
-				} else if info.Mode().IsRegular() {
-					found = true
-					if err := cmp.Or(visit(prefix+info.Name(), info), progress()); err != nil {
-						return err
-					}
+			slices.Sort(names)
+			for _, name := range names {
+				if name = pending[0] + name; wanted != nil && !wanted(name) {
+					continue
+				}
+				info, err := fsys.Lstat(d.fs, d.path(name))
+				if err = cmp.Or(progress(), err); err == nil && (info.IsDir() || info.Mode().IsRegular()) {
+					err = visit(name, info)
+				}
+				switch {
+				case isMissing(err), errors.Is(err, fs.SkipDir): // files may vanish during the walk
+				case err != nil:
+					return err
+				case info.IsDir():
+					pending = append(pending, name+"/")
 				}
 			}
-		}
-		if !found && denied != nil {
-			return denied // the backups are probably in the unreadable folder, so an empty list would mislead
 		}
 		return d.checkRoot() // checked last: if the root has vanished during the walk, the result is incomplete
 	}))
-}
-
-// readFolder returns the entries of a folder, without those that vanish meanwhile. A missing folder is empty.
-func (d *directory) readFolder(prefix string, progress func() error) ([]fs.FileInfo, error) {
-	names, err := d.fs.List(d.path(prefix))
-	if err != nil && !isMissing(err) {
-		return nil, err
-	}
-	var entries []fs.FileInfo
-	for _, name := range names {
-		if info, err := fsys.Lstat(d.fs, d.path(prefix+name)); err == nil {
-			entries = append(entries, info)
-		} else if !isMissing(err) {
-			return nil, err
-		}
-		if err := progress(); err != nil {
-			return nil, err
-		}
-	}
-	return entries, nil
 }
 
 func isMissing(err error) bool {

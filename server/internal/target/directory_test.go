@@ -239,21 +239,19 @@ func TestCleanRemovesOnlyOldTemporaryFiles(t *testing.T) {
 	}
 }
 
-func TestListSkipsVanishedFilesAndForeignFolders(t *testing.T) {
+func TestListSkipsVanishedFilesButNotUnreadableFolders(t *testing.T) {
 	d := openHooked(t, hookedFS{ghost: "vanished", before: func(operation, path string) error {
-		if name := filepath.Base(path); operation == "list" && (name == "lost+found" || name == "private") {
+		if operation == "list" && filepath.Base(path) == "private" {
 			return fs.ErrPermission
 		}
 		return nil
 	}})
-	check(t, os.Mkdir(d.path("lost+found"), 0o700))
-	wantNames(t, d, "")
-	check(t, put(t, d, "private/f", nil))
-	wantError(t, listError(t, d), "permission") // it is the only folder that may have backups
 	check(t, put(t, d, "a/f", nil))
 	wantNames(t, d, "", "a/f")
-	_, err := d.List(t.Context(), "private")
-	wantError(t, err, "permission")
+	check(t, put(t, d, "private/f", nil))
+	wantError(t, listError(t, d), "permission")
+	wantNames(t, d, "a", "a/f")
+	wantEntries(t, d, "", "", 0, "a/", "private/")
 }
 
 func TestHangingDiskBlocksFewGoroutinesAndNoCaller(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"path"
 	"strings"
 	"time"
 
@@ -21,78 +20,55 @@ const TestContent = "muster tests whether it can write here.\n"
 func Exercise(ctx context.Context, t Target, name string, deadline time.Time) (warnings []string, _ error) {
 	limited, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	e := exercise{target: t, name: name, large: name + "-large"}
-	defer func() {
-		if e.uploaded {
-			_ = t.Delete(ctx, e.large) // the caller tests deleting with its own file
+	failed := func(step string, err error) ([]string, error) {
+		if limited.Err() == nil {
+			return nil, fmt.Errorf("%s fails: %w", step, err)
 		}
-	}()
-	for _, step := range []struct {
-		what string
-		run  func(context.Context) error
-	}{
-		{"reading", e.read}, {"listing", e.list}, {"removing incomplete uploads", e.clean}, {"a large upload", e.upload},
-	} {
-		if err := step.run(limited); err != nil && limited.Err() != nil {
-			return append(e.warnings, "the target is too slow for the test of "+step.what+
-				": `muster backup now` shows whether backups work"), nil
-		} else if err != nil {
-			return nil, fmt.Errorf("%s fails: %w", step.what, err)
-		}
+		return append(warnings, "the target is too slow for the test of "+step+
+			": `muster backup now` shows whether backups work"), nil
 	}
-	return e.warnings, nil
-}
-
-// exercise is the state of one call of [Exercise].
-type exercise struct {
-	target      Target
-	name, large string
-	uploaded    bool // the large file exists
-	warnings    []string
-}
-
-func (e *exercise) read(ctx context.Context) error {
-	return e.compare(ctx, e.name, 1, TestContent[1:])
-}
-
-// compare returns an error unless a file has the given content from an offset on.
-func (e *exercise) compare(ctx context.Context, name string, offset int64, want string) error {
-	r, err := e.target.Open(ctx, name, offset)
-	if err != nil {
-		return err
+	if err := compareContent(limited, t, name, 1, TestContent[1:]); err != nil {
+		return failed("reading", err)
 	}
-	defer r.Close()
-	got, err := io.ReadAll(io.LimitReader(r, int64(len(want))+1))
-	if err == nil && string(got) != want {
-		err = fmt.Errorf("target %s: %s differs from what was written", e.target, name)
+	if _, found, err := Find(limited, t, name); err != nil {
+		return failed("listing", err)
+	} else if !found {
+		warnings = append(warnings, "the target does not list a new file at once, so backups may be reported as missing")
 	}
-	return err
-}
 
-func (e *exercise) list(ctx context.Context) error {
-	folder, _ := path.Split(e.name)
-	page, err := e.target.ReadDir(ctx, folder, e.name[:len(e.name)-1], 100)
-	for _, f := range page.Files {
-		if f.Name == e.name {
-			return err
-		}
-	}
-	e.warnings = append(e.warnings, "the target does not list a new file at once, so backups may be reported as missing")
-	return err
-}
-
-func (e *exercise) clean(ctx context.Context) error {
-	b, ok := e.target.(*bucket)
+	b, ok := t.(*bucket)
 	if !ok {
-		return nil
+		return warnings, nil
 	}
 	if b.encryption != nil && !b.encrypts.Load() {
-		e.warnings = append(e.warnings, "the server does not confirm server-side encryption, and may store the files as they are")
+		warnings = append(warnings, "the server does not confirm server-side encryption, and may store the files as they are")
 	}
-	if err := b.tryAbort(ctx, b.prefix+e.large); err != nil && ctx.Err() == nil {
-		e.warnings = append(e.warnings, "the parts of interrupted uploads will stay, because they can't be listed or aborted")
+	large := name + "-large"
+	if err := b.tryAbort(limited, b.prefix+large); limited.Err() != nil {
+		return failed("removing incomplete uploads", err)
+	} else if err != nil {
+		warnings = append(warnings, "the parts of interrupted uploads will stay, because they can't be listed or aborted")
 	}
-	return ctx.Err()
+	// The file has two parts. The first has the real size, because a proxy may limit the size of requests.
+	content := io.MultiReader(bytes.NewReader(make([]byte, usualPartSize)), strings.NewReader(TestContent))
+	err := t.Put(limited, large, content, 0)
+	if err == nil {
+		defer func() { _ = t.Delete(ctx, large) }() // the caller tests deleting with its own file
+		err = compareContent(limited, t, large, usualPartSize, TestContent)
+	}
+	if err != nil {
+		return failed("a large upload", err)
+	}
+	return warnings, nil
+}
+
+// compareContent returns an error unless a file has the given content from an offset on.
+func compareContent(ctx context.Context, t Target, name string, offset int64, want string) error {
+	got, err := Read(ctx, t, name, offset, int64(len(want))+1)
+	if err == nil && string(got) != want {
+		err = fmt.Errorf("target %s: %s differs from what was written", t, name)
+	}
+	return err
 }
 
 // tryAbort begins a multipart upload, and aborts it as Clean would.
@@ -107,17 +83,4 @@ func (b *bucket) tryAbort(ctx context.Context, key string) error {
 		}
 		return ignoreDeleted(c.client.AbortMultipartUpload(c.ctx, b.name, key, id))
 	})
-}
-
-// upload writes a file of two parts. The first has the real size, because a proxy may limit the size of requests.
-func (e *exercise) upload(ctx context.Context) error {
-	if _, ok := e.target.(*bucket); !ok {
-		return nil
-	}
-	content := io.MultiReader(bytes.NewReader(make([]byte, usualPartSize)), strings.NewReader(TestContent))
-	if err := e.target.Put(ctx, e.large, content, 0); err != nil {
-		return err
-	}
-	e.uploaded = true
-	return e.compare(ctx, e.large, usualPartSize, TestContent)
 }

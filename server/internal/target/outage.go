@@ -107,10 +107,7 @@ func (w *waiting) Open(ctx context.Context, name string, offset int64) (io.ReadC
 func (w *waiting) respondsToReads(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	r, err := w.Target.Open(ctx, "muster-probe", 0)
-	if err == nil {
-		_ = r.Close()
-	}
+	_, err := Read(ctx, w.Target, "muster-probe", 0, 0)
 	return errors.Is(err, fs.ErrNotExist)
 }
 

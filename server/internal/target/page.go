@@ -7,19 +7,7 @@ import "strings"
 type Page struct {
 	Files   []File   `json:"files"`
 	Folders []string `json:"folders,omitempty"` // relative to the target, without a slash at the end
-	More    bool     `json:"more"`              // there may be another page, which begins after Last
-}
-
-// Last returns the value of after with which [Target.ReadDir] returns the next page.
-func (p Page) Last() string {
-	var last string
-	if n := len(p.Files); n > 0 {
-		last = p.Files[n-1].Name
-	}
-	if n := len(p.Folders); n > 0 {
-		last = max(last, p.Folders[n-1]+"/")
-	}
-	return last
+	More    bool     `json:"more"`              // there may be another page, which begins after the last name
 }
 
 // follows reports whether an entry belongs on a page that begins after the given name. An entry is the name

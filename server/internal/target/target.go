@@ -97,6 +97,26 @@ func Open(ctx context.Context, c Config, opt Options) (Target, error) {
 	return Waiting(t, opt.Wait), nil
 }
 
+// Read returns at most limit bytes of a file, from an offset on.
+func Read(ctx context.Context, t Target, name string, offset, limit int64) ([]byte, error) {
+	r, err := t.Open(ctx, name, offset)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(io.LimitReader(r, limit))
+}
+
+// Find returns a file as a listing shows it. It doesn't list the whole folder.
+func Find(ctx context.Context, t Target, name string) (_ File, found bool, _ error) {
+	folder, _ := path.Split(name)
+	page, err := t.ReadDir(ctx, folder, name[:len(name)-1], 100)
+	if i := slices.IndexFunc(page.Files, func(f File) bool { return f.Name == name }); i >= 0 && err == nil {
+		return page.Files[i], true, nil
+	}
+	return File{}, false, err
+}
+
 // checkName returns an error unless name is a relative path that stays inside of a target on every system.
 func checkName(name string) error {
 	if name == "." || !fs.ValidPath(name) || strings.ContainsAny(name, "\\\x00") || !filepath.IsLocal(name) ||
