@@ -95,9 +95,9 @@ type Plan struct {
 	path    string         // of the file with the steps
 	leases  map[int64]bool // whether a lease exists
 
-	// Fit sets the order of the writes.
+	// These fields decide the order of the writes; see Fit.
 	deletesLast           bool
-	earlyKeys, earlyBytes int64 // how much is added before anything is deleted
+	earlyKeys, earlyBytes int64 // puts that add this many keys and bytes precede all other writes
 	// These limits of a transaction are lowered when the cluster refuses one as too large.
 	maxSteps, maxBytes int
 }

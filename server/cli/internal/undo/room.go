@@ -17,7 +17,7 @@ import (
 type Room struct {
 	Quotas       []prefixes.Quota
 	QuotasHidden bool  // the user may not list the quotas of prefixes
-	Used, Limit  int64 // bytes of the store; a Limit of 0 is none
+	Used, Limit  int64 // bytes of the store; Limit is 0 if the store has no quota
 	Alarm        bool  // NOSPACE is raised
 }
 
@@ -50,8 +50,14 @@ func growth(steps []*Step, prefix []byte) (keys, size int64) {
 	return keys, size
 }
 
-// Fit chooses the order of the writes, and returns an error if the cluster would refuse one for lack of room. If the
-// alarm is raised and the plan frees space, Fit also sets p.DeletesOnly, because the deletes lead out of the alarm.
+// Fit returns an error if the cluster would refuse a write of the plan for lack of room. If NOSPACE is raised and the
+// plan frees space, Fit also sets p.DeletesOnly, because the cluster still accepts deletes.
+//
+// Fit also chooses the order of the writes:
+//   - If no prefix quota covers the keys, the puts come first. An unexpected refusal then leaves no key deleted.
+//   - If a quota covers them, the deletes come first. Otherwise the prefix could exceed its quota on the way.
+//   - If the quotas are hidden, the first puts add as much as the whole plan does, and the deletes follow. A quota that
+//     is too small for the final state then refuses a put before any key is deleted.
 func (p *Plan) Fit(room Room) error {
 	quotas := slices.Clone(room.Quotas)
 	var netKeys, netBytes, written, needed, transactions int64
@@ -79,10 +85,8 @@ func (p *Plan) Fit(room Room) error {
 		written, transactions = written+storedSize(steps), transactions+1
 		return nil
 	})
-	// A prefix could reach its quota on the way to a state that fits it, unless space is freed first. In other cases,
-	// the current keys stay until the earlier ones are back, in case of a refusal that can't be foreseen.
 	p.deletesLast = !limited && !room.QuotasHidden
-	if room.QuotasHidden && transactions > 1 { // an unknown quota that accepts the net growth accepts the final state
+	if room.QuotasHidden && transactions > 1 { // a single transaction is refused as a whole
 		p.earlyKeys, p.earlyBytes = netKeys, netBytes
 	}
 	switch {
