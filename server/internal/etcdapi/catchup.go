@@ -54,7 +54,7 @@ func (s *Server) catchUp(ctx context.Context, required route.State) error {
 		return muster.ErrNotMember
 	case required == route.Local, required == route.LocalOrNoCluster:
 		return s.await(ctx, s.hasLocalState)
-	case required == route.SinceJoin && !s.start.empty:
+	case (required == route.SinceJoin || required == route.SinceJoinOrCertificate) && !s.start.empty:
 		if ok, err := s.mayUseOwnState(ctx); ok || err != nil {
 			return err
 		}

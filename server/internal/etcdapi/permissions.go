@@ -119,9 +119,7 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 // to those too. It must also have read the body, because the result is true only now.
 func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 	ctx := s.HTTPContext(r)
-	// The certificate may have been revoked. Only profiles and recoveries can't wait for that to be known.
-	mustCatchUp := required <= route.SinceStart || required == route.SinceJoin && r.Method == http.MethodPost
-	if !mustCatchUp && s.hasRootCertificate(ctx) {
+	if required >= route.SinceJoinOrCertificate && s.hasRootCertificate(ctx) {
 		return nil
 	}
 	member := s.isMember()

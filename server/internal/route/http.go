@@ -31,7 +31,7 @@ var (
 	// consoleKeys is for the console's key browser, whose handlers use the checks of etcd's API.
 	consoleKeys = Rule{ByRequest, AnyState, Forwarded, Keep}
 	// profiles must also work without a quorum. See [OpenProfiles].
-	profiles = Rule{Root, SinceJoin, Routine, Keep}
+	profiles = Rule{Root, SinceJoinOrCertificate, Routine, Keep}
 )
 
 // Program is the route of the handlers that an embedding program adds.

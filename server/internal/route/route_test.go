@@ -46,6 +46,7 @@ func markdown(s Section) string {
 	}
 	needs := map[State]string{
 		Latest: "quorum", LatestOrRefusing: "quorum", SinceStart: "caught up", SinceJoin: "member", LocalOrNoCluster: "member or new",
+		SinceJoinOrCertificate: "member",
 	}
 	audit := map[Audit]string{Change: "always", Access: "always", Read: "read", Routine: "refusals", Forwarded: "as in gRPC"}
 	var b strings.Builder

@@ -59,6 +59,9 @@ const (
 	// SinceJoin is like SinceStart, except that a restarted member uses the state that it had when it stopped, if
 	// the leader has the same users or no leader is found. For the leader itself, LatestOrRefusing is enough.
 	SinceJoin
+	// SinceJoinOrCertificate is like SinceJoin, but an HTTP request with root's certificate doesn't wait, although that
+	// certificate may have been revoked. The weaker states make the same exception.
+	SinceJoinOrCertificate
 	// Predicted is like SinceJoin, but it is enough that the member has the committed entries in its log, even if it
 	// has not applied them. The handler checks the caller against the users that those entries will produce.
 	Predicted
