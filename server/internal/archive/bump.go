@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"math"
@@ -50,14 +51,9 @@ func (s *Series) MayBeginAt(ctx context.Context, t target.Target, revision int64
 	}
 	// The checksum is not verified, because that would read the whole file.
 	f := s.Fulls[0]
-	r, err := t.Open(ctx, f.Name, max(f.Size-trailerLen, 0))
-	if err != nil {
-		return false, err
-	}
-	defer r.Close()
-	trailer := make([]byte, trailerLen)
-	if _, err := io.ReadFull(r, trailer); err != nil {
-		return false, err
+	trailer, err := target.Read(ctx, t, f.Name, max(f.Size-trailerLen, 0), trailerLen)
+	if err != nil || len(trailer) < trailerLen {
+		return false, cmp.Or(err, io.ErrUnexpectedEOF)
 	}
 	return decodeSummary(headerOf(f), trailer).Compacted == revision, nil
 }

@@ -42,8 +42,7 @@ func MispredictedSeries(t *testing.T) (target.Target, *Series, Moment, Point) {
 		}
 	}
 	s, at := c.series(), Moment{Revision: want.Revision}
-	x := must(prepare(t.Context(), c, s, at, ReadOptions{}))
-	if must(x.predict(t.Context())).Position == want.Position {
+	if must(Predict(t.Context(), c, s, at, ReadOptions{})).Position == want.Position {
 		t.Fatal("the prediction is right, so this test shows nothing")
 	}
 	return c, s, at, want.Point

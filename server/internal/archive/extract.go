@@ -38,9 +38,9 @@ type Extracted struct {
 	// Incomplete is set if a revision was requested, and the changes that follow it are missing. The keys are
 	// exact. Leases, users and roles change without a new revision, so they may be in an earlier state.
 	Incomplete bool `json:"incomplete,omitempty"`
-	// Missing describes the data that the requested state lacks because files are lost. It is not nil.
+	// Missing describes the data that the requested state lacks because files are lost. It is never nil.
 	Missing   []string `json:"missing"`
-	Encrypted bool     `json:"-"` // a file has needed a key
+	Encrypted bool     `json:"-"` // at least one of the files was encrypted
 }
 
 // Extract writes the store as of a restore point to the empty directory dir, as kv.Load does. After an error, dir is
@@ -115,9 +115,6 @@ func ConcernsOneFile(ctx context.Context, t target.Target, series string, err er
 // prepare chooses the backup files that [Extract] will read. It reports a gap or a wrong private key early: it reads
 // little, and writes nothing.
 func prepare(ctx context.Context, t target.Target, s *Series, at Moment, opt ReadOptions) (*extraction, error) {
-	if err := at.check(); err != nil {
-		return nil, err
-	}
 	x := &extraction{target: t, chains: newChains(s), at: at, opt: opt}
 	return x, x.choose(ctx)
 }

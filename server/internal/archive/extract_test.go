@@ -126,8 +126,6 @@ func TestMomentsOutsideOfTheBackupsAreRefused(t *testing.T) {
 	wantError(t, c.failure(Moment{Revision: 1}), "revision 1 is before the first restore point")
 	wantError(t, c.failure(Moment{Time: last.Time.Add(1)}), "after the last restore point", units.FormatTime(last.Time))
 	wantError(t, c.failure(Moment{Revision: 4}), "revision 4 is newer than the backups", "(revision 3)")
-	wantError(t, c.failure(Moment{Revision: -1}), "revisions begin at 1")
-	wantError(t, c.failure(Moment{Revision: 2, Time: last.Time}), "not by both")
 }
 
 func TestAnEmptyFileExtendsTheWindowWithoutBeingRead(t *testing.T) {

@@ -70,7 +70,7 @@ func (c *chains) explain(at Moment) error {
 	return fail("%s is after the last restore point, which is %s", moment, show(before))
 }
 
-// DescribeLostEnd says what is missing if the files end at last, although they once reached known.
+// DescribeLostEnd describes the changes between last, where the files end now, and known, where they once ended.
 func DescribeLostEnd(last, known Point) string {
 	return fmt.Sprintf("the changes up to %s (%s): the backups had a newer state, but its files are gone",
 		units.FormatTime(known.Time.Local()), revisionsBetween(last, known))

@@ -111,9 +111,8 @@ func (s *Series) Expired(k Keep, verified string, damaged func(name string) bool
 	seq := s.Fulls[base].To.Seq
 
 	var expired []File
-	superseded := s.superseded(intact)
 	for _, f := range s.Changes {
-		if old := f.To.Seq < seq && f.Time.Before(start); old || superseded(f) && f.Time.Before(now) {
+		if f.To.Seq < seq && f.Time.Before(start) {
 			expired = append(expired, f)
 		}
 	}
@@ -126,28 +125,23 @@ func (s *Series) Expired(k Keep, verified string, damaged func(name string) bool
 	return expired
 }
 
-// superseded returns a function that reports whether a backup file is empty and no longer needed. An empty file of
-// changes exists only to record that the store was unchanged until the file's Time. A later file that starts from the
-// same state of the store proves that too.
-func (s *Series) superseded(intact func(File) bool) func(File) bool {
-	latest := map[journal.Position]time.Time{}
-	for _, f := range s.Changes {
-		if intact(f) && f.Time.After(latest[f.From]) {
-			latest[f.From] = f.Time
-		}
-	}
-	return func(f File) bool { return f.Empty() && f.Time.Before(latest[f.From]) }
-}
-
 // Redundant returns the names of the backup files that add nothing to the others: superseded empty files, and the files
 // that an intact merged file contains.
 func (s *Series) Redundant() map[string]bool {
-	names, superseded := map[string]bool{}, s.superseded(func(f File) bool { return !f.Health.Bad() })
+	names := map[string]bool{}
 	for name := range s.Copies(func(f File) bool { return f.Health == Intact || f.Health == Archived && f.Added > 0 }) {
 		names[name] = true
 	}
+	// An empty file exists only to record that the store was unchanged until the file's Time. A later file that starts
+	// from the same state of the store proves that too.
+	latest := map[journal.Position]time.Time{}
 	for _, f := range s.Changes {
-		if superseded(f) {
+		if !f.Health.Bad() && f.Time.After(latest[f.From]) {
+			latest[f.From] = f.Time
+		}
+	}
+	for _, f := range s.Changes {
+		if f.Empty() && f.Time.Before(latest[f.From]) {
 			names[f.Name] = true
 		}
 	}
@@ -167,7 +161,7 @@ func (s *Series) Unwanted(k Keep, verified string, holds []Hold) []File {
 		for _, h := range holds {
 			p := c.plan(h.Moment())
 			for f := range s.All {
-				// A hold that lacks files may need any earlier file when the others arrive.
+				// While files of a hold are missing, it is unknown which others it needs, so all earlier files stay.
 				if p == nil && f.From.Seq <= h.Position || f.Full && f.To.Seq == h.Position && f.Time.Equal(h.Time) {
 					held[f.Name] = true
 				}
@@ -192,12 +186,12 @@ func (s *Series) MarkOnlyFull(seq uint64) {
 	}
 }
 
-// CheckHold returns an error unless the restore point h can be restored from backup files that are not known to be
-// damaged.
-func (s *Series) CheckHold(h Hold) error {
+// CheckMoment returns an error unless the names of the backup files show that a moment can be restored without the
+// files that are known to be damaged.
+func (s *Series) CheckMoment(at Moment) error {
 	c := newChains(s.Usable())
-	if c.plan(h.Moment()) == nil {
-		return c.explain(h.Moment())
+	if c.plan(at) == nil {
+		return c.explain(at)
 	}
 	return nil
 }

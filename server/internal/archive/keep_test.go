@@ -173,18 +173,19 @@ func TestABackupOfAWrongClockDoesNotChangeTheWindow(t *testing.T) {
 	}
 }
 
-func TestSupersededEmptyFilesExpire(t *testing.T) {
+func TestSupersededEmptyFilesAreRedundant(t *testing.T) {
 	var n names
 	n.full(1, minute(0))
 	first, second := n.changes(1, 1, minute(1)), n.changes(1, 1, minute(2))
-	next := n.changes(1, 2, minute(3))
+	n.changes(1, 2, minute(3))
 	n.changes(2, 2, minute(4)) // the last before a gap
-	verified, k := n.full(5, minute(5)), must(ParseKeep("24h"))
-	if got := n.Expired(k, verified.Name, nil); !slices.Equal(got, []File{first, second}) {
-		t.Errorf("expired %v", got)
+	n.full(5, minute(5))
+	if got := n.Redundant(); len(got) != 2 || !got[first.Name] || !got[second.Name] {
+		t.Errorf("redundant: %v", got)
 	}
-	if got := n.Expired(k, verified.Name, func(name string) bool { return name == next.Name }); !slices.Equal(got, []File{first}) {
-		t.Errorf("with the next file damaged, expired %v", got)
+	n.Changes[2].Health = Damaged
+	if got := n.Redundant(); len(got) != 1 || !got[first.Name] {
+		t.Errorf("redundant with the next file damaged: %v", got)
 	}
 }
 

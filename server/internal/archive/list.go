@@ -45,24 +45,31 @@ func ReadSeriesWith(ctx context.Context, t target.Target, name string, c Catalog
 			return nil, err
 		}
 	}
+	s := &Series{Name: name, Catalog: c, Catalogs: ids}
+	return s.readFolders(ctx, t, c)
+}
+
+// readFolders returns s with the files that its folders have now. It takes the older files of a large folder from
+// trusted, which may be the zero value.
+func (s *Series) readFolders(ctx context.Context, t target.Target, trusted Catalog) (*Series, error) {
 	var files []target.File
 	partial := false
 	for _, folder := range folders {
-		page, err := t.ReadDir(ctx, path.Join(name, folder), "", pageFiles)
+		page, err := t.ReadDir(ctx, path.Join(s.Name, folder), "", pageFiles)
 		if err == nil && page.More {
-			older, after := c.olderFiles(name, folder)
+			older, after := trusted.olderFiles(s.Name, folder)
 			files, partial = append(files, older...), partial || after != ""
-			page, err = t.ReadDir(ctx, path.Join(name, folder), after, 0)
+			page, err = t.ReadDir(ctx, path.Join(s.Name, folder), after, 0)
 		}
 		if err != nil {
 			return nil, err
 		}
 		files = append(files, page.Files...)
 	}
-	s := newSeries(name, files)
-	s.Catalogs, s.partial = ids, partial
-	s.SetCatalog(c)
-	return s, nil
+	listed := newSeries(s.Name, files)
+	listed.Catalogs, listed.partial = s.Catalogs, partial
+	listed.SetCatalog(s.Catalog)
+	return listed, nil
 }
 
 // olderFiles saves listing a whole folder of backups. It returns the older files as the catalog c records them, and the
@@ -94,17 +101,7 @@ func (s *Series) Complete(ctx context.Context, t target.Target) (*Series, error)
 	if !s.partial {
 		return s, nil
 	}
-	var files []target.File
-	for _, folder := range folders {
-		page, err := t.ReadDir(ctx, path.Join(s.Name, folder), "", 0)
-		if err != nil {
-			return nil, err
-		}
-		files = append(files, page.Files...)
-	}
-	complete := newSeries(s.Name, files)
-	complete.SetCatalog(s.Catalog)
-	return complete, nil
+	return s.readFolders(ctx, t, Catalog{})
 }
 
 // ListSeries lists every file of a backup series, and takes their states from c. A small series needs one request.
@@ -120,13 +117,10 @@ func ListSeries(ctx context.Context, t target.Target, name string, c Catalog) (*
 }
 
 // FindFull returns the full backup with this name, with its size and tag. It doesn't list the whole folder.
-func FindFull(ctx context.Context, t target.Target, name string) (_ File, found bool, _ error) {
-	page, err := t.ReadDir(ctx, path.Dir(name), name[:len(name)-1], 1)
-	f, _, ok := ParseName(name)
-	found = err == nil && ok && len(page.Files) > 0 && page.Files[0].Name == name
-	if found {
-		f.File = page.Files[0]
-	}
+func FindFull(ctx context.Context, t target.Target, name string) (f File, found bool, err error) {
+	f, _, _ = ParseName(name)
+	f.File, found, err = target.Find(ctx, t, name)
+	f.Name = name
 	return f, found, err
 }
 

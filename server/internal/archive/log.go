@@ -75,7 +75,7 @@ func Log(ctx context.Context, t target.Target, s *Series, opt LogOptions) error 
 // locateLimits replaces the times in opt.Since and opt.Until with positions, so that an entry with a wrong timestamp
 // between them is listed too. A time that the backups don't cover stays. The error wraps [ErrClocks].
 func (opt *LogOptions) locateLimits(ctx context.Context, t target.Target, s *Series) error {
-	// The list begins one entry after the state of one nanosecond before opt.Since.
+	// opt.Since is included, so its position is the one that follows the state just before that time.
 	for step, limit := range []*Moment{0: &opt.Until, 1: &opt.Since} {
 		if limit.Time.IsZero() {
 			continue

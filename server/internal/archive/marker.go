@@ -50,7 +50,7 @@ func IsSeries(ctx context.Context, t target.Target, folder string) bool {
 // file is missing or damaged.
 func readMarker(ctx context.Context, t target.Target, series string) (id string, err error) {
 	name := path.Join(series, markerName)
-	text, err := readStart(ctx, t, name, 1024)
+	text, err := target.Read(ctx, t, name, 0, 1024)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}

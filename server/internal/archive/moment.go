@@ -30,8 +30,3 @@ func (s *Series) ParseMoment(text string, now time.Time) (Moment, error) {
 	}
 	return Moment{Time: t}, nil
 }
-
-// Restores reports whether the names of the backup files show a restore point with this revision.
-func (s *Series) Restores(revision int64) bool {
-	return newChains(s).plan(Moment{Revision: revision}) != nil
-}

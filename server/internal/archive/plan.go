@@ -2,29 +2,17 @@ package archive
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
 )
 
-// Moment selects a restore point by one of its fields. The zero value selects the newest.
+// Moment selects a restore point by one of its fields, and the others must be zero. The zero value selects the newest.
 type Moment struct {
 	Time     time.Time // the state that has all changes up to this time
 	Revision int64     // the last state with this revision
 	Seq      uint64    // the state at this position of the journal
-}
-
-func (m Moment) check() error {
-	switch byTime, byRevision, bySeq := !m.Time.IsZero(), m.Revision != 0, m.Seq != 0; {
-	case m.Revision < 0:
-		return fmt.Errorf("can't restore revision %d: revisions begin at 1", m.Revision)
-	case byTime && byRevision, byTime && bySeq, byRevision && bySeq:
-		return errors.New("a restore point is selected by a time or by a revision, not by both")
-	}
-	return nil
 }
 
 // compare returns -1 if m is before p, and +1 if it is after p. The zero Moment is after all points.

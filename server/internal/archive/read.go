@@ -30,13 +30,9 @@ func Check(ctx context.Context, t target.Target, f File) (summary Summary, err e
 	return summary, err
 }
 
-// EndsEncrypted reports whether the catalog of s, or its newest file whose header is intact, shows encryption.
-func (s *Series) EndsEncrypted(ctx context.Context, t target.Target) (bool, error) {
-	return s.MayEndEncrypted(ctx, t, false)
-}
-
-// MayEndEncrypted is like [Series.EndsEncrypted]. With strict, a newest file that is lost counts as encrypted.
-func (s *Series) MayEndEncrypted(ctx context.Context, t target.Target, strict bool) (encrypted bool, err error) {
+// EndsEncrypted reports whether the newest backups of s are encrypted, according to the catalog or the newest file.
+// If that file is damaged or missing, the file before it decides; with strict, the result is true instead.
+func (s *Series) EndsEncrypted(ctx context.Context, t target.Target, strict bool) (encrypted bool, err error) {
 	if s.Catalog.Encrypted {
 		return true, nil
 	}
@@ -197,7 +193,7 @@ func (r *reader) decode(keys *Keys, z *decompressor, read func(*decoder) error) 
 }
 
 // decompressor holds the buffers with which backup files are read, one at a time. The zero value is ready for use.
-// None is kept globally, because each contains a channel, and tests in virtual time must not share channels.
+// There is no global pool, because a decoder contains a channel, and tests in virtual time must not share channels.
 type decompressor struct {
 	zstd    *zstd.Decoder
 	records *bufio.Reader

@@ -23,7 +23,7 @@ type replay struct {
 
 	point     Point // the state that has been loaded so far
 	passed    bool  // an entry after the moment was seen
-	encrypted bool  // a file of changes has needed a key
+	encrypted bool  // at least one file of changes was encrypted
 	files     int   // number of files of changes that were read
 	unchecked int   // bytes loaded since the free space was checked
 }
@@ -191,7 +191,7 @@ func readSmall(ctx context.Context, t target.Target, f *File) []byte {
 	if f.Size > aheadBytes {
 		return nil
 	}
-	b, err := readStart(ctx, t, f.Name, aheadBytes+1)
+	b, err := target.Read(ctx, t, f.Name, 0, aheadBytes+1)
 	if err != nil || len(b) > aheadBytes {
 		return nil
 	}

@@ -11,35 +11,24 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// Predict returns the restore point at which [Extract] will probably end. It writes nothing.
-func Predict(ctx context.Context, t target.Target, s *Series, at Moment, opt ReadOptions) (Point, error) {
-	x, err := prepare(ctx, t, s, at, opt)
-	if err != nil {
-		return Point{}, err
-	}
-	return x.predict(ctx)
-}
-
-// predict returns the restore point at which [Extract] will probably end, because a restore must identify that point in
+// Predict returns the restore point at which [Extract] will probably end, because a restore must identify that point in
 // advance. To be quick, it reads only the last two backup files. The prediction is wrong if an earlier file already has
 // an entry after the requested time, or if a file turns out to be damaged. The restore then starts again.
-func (x *extraction) predict(ctx context.Context) (Point, error) {
-	for {
+func Predict(ctx context.Context, t target.Target, s *Series, at Moment, opt ReadOptions) (Point, error) {
+	x, err := prepare(ctx, t, s, at, opt)
+	for ; err == nil; err = x.choose(ctx) {
 		r, last := &replay{extraction: x, point: x.plan.full.Point()}, x.plan.changes
 		if n := len(last); n > 2 {
 			r.point, last = last[n-3].file.Point(), last[n-2:]
 		}
-		var err error
 		for i := 0; i < len(last) && err == nil && !r.passed; i++ {
 			err = readFile(ctx, x.target, last[i].file, r.applyChanges)
 		}
 		if !x.skip(ctx, err) {
 			return r.point, err
 		}
-		if err := x.choose(ctx); err != nil {
-			return Point{}, err
-		}
 	}
+	return Point{}, err
 }
 
 // Verified is the result of [Verify].

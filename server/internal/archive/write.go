@@ -88,9 +88,6 @@ type ChangesOptions struct {
 // await backup), oldest first. If there are none, the file has From equal to To, and records that nothing has changed
 // until its Time. The field Tag of the result is not set.
 func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt ChangesOptions) (File, error) {
-	if opt.Now.IsZero() {
-		return File{}, errors.New("a file of changes needs the current time")
-	}
 	times := header{Since: unixNano(opt.Since), Now: opt.Now.UnixNano()}
 	f, size, hasQuotas, err := nextChanges(ctx, v, times, opt)
 	if err != nil {

@@ -40,7 +40,7 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 		return err
 	}
 	// The moment may be from before the first key was set.
-	endsEncrypted, err := b.Series.MayEndEncrypted(ctx, b.Target, b.Read.Keys != nil)
+	endsEncrypted, err := b.Series.EndsEncrypted(ctx, b.Target, b.Read.Keys != nil)
 	if err != nil {
 		return err
 	}

@@ -234,7 +234,7 @@ func (l *logRun) suggestions() []suggestedUndo {
 			args = append(args, "--without-lease")
 		}
 		u := suggestedUndo{What: s.What, Revision: s.Revision}
-		if readable.Restores(s.Revision - 1) {
+		if readable.CheckMoment(archive.Moment{Revision: s.Revision - 1}) == nil {
 			u.Command = undoCommandLine(s.Options, s.Revision-1, args)
 		}
 		list = append(list, u)

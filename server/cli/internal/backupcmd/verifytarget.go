@@ -38,7 +38,7 @@ func (v *verification) checkTarget(ctx context.Context, b *backupsource.Source) 
 			output.LocalTime(g.After.Time), g.After.Revision, output.LocalTime(g.Before.Time), g.Before.Revision)
 	}
 	for _, h := range b.Series.Catalog.Holds {
-		if err := b.Series.CheckHold(h); err != nil {
+		if err := b.Series.CheckMoment(h.Moment()); err != nil {
 			v.failed("the hold %s can't be restored: %v", h.Name, err)
 		}
 	}

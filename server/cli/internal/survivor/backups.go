@@ -100,7 +100,7 @@ func (c *Comparison) compare(ctx context.Context, member *muster.Inspection, sto
 	if err := allowed.Check(to.Target); err != nil {
 		return err
 	}
-	c.Series, c.Encrypted = folder(to.Target, to.Series), to.Encrypted
+	c.Series, c.Encrypted = folder(to.Target, to.Series), store.Journal().State().Encrypts()
 	t, err := target.Open(ctx, to.Target, target.Options{Allowed: allowed})
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func (c *Comparison) compare(ctx context.Context, member *muster.Inspection, sto
 		return err
 	}
 	if !c.Encrypted { // the member may have missed a change of the settings
-		c.Encrypted, _ = own.EndsEncrypted(ctx, t)
+		c.Encrypted, _ = own.EndsEncrypted(ctx, t, false)
 	}
 	if windows := own.Windows(); len(windows) > 0 {
 		c.Verdict, c.Newest = NotNewer, windows[len(windows)-1].Last

@@ -169,7 +169,7 @@ func (s *backups) saveAlone(ctx context.Context, wantsFull func(restorable bool)
 			if got.point, err = u.shipRest(ctx, v, r, series, until); err != nil {
 				return err
 			}
-			err = series.CheckHold(archive.Hold{Position: j.End.Seq})
+			err = series.CheckMoment(archive.Moment{Seq: j.End.Seq})
 			if wantsFull(err == nil) {
 				got.full, err = u.takeUnrecordedFull(ctx, v, until)
 			}
@@ -211,7 +211,7 @@ func (u *uploader) checkMissedKeys(ctx context.Context, s *archive.Series) error
 	if len(u.policy.Recipients) > 0 {
 		return nil
 	}
-	encrypted, err := s.EndsEncrypted(ctx, u.target)
+	encrypted, err := s.EndsEncrypted(ctx, u.target, false)
 	if encrypted {
 		return errors.New("the newest backup is encrypted, but this member has no public key and can't confirm its settings")
 	}

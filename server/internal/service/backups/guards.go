@@ -41,7 +41,7 @@ func (u *uploader) checkPrevious(ctx context.Context, st *state) error {
 	if err != nil {
 		return err
 	}
-	encrypted, err := previous.EndsEncrypted(ctx, t)
+	encrypted, err := previous.EndsEncrypted(ctx, t, false)
 	if err != nil {
 		return err
 	}

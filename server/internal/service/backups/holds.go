@@ -89,7 +89,7 @@ func (s *backups) hold(ctx context.Context, h archive.Hold) (Held, error) {
 	err := u.catalog.exclusive.do(ctx, func() error {
 		series, err := archive.ReadSeriesWith(ctx, u.target, u.series, u.catalog.current())
 		if err == nil {
-			err = series.CheckHold(h)
+			err = series.CheckMoment(h.Moment())
 		}
 		if err == nil {
 			err = s.update(ctx, func(e *edit) error {
@@ -129,7 +129,7 @@ func (r *backupRecord) addHold(h archive.Hold) error {
 func (r *backupRecord) checkHolds(s *archive.Series, earlier []archive.Hold) {
 	r.LostHolds = nil
 	for _, h := range r.Holds {
-		if slices.ContainsFunc(earlier, func(e archive.Hold) bool { return sameHold(e, h) }) && s.CheckHold(h) != nil {
+		if slices.ContainsFunc(earlier, func(e archive.Hold) bool { return sameHold(e, h) }) && s.CheckMoment(h.Moment()) != nil {
 			r.LostHolds = append(r.LostHolds, h.Name)
 		}
 	}

@@ -102,7 +102,7 @@ func NewListing(location string, s *archive.Series, damaged func(name string) bo
 		}
 	}
 	for _, h := range s.Catalog.Holds {
-		l.Holds = append(l.Holds, ListedHold{h, usable.CheckHold(h) != nil})
+		l.Holds = append(l.Holds, ListedHold{h, usable.CheckMoment(h.Moment()) != nil})
 	}
 	return l
 }

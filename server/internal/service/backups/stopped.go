@@ -9,24 +9,14 @@ import (
 
 // Destination says where a cluster writes its backups, or wrote them last.
 type Destination struct {
-	Target    target.Config
-	Series    string    // "" if backups were never set
-	Since     time.Time // when the series began
-	Shared    bool      // all members see the same files
-	Encrypted bool
+	Target target.Config
+	Series string    // "" if backups were never set
+	Since  time.Time // when the series began
+	Shared bool      // all members see the same files
 }
 
 // DestinationOf returns the destination that is recorded in the store of a member.
 func DestinationOf(j *journal.State) (Destination, error) {
 	r, err := decodeRecord(j.Record)
-	if err != nil {
-		return Destination{}, err
-	}
-	return Destination{
-		Target:    r.Settings.Config,
-		Series:    r.Series,
-		Since:     r.Since,
-		Shared:    isShared(r.Markers),
-		Encrypted: len(r.Settings.Recipients) > 0,
-	}, nil
+	return Destination{Target: r.Settings.Config, Series: r.Series, Since: r.Since, Shared: isShared(r.Markers)}, err
 }
