@@ -94,20 +94,19 @@ func (k Keep) String() string {
 }
 
 // Expired returns the backup files that no kept restore point needs, in an order in which they can be deleted. Periods
-// are counted back from verified, the name of the newest full backup that was verified. Files for which damaged returns
-// true count as absent, and expire with their period. damaged may be nil.
+// are counted back from verified, the name of the newest full backup that was verified. Damaged and missing files
+// can't restore anything, and expire with their period.
 //
 // Nothing expires unless verified names an undamaged full backup of s. That backup, the undamaged backup before it, and
 // all changes since the older of the two are kept whatever their times are, because a clock can be wrong.
-func (s *Series) Expired(k Keep, verified string, damaged func(name string) bool) []File {
-	intact := func(f File) bool { return damaged == nil || !damaged(f.Name) }
-	newest := slices.IndexFunc(s.Fulls, func(f File) bool { return f.Name == verified && intact(f) })
+func (s *Series) Expired(k Keep, verified string) []File {
+	newest := slices.IndexFunc(s.Fulls, func(f File) bool { return f.Name == verified && !f.Health.Bad() })
 	if newest < 0 {
 		return nil
 	}
 	now := s.Fulls[newest].Time
 	start := now.Add(-max(k.Window, 1))
-	base := baseOfWindow(s.Fulls[:newest+1], start, intact)
+	base := baseOfWindow(s.Fulls[:newest+1], start)
 	seq := s.Fulls[base].To.Seq
 
 	var expired []File
@@ -116,7 +115,7 @@ func (s *Series) Expired(k Keep, verified string, damaged func(name string) bool
 			expired = append(expired, f)
 		}
 	}
-	kept := k.keptFulls(s.Fulls[:base], now, intact)
+	kept := k.keptFulls(s.Fulls[:base], now)
 	for i, f := range s.Fulls[:base] {
 		if !kept[i] && f.Time.Before(start) {
 			expired = append(expired, f)
@@ -148,16 +147,13 @@ func (s *Series) Redundant() map[string]bool {
 	return names
 }
 
-// Unwanted is like [Series.Expired], but takes the health of the files from the catalog, and leaves out the files that
-// named restore points (holds) need. The result includes missing files, but no redundant ones.
+// Unwanted is like [Series.Expired], but leaves out the files that named restore points (holds) need. The result
+// includes missing files, but no redundant ones.
 func (s *Series) Unwanted(k Keep, verified string, holds []Hold) []File {
 	redundant, held := s.Redundant(), map[string]bool{}
 	s = s.withMissing().Without(func(name string) bool { return redundant[name] })
-	bad := s.bad()
 	// A hold keeps the files that restore it now, and those that will if the damaged files are put back.
-	c := newChains(s)
-	for _, unusable := range []map[string]bool{nil, bad} {
-		c.unusable = unusable
+	for _, c := range []*chains{newChains(s.Usable()), newChains(s)} {
 		for _, h := range holds {
 			p := c.plan(h.Moment())
 			for f := range s.All {
@@ -174,8 +170,7 @@ func (s *Series) Unwanted(k Keep, verified string, holds []Hold) []File {
 			}
 		}
 	}
-	expired := s.Expired(k, verified, func(name string) bool { return bad[name] })
-	return slices.DeleteFunc(expired, func(f File) bool { return held[f.Name] })
+	return slices.DeleteFunc(s.Expired(k, verified), func(f File) bool { return held[f.Name] })
 }
 
 // MarkOnlyFull sets State.OnlyFull on the full backups whose journal sequence number is below seq. The flag tells
@@ -199,11 +194,11 @@ func (s *Series) CheckMoment(at Moment) error {
 // baseOfWindow returns the index in fulls of the full backup that must be kept so that every moment after start can be
 // restored. The last element of fulls must be the newest verified backup. If any earlier backup is intact, the result
 // is such a backup.
-func baseOfWindow(fulls []File, start time.Time, intact func(File) bool) int {
+func baseOfWindow(fulls []File, start time.Time) int {
 	now := fulls[len(fulls)-1].Time
 	base := slices.IndexFunc(fulls, func(f File) bool { return f.Time.After(start) && !f.Time.After(now) })
 	for i, f := range slices.Backward(fulls[:base]) {
-		if intact(f) {
+		if !f.Health.Bad() {
 			base = i
 			if !f.Time.After(start) {
 				break
@@ -217,14 +212,14 @@ func baseOfWindow(fulls []File, start time.Time, intact func(File) bool) int {
 //
 // Each rule keeps the oldest backup of each hour, day or other unit. New backups never change which one is the oldest,
 // so a backup that a weekly rule will need is not deleted earlier under a daily rule.
-func (k Keep) keptFulls(fulls []File, now time.Time, intact func(File) bool) []bool {
+func (k Keep) keptFulls(fulls []File, now time.Time) []bool {
 	kept := make([]bool, len(fulls))
 	for _, p := range k.periods {
 		first := p.bucket(now.Add(-p.length()))
 		filled := map[int64]bool{}
 		for i, f := range fulls {
 			if bucket := p.bucket(f.Time); !bucket.Before(first) && !filled[bucket.Unix()] {
-				kept[i], filled[bucket.Unix()] = true, intact(f)
+				kept[i], filled[bucket.Unix()] = true, !f.Health.Bad()
 			}
 		}
 	}

@@ -38,7 +38,7 @@ func FuzzParseKeep(f *testing.F) {
 		n.full(uint64(i+1), minute(i*1000))
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if k, err := ParseKeep(text); err == nil && (k.Window <= 0 || len(n.Expired(k, n.Fulls[3].Name, nil)) > 2) {
+		if k, err := ParseKeep(text); err == nil && (k.Window <= 0 || len(n.Expired(k, n.Fulls[3].Name)) > 2) {
 			t.Errorf("%q is accepted as %q", text, k)
 		}
 	})
@@ -59,8 +59,6 @@ func TestRetentionKeepsWhatThePolicyPromises(t *testing.T) {
 		k := must(ParseKeep([]string{"24h,7d,4w", "30h,72h,3mo", "12h,2w,1y"}[seed%3]))
 		var n names
 		var taken []File // all intact full backups
-		bad := map[string]bool{}
-		damaged := func(name string) bool { return bad[name] }
 		now, seq, shipped := epoch, uint64(1), uint64(1)
 		for now.Before(epoch.AddDate(0, 5, 0)) {
 			if now, seq = now.Add(time.Duration(1+r.IntN(360))*time.Minute), seq+r.Uint64N(2); r.IntN(200) == 0 {
@@ -72,16 +70,17 @@ func TestRetentionKeepsWhatThePolicyPromises(t *testing.T) {
 				continue
 			}
 			verified := n.full(seq, now)
-			if bad[verified.Name] = r.IntN(8) == 0; bad[verified.Name] {
+			if r.IntN(8) == 0 {
+				n.Fulls[len(n.Fulls)-1].Health = Damaged
 				continue
 			}
 			taken = append(taken, verified)
-			expired := n.Expired(k, verified.Name, damaged)
+			expired := n.Expired(k, verified.Name)
 
 			// Every moment of the window can be restored, wherever the deletion is interrupted.
 			for _, deleted := range [][]File{expired, expired[:r.IntN(len(expired)+1)]} {
-				c := newChains(without(&n.Series, deleted).Without(damaged))
-				before := newChains(n.Without(damaged))
+				c := newChains(without(&n.Series, deleted).Usable())
+				before := newChains(n.Usable())
 				for _, back := range []time.Duration{0, k.Window, time.Duration(r.Int64N(int64(k.Window)))} {
 					if at := (Moment{Time: now.Add(-back)}); c.plan(at) == nil && before.plan(at) != nil {
 						t.Fatalf("seed %d at %v: %v is lost by deleting %v", seed, now, at.Time, deleted)
@@ -113,7 +112,7 @@ func TestTheDefaultPolicyKeepsTheseBackups(t *testing.T) {
 		now := start.Add(time.Duration(hour) * time.Hour)
 		n.changes(hour+1, hour+2, now.Add(-time.Second))
 		verified := n.full(hour+2, now)
-		n.Series = *without(&n.Series, n.Expired(k, verified.Name, nil))
+		n.Series = *without(&n.Series, n.Expired(k, verified.Name))
 	}
 	var got []string
 	for _, f := range n.Fulls[:len(n.Fulls)-24] {
@@ -137,17 +136,17 @@ func TestTheLastTwoGoodBackupsNeverExpire(t *testing.T) {
 		n.changes(2, 7, minute(3))
 		verified := n.full(7, clock)
 		n.full(8, minute(5))
-		damaged := func(name string) bool { return name == bad.Name }
+		n.Fulls[2].Health = Damaged
 
 		want := []File{old, oldest}
 		if clock.Before(previous.Time) {
 			want = nil
 		}
-		if got := n.Expired(k, verified.Name, damaged); !slices.Equal(got, want) {
+		if got := n.Expired(k, verified.Name); !slices.Equal(got, want) {
 			t.Errorf("verified at %v: expired %v, want %v", clock, got, want)
 		}
 		for _, unknown := range []string{"", "other", bad.Name} {
-			if got := n.Expired(k, unknown, damaged); got != nil {
+			if got := n.Expired(k, unknown); got != nil {
 				t.Errorf("with %q as the verified backup, %v expire", unknown, got)
 			}
 		}
@@ -165,7 +164,7 @@ func TestABackupOfAWrongClockDoesNotChangeTheWindow(t *testing.T) {
 					n.full(uint64(i+1), at)
 				}
 			}
-			got := n.Expired(must(ParseKeep("5m")), n.Fulls[9].Name, nil)
+			got := n.Expired(must(ParseKeep("5m")), n.Fulls[9].Name)
 			if len(got) == 0 || got[len(got)-1] != n.Fulls[3] {
 				t.Errorf("backup %d is of %v: expired %v; want those up to %s", odd, wrong, got, n.Fulls[3].Name)
 			}

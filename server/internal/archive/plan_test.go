@@ -130,7 +130,7 @@ func TestExpiredChangesAreNotAGap(t *testing.T) {
 		n.full(10*hour+1, minute(60*int(hour)))
 		n.changes(10*hour+1, 10*hour+11, minute(60*int(hour+1)).Add(-time.Second))
 	}
-	expired := n.Expired(must(ParseKeep("2h,24h")), n.Fulls[5].Name, nil)
+	expired := n.Expired(must(ParseKeep("2h,24h")), n.Fulls[5].Name)
 	kept := &Series{Fulls: n.Fulls, Changes: slices.DeleteFunc(n.Changes, func(f File) bool { return slices.Contains(expired, f) })}
 	for _, tt := range []struct {
 		name    string

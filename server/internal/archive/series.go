@@ -89,19 +89,11 @@ func (s *Series) Without(skip func(name string) bool) *Series {
 
 // Usable returns a copy of s without the backup files whose state says that they may be lost.
 func (s *Series) Usable() *Series {
-	bad := s.bad()
-	return s.Without(func(name string) bool { return bad[name] })
-}
-
-// bad returns the names of the backup files whose state says that they may be lost.
-func (s *Series) bad() map[string]bool {
-	names := map[string]bool{}
+	bad := map[string]bool{}
 	for f := range s.All {
-		if f.Health.Bad() {
-			names[f.Name] = true
-		}
+		bad[f.Name] = f.Health.Bad()
 	}
-	return names
+	return s.Without(func(name string) bool { return bad[name] })
 }
 
 // All visits the full backups, and then the files of changes.
