@@ -113,7 +113,7 @@ func (b *Source) followIdleCluster(ctx context.Context, s *session.Session) erro
 	st, statusErr := s.BackupStatus(ctx)
 	if statusErr == nil && st.Time.IsZero() && b.Direct() {
 		// A member of release 0.3.0 doesn't report idle time, but a listing through it makes the uploader write a file.
-		_, _ = s.Backups().Target(s.RequestTimeout()).List(ctx, "full")
+		_, _ = s.Backups().Target(s.RequestTimeout()).ReadDir(ctx, "full", "", 1)
 	}
 	if err := b.Relist(ctx); err != nil || statusErr != nil || st.Series != b.Name || st.Shipped == nil || b.shipped() {
 		return err

@@ -20,12 +20,13 @@ import (
 // that member saves its data alone: it adds the files that the target lacks, and changes nothing else. A store has only
 // committed changes, so the files of several members can overlap but not contradict each other.
 
-// saved is what a member has found on the target, or added to it, without recording that in the backup record.
+// saved is the outcome of a member's attempts to save one state of its store alone. The backup record doesn't show it.
 type saved struct {
-	version uint64 // of the backup record
-	point   archive.Point
-	full    *Full // nil unless the member has taken a full backup
-	current bool  // a quorum has confirmed that point has all acknowledged writes
+	version, end uint64         // identify the state: the version of the backup record, and the end of the journal
+	point        *archive.Point // where the changes on the target end; nil until an attempt has succeeded
+	full         *Full          // nil unless the member has taken a full backup
+	current      bool           // a quorum has confirmed that point has all acknowledged writes
+	err          error          // why the last attempt of saveWhileStuck has failed
 }
 
 // errBehind means that a member has nothing to save.
@@ -40,12 +41,13 @@ func (s *backups) writesRefused() bool {
 	return d != nil && d.Refused
 }
 
-// savedSince returns the last result of saveAlone, or nil if the store or the backup record st has changed since.
-func (s *backups) savedSince(st *state) *saved {
-	if own := s.saved.Load(); own != nil && own.version == st.version && s.allShipped() {
-		return own
+// savedSince returns what this member has saved alone since the backup record became st and the store last changed.
+func (s *backups) savedSince(st *state) saved {
+	end := s.journal.State().End.Seq
+	if own := s.saved.Load(); own != nil && own.version == st.version && own.end == end {
+		return *own
 	}
-	return nil
+	return saved{version: st.version, end: end}
 }
 
 // saveWhileStuck saves this member's data whenever the store has stopped changing, and no uploader can be expected to
@@ -53,12 +55,11 @@ func (s *backups) savedSince(st *state) *saved {
 func (s *backups) saveWhileStuck(ctx context.Context) {
 	var retry backoff
 	var last journal.State
-	done := false // the state last is saved
+	done := false // nothing is left to do until the journal differs from last
 	isOn := func() bool { return s.journal.State().On }
 	for s.Changes.Await(ctx, service.NoTimeout, isOn) && wait.Sleep(ctx, s.ElectionTimeout) == nil {
 		st, j := s.current(), s.journal.State()
 		if j.Version != last.Version || j.End != last.End {
-			s.notSaved.Store(nil)
 			last, done, retry = *j, false, backoff{}
 			continue
 		}
@@ -75,16 +76,19 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 			_, err := s.saveAlone(ctx, func(restorable bool) bool { return !restorable && mayTakeFull && s.readOnly() })
 			return err
 		})
+		own := s.savedSince(st)
 		if err == nil || errors.Is(err, errBehind) {
-			s.notSaved.Store(nil)
-			// With a quorum the status can be OK, so the member goes on checking the target.
+			own.err = nil
+			// While only min-copies refuses writes, the status can be OK, so the member must notice if the target fails.
 			done, retry = !s.writesRefused(), backoff{until: time.Now().Add(maxCheckInterval)}
 		} else if ctx.Err() == nil && !errors.Is(err, context.Canceled) && !s.changedSince(st) {
-			if s.notSaved.Swap(new(errorText(err))) == nil {
+			if own.err == nil {
 				s.Log.Warn("the backups have stopped, and this member has failed to save its data; it keeps trying", "err", err)
 			}
+			own.err = err
 			retry.failed(max(time.Second, time.Since(began)), max(10*time.Second, time.Since(began)))
 		}
+		s.saved.Store(&own)
 	}
 }
 
@@ -106,7 +110,7 @@ func (s *backups) saveAtStop(ctx context.Context) {
 	}
 	st = s.current()
 	shipped := s.lastShipped.Load() >= end || st.Shipped != nil && st.Shipped.Position.Seq >= end
-	if shipped && st.endsGap(st.newest()) && !st.FullDue && st.LastFile.IsZero() || s.savedSince(st) != nil {
+	if shipped && st.endsGap(st.newest()) && !st.FullDue && st.LastFile.IsZero() || s.savedSince(st).point != nil {
 		return
 	}
 	if _, err := s.saveAlone(ctx, func(restorable bool) bool { return !restorable }); err != nil && !errors.Is(err, errBehind) {
@@ -129,7 +133,7 @@ func (s *backups) serveSave(_ context.Context, r *http.Request) (any, error) {
 }
 
 // saveAlone ships the changes that the target lacks. It then takes a full backup if wantsFull returns true; restorable
-// says whether the target can restore this member's state without one. saveAlone fails unless it can afterwards.
+// says whether the target can already restore this member's state. After a nil error, the target can restore that state.
 func (s *backups) saveAlone(ctx context.Context, wantsFull func(restorable bool) bool) (got saved, err error) {
 	err = s.saving.do(ctx, func() error {
 		st := s.current()
@@ -144,9 +148,7 @@ func (s *backups) saveAlone(ctx context.Context, wantsFull func(restorable bool)
 		if now := s.current(); now.On && now.Series == st.Series && now.Settings.Equal(st.Settings) {
 			u.epoch = now.Epoch // a stop often changes the uploader
 		}
-		if own := s.savedSince(st); own != nil {
-			got.full = own.full
-		}
+		got.full = s.savedSince(st).full
 		return u.view(ctx, s.journal.View, func(ctx context.Context, v journal.View, r *backupRecord) (err error) {
 			j := v.Journal()
 			foreign, err := r.findForeign(ctx, v, series, cmp.Or(r.Markers[u.self.ID], r.Marker))
@@ -166,14 +168,15 @@ func (s *backups) saveAlone(ctx context.Context, wantsFull func(restorable bool)
 				}
 			}
 			series = series.Usable().Without(r.isDamaged)
-			if got.point, err = u.shipRest(ctx, v, r, series, until); err != nil {
+			point, err := u.shipRest(ctx, v, r, series, until)
+			if err != nil {
 				return err
 			}
 			err = series.CheckMoment(archive.Moment{Seq: j.End.Seq})
 			if wantsFull(err == nil) {
 				got.full, err = u.takeUnrecordedFull(ctx, v, until)
 			}
-			if got.version = j.Version; err == nil {
+			if got.version, got.end, got.point = j.Version, j.End.Seq, &point; err == nil {
 				s.saved.Store(&got)
 				s.lastShipped.Store(j.End.Seq)
 			}
@@ -244,7 +247,7 @@ func (u *uploader) shipRest(
 ) (end archive.Point, _ error) {
 	j := v.Journal()
 	end = r.startOf(j)
-	idle := !r.LastFile.IsZero() // only the record knows for how long nothing has changed
+	idle := !r.LastFile.IsZero() // an empty file must record for how long nothing has changed
 	for _, f := range s.Changes {
 		if seq := end.Position.Seq; f.From.Seq <= seq && (f.To.Seq > seq || f.To.Seq == seq && !f.Time.Before(end.Time)) {
 			end, idle = f.Point(), false
@@ -268,7 +271,7 @@ func (u *uploader) takeUnrecordedFull(ctx context.Context, v journal.View, at ti
 	if err == nil {
 		taken.Checked, err = u.verifyFull(ctx, &taken, file)
 	}
-	if errors.Is(err, archive.ErrDamaged) { // the damage can't be recorded
+	if errors.Is(err, archive.ErrDamaged) { // the damage can't be recorded, so the file must go
 		return nil, errors.Join(err, u.target.Delete(ctx, file.Name))
 	}
 	return &taken.Full, err

@@ -121,7 +121,7 @@ func candidates(members *cluster.Status, current cluster.NodeID) (list []cluster
 // firstThatWrites returns the first candidate that can write to the backup target, or 0.
 func (a *assigner) firstThatWrites(ctx context.Context, st *state, candidates []cluster.MemberStatus) cluster.NodeID {
 	for i, m := range candidates {
-		if a.probeAll(ctx, st.backupRecord, candidates[i:i+1])[0].ok() {
+		if a.probeAll(ctx, st.backupRecord, candidates[i:i+1], false)[0].ok() {
 			return m.ID
 		}
 	}

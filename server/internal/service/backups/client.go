@@ -147,6 +147,9 @@ func (remote) Clean(context.Context, string, time.Duration) error  { return errR
 func (remote) Close()                                              {}
 func (remote) String() string                                      { return "the cluster's target" }
 
+// List is not supported, because only members list a whole series at once.
+func (remote) List(context.Context, string) ([]target.File, error) { return nil, errors.ErrUnsupported }
+
 // readRetryPause is the time between two attempts to read through the cluster.
 const readRetryPause = 100 * time.Millisecond
 
@@ -184,15 +187,6 @@ func getWithin[Response any](ctx context.Context, r remote, path string, query u
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	return admin.Get[Response](ctx, r.admin, path+"?"+query.Encode())
-}
-
-func (r remote) List(ctx context.Context, folder string) (files []target.File, err error) {
-	for after := ""; ; after = files[len(files)-1].Name {
-		p, err := getRetrying[target.Page](ctx, r, "/v1/backup/files", url.Values{"folder": {folder}, "after": {after}})
-		if files = append(files, p.Files...); err != nil || !p.More || len(p.Files) == 0 {
-			return files, err
-		}
-	}
 }
 
 // ReadDir returns no folders. Each request asks for one page of S3, so the timeout applies to each page.

@@ -96,14 +96,14 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	if !sameTarget && slices.ContainsFunc(p.features(), func(f cluster.Feature) bool { return !members.Features.Has(f) }) {
 		// Requiring a feature can't be undone, so the target is probed first. This probe names no series,
 		// so that it leaves no folder behind if Require fails.
-		if err := refuseUnlessOneWrites(s.exerciseAll(ctx, &backupRecord{Settings: p.Settings}, members.Members)); err != nil {
+		if err := refuseUnlessOneWrites(s.probeAll(ctx, &backupRecord{Settings: p.Settings}, members.Members, true)); err != nil {
 			return nil, err
 		}
 	}
 	if err := s.require(ctx, p); err != nil {
 		return nil, err
 	}
-	probes := s.exerciseAll(ctx, &next, members.Members)
+	probes := s.probeAll(ctx, &next, members.Members, true)
 	if err := refuseUnlessOneWrites(probes); err != nil && !sameTarget {
 		return nil, err
 	}
@@ -186,7 +186,8 @@ func (r *backupRecord) set(settings Settings, keysChosen bool, series string, me
 		delete(r.Failures, taskShip)
 	}
 	r.Settings = settings
-	if r.Previous != "" && (keysChosen || moved || !r.On) { // checkPrevious need not decide, or can't
+	// The operator's choice makes checkPrevious unnecessary. After a move or `backup off`, it may not find the old series.
+	if r.Previous != "" && (keysChosen || moved || !r.On) {
 		r.leavePrevious(!keysChosen)
 	}
 	r.On = true

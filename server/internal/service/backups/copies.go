@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/server/internal/archive"
 )
@@ -44,27 +43,12 @@ func (s *backups) ownDisk() diskID {
 	return d
 }
 
-// askForDisks returns the IDs of the data directories of the members that respond, and the errors of the others.
-func (s *backups) askForDisks(ctx context.Context) (disks map[cluster.NodeID]diskID, errs []error) {
-	disks = map[cluster.NodeID]diskID{}
-	for _, m := range s.Node.Status().Members {
-		asking, cancel := context.WithTimeout(ctx, s.ElectionTimeout/2)
-		if d, err := ask[diskID](asking, s, m.ID, request{Disk: true}); err != nil {
-			errs = append(errs, err)
-		} else {
-			disks[m.ID] = d
-		}
-		cancel()
-	}
-	return disks, errs
-}
-
 // checkDisks detects a cluster that was cloned by copying its disks. It records the identity of each member's data
 // directory. If all recorded directories have been replaced by copies, it starts a new backup series, so that the clone
 // doesn't write into the backups of the original.
 func (u *uploader) checkDisks(ctx context.Context) error {
 	known, members := u.current().Disks, u.Node.Status()
-	disks, _ := u.askForDisks(ctx)
+	disks, _ := askEach[diskID](ctx, u.backups, members.Members, request{Disk: true})
 	copies, originals := 0, 0
 	for id, d := range disks {
 		if old, ok := known[id]; ok && d.isCopyOf(old) {
@@ -161,9 +145,9 @@ func (r *backupRecord) addWriter(writer string, catalogs []archive.CatalogID) {
 	writers[r.Marker], r.Writers = known, writers
 }
 
-// findForeign returns the first file of s with a state that v never had, or else a catalog from an unknown uploader, or
-// else the zero File. Unless v is out of date, such files mean that the members' disks were copied or rolled back, and
-// that the other copy of the cluster has continued the series.
+// findForeign returns the first file of s that ends at a state that v never had. If there is none, it returns the newest
+// catalog if an unknown uploader wrote it, and otherwise the zero File. Unless v is out of date, such a file means that
+// the members' disks were copied or rolled back, and that the other copy of the cluster has continued the series.
 func (r *backupRecord) findForeign(ctx context.Context, v journal.View, s *archive.Series, marker string) (first archive.File, err error) {
 	j := v.Journal()
 	unmatched, last := map[journal.Position]archive.File{}, j.Start.Seq
@@ -181,7 +165,7 @@ func (r *backupRecord) findForeign(ctx context.Context, v journal.View, s *archi
 			first = f
 		}
 	}
-	// Catalogs may be copied from another folder. There are no writers if an earlier release has changed the record.
+	// The writers of all folders count, because an operator may have copied the catalog. Release 0.3.0 drops r.Writers.
 	known := slices.Concat(slices.Collect(maps.Values(r.Writers))...)
 	for _, id := range s.Catalogs {
 		if id.Generation == s.Catalogs[0].Generation && len(r.Writers[marker]) > 0 && !slices.Contains(known, id.Writer) {

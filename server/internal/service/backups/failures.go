@@ -1,8 +1,6 @@
 package backups
 
 import (
-	"context"
-	"maps"
 	"slices"
 )
 
@@ -21,21 +19,29 @@ const (
 )
 
 // String returns the words that complete the message "MEMBER can't …".
-func (t task) String() string { return taskTexts[t] }
+func (t task) String() string {
+	return tasks[slices.IndexFunc(tasks, func(names taskNames) bool { return names.code == t })].text
+}
 
-var taskTexts = map[task]string{
-	taskOpen:    "use the target",
-	taskShip:    "ship changes",
-	taskFull:    "take a full backup",
-	taskVerify:  "verify a backup",
-	taskScrub:   "check the files on the target",
-	taskCatalog: "store the catalog",
-	taskMerge:   "merge small files",
-	taskExpire:  "delete expired backups",
+type taskNames struct {
+	code task
+	text string // for messages
+	// legacyKey is the key under which release 0.3.0 stores a failure, or "" if that release lacks the task. It is part of
+	// the replicated format, so unlike text, it must never change.
+	legacyKey string
 }
 
 // tasks lists all tasks, the most important first.
-var tasks = []task{taskOpen, taskShip, taskFull, taskVerify, taskScrub, taskCatalog, taskMerge, taskExpire}
+var tasks = []taskNames{
+	{taskOpen, "use the target", "use the target"},
+	{taskShip, "ship changes", "ship changes"},
+	{taskFull, "take a full backup", "take a full backup"},
+	{taskVerify, "verify a backup", "verify a backup"},
+	{taskScrub, "check the files on the target", "check the files on the target"},
+	{taskCatalog, "store the catalog", ""},
+	{taskMerge, "merge small files", ""},
+	{taskExpire, "delete expired backups", "delete expired backups"},
+}
 
 // hasFailed reports whether the last attempt of a backup task has failed.
 func (r *backupRecord) hasFailed(t task) bool { return r.Failures[t] != failure{} }
@@ -66,34 +72,18 @@ func (r *backupRecord) setFailure(t task, f failure) {
 
 // storedBackupRecord is the form in which a [backupRecord], the state of the backup service, is replicated.
 //
-// This release stores the failure of a task under the task's code, but earlier releases understand only the keys in
-// legacyKeys. While any member runs such a release, the old keys are used, so that this member can report and clear
-// failures, and replace a failing uploader. A member that is downgraded later drops the failures with codes at its
-// first update. A task that still fails then records its failure again.
+// A failure is stored under its task's code, and also in Legacy. A member of release 0.3.0 can then report and clear
+// it, and replace a failing uploader. Such a member drops the codes, and 0.4.0 keeps only one of the two forms.
 type storedBackupRecord struct {
 	backupRecord
 	Legacy map[string]failure `json:"failures,omitempty"`
 }
 
-// legacyKeys has the keys under which earlier releases store the failures of backup tasks. They are part of the
-// replicated format, so unlike the messages in taskTexts, they must never change.
-var legacyKeys = map[task]string{
-	taskOpen:    "use the target",
-	taskShip:    "ship changes",
-	taskFull:    "take a full backup",
-	taskVerify:  "verify a backup",
-	taskScrub:   "check the files on the target",
-	taskCatalog: "store the catalog",
-	taskMerge:   "merge small files",
-	taskExpire:  "delete expired backups",
-}
-
 // withCodes returns the backup record with all its failures under their codes.
 func (s *storedBackupRecord) withCodes() *backupRecord {
-	for t, key := range legacyKeys {
-		if f, ok := s.Legacy[key]; ok {
-			s.setFailure(t, f)
-			s.legacyFailures = true
+	for _, t := range tasks {
+		if f, ok := s.Legacy[t.legacyKey]; ok {
+			s.setFailure(t.code, f)
 		}
 	}
 	return &s.backupRecord
@@ -101,29 +91,11 @@ func (s *storedBackupRecord) withCodes() *backupRecord {
 
 // stored returns r as it is replicated.
 func (r *backupRecord) stored() storedBackupRecord {
-	s := storedBackupRecord{backupRecord: *r}
-	if !r.legacyFailures {
-		return s
-	}
-	s.Failures, s.Legacy = maps.Clone(r.Failures), map[string]failure{}
-	for t, f := range r.Failures {
-		// Release 0.3.0 lacks these two tasks, so it would keep their keys for ever.
-		if key, ok := legacyKeys[t]; ok && t != taskCatalog && t != taskMerge {
-			s.Legacy[key] = f
-			delete(s.Failures, t)
+	s := storedBackupRecord{backupRecord: *r, Legacy: map[string]failure{}}
+	for _, t := range tasks {
+		if f, ok := r.Failures[t.code]; ok && t.legacyKey != "" {
+			s.Legacy[t.legacyKey] = f
 		}
 	}
 	return s
-}
-
-// othersAccept reports whether all other members that run accept req. An earlier release refuses unknown requests.
-func (s *backups) othersAccept(ctx context.Context, req request) bool {
-	ctx, cancel := context.WithTimeout(ctx, s.ElectionTimeout/2)
-	defer cancel()
-	for _, m := range reachableOthers(s.Node.Status()) {
-		if _, err := ask[any](ctx, s, m.ID, req); err != nil {
-			return false
-		}
-	}
-	return true
 }

@@ -28,14 +28,22 @@ func (u *uploader) takeFull(ctx context.Context) error {
 		return err
 	}
 	st := u.current()
-	if u.hasCurrentFull(ctx, st, now) {
+	file, reusable := u.findCurrentFull(ctx, st, now)
+	if reusable && st.NowJob.pending() { // otherwise the scrub reads the file back in its own time
+		err := u.checkFull(ctx, st.Verified, file)
+		if reusable = err == nil; errors.Is(err, archive.ErrDamaged) {
+			u.Log.Error("a backup on the target is damaged or missing", "err", err)
+			_ = u.recordDamage(ctx, file, err) // if this fails, the scrub finds the damage again
+		}
+	}
+	if reusable {
 		u.requestShipping()
 		same := *st.Verified
 		same.Time, same.Job = now, st.NowJob.Requested
 		same.Checked = unchangedNote + strings.TrimPrefix(same.Checked, unchangedNote)
 		return u.recordVerified(ctx, same)
 	}
-	st = u.current() // hasCurrentFull may have recorded damage
+	known := u.current().Damage
 	var taken full
 	err := u.view(ctx, u.journal.ViewForScan, func(ctx context.Context, v journal.View, r *backupRecord) (err error) {
 		u.requestShipping()
@@ -48,36 +56,25 @@ func (u *uploader) takeFull(ctx context.Context) error {
 	}
 	return u.update(ctx, func(e *edit) {
 		// Damage that was found meanwhile may be in changes that follow this backup.
-		same := slices.EqualFunc(e.Damage, st.Damage, func(a, b damage) bool { return a.Text == b.Text })
+		same := slices.EqualFunc(e.Damage, known, func(a, b damage) bool { return a.Text == b.Text })
 		e.Uploaded, e.FullDue = &taken, e.FullDue && !same
 	})
 }
 
 const unchangedNote = "the data is unchanged, so the last full backup is reused; it was "
 
-// hasCurrentFull reports whether the last verified full backup has the store's state, and is still on the target. For an
-// operator's request it reads the file back; otherwise it leaves that to the scrub.
+// findCurrentFull returns the last verified full backup, if it has the store's state and is unchanged on the target.
 //
-// A file is used for at most the first period of the retention. Older files expire only when a new one is verified, and
+// A file is reused for at most the first period of the retention. Older files expire only when a new one is verified, and
 // a rule of the bucket may delete files by their age.
-func (u *uploader) hasCurrentFull(ctx context.Context, st *state, now time.Time) bool {
+func (u *uploader) findCurrentFull(ctx context.Context, st *state, now time.Time) (archive.File, bool) {
 	last := st.Verified
 	if last == nil || last.Position != u.journal.State().End || st.FullDue || st.Uploaded != nil || st.hasFailed(taskVerify) {
-		return false
+		return archive.File{}, false
 	}
-	file, found, _ := archive.FindFull(ctx, u.target, last.Name) // the upload reports a failed target
-	if age := now.Sub(file.Time); !found || file.Tag != last.Tag || file.Size != last.Bytes || age < 0 || age >= u.policy.keep.Window {
-		return false
-	}
-	if !st.NowJob.pending() {
-		return true
-	}
-	err := u.checkFull(ctx, last, file)
-	if errors.Is(err, archive.ErrDamaged) {
-		u.Log.Error("a backup on the target is damaged or missing", "err", err)
-		_ = u.recordDamage(ctx, file, err) // otherwise the scrub finds the damage
-	}
-	return err == nil
+	file, found, _ := archive.FindFull(ctx, u.target, last.Name) // if the target is down, the upload will report that
+	age := now.Sub(file.Time)
+	return file, found && file.Tag == last.Tag && file.Size == last.Bytes && age >= 0 && age < u.policy.keep.Window
 }
 
 // writeFull uploads a full backup of v, which was the cluster's state at the given time. It fails and leaves no file if

@@ -48,7 +48,8 @@ func (u *uploader) checkPrevious(ctx context.Context, st *state) error {
 	return cmp.Or(u.update(ctx, func(e *edit) { e.leavePrevious(encrypted) }), errReplaced)
 }
 
-// leavePrevious lets a re-formed cluster create its new series. With needsKey, that series may not have plain text.
+// leavePrevious lets a re-formed cluster create its new series. If needsKey is set and the settings have no
+// public key, backups wait until an operator gives one or chooses plain text.
 func (r *backupRecord) leavePrevious(needsKey bool) {
 	if needsKey && len(r.Settings.Recipients) == 0 {
 		r.Settings.Recipients = []string{keyRequired}
@@ -61,22 +62,27 @@ func (r *backupRecord) leavePrevious(needsKey bool) {
 // Release 0.4.0 ends the holds that a new target lacks, and 0.3.0 deletes expired files without a grace period.
 func (s *backups) checkRetention(ctx context.Context, r *backupRecord, p policy) error {
 	old := r.Settings
-	if len(r.Holds) > 0 && !p.HasAddressOf(old) && !s.othersAccept(ctx, request{KeepsHolds: true}) {
-		return refusal("nothing was changed: a member doesn't respond, or runs a release that forgets holds when the " +
-			"target changes; upgrade all members, or release the holds")
+	if len(r.Holds) > 0 && !p.HasAddressOf(old) {
+		if _, err := askEach[any](ctx, s, reachableOthers(s.Node.Status()), request{KeepsHolds: true}); err != nil {
+			return refusal("nothing was changed: a member doesn't respond, or runs a release that forgets holds when the " +
+				"target changes; upgrade all members, or release the holds")
+		}
 	}
 	before, err := old.parse()
-	if err != nil || p.keep.Covers(before.keep) || !p.HasAddressOf(old) || s.Node.Status().Features.Has(Feature2) {
-		return nil
-	}
-	_, errs := s.askForDisks(ctx)
-	if slices.ContainsFunc(errs, isFromEarlierRelease) {
+	if err == nil && !p.keep.Covers(before.keep) && p.HasAddressOf(old) && !s.allSupportFeature2(ctx, true) {
 		return refusal("nothing was changed: a member runs a release that deletes expired backups without a grace period; " +
 			"upgrade all members before you shorten the retention")
 	}
 	return nil
 }
 
-// isFromEarlierRelease reports whether an error of askForDisks means that the member lacks [Feature2]. Such a member
-// doesn't know the request.
-func isFromEarlierRelease(err error) bool { return errors.As(err, new(refusal)) }
+// allSupportFeature2 reports whether all members run a release with [Feature2]. ifSilent is assumed for a member that
+// doesn't respond.
+func (s *backups) allSupportFeature2(ctx context.Context, ifSilent bool) bool {
+	members := s.Node.Status()
+	if members.Features.Has(Feature2) {
+		return true
+	}
+	_, err := askEach[diskID](ctx, s, members.Members, request{Disk: true}) // an earlier release refuses this request
+	return err == nil || ifSilent && !errors.As(err, new(refusal))
+}

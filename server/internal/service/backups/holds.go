@@ -124,8 +124,8 @@ func (r *backupRecord) addHold(h archive.Hold) error {
 	return nil
 }
 
-// checkHolds records which holds s can't restore. It skips those that are not in earlier, the holds at the time when s
-// was listed.
+// checkHolds sets r.LostHolds to the holds that s can't restore. earlier has the holds from before s was listed. Newer
+// holds are skipped, because their files may be newer than the listing.
 func (r *backupRecord) checkHolds(s *archive.Series, earlier []archive.Hold) {
 	r.LostHolds = nil
 	for _, h := range r.Holds {

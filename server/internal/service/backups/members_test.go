@@ -15,8 +15,6 @@ import (
 	"github.com/musterhq/muster/server/internal/service/hashcheck"
 )
 
-func init() { flushTimeout = 15 * time.Second } // the machine may be busy
-
 // otherMembers is the node of member 1. Members 2 and 3 give these responses, or none if theirs is nil.
 type otherMembers struct {
 	service.Node

@@ -11,7 +11,9 @@ import (
 // merge combines small files of changes, and reads each result back. deleteDue removes the small files later.
 func (m *maintainer) merge(ctx context.Context) error {
 	groups := m.files.Mergeable(func(f archive.File) bool { return f.Health == archive.Intact && f.Expired == 0 })
-	if len(groups) == 0 || !m.allReadMergedFiles(ctx) {
+	// Earlier releases can't read merged files. A silent member may run one, unless files have been merged before.
+	begun := slices.ContainsFunc(m.files.Changes, func(f archive.File) bool { return f.Merged })
+	if len(groups) == 0 || !m.allSupportFeature2(ctx, begun) {
 		return nil
 	}
 	var merged []archive.File
@@ -57,15 +59,4 @@ func namesOf(files []archive.File) map[string]bool {
 		names[f.Name] = true
 	}
 	return names
-}
-
-// allReadMergedFiles reports whether all members run a release that can read merged backup files. A member that doesn't
-// respond is assumed to be too old, unless the backups already include a merged file.
-func (m *maintainer) allReadMergedFiles(ctx context.Context) bool {
-	if m.Node.Status().Features.Has(Feature2) {
-		return true
-	}
-	begun := slices.ContainsFunc(m.files.Changes, func(f archive.File) bool { return f.Merged })
-	_, errs := m.askForDisks(ctx)
-	return !slices.ContainsFunc(errs, func(err error) bool { return !begun || isFromEarlierRelease(err) })
 }

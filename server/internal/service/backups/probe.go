@@ -45,17 +45,9 @@ func (p probe) ok() bool { return p.err == nil }
 // sets backups.
 const probeTimeout = 5 * time.Second
 
-// probeAll asks members to write to the backup target and series of r. The results are in the order of members.
-func (s *backups) probeAll(ctx context.Context, r *backupRecord, members []cluster.MemberStatus) []probe {
-	return s.sendProbes(ctx, r, members, false)
-}
-
-// exerciseAll is like probeAll, but the members try every operation that backups need.
-func (s *backups) exerciseAll(ctx context.Context, r *backupRecord, members []cluster.MemberStatus) []probe {
-	return s.sendProbes(ctx, r, members, true)
-}
-
-func (s *backups) sendProbes(ctx context.Context, r *backupRecord, members []cluster.MemberStatus, exercise bool) []probe {
+// probeAll asks members to write to the backup target and series of r. With exercise, they try every operation that
+// backups need. The results are in the order of members.
+func (s *backups) probeAll(ctx context.Context, r *backupRecord, members []cluster.MemberStatus, exercise bool) []probe {
 	ctx, cancel := context.WithTimeout(ctx, min(probeTimeout, s.RequestTimeout*3/4))
 	defer cancel()
 	probes := make([]probe, len(members))
@@ -154,7 +146,7 @@ func (u *uploader) learnMarkers(ctx context.Context) error {
 	if len(unknown) == 0 {
 		return nil
 	}
-	probes := u.probeAll(ctx, st.backupRecord, unknown)
+	probes := u.probeAll(ctx, st.backupRecord, unknown, false)
 	return u.update(ctx, func(e *edit) {
 		for _, p := range probes {
 			if p.ok() {
@@ -182,6 +174,9 @@ const notShared = "the members don't share the target: each backup is only on th
 
 // mayCreate reports whether a member may create the target's directory and the folder of the series. Once the series
 // has begun there, a missing folder means that a disk is not mounted, unless each member is known to have its own.
+//
+// One marker is not enough for that: a second member must try the target to show whether it is shared. A flag in the
+// record can't replace these fields, because a member of release 0.4.0 would drop it.
 func (r *backupRecord) mayCreate(id cluster.NodeID) bool {
 	begun := len(r.Markers) > 1 || r.Verified != nil || slices.Contains(r.Used, r.Settings.address())
 	return r.Markers[id] == "" && (!begun || !isShared(r.Markers))

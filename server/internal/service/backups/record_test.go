@@ -21,8 +21,7 @@ import (
 type memoryCluster struct {
 	otherMembers
 	journal.Store
-	state    journal.State
-	released bool // the other members refuse requests, as 0.3.0 does with new ones
+	state journal.State
 }
 
 func (c *memoryCluster) State() *journal.State { return new(c.state) }
@@ -30,9 +29,6 @@ func (c *memoryCluster) State() *journal.State { return new(c.state) }
 func (*memoryCluster) Encode(c journal.Command) ([]byte, error) { return c.Record, nil }
 
 func (c *memoryCluster) Ask(context.Context, cluster.NodeID, []byte) ([]byte, error) {
-	if c.released {
-		return nil, refusal("unknown request")
-	}
 	return json.Marshal(probeResponse{Marker: "shared"})
 }
 

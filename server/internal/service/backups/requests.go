@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"net/http"
 	"path"
@@ -34,7 +33,7 @@ type request struct {
 	Files *filesRequest `json:"files,omitempty"` // target.Page
 	File  *fileRequest  `json:"file,omitempty"`  // chunk
 
-	TaskCodes  bool `json:"task_codes,omitempty"`  // null; a release without the codes refuses the request
+	TaskCodes  bool `json:"task_codes,omitempty"`  // null; release 0.4.0 asks whether all members know the codes
 	KeepsHolds bool `json:"keeps_holds,omitempty"` // null; see checkRetention
 	Catalog    bool `json:"catalog,omitempty"`     // null; see storeLastCatalog
 
@@ -81,6 +80,22 @@ func ask[Response any](ctx context.Context, s *backups, to cluster.NodeID, req r
 	return resp, err
 }
 
+// askEach sends a request to members. It returns the responses that arrive in time, and the errors of the other members.
+func askEach[Response any](
+	ctx context.Context, s *backups, members []cluster.MemberStatus, req request,
+) (responses map[cluster.NodeID]Response, errs error) {
+	responses = map[cluster.NodeID]Response{}
+	for _, m := range members {
+		asking, cancel := context.WithTimeout(ctx, s.ElectionTimeout/2)
+		resp, err := ask[Response](asking, s, m.ID, req)
+		if errs = errors.Join(errs, err); err == nil {
+			responses[m.ID] = resp
+		}
+		cancel()
+	}
+	return responses, errs
+}
+
 // respond handles a request of another member.
 func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte) ([]byte, error) {
 	var req request
@@ -107,21 +122,8 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 		resp = s.ownDisk()
 	case req.Hold != nil:
 		resp, err = s.hold(ctx, *req.Hold)
-	case req.List:
-		resp, err = s.listing(ctx)
-	case req.Files != nil:
-		if req.Files.Limit == 0 { // a command of release 0.3.0 lists the series until the series has its moment
-			s.shipIfIdle()
-		}
-		err = s.withTarget(ctx, func(t target.Target, series string) (err error) {
-			resp, err = readPage(ctx, t, series, req.Files)
-			return err
-		})
-	case req.File != nil:
-		err = s.withTarget(ctx, func(t target.Target, series string) (err error) {
-			resp, err = readChunk(ctx, t, path.Join(series, req.File.Name), req.File.Offset)
-			return err
-		})
+	case req.List, req.Files != nil, req.File != nil:
+		resp, err = s.readTarget(ctx, req)
 	default:
 		err = errors.New("this member does not know the request about backups")
 	}
@@ -134,39 +136,37 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 	return json.Marshal(resp)
 }
 
-// withTarget calls read with the backup target and the name of the series. It reuses the uploader's connections.
-func (s *backups) withTarget(ctx context.Context, read func(t target.Target, series string) error) error {
-	if u := s.uploader.Load(); u != nil && u.isOpen() {
-		return read(u.target, u.series)
-	}
+// readTarget handles a request that reads the series. The uploader uses its open connections, and its own catalog,
+// which has the latest states of the files.
+func (s *backups) readTarget(ctx context.Context, req request) (_ any, err error) {
+	var t target.Target
+	var latest archive.Catalog
 	st := s.current()
-	t, err := s.openTarget(ctx, st.Settings.Config, target.Options{Folder: st.Series})
-	if err != nil {
-		return err
+	if u := s.uploader.Load(); u != nil && u.isOpen() && u.epoch == st.Epoch {
+		t, latest = u.target, u.catalog.current()
+	} else {
+		if t, err = s.openTarget(ctx, st.Settings.Config, target.Options{Folder: st.Series}); err != nil {
+			return nil, err
+		}
+		defer t.Close()
 	}
-	defer t.Close()
-	return read(t, st.Series)
-}
-
-// listing describes the backup series, with the latest states of its files if this member uploads.
-func (s *backups) listing(ctx context.Context) (l Listing, err error) {
-	err = s.withTarget(ctx, func(t target.Target, name string) error {
-		var latest archive.Catalog
-		if u := s.uploader.Load(); u != nil && u.isOpen() && u.series == name {
-			latest = u.catalog.current()
+	switch {
+	case req.File != nil:
+		return readChunk(ctx, t, path.Join(st.Series, req.File.Name), req.File.Offset)
+	case req.Files != nil:
+		if req.Files.Limit == 0 { // a command of release 0.3.0 lists the series until the series has its moment
+			s.shipIfIdle()
 		}
-		series, err := archive.ReadSeriesWith(ctx, t, name, latest)
-		if err != nil {
-			return err
-		}
-		st := s.current()
-		if st.On {
-			series.Catalog.Holds, series.Catalog.Grace = st.Holds, st.policy.grace
-		}
-		l = NewListing(t.String(), series, st.isDamaged)
-		return nil
-	})
-	return l, err
+		return readPage(ctx, t, st.Series, req.Files)
+	}
+	series, err := archive.ReadSeriesWith(ctx, t, st.Series, latest)
+	if err != nil {
+		return nil, err
+	}
+	if st.On {
+		series.Catalog.Holds, series.Catalog.Grace = st.Holds, st.policy.grace
+	}
+	return NewListing(t.String(), series, st.isDamaged), nil
 }
 
 func readPage(ctx context.Context, t target.Target, series string, req *filesRequest) (p target.Page, err error) {
@@ -187,15 +187,10 @@ func readPage(ctx context.Context, t target.Target, series string, req *filesReq
 }
 
 func readChunk(ctx context.Context, t target.Target, name string, offset int64) (chunk, error) {
-	r, err := t.Open(ctx, name, offset)
+	data, err := target.Read(ctx, t, name, offset, chunkBytes+1)
 	if errors.Is(err, fs.ErrNotExist) {
 		return chunk{Missing: true}, nil
 	}
-	if err != nil {
-		return chunk{}, err
-	}
-	defer r.Close()
-	data, err := io.ReadAll(io.LimitReader(r, chunkBytes+1))
 	return chunk{Data: data[:min(len(data), chunkBytes)], More: len(data) > chunkBytes}, err
 }
 

@@ -61,7 +61,7 @@ func (u *uploader) checkSeries(ctx context.Context, s *archive.Series) error {
 		if e.Marker == "" {
 			e.adoptHolds(s)
 		}
-		if !u.isOpen() { // the first pass may take long
+		if !u.isOpen() { // report lost holds at once, because the first scrub may take long
 			e.checkHolds(s, e.Holds)
 		}
 		u.recordMarker(e, marker)

@@ -30,11 +30,10 @@ type backups struct {
 	cached   atomic.Pointer[state]
 	uploader atomic.Pointer[uploader] // nil unless this member uploads
 	notSet   atomic.Pointer[string]   // why this member's configuration is not applied yet; nil: it is
-	notSaved atomic.Pointer[string]   // why saveWhileStuck fails, or nil
 
-	lastShipped atomic.Uint64         // journal position at the end of the last file of changes that this member has written
+	lastShipped atomic.Uint64         // journal position up to which this member has put its changes on the target
 	saving      mutex                 // is locked during saveAlone
-	saved       atomic.Pointer[saved] // the last result of saveAlone
+	saved       atomic.Pointer[saved] // see savedSince
 }
 
 // Service returns the service that takes the cluster's backups. configured holds the settings in this

@@ -48,10 +48,10 @@ func (s *backups) status(ctx context.Context) (Status, error) {
 	}
 	out.NextFull = st.nextFull(st.policy.every, now)
 	out.OK = quorumErr == nil && len(out.Problems) == 0 && st.endsGap(st.Verified) && !st.isDamaged(st.Verified.Name)
-	if own := s.savedSince(st); own != nil {
+	if own := s.savedSince(st); own.point != nil {
 		out.LastFull, out.PendingBytes = cmp.Or(own.full, out.LastFull), 0
 		if st.policy.maxLoss > 0 {
-			out.Shipped = &own.point
+			out.Shipped = own.point
 		}
 	}
 	if out.ReadOnly = quorumErr != nil || s.writesRefused(); out.ReadOnly {
@@ -112,13 +112,13 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	if err := s.allowed.Check(st.Settings.Config); err != nil {
 		reasons = append(reasons, diagnose.BackupNotAllowed(s.Node.Status().Self.Name, err.Error()))
 	}
-	if cause := s.notSaved.Load(); cause != nil && s.readOnly() {
-		reasons = append(reasons, diagnose.BackupFailing("this member", "save its data", *cause))
+	if cause := s.savedSince(st).err; cause != nil && s.readOnly() {
+		reasons = append(reasons, diagnose.BackupFailing("this member", "save its data", errorText(cause)))
 	}
 	local := len(reasons) // the reasons from here on are about the uploader
 	for _, t := range tasks {
-		if f, failed := st.Failures[t]; failed {
-			reasons = append(reasons, diagnose.BackupFailing(f.Member, t.String(), f.Error))
+		if f, failed := st.Failures[t.code]; failed {
+			reasons = append(reasons, diagnose.BackupFailing(f.Member, t.text, f.Error))
 			break // further failures usually have the same cause
 		}
 	}
@@ -134,7 +134,7 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 		reasons = append(reasons, diagnose.BackupGap(formatTime(st.restorable().Time)))
 	case st.shippingIsLate(now) && !paused:
 		until := st.shippedUntil(now)
-		if own := s.savedSince(st); own != nil { // other members may still have later changes
+		if own := s.savedSince(st); own.point != nil { // other members may still have later changes
 			until = own.point.Time
 		}
 		reasons = append(reasons, diagnose.BackupChangesOverdue(formatTime(until), st.Settings.MaxLoss))

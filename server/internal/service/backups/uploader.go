@@ -143,15 +143,13 @@ func (u *uploader) recordFailure(ctx context.Context, t task, before *state, err
 	predecessorFailed := before.hasFailed(t) && before.Failures[t].Epoch != u.epoch
 	var successor cluster.NodeID
 	if blocksJobs && !predecessorFailed && !errors.Is(err, archive.ErrDamaged) {
-		probes := u.probeAll(ctx, before.backupRecord, reachableOthers(u.Node.Status()))
+		probes := u.probeAll(ctx, before.backupRecord, reachableOthers(u.Node.Status()), false)
 		if i := slices.IndexFunc(probes, probe.ok); i >= 0 {
 			successor = probes[i].member.ID
 		}
 	}
-	legacy := !u.othersAccept(ctx, request{TaskCodes: true})
 	_ = u.update(ctx, func(e *edit) { // without a quorum, the backups become overdue instead
 		e.setFailure(t, failure{Member: u.self.Name, Epoch: u.epoch, Error: errorText(err)})
-		e.legacyFailures = legacy
 		switch {
 		case successor != 0: // the leader would replace this member too, but perhaps only after a long pause
 			e.Uploader = successor
