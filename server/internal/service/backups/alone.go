@@ -114,7 +114,8 @@ func (s *backups) saveAtStop(ctx context.Context) {
 		return
 	}
 	if _, err := s.saveAlone(ctx, func(restorable bool) bool { return !restorable }); err != nil && !errors.Is(err, errBehind) {
-		s.Log.Warn("the last changes were not shipped", "err", err)
+		s.Log.Warn("the last changes were not shipped before the stop; keep the data directory until a running member "+
+			"has backed them up", "pending_bytes", s.journal.State().Bytes, "err", err)
 	}
 }
 
@@ -157,6 +158,8 @@ func (s *backups) saveAlone(ctx context.Context, wantsFull func(restorable bool)
 				return err
 			case foreign.To.Seq > j.End.Seq && !got.current:
 				return errBehind
+			case foreign.Name != "" && !got.current:
+				return fmt.Errorf("this member doesn't know who has written %s, so its settings may be out of date", foreign.Name)
 			case foreign.Name != "":
 				return fmt.Errorf("another copy of this cluster has written %s", foreign.Name)
 			case !got.current:
@@ -202,6 +205,12 @@ func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Seri
 	s, err = archive.ListSeries(ctx, u.target, u.series, archive.Catalog{}) // a stop has time for few requests
 	if err == nil && len(s.Fulls) == 0 && !archive.IsSeries(ctx, u.target, u.series) {
 		err = fmt.Errorf("%s does not have the series %s", u.target, u.series)
+	}
+	// Usually the record knows what the catalog would tell. But it names only the first damaged files, and without the
+	// writers, findForeign can't notice a catalog that was written under newer settings.
+	if err == nil && (len(st.Damage) > 0 || len(st.Writers[cmp.Or(st.Markers[u.self.ID], st.Marker)]) == 0) {
+		s.Catalog, err = archive.ReadCatalog(ctx, u.target, u.series, s.Catalogs)
+		s.SetCatalog(s.Catalog)
 	}
 	if err != nil {
 		u.target.Close()
