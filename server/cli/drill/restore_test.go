@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/restore"
@@ -77,7 +78,8 @@ func (r *run) checkLastWrites(name string) error {
 	if err != nil {
 		return err
 	}
-	got, err := archive.Verify(ctx, dir, series, archive.Moment{}, "", archive.ReadOptions{})
+	defer fsys.FromContext(ctx).RemoveAll("/virtual/verified")
+	got, err := archive.Verify(ctx, dir, series, archive.Moment{}, "/virtual/verified", archive.ReadOptions{})
 	if _, newest := r.history.revisions(); err == nil && got.Revision < newest {
 		return fmt.Errorf("the backups end at revision %d, but a client has seen revision %d", got.Revision, newest)
 	}

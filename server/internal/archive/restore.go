@@ -2,8 +2,6 @@ package archive
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
 	"github.com/musterhq/muster/internal/kvshared/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -38,24 +36,19 @@ type Verified struct {
 	Keys int64       `json:"keys"` // number of keys at the revision
 }
 
-// Verify restores the backups as of a moment in a new directory below scratch, reads the restored store, and removes
-// it. If the moment is that of a full backup, the hash must be the one in its summary. Verify leaves a tenth of the
-// disk free, or 1 GiB if that is less. If scratch has too little free space, the error wraps ENOSPC.
+// Verify restores the backups as of a moment in the empty directory dir, which the caller removes, and reads the restored
+// store. If the moment is that of a full backup, the hash must be the one in its summary. Verify leaves a tenth of the
+// disk free, or 1 GiB if that is less. If the disk has too little free space, the error wraps ENOSPC.
 //
 // As with [Extract], a damaged file is not an error if other files lead to the moment; see Extracted.Skipped.
 func Verify(
-	ctx context.Context, t target.Target, s *Series, at Moment, scratch string, opt ReadOptions,
+	ctx context.Context, t target.Target, s *Series, at Moment, dir string, opt ReadOptions,
 ) (out Verified, err error) {
 	x, err := prepare(ctx, t, s, at, opt)
 	if err != nil {
 		return Verified{}, err
 	}
 	fs := fsys.FromContext(ctx)
-	dir, err := fsys.MkdirTemp(fs, scratch, "verify-backup-")
-	if err != nil {
-		return Verified{}, fmt.Errorf("create a scratch directory: %w", err)
-	}
-	defer func() { err = errors.Join(err, fs.RemoveAll(dir)) }()
 	if usage, err := fs.Usage(dir); err == nil {
 		x.reserve = int64(min(usage.Total/10, 1<<30))
 	}

@@ -15,7 +15,7 @@ type Backups struct {
 	Target target.Target
 	Series *archive.Series
 	At     archive.Moment
-	Read   archive.ReadOptions
+	Read   archive.ReadOptions // must have no Prefix
 
 	// Config is the configuration of Target. If it is set, the restore looks for an [EarlierRestoreError].
 	Config target.Config
@@ -27,9 +27,6 @@ type Backups struct {
 var errMispredicted = errors.New("the restore has ended at another position than expected")
 
 func (b Backups) restore(ctx context.Context, j *job) error {
-	if len(b.Read.Prefix) > 0 {
-		return errors.New("a cluster can't be restored from only a prefix")
-	}
 	j.chooseRevisions(b.Series.Bump())
 	b.Read.NoHistory = j.result.MarkCompacted
 	expected, err := archive.Predict(ctx, b.Target, b.Series, b.At, b.Read)

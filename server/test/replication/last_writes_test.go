@@ -40,7 +40,8 @@ func restoredKeys(t *testing.T, h *servertest.Host, location string) (keys, file
 	if check(t, err); len(all) != 1 {
 		t.Fatalf("the target has %d series", len(all))
 	}
-	v, err := archive.Verify(ctx, dir, all[0], archive.Moment{}, "", archive.ReadOptions{})
+	defer fsys.FromContext(ctx).RemoveAll("/virtual/verified")
+	v, err := archive.Verify(ctx, dir, all[0], archive.Moment{}, "/virtual/verified", archive.ReadOptions{})
 	check(t, err)
 	return int(v.Keys), len(all[0].Fulls) + len(all[0].Changes)
 }

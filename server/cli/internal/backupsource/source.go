@@ -139,9 +139,6 @@ func (b *Source) Parse() (err error) {
 	if file := b.Process.Env[IdentityVariable]; file != "" && len(b.identities) == 0 && b.Flags.Lookup("identity") != nil {
 		b.identities = []string{file}
 	}
-	if slices.ContainsFunc(b.identities, archive.HasPrivateKey) {
-		return exit.Usagef("--identity and %s take the name of a file, not the key itself", IdentityVariable)
-	}
 	if len(b.identities) > 0 {
 		if b.Keys, err = archive.ReadKeys(b.identities...); err != nil {
 			return exit.Usagef("--identity: %w", err)

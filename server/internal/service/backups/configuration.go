@@ -12,7 +12,6 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/setting"
-	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -168,17 +167,10 @@ func applicable(changed []string, previous, given, current Settings) []string {
 
 // defaultMayWeaken reports whether the default of a setting may protect the backups less than its value in s.
 func defaultMayWeaken(name string, s Settings) bool {
-	exceeds := func(text, limit string) bool {
-		d, err := units.ParseDuration(text)
-		most, _ := units.ParseDuration(limit)
-		return err != nil || d > most
-	}
-	switch name {
-	case "keep":
-		everyMoment, _, _ := strings.Cut(DefaultKeep, ",")
-		return exceeds(s.Keep[strings.LastIndex(s.Keep, ",")+1:], everyMoment) // the last period is the longest
-	case "grace":
-		return exceeds(s.Grace, DefaultGrace)
+	current, err := s.parse()
+	reset, _ := s.with(Settings{}, name).parse()
+	if err == nil && (name == "keep" || name == "grace") {
+		return !reset.keep.Covers(current.keep) || reset.grace < current.grace
 	}
 	return slices.Contains(safeguards, name)
 }
