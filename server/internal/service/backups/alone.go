@@ -106,7 +106,7 @@ func (s *backups) saveAtStop(ctx context.Context) {
 		_ = s.flush(ctx) // saveAlone tries again
 	} else if !isShared(st.Markers) && !s.allShipped() { // only the uploader's directory has the earlier files
 		s.askForFlush(ctx)
-		_ = s.readIndexWithin(ctx, s.ElectionTimeout/2) // applies the uploader's change of the record
+		_ = s.readIndexWithin(ctx, s.briefWait()) // applies the uploader's change of the record
 	}
 	st = s.current()
 	shipped := s.lastShipped.Load() >= end || st.Shipped != nil && st.Shipped.Position.Seq >= end
@@ -145,7 +145,7 @@ func (s *backups) saveAlone(ctx context.Context, wantsFull func(restorable bool)
 		}
 		defer u.target.Close()
 		until := s.Clock.Now()
-		got.current = s.readIndexWithin(ctx, s.ElectionTimeout/2) == nil
+		got.current = s.readIndexWithin(ctx, s.briefWait()) == nil
 		if now := s.current(); now.On && now.Series == st.Series && now.Settings.Equal(st.Settings) {
 			u.epoch = now.Epoch // a stop often changes the uploader
 		}

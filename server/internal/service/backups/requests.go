@@ -111,6 +111,8 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 		}
 	case req.TaskCodes, req.KeepsHolds:
 	case req.Flush:
+		ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+		defer cancel()
 		if err := s.flush(ctx); err != nil && !s.allShipped() {
 			s.Log.Warn("the pending changes were not shipped on request", "err", err)
 		}

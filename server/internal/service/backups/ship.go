@@ -23,9 +23,8 @@ const (
 // shipper uploads the store's journal of changes to the backup target.
 type shipper struct {
 	*uploader
-	quorumTimeout time.Duration
-	last          archive.File // the last file that this shipper has written
-	backlog       bool         // more changes were pending than fit in the last file
+	last    archive.File // the last file that this shipper has written
+	backlog bool         // more changes were pending than fit in the last file
 
 	wrote, checked time.Time   // when last was written, and when the target was last used
 	idleUntil      time.Time   // the last time that was recorded without a file
@@ -35,7 +34,7 @@ type shipper struct {
 // shipContinuously uploads the pending changes at intervals of half of Settings.MaxLoss. That leaves the other half for
 // the upload, or for a retry.
 func (u *uploader) shipContinuously(ctx context.Context) {
-	s := shipper{uploader: u, quorumTimeout: u.RequestTimeout, superseded: make(chan string, 4)}
+	s := shipper{uploader: u, superseded: make(chan string, 4)}
 	var deleting sync.WaitGroup
 	defer deleting.Wait()
 	deleting.Go(func() { s.deleteSuperseded(ctx) })
@@ -86,8 +85,8 @@ func (u *uploader) requestShipping() {
 	u.Changes.Notify()
 }
 
-// flushTimeout limits how long a request to ship the pending changes waits for the target. Tests raise it.
-var flushTimeout = 2 * time.Second
+// flushTimeout limits how long a request to ship the pending changes waits for the target. A stop waits twice as long.
+const flushTimeout = 2 * time.Second
 
 // askForFlush makes the uploading member call flush.
 func (s *backups) askForFlush(ctx context.Context) {
@@ -100,42 +99,58 @@ func (s *backups) askForFlush(ctx context.Context) {
 // upload. If both write a file, one of the two is redundant.
 func (s *backups) flush(ctx context.Context) error {
 	u := s.uploader.Load()
-	if u == nil || !u.isOpen() || u.policy.maxLoss == 0 {
+	if u == nil || !u.isOpen() || u.policy.maxLoss == 0 || s.paused() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	once := shipper{uploader: u}
+	if err := once.write(ctx, s.briefWait()); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout) // the quorum may have been lost meanwhile
 	defer cancel()
-	return (&shipper{uploader: u, quorumTimeout: u.ElectionTimeout / 2}).ship(ctx)
+	return once.record(ctx)
 }
 
-// ship writes one file of changes, and trims the journal. If nothing has changed, ship writes an empty file,
-// which tells a restore that no changes are missing up to the time of that file.
+// briefWait is how long a member that can do without a quorum waits for one. It leaves a stop time for the upload.
+func (s *backups) briefWait() time.Duration { return min(s.ElectionTimeout/2, flushTimeout/3) }
+
+// ship writes one file of changes, and trims the journal.
 func (s *shipper) ship(ctx context.Context) error {
 	if s.paused() {
 		return nil
 	}
-	until := s.Clock.Now()
-	if err := s.readIndexWithin(ctx, s.quorumTimeout); err != nil { // the view then has every write acknowledged by until
+	if err := s.write(ctx, s.RequestTimeout); err != nil {
 		return err
 	}
-	var file archive.File
-	err := s.view(ctx, s.journal.View, func(ctx context.Context, v journal.View, r *backupRecord) (err error) {
-		file, err = s.writeChanges(ctx, v, r.startOf(v.Journal()), until)
-		s.backlog = err == nil && file.To != v.Journal().End
+	return s.record(ctx)
+}
+
+// write writes one file of changes, and sets s.last. If nothing has changed, it writes an empty file, which tells a
+// restore that no changes are missing up to the time of that file.
+func (s *shipper) write(ctx context.Context, quorumTimeout time.Duration) error {
+	until := s.Clock.Now()
+	if err := s.readIndexWithin(ctx, quorumTimeout); err != nil { // the view then has every write acknowledged by until
+		return err
+	}
+	return s.view(ctx, s.journal.View, func(ctx context.Context, v journal.View, r *backupRecord) error {
+		file, err := s.writeChanges(ctx, v, r.startOf(v.Journal()), until)
+		if s.backlog = err == nil && file.To != v.Journal().End; err == nil {
+			s.setLast(file)
+			s.lastShipped.Store(file.To.Seq)
+		}
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	s.setLast(file)
-	s.lastShipped.Store(file.To.Seq)
+}
+
+// record adds s.last to the backup record, and trims the journal.
+func (s *shipper) record(ctx context.Context) error {
 	if s.paused() {
 		return nil
 	}
 	return s.update(ctx, func(e *edit) {
 		e.noteJump(s.peekClock(), s.catalog.writer)
-		e.addShipped(file)
-		e.trim = file.To.Seq
+		e.addShipped(s.last)
+		e.trim = s.last.To.Seq
 	})
 }
 
