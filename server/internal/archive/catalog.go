@@ -182,10 +182,7 @@ func catalogsIn(series string, files []target.File) (ids []CatalogID) {
 
 // WriteCatalog writes the catalog c to the backup target.
 func WriteCatalog(ctx context.Context, t target.Target, series string, id CatalogID, c Catalog) error {
-	z, err := newCompressor(true)
-	if err != nil {
-		return err
-	}
+	z := newCompressor(true)
 	defer z.release()
 	var file bytes.Buffer
 	z.zstd.Reset(&file)
@@ -202,7 +199,7 @@ const KeptCatalogs = 2
 // does.
 func ReadCatalog(ctx context.Context, t target.Target, series string, ids []CatalogID) (Catalog, error) {
 	for _, id := range ids[:min(len(ids), KeptCatalogs)] {
-		file, err := readStart(ctx, t, id.NameIn(series), maxCatalogBytes)
+		file, err := target.Read(ctx, t, id.NameIn(series), 0, maxCatalogBytes)
 		if err != nil && !ConcernsOneFile(ctx, t, series, err) {
 			return Catalog{}, err
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path"
 	"regexp"
@@ -62,14 +61,4 @@ func readMarker(ctx context.Context, t target.Target, series string) (id string,
 		return "", newerFormat(name, version)
 	}
 	return string(fields[2]), nil
-}
-
-// readStart returns at most the first limit bytes of a file.
-func readStart(ctx context.Context, t target.Target, name string, limit int64) ([]byte, error) {
-	r, err := t.Open(ctx, name, 0)
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	return io.ReadAll(io.LimitReader(r, limit))
 }

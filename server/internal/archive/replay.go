@@ -163,27 +163,16 @@ const (
 // opened in their order.
 type readAhead struct {
 	target  target.Target
-	pending chan chan []byte // one channel for each file, with the result of readSmall
+	ctx     context.Context
 	cancel  func()
+	files   []junction    // whose download has not begun
+	pending []chan []byte // one channel for each download, with the result of readSmall
 	running sync.WaitGroup
 }
 
 func startReadAhead(ctx context.Context, t target.Target, files []junction) *readAhead {
 	ctx, cancel := context.WithCancel(ctx)
-	a := &readAhead{target: t, pending: make(chan chan []byte, aheadFiles), cancel: cancel}
-	a.running.Go(func() {
-		defer close(a.pending)
-		for _, j := range files {
-			content := make(chan []byte, 1)
-			select {
-			case a.pending <- content:
-				a.running.Go(func() { content <- readSmall(ctx, t, j.file) })
-			case <-ctx.Done():
-				return
-			}
-		}
-	})
-	return a
+	return &readAhead{target: t, ctx: ctx, cancel: cancel, files: files}
 }
 
 // readSmall returns the content of f, or nil if f is large or can't be read.
@@ -200,10 +189,14 @@ func readSmall(ctx context.Context, t target.Target, f *File) []byte {
 
 // Open returns the next backup file, which must have this name.
 func (a *readAhead) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
-	if content, ok := <-a.pending; ok {
-		if b := <-content; b != nil {
-			return io.NopCloser(bytes.NewReader(b[offset:])), nil
-		}
+	for ; len(a.files) > 0 && len(a.pending) <= aheadFiles; a.files = a.files[1:] {
+		f, content := a.files[0].file, make(chan []byte, 1)
+		a.pending = append(a.pending, content)
+		a.running.Go(func() { content <- readSmall(a.ctx, a.target, f) })
+	}
+	b := <-a.pending[0]
+	if a.pending = a.pending[1:]; b != nil {
+		return io.NopCloser(bytes.NewReader(b[offset:])), nil
 	}
 	return a.target.Open(ctx, name, offset)
 }

@@ -208,14 +208,15 @@ var compressors = map[bool]*atomic.Pointer[compressor]{true: {}, false: {}}
 // newCompressor returns a compressor for a full backup or for a file of changes. Full backups get a more expensive
 // setting, which also shrinks data without repeated strings, such as base64. Changes don't, because the extra CPU time
 // would slow down the cluster's writes.
-func newCompressor(full bool) (*compressor, error) {
+func newCompressor(full bool) *compressor {
 	if c := compressors[full].Swap(nil); c != nil {
-		return c, nil
+		return c
 	}
-	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
+	// NewWriter can't fail: the options are valid.
+	z, _ := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 		zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true),
 		zstd.WithAllLitEntropyCompression(full))
-	return &compressor{records: bufio.NewWriterSize(z, 32<<10), file: bufio.NewWriterSize(nil, 128<<10), zstd: z, full: full}, err
+	return &compressor{records: bufio.NewWriterSize(z, 32<<10), file: bufio.NewWriterSize(nil, 128<<10), zstd: z, full: full}
 }
 
 func (c *compressor) release() {
@@ -227,10 +228,7 @@ func (c *compressor) release() {
 
 // writeFile writes the header, the body and the trailer of a backup file to w.
 func writeFile(w io.Writer, h header, recipients []age.Recipient, body func(*encoder) (trailer, error)) error {
-	c, err := newCompressor(h.Kind == kindFull)
-	if err != nil {
-		return err
-	}
+	c := newCompressor(h.Kind == kindFull)
 	defer c.release()
 	hash := sha256.New()
 	c.file.Reset(w)

@@ -66,8 +66,8 @@ func (m *maintainer) storeCatalog(ctx context.Context) error {
 	c := m.catalog
 	return c.exclusive.do(ctx, func() error {
 		// The newest catalog is another one if this uploader's was deleted, or if its predecessor wrote late.
-		if ids := m.files.Catalogs; len(ids) == 0 || ids[0].Writer != c.writer || ids[0].Generation < c.newest {
-			c.stored = archive.Catalog{}
+		if ids := m.files.Catalogs; m.rewriteCatalog || len(ids) == 0 || ids[0].Writer != c.writer || ids[0].Generation < c.newest {
+			c.stored, m.rewriteCatalog = archive.Catalog{}, false
 			for _, id := range ids {
 				c.newest = max(c.newest, id.Generation)
 			}
@@ -78,21 +78,6 @@ func (m *maintainer) storeCatalog(ctx context.Context) error {
 		}
 		return err
 	})
-}
-
-// repairCatalog stores the backup catalog again if the newest one on the target can't be read.
-func (m *maintainer) repairCatalog(ctx context.Context) error {
-	ids := m.files.Catalogs
-	stored, err := archive.ReadCatalog(ctx, m.target, m.series, ids[:min(len(ids), 1)])
-	if err != nil || stored.Exists() {
-		return err
-	}
-	err = m.catalog.exclusive.do(ctx, func() error {
-		m.catalog.stored = archive.Catalog{}
-		return nil
-	})
-	m.updateCatalog(ctx)
-	return err
 }
 
 // storeLastCatalog adds the newest files to the stored catalog, if this member is the uploader and is about to stop

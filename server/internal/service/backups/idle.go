@@ -69,19 +69,6 @@ func (s *shipper) targetResponds(ctx context.Context) bool {
 	return archive.IsSeries(ctx, s.target, s.series)
 }
 
-// deleteSuperseded deletes the empty files of changes that later files have replaced. It runs beside the shipper,
-// because a deletion may hang. A file that it fails to delete expires later.
-func (s *shipper) deleteSuperseded(ctx context.Context) {
-	for {
-		select {
-		case name := <-s.superseded:
-			_ = s.target.Delete(ctx, name)
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
 // restorable returns the newest point that the files on the target can restore, or nil.
 func (r *backupRecord) restorable() *archive.Point {
 	if r.Shipped == nil {

@@ -22,8 +22,9 @@ type maintainer struct {
 	listed time.Time
 	next   time.Time // when the next pass is due
 
-	scrubbed     time.Time // when the last scrub chose its files
-	rereadBudget float64   // bytes of unchanged files that the next scrub may read
+	rewriteCatalog bool      // store the next catalog even if it is unchanged
+	scrubbed       time.Time // when the last scrub chose its files
+	rereadBudget   float64   // bytes of unchanged files that the next scrub may read
 
 	holds   []archive.Hold // the holds at the time when the expired files were marked
 	retries map[task]*backoff

@@ -61,7 +61,7 @@ type progress struct {
 	// without an upload, as in an idle cluster. If a member of an older release drops this field, the uploader sets it
 	// again.
 	LastFile time.Time `json:"last_file,omitzero"`
-	// Dropped is when the journal, with the times of its changes, was last dropped. An older release may omit it.
+	// Dropped is when unshipped changes were last dropped; see lastKnownCurrent. An older release may omit it.
 	Dropped time.Time `json:"dropped,omitzero"`
 	// Jumps are copied to the catalog. An older release may omit them.
 	Jumps     []archive.Jump `json:"jumps,omitempty"`
@@ -74,9 +74,10 @@ type progress struct {
 	Verified *full `json:"verified,omitempty"` // the newest verified full backup
 	FullDue  bool  `json:"full_due,omitempty"` // a full backup is needed at once
 
-	// Previous is the series that a re-formed cluster wrote before, until checkPrevious has read it.
+	// Previous names the series that the cluster wrote before it was re-formed. checkPrevious reads it, and clears this.
 	Previous string `json:"previous,omitempty"`
-	// Used has the addresses of the last targets on which this series, or Previous, had a folder; see mayCreate.
+	// Used lists the addresses of earlier targets that got a folder for this series or for Previous. If the cluster
+	// returns to such a target, the folder must still be there; see mayCreate.
 	Used []string `json:"used,omitempty"`
 
 	Holds     []archive.Hold `json:"holds,omitempty"`      // they need Feature2
@@ -92,8 +93,6 @@ type progress struct {
 	Inventory inventory        `json:"inventory"`
 	Damage    []damage         `json:"damage,omitempty"`
 	Failures  map[task]failure `json:"failed_tasks,omitempty"`
-	// legacyFailures is set if Failures is stored as earlier releases need it; see storedBackupRecord.
-	legacyFailures bool
 }
 
 // point is an [archive.Point] as it is stored in the replicated backup state. Only the JSON tags differ: this form

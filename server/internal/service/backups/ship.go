@@ -3,7 +3,6 @@ package backups
 import (
 	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/kvshared/journal"
@@ -26,18 +25,14 @@ type shipper struct {
 	last    archive.File // the last file that this shipper has written
 	backlog bool         // more changes were pending than fit in the last file
 
-	wrote, checked time.Time   // when last was written, and when the target was last used
-	idleUntil      time.Time   // the last time that was recorded without a file
-	superseded     chan string // names for deleteSuperseded
+	wrote, checked time.Time // when last was written, and when the target was last used
+	idleUntil      time.Time // the last time that was recorded without a file
 }
 
 // shipContinuously uploads the pending changes at intervals of half of Settings.MaxLoss. That leaves the other half for
 // the upload, or for a retry.
 func (u *uploader) shipContinuously(ctx context.Context) {
-	s := shipper{uploader: u, superseded: make(chan string, 4)}
-	var deleting sync.WaitGroup
-	defer deleting.Wait()
-	deleting.Go(func() { s.deleteSuperseded(ctx) })
+	s := shipper{uploader: u}
 	var retry backoff
 	var began time.Time
 	var requests uint64
@@ -135,7 +130,7 @@ func (s *shipper) write(ctx context.Context, quorumTimeout time.Duration) error 
 	return s.view(ctx, s.journal.View, func(ctx context.Context, v journal.View, r *backupRecord) error {
 		file, err := s.writeChanges(ctx, v, r.startOf(v.Journal()), until)
 		if s.backlog = err == nil && file.To != v.Journal().End; err == nil {
-			s.setLast(file)
+			s.last, s.wrote, s.checked = file, time.Now(), time.Now()
 			s.lastShipped.Store(file.To.Seq)
 		}
 		return err
@@ -169,18 +164,6 @@ func (u *uploader) writeChanges(ctx context.Context, v journal.View, after archi
 	opt.Now, opt.Clocks = u.timeOfFile(ctx, after.Position, after.Time)
 	opt.From, opt.FromRevision = after.Position, after.Revision
 	return archive.WriteChanges(ctx, u.target, v, opt)
-}
-
-// setLast remembers a file of changes that was written, and has the previous one deleted if that was empty.
-func (s *shipper) setLast(file archive.File) {
-	previous := s.last
-	if previous.Name != "" && previous.Empty() && previous.To == file.From && previous.Time.Before(file.Time) {
-		select {
-		case s.superseded <- previous.Name:
-		default: // the file expires later
-		}
-	}
-	s.last, s.wrote, s.checked = file, time.Now(), time.Now()
 }
 
 // addShipped records that a file of changes is on the target. The file may overlap the previous one: flush

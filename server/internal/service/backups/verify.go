@@ -160,10 +160,8 @@ func (u *uploader) restoreAndCompare(
 func (m *maintainer) verifyOnRequest(ctx context.Context, st *state) {
 	defer m.jobWork.Store(nil)
 	var result string
+	m.rewriteCatalog = true // the stored catalog may be damaged
 	err := m.scrub(ctx, true)
-	if err == nil {
-		err = m.repairCatalog(ctx)
-	}
 	scrubbed := err == nil
 	if scrubbed {
 		result, err = m.verifyNewest(ctx, st.Verified)
