@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sync/errgroup"
 
@@ -154,7 +155,7 @@ func (c *copier) marker() func(key []byte) {
 func (c *copier) markDeleted(t *copiedTable) error {
 	if c.compacted > 0 {
 		mark := c.marker()
-		err := c.scan(t, func(key pebble.InternalKey, _ []byte) error {
+		err := c.scan(t, func(key pebble.InternalKey, _ pebble.LazyValue) error {
 			if !isSet(key) && mvcc.IsBefore(key.UserKey, c.compacted) {
 				mark(key.UserKey)
 			}
@@ -194,17 +195,20 @@ func isSet(key pebble.InternalKey) bool {
 }
 
 // scan visits the versions and index entries in the file of t, and Pebble's tombstones for them.
-func (c *copier) scan(t *copiedTable, visit func(key pebble.InternalKey, value []byte) error) (err error) {
+func (c *copier) scan(t *copiedTable, visit func(pebble.InternalKey, pebble.LazyValue) error) (err error) {
 	file, err := c.e.OpenTable(c.source(t))
 	if err != nil {
 		return err
 	}
 	defer closeQuietly(file)
-	var transforms sstable.IterTransforms
+	var buffers block.BufferPool // without it, Pebble allocates memory for each block
+	opt := sstable.IterOptions{ReaderProvider: sstable.MakeTrivialReaderProvider(file.Reader)}
+	opt.Env.Block.BufferPool, opt.BlobContext = &buffers, sstable.AssertNoBlobHandles
+	defer buffers.Release()
 	if t.SmallestSeqNum == t.LargestSeqNum { // only the manifest has the sequence number of an ingested table
-		transforms.SyntheticSeqNum = sstable.SyntheticSeqNum(t.LargestSeqNum)
+		opt.Transforms.SyntheticSeqNum = sstable.SyntheticSeqNum(t.LargestSeqNum)
 	}
-	it, err := file.NewIter(transforms, nil, nil, sstable.AssertNoBlobHandles)
+	it, err := file.NewPointIter(c.ctx, opt)
 	if err != nil {
 		return err
 	}
@@ -214,9 +218,8 @@ func (c *copier) scan(t *copiedTable, visit func(key pebble.InternalKey, value [
 		if n := bytes.Compare(kv.K.UserKey, t.Largest.UserKey); n > 0 || n == 0 && t.Largest.IsExclusiveSentinel() {
 			break // a virtual table is only a part of its file
 		}
-		value, _, err := kv.Value(nil)
-		if err == nil && c.isVersioned(kv.K.UserKey) {
-			err = visit(kv.K, value)
+		if c.isVersioned(kv.K.UserKey) {
+			err = visit(kv.K, kv.LazyValue())
 		}
 		if err = cmp.Or(err, c.ctx.Err()); err != nil {
 			return err
@@ -270,7 +273,7 @@ func (c *copier) filter(t *copiedTable) (err error) {
 	}
 	out := tableCopy{c: c, table: t}
 	var buf []byte
-	err = c.scan(t, func(key pebble.InternalKey, value []byte) error {
+	err = c.scan(t, func(key pebble.InternalKey, lazy pebble.LazyValue) error {
 		keep := !mvcc.IsBefore(key.UserKey, c.compacted)
 		if isSet(key) && (!keep || t.covered) {
 			if buf = append(buf[:0], key.UserKey...); c.index.Complete() {
@@ -279,6 +282,10 @@ func (c *copier) filter(t *copiedTable) (err error) {
 			keep = mvcc.IsRetained(view, buf, c.compacted)
 		}
 		if err := view.Error(); err != nil || !keep {
+			return err
+		}
+		value, _, err := lazy.Value(nil)
+		if err != nil {
 			return err
 		}
 		return out.add(key, value)

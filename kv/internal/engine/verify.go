@@ -223,7 +223,7 @@ func (e *Engine) verifyTable(path string, pace func(n int) error) error {
 	return nil
 }
 
-// Table is a table that is read without a database.
+// Table is a table that is read without a database. Only one goroutine may use it.
 type Table struct {
 	*sstable.Reader
 	file objstorage.Readable
@@ -231,12 +231,12 @@ type Table struct {
 
 // OpenTable opens a table. Damage in it does not stop the store.
 func (e *Engine) OpenTable(path string) (Table, error) {
-	f, err := readOnlyFS{e.FS}.Open(path)
+	f, err := e.FS.Open(path)
 	if err != nil {
 		return Table{}, readError(path, err)
 	}
 	var t Table
-	if t.file, err = sstable.NewSimpleReadable(f); err == nil {
+	if t.file, err = sstable.NewSimpleReadable(tableFile{File: &readAhead{File: f}, name: path}); err == nil {
 		t.Reader, err = sstable.NewReader(context.Background(), t.file, e.readOnlyOptions().MakeReaderOptions())
 	}
 	if err != nil {
@@ -256,4 +256,24 @@ func (t Table) ReadBlock(buf []byte, h block.Handle) ([]byte, error) {
 		return buf, err
 	}
 	return buf, checkBlock(buf, int64(h.Offset))
+}
+
+// readAhead is a file that serves consecutive small reads from one large read. That saves a system call for each block.
+type readAhead struct {
+	vfs.File
+	buf        [64 << 10]byte
+	start, end int64 // the range of the file that is in buf
+}
+
+// ReadAt implements vfs.File.
+func (f *readAhead) ReadAt(b []byte, off int64) (int, error) {
+	end := off + int64(len(b))
+	if f.start <= off && off <= f.end && f.end < end && len(b) <= len(f.buf)/4 {
+		n, _ := f.File.ReadAt(f.buf[:], off) // if the error affects b, the read below reports it
+		f.start, f.end = off, off+int64(n)
+	}
+	if off < f.start || end > f.end {
+		return f.File.ReadAt(b, off)
+	}
+	return copy(b, f.buf[off-f.start:]), nil
 }
