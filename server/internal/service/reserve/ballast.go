@@ -2,6 +2,7 @@ package reserve
 
 import (
 	"cmp"
+	"crypto/subtle"
 	"errors"
 	"io/fs"
 	"math/rand/v2"
@@ -102,10 +103,13 @@ func (b *ballast) add(size int64) error {
 	if err != nil {
 		return err
 	}
-	// Zeros would take no space on a file system that compresses.
-	random, block := rand.NewChaCha8([32]byte{byte(number), byte(number >> 8)}), make([]byte, min(size, 64<<10))
-	for left := size; left > 0 && err == nil; left -= int64(len(block)) {
-		_, _ = random.Read(block) // never fails
+	// Zeros or equal blocks would take no space on a file system that compresses. Random bytes are slow to generate, so
+	// each block is the XOR of the same random bytes with themselves, at another offset.
+	block := make([]byte, min(size, 64<<10))
+	random := make([]byte, 2*len(block))
+	_, _ = rand.NewChaCha8([32]byte{byte(number), byte(number >> 8)}).Read(random) // never fails
+	for left, offset := size, len(block); left > 0 && err == nil; left, offset = left-int64(len(block)), offset-1 {
+		subtle.XORBytes(block, random[:len(block)], random[offset:])
 		_, err = f.Write(block[:min(left, int64(len(block)))])
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
