@@ -6,13 +6,13 @@ import (
 	"errors"
 	"io"
 	"path/filepath"
-	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
+	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -35,15 +35,20 @@ type Download struct {
 // extension of name says: with gzip, zstd, zip, tar, or tar and gzip or zstd. If the file does not fit on the disk,
 // SaveAs returns an error that wraps ENOSPC as soon as the size is known. After an error, the caller must remove the file.
 func (d *Download) SaveAs(ctx context.Context, path, name string) (size int64, err error) {
-	return writeFile(ctx, path, name, d.Format, func(write func(io.Reader, int64) error) error {
-		return d.receive(ctx, write)
+	return writeFile(ctx, path, name, d.Format, func(write func(content, int64) error) error {
+		return d.receive(ctx, func(r io.Reader, size int64) error {
+			if d.Format != Etcd {
+				return write(verifiedNative(r).withChecksum, size)
+			}
+			return write(contentOf(r), size)
+		})
 	})
 }
 
 // writeFile writes a snapshot to path, packed as name says, syncs and verifies the file, and returns its
 // size. produce must call write once, with the plain snapshot and its size.
 func writeFile(
-	ctx context.Context, path, name string, f Format, produce func(write func(io.Reader, int64) error) error,
+	ctx context.Context, path, name string, f Format, produce func(write func(content, int64) error) error,
 ) (size int64, err error) {
 	fs := fsys.FromContext(ctx)
 	file, err := fsys.Private(fs).Create(path)
@@ -52,7 +57,7 @@ func writeFile(
 	}
 	defer file.Close()
 	p := packingOf(name)
-	err = produce(func(r io.Reader, plainSize int64) error {
+	err = produce(func(plain content, plainSize int64) error {
 		size = plainSize
 		w := &fileWriter{fs: fs, dir: filepath.Dir(path), file: file}
 		if !p.compresses() {
@@ -61,7 +66,7 @@ func writeFile(
 			}
 		}
 		buffered := bufio.NewWriterSize(w, bufferSize)
-		if err := p.write(buffered, r, size); err != nil {
+		if err := p.write(buffered, plain, size); err != nil {
 			return err
 		}
 		return buffered.Flush()
@@ -95,10 +100,10 @@ func verifyFile(ctx context.Context, fs fsys.FS, path string) (size int64, err e
 // Stream writes the snapshot to w, verifies it on the way, and returns its size. After an error, what was
 // written must not be used.
 func (d *Download) Stream(ctx context.Context, w io.Writer) (size int64, err error) {
-	err = d.receive(ctx, func(r io.Reader, _ int64) (err error) {
+	err = d.receive(ctx, func(r io.Reader, announced int64) error {
 		if d.Format != Etcd {
-			size, err = io.Copy(w, r)
-			return err
+			size = announced
+			return verifiedNative(r).withChecksum(w)
 		}
 		read, err := scan(ctx, io.TeeReader(r, w), false)
 		if err == nil {
@@ -139,18 +144,17 @@ func (d *Download) receive(ctx context.Context, use func(io.Reader, int64) error
 	}
 	d.Revision = m.GetHeader().GetRevision()
 	size := int64(len(m.Blob)) + int64(m.RemainingBytes) + ChecksumLen // remaining_bytes omits the checksum
-	blobs := &blobReader{stream: stream, blob: m.Blob, size: size, progress: progress}
-	if d.Format == Etcd {
-		return use(blobs, size)
+	return use(&blobReader{stream: stream, blob: m.Blob, size: size, progress: progress}, size)
+}
+
+// verifiedNative returns the content of a native snapshot that a server sends. Writing the content verifies its CRCs.
+func verifiedNative(r io.Reader) content {
+	return func(w io.Writer) error {
+		if _, err := snapshotv1.Verify(io.TeeReader(r, w)); err != nil {
+			return err
+		}
+		return contentOf(r)(w) // the padding
 	}
-	r, w := io.Pipe()
-	var receiver sync.WaitGroup
-	receiver.Go(func() { w.CloseWithError(completeNative(w, blobs)) })
-	err = use(r, size)
-	cancel()
-	r.CloseWithError(err)
-	receiver.Wait()
-	return err
 }
 
 // blobReader reads the blobs in the responses of Maintenance.Snapshot.

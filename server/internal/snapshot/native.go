@@ -1,14 +1,9 @@
 package snapshot
 
 import (
-	"bufio"
-	"cmp"
 	"context"
-	"crypto/sha256"
 	"fmt"
-	"io"
 
-	"github.com/musterhq/muster/internal/kvshared/snapshotv1"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -35,18 +30,4 @@ func (f Format) export(ctx context.Context, s Store, progress func(percent int))
 		return s.ExportNative(ctx, kv.NativeOptions{KeepCompacted: f == NativeWithCompacted, Progress: progress})
 	}
 	return nil, fmt.Errorf("this release can't save a snapshot in the format %.40q", f)
-}
-
-// completeNative copies a native snapshot as a server sends it, verifies it on the way, and appends the SHA-256.
-func completeNative(w io.Writer, r io.Reader) error {
-	sum, buffered := sha256.New(), bufio.NewWriterSize(w, bufferSize)
-	both := io.MultiWriter(sum, buffered)
-	if _, err := snapshotv1.Verify(io.TeeReader(r, both)); err != nil {
-		return err
-	}
-	if _, err := io.Copy(both, r); err != nil { // the padding
-		return err
-	}
-	_, err := buffered.Write(sum.Sum(nil))
-	return cmp.Or(err, buffered.Flush())
 }

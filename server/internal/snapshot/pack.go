@@ -52,7 +52,7 @@ func packingOf(name string) packing {
 func (p packing) compresses() bool { return p.compression != "" || p.archive == formatZip }
 
 // write writes a snapshot of the given size to w.
-func (p packing) write(w io.Writer, snapshot io.Reader, size int64) (err error) {
+func (p packing) write(w io.Writer, snapshot content, size int64) (err error) {
 	var layers []io.Closer // the outermost first
 	switch p.compression {
 	case formatGzip:
@@ -77,7 +77,7 @@ func (p packing) write(w io.Writer, snapshot io.Reader, size int64) (err error) 
 		w, err = z.CreateHeader(h)
 	}
 	if err == nil {
-		_, err = io.Copy(w, snapshot)
+		err = snapshot(w)
 	}
 	for i := len(layers) - 1; i >= 0 && err == nil; i-- {
 		err = layers[i].Close()

@@ -14,10 +14,10 @@
 package snapshot
 
 import (
-	"bytes"
+	"bufio"
+	"cmp"
 	"context"
 	"crypto/sha256"
-	"hash"
 	"io"
 
 	"github.com/musterhq/muster/kv"
@@ -52,15 +52,9 @@ func Save(ctx context.Context, w io.Writer, s Store, opt SaveOptions) error {
 		opt.Prepared(db.Size+ChecksumLen, db.Revision)
 	}
 	if opt.NoChecksum {
-		_, err := io.CopyBuffer(w, contextReader{ctx, db}, make([]byte, bufferSize))
-		return err
+		return contentOf(contextReader{ctx, db})(w)
 	}
-	sum := sha256.New()
-	if _, err := io.CopyBuffer(io.MultiWriter(sum, w), contextReader{ctx, db}, make([]byte, bufferSize)); err != nil {
-		return err
-	}
-	_, err = w.Write(sum.Sum(nil))
-	return err
+	return contentOf(contextReader{ctx, db}).withChecksum(w)
 }
 
 // SaveAs is like [Download.SaveAs] for a store in this process. It calls progress as [Save] does.
@@ -70,27 +64,57 @@ func SaveAs(ctx context.Context, s Store, path, name string, f Format, progress 
 		return 0, err
 	}
 	defer db.Close()
-	return writeFile(ctx, path, name, f, func(write func(io.Reader, int64) error) error {
-		sum := sha256.New()
-		return write(io.MultiReader(io.TeeReader(contextReader{ctx, db}, sum), &sumReader{hash: sum}), db.Size+ChecksumLen)
+	return writeFile(ctx, path, name, f, func(write func(content, int64) error) error {
+		return write(contentOf(contextReader{ctx, db}).withChecksum, db.Size+ChecksumLen)
 	})
 }
 
-// sumReader is a reader of the checksum of a hash. It computes the checksum at the first Read.
-type sumReader struct {
-	hash hash.Hash
-	sum  *bytes.Reader
-}
+// content is a function that writes the bytes of a snapshot to w. It may be called only once.
+type content func(w io.Writer) error
 
-// Read implements io.Reader.
-func (r *sumReader) Read(b []byte) (int, error) {
-	if r.sum == nil {
-		r.sum = bytes.NewReader(r.hash.Sum(nil))
+func contentOf(r io.Reader) content {
+	return func(w io.Writer) error {
+		_, err := io.CopyBuffer(w, r, make([]byte, bufferSize))
+		return err
 	}
-	return r.sum.Read(b)
 }
 
-const bufferSize = 1 << 20
+// withChecksum writes the content to w, and then its SHA-256. Hashing is often the slowest step of a save, so it runs
+// in its own goroutine, with enough queued buffers to continue while w syncs a file.
+func (c content) withChecksum(w io.Writer) error {
+	const buffers = 64
+	queue, sum := bufferQueue{full: make(chan []byte, buffers), free: make(chan []byte, buffers)}, make(chan []byte)
+	for range buffers {
+		queue.free <- nil
+	}
+	go func() {
+		h := sha256.New()
+		for b := range queue.full {
+			h.Write(b)
+			queue.free <- b
+		}
+		sum <- h.Sum(nil)
+	}()
+	buffered := bufio.NewWriterSize(io.MultiWriter(queue, w), bufferSize)
+	err := cmp.Or(c(buffered), buffered.Flush())
+	close(queue.full)
+	if checksum := <-sum; err == nil {
+		_, err = w.Write(checksum)
+	}
+	return err
+}
+
+// bufferQueue passes a copy of each write to another goroutine, which returns the buffer through free.
+type bufferQueue struct{ full, free chan []byte }
+
+// Write implements io.Writer.
+func (q bufferQueue) Write(b []byte) (int, error) {
+	q.full <- append((<-q.free)[:0], b...)
+	return len(b), nil
+}
+
+// bufferSize is small enough for a buffer to stay in the processor's cache.
+const bufferSize = 256 << 10
 
 // contextReader is a reader that fails once its context has ended.
 type contextReader struct {

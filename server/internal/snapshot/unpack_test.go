@@ -23,7 +23,7 @@ import (
 func packed(t *testing.T, name string, content []byte) []byte {
 	t.Helper()
 	var out bytes.Buffer
-	must(t, packingOf(name).write(&out, bytes.NewReader(content), int64(len(content))))
+	must(t, packingOf(name).write(&out, contentOf(bytes.NewReader(content)), int64(len(content))))
 	return out.Bytes()
 }
 
