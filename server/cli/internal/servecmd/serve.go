@@ -91,7 +91,7 @@ func serve(ctx context.Context, p *process.Process, flags *serveflags.Flags, war
 	}
 	log = log.With("node", cfg.Node.Name)
 	ignoreAuditSignals(cfg.Audit)
-	raiseTimerSlack()
+	process.RaiseTimerSlack()
 	if p.Env["GOMEMLIMIT"] == "" {
 		debug.SetMemoryLimit(memory.CgroupLimit().GoLimit(cfg.CacheBytes, cfg.Limits.ResponseBytes))
 	}

@@ -1,4 +1,4 @@
-package servecmd
+package process
 
 import (
 	"syscall"
@@ -11,7 +11,7 @@ func TestOnlyTheDefaultTimerSlackIsRaised(t *testing.T) {
 		if _, _, errno := syscall.AllThreadsSyscall(syscall.SYS_PRCTL, syscall.PR_SET_TIMERSLACK, uintptr(before), 0); errno != 0 {
 			t.Skip("the slack can't be set:", errno)
 		}
-		raiseTimerSlack()
+		RaiseTimerSlack()
 		if got := currentTimerSlack(); got != want {
 			t.Errorf("a slack of %v has become %v, want %v", before, got, want)
 		}

@@ -1,4 +1,4 @@
-package servecmd
+package process
 
 import (
 	"syscall"
@@ -10,13 +10,13 @@ const (
 	timerSlack        = 500 * time.Microsecond
 )
 
-// raiseTimerSlack lets the kernel end the sleeps of this process up to timerSlack late. It keeps a slack that the
+// RaiseTimerSlack lets the kernel end the sleeps of this process up to timerSlack late. It keeps a slack that the
 // operator has chosen, and does nothing in a program that is built with cgo.
 //
 // During and after each sync of the log, the Go runtime polls with sleeps of a few microseconds. Far below saturation,
 // that takes a tenth of a member's CPU time. Timers hardly notice the slack, because the runtime already rounds their
 // waits to milliseconds.
-func raiseTimerSlack() {
+func RaiseTimerSlack() {
 	if currentTimerSlack() == defaultTimerSlack {
 		// New threads inherit the slack. After an error, the member only uses more CPU time.
 		_, _, _ = syscall.AllThreadsSyscall(syscall.SYS_PRCTL, syscall.PR_SET_TIMERSLACK, uintptr(timerSlack), 0)
