@@ -34,6 +34,7 @@ func Main() {
 		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	}
 	p := &process.Process{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: config.Environment(os.Environ()), Exit: os.Exit}
+	p.OwnsRuntime = true
 	args, _ := container.Command(os.Args[0], os.Args[1:], p.Env)
 	wording.SetProgram(servecmd.Program(args))
 	os.Exit(int(runAs(p, os.Args[0], os.Args[1:])))

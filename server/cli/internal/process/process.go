@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"runtime"
 	"strings"
 	"syscall"
 
@@ -27,6 +28,24 @@ type Process struct {
 	Exit     func(code int)
 	Signals  chan os.Signal // if not nil, replaces the signals of the operating system
 	Network  muster.Network // if not nil, replaces the network of the operating system
+	// OwnsRuntime is set if the command is alone in its process, and so may change the settings of the Go runtime.
+	OwnsRuntime bool
+}
+
+// TuneForLoading reduces the CPU time of loading a snapshot file, until undo is called.
+//
+// Loading is sequential, but Pebble passes each block to another goroutine. With several processors, that wakes a
+// thread each time. And the heap is so small that it would be collected very often.
+func (p *Process) TuneForLoading() (undo func()) {
+	if !p.OwnsRuntime {
+		return func() {}
+	}
+	RaiseTimerSlack()
+	procs, padding := runtime.GOMAXPROCS(1), make([]byte, 32<<20) // unlike a higher GOGC, padding has a fixed cost
+	return func() {
+		runtime.GOMAXPROCS(procs)
+		runtime.KeepAlive(padding)
+	}
 }
 
 // PrintError prints an error, and the hint that belongs to it.
