@@ -21,6 +21,7 @@ import (
 	"io"
 
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/fastsha"
 )
 
 // ChecksumLen is the length of the checksum at the end of a snapshot, in bytes.
@@ -88,7 +89,7 @@ func (c content) withChecksum(w io.Writer) error {
 		queue.free <- nil
 	}
 	go func() {
-		h := sha256.New()
+		h := fastsha.New()
 		for b := range queue.full {
 			h.Write(b)
 			queue.free <- b
