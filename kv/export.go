@@ -19,8 +19,9 @@ import (
 	"github.com/musterhq/muster/kv/internal/reorder"
 )
 
-// Export is a copy of a store that is a snapshot file once its SHA-256 is appended. That of [Store.Export] has
-// etcd's bbolt format, which etcdutl and [Import] can restore.
+// Export is a reader of a snapshot file, without the SHA-256 that the caller must append. [Store.Export] returns one
+// in etcd's bbolt format, which etcdutl and [Import] can restore. [Store.ExportNative] returns one in muster's native
+// format.
 type Export struct {
 	Size     int64 // in bytes
 	Revision int64 // of the last write in the copy
@@ -64,9 +65,9 @@ func (s *Store) MkdirTemp() (string, error) {
 // writes. Concurrent calls run one after the other. From time to time it calls
 // progress, which may be nil, with a percentage. The caller must close the Export.
 //
-// Export sorts all keys and values in a temporary file in Options.TempDir, if three times their size is free.
-// Otherwise it sorts only the keys, if necessary without any file, and reads the values from the store while the
-// Export is read. That is slower, and ctx must then last until the Export is closed.
+// If Options.TempDir has room for three times the size of all keys and values, Export sorts them in a file there.
+// Otherwise it sorts only the keys, and fetches each value from the store when the caller reads the result. That is
+// slower, and ctx must then stay valid until the caller has closed the result.
 func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export, error) {
 	select {
 	case s.exporting <- struct{}{}:
@@ -84,7 +85,8 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export
 	return s.startExport(ctx, versions)
 }
 
-// startExport starts the goroutine that writes an export, and waits until the size is known. The export owns versions.
+// startExport starts the goroutine that writes an export, and waits until the size is known. Closing the export also
+// closes versions.
 func (s *Store) startExport(ctx context.Context, versions *reorder.Versions) (*Export, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	r, w := io.Pipe()
@@ -109,7 +111,7 @@ func (s *Store) writeExport(
 	var w *etcdsnap.Writer
 	var revision int64
 	write := func(ctx context.Context) error {
-		// When ctx ends, end a write that waits for the reader. It would keep the store from being closed.
+		// Unblock a pending write when ctx ends. Otherwise a stalled reader would keep the store from closing.
 		defer context.AfterFunc(ctx, func() { out.CloseWithError(ctx.Err()) })()
 		prepared(w.Size(), revision)
 		return w.Write(out, versions.Records(ctx, mvcc.WithValues))
@@ -133,7 +135,7 @@ func (s *Store) writeExport(
 	if err != nil || !versions.Copied() {
 		return err
 	}
-	return write(context.WithoutCancel(ctx)) // a slow reader no longer keeps history on the disk
+	return write(context.WithoutCancel(ctx)) // Pebble's snapshot is closed, so a slow reader does no harm
 }
 
 // exportState reads everything that an export contains except the keys, such as leases and users.

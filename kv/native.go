@@ -16,13 +16,15 @@ type NativeOptions struct {
 	// restored store doesn't serve them, but whoever has the copy can read them.
 	KeepCompacted bool
 	Progress      func(percent int) // called from time to time; may be nil
-	// EncryptedBackups marks the copy as that of a cluster that encrypts its backups, even if the store doesn't say so.
+	// EncryptedBackups records in the file that the cluster encrypts its backups. If it is false, the store's own
+	// backup settings decide.
 	EncryptedBackups bool
 }
 
 // ExportNative is like [Store.Export], but the copy consists of the store's verified tables, so only muster can
-// restore it. The tables that have compacted values are rewritten in the store's directory. If twice their size is not
-// free there, the error wraps ENOSPC. Until the Export is closed, it keeps tables on disk that the store has replaced.
+// restore it. Tables that contain compacted values are first rewritten in the store's directory, which needs twice
+// their size in free space; otherwise the error wraps ENOSPC. The disk space of the exported tables is not freed until
+// the result is closed.
 func (s *Store) ExportNative(ctx context.Context, opt NativeOptions) (*Export, error) {
 	select {
 	case s.exporting <- struct{}{}:

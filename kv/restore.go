@@ -25,7 +25,8 @@ type FoundingOptions struct {
 	MarkCompacted bool
 	// KeepAlarms keeps the raised alarms, as etcd does. By default they are cleared.
 	KeepAlarms bool
-	// BackupRecord replaces the state of the server's backups. Only muster itself needs it.
+	// BackupRecord is the encoded state with which the new cluster's backup service starts. If it is empty, the
+	// service starts without settings. Programs other than the muster server leave it empty.
 	BackupRecord string
 }
 

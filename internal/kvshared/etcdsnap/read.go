@@ -193,8 +193,8 @@ func (f *File) Changes(after Position, maxBytes int) (changes []Change, err erro
 const changeOverhead = 64
 
 // Scan is like [File.Changes], but copies nothing, so visit must not keep the change. valueAt is the offset of the
-// change's value in the file, or 0 if that is unknown. Scan returns the position of the last change, or after if there
-// is none.
+// change's value in the file, or 0 if that is unknown. Scan returns the position of the last change that it has
+// visited. At the end of the file, it returns the position that it was given.
 func (f *File) Scan(after Position, maxBytes int, visit func(c Change, valueAt int64) error) (Position, error) {
 	err := f.view(func(tx *bolt.Tx) error {
 		cursor, mapped, kv := tx.Bucket([]byte(keyBucket)).Cursor(), tx.DB().Info().Data, &mvccpb.KeyValue{}
@@ -228,7 +228,7 @@ func (f *File) Scan(after Position, maxBytes int, visit func(c Change, valueAt i
 
 // decodeInPlace is like [proto.Unmarshal], but the key and the value of kv alias b. It reports whether b is valid.
 func decodeInPlace(b []byte, kv *mvccpb.KeyValue) bool {
-	const fields = 7 // by their numbers in etcd's kv.proto
+	const fields = 7 // the arrays are indexed by the field numbers in etcd's kv.proto
 	var ints [fields]uint64
 	var data [fields][]byte
 	for len(b) > 0 {

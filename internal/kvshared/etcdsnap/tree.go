@@ -158,7 +158,7 @@ func (t *tree) flush(depth int) {
 		t.levels = append(t.levels, level{size: pageHeaderLen})
 	}
 	if l := &t.levels[parent]; len(l.elements) > minElements && !l.fits(e) {
-		// e may be the last element of its level, so the next branch page also gets the element before e.
+		// Move one element to the next branch page. Otherwise that page would have only e, if no more follow.
 		moved := l.elements[len(l.elements)-1]
 		l.elements, l.size = l.elements[:len(l.elements)-1], l.size-moved.size()
 		t.flush(parent)

@@ -45,7 +45,8 @@ type Writer struct {
 	root, pages uint64
 }
 
-// NewWriter computes the layout of a database, which the first page must describe. It ignores the Data of the records.
+// NewWriter returns a writer for a database. It reads the records once, without their Data, because the first page of
+// the database must state the number of pages and the root page.
 func NewWriter(st State, records Records) (w *Writer, err error) {
 	w, pages := &Writer{state: st}, &pageWriter{next: freelistPage + 1}
 	w.root, err = st.writeBuckets(pages, records)

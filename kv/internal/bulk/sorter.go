@@ -30,7 +30,7 @@ type Sorter struct {
 // offsets locates a key in Sorter.data, and the value that follows the key.
 type offsets struct {
 	start, keyEnd, end uint32
-	digits             uint64 // the eight bytes of the key by which it is being sorted
+	digits             uint64 // the eight bytes of the key that Sorter.sort currently compares
 }
 
 const recordBytes = 3 * 8 // memory of a record

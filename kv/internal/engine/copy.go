@@ -21,12 +21,13 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// CleanCopy writes a snapshot of d that may leave the cluster to the new directory dir, and returns its state. No byte
-// of its files belongs to the backup journal, the settings of backups or of a migration, earlier passwords, or, unless
-// keepCompacted is set, compacted history. All tables are verified.
+// CleanCopy writes a snapshot of d to the new directory dir, verifies its tables, and returns its state. The snapshot
+// is meant to be stored outside the cluster, so its files contain no trace of the backup journal, the settings of
+// backups or of a migration, or earlier passwords. They contain compacted history only if keepCompacted is set.
 //
-// A table that has only wanted key versions is hard-linked. The other tables with versions are filtered one by one, and
-// keep their levels. All other records are read through Pebble, and written to new tables.
+// A table of key versions is hard-linked if nothing in it must be left out. Otherwise it is filtered: its remaining
+// versions are written to a new table on the same level. All other records, such as leases and users, are read through
+// Pebble and written to new tables.
 func (e *Engine) CleanCopy(
 	ctx context.Context, d *Database, dir string, keepCompacted bool, progress func(percent int),
 ) (st *State, err error) {
@@ -44,7 +45,7 @@ func (e *Engine) CleanCopy(
 		if err = cmp.Or(err, c.index.load(r)); err != nil {
 			return err
 		}
-		if migration.Last.Revision > st.Current { // only the migration's record tells that these versions don't count
+		if migration.Last.Revision > st.Current { // the copy lacks the record that marks this revision as unfinished
 			return errors.New("a migration from etcd has copied only a part of a revision; try again, or use etcd's format")
 		}
 		if !keepCompacted {
@@ -77,7 +78,8 @@ type copier struct {
 	next      uint64 // the first unused file number
 }
 
-// copiedTable describes a table of the checkpoint. Once that is copied, it describes the copy; Size is 0 if there is none.
+// copiedTable describes a table of the checkpoint. Filtering replaces its size and bounds by those of the new table.
+// Size is then 0 if no record was left.
 type copiedTable struct {
 	pebble.SSTableInfo
 	level   int
@@ -94,15 +96,16 @@ func (c *copier) target(t *copiedTable) string {
 	return c.e.FS.PathJoin(c.to, fmt.Sprintf("%06d%s", t.number, tableSuffix))
 }
 
-// isVersioned reports whether a Pebble key is in the keyspace of the versions, or in that of a complete index.
+// isVersioned reports whether a Pebble key belongs to a key version or to an entry of the keys-only index. Entries of
+// an incomplete index don't count.
 func (c *copier) isVersioned(key []byte) bool {
 	versions, _ := mvcc.VersionBounds()
 	index, _ := mvcc.IndexBounds()
 	return bytes.HasPrefix(key, versions) || c.index.Complete() && bytes.HasPrefix(key, index)
 }
 
-// plan lists the tables, and decides which must be filtered. A table can have a compacted version in two ways: Pebble
-// still returns the version, or some table has the tombstone with which the purge has deleted it.
+// plan lists the tables, and decides which must be filtered. It finds the compacted versions that are not purged yet
+// by scanning the database. Purged versions may still be in a table's file, and plan finds them by their tombstones.
 func (c *copier) plan() error {
 	levels, err := c.db.SSTables(pebble.WithProperties())
 	if err != nil {
@@ -133,7 +136,8 @@ func (c *copier) plan() error {
 	})
 }
 
-// marker returns a function that marks all tables that may have a Pebble key for filtering. The keys must ascend.
+// marker returns a function that takes a Pebble key, and sets the field filter of each table whose bounds include that
+// key. The function must be called with ascending keys.
 func (c *copier) marker() func(key []byte) {
 	var next []byte // keys before this one can only be in marked tables
 	return func(key []byte) {
@@ -151,7 +155,8 @@ func (c *copier) marker() func(key []byte) {
 	}
 }
 
-// markDeleted marks all tables in which the tombstones that the copy of t leaves out may hide a version.
+// markDeleted marks the tables that overlap t's range deletions, or its tombstones of compacted versions. The copy
+// leaves these deletions out, so it must also leave out the versions that they have deleted.
 func (c *copier) markDeleted(t *copiedTable) error {
 	if c.compacted > 0 {
 		mark := c.marker()

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// These are tags of a version edit, the record of a manifest. Pebble shares them with RocksDB.
+// These tags identify the fields of a record in Pebble's manifest. RocksDB uses the same numbers.
 const (
 	tagComparator     = 1
 	tagNextFileNumber = 3
@@ -21,8 +21,9 @@ const (
 	tagNewFile2       = 100
 )
 
-// writeManifest makes a database of the tables in dir. The file numbers from next on must be unused. Pebble's API can't
-// do this: it ingests only tables without sequence numbers, and keeps the whole file of a partly removed table.
+// writeManifest writes the manifest and the marker files with which Pebble opens the tables in dir as a database. next
+// must be higher than all file numbers in use. Pebble's API can't do this: Ingest refuses tables with sequence
+// numbers, and Excise leaves the removed bytes in the files.
 func writeManifest(fs vfs.FS, dir string, tables []*copiedTable, next uint64) error {
 	var edit []byte
 	add := func(numbers ...uint64) {

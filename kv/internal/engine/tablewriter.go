@@ -32,7 +32,8 @@ func newTableWriter(f vfs.File, pace func() bool) *tableWriter {
 	return w
 }
 
-// CreateTable creates a table that a database will ingest. Writing it is not paced.
+// CreateTable creates an SSTable at path, for a later call of [pebble.DB.Ingest]. Unlike a flush or a merge, the
+// returned writer never pauses to leave time for requests.
 func CreateTable(disk vfs.FS, path string, options sstable.WriterOptions) (*sstable.Writer, error) {
 	f, err := disk.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// batchBytes is how much of a file counts as one log entry.
+	// batchBytes is the size of the batches in which a file is read. Each batch raises the applied index by one.
 	batchBytes = 1 << 20
 	// maxSortedValue is the length of the longest value that is sorted with its key. Longer values stay in the file until
 	// their table is written, so that they are copied only once and need no temporary space.
@@ -22,8 +22,8 @@ const (
 // File loads a file in etcd's format, whose alarms must be sorted. It takes the place of Begin and of all other calls
 // before Finish. progress may be nil.
 //
-// Nodes that different releases have restored from one file found a cluster together. So the applied index and all
-// replicated records must stay those of release 0.4.0, which applied the file in batches.
+// Nodes that are restored from the same file must be able to found a cluster, even if their releases differ. So File
+// must produce the same applied index and replicated records as release 0.4.0, which applied the file in batches.
 func (l *Loader) File(f *etcdsnap.File, progress func(percent int)) error {
 	for i, lease := range f.Leases {
 		f.Leases[i] = LimitLease(lease)
@@ -32,7 +32,7 @@ func (l *Loader) File(f *etcdsnap.File, progress func(percent int)) error {
 		return err
 	}
 	work, reported := int64(0), -1
-	advance := func(percentOfAll int64) error { // is called for each change, with the share of its step
+	advance := func(percentOfAll int64) error { // counts one change in a pass that is percentOfAll of the work
 		if percent := int(min(99, work/max(f.Entries, 1))); percent > reported && progress != nil {
 			reported = percent
 			progress(percent)
@@ -51,8 +51,8 @@ func (l *Loader) File(f *etcdsnap.File, progress func(percent int)) error {
 	return l.writeFile(f, func() error { return advance(75) })
 }
 
-// sortFile adds the changes of f to the sorter. Each Pebble value follows two uvarints: the offset and the length of
-// the user value if that has stayed in the file, and otherwise zeros.
+// sortFile adds the changes of f to the sorter. It prefixes each Pebble value with two uvarints. For a long user
+// value, which stays in the file, they are its offset and its length. For a short one, both are zero.
 func (l *Loader) sortFile(f *etcdsnap.File, advance func() error) (batches uint64, err error) {
 	var record []byte
 	add := func(c etcdsnap.Change, valueAt int64) error {

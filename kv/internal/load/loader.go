@@ -10,7 +10,8 @@
 // Compacted history is removed after the scan. If there are many changes, step 2 and the removal also run in between,
 // so that the disk needs room for the data, not for all changes.
 //
-// A file has only changes, so step 3 runs on the output of step 2, and compacted history is never written.
+// A file in etcd's format needs no step 1. Step 3 reads the sorted changes directly, and compacted history is never
+// written.
 package load
 
 import (
@@ -136,7 +137,7 @@ func (l *Loader) encode(c etcdsnap.Change) error {
 	return nil
 }
 
-// appendValue appends the Pebble value of a key version or of an index entry. That of a delete is empty.
+// appendValue appends the Pebble value of a key version or of an index entry. For a delete it appends nothing.
 func appendValue(dst []byte, main int64, m mvcc.Meta, value []byte) []byte {
 	if m.Version == 0 {
 		return dst

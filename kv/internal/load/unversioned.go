@@ -20,7 +20,7 @@ import (
 // maxLeaseTTL is kv.MaxLeaseTTL.
 const maxLeaseTTL = 9_000_000_000
 
-// LimitLease returns a lease of etcd with times that the store accepts.
+// LimitLease returns l with its TTL and remaining time limited to the range that the store accepts.
 func LimitLease(l etcdsnap.Lease) etcdsnap.Lease {
 	return etcdsnap.Lease{ID: l.ID, TTL: min(max(l.TTL, 1), maxLeaseTTL), Remaining: min(max(l.Remaining, 0), maxLeaseTTL)}
 }
@@ -37,7 +37,7 @@ type unversioned struct {
 	// These fields are set only for a file in etcd's format.
 	alarms        []*pb.AlarmMember
 	keepEmptyAuth bool  // write the settings of authentication even if they are the default
-	uncounted     int64 // see quota.Record; 0: the revision of the store
+	uncounted     int64 // the value for quota.Record.Uncounted; 0 stands for the store's revision
 }
 
 func newUnversioned() unversioned {

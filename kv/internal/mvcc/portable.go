@@ -38,8 +38,8 @@ func isTombstone(it *pebble.Iterator) bool {
 	return value.Len() == 0
 }
 
-// VisitCompacted visits the Pebble keys of the versions that [VisitRetained] leaves out, or those of their index
-// entries. visit may change its argument, but must not keep it.
+// VisitCompacted visits the Pebble keys of the key versions that a compaction has made unreadable. With inIndex, it
+// scans the keys-only index instead of the versions. visit may change its argument, but must not keep it.
 func VisitCompacted(ctx context.Context, db pebble.Reader, compacted int64, inIndex bool, visit func(key []byte)) error {
 	lower, upper := VersionBounds()
 	if inIndex {
@@ -59,9 +59,9 @@ func VisitCompacted(ctx context.Context, db pebble.Reader, compacted int64, inIn
 	})
 }
 
-// VisitPortable visits the records, other than versions and index entries, that a restored cluster takes over, in
-// order. The event log begins at the revision compacted. Of the records about the store itself, it visits only the
-// revisions and the alarms: the others belong to the old cluster, and may have its credentials.
+// VisitPortable visits, in key order, the records that a restored cluster needs besides key versions and index
+// entries. It skips the events before the revision compacted. It also skips all metadata except the revisions and the
+// alarms, because the rest belongs to the old cluster and may contain its credentials.
 func VisitPortable(db pebble.Reader, compacted int64, visit func(key, value []byte) error) error {
 	for _, space := range []byte{attachSpace, eventSpace, leaseSpace, metaSpace, localSpace, quotaSpace, authSpace} {
 		err := VisitEntries(db, []byte{space}, []byte{space + 1}, func(it *pebble.Iterator) (bool, error) {
@@ -86,7 +86,8 @@ func VisitPortable(db pebble.Reader, compacted int64, visit func(key, value []by
 	return nil
 }
 
-// visitAlarms visits the record of the alarms without the alarm by which a migration has stopped the old cluster's writes.
+// visitAlarms passes the record of the alarms to visit. It first removes the alarm that a migration raises to stop
+// writes.
 func visitAlarms(record []byte, visit func(key, record []byte) error) error {
 	var list pb.AlarmResponse
 	decodeErr := proto.Unmarshal(record, &list)

@@ -62,7 +62,8 @@ func (c *Change) KeyValue() *mvccpb.KeyValue {
 	}
 }
 
-// Export converts the change to etcd's format without copying its key and value. The result uses kv.
+// Export converts the change to etcd's format without copying its key and value. It overwrites kv, to which the result
+// points.
 func (c *Change) Export(kv *mvccpb.KeyValue) etcdsnap.Change {
 	kv.Key, kv.Value, kv.ModRevision = c.Key, c.Value, c.Main
 	kv.CreateRevision, kv.Version, kv.Lease = c.Create, c.Version, c.Lease

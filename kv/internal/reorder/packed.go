@@ -40,7 +40,7 @@ func compare(a, b mvcc.Revision) int {
 	return cmp.Or(cmp.Compare(a.Main, b.Main), cmp.Compare(a.Sub, b.Sub))
 }
 
-// sample must be called with each key version, before divide.
+// sample collects the revisions from which divide chooses. It must be called with each key version.
 func (p *packedKeys) sample(c *mvcc.Change) {
 	if p.random.Uint64()%uint64(p.limit/partsPerLimit/samplesPerPart) < uint64(len(c.Key)+unpackedBytes) {
 		p.samples = append(p.samples, c.Revision)
@@ -77,7 +77,7 @@ func (p *packedKeys) each(visit func(entry) error) error {
 	return nil
 }
 
-// fill scans the store for the entries of the part with the index from, and of as many following parts as fit.
+// fill scans the store once. It fills parts[from], and as many of the following parts as fit into memory.
 func (p *packedKeys) fill(from int) error {
 	for i := range p.parts {
 		p.parts[i].data, p.parts[i].lastKey = nil, nil

@@ -5,8 +5,8 @@
 //
 //  1. It sorts keys and values in a file.
 //  2. It sorts the keys in a file, and looks up each value.
-//  3. It packs the keys in memory, and looks up each value. Only if several million keys exceed the limit for that
-//     memory does it scan the store again for the rest.
+//  3. It packs the keys in memory, and looks up each value. If the keys exceed the memory limit, which takes
+//     several million, it scans the store again for the rest.
 package reorder
 
 import (
@@ -30,18 +30,18 @@ import (
 
 // Versions sorts key versions by revision. The caller must close it.
 type Versions struct {
-	Scratch     bulk.Scratch      // Close deletes its Dir, which is empty if there is no room for a directory
+	Scratch     bulk.Scratch      // Dir is "" if the disk is full; otherwise Close deletes it
 	MemoryBytes int               // limit for the packed keys
-	Progress    func(percent int) // of Sort and of listing the records without values; may be nil
+	Progress    func(percent int) // called by Sort, and by Records with mvcc.KeysOnly; may be nil
 
 	db     pebble.Reader
 	scan   func(visit func(mvcc.Change) error) error
 	sorter bulk.Sorter
 	packed *packedKeys // nil if the sorter has the versions
-	detail mvcc.Detail // of the entries
+	detail mvcc.Detail // whether the sorted entries include the values
 	kv     mvccpb.KeyValue
 
-	count, visited int64 // key versions
+	count, visited int64 // the number of key versions, and of calls of advance
 }
 
 // entry is a key version that is being sorted.
@@ -87,7 +87,7 @@ func (v *Versions) sortInFile(detail mvcc.Detail, size int64) error {
 	if err := fsys.CheckSpace(v.Scratch.FS, v.Scratch.Dir, 3*size); err != nil {
 		return err
 	}
-	v.sorter.Scratch.MinFree = size / 2 // give way if the member fills the disk meanwhile
+	v.sorter.Scratch.MinFree = size / 2 // stop if the member's own writes fill the disk meanwhile
 	var key, value []byte
 	err := v.scanEntries(func(e entry) error {
 		key, value = mvcc.AppendEventKey(key[:0], e.Revision), append(binary.AppendUvarint(value[:0], e.head), e.data...)

@@ -72,8 +72,8 @@ type Result struct {
 	// Backups is always "off": a restored cluster doesn't inherit the backup settings. If it did, a cluster that is
 	// restored for a test would write to the backup storage of the original cluster.
 	Backups string `json:"backups"`
-	// KeyRequired is set if the old cluster's backups were encrypted. The new cluster then takes none until an operator
-	// gives it a public key, or chooses plain text.
+	// KeyRequired is set if the old cluster's backups were encrypted. The new cluster then takes no backups until an
+	// operator sets a public key, or explicitly chooses plain text.
 	KeyRequired bool `json:"key_required,omitempty"`
 
 	FromBackups *archive.Extracted `json:"-"` // set for [Backups]
@@ -129,7 +129,7 @@ func (j *job) beforeWrite() error {
 func (j *job) prepare(files string) (index uint64, err error) {
 	r, fs := &j.result, storefs.For(j.fs)
 	opt := kv.FoundingOptions{BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted, KeepAlarms: true}
-	if r.KeyRequired { // the features also keep this node apart from one that an earlier release has restored
+	if r.KeyRequired { // nodes that earlier releases restore lack these features, and can't found with this one
 		opt.BackupRecord, j.required = backups.RecordRequiringKey, cluster.Features{backups.Feature, backups.Feature2}
 	}
 	if index, err = kv.PrepareFounding(fs, files, opt); err != nil {

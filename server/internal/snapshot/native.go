@@ -18,8 +18,8 @@ const (
 )
 
 // FormatKey is the gRPC metadata key by which a client of Maintenance.Snapshot asks muster for a native [Format]. A
-// server that knows the key repeats the value as the version in its first response. The server doesn't send the SHA-256,
-// which would double the cost: the CRCs in the file protect the transfer.
+// server that supports the key confirms the format in the field Version of its first response. Only the client
+// computes the SHA-256 of a native snapshot, because the CRCs in the file already protect the transfer.
 const FormatKey = "muster-snapshot-format"
 
 func (f Format) export(ctx context.Context, s Store, progress func(percent int)) (*kv.Export, error) {

@@ -15,7 +15,7 @@ import (
 type Options struct {
 	SkipHashCheck bool              // accept a snapshot in etcd's format whose checksum is missing or wrong
 	Progress      func(percent int) // called from time to time while the snapshot is extracted
-	Verified      func(bytes int64) // called from time to time before that, with the number of bytes read
+	Verified      func(bytes int64) // called from time to time while it is verified, with the number of bytes read
 	Entry         string            // name of the snapshot in an archive; needed if the archive has several
 	// TempDir is the directory for temporary files. A snapshot that is not a plain, regular file is
 	// copied there, because etcd's format can't be read in order. The default is [os.TempDir].
@@ -49,7 +49,7 @@ func WithStore(ctx context.Context, r io.Reader, opt Options, read func(Loaded) 
 	})
 }
 
-// Loaded is the store of a snapshot file.
+// Loaded is a temporary store into which a snapshot file was loaded.
 type Loaded struct {
 	*kv.Store
 	encryptedBackups bool

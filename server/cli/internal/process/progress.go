@@ -14,8 +14,8 @@ import (
 // progressShown is set by each line of progress, and reset by ShowElapsed.
 var progressShown atomic.Bool
 
-// ShowElapsed covers the steps of a long command that can't measure their progress. Until stop is called, it prints
-// the elapsed time whenever there was no line of progress for two seconds. It prints only to a terminal.
+// ShowElapsed prints the elapsed time whenever a command has printed no progress for two seconds, until stop is
+// called. It prints only to a terminal.
 func (p *Process) ShowElapsed(activity string) (stop func()) {
 	if !IsTerminal(p.Err) {
 		return func() {}

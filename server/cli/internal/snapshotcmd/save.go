@@ -105,8 +105,8 @@ func (f *formatFlags) parse() (snapshot.Format, error) {
 	return snapshot.Etcd, nil
 }
 
-// checkOutput returns an error if a snapshot may not be written to file. If that is standard output, it makes out
-// print to standard error.
+// checkOutput returns an error if a snapshot may not be written to file. If file is "-", the snapshot takes standard
+// output, so checkOutput redirects out to standard error.
 func checkOutput(p *process.Process, out *output.Printer, file string, overwrite bool) error {
 	if file != "-" {
 		snapshotfile.WarnUncompressed(p, file)

@@ -32,7 +32,8 @@ func AddReadFlags(flags *pflag.FlagSet, opt *snapshot.Options) {
 	usage.IgnoreFlags(flags, "timeout", "endpoints", "cacert", "cert", "key")
 }
 
-// ShowReading makes opt print the progress of verifying a snapshot, and then that of the activity that extracts it.
+// ShowReading sets the callbacks in opt that print progress while a snapshot is verified and extracted. activity is
+// the label of the second step.
 func ShowReading(p *process.Process, opt *snapshot.Options, activity string) {
 	progress := p.NewProgress()
 	opt.Verified = func(bytes int64) { progress("verifying the snapshot: %s", event.Bytes(bytes)) }
