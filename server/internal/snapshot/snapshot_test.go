@@ -196,3 +196,22 @@ func TestContextStopsEachStep(t *testing.T) {
 		wantEmpty(t, temp)
 	}
 }
+
+// The content is longer than the queue of the hashing goroutine, so its buffers are reused.
+func TestOnlyCompleteContentGetsAChecksum(t *testing.T) {
+	var plain, saved bytes.Buffer
+	must(t, content(func(w io.Writer) error {
+		for i := range 100 {
+			io.MultiWriter(w, &plain).Write(bytes.Repeat([]byte{byte(i)}, bufferSize-i))
+		}
+		return nil
+	}).withChecksum(&saved))
+	if sum := sha256.Sum256(plain.Bytes()); !bytes.Equal(saved.Bytes(), append(plain.Bytes(), sum[:]...)) {
+		t.Error("the result is not the content and its SHA-256")
+	}
+	saved.Reset()
+	err := content(func(io.Writer) error { return io.ErrUnexpectedEOF }).withChecksum(&saved)
+	if err != io.ErrUnexpectedEOF || saved.Len() > 0 {
+		t.Errorf("content that fails: got %v and %d bytes", err, saved.Len())
+	}
+}
