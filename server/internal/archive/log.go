@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
@@ -204,14 +205,10 @@ func (l *logReader) follow(ctx context.Context, route []junction) error {
 
 // read reports the key changes in a backup file that come after the position l.at.
 func (l *logReader) read(ctx context.Context, from opener, f *File) error {
-	verified := false
-	verify := func() (err error) {
-		if !verified {
-			_, err = Check(ctx, l.target, *f)
-		}
-		verified = err == nil
+	verify := sync.OnceValue(func() error {
+		_, err := Check(ctx, l.target, *f)
 		return err
-	}
+	})
 	return readFile(ctx, from, f, func(part *reader) error {
 		if l.passed() {
 			return errStop

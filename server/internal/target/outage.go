@@ -78,10 +78,6 @@ func retry[T any](ctx context.Context, w *waiting, read func() (T, error)) (T, e
 	}
 }
 
-func (w *waiting) List(ctx context.Context, folder string) ([]File, error) {
-	return retry(ctx, w, func() ([]File, error) { return w.Target.List(ctx, folder) })
-}
-
 func (w *waiting) ReadDir(ctx context.Context, folder, after string, limit int) (Page, error) {
 	return retry(ctx, w, func() (Page, error) { return w.Target.ReadDir(ctx, folder, after, limit) })
 }

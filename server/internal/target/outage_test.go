@@ -81,7 +81,7 @@ func TestReadsWaitOutAnOutage(t *testing.T) {
 				}
 			})
 			begin(5 * time.Second)
-			_, listErr := b.List(t.Context(), "")
+			_, listErr := b.ReadDir(t.Context(), "", "", 0)
 			begin(100 * time.Second)
 			_, pageErr := b.ReadDir(t.Context(), "", "", 0)
 			begin(100 * time.Second)
@@ -111,7 +111,7 @@ func TestWrongAddressFailsSoon(t *testing.T) {
 	} {
 		bubble.Loopback(t, func(t testing.TB) {
 			b, start := openInBubble(t, Options{Wait: func(string) {}}, func() error { return failure }, http.NotFound), time.Now()
-			if _, err := b.List(t.Context(), ""); err == nil || time.Since(start) > limit {
+			if _, err := b.ReadDir(t.Context(), "", "", 0); err == nil || time.Since(start) > limit {
 				t.Errorf("got %v after %v", err, time.Since(start))
 			}
 		})

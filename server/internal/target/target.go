@@ -72,7 +72,7 @@ type Options struct {
 	Unreserved func() int64
 	// Allowed makes Open refuse other targets, before it reads or writes anything.
 	Allowed *Allowlist
-	// Wait, if not nil, makes listings and reads wait up to two minutes while the target is unavailable. It is
+	// Wait, if not nil, makes ReadDir and reads wait up to two minutes while the target is unavailable. It is
 	// called with messages for the user, by the goroutines that wait.
 	Wait func(message string)
 	// OnStall, if not nil, is called with the error of each operation to which the target has not responded,

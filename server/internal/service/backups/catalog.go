@@ -3,7 +3,7 @@ package backups
 import (
 	"context"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/server/internal/archive"
@@ -14,8 +14,7 @@ type catalog struct {
 	writer string    // identifies this uploader; see record.Writers
 	start  time.Time // when the uptime was 0, on the monotonic clock
 
-	mu     sync.Mutex
-	latest archive.Catalog
+	latest atomic.Pointer[archive.Catalog]
 
 	// exclusive is locked while the catalog is stored, files are deleted, or a hold is changed. It guards the
 	// fields below.
@@ -27,7 +26,8 @@ type catalog struct {
 // newCatalog returns the uploading member's list of backup files, starting from the catalog that is stored in the
 // series s. uptime is the total time for which backups have run, according to the cluster's replicated state.
 func newCatalog(s *archive.Series, uptime time.Duration) *catalog {
-	c := &catalog{writer: archive.NewWriter(), latest: s.Catalog, exclusive: newMutex()}
+	c := &catalog{writer: archive.NewWriter(), exclusive: newMutex()}
+	c.latest.Store(new(s.Catalog))
 	c.start = time.Now().Add(-max(uptime, s.Catalog.Uptime, 1))
 	if len(s.Catalogs) > 0 {
 		c.newest = s.Catalogs[0].Generation
@@ -40,19 +40,16 @@ func (c *catalog) uptime() time.Duration { return time.Since(c.start) }
 
 // current returns the backup catalog with the latest state of each file. The caller must not modify its slices.
 func (c *catalog) current() archive.Catalog {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.latest.Uptime = c.uptime()
-	return c.latest
+	latest := *c.latest.Load()
+	latest.Uptime = c.uptime()
+	return latest
 }
 
 // setFiles replaces the catalog's files with those of s, which was listed at the given time.
 func (c *catalog) setFiles(s *archive.Series, listed time.Time) {
 	latest := s.NewCatalog()
 	latest.Time = listed
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.latest = latest
+	c.latest.Store(&latest)
 }
 
 // updateCatalog copies the file states that the current maintenance pass has found into the backup catalog, and tries

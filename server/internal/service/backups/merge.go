@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// merge combines small files of changes, and reads each result back. deleteDue removes the small files later.
+// merge combines small files of changes. The next scrub reads the results back, like all new files. Only then may
+// deleteDue remove the small files.
 func (m *maintainer) merge(ctx context.Context) error {
 	groups := m.files.Mergeable(func(f archive.File) bool { return f.Health == archive.Intact && f.Expired == 0 })
 	// Earlier releases can't read merged files. A silent member may run one, unless files have been merged before.
@@ -16,23 +17,15 @@ func (m *maintainer) merge(ctx context.Context) error {
 	if len(groups) == 0 || !m.allSupportFeature2(ctx, begun) {
 		return nil
 	}
-	var merged []archive.File
-	defer func() { m.files.Add(merged...) }()
 	began := time.Now()
 	for _, group := range groups {
 		if time.Since(began) > stepTime {
 			m.passWithin(0)
 			break
 		}
-		f, err := archive.Merge(ctx, m.target, m.series, group)
-		if err == nil {
-			_, err = archive.Check(ctx, m.target, f)
-		}
+		_, err := archive.Merge(ctx, m.target, m.series, group)
 		switch failed := archive.FailedFile(err); {
 		case err == nil:
-			now := m.catalog.uptime()
-			f.State = archive.State{Health: archive.Intact, Added: now, Checked: now}
-			merged = append(merged, f)
 		case failed == "" || !archive.ConcernsOneFile(ctx, m.target, m.series, err):
 			return err
 		default: // the next scrub reads the files of the group, and the next groups then leave out the bad ones
