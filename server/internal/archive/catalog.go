@@ -75,8 +75,7 @@ type Catalog struct {
 	Uptime time.Duration `json:"uptime_ns"`
 	Grace  time.Duration `json:"grace_ns"`
 	Holds  []Hold        `json:"holds,omitempty"`
-	// Jumps limit the times that can be restored; see locator.jumpError.
-	Jumps []Jump `json:"jumps,omitempty"`
+	Jumps  Jumps         `json:"jumps,omitzero"`
 	// Encrypted is set if the catalog's writer encrypts its backups. Release 0.4.0 never sets it.
 	Encrypted bool `json:"encrypted,omitempty"`
 	// Files lists the backup files, by names relative to the folder of the series. It omits the files that an intact

@@ -237,3 +237,14 @@ func TestAPauseDoesNotConfirmAWrongClock(t *testing.T) {
 		c.readAt(t, func() { wantError(t, c.checkTimes(c.history[1].Time, c.last().Time), "not confirmed") })
 	}
 }
+
+func TestJumpsAddUpEvenIfTheOldestAreDropped(t *testing.T) {
+	c := newCluster(t, newFolder(t), 1)
+	c.runWithClocks(4, 0, 0)
+	s := c.series()
+	for range 20 {
+		s.Catalog.Jumps.All = AppendJump(s.Catalog.Jumps.All, Jump{Seq: c.last().Position.Seq, From: c.now, To: c.now.Add(time.Minute)})
+	}
+	_, err := prepare(t.Context(), c, s, Moment{Time: c.history[2].Time}, ReadOptions{})
+	wantError(t, err, "wrong by 20m0s")
+}

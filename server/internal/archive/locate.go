@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -219,60 +218,6 @@ func (l *locator) recordedError() (d time.Duration) {
 		}
 	}
 	return d
-}
-
-// Jump records that the clock by which backups are dated has jumped, or that another clock has contradicted it.
-// Nobody knows for how long a clock was wrong before, so all times up to Seq may be off by the size of the jump.
-type Jump struct {
-	Seq       uint64    `json:"position"`
-	From      time.Time `json:"from"` // the time by the previous setting, or by the other clock
-	To        time.Time `json:"to"`
-	Confirmed bool      `json:"confirmed,omitempty"` // most clocks have jumped, so confirmed times may be off too
-}
-
-// Back returns how far the clock went back. It is negative for a jump forward.
-func (j Jump) Back() time.Duration { return j.From.Sub(j.To) }
-
-// jumpError returns the size of the largest jump that leaves the requested time unconfirmed.
-func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
-	for _, j := range append(l.unrecordedJumps(ctx), l.chains.series.Catalog.Jumps...) {
-		// If it is known which side of the jump was wrong, recordedError refuses that side.
-		decided := l.confirmed() && !j.Confirmed || l.isCertainlyWrong(j.From) || l.isCertainlyWrong(j.To)
-		shownTwice := l.at.Time.After(j.To) && l.at.Time.Before(j.From) && !l.isFuture(j.From)
-		if !decided && (l.last.Position.Seq <= j.Seq || shownTwice) {
-			d = max(d, j.Back().Abs())
-		}
-	}
-	return d
-}
-
-// unrecordedJumps returns a jump for each file that is dated before the previous one, unless the catalog records it.
-// The catalog may be lost, or from release 0.4.0. Which times are wrong is then unknown, so the jump covers them all.
-func (l *locator) unrecordedJumps(ctx context.Context) (jumps []Jump) {
-	var previous File
-	for _, f := range l.chains.series.Changes {
-		if f.To.Seq < previous.To.Seq { // previous contains f
-			continue
-		}
-		j := Jump{Seq: math.MaxUint64, From: previous.Time, To: f.Time, Confirmed: true}
-		previous = f
-		covers := func(known Jump) bool { return known.Seq >= f.From.Seq && known.Back().Abs()+restartMargin >= j.Back() }
-		if j.Back() <= 2*ClockTolerance || slices.ContainsFunc(l.chains.series.Catalog.Jumps, covers) {
-			continue
-		}
-		// The name of a file that was shipped without a quorum has an earlier time than its header.
-		_ = readFile(ctx, l.target, &f, func(r *reader) error { // after an error, the name counts
-			_, err := r.finish()
-			if err == nil {
-				j.To, j.Confirmed = time.Unix(0, r.header.Now), r.clocks().Confirmed
-			}
-			return err
-		})
-		if j.Back() > 0 {
-			jumps = append(jumps, j)
-		}
-	}
-	return jumps
 }
 
 // isFuture reports whether t has not come yet by this machine's clock, although the requested time has.

@@ -107,7 +107,7 @@ func (u *uploader) writeCatalog(ctx context.Context) (archive.CatalogID, error) 
 	next.Holds, next.Grace, next.Encrypted = u.current().Holds, u.policy.grace, len(u.policy.Recipients) > 0
 	next.Jumps = u.current().Jumps
 	if !next.Exists() || c.stored.Exists() && slices.EqualFunc(next.Holds, c.stored.Holds, sameHold) &&
-		slices.Equal(next.Jumps, c.stored.Jumps) && slices.Equal(essentials(next), essentials(c.stored)) {
+		next.Jumps.Equal(c.stored.Jumps) && slices.Equal(essentials(next), essentials(c.stored)) {
 		return archive.CatalogID{}, nil
 	}
 	c.newest++ // the file may appear even after an error

@@ -1,7 +1,6 @@
 package backups
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -9,7 +8,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/kvshared/journal"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
@@ -56,42 +57,57 @@ func (s *backups) timeOfFile(ctx context.Context, from journal.Position, since t
 	return t.Now, archive.Clocks{Compared: true, Confirmed: t.Confirmed}
 }
 
-const (
-	// maxJumps limits progress.Jumps.
-	maxJumps = 8
-	// correctionPeriod is for how long after a jump back a restart counts as its possible correction.
-	correctionPeriod = 7 * 24 * time.Hour
-)
+// correctionPeriod is for how long a restart counts as the possible correction of a clock that was set back during an
+// earlier restart.
+const correctionPeriod = 7 * 24 * time.Hour
 
-// noteJump records a jump if another clock contradicts the current time t, or if the last shipment is dated after t.
-// writer identifies the uploader's process.
-func (e *edit) noteJump(t cluster.Time, writer string) {
-	j := archive.Jump{Seq: e.journal.End.Seq, From: t.Now.Add(t.Dissent).UTC(), To: t.Now.UTC()}
-	last := cmp.Or(e.Shipped, &point{Time: t.Now}).Time
-	if t.Dissent == 0 && last.After(t.Now) {
-		disputed := slices.ContainsFunc(e.Jumps, func(old archive.Jump) bool { return old.Seq >= e.Shipped.Position.Seq })
-		j.From, j.Confirmed = last.UTC(), t.Confirmed && !disputed
-	}
-	for i, old := range e.Jumps { // a jump forward during a restart looks like a pause
-		if writer != e.ShippedBy && old.Back() > 0 && t.Now.Sub(last) >= old.Back() && last.Sub(old.To) < correctionPeriod {
-			e.Jumps[i].Seq = j.Seq
+// recordJumps compares the cluster's time with the monotonic clock until ctx ends, and records each jump. shipped is
+// the last shipment before this uploader began, or nil.
+func (u *uploader) recordJumps(ctx context.Context, shipped *point) {
+	var confirmed clock.Reading // the last confirmed time
+	for ; ctx.Err() == nil; _ = wait.Sleep(ctx, clockCheckInterval/2) {
+		began, t := time.Now(), u.readClock(ctx)
+		now, restarted := clock.Reading{Wall: t.Now.UTC(), At: time.Now()}, u.lastTime.At.IsZero()
+		if now.At.Sub(began) > archive.ClockTolerance { // the process was paused, so the two clocks can't be compared
+			continue
+		}
+		since := func(r clock.Reading) (archive.Jump, bool) {
+			j := archive.Jump{Seq: u.journal.State().End.Seq, From: r.Wall.Add(now.At.Sub(r.At)), To: now.Wall}
+			return j, !r.At.IsZero() && j.Back().Abs() > 2*archive.ClockTolerance
+		}
+		jumps := u.current().Jumps
+		if j, ok := since(u.lastTime); ok {
+			jumps.All = archive.AppendJump(jumps.All, j)
+		} else if restarted && shipped != nil {
+			jumps.All = afterRestart(jumps.All, archive.Jump{Seq: j.Seq, From: shipped.Time.UTC(), To: j.To, Restart: true})
+		}
+		if j, ok := since(confirmed); ok && t.Confirmed {
+			jumps.Confirmed = archive.AppendJump(jumps.Confirmed, j)
+		}
+		for !jumps.Equal(u.current().Jumps) && u.update(ctx, func(e *edit) { e.Jumps = jumps }) != nil {
+			if wait.Sleep(ctx, clockCheckInterval) != nil {
+				return
+			}
+		}
+		if u.lastTime = now; t.Confirmed {
+			confirmed = now
 		}
 	}
-	e.ShippedBy = writer
-	switch n := len(e.Jumps); {
-	case j.Back().Abs() <= archive.ClockTolerance:
-	case n > 0 && t.Dissent != 0 && (e.Jumps[n-1].Back()-j.Back()).Abs() <= archive.ClockTolerance: // it still lasts
-		e.Jumps[n-1].Seq = j.Seq
-	case n < maxJumps:
-		e.Jumps = append(e.Jumps, j)
-	default: // the larger of the two oldest jumps stands for both
-		a, b := e.Jumps[0], &e.Jumps[1]
-		b.Seq, b.Confirmed = max(a.Seq, b.Seq), a.Confirmed || b.Confirmed
-		if a.Back().Abs() > b.Back().Abs() {
-			b.From, b.To = a.From, a.To
-		}
-		e.Jumps = append(e.Jumps[1:], j)
+}
+
+// afterRestart returns the jumps after a restart, during which the time has moved from restart.From to restart.To.
+func afterRestart(jumps []archive.Jump, restart archive.Jump) []archive.Jump {
+	if restart.Back() > archive.ClockTolerance {
+		return archive.AppendJump(jumps, restart)
 	}
+	jumps = slices.Clone(jumps)
+	for i, j := range jumps {
+		// A jump forward looks like a longer stop, so the times up to here may have been behind.
+		if j.Restart && -restart.Back() >= j.Back() && restart.From.Sub(j.To) < correctionPeriod {
+			jumps[i].Seq = restart.Seq
+		}
+	}
+	return jumps
 }
 
 // peekClock returns the cluster's time without waiting for other members.

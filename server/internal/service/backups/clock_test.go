@@ -204,3 +204,20 @@ func TestACorrectionOfAnIdleMembersClockIsRemembered(t *testing.T) {
 		})
 	}
 }
+
+// Members that share a host or a time server confirm each other's wrong clocks.
+func TestACorrectionOfAllClocksPutsEarlierTimesInDoubt(t *testing.T) {
+	t.Parallel()
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		r := clockRun{t, c.Found(3, func(h *servertest.Host) { h.SetClockOffset(-5 * time.Second) })}
+		r.set()
+		points := append(r.write(), r.write()...)
+		for _, h := range r.hosts {
+			h.SetClockOffset(0)
+		}
+		r.write()
+		r.write()
+		r.restore(r.write(), false)
+		r.restore(points, true)
+	})
+}

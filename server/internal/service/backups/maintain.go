@@ -56,8 +56,7 @@ func (u *uploader) maintain(ctx context.Context) {
 func (st *state) affectsFilesSince(last *state) bool {
 	return st.Verified != nil && (last.Verified == nil || st.Verified.Name != last.Verified.Name) ||
 		!slices.EqualFunc(st.Holds, last.Holds, sameHold) || len(st.openDamage()) < len(last.openDamage()) ||
-		len(st.Jumps) != len(last.Jumps) || st.Jumps != nil && st.ShippedBy != last.ShippedBy ||
-		st.Shipped != nil && last.Shipped != nil && st.Shipped.Time.Before(last.Shipped.Time)
+		!st.Jumps.Equal(last.Jumps) || st.Shipped != nil && last.Shipped != nil && st.Shipped.Time.Before(last.Shipped.Time)
 }
 
 func (m *maintainer) pass(ctx context.Context) {

@@ -64,8 +64,7 @@ type progress struct {
 	// Dropped is when unshipped changes were last dropped; see lastKnownCurrent. An older release may omit it.
 	Dropped time.Time `json:"dropped,omitzero"`
 	// Jumps are copied to the catalog. An older release may omit them.
-	Jumps     []archive.Jump `json:"jumps,omitempty"`
-	ShippedBy string         `json:"shipped_by,omitempty"` // the catalog.writer that has set Shipped
+	Jumps archive.Jumps `json:"jumps,omitzero"`
 	// ChainStart is the position from which the changes up to Shipped have no gap. A restore can apply these
 	// changes only to a full backup that was taken at or after ChainStart.
 	ChainStart uint64 `json:"chain_start,omitempty"`

@@ -19,11 +19,12 @@ import (
 // backups is the service on one member.
 type backups struct {
 	*service.Member
-	Clock   clock.Clock // the time on which most members agree; shadows Member.Clock
-	dissent dissent
-	journal journal.Store
-	disk    func() admin.DiskUsage
-	allowed *target.Allowlist
+	Clock    clock.Clock // the time on which most members agree; shadows Member.Clock
+	dissent  dissent
+	lastTime clock.Reading // of Clock; only recordJumps uses it
+	journal  journal.Store
+	disk     func() admin.DiskUsage
+	allowed  *target.Allowlist
 
 	spaceUsers sync.Map // for each call of whileSpaceLasts: a channel that its end closes, and its cancel function
 

@@ -143,7 +143,6 @@ func (s *shipper) record(ctx context.Context) error {
 		return nil
 	}
 	return s.update(ctx, func(e *edit) {
-		e.noteJump(s.peekClock(), s.catalog.writer)
 		e.addShipped(s.last)
 		e.trim = s.last.To.Seq
 	})

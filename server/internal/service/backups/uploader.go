@@ -50,6 +50,10 @@ var (
 
 // run opens the backup target, and then takes backups until ctx ends.
 func (u *uploader) run(ctx context.Context) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	shipped := u.current().Shipped
+	watching.Go(func() { u.recordJumps(ctx, shipped) })
 	var retry backoff
 	for u.attempt(ctx, taskOpen, &retry, u.open) != nil {
 		if wait.Sleep(ctx, max(retry.remaining(), minPause)) != nil {

@@ -1,0 +1,102 @@
+package archive
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+)
+
+// Jumps lists the jumps of the time by which backups are dated, oldest first.
+type Jumps struct {
+	All       []Jump `json:"all,omitempty"`       // they put unconfirmed times in doubt
+	Confirmed []Jump `json:"confirmed,omitempty"` // from one confirmed time to the next: most clocks have jumped
+}
+
+// Equal reports whether both lists of a and b are the same.
+func (a Jumps) Equal(b Jumps) bool {
+	return slices.Equal(a.All, b.All) && slices.Equal(a.Confirmed, b.Confirmed)
+}
+
+// Jump is a jump of a clock. Nobody knows for how long the clock was wrong before, so the times of all entries up to
+// Seq may be off. From and To are in UTC.
+type Jump struct {
+	Seq     uint64        `json:"position"`
+	From    time.Time     `json:"from"`
+	To      time.Time     `json:"to"`
+	Restart bool          `json:"restart,omitempty"`    // the clock was set while the member was stopped
+	Earlier time.Duration `json:"earlier_ns,omitempty"` // total size of earlier jumps that are no longer listed
+}
+
+// Back returns how far the time went back. It is negative for a jump forward.
+func (j Jump) Back() time.Duration { return j.From.Sub(j.To) }
+
+// addTo returns d plus the size of the jump. The result is limited, so that it can't overflow.
+func (j Jump) addTo(d time.Duration) time.Duration { return d + min(j.Back().Abs(), math.MaxInt64/2-d) }
+
+// AppendJump returns a copy of jumps with j appended. It drops the oldest jump if there are more than eight.
+func AppendJump(jumps []Jump, j Jump) []Jump {
+	if jumps = append(slices.Clone(jumps), j); len(jumps) <= 8 {
+		return jumps
+	}
+	jumps[1].Earlier = jumps[0].addTo(jumps[0].Earlier)
+	return jumps[1:]
+}
+
+// jumpError returns how wrong the times of l.last and l.next may be because of jumps.
+func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
+	jumps := l.chains.series.Catalog.Jumps.All
+	if l.confirmed() {
+		jumps = l.chains.series.Catalog.Jumps.Confirmed
+	}
+	if len(jumps) > 0 && l.last.Position.Seq <= jumps[0].Seq {
+		d = jumps[0].Earlier
+	}
+	var previous Jump
+	for _, j := range slices.Concat(jumps, l.unrecordedJumps(ctx, jumps)) {
+		// After a jump back, a time may have occurred twice. It is the second one if the jump undid a jump forward.
+		undoes := (previous.Back() + j.Back()).Abs() <= ClockTolerance
+		ambiguous := !undoes && l.at.Time.After(j.To) && l.at.Time.Before(j.From) && !l.isFuture(j.From)
+		// If it is known which side of the jump was wrong, recordedError refuses only that side.
+		decided := !l.confirmed() && (l.isCertainlyWrong(j.From) || l.isCertainlyWrong(j.To))
+		if !decided && (l.last.Position.Seq <= j.Seq || ambiguous) {
+			d = j.addTo(d)
+		}
+		previous = j
+	}
+	return d
+}
+
+// unrecordedJumps returns a jump for each file that is dated before the previous one, unless a recorded jump explains
+// that. The catalog may be lost, or from release 0.4.0. Which times are wrong is then unknown, so the jump covers all.
+func (l *locator) unrecordedJumps(ctx context.Context, recorded []Jump) (jumps []Jump) {
+	var last File
+	for _, f := range l.chains.series.Changes {
+		if f.To.Seq < last.To.Seq { // last contains f
+			continue
+		}
+		previous, j := last, Jump{Seq: math.MaxUint64, From: last.Time, To: f.Time}
+		last = f
+		explains := func(r Jump) bool { return r.Seq >= f.From.Seq && r.Back()+restartMargin >= j.Back() }
+		if j.Back() <= 2*ClockTolerance || slices.ContainsFunc(recorded, explains) {
+			continue
+		}
+		outvoted := false
+		for _, file := range []File{previous, f} {
+			j.To = file.Time // stays if the file can't be read
+			confirmed := true
+			_ = readFile(ctx, l.target, &file, func(r *reader) error {
+				_, err := r.finish()
+				if err == nil { // the name has an earlier time if the file was shipped without a quorum
+					j.To, confirmed = time.Unix(0, r.header.Now), r.clocks().Confirmed
+				}
+				return err
+			})
+			outvoted = outvoted || l.confirmed() && !confirmed
+		}
+		if j.Back() > 0 && !outvoted {
+			jumps = append(jumps, j)
+		}
+	}
+	return jumps
+}
