@@ -36,11 +36,8 @@ type Gap struct{ After, Before Point }
 // Gaps returns the periods between the given windows that can't be restored because changes are missing.
 func Gaps(windows []Window) (gaps []Gap) {
 	for i := 1; i < len(windows); i++ {
-		// Switching backups off and on skips two positions. If no key has changed meanwhile, no revision is missing.
-		g := Gap{windows[i-1].Last, windows[i].First}
-		unchanged := g.Before.Position.Seq == g.After.Position.Seq+2 && g.Before.Revision == g.After.Revision
-		if !windows[i-1].OnlyFull && !unchanged {
-			gaps = append(gaps, g)
+		if !windows[i-1].OnlyFull {
+			gaps = append(gaps, Gap{windows[i-1].Last, windows[i].First})
 		}
 	}
 	return gaps

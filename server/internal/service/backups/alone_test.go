@@ -190,7 +190,8 @@ func TestMemberThatHasMissedTheKeysSavesNoPlainText(t *testing.T) {
 	})
 }
 
-func TestSwitchingBackupsOffLeavesAGapOnlyIfKeysChange(t *testing.T) {
+// Users, roles and leases change without a new revision, so the same revision doesn't show that nothing is missing.
+func TestSwitchingBackupsOffAlwaysLeavesAGap(t *testing.T) {
 	withBucket(t, 1, func(r *bucketRun) {
 		for writes := range 2 {
 			r.put(0, 1)
@@ -199,7 +200,7 @@ func TestSwitchingBackupsOffLeavesAGapOnlyIfKeysChange(t *testing.T) {
 				r.put(0, 1)
 			}
 			r.set()
-			if gaps := archive.Gaps(r.list().Windows()); len(gaps) != writes {
+			if gaps := archive.Gaps(r.list().Windows()); len(gaps) != writes+1 {
 				r.Errorf("after %d writes, the gaps are %v", writes, gaps)
 			}
 		}
