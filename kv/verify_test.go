@@ -100,6 +100,10 @@ func TestEveryReaderReportsDamage(t *testing.T) {
 			_, err := s.Export(t.Context(), func(int) {})
 			return err
 		},
+		"native export": func(t *testing.T, s *Store) error {
+			_, err := s.ExportNative(t.Context(), NativeOptions{})
+			return err
+		},
 		"backup": func(_ *testing.T, s *Store) error {
 			_, err := s.Backup()
 			return err

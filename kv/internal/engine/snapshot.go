@@ -57,7 +57,12 @@ func (e *Engine) WithCheckpoint(d *Database, dir string, read func(pebble.Reader
 	if err := e.Flush(d); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, e.FS.RemoveAll(dir)) }()
+	defer func() {
+		if IsDamage(err) {
+			e.Fail(readError(e.Dir, err)) // the copy shares its tables with the store
+		}
+		err = errors.Join(err, e.FS.RemoveAll(dir))
+	}()
 	if err := d.DB.Checkpoint(dir); err != nil {
 		return err
 	}
@@ -65,10 +70,7 @@ func (e *Engine) WithCheckpoint(d *Database, dir string, read func(pebble.Reader
 	if err != nil {
 		return readError(dir, err)
 	}
-	if err = read(db); IsDamage(err) {
-		e.Fail(readError(e.Dir, err)) // the copy shares its tables with the store
-	}
-	return errors.Join(err, db.Close())
+	return errors.Join(read(db), db.Close())
 }
 
 // snapshotState reads the applied index and the revisions from a Pebble checkpoint,
