@@ -248,3 +248,23 @@ func TestJumpsAddUpEvenIfTheOldestAreDropped(t *testing.T) {
 	_, err := prepare(t.Context(), c, s, Moment{Time: c.history[2].Time}, ReadOptions{})
 	wantError(t, err, "wrong by 20m0s")
 }
+
+// Members ship their last changes at a stop without recording that, so the uploader ships them again after the start.
+func TestChangesThatAreShippedTwiceShowNoJump(t *testing.T) {
+	c := newCluster(t, newFolder(t), 1)
+	c.clocks = Clocks{Compared: true, Confirmed: true}
+	c.runWithClocks(2, 0, 0)
+	var last File
+	for range 3 {
+		c.put("a", "shipped at a stop")
+		now := c.tick()
+		opt := ChangesOptions{WriteOptions: c.opt, Since: c.since, Until: now, Now: now, Clocks: c.clocks}
+		opt.From, opt.FromRevision = last.To, last.Revision
+		c.view(func(v journal.View) { last = must(WriteChanges(t.Context(), c, v, opt)) })
+	}
+	c.now = c.now.Add(time.Minute)
+	c.runWithClocks(2, 0, 0)
+	if err := c.checkTimes(c.history[1].Time, c.last().Time); err != nil {
+		t.Error(err)
+	}
+}

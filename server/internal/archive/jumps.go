@@ -70,9 +70,13 @@ func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
 // unrecordedJumps returns a jump for each file that is dated before the previous one, unless a recorded jump explains
 // that. The catalog may be lost, or from release 0.4.0. Which times are wrong is then unknown, so the jump covers all.
 func (l *locator) unrecordedJumps(ctx context.Context, recorded []Jump) (jumps []Jump) {
-	var last File
+	var last File // of the files so far that end last, the newest
 	for _, f := range l.chains.series.Changes {
-		if f.To.Seq < last.To.Seq { // last contains f
+		// Changes may be shipped twice, at any times. Only a file with further entries must be later than last.
+		if f.To.Seq <= last.To.Seq {
+			if f.To == last.To && f.Time.After(last.Time) {
+				last = f
+			}
 			continue
 		}
 		previous, j := last, Jump{Seq: math.MaxUint64, From: last.Time, To: f.Time}
