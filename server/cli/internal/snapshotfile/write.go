@@ -2,6 +2,8 @@ package snapshotfile
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -42,10 +44,22 @@ func WarnUncompressed(p *process.Process, file string) {
 }
 
 // WriteWhole calls write with a temporary name beside file, and then renames the result. So an incomplete
-// file is never taken for a snapshot.
+// file is never taken for a snapshot. WriteWhole fails if another command is writing the same file.
 func WriteWhole(file string, write func(part string) error) error {
 	part := file + ".part"
-	err := write(part)
+	lock, err := fsys.OS.Lock(part + ".lock")
+	if errors.Is(err, fsys.ErrLocked) {
+		return fmt.Errorf("another command is writing %s; wait for it, or choose another name", file)
+	}
+	// After another error, the file system has no locks, or write fails for the same reason.
+	defer func() {
+		// Remove the lock file while it is locked, because it may belong to the next command afterwards.
+		removed := os.Remove(part+".lock") == nil
+		if lock != nil && lock.Close() == nil && !removed { // Windows can't remove an open file
+			_ = os.Remove(part + ".lock")
+		}
+	}()
+	err = write(part)
 	if err == nil {
 		err = os.Rename(part, file)
 	}
