@@ -55,8 +55,12 @@ the names of the files and the catalog; ` + "`muster backup verify`" + ` reads t
 // listBackups describes the backups of the running cluster or, with --from, those of every cluster at that location.
 func listBackups(ctx context.Context, s *session.Session, source *backupsource.Source) (listings []backups.Listing, _ error) {
 	if !source.Direct() {
-		if _, err := s.BackupStatus(ctx); err != nil { // a wrong endpoint fails here, without retries
+		st, err := s.BackupStatus(ctx)
+		if err != nil { // a wrong endpoint fails here, without retries
 			return nil, err
+		}
+		if st.ReadOnly {
+			output.Printf(source.Process.Err, "warning: the cluster can't write; without a quorum, list with --from TARGET\n")
 		}
 		l, err := backups.Client{Admin: s.Reader()}.List(ctx, s.RequestTimeout())
 		return []backups.Listing{l}, err
@@ -66,6 +70,10 @@ func listBackups(ctx context.Context, s *session.Session, source *backupsource.S
 		l := backups.NewListing(source.Config.Location, series, func(string) bool { return false })
 		l.Series = path.Base(source.Location(series))
 		listings = append(listings, l)
+		if n := len(series.Missing); n > 0 {
+			output.Printf(source.Process.Err, "warning: %s lacks %s of its catalog; see `muster backup verify`\n",
+				l.Series, event.Count(n, "file"))
+		}
 		nested := source.NestedLocations(series)
 		if series.Name != "" && all[0].Name == "" {
 			nested = append(nested, source.Location(series))

@@ -63,9 +63,12 @@ func (b *Source) shipped() bool {
 const shipmentMargin = 20 * time.Second
 
 // AwaitMoment waits until the backups cover the time or revision in b.Moment, if the cluster is about to upload those
-// changes. It returns at once if neither is set. If the changes don't arrive, that is no error here; reading the
-// backups fails later, with the details.
+// changes. For the newest state, it only asks the cluster to upload now. If the changes don't arrive, that is no error
+// here; reading the backups fails later, with the details.
 func (b *Source) AwaitMoment(ctx context.Context, s *session.Session) error {
+	if b.Moment == (archive.Moment{}) && !b.Direct() {
+		return b.requestShipment(ctx, s)
+	}
 	at := b.Moment.Time
 	if at.IsZero() && b.shipped() || time.Until(at) > time.Second {
 		return nil

@@ -30,7 +30,7 @@ type saved struct {
 }
 
 // errBehind means that a member has nothing to save.
-const errBehind = refusal("the target already has newer data than this member")
+const errBehind = refusal("the target already has newer data than this member; see `muster backup list --from TARGET`")
 
 // readOnly reports whether this member knows that it can't change the backup record now.
 func (s *backups) readOnly() bool { return s.Node.Glance().Leader == 0 || s.writesRefused() }
@@ -127,8 +127,8 @@ func (s *backups) serveSave(_ context.Context, r *http.Request) (any, error) {
 	}
 	response := Saved{Done: got.full.describe(), Full: got.full, Missing: []string{}}
 	if !got.current {
-		response.Missing = append(response.Missing, fmt.Sprintf("any writes after revision %d: %s can't confirm that it has "+
-			"the newest, so repeat the command on each other member that runs", got.full.Revision, got.full.Member))
+		response.Missing = append(response.Missing, fmt.Sprintf("writes after revision %d: %s can't confirm that its data "+
+			"is current, so repeat the command on each other member that runs", got.full.Revision, got.full.Member))
 	}
 	return response, nil
 }
