@@ -275,6 +275,7 @@ func TestEncryptedBackupsAreVerifiedExportedAndRestored(t *testing.T) {
 		o.try(exit.OK, "put /a 1")
 		at := instant()
 		o.try(exit.OK, "put /a 2")
+		o.try(exit.OK, "backup export "+tmp+"/pending.db"+identity+temp, "revision     3")
 		o.try(exit.OK, "backup export "+tmp+"/newest.db --at "+instant()+identity+temp, "revision     3")
 		o.try(exit.OK, "backup status", "last full")
 		o.try(exit.OK, "backup verify", "can't decrypt", "--identity KEYFILE")
