@@ -53,7 +53,7 @@ times the size of all keys and values.`,
 				return err
 			}
 			if !source.Direct() {
-				if err := source.AwaitMoment(ctx, s); err != nil {
+				if err := source.AwaitLatest(ctx, s); err != nil {
 					return err
 				}
 			}

@@ -63,12 +63,9 @@ func (b *Source) shipped() bool {
 const shipmentMargin = 20 * time.Second
 
 // AwaitMoment waits until the backups cover the time or revision in b.Moment, if the cluster is about to upload those
-// changes. For the newest state, it only asks the cluster to upload now. If the changes don't arrive, that is no error
-// here; reading the backups fails later, with the details.
+// changes. It returns at once if neither is set. If the changes don't arrive, that is no error here; reading the
+// backups fails later, with the details.
 func (b *Source) AwaitMoment(ctx context.Context, s *session.Session) error {
-	if b.Moment == (archive.Moment{}) && !b.Direct() {
-		return b.requestShipment(ctx, s)
-	}
 	at := b.Moment.Time
 	if at.IsZero() && b.shipped() || time.Until(at) > time.Second {
 		return nil
@@ -99,6 +96,17 @@ func (b *Source) AwaitMoment(ctx context.Context, s *session.Session) error {
 		}
 	}
 	return nil
+}
+
+// AwaitLatest is like AwaitMoment. If b.Moment selects the newest state, it asks the cluster to upload its pending changes.
+func (b *Source) AwaitLatest(ctx context.Context, s *session.Session) error {
+	if b.Moment != (archive.Moment{}) {
+		return b.AwaitMoment(ctx, s)
+	}
+	if st, err := s.BackupStatus(ctx); err != nil || st.PendingBytes == 0 {
+		return err
+	}
+	return b.requestShipment(ctx, s)
 }
 
 // requestShipment asks the cluster to back up its pending changes now, and lists the backup files again.
