@@ -10,7 +10,7 @@ import (
 	"io"
 )
 
-// Hash is the part of [hash.Hash] that checksums need.
+// Hash is the part of [hash.Hash] that checksums need. Write never fails.
 type Hash interface {
 	io.Writer
 	Sum(b []byte) []byte

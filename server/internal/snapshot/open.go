@@ -114,7 +114,7 @@ func Open(ctx context.Context, r io.Reader, opt Options) (*File, error) {
 		f.Close()
 		return nil, withName(r, err)
 	}
-	f.digest.sum.Write(f.digest.tail)
+	_, _ = f.digest.sum.Write(f.digest.tail)
 	f.Sum = f.digest.sum.Sum(nil)
 	return f, nil
 }

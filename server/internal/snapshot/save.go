@@ -91,7 +91,7 @@ func (c content) withChecksum(w io.Writer) error {
 	go func() {
 		h := fastsha.New()
 		for b := range queue.full {
-			h.Write(b)
+			_, _ = h.Write(b)
 			queue.free <- b
 		}
 		sum <- h.Sum(nil)

@@ -46,8 +46,8 @@ type digest struct {
 func (d *digest) Write(b []byte) (int, error) {
 	ofB := max(0, len(b)-ChecksumLen)
 	ofTail := max(0, len(d.tail)+len(b)-ChecksumLen) - ofB
-	d.sum.Write(d.tail[:ofTail])
-	d.sum.Write(b[:ofB])
+	_, _ = d.sum.Write(d.tail[:ofTail])
+	_, _ = d.sum.Write(b[:ofB])
 	d.size, d.tail = d.size+int64(len(b)), append(append(d.tail[:0], d.tail[ofTail:]...), b[ofB:]...)
 	return len(b), nil
 }
