@@ -65,7 +65,7 @@ func (s *Series) Hold(name string) (Hold, bool) {
 }
 
 // Catalog lists the files of a backup series with their states. It saves readers from listing large folders, and tells
-// the next uploading member which files must exist. A restore doesn't depend on it. The zero value means that there is
+// the next uploading member which files must exist. A restore works without it. The zero value means that there is
 // none.
 type Catalog struct {
 	Format int       `json:"format"`

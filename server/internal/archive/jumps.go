@@ -9,8 +9,8 @@ import (
 
 // Jumps lists the jumps of the time by which backups are dated, oldest first.
 type Jumps struct {
-	All       []Jump `json:"all,omitempty"`       // they put unconfirmed times in doubt
-	Confirmed []Jump `json:"confirmed,omitempty"` // from one confirmed time to the next: most clocks have jumped
+	All       []Jump `json:"all,omitempty"`       // every jump; these apply to times that no majority has confirmed
+	Confirmed []Jump `json:"confirmed,omitempty"` // jumps of most members' clocks; these apply to confirmed times
 }
 
 // Equal reports whether both lists of a and b are the same.
@@ -54,10 +54,10 @@ func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
 	}
 	var previous Jump
 	for _, j := range slices.Concat(jumps, l.unrecordedJumps(ctx, jumps)) {
-		// After a jump back, a time may have occurred twice. It is the second one if the jump undid a jump forward.
+		// After a jump back, the clock shows some times twice, unless it had skipped them in a jump forward.
 		undoes := (previous.Back() + j.Back()).Abs() <= ClockTolerance
 		ambiguous := !undoes && l.at.Time.After(j.To) && l.at.Time.Before(j.From) && !l.isFuture(j.From)
-		// If it is known which side of the jump was wrong, recordedError refuses only that side.
+		// If one side of the jump is far in the future, the other side is trusted. recordedError refuses the wrong one.
 		decided := !l.confirmed() && (l.isCertainlyWrong(j.From) || l.isCertainlyWrong(j.To))
 		if !decided && (l.last.Position.Seq <= j.Seq || ambiguous) {
 			d = j.addTo(d)
@@ -68,9 +68,10 @@ func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
 }
 
 // unrecordedJumps returns a jump for each file that is dated before the previous one, unless a recorded jump explains
-// that. The catalog may be lost, or from release 0.4.0. Which times are wrong is then unknown, so the jump covers all.
+// that. The catalog may be lost, or from release 0.4.0. Which times are wrong is then unknown, so such a jump applies to
+// the whole series.
 func (l *locator) unrecordedJumps(ctx context.Context, recorded []Jump) (jumps []Jump) {
-	var last File // of the files so far that end last, the newest
+	var last File // the file with the highest To.Seq so far; of several, the one with the latest time
 	for _, f := range l.chains.series.Changes {
 		// Changes may be shipped twice, at any times. Only a file with further entries must be later than last.
 		if f.To.Seq <= last.To.Seq {
@@ -85,8 +86,8 @@ func (l *locator) unrecordedJumps(ctx context.Context, recorded []Jump) (jumps [
 		if j.Back() <= 2*ClockTolerance || slices.ContainsFunc(recorded, explains) {
 			continue
 		}
-		outvoted := false
-		for _, file := range []File{previous, f} {
+		outvoted := false                          // the requested time is confirmed, but one of the two files is not
+		for _, file := range []File{previous, f} { // f comes last, so it decides j.To
 			j.To = file.Time // stays if the file can't be read
 			confirmed := true
 			_ = readFile(ctx, l.target, &file, func(r *reader) error {

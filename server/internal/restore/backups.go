@@ -36,7 +36,7 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 	if err := b.checkNeighbors(ctx, j, expected); err != nil {
 		return err
 	}
-	// The moment may be from before the first key was set.
+	// The restored files may be older than the public key, so the newest backups count too.
 	endsEncrypted, err := b.Series.EndsEncrypted(ctx, b.Target, b.Read.Keys != nil)
 	if err != nil {
 		return err

@@ -21,7 +21,7 @@ type backups struct {
 	*service.Member
 	Clock    clock.Clock // the time on which most members agree; shadows Member.Clock
 	dissent  dissent
-	lastTime clock.Reading // of Clock; only recordJumps uses it
+	lastTime clock.Reading // the last reading of Clock by recordJumps, its only user
 	journal  journal.Store
 	disk     func() admin.DiskUsage
 	allowed  *target.Allowlist
