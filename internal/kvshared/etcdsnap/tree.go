@@ -158,7 +158,7 @@ func (t *tree) flush(depth int) {
 		t.levels = append(t.levels, level{size: pageHeaderLen})
 	}
 	if l := &t.levels[parent]; len(l.elements) > minElements && !l.fits(e) {
-		// Move one element to the next branch page. Otherwise that page would have only e, if no more follow.
+		// bbolt needs two elements in each branch page, and e may be the last. So move one more to the next page.
 		moved := l.elements[len(l.elements)-1]
 		l.elements, l.size = l.elements[:len(l.elements)-1], l.size-moved.size()
 		t.flush(parent)

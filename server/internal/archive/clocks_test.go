@@ -92,7 +92,7 @@ func TestAWrongClockNeverGivesAWrongState(t *testing.T) {
 					end := c.last().Time
 					c.readAt(t, func() {
 						_ = c.checkTimes(c.history[1].Time, end)
-						// These files record no jumps, so one that is out of order leaves all times in doubt.
+						// No catalog records the clock's jump. So if any file is out of order, all times are refused.
 						inOrder := who == "proposer" || offset == aYear || when == "at first" && offset < 0
 						if err := c.checkTimes(end.Add(-time.Second), end); files[1] > 0 && inOrder && err != nil {
 							t.Errorf("long after the clock was corrected: %v", err)
@@ -249,7 +249,8 @@ func TestJumpsAddUpEvenIfTheOldestAreDropped(t *testing.T) {
 	wantError(t, err, "wrong by 20m0s")
 }
 
-// Members ship their last changes at a stop without recording that, so the uploader ships them again after the start.
+// A stopping member uploads its last changes, but doesn't record the upload in the replicated state. After a restart,
+// the cluster therefore uploads the same changes again, with a later time.
 func TestChangesThatAreShippedTwiceShowNoJump(t *testing.T) {
 	c := newCluster(t, newFolder(t), 1)
 	c.clocks = Clocks{Compared: true, Confirmed: true}

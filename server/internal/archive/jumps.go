@@ -18,8 +18,8 @@ func (a Jumps) Equal(b Jumps) bool {
 	return slices.Equal(a.All, b.All) && slices.Equal(a.Confirmed, b.Confirmed)
 }
 
-// Jump is a jump of a clock. Nobody knows for how long the clock was wrong before, so the times of all entries up to
-// Seq may be off. From and To are in UTC.
+// Jump records that the wall clock was set from one time to another. The clock may have been wrong for any length of
+// time, so the timestamps of all journal entries up to Seq may be wrong. From and To are in UTC.
 type Jump struct {
 	Seq     uint64        `json:"position"`
 	From    time.Time     `json:"from"`
@@ -73,7 +73,7 @@ func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
 func (l *locator) unrecordedJumps(ctx context.Context, recorded []Jump) (jumps []Jump) {
 	var last File // the file with the highest To.Seq so far; of several, the one with the latest time
 	for _, f := range l.chains.series.Changes {
-		// Changes may be shipped twice, at any times. Only a file with further entries must be later than last.
+		// The same entries may be uploaded twice, so only a file with new entries must have a later time.
 		if f.To.Seq <= last.To.Seq {
 			if f.To == last.To && f.Time.After(last.Time) {
 				last = f

@@ -157,7 +157,8 @@ func (s *Series) Unwanted(k Keep, verified string, holds []Hold) []File {
 		for _, h := range holds {
 			p := c.plan(h.Moment())
 			for f := range s.All {
-				// While files of a hold are missing, it is unknown which others it needs, so all earlier files stay.
+				// If missing files keep a hold from being restored, keep every file up to the hold's position.
+				// Any of them may be needed when the missing files are put back.
 				if p == nil && f.From.Seq <= h.Position || f.Full && f.To.Seq == h.Position && f.Time.Equal(h.Time) {
 					held[f.Name] = true
 				}

@@ -50,7 +50,7 @@ func ReadSeriesWith(ctx context.Context, t target.Target, name string, c Catalog
 }
 
 // readFolders returns s with the files that its folders have now. It takes the older files of a large folder from
-// trusted, which may be the zero value.
+// the catalog trusted, which may be the zero value.
 func (s *Series) readFolders(ctx context.Context, t target.Target, trusted Catalog) (*Series, error) {
 	var files []target.File
 	partial := false

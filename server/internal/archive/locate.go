@@ -81,7 +81,7 @@ func (x *extraction) locate(ctx context.Context) error {
 	if l.next != (Point{}) {
 		distance = min(distance, l.next.Time.Sub(x.at.Time))
 	}
-	if d > ClockTolerance && distance <= d+restartMargin { // the nearest entry may belong on the other side
+	if d > ClockTolerance && distance <= d+restartMargin { // the nearest entry may be before or after x.at.Time
 		low, high := x.chains.series.revisionsAround(x.at.Time, d+restartMargin)
 		return fmt.Errorf("%w: the times around %s are not confirmed, because a clock may have been wrong by %v; "+
 			"the state at that time is one of the revisions %d to %d (revision %d by the recorded times)", ErrClocks,
@@ -201,7 +201,7 @@ func (l *locator) recordedError() (d time.Duration) {
 		switch distance := max(l.lastIn-i, i-l.nextIn, 0); {
 		case distance > nearbyFiles, distance > 0 && l.confirmed():
 			continue
-		case i < l.lastIn && f.Compared: // the writer repeats a difference between clocks for as long as it matters
+		case i < l.lastIn && f.Compared: // if the clocks still differed later, the later files record that too
 			continue
 		case distance > 0 || f.Confirmed:
 		case l.isFuture(now):
@@ -210,7 +210,7 @@ func (l *locator) recordedError() (d time.Duration) {
 			d = max(d, l.opt.ReaderAhead.Abs())
 		}
 		d = max(d, f.possibleError())
-		// Release 0.3.0 didn't compare clocks. One early stamp is a slow commit, but several are a wrong clock.
+		// Release 0.3.0 didn't compare clocks. A slow commit explains early timestamps in one file, but not in several.
 		if !f.Compared && f.early > ClockTolerance {
 			if slow++; slow > 1 {
 				d = max(d, f.early+time.Duration(f.Now-f.start()))

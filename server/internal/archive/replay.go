@@ -165,7 +165,7 @@ type readAhead struct {
 	target  target.Target
 	ctx     context.Context
 	cancel  func()
-	files   []junction    // whose download has not begun
+	files   []junction    // the files whose download has not begun
 	pending []chan []byte // one channel for each download, with the result of readSmall
 	running sync.WaitGroup
 }

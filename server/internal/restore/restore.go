@@ -129,7 +129,7 @@ func (j *job) beforeWrite() error {
 func (j *job) prepare(files string) (index uint64, err error) {
 	r, fs := &j.result, storefs.For(j.fs)
 	opt := kv.FoundingOptions{BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted, KeepAlarms: true}
-	if r.KeyRequired { // nodes that earlier releases restore lack these features, and can't found with this one
+	if r.KeyRequired { // a node restored by an earlier release can't found a cluster with this node
 		opt.BackupRecord, j.required = backups.RecordRequiringKey, cluster.Features{backups.Feature, backups.Feature2}
 	}
 	if index, err = kv.PrepareFounding(fs, files, opt); err != nil {

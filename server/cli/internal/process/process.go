@@ -34,8 +34,8 @@ type Process struct {
 
 // TuneForLoading reduces the CPU time of loading a snapshot file, until undo is called.
 //
-// Loading is sequential, but Pebble passes each block to another goroutine. With several processors, that wakes a
-// thread each time. And the heap is so small that it would be collected very often.
+// It sets GOMAXPROCS to 1, because Pebble passes each block to another goroutine, which would wake a thread each time.
+// It also allocates unused memory, because the garbage collector runs very often on a small heap.
 func (p *Process) TuneForLoading() (undo func()) {
 	if !p.OwnsRuntime {
 		return func() {}

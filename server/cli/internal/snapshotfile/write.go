@@ -51,7 +51,8 @@ func WriteWhole(file string, write func(part string) error) error {
 	if errors.Is(err, fsys.ErrLocked) {
 		return fmt.Errorf("another command is writing %s; wait for it, or choose another name", file)
 	}
-	// After another error, the file system has no locks, or write fails for the same reason.
+	// Other errors of Lock are ignored, because some file systems have no locks. If the directory is not writable,
+	// write reports that.
 	defer func() {
 		// Remove the lock file while it is locked, because it may belong to the next command afterwards.
 		removed := os.Remove(part+".lock") == nil

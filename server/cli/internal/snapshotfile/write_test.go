@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Both commands would write to the same temporary file, and the first would rename the mixture.
+// Both commands would write to the same temporary file, and the resulting snapshot would be damaged.
 func TestASecondSaveToTheSameFileIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "s.db")

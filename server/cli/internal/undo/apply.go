@@ -81,7 +81,7 @@ func (p *Plan) batches(visit func([]*Step) error) error {
 		passes = []effect{grows, grows, shrinks, removes}
 	}
 	for i, pass := range passes {
-		keys, bytes := p.earlyKeys, p.earlyBytes // the early puts, which pass 0 writes, must still add this much
+		keys, bytes := p.earlyKeys, p.earlyBytes // how much the puts of the first pass must still add
 		err := p.Steps(func(s *Step) error {
 			if s.Action == Skip || s.effect() != pass || p.DeletesOnly && pass != removes {
 				return nil
@@ -100,7 +100,7 @@ func (p *Plan) batches(visit func([]*Step) error) error {
 			batch, size = append(batch, s), size+s.size()
 			return nil
 		})
-		if err == nil && i == 0 && len(batch) > 0 { // the early puts test the quota, so no delete may join them
+		if err == nil && i == 0 && len(batch) > 0 { // commit these puts before any delete, to test the quota
 			batch, size, err = nil, 0, visit(batch)
 		}
 		if err != nil {

@@ -79,7 +79,7 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 		own := s.savedSince(st)
 		if err == nil || errors.Is(err, errBehind) {
 			own.err = nil
-			// While only min-copies refuses writes, the status can be OK, so the member must notice if the target fails.
+			// Keep checking the target while min-copies refuses writes, because the status can still be OK then.
 			done, retry = !s.writesRefused(), backoff{until: time.Now().Add(maxCheckInterval)}
 		} else if ctx.Err() == nil && !errors.Is(err, context.Canceled) && !s.changedSince(st) {
 			if own.err == nil {
@@ -206,8 +206,8 @@ func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Seri
 	if err == nil && len(s.Fulls) == 0 && !archive.IsSeries(ctx, u.target, u.series) {
 		err = fmt.Errorf("%s does not have the series %s", u.target, u.series)
 	}
-	// Usually the record knows what the catalog would tell. But it names only the first damaged files, and without the
-	// writers, findForeign can't notice a catalog that was written under newer settings.
+	// Read the catalog only if the backup record is not enough. The record lists a limited number of damaged files.
+	// And if it has no Writers, findForeign can't notice a catalog that was written under newer settings.
 	if err == nil && (len(st.Damage) > 0 || len(st.Writers[cmp.Or(st.Markers[u.self.ID], st.Marker)]) == 0) {
 		s.Catalog, err = archive.ReadCatalog(ctx, u.target, u.series, s.Catalogs)
 		s.SetCatalog(s.Catalog)

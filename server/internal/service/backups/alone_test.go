@@ -152,7 +152,7 @@ func TestStopShipsABacklogOrWarns(t *testing.T) {
 	}
 }
 
-// The backup record names at most 16 damaged files. Only the catalog has the others.
+// The replicated state lists at most 16 damaged files. A member must read the catalog on the target to find the rest.
 func TestStopReplacesAFullBackupThatOnlyTheCatalogShowsAsDamaged(t *testing.T) {
 	withBucket(t, 1, func(r *bucketRun) {
 		for range 17 {

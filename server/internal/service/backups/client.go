@@ -147,7 +147,7 @@ func (remote) Clean(context.Context, string, time.Duration) error  { return errR
 func (remote) Close()                                              {}
 func (remote) String() string                                      { return "the cluster's target" }
 
-// List is not supported, because only members list a whole series at once.
+// List returns errors.ErrUnsupported. Commands list the backup files page by page, with ReadDir.
 func (remote) List(context.Context, string) ([]target.File, error) { return nil, errors.ErrUnsupported }
 
 // readRetryPause is the time between two attempts to read through the cluster.

@@ -57,8 +57,8 @@ func (s *backups) timeOfFile(ctx context.Context, from journal.Position, since t
 	return t.Now, archive.Clocks{Compared: true, Confirmed: t.Confirmed}
 }
 
-// correctionPeriod is for how long a restart counts as the possible correction of a clock that was set back during an
-// earlier restart.
+// correctionPeriod begins when a clock is set back during a restart. Within this period, afterRestart assumes that a
+// further restart may have corrected the clock.
 const correctionPeriod = 7 * 24 * time.Hour
 
 // recordJumps compares the cluster's time with the monotonic clock until ctx ends, and records each jump. shipped is
@@ -102,7 +102,7 @@ func afterRestart(jumps []archive.Jump, restart archive.Jump) []archive.Jump {
 	}
 	jumps = slices.Clone(jumps)
 	for i, j := range jumps {
-		// A jump forward looks like a longer stop, so the times up to here may have been behind.
+		// If the clock was corrected during this stop, all timestamps since j are too early.
 		if j.Restart && -restart.Back() >= j.Back() && restart.From.Sub(j.To) < correctionPeriod {
 			jumps[i].Seq = restart.Seq
 		}

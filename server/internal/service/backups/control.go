@@ -186,7 +186,8 @@ func (r *backupRecord) set(settings Settings, keysChosen bool, series string, me
 		delete(r.Failures, taskShip)
 	}
 	r.Settings = settings
-	// The operator's choice makes checkPrevious unnecessary. After a move or `backup off`, it may not find the old series.
+	// Skip checkPrevious if the operator has chosen the keys. Also skip it after a change of the target or
+	// `backup off`, because the old series may not be found then.
 	if r.Previous != "" && (keysChosen || moved || !r.On) {
 		r.leavePrevious(!keysChosen)
 	}

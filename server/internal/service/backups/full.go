@@ -29,7 +29,7 @@ func (u *uploader) takeFull(ctx context.Context) error {
 	}
 	st := u.current()
 	file, reusable := u.findCurrentFull(ctx, st, now)
-	if reusable && st.NowJob.pending() { // otherwise the scrub reads the file back in its own time
+	if reusable && st.NowJob.pending() { // otherwise a later scrub verifies the file
 		err := u.checkFull(ctx, st.Verified, file)
 		if reusable = err == nil; errors.Is(err, archive.ErrDamaged) {
 			u.Log.Error("a backup on the target is damaged or missing", "err", err)

@@ -12,7 +12,8 @@ import (
 // deleteDue remove the small files.
 func (m *maintainer) merge(ctx context.Context) error {
 	groups := m.files.Mergeable(func(f archive.File) bool { return f.Health == archive.Intact && f.Expired == 0 })
-	// Earlier releases can't read merged files. A silent member may run one, unless files have been merged before.
+	// Earlier releases can't read merged files. A member that doesn't respond is assumed to run such a release,
+	// unless the series has a merged file already.
 	begun := slices.ContainsFunc(m.files.Changes, func(f archive.File) bool { return f.Merged })
 	if len(groups) == 0 || !m.allSupportFeature2(ctx, begun) {
 		return nil

@@ -175,8 +175,8 @@ const notShared = "the members don't share the target: each backup is only on th
 // mayCreate reports whether a member may create the target's directory and the folder of the series. Once the series
 // has begun there, a missing folder means that a disk is not mounted, unless each member is known to have its own.
 //
-// One marker doesn't count as begun: a second member must try the target to show whether it is shared. A flag in the
-// record can't replace these fields, because a member of release 0.4.0 would drop it.
+// If only one member has written to the target, a second one may still create the folder. That shows whether the two
+// share the target. The record has no flag for a begun series, because a member of release 0.4.0 would drop it.
 func (r *backupRecord) mayCreate(id cluster.NodeID) bool {
 	begun := len(r.Markers) > 1 || r.Verified != nil || slices.Contains(r.Used, r.Settings.address())
 	return r.Markers[id] == "" && (!begun || !isShared(r.Markers))

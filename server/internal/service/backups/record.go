@@ -63,7 +63,7 @@ type progress struct {
 	LastFile time.Time `json:"last_file,omitzero"`
 	// Dropped is when unshipped changes were last dropped; see lastKnownCurrent. An older release may omit it.
 	Dropped time.Time `json:"dropped,omitzero"`
-	// Jumps are copied to the catalog. An older release may omit them.
+	// Jumps lists the jumps of the clock, which the uploader copies to the catalog. An older release may drop this field.
 	Jumps archive.Jumps `json:"jumps,omitzero"`
 	// ChainStart is the position from which the changes up to Shipped have no gap. A restore can apply these
 	// changes only to a full backup that was taken at or after ChainStart.
@@ -73,7 +73,8 @@ type progress struct {
 	Verified *full `json:"verified,omitempty"` // the newest verified full backup
 	FullDue  bool  `json:"full_due,omitempty"` // a full backup is needed at once
 
-	// Previous names the series that the cluster wrote before it was re-formed. checkPrevious reads it, and clears this.
+	// Previous names the series that the cluster wrote before it was re-formed. It is cleared when checkPrevious
+	// has found out whether that series is encrypted.
 	Previous string `json:"previous,omitempty"`
 	// Used lists the addresses of earlier targets that got a folder for this series or for Previous. If the cluster
 	// returns to such a target, the folder must still be there; see mayCreate.

@@ -156,7 +156,7 @@ func (s *backups) readTarget(ctx context.Context, req request) (_ any, err error
 	case req.File != nil:
 		return readChunk(ctx, t, path.Join(st.Series, req.File.Name), req.File.Offset)
 	case req.Files != nil:
-		if req.Files.Limit == 0 { // a command of release 0.3.0 lists the series until the series has its moment
+		if req.Files.Limit == 0 { // a command of release 0.3.0 polls this list until the files cover the time that it wants
 			s.shipIfIdle()
 		}
 		return readPage(ctx, t, st.Series, req.Files)

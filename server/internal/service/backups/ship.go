@@ -106,7 +106,8 @@ func (s *backups) flush(ctx context.Context) error {
 	return once.record(ctx)
 }
 
-// briefWait is how long a member that can do without a quorum waits for one. It leaves a stop time for the upload.
+// briefWait returns how long to wait for a quorum before an urgent upload. The wait is short, so that a stopping member
+// still has time to upload.
 func (s *backups) briefWait() time.Duration { return min(s.ElectionTimeout/2, flushTimeout/3) }
 
 // ship writes one file of changes, and trims the journal.
