@@ -27,7 +27,8 @@ type Entry struct {
 // may be any value.
 type Result any
 
-// Machine is a replicated state machine.
+// Machine is a replicated state machine. To write one, embed [Base] and implement Open, Apply,
+// Checkpoint, Restore and Close.
 //
 // One goroutine calls its methods: Open first, Close last, and in between
 // Apply, Checkpoint and Restore one at a time. Durable and the methods of the
@@ -68,13 +69,25 @@ type Machine interface {
 	// Restore is then called again.
 	Restore(dir string, through uint64) error
 
-	// Durable returns the index up to which the state would survive a power
-	// failure. A node never calls it: only snapshots decide how much of the log is
-	// kept. Package mustertest checks the result, and 0 is always valid.
-	Durable() (uint64, error)
-
+	// Close releases the machine's files and other resources.
 	Close() error
+
+	// Durable comes from [Base], and a node never calls it. A machine may implement
+	// it to have package mustertest check its syncs. It then returns the index up to
+	// which the state would survive a power failure; 0 is always valid.
+	Durable() (uint64, error)
 }
+
+// Base is embedded in a [Machine], which then need not implement Durable:
+//
+//	type store struct {
+//		statemachine.Base
+//		db *bolt.DB
+//	}
+type Base struct{}
+
+// Durable returns 0.
+func (Base) Durable() (uint64, error) { return 0, nil }
 
 // Preparer is implemented by machines that can do part of the work of the next
 // Checkpoint in advance. Prepare is called before Checkpoint, from another

@@ -63,6 +63,7 @@ func hashPair(key, value []byte) uint64 {
 
 // store is the state machine.
 type store struct {
+	statemachine.Base
 	dir string
 
 	// Only the node's goroutine changes db, in Open and Restore. Other goroutines hold mu while they use db.
@@ -153,9 +154,6 @@ func (s *store) Hash() (uint64, error) {
 	h, err := s.header()
 	return h.hash, err
 }
-
-// Durable returns 0, which is always valid. A reader may see a transaction before it is synced.
-func (s *store) Durable() (uint64, error) { return 0, nil }
 
 // Capture begins a read transaction, whose state later calls of Apply don't change.
 func (s *store) Capture() (statemachine.Captured, error) {
