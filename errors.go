@@ -161,19 +161,15 @@ func classify(err error) error {
 }
 
 // whyStopped converts err, the error that stopped this node, into a Reason for [Node.Why].
-func whyStopped(err error, self cluster.Member) event.Reason {
+func whyStopped(err error, name string) event.Reason {
 	withFix := func(why func(string, diagnose.Advice) event.Reason, refusal wire.RefusalCode) event.Reason {
-		fix := diagnose.FixFor(refusal, self.Name, self.WitnessToken)
+		fix := diagnose.Fix(refusal, name)
 		// The error ends with the same advice, for the log.
 		return why(strings.TrimSuffix(err.Error(), "; "+string(fix)), fix)
 	}
 	switch {
 	case errors.Is(err, ErrRemoved):
-		r := diagnose.Removed(err.Error())
-		if self.WitnessToken != "" {
-			r.WayOut = string(diagnose.Fix(wire.RefusedWitness, self.Name))
-		}
-		return r
+		return diagnose.Removed(err.Error())
 	case errors.Is(err, ErrRolledBack):
 		return withFix(diagnose.RolledBackStopped, wire.RefusedRolledBack)
 	case errors.Is(err, ErrOldGeneration):
@@ -190,4 +186,15 @@ func whyStopped(err error, self cluster.Member) event.Reason {
 		return diagnose.DataDamaged(err.Error())
 	}
 	return diagnose.Stopped(err.Error())
+}
+
+// whyMemberStopped is like whyStopped, but knows that a witness with a witness token needs a new token to join again.
+func whyMemberStopped(err error, self cluster.Member) event.Reason {
+	r := whyStopped(err, self.Name)
+	excluded := errors.Is(err, ErrRemoved) || errors.Is(err, ErrRolledBack) || errors.Is(err, ErrOldGeneration)
+	if excluded && self.WitnessToken != "" {
+		r.WayOut = string(diagnose.Fix(wire.RefusedWitness, self.Name))
+		r.Text = strings.TrimSuffix(r.Text, "; "+r.WayOut)
+	}
+	return r
 }

@@ -131,7 +131,7 @@ func (n *Node) Glance() cluster.Glance { return n.node().Glance() }
 // node has stopped because of an error, it returns the reason. It asks no other member.
 func (n *Node) Why() []event.Reason {
 	if err := n.Err(); err != nil {
-		return []event.Reason{whyStopped(err, n.node().Status().Self)}
+		return []event.Reason{whyMemberStopped(err, n.node().Status().Self)}
 	}
 	return n.node().Why()
 }

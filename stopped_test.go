@@ -19,8 +19,18 @@ func TestAdviceOfAStoppedNode(t *testing.T) {
 	if text := err.Error(); strings.Contains(text, "--") || !strings.Contains(text, "Config.JoinOnly") {
 		t.Errorf("the error is: %s", text)
 	}
-	r := whyStopped(err, cluster.Member{Name: "n1"})
+	r := whyStopped(err, "n1")
 	if r.Code != event.CodeRolledBack || !strings.HasSuffix(r.Text, "a copy is running") || !strings.Contains(r.WayOut, "Config.JoinOnly") {
 		t.Errorf("the reason is: %+v", r)
+	}
+}
+
+func TestStoppedWitnessIsToldToGetANewToken(t *testing.T) {
+	fix := string(diagnose.Fix(wire.RefusedWitness, "w"))
+	for _, cause := range []error{ErrRemoved, ErrRolledBack, ErrOldGeneration} {
+		r := whyMemberStopped(fmt.Errorf("%w: refused; %s", cause, fix), cluster.Member{Name: "w", WitnessToken: "id"})
+		if r.WayOut != fix || !strings.HasSuffix(r.Text, "refused") {
+			t.Errorf("the reason is: %+v", r)
+		}
 	}
 }
