@@ -4,6 +4,8 @@
 //   - testdata lists everything that a release's packages export. TestReleasedAPI
 //     compares each listing with today's packages, using golang.org/x/exp/apidiff.
 //   - The examples of each release are compiled with today's library and run.
+//   - TestReleasedLibrary runs the last release's tests of the library, unchanged,
+//     against today's packages.
 //   - TestReleasedCommands runs each release's own tests of its commands against
 //     today's program. Those of 0.3.0 run only at full depth.
 //   - server/cli/testdata/released lists the commands, flags, variables,

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -111,16 +110,21 @@ func compile(t *testing.T, dir string) string {
 			replace[filepath.Join(place, filepath.Base(f))] = f
 		}
 	}
-	overlay, program := filepath.Join(t.TempDir(), "overlay.json"), filepath.Join(t.TempDir(), filepath.Base(dir))
-	b, err := json.Marshal(map[string]any{"Replace": replace})
-	if err == nil {
-		err = os.WriteFile(overlay, b, 0o600)
-	}
-	if err == nil {
-		err = testproc.Build(t.Context(), ".", program, "./example", "-overlay", overlay)
-	}
-	if err != nil {
+	program := filepath.Join(t.TempDir(), filepath.Base(dir))
+	if err := testproc.Build(t.Context(), ".", program, "./example", "-overlay", writeOverlay(t, replace)); err != nil {
 		t.Fatal(err)
 	}
 	return program
+}
+
+// writeOverlay returns a file for the go command's flag -overlay. Replacing a path by "" hides that file.
+func writeOverlay(t *testing.T, replace map[string]string) string {
+	t.Helper()
+	b, err := json.Marshal(map[string]any{"Replace": replace})
+	if err != nil {
+		t.Fatal(err)
+	}
+	path := filepath.Join(t.TempDir(), "overlay.json")
+	writeText(t, path, string(b))
+	return path
 }
