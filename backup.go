@@ -50,14 +50,23 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
 	return BackupInfo{Index: meta.Index, Size: size, AppVersion: meta.Membership.Features.AppVersion()}, nil
 }
 
-// RestoreFrom is like [Restore] for a snapshot file that [Node.Backup] has written. It reads r once, to
-// its end. It needs no state machine: Start gives the restored state to the machine.
+// RestoreFrom restores a snapshot file that [Node.Backup] has written. It creates the data directory dir for a
+// founder of a new cluster. dir must have no files of a node, and is complete and durable when RestoreFrom returns.
+// RestoreFrom reads r once, to its end. It needs no state machine: Start gives the restored state to the machine.
+//
+// Call it for one node, or with the same file for several. Then start all nodes with their usual Config, the others
+// with empty directories. When all seeds, or Config.Expect nodes, have responded, the restored nodes found one
+// cluster, and the empty nodes join it. A node without seeds or discovery founds the cluster alone, at once.
+//
+// A restored node doesn't serve while a peer holds another snapshot or is in the old cluster;
+// [Node.Why] explains that. The new cluster has a new ID, so that members of the old one are
+// refused. Its terms are above those of the old one; see [Node.Lead].
 //
 // The new cluster requires the same features and application version as the old one did, so a
 // program that is too old can't open dir. The members of the old cluster and the settings of
 // [Node.SetPolicy] are not restored. The default of opt.Cluster is the name of the old cluster.
 //
-// Errors: [ErrBadBackup], those of r, and those of Restore. After an error RestoreFrom can be called
+// Errors: [ErrBadBackup], ErrData, ErrDisk, ErrConfig, and those of r. After an error or a crash, call RestoreFrom
 // again. Don't start the node then: it gets no part of the backup, and may found an empty cluster.
 func RestoreFrom(dir string, opt RestoreOptions, r io.Reader) (Restoration, error) {
 	checked, err := opt.check(dir)

@@ -19,30 +19,40 @@ import (
 
 // Config is the configuration of a node. The zero value of a field means the stated default.
 // Start doesn't modify it.
+//
+// # Start here
+//
+//   - This node: [Config.Name], [Config.DataDir], [Config.PeerListen], [Config.PeerAdvertise].
+//   - Founding a cluster, with others or alone: [Config.Seeds], [Config.Single].
+//   - In production: [Config.Token], [Config.Logger], [Config.AppVersion].
+//
+// # For special needs
+//
+//   - Founding and joining: [Config.Cluster], [Config.Expect], [Config.Discovery], [Config.JoinOnly],
+//     [Config.PinFile].
+//   - Who votes: [Config.Zone], [Config.Role], [Config.Policy].
+//   - Timing: [Config.HeartbeatInterval], [Config.ElectionTimeout].
+//   - Upgrades and checks: [Config.Features], [Config.HashInterval], [Config.ScrubInterval].
+//   - Limits: [Config.SnapshotLogBytes], [Config.SnapshotSendBytesPerSecond], [Config.MaxCommandBytes],
+//     [Config.MaxPendingBytes], [Config.DiskSpace].
+//   - Security: [Config.CertificateTTL], [Config.PeerTLS], [Config.JoinToken].
+//   - Requests from clients and members: [Config.ClientAdvertise], [Config.Answer].
+//   - Monitoring: [Config.OnEvent], [Config.OnLogSync], [Config.OnRoundTrip].
+//   - Tests and shared ports: [Config.Network], [Config.FoundAtOnce].
+//
+// # For servers and tools
+//
+// muster's etcd server is built on these. Most applications don't need them.
+//
+//   - Behaving like a member of etcd: [Config.InitialState], [Config.KeepClusterName], [Config.AdoptClusterName],
+//     [Config.Readvertise], [Config.PeerHTTP].
+//   - A server with users and flags: [Config.Confidential], [Config.TokenSource].
 type Config struct {
 	// Name is the name of the member, unique in the cluster. Like Cluster and Zone, it is UTF-8 of
 	// at most 1024 bytes. Default: the host name.
 	Name string
 	// DataDir is the data directory. No other node may use it or a copy of it. Required.
 	DataDir string
-	// Cluster is the name of the cluster. Nodes with different names refuse each other.
-	// Default "muster".
-	Cluster string
-	// KeepClusterName makes a member ignore Cluster, and use the name that is stored in its data
-	// directory or in PinFile. Cluster then applies only until the node has founded or joined a cluster.
-	KeepClusterName bool
-	// AdoptClusterName lets a new node join a cluster with another name, if that cluster expects
-	// the node: its peer address was announced with [Node.Announce], or belongs to a member with the
-	// same Name. It has no effect without KeepClusterName.
-	AdoptClusterName bool
-
-	// PinFile is a file outside DataDir, preferably on another disk, that stores the ID of
-	// this node's cluster. If the node loses its data directory, it can only rejoin the
-	// recorded cluster, until somebody deletes the file. This prevents a second cluster from
-	// being founded even if all members lose their disks. The directory of the file must
-	// exist. Default: none.
-	PinFile string
-
 	// PeerListen is the address on which the node listens for other members, as host:port.
 	// Several are separated by commas. Default 127.0.0.1:2380.
 	//
@@ -52,27 +62,42 @@ type Config struct {
 	// PeerAdvertise is the address at which other members reach this node. Default: the first
 	// address of PeerListen.
 	PeerAdvertise string
-	// Readvertise chooses the peer address of a node that is already a member. Start calls it with
-	// the membership from the data directory, and this member's entry in it. It returns host:port,
-	// or "" for PeerAdvertise. By default the member uses PeerAdvertise, also if that has changed.
-	Readvertise func(self cluster.Member, all cluster.Membership) string
-	// ClientAdvertise is the address at which clients reach this node, as published in the
-	// member list. It is host:port, https://host:port for TLS, or unix:// or unixs:// and the
-	// path of a socket. Several are separated by commas. Default: none.
-	ClientAdvertise string
-	// Zone is the name of the failure domain in which the node runs.
-	Zone string
-	// Role says whether the node stores the data and may vote. A [cluster.Witness] lets two data nodes survive the
-	// failure of either; see docs/witness.md. Start doesn't use its state machine, which may be nil. A read replica
-	// may later be restarted as a data node. Any other change of the role needs an empty DataDir.
-	// Default: [cluster.DataNode].
-	Role cluster.NodeRole
 
 	// Seeds are peer addresses of other nodes. Without JoinOnly and Expect, the nodes at these
 	// addresses found the cluster together, each with the same list, and nodes that start later
 	// join it. With JoinOnly or Expect, the node only asks these addresses for a cluster, and
 	// the lists may differ.
 	Seeds []string
+	// Single founds a cluster of one node, which other nodes can join. With an empty data
+	// directory, the node first waits for one second, unless its peer port is 0. If a cluster
+	// that has a member with this name and address connects in that time, the node joins it. The
+	// node waits longer while its advertised host name doesn't lead to it; see docs/formation.md.
+	Single bool
+
+	// Token protects the cluster with certificates that it issues and renews itself. [NewToken]
+	// returns a token. Nodes that start with the same one encrypt and authenticate all their
+	// connections, and refuse nodes without it. [Node.Authority] manages tokens and certificates.
+	//
+	// A token must be valid when the node founds or joins the cluster. A member keeps running
+	// and restarting after its token has expired or was revoked, but Token must stay set.
+	//
+	// To protect a running cluster, restart one member at a time with the token. PeerTLS and
+	// JoinToken apply until all members have it, and are ignored from then on. There is no way back.
+	//
+	// A token from [NewWitnessToken] makes the node a witness. It replaces Cluster, Name, PeerAdvertise, Zone, Role
+	// and the settings for finding the cluster.
+	Token string
+	// Logger gets one line for each event on which an operator may want to act. Default: none.
+	Logger *slog.Logger
+	// AppVersion is the application version of this program: the highest version of its
+	// commands and snapshots that it supports. The program must support all lower versions
+	// too. Raise it in each release that an earlier release can't follow, by any amount; see
+	// [Node.RequireVersion]. Default 0.
+	AppVersion int
+
+	// Cluster is the name of the cluster. Nodes with different names refuse each other.
+	// Default "muster".
+	Cluster string
 	// Expect is the number of nodes, including this one, that create the cluster together when
 	// there is no fixed list of initial members. These nodes must discover each other through
 	// Seeds or Discovery, have the same Expect, and all reach each other. Any further nodes
@@ -90,20 +115,25 @@ type Config struct {
 	// Expect, JoinOnly or Single, because otherwise Seeds is the exact list of initial
 	// members. A provider must not be shared between nodes.
 	Discovery []discovery.Provider
-	// Single founds a cluster of one node, which other nodes can join. With an empty data
-	// directory, the node first waits for one second, unless its peer port is 0. If a cluster
-	// that has a member with this name and address connects in that time, the node joins it. The
-	// node waits longer while its advertised host name doesn't lead to it; see docs/formation.md.
-	Single bool
-	// FoundAtOnce skips the time in which a new node waits for members to dial it: one second with Single,
-	// and half a second otherwise. Set it only if no cluster can have a member at this node's peer address,
-	// as in a test. Without the wait, members that have lost their disks may found a second cluster.
-	FoundAtOnce bool
 	// JoinOnly joins a cluster and never founds one.
 	JoinOnly bool
-	// InitialState says whether the cluster is new or exists, like etcd's --initial-cluster-state.
-	// Default: neither, and the fields above decide alone.
-	InitialState InitialState
+	// PinFile is a file outside DataDir, preferably on another disk, that stores the ID of
+	// this node's cluster. If the node loses its data directory, it can only rejoin the
+	// recorded cluster, until somebody deletes the file. This prevents a second cluster from
+	// being founded even if all members lose their disks. The directory of the file must
+	// exist. Default: none.
+	PinFile string
+
+	// Zone is the name of the failure domain in which the node runs.
+	Zone string
+	// Role says whether the node stores the data and may vote. A [cluster.Witness] lets two data nodes survive the
+	// failure of either; see docs/witness.md. Start doesn't use its state machine, which may be nil. A read replica
+	// may later be restarted as a data node. Any other change of the role needs an empty DataDir.
+	// Default: [cluster.DataNode].
+	Role cluster.NodeRole
+	// Policy is the policy of the cluster while this node leads. Settings that were changed
+	// with [Node.SetPolicy] take precedence, and the node logs a warning for each that differs.
+	Policy cluster.Policy
 
 	// HeartbeatInterval is the time between two heartbeats of the leader, from 1 ms to 1 hour.
 	// Default 100 ms.
@@ -113,25 +143,18 @@ type Config struct {
 	// has ended is replaced after about a sixth of it.
 	ElectionTimeout time.Duration
 
-	// Policy is the policy of the cluster while this node leads. Settings that were changed
-	// with [Node.SetPolicy] take precedence, and the node logs a warning for each that differs.
-	Policy cluster.Policy
-
 	// Features lists the features that this version of the program supports; see
 	// [Node.Require]. A later version must list them too. Names that begin with "muster/" are
 	// reserved.
 	Features cluster.Features
-	// AppVersion is the application version of this program: the highest version of its
-	// commands and snapshots that it supports. The program must support all lower versions
-	// too. Raise it in each release that an earlier release can't follow, by any amount; see
-	// [Node.RequireVersion]. Default 0.
-	AppVersion int
-
 	// HashInterval is the time between two comparisons of the members' states, if the state
 	// machine is a [statemachine.Hasher]. Default 10 seconds, or 100 times as long as a hash
 	// takes if that is more; negative: no comparison. While nothing is written, the interval is
 	// 30 times as long. A negative value also turns off the check of a replayed log.
 	HashInterval time.Duration
+	// ScrubInterval is the pause between two passes of the scrub, which reads all files of the data
+	// directory to find damage, at up to 8 MiB per second. Default 1 minute; negative: no scrub.
+	ScrubInterval time.Duration
 
 	// SnapshotLogBytes is the size of the log after which a snapshot is taken and the older log is deleted. Default
 	// 64 MiB. If the last snapshot was larger than that and than 1 MiB, its size applies instead, unless the state
@@ -142,9 +165,6 @@ type Config struct {
 	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent; at least 100.
 	// Default: no limit.
 	SnapshotSendBytesPerSecond int64
-	// ScrubInterval is the pause between two passes of the scrub, which reads all files of the data
-	// directory to find damage, at up to 8 MiB per second. Default 1 minute; negative: no scrub.
-	ScrubInterval time.Duration
 	// MaxCommandBytes is the maximum size of a command, at most 33 MiB. Default 4 MiB, or what
 	// fits in MaxPendingBytes if that is less.
 	MaxCommandBytes int
@@ -152,35 +172,16 @@ type Config struct {
 	// counts as 64 bytes more than its command. Above the limit, callers get ErrOverloaded. It
 	// must be at least MaxCommandBytes. Default 256 MiB.
 	MaxPendingBytes int64
-
-	// Token protects the cluster with certificates that it issues and renews itself. [NewToken]
-	// returns a token. Nodes that start with the same one encrypt and authenticate all their
-	// connections, and refuse nodes without it. [Node.Authority] manages tokens and certificates.
-	//
-	// A token must be valid when the node founds or joins the cluster. A member keeps running
-	// and restarting after its token has expired or was revoked, but Token must stay set.
-	//
-	// To protect a running cluster, restart one member at a time with the token. PeerTLS and
-	// JoinToken apply until all members have it, and are ignored from then on. There is no way back.
-	//
-	// A token from [NewWitnessToken] makes the node a witness. It replaces Cluster, Name, PeerAdvertise, Zone, Role
-	// and the settings for finding the cluster.
-	Token string
-	// TokenSource says where Token came from, such as "the environment variable TOKEN". It is used in
-	// the warning that a member moves its cluster to the token.
-	TokenSource string
-	// CertificateTTL is the lifetime of the certificates that a node with a Token issues for
-	// itself. They are renewed after a third of that time. At least 10 seconds; default 7 days.
-	CertificateTTL time.Duration
-
-	// PeerTLS configures TLS between members with certificates that the program or an operator
-	// supplies. Either all members use it, or none.
-	PeerTLS PeerTLS
-
 	// DiskSpace returns the free and the total space for DataDir in bytes. Node.Why warns if
 	// little is free. Default: the values of the file system, which don't include quotas.
 	DiskSpace func() (free, total int64, err error)
 
+	// CertificateTTL is the lifetime of the certificates that a node with a Token issues for
+	// itself. They are renewed after a third of that time. At least 10 seconds; default 7 days.
+	CertificateTTL time.Duration
+	// PeerTLS configures TLS between members with certificates that the program or an operator
+	// supplies. Either all members use it, or none.
+	PeerTLS PeerTLS
 	// JoinToken is a secret that all nodes of the cluster share. A node without it is refused,
 	// and can neither join nor take part in founding. The token must have at least 16 bytes and
 	// should be random. It is never sent or logged; nodes only prove that they have it. To
@@ -191,14 +192,10 @@ type Config struct {
 	// time.
 	JoinToken string
 
-	// Confidential reports whether the state machine now restricts who may read its data. While
-	// it returns true, the default of Policy.Join is [cluster.JoinApproved]. The default stays
-	// open, with a warning, in a cluster whose data was confidential before its members set this
-	// field. Confidential is called concurrently with the state machine and must not block,
-	// nor call a method of the node that takes a context.
-	// Default: never.
-	Confidential func() bool
-
+	// ClientAdvertise is the address at which clients reach this node, as published in the
+	// member list. It is host:port, https://host:port for TLS, or unix:// or unixs:// and the
+	// path of a socket. Several are separated by commas. Default: none.
+	ClientAdvertise string
 	// Answer handles a request that a member sends with [Node.Ask]. Answer may be called before Start returns, and
 	// concurrently, with up to 64 calls per sender. ctx ends when the sender stops waiting or this node closes; Close
 	// waits for all calls. Answer may retain the question slice. If Answer's error wraps ErrRefused, the sender gets
@@ -209,20 +206,10 @@ type Config struct {
 	// Answer should refuse unknown types, as [RequestMux] does.
 	Answer func(ctx context.Context, from cluster.NodeID, question []byte) ([]byte, error)
 
-	// PeerHTTP is called when a connection to the peer port begins with an HTTP/1 request. It may
-	// read the request, of at most 64 KiB, write one response and return true; the node then closes
-	// the connection. If it writes nothing and returns false, the node responds with status 400.
-	// PeerTLS applies to these connections, but JoinToken doesn't. PeerHTTP may be called before
-	// Start returns, and concurrently. It must not block, except to read and write. Default: all
-	// requests get status 400.
-	PeerHTTP func(request io.Reader, response io.Writer) bool
-
-	// Network connects members. Default: TCP. Package mustertest has an in-memory network that
-	// can be partitioned.
-	Network Network
-
-	// Logger gets one line for each event on which an operator may want to act. Default: none.
-	Logger *slog.Logger
+	// OnEvent is called for each event, in order, by one goroutine. [Node.Status] already shows
+	// what the event reports, or a later state. OnEvent may call any method of the node, but later
+	// events wait in memory until it returns. It may be called before Start returns.
+	OnEvent func(event.Event)
 	// OnLogSync is called with the duration of each sync of the log. All writes wait for it, so
 	// it must return at once, and must not call a method of the node that takes a context.
 	OnLogSync func(time.Duration)
@@ -230,10 +217,54 @@ type Config struct {
 	// connection to another member. The node makes such a connection at least every five
 	// seconds, to each member in turn. OnRoundTrip must not block.
 	OnRoundTrip func(to cluster.NodeID, took time.Duration)
-	// OnEvent is called for each event, in order, by one goroutine. [Node.Status] already shows
-	// what the event reports, or a later state. OnEvent may call any method of the node, but later
-	// events wait in memory until it returns. It may be called before Start returns.
-	OnEvent func(event.Event)
+
+	// Network connects members. Default: TCP. Package mustertest has an in-memory network that
+	// can be partitioned.
+	Network Network
+	// FoundAtOnce skips the time in which a new node waits for members to dial it: one second with Single,
+	// and half a second otherwise. Set it only if no cluster can have a member at this node's peer address,
+	// as in a test. Without the wait, members that have lost their disks may found a second cluster.
+	FoundAtOnce bool
+
+	// InitialState says whether the cluster is new or exists, like etcd's --initial-cluster-state.
+	// Default: neither, and Seeds, Single, Expect and JoinOnly decide alone.
+	// For servers and tools; most applications don't need it.
+	InitialState InitialState
+	// KeepClusterName makes a member ignore Cluster, and use the name that is stored in its data
+	// directory or in PinFile. Cluster then applies only until the node has founded or joined a cluster.
+	// For servers and tools; most applications don't need it.
+	KeepClusterName bool
+	// AdoptClusterName lets a new node join a cluster with another name, if that cluster expects
+	// the node: its peer address was announced with [Node.Announce], or belongs to a member with the
+	// same Name. It has no effect without KeepClusterName.
+	// For servers and tools; most applications don't need it.
+	AdoptClusterName bool
+	// Readvertise chooses the peer address of a node that is already a member. Start calls it with
+	// the membership from the data directory, and this member's entry in it. It returns host:port,
+	// or "" for PeerAdvertise. By default the member uses PeerAdvertise, also if that has changed.
+	// For servers and tools; most applications don't need it.
+	Readvertise func(self cluster.Member, all cluster.Membership) string
+	// PeerHTTP is called when a connection to the peer port begins with an HTTP/1 request. It may
+	// read the request, of at most 64 KiB, write one response and return true; the node then closes
+	// the connection. If it writes nothing and returns false, the node responds with status 400.
+	// PeerTLS applies to these connections, but JoinToken doesn't. PeerHTTP may be called before
+	// Start returns, and concurrently. It must not block, except to read and write. Default: all
+	// requests get status 400.
+	// For servers and tools; most applications don't need it.
+	PeerHTTP func(request io.Reader, response io.Writer) bool
+
+	// Confidential reports whether the state machine now restricts who may read its data. While
+	// it returns true, the default of Policy.Join is [cluster.JoinApproved]. The default stays
+	// open, with a warning, in a cluster whose data was confidential before its members set this
+	// field. Confidential is called concurrently with the state machine and must not block,
+	// nor call a method of the node that takes a context.
+	// Default: never.
+	// For servers and tools; most applications don't need it.
+	Confidential func() bool
+	// TokenSource says where Token came from, such as "the environment variable TOKEN". It is used in
+	// the warning that a member moves its cluster to the token.
+	// For servers and tools; most applications don't need it.
+	TokenSource string
 }
 
 // Network makes connections between members. Addresses are host:port.

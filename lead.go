@@ -15,7 +15,7 @@ import "context"
 // leader, and so never overwrites a decision of that leader. To fence writes to other systems,
 // pass them the term, which is higher for each new leader.
 //
-// The term also rises across [Restore], [RestoreFrom] and [ForceNew]. It jumps to the Unix time in
+// The term also rises across a restore and [ForceNew]. It jumps to the Unix time in
 // microseconds, as of ForceNew or the start of the restored nodes. So store it in 64 bits; it stays
 // below 2^53. It is then above all terms of the old cluster, even those that the backup or the
 // survivor never saw, and above those of earlier recoveries. That needs a clock that is further
@@ -23,7 +23,7 @@ import "context"
 //
 // With any clock, the term is above that of the survivor, or of the backup given to RestoreFrom.
 // If the clock is behind that term, or past the year 2112, at least a million terms are skipped.
-// Restore knows no term, and relies on the clock alone. It doesn't matter which release has written
+// RestoreWithFeatures knows no term, and relies on the clock alone. It doesn't matter which release has written
 // or restored the backup, but restored nodes that run an earlier release begin at term 2.
 func (n *Node) Lead(ctx context.Context, work func(ctx context.Context, term uint64)) error {
 	first := n.node()

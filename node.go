@@ -14,6 +14,36 @@ import (
 
 // Node is a running member of a cluster, or a node that is still founding or joining one.
 // [Start] returns it.
+//
+// # Start here
+//
+//   - Wait for the cluster: [Node.Ready].
+//   - Write and read: [Node.Propose], [Node.ReadIndex].
+//   - Work on the leader: [Node.Lead].
+//   - Observe: [Node.Status], [Node.Why], [Node.Done], [Node.Err].
+//   - Back up and upgrade: [Node.Backup], [Node.RequireVersion].
+//   - Stop: [Node.Stop], [Node.Close], [Node.Leave].
+//
+// # For special needs
+//
+//   - Membership, which is automatic by default: [Node.WaitForVoters], [Node.SetPolicy], [Node.Plan],
+//     [Node.Remove], [Node.RemoveBelowFloor], [Node.LeaveBelowFloor].
+//   - Leadership: [Node.Transfer], [Node.HandOver].
+//   - Requests between members: [Node.Ask].
+//   - Versions and features: [Node.RequiredVersion], [Node.SupportedVersion], [Node.Require].
+//   - Time: [Node.CommandTime], [Node.ClusterTime].
+//   - Tokens and certificates: [Node.Authority].
+//   - Monitoring: [Node.PeerAddr], [Node.Alive], [Node.LastContact], [Node.Survey], [Node.Traffic],
+//     [Node.DiskSpace], [Node.Repairs].
+//   - Maintenance and recovery: [Node.TakeSnapshot], [Node.Inspect], [Node.AbandonGenesis].
+//
+// # For servers and tools
+//
+// muster's etcd server is built on these. Most applications don't need them.
+//
+//   - Adding members by hand, as in etcd: [Node.Announce], [Node.Readdress], [Node.Promote].
+//   - Bypassing a busy state machine: [Node.ReadAhead], [Node.Commit], [Node.CommitAll].
+//   - Details for responses to clients: [Node.Glance], [Node.MovingToTLS].
 type Node struct {
 	run  *running
 	addr string
@@ -71,6 +101,8 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 // or passed to the machine's [statemachine.Previewer], and the [Authority] knows the certificates that were issued
 // and revoked up to it. On a member that leads before and after the call in the same term, a quorum has confirmed the
 // leadership.
+//
+// For servers and tools; most applications don't need it.
 func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
 	if err := n.node().CheckHasData(); err != nil {
 		return 0, err
@@ -84,6 +116,8 @@ func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
 //
 // Unlike a proposal, the command is not delayed while the state machine is behind, and [Config.MaxPendingBytes]
 // doesn't apply to it. So the caller must limit how many commands it commits.
+//
+// For servers and tools; most applications don't need it.
 func (n *Node) Commit(ctx context.Context, command []byte) (index uint64, err error) {
 	return n.node().Commit(ctx, command)
 }
@@ -91,6 +125,8 @@ func (n *Node) Commit(ctx context.Context, command []byte) (index uint64, err er
 // CommitAll commits several commands, and returns the highest of their log indexes. It is much cheaper than concurrent
 // calls of [Node.Commit], but like them it promises no order and is not atomic. After [ErrUnknownOutcome], any of the
 // commands may be applied. After another error, none is.
+//
+// For servers and tools; most applications don't need it.
 func (n *Node) CommitAll(ctx context.Context, commands [][]byte) (index uint64, err error) {
 	return n.node().CommitAll(ctx, commands)
 }
@@ -125,6 +161,8 @@ func (n *Node) Traffic() []cluster.Traffic { return n.node().Traffic() }
 
 // Glance returns the part of the Status that is sent with every response to a client. It
 // allocates nothing.
+//
+// For servers and tools; most applications don't need it.
 func (n *Node) Glance() cluster.Glance { return n.node().Glance() }
 
 // Why returns what this node or its cluster waits for, or nothing if all is well. After the
@@ -168,14 +206,18 @@ func (n *Node) RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error {
 }
 
 // Announce announces a new member that will be reached at one of the peer URLs, which have
-// the form scheme://host:port. It is what `etcdctl member add` does. Nodes can join without
-// being announced. The node that joins with one of these addresses is the announced member,
+// the form scheme://host:port. It is what `etcdctl member add` does. An application needs it only
+// if joins must be approved ([cluster.JoinApproved]): by default, nodes join without being announced.
+//
+// The node that joins with one of these addresses is the announced member,
 // and keeps the announced ID as its alias. If learner is true, the member stays a learner
 // until [Node.Promote] is called. Otherwise the policy decides when it becomes a voter.
 //
 // ErrRefused, as a *[RefusedError] with the code peer_addr_taken, means that another member has
 // the address or is announced there. An announcement is valid until the member joins, or until
 // [Node.Remove] withdraws it.
+//
+// For servers and tools; most applications don't need it.
 func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error) {
 	return n.node().Announce(ctx, peerURLs, learner)
 }
@@ -186,6 +228,8 @@ func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (c
 // Promote returns ErrRefused, as a *[RefusedError] with a code that docs/why.md explains.
 // Codes such as catching_up, not_active and would_lose_quorum are temporary, not_learner
 // and unknown_member are not.
+//
+// For servers and tools; most applications don't need it.
 func (n *Node) Promote(ctx context.Context, id cluster.NodeID) error {
 	return n.node().Promote(ctx, id)
 }
@@ -193,6 +237,8 @@ func (n *Node) Promote(ctx context.Context, id cluster.NodeID) error {
 // Readdress sets the peer URLs of a member that was added with [Node.Announce] and has not
 // joined yet. For a member that has joined, the new address is recorded for display only:
 // the member reports its real address when it restarts.
+//
+// For servers and tools; most applications don't need it.
 func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []string) error {
 	return n.node().Readdress(ctx, id, peerURLs)
 }

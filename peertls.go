@@ -171,4 +171,6 @@ func (s *starting) secure(nc *node.Config) {
 
 // MovingToTLS reports whether the node has TLS for its peers, but still accepts plain text because other
 // members may need it; see [PeerTLS.Rolling]. It never blocks.
+//
+// For servers and tools; most applications don't need it.
 func (n *Node) MovingToTLS() bool { return n.node().TLSMove.Active() }

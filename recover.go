@@ -27,7 +27,7 @@ type Inspection struct {
 	Generation uint64            `json:"generation"`
 	Stage      string            `json:"stage"` // blank, promised, accepted, member or removed
 
-	// Restored is true if [Restore] has created the directory, and the node has not yet founded or
+	// Restored is true if a restore has created the directory, and the node has not yet founded or
 	// joined a cluster.
 	Restored bool `json:"restored,omitempty"`
 	// NodeRole is the role with which the node runs. The log of a witness has no data.

@@ -58,7 +58,7 @@ type IndexRange struct {
 
 // OpenRemains locks and reads the data directory of a stopped node, however damaged it is. It changes no file. Use it
 // if the directory is the last copy of the data, and both Start and ForceNew refuse it. Load the newest state that is
-// intact, bring it up to date with [Remains.Replay], and found a new cluster from it with [Restore].
+// intact, bring it up to date with [Remains.Replay], and found a new cluster from it with [RestoreWithFeatures].
 //
 // The caller must close the result. Errors: ErrData if the directory is in use, or is not that of a node with data.
 func OpenRemains(ctx context.Context, dir string) (*Remains, error) {

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// Restoration is the result of Restore and RestoreFrom.
+// Restoration is the result of [RestoreFrom] and [RestoreWithFeatures].
 type Restoration struct {
 	Dir       string            `json:"dir"`
 	Name      string            `json:"name"`
@@ -24,7 +24,7 @@ type Restoration struct {
 	Backup    string            `json:"backup"`     // equal on nodes that can found a cluster together
 }
 
-// RestoreOptions are the options of Restore and RestoreFrom. The zero value is valid.
+// RestoreOptions are the options of [RestoreFrom] and [RestoreWithFeatures]. The zero value is valid.
 type RestoreOptions struct {
 	Name    string // name of the member, as in Config. Default: the host name
 	Cluster string // name of the new cluster, as in Config. Default "muster", or with RestoreFrom the old name
@@ -39,32 +39,16 @@ type RestoreOptions struct {
 	Seeds string
 }
 
-// Restore creates the data directory of a founder of a new cluster from a snapshot. Call it for
-// one node, or with the same snapshot for several. Then start all nodes with their usual Config,
-// the others with empty directories. When all seeds, or Config.Expect nodes, have responded, the
-// restored nodes found one cluster, and the empty nodes join it. A node without seeds or
-// discovery founds the cluster alone, at once.
+// Restore is [RestoreWithFeatures] without a context and without features.
 //
-// A restored node doesn't serve while a peer holds another snapshot or is in the old cluster;
-// [Node.Why] explains that. The new cluster has a new ID, so that members of the old one are
-// refused. Its terms are above those of the old one; see [Node.Lead].
-//
-// For a snapshot that [Node.Backup] has written, use [RestoreFrom].
-//
-// The callback write is called with an empty directory. The callback writes the same files
-// there as [statemachine.Machine.Checkpoint], and returns the index of that state, which is
-// at least 2.
-//
-// dir must have no files of a node. It is complete and durable when Restore returns. After
-// an error or a crash, Restore can be called again. No node starts on a part of the data. If write
-// fails, Restore leaves a missing or empty dir as it was, so a node that is started there has no data.
-// Errors: ErrData, ErrDisk, ErrConfig, and those of write.
+// Deprecated: Use [RestoreFrom] for a file of [Node.Backup], and [RestoreWithFeatures] for other data.
 func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint64, err error)) (Restoration, error) {
 	return RestoreContext(context.Background(), dir, opt, write)
 }
 
-// RestoreContext is like [Restore], but returns the error of ctx and changes nothing if ctx has already
-// ended. It doesn't interrupt write, which should watch ctx itself.
+// RestoreContext is [RestoreWithFeatures] without features.
+//
+// Deprecated: Use [RestoreFrom] for a file of [Node.Backup], and [RestoreWithFeatures] for other data.
 func RestoreContext(
 	ctx context.Context, dir string, opt RestoreOptions, write func(dir string) (index uint64, err error),
 ) (Restoration, error) {
@@ -74,9 +58,16 @@ func RestoreContext(
 	})
 }
 
-// RestoreWithFeatures is like [RestoreContext], but write also returns the features that a program needs for the
-// restored state. The new cluster requires them from its start; see [Node.Require]. Nodes found a cluster together only
-// if their lists are equal.
+// RestoreWithFeatures is for tools that import data of another format. To restore a file of [Node.Backup], use
+// [RestoreFrom], which also describes dir and how to start the new cluster.
+//
+// The callback write gets an empty directory, and writes the same files there as [statemachine.Machine.Checkpoint].
+// It returns the index of that state, which is at least 2, and the features that a program needs for it, or nil.
+// The new cluster requires them from its start; see [Node.Require]. Nodes found a cluster together only if their
+// lists are equal.
+//
+// If ctx has already ended, nothing is changed. After that, write should watch ctx itself. If write fails, a missing
+// or empty dir stays as it was. Errors: ErrData, ErrDisk, ErrConfig, and those of ctx and write.
 func RestoreWithFeatures(
 	ctx context.Context, dir string, opt RestoreOptions, write func(dir string) (uint64, cluster.Features, error),
 ) (Restoration, error) {
@@ -91,7 +82,7 @@ func RestoreWithFeatures(
 }
 
 // Retire moves the files of the stopped node in dir into a new subdirectory with the given name,
-// which is then that node's data directory. A new node can start in dir, or [Restore] can create
+// which is then that node's data directory. A new node can start in dir, or [RestoreFrom] can create
 // one there. Other files stay where they are. Retire reports whether dir had a node.
 //
 // The result is durable when Retire returns. After an error or a crash, call it again to finish

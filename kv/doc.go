@@ -24,7 +24,7 @@
 //	resp, err := store.Range(ctx, &pb.RangeRequest{Key: key})
 //
 // To watch keys, see [Watches]. To save the store, call [Store.Export]. To found a cluster
-// from that file, call [Import] and [PrepareFounding] in the callback of muster.Restore.
+// from that file, call [Import] and [PrepareFounding] in the callback of muster.RestoreWithFeatures.
 //
 // # Leases, alarms, users and roles
 //

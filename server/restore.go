@@ -45,7 +45,7 @@ func (o RestoreOptions) finish(r restore.Result, err error) (muster.Restoration,
 
 // Restore creates the data directory of a new cluster with the content of a snapshot.
 // The snapshot is a file that Maintenance.Snapshot of muster or of etcd 3.4 to 3.7 has
-// sent. See [muster.Restore].
+// sent. See [muster.RestoreFrom].
 //
 // file may also be the data directory of a stopped etcd, and the same as dir. To move a cluster of several members,
 // stop them all, and call Restore on each with the peer addresses of all as Seeds. The members then serve only if they

@@ -16,6 +16,7 @@ func restoreJournal(t *testing.T, c *mustertest.Cluster, name, command string) {
 	if err := os.RemoveAll(c.Dir(name)); err != nil {
 		t.Fatal(err)
 	}
+	//nolint:staticcheck // the deprecated name must keep working, and it calls the other two
 	_, err := muster.Restore(c.Dir(name), muster.RestoreOptions{Name: name}, func(dir string) (uint64, error) {
 		j := &mustertest.Journal{}
 		if _, err := j.Open(t.TempDir()); err != nil {

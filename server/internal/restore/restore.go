@@ -81,7 +81,7 @@ type Result struct {
 }
 
 // Run creates dir as the data directory of a founder of a new cluster. After an error it can be called again;
-// see [muster.Restore].
+// see [muster.RestoreFrom].
 func Run(ctx context.Context, from Source, dir string, opt Options) (Result, error) {
 	j := &job{dir: dir, opt: opt, fs: fsys.FromContext(ctx), result: Result{Backups: "off", Missing: []string{}}}
 	j.chooseRevisions(0)
