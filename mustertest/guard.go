@@ -113,6 +113,22 @@ func (h guardedHasher) Hash() (uint64, error) {
 	return h.g.Machine.(statemachine.Hasher).Hash()
 }
 
+func (g *guard) Summarize() func() (statemachine.Summary, error) {
+	g.acquire()
+	defer g.release()
+	if s, ok := g.Machine.(statemachine.Summarizer); ok {
+		return s.Summarize()
+	}
+	return nil
+}
+
+func (g *guard) Check() (warnings []string, err error) {
+	if c, ok := g.Machine.(statemachine.Checker); ok {
+		return c.Check()
+	}
+	return nil, nil
+}
+
 func (g *guard) Prepare() error {
 	if p, ok := g.Machine.(statemachine.Preparer); ok {
 		return p.Prepare()

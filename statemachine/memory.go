@@ -49,7 +49,7 @@ type stop struct{ err error }
 // checksum after them, so that other or incomplete files are recognised.
 //
 // The machine is a [Capturer] if m is a [MemoryCapturer], and a [Hasher] if m is one. It passes on the
-// time of a [Timekeeper].
+// methods of a [Timekeeper], a [Summarizer] and a [Checker].
 func InMemory(m Memory) Machine {
 	machine := &inMemory{m: m}
 	hasher, hashes := m.(Hasher)
@@ -125,6 +125,22 @@ func (a *inMemory) ReplicatedTime() time.Time {
 		return k.ReplicatedTime()
 	}
 	return time.Time{}
+}
+
+// Summarize implements [Summarizer].
+func (a *inMemory) Summarize() func() (Summary, error) {
+	if s, ok := a.m.(Summarizer); ok {
+		return s.Summarize()
+	}
+	return nil
+}
+
+// Check implements [Checker].
+func (a *inMemory) Check() (warnings []string, err error) {
+	if c, ok := a.m.(Checker); ok {
+		return c.Check()
+	}
+	return nil, nil
 }
 
 // Durable implements [Machine].

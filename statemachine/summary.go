@@ -6,6 +6,7 @@ package statemachine
 type Summarizer interface {
 	// Summarize is called between two calls of Apply, instead of Hash and of a Capture for Hash. The node calls the
 	// returned function once, possibly while further commands are applied, under the rules for a [Captured].
+	// If the function is nil, the node uses Hash.
 	Summarize() func() (Summary, error)
 }
 
