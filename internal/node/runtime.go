@@ -96,6 +96,9 @@ func (b *runtime) Changed(v *member.View) {
 func (b *runtime) Progress(applied, committed uint64) {
 	b.live.Applied.Store(applied)
 	b.live.Committed.Store(committed)
+	if b.m != nil { // nil while the member is being created
+		b.live.Last.Store(b.m.LastIndex())
+	}
 }
 
 // Dropped implements member.Watcher. It finishes the proposals that were not applied and never

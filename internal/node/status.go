@@ -20,7 +20,7 @@ func (n *Node) Status() *cluster.Status {
 	s.Members = slices.Clone(s.Members)
 	s.Applied, s.Committed = n.live.Applied.Load(), n.live.Committed.Load()
 	s.Committed = max(s.Committed, s.Applied)
-	s.Last = max(s.Last, s.Committed)
+	s.Last = max(s.Last, s.Committed, n.live.Last.Load())
 	s.Pending = n.waiters.count()
 	if n.ctx.Err() != nil {
 		s.State = "stopped"

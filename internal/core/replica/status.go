@@ -63,6 +63,9 @@ func stateName(s raft.StateType) string {
 // Indexes returns the applied index and the commit index.
 func (r *Replica) Indexes() (applied, committed uint64) { return r.applied, r.basic.GetCommit() }
 
+// LastIndex returns the index of the last log entry, which may not be on disk yet.
+func (r *Replica) LastIndex() uint64 { return r.last }
+
 // Leader returns the leader that this member knows, or 0, and the term.
 func (r *Replica) Leader() (cluster.NodeID, uint64) {
 	return cluster.NodeID(r.basic.Lead), r.basic.GetTerm()

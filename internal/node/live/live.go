@@ -18,9 +18,9 @@ import (
 type State struct {
 	Config
 
-	// Applied and Committed are the node's applied index and commit index. The event loop updates them more often than
-	// it publishes a [member.View].
-	Applied, Committed atomic.Uint64
+	// Applied, Committed and Last are the node's applied index, commit index and last log index. The event loop updates
+	// them more often than it publishes a [member.View].
+	Applied, Committed, Last atomic.Uint64
 
 	view    atomic.Pointer[member.View]
 	mu      sync.Mutex

@@ -168,6 +168,14 @@ func (m *Member) Indexes() (applied, committed uint64) {
 	return m.rep.Indexes()
 }
 
+// LastIndex returns the index of the last log entry, or 0 outside a cluster.
+func (m *Member) LastIndex() uint64 {
+	if m.rep == nil {
+		return 0
+	}
+	return m.rep.LastIndex()
+}
+
 // UnsavedHardState returns a hard state whose commit index is not on disk, or nil. If it
 // is written before the node stops, the next start is faster.
 func (m *Member) UnsavedHardState() *raftpb.HardState { return m.commit }
