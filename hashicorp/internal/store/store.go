@@ -1,4 +1,5 @@
-// Package store reads the files of raft-boltdb, raft-wal and raft.FileSnapshotStore without changing them.
+// Package store reads the files of raft-boltdb, raft-wal and raft.FileSnapshotStore without changing them. It also
+// creates the stable store for an export.
 //
 // It uses none of the three. The last two write to a directory when they open it. raft-wal also skips most of its
 // checksums, and one of its dependencies redirects package log. raft-boltdb v2.3.1 doesn't compile with raft v1.8.0.

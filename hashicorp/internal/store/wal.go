@@ -33,6 +33,9 @@ const (
 	frameCommit = 3
 )
 
+// The buckets of walMetaFile.
+var walMetaBucket, walStableBucket = []byte("wal-meta"), []byte("stable")
+
 // walLog is the [Log] of raft-wal.
 type walLog []*segment
 
@@ -52,7 +55,7 @@ type span struct{ offset, size uint32 }
 
 // openWAL returns the log of raft-wal whose segments the database of tx lists.
 func (s *Stores) openWAL(tx *bbolt.Tx) (Log, error) {
-	meta, stable := tx.Bucket([]byte("wal-meta")), tx.Bucket([]byte("stable"))
+	meta, stable := tx.Bucket(walMetaBucket), tx.Bucket(walStableBucket)
 	if meta == nil || stable == nil {
 		return nil, fmt.Errorf("%s was not written by raft-wal", walMetaFile)
 	}
