@@ -17,8 +17,9 @@ type Result struct {
 	Response    any    // what this member's FSM returned, which may be an error
 }
 
-// Apply replicates a command, and returns when this member's FSM has applied it. Unlike Raft.Apply, it works on any
-// member. The node must run a [Machine], and ctx should have a deadline.
+// Apply replicates a command, and returns when this member's FSM has applied it. It works on any member, by
+// forwarding the command to the leader. So use [Raft.Apply] for a command that depends on a read of the FSM or on a
+// local lock. The node must run a [Machine], and ctx should have a deadline.
 //
 // The errors are those of [muster.Node.Propose]. After muster.ErrUnknownOutcome the command may have been applied, as
 // after raft.ErrLeadershipLost. After any other error it was not applied.
@@ -41,10 +42,12 @@ func ApplyLog(ctx context.Context, node *muster.Node, log raft.Log) (Result, err
 	}
 	result, ok := value.(Result)
 	if !ok {
-		return Result{}, fmt.Errorf("%w: the state machine of the node is not a hashicorp.Machine", muster.ErrUnknownOutcome)
+		return Result{}, errOtherMachine
 	}
 	return result, nil
 }
+
+var errOtherMachine = fmt.Errorf("%w: the state machine of the node is not a hashicorp.Machine", muster.ErrUnknownOutcome)
 
 // commandMagic begins the commands of Encode. Its last byte is the version of their format.
 const commandMagic = "\xffmusthc1"

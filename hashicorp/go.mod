@@ -11,7 +11,7 @@ require (
 	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.0
 	github.com/hashicorp/raft-wal v0.4.0
-	github.com/musterhq/muster v0.0.0-20261227120852-fa9ebd928257
+	github.com/musterhq/muster v0.0.0-20270101094419-e5eeac7ebe7b
 )
 
 require (
