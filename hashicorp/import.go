@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/hashicorp/internal/store"
 )
 
@@ -49,11 +50,11 @@ type Imported struct {
 // intact snapshot and the committed log after it, which the FSM gets when the node starts. It doesn't change the sources.
 //
 // Call Import for one node, or with the same sources for several. Then start all nodes, the others with empty
-// directories, as after [muster.Restore]. The new cluster has every acknowledged write. A write whose caller got no
+// directories, as after [muster.RestoreFrom]. The new cluster has every acknowledged write. A write whose caller got no
 // response is kept too, unless the sources show that it was not committed.
 //
 // After an error or a crash, call Import again, and don't start the nodes: they may found an empty cluster. Errors:
-// [ErrInUse], [ErrNoMajority], errors that name a source that can't be used, and those of muster.Restore, such as
+// [ErrInUse], [ErrNoMajority], errors that name a source that can't be used, and those of muster.RestoreWithFeatures, such as
 // muster.ErrData if dir already belongs to a node.
 func Import(ctx context.Context, dir string, opt ImportOptions) (_ Imported, err error) {
 	var members []*member
@@ -96,8 +97,8 @@ func Import(ctx context.Context, dir string, opt ImportOptions) (_ Imported, err
 	head := header{At: position{Index: out.Index, Term: out.Term}, SnapshotSize: h.baseSize}
 	through := max(out.Index, 2)
 	restore := muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster}
-	_, err = muster.RestoreContext(ctx, dir, restore, func(dir string) (uint64, error) {
-		return through, writeCheckpoint(ctx, dir, through, head, func(w io.Writer) error { return h.write(ctx, w, &out) })
+	_, err = muster.RestoreWithFeatures(ctx, dir, restore, func(dir string) (uint64, cluster.Features, error) {
+		return through, nil, writeCheckpoint(ctx, dir, through, head, func(w io.Writer) error { return h.write(ctx, w, &out) })
 	})
 	if err != nil {
 		return Imported{}, err
