@@ -47,7 +47,8 @@ type Saver interface {
 // differs. Members that support different features or application versions are not compared.
 //
 // A member also hashes its state when it is closed. It saves its last hashes, and compares them
-// when it replays its log, to notice an Apply that has changed without a new application version.
+// when it replays its log, to notice an Apply that has changed. A new application version may
+// change the hash, so after an upgrade a difference is only logged, unless the machine is a [Summarizer].
 type Hasher interface {
 	// Hash returns a hash of the state as of the last Apply. Equal states must have equal hashes,
 	// whether they were built by Apply or restored from a snapshot.

@@ -13,13 +13,13 @@ type Summarizer interface {
 // Summary holds the hashes of a state.
 type Summary struct {
 	// Sum is the result of [Hasher.Hash].
-	Sum uint64
+	Sum uint64 `json:"sum"`
 	// Method identifies how Sum was computed. Sums with different methods are not compared.
-	Method string
+	Method string `json:"method,omitzero"`
 	// Compatible is true if the machine computed Sum in the same way before it was a Summarizer.
-	Compatible bool
+	Compatible bool `json:"compatible,omitzero"`
 	// Parts are compared with those from before a restart, if Method or the application version has changed.
-	Parts []HashPart
+	Parts []HashPart `json:"parts,omitzero"`
 }
 
 // HashPart is the hash of one part of a state, such as a field. It is compared with the earlier part that has the
@@ -39,6 +39,6 @@ type HashPart struct {
 // Checker is implemented by a [Machine] or a [Memory] that can find faults in the definition of its state.
 type Checker interface {
 	// Check returns an error if snapshots of the state can't be verified. The node still starts, and Node.Why reports
-	// the error. Package mustertest fails on the error, and logs the warnings. The result must not change.
+	// the error. Package mustertest fails on the error. Both log the warnings. The result must not change.
 	Check() (warnings []string, err error)
 }

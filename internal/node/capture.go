@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
@@ -53,7 +54,7 @@ func (cs *captures) Wait() {
 }
 
 // Use is like start, but stops the node if use fails.
-func (cs *captures) Use(state statemachine.Captured, use func() error) {
+func (cs *captures) Use(state io.Closer, use func() error) {
 	cs.start(state, func(context.Context) error {
 		if err := use(); err != nil {
 			cs.live.Stop(err)
@@ -63,7 +64,7 @@ func (cs *captures) Use(state statemachine.Captured, use func() error) {
 }
 
 // start calls use in a new goroutine, and then closes state.
-func (cs *captures) start(state statemachine.Captured, use func(context.Context) error) *capture {
+func (cs *captures) start(state io.Closer, use func(context.Context) error) *capture {
 	ctx, cancel := context.WithCancelCause(cs.live.Context())
 	c := &capture{cancel: cancel, done: make(chan struct{})}
 	cs.last = c

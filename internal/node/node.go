@@ -106,6 +106,8 @@ type Node struct {
 	captures captures
 	hashes   *statehash.Hashes
 
+	machineFault error // the error of a statemachine.Checker; set before any goroutine starts
+
 	// Finished proposals and reads, for reuse. Each node has its own pools, because a channel
 	// that was made in a testing/synctest bubble can't be used outside it.
 	spareProposals, spareReads sync.Pool
@@ -202,6 +204,7 @@ func Start(cfg Config) (*Node, error) {
 		return nil, n.scrubber.RecordStop(err)
 	}
 	n.m = m
+	n.checkMachine()
 	reserveDescriptors(n.live, n.cfg.Descriptors)
 	a := &member.Applier{
 		Self:       cfg.Self.NodeID,

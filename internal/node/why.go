@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/statemachine"
 )
 
 // Why returns what this node waits for, and what would end the wait. It sends no requests.
@@ -42,7 +43,7 @@ func (n *Node) state(v *member.View) *diagnose.State {
 		Backlog:      n.backlog.slowApply(),
 		Differences:  n.hashes.WhyMembersDiffer(),
 		SnapshotTime: v.SnapshotTime,
-		SnapshotErr:  v.SnapshotErr,
+		SnapshotErr:  cmp.Or(n.machineFault, v.SnapshotErr),
 		Transfers:    n.streams.transfers(now, n.cfg.SnapshotRate),
 	}
 	for i, m := range s.Membership.Members {
@@ -62,6 +63,22 @@ func (n *Node) state(v *member.View) *diagnose.State {
 		s.Sources = append(s.Sources, x.describe())
 	}
 	return s
+}
+
+// checkMachine logs the faults that the state machine finds in its own definition, and keeps the error for Why.
+func (n *Node) checkMachine() {
+	checker, ok := n.cfg.Disk.Machine.(statemachine.Checker)
+	if !ok {
+		return
+	}
+	warnings, err := checker.Check()
+	for _, warning := range warnings {
+		n.log.Warn("the state machine reports a possible fault", "warning", warning)
+	}
+	if n.machineFault = err; err != nil {
+		why := diagnose.SnapshotFailed(err)
+		n.log.Warn(why.Text, "reason", why.Code, "way_out", why.WayOut)
+	}
 }
 
 // surveyTimeout is how long Survey waits for each member.

@@ -56,6 +56,10 @@ func (n *Nack) Error() string { return fmt.Sprintf("%s: %s", n.Code, n.Reason) }
 type StateHash struct {
 	Index uint64 `json:"index"`
 	Sum   uint64 `json:"sum"`
+
+	// These are the fields of statemachine.Summary. Releases up to 0.4.0 don't send them.
+	Method     string `json:"method,omitzero"`
+	Compatible bool   `json:"compatible,omitzero"`
 }
 
 // Probe asks a node which other nodes it knows.

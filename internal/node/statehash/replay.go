@@ -11,6 +11,7 @@ import (
 	"os"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,7 +19,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/wait"
@@ -31,26 +31,41 @@ import (
 // ErrReplayDiffers means that a replay of the log has not led to the state that the member had before.
 var ErrReplayDiffers = errors.New("replaying the log has changed acknowledged results")
 
-// maxStopHash limits the delay of Close: if the last hash took longer, the state is not hashed at a stop.
+// maxStopHash limits the delay of Close: if the last hash took longer, the state is not hashed at a stop. A Summarizer
+// has no such limit, because the check of an upgrade relies on its last summary.
 const maxStopHash = time.Second
 
 // hashFile is the document that datadir.Dir.SaveHashes saves.
 type hashFile struct {
-	// The hashes are valid only while these three fields stay the same.
-	Self       cluster.NodeID   `json:"self"`
-	Generation uint64           `json:"generation"`
-	Features   cluster.Features `json:"features"`
+	// The hashes are valid only while these two fields stay the same.
+	Self       cluster.NodeID `json:"self"`
+	Generation uint64         `json:"generation"`
 
-	Writer process     `json:"writer"`
-	Hashes []savedHash `json:"hashes"` // sorted by index
+	// Writer is the last process that has replayed the log, and Features are those of its program.
+	Writer   process          `json:"writer"`
+	Features cluster.Features `json:"features"`
+
+	Hashes []savedHash `json:"summaries"` // sorted by index
+	// OldHashes is the list of 0.4.0. It is only read, because that release would compare sums of different methods.
+	OldHashes []savedHash `json:"hashes,omitzero"`
 }
 
 // savedHash is the hash of the state after one entry of the log.
 type savedHash struct {
-	Index  uint64 `json:"index"`
-	Term   uint64 `json:"term"`
-	Sum    uint64 `json:"sum"`
-	Agreed bool   `json:"agreed"` // another member had the same hash, or there was no other member
+	statemachine.Summary
+
+	Index    uint64           `json:"index"`
+	Term     uint64           `json:"term"`
+	Features cluster.Features `json:"features"` // of the program that has computed the hash
+	Agreed   bool             `json:"agreed"`   // another member had the same hash, or there was no other member
+}
+
+// programFeatures returns the application version and the program's own features, sorted. It leaves out the features
+// of the library, whose support changes no result.
+func programFeatures(all cluster.Features) cluster.Features {
+	return slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(all))), func(f cluster.Feature) bool {
+		return strings.HasPrefix(string(f), "muster/") && f.AppVersion() == 0
+	})
 }
 
 // process identifies one run of a program.
@@ -79,12 +94,16 @@ func programChecksum() uint32 {
 	return sum.Sum32()
 }
 
-// mustReproduce reports whether the running process p has to stop if replaying the log doesn't yield the state hash h,
-// which the process writer has saved.
+// mustReproduce reports whether a program with the given features has to stop if replaying the log doesn't yield h,
+// which is one of the hashes in f.
 //
 // A stop helps only if the program has changed, so that the operator can go back to the previous one. If an unchanged
 // program stopped because it is not deterministic, no member would start after a power failure.
-func (p process) mustReproduce(h savedHash, writer process) bool {
+func (f *hashFile) mustReproduce(h savedHash, features cluster.Features) bool {
+	if !slices.Equal(f.Features, features) {
+		return true
+	}
+	p, writer := thisProcess(), f.Writer
 	if p.ID == writer.ID || p.Program == 0 || writer.Program == 0 {
 		return h.Agreed // it is unknown whether Apply has changed: one process can start different state machines
 	}
@@ -117,15 +136,10 @@ func (h *Hashes) NoteClosedByMachine() { h.replay.closedByMachine = true }
 
 // newHashFile returns the file that this node would write, without hashes.
 func (h *Hashes) newHashFile() hashFile {
-	// Saved hashes are ignored if the list of features differs. These features are new since 0.4.0 and change no
-	// result, so they are left out. Otherwise the replay would not be checked after that upgrade.
-	features := h.cfg.Features.Without(cluster.Features{
-		wire.FeatureRecoveryCommand, wire.FeatureWitnessToken, wire.FeatureCertificateLimits,
-	})
 	return hashFile{
 		Self:       h.cfg.Self,
 		Generation: h.cfg.Node.Status().Generation,
-		Features:   slices.Compact(slices.Sorted(slices.Values(features))),
+		Features:   programFeatures(h.cfg.Features),
 		Writer:     thisProcess(),
 	}
 }
@@ -137,11 +151,23 @@ func (h *Hashes) loadHashes(start *member.Start) {
 		h.cfg.Log.Warn("the saved hashes can't be read, so the replay of the log is not checked", "err", err)
 		r.file = hashFile{}
 	}
-	if r.file.Self == own.Self && r.file.Generation == own.Generation && slices.Equal(r.file.Features, own.Features) {
-		r.pending = slices.DeleteFunc(slices.Clone(r.file.Hashes), func(saved savedHash) bool {
-			term, err := h.cfg.Node.Term(saved.Index) // the end of the log may have been dropped, and written again
-			return saved.Index <= max(start.Opened, start.Through) || err != nil || term != saved.Term
-		})
+	r.file.Features = programFeatures(r.file.Features)
+	for _, old := range r.file.OldHashes {
+		old.Features = r.file.Features
+		r.file.Hashes = append(r.file.Hashes, old)
+	}
+	if r.file.Self != own.Self || r.file.Generation != own.Generation {
+		return
+	}
+	r.pending = slices.DeleteFunc(slices.Clone(r.file.Hashes), func(saved savedHash) bool {
+		if saved.Features.AppVersion() > own.Features.AppVersion() {
+			return true // a rollback must be possible, whatever the later version has done
+		}
+		term, err := h.cfg.Node.Term(saved.Index) // the end of the log may have been dropped, and written again
+		return saved.Index <= max(start.Opened, start.Through) || err != nil || term != saved.Term
+	})
+	if len(r.pending) == 0 && !slices.Equal(r.file.Features, own.Features) {
+		h.cfg.Log.Info(notCompared, "cause", "no hash of this or an earlier version is newer than the stored state")
 	}
 	r.kept = slices.Clone(r.pending)
 }
@@ -173,62 +199,86 @@ func (h *Hashes) CheckReplay(a *member.Applier, job member.ApplyJob) error {
 	return nil
 }
 
+const notCompared = "the replayed state could not be compared with the state before this start"
+
 // compareSaved compares the state with the first pending hash, and removes that hash.
 func (h *Hashes) compareSaved() error {
-	r := &h.replay
+	r, features := &h.replay, programFeatures(h.cfg.Features)
 	saved := r.pending[0]
 	r.pending = r.pending[1:]
-	switch sum, err := h.hashNow(); {
-	case errors.Is(err, statemachine.ErrUnsavable):
-	case err != nil:
-		return fmt.Errorf("state machine: hash the state at index %d: %w", saved.Index, err)
-	case sum == saved.Sum:
-		r.unhashed = false
-	case thisProcess().mustReproduce(saved, r.file.Writer):
+	log := h.cfg.Log.With("index", saved.Index)
+	replayed, err := h.hashNow()
+	if err != nil {
+		log.Warn(notCompared, "err", err)
+		return hashError(saved.Index, err)
+	}
+	upgraded := !slices.Equal(saved.Features, features)
+	switch c := Compare(saved.Summary, replayed, upgraded); {
+	case len(c.Different) > 0 && r.file.mustReproduce(saved, features):
 		r.refused = true
-		return fmt.Errorf("%w: the state at index %d has another hash than before this start. Apply or Hash has changed "+
-			"without a new application version, or is not deterministic, or a snapshot has lost a part of the state. "+
-			"Start the previous program; or raise Config.AppVersion, and apply the commands of earlier versions as before. "+
-			"To accept the changed state instead, delete %s", ErrReplayDiffers, saved.Index, h.cfg.Dir.HashesPath())
-	default:
+		return fmt.Errorf("%w: at index %d, the hash of %v is not the same as before this start. %s. "+
+			"Start the previous program, or %s. To accept the changed state instead, delete %s",
+			ErrReplayDiffers, saved.Index, c.Different, causes(upgraded), Advice, h.cfg.Dir.HashesPath())
+	case len(c.Different) > 0:
 		r.pending, r.kept = nil, nil
 		r.differs.Store(saved.Index)
 		why := diagnose.ReplayDiffers(saved.Index)
-		h.cfg.Log.Error(why.Text, "reason", why.Code, "way_out", why.WayOut)
+		log.Error(why.Text, "parts", c.Different.String(), "reason", why.Code, "way_out", why.WayOut)
+	case len(c.Uncertain) > 0:
+		log.Warn("the replayed state has another hash than before the upgrade; unless this version hashes the state in "+
+			"another way, acknowledged results have changed", "parts", c.Uncertain.String(),
+			"way_out", "start the previous program, or "+Advice)
+	case !c.Compared:
+		log.Warn(notCompared, "cause", "the state is hashed in another way")
+	case len(c.Skipped) > 0:
+		log.Warn(notCompared, "cause", "some parts are hashed in another way; the others are equal", "parts", c.Skipped.String())
+	case !upgraded && saved.Method == replayed.Method:
+		r.unhashed = false
 	}
 	return nil
 }
 
+// Advice says how to fix a program that replays old commands to another state.
+const Advice = "apply old commands as before, and change only those of a higher Config.AppVersion " +
+	"(with package typed, test Info.Version; if the state changes on purpose, add a Migration)"
+
+// causes says what can make a replay differ.
+func causes(upgraded bool) string {
+	changed := "Apply or Hash has changed without a new application version"
+	if upgraded {
+		changed = "This version of the program applies old commands differently"
+	}
+	return changed + ", or is not deterministic, or a snapshot has lost a part of the state"
+}
+
 // hashNow hashes the state machine in the same way as for the periodic comparison between members. It is called by the
 // applier, which waits for the result.
-func (h *Hashes) hashNow() (sum uint64, err error) {
+func (h *Hashes) hashNow() (statemachine.Summary, error) {
 	h.cfg.Captures.Wait()
-	defer func(began time.Time) { h.took.Store(int64(time.Since(began))) }(time.Now())
-	if capturer, ok := h.cfg.Machine.(statemachine.Capturer); ok && !h.inline {
-		state, err := capturer.Capture()
-		if err != nil {
-			return 0, err
-		}
-		captured, ok := state.(statemachine.Hasher)
-		if ok {
-			sum, err = captured.Hash()
-		}
-		if err = errors.Join(err, state.Close()); ok || err != nil {
-			return sum, err
-		}
+	job, err := h.begin()
+	if err != nil {
+		return statemachine.Summary{}, err
 	}
-	return h.cfg.Machine.(statemachine.Hasher).Hash()
+	summary, err := h.finish(job)
+	if job.captured != nil {
+		err = errors.Join(err, job.captured.Close())
+	}
+	return summary, err
 }
 
 // AtStop hashes the state at index when the node is closed, so that the next start can also verify the commands applied
 // since the last periodic hash. It is the last step of an applier that has not failed.
 func (h *Hashes) AtStop(index uint64) {
-	if !h.replay.finished.Load() || !h.replay.unhashed || h.replay.closedByMachine ||
-		time.Duration(h.took.Load()) > maxStopHash {
+	if !h.replay.finished.Load() || !h.replay.unhashed || h.replay.closedByMachine {
 		return
 	}
-	if sum, err := h.hashNow(); err == nil {
-		h.rounds.add(h.cfg.Self, wire.StateHash{Index: index, Sum: sum})
+	const unchecked = "the next start can't check the replay of the commands since the last hash"
+	if took := time.Duration(h.took.Load()); took > maxStopHash && !h.summarizes {
+		h.cfg.Log.Info(unchecked, "cause", "a hash would delay the stop", "took", took)
+	} else if summary, err := h.hashNow(); err != nil {
+		h.cfg.Log.Warn(unchecked, "err", err)
+	} else {
+		h.rounds.add(h.cfg.Self, index, summary)
 	}
 }
 
@@ -277,23 +327,29 @@ func (h *Hashes) hashesToSave() []savedHash {
 	h.rounds.mu.Lock()
 	defer h.rounds.mu.Unlock()
 	for _, index := range slices.Sorted(maps.Keys(h.rounds.byIndex)) {
-		sums := h.rounds.byIndex[index].sums
+		sums := h.rounds.byIndex[index].sums(h.cfg.Self)
 		if len(slices.Compact(slices.Collect(maps.Values(sums)))) > 1 {
 			r.kept = nil
 			break
 		}
-		sum, ok := sums[h.cfg.Self]
+		own, ok := h.rounds.byIndex[index].summaries[h.cfg.Self]
 		term, err := h.cfg.Node.Term(index)
 		if ok && err == nil {
-			r.kept = append(r.kept, savedHash{Index: index, Term: term, Sum: sum, Agreed: alone || len(sums) > 1})
+			r.kept = append(r.kept, savedHash{
+				Summary:  own,
+				Index:    index,
+				Term:     term,
+				Features: programFeatures(h.cfg.Features),
+				Agreed:   alone || len(sums) > 1,
+			})
 		}
 	}
 	var agreed, newest savedHash
-	for _, x := range r.kept {
-		if x.Agreed && x.Index > agreed.Index {
+	for _, x := range r.kept { // of two hashes at one index, the later is that of this program
+		if x.Agreed && x.Index >= agreed.Index {
 			agreed = x
 		}
-		if x.Index > newest.Index {
+		if x.Index >= newest.Index {
 			newest = x
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/statemachine"
 )
 
 // keptRounds is the number of recent comparisons between members whose state hashes are kept.
@@ -33,20 +34,31 @@ type rounds struct {
 
 // round holds the hashes at one index, of the members that have the same features as this one.
 type round struct {
-	sums   map[cluster.NodeID]uint64
-	hashed time.Time // when this member finished its hash; zero if it has none
+	summaries map[cluster.NodeID]statemachine.Summary
+	hashed    time.Time // when this member finished its hash; zero if it has none
+}
+
+// sums returns the sums that can be compared with that of the member self.
+func (r *round) sums(self cluster.NodeID) map[cluster.NodeID]uint64 {
+	sums := map[cluster.NodeID]uint64{}
+	for id, s := range r.summaries {
+		if sameMethod(s, r.summaries[self]) {
+			sums[id] = s.Sum
+		}
+	}
+	return sums
 }
 
 // add records the hash of a member. It returns this member's hash at the same index, or the zero value.
-func (rs *rounds) add(id cluster.NodeID, x wire.StateHash) wire.StateHash {
+func (rs *rounds) add(id cluster.NodeID, index uint64, s statemachine.Summary) wire.StateHash {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	r := rs.byIndex[x.Index]
+	r := rs.byIndex[index]
 	if r == nil {
-		r = &round{sums: map[cluster.NodeID]uint64{}}
-		rs.byIndex[x.Index] = r
+		r = &round{summaries: map[cluster.NodeID]statemachine.Summary{}}
+		rs.byIndex[index] = r
 	}
-	r.sums[id] = x.Sum
+	r.summaries[id] = s
 	if id == rs.self {
 		r.hashed = time.Now()
 	}
@@ -56,7 +68,7 @@ func (rs *rounds) add(id cluster.NodeID, x wire.StateHash) wire.StateHash {
 	if r.hashed.IsZero() {
 		return wire.StateHash{}
 	}
-	return wire.StateHash{Index: x.Index, Sum: r.sums[rs.self]}
+	return toWire(index, r.summaries[rs.self])
 }
 
 // judge compares the members' state hashes at one log index, and records which members differ. It uses the newest index
@@ -71,7 +83,7 @@ func (rs *rounds) judge(members []cluster.MemberStatus) (index uint64, complete 
 		if r.hashed.IsZero() {
 			continue
 		}
-		v := compare.Judge(members, r.sums)
+		v := compare.Judge(members, r.sums(rs.self))
 		complete := len(v.Compared) == len(members)
 		switch {
 		case len(v.Wrong) > 0 && !v.Undecided(): // no further hash can overturn a majority

@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -53,7 +54,7 @@ type Captures interface {
 	// Wait waits until no captured state is in use.
 	Wait()
 	// Use calls use in a new goroutine, and then closes state. An error stops the node.
-	Use(state statemachine.Captured, use func() error)
+	Use(state io.Closer, use func() error)
 }
 
 // Config configures [Hashes].
@@ -74,9 +75,12 @@ type Hashes struct {
 	cfg    Config
 	newest atomic.Uint64 // index of the last hash point that was passed to the applier
 	took   atomic.Int64  // time for the last hash, in nanoseconds
-	inline bool          // captured states have no Hash method; owned by the applier
 	rounds rounds
 	replay replay
+
+	// Owned by the applier.
+	inline     bool // captured states have no Hash method
+	summarizes bool // the state machine has returned a summary
 }
 
 // New returns the Hashes of a node that has not applied anything yet.
@@ -134,49 +138,73 @@ func (h *Hashes) AtHashPoint(index uint64) error {
 	if !h.Enabled() || h.replay.closedByMachine || index < h.newest.Load() {
 		return nil // a member that is catching up takes part only in the last round
 	}
-	machine := h.cfg.Machine.(statemachine.Hasher)
-	capturer, ok := machine.(statemachine.Capturer)
-	if !ok || h.inline {
-		h.replay.unhashed = false
-		return h.hashAndSend(machine, index)
-	}
-	if h.cfg.Captures.Busy() {
+	if !h.inline && h.cfg.Captures.Busy() {
 		return nil // this member misses the round
 	}
 	h.replay.unhashed = false
-	state, err := capturer.Capture()
-	if errors.Is(err, statemachine.ErrUnsavable) {
-		return nil
-	}
+	job, err := h.begin()
 	if err != nil {
-		return fmt.Errorf("state machine: capture the state at index %d: %w", index, err)
+		return hashError(index, err)
 	}
-	if captured, ok := state.(statemachine.Hasher); ok {
-		h.cfg.Captures.Use(state, func() error { return h.hashAndSend(captured, index) })
-		return nil
+	hashAndSend := func() error {
+		summary, err := h.finish(job)
+		if err == nil {
+			h.record(h.cfg.Self, index, summary)
+			h.cfg.Node.SendHash(toWire(index, summary))
+		}
+		return hashError(index, err)
 	}
-	if err := state.Close(); err != nil {
-		return fmt.Errorf("state machine: close a captured state: %w", err)
+	if job.captured == nil {
+		return hashAndSend()
 	}
-	h.inline = true
-	return h.hashAndSend(machine, index)
+	h.cfg.Captures.Use(job.captured, hashAndSend)
+	return nil
 }
 
-// hashAndSend hashes a state, and begins to exchange the result with the other members.
-func (h *Hashes) hashAndSend(state statemachine.Hasher, index uint64) error {
+// hashError returns the error with which a failed hash stops the node. It returns nil if the node only goes without
+// this hash.
+func hashError(index uint64, err error) error {
+	if err == nil || errors.Is(err, statemachine.ErrUnsavable) {
+		return nil
+	}
+	return fmt.Errorf("state machine: hash the state at index %d: %w", index, err)
+}
+
+// hashJob is a hash that has been begun.
+type hashJob struct {
+	began     time.Time
+	summarize func() (statemachine.Summary, error)
+	captured  io.Closer // is closed after summarize; if nil, no command may be applied until summarize has returned
+}
+
+// begin begins to hash the present state. It is called by the applier.
+func (h *Hashes) begin() (hashJob, error) {
 	began := time.Now()
-	sum, err := state.Hash()
-	h.took.Store(int64(time.Since(began)))
-	if errors.Is(err, statemachine.ErrUnsavable) {
-		return nil // this member misses the round
+	if summarize := Summarize(h.cfg.Machine); summarize != nil {
+		h.summarizes = true
+		return hashJob{began, summarize, io.NopCloser(nil)}, nil
 	}
-	if err != nil {
-		return fmt.Errorf("state machine: hash the state at index %d: %w", index, err)
+	if capturer, ok := h.cfg.Machine.(statemachine.Capturer); ok && !h.inline {
+		state, err := capturer.Capture()
+		if err != nil {
+			return hashJob{}, fmt.Errorf("capture the state: %w", err)
+		}
+		if hasher, ok := state.(statemachine.Hasher); ok {
+			return hashJob{time.Now(), SumOnly(hasher), state}, nil
+		}
+		if err := state.Close(); err != nil {
+			return hashJob{}, fmt.Errorf("close a captured state: %w", err)
+		}
+		h.inline = true
 	}
-	own := wire.StateHash{Index: index, Sum: sum}
-	h.Receive(h.cfg.Self, h.cfg.Features, own)
-	h.cfg.Node.SendHash(own)
-	return nil
+	return hashJob{time.Now(), SumOnly(h.cfg.Machine.(statemachine.Hasher)), nil}, nil
+}
+
+// finish computes the hash, and records how long that took.
+func (h *Hashes) finish(job hashJob) (statemachine.Summary, error) {
+	summary, err := job.summarize()
+	h.took.Store(int64(time.Since(job.began)))
+	return summary, err
 }
 
 // Receive records the hash of a member that supports the given features. It returns this member's hash at the same
@@ -185,7 +213,12 @@ func (h *Hashes) Receive(from cluster.NodeID, features cluster.Features, hash wi
 	if len(features.Without(h.cfg.Features)) > 0 || len(h.cfg.Features.Without(features)) > 0 {
 		return wire.StateHash{} // another version of the program may hash the same state differently
 	}
-	own := h.rounds.add(from, hash)
+	return h.record(from, hash.Index, statemachine.Summary{Sum: hash.Sum, Method: hash.Method, Compatible: hash.Compatible})
+}
+
+// record adds the summary of a member to a round. It returns this member's hash in that round, or the zero value.
+func (h *Hashes) record(from cluster.NodeID, index uint64, summary statemachine.Summary) wire.StateHash {
+	own := h.rounds.add(from, index, summary)
 	h.rounds.judge(h.cfg.Node.Status().Members)
 	wait.Notify(h.replay.changed)
 	return own

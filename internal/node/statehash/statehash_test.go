@@ -29,6 +29,7 @@ func (l *leader) Hash() (uint64, error)     { return l.sum, nil }
 func (l *leader) ProposeHashPoint()         { l.proposed <- struct{}{} }
 func (*leader) Term(uint64) (uint64, error) { return 1, nil }
 func (*leader) SendHash(wire.StateHash)     {}
+func (*leader) Busy() bool                  { return false }
 func (*leader) Wait()                       {}
 
 func (*leader) Status() cluster.Status {

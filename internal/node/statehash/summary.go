@@ -1,0 +1,125 @@
+package statehash
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// Summarize calls the method Summarize of m. It returns nil if m has no summaries.
+func Summarize(m statemachine.Machine) func() (statemachine.Summary, error) {
+	s, ok := m.(statemachine.Summarizer)
+	if !ok {
+		return nil
+	}
+	finish := s.Summarize()
+	if finish == nil {
+		return nil
+	}
+	return func() (statemachine.Summary, error) {
+		summary, err := finish()
+		if summary.Method == "" && !summary.Compatible {
+			summary.Method = "unnamed" // the empty method is that of a plain Hasher
+		}
+		return summary, err
+	}
+}
+
+// SumOnly returns a function that puts the hash of state in a summary without a method and without parts.
+func SumOnly(state statemachine.Hasher) func() (statemachine.Summary, error) {
+	return func() (statemachine.Summary, error) {
+		sum, err := state.Hash()
+		return statemachine.Summary{Sum: sum}, err
+	}
+}
+
+// sameMethod reports whether the sums of a and b were computed in the same way.
+func sameMethod(a, b statemachine.Summary) bool {
+	return a.Method == b.Method || a.Method == "" && b.Compatible || b.Method == "" && a.Compatible
+}
+
+func toWire(index uint64, s statemachine.Summary) wire.StateHash {
+	return wire.StateHash{Index: index, Sum: s.Sum, Method: s.Method, Compatible: s.Compatible}
+}
+
+// Paths lists parts of a state, such as "state.Jobs[].Owner".
+type Paths []string
+
+// String names the first few parts.
+func (p Paths) String() string {
+	const shown = 5
+	if len(p) > shown {
+		return strings.Join(p[:shown], ", ") + " and others"
+	}
+	return strings.Join(p, ", ")
+}
+
+// wholeState stands in Paths for a difference that belongs to no known part.
+const wholeState = "the state"
+
+// Comparison is the result of [Compare].
+type Comparison struct {
+	Compared  bool  // at least one pair of hashes was compared
+	Different Paths // the parts that are known to differ
+	Uncertain Paths // the parts whose hashes differ, possibly because the new version hashes in another way
+	Skipped   Paths // the parts whose method has changed
+}
+
+// Compare compares the summary of a replayed state with the one that was saved at the same log index. upgraded says
+// whether the application version or the program's features have changed in between.
+func Compare(saved, replayed statemachine.Summary, upgraded bool) Comparison {
+	var c Comparison
+	c.addParts("", statemachine.HashPart{Parts: saved.Parts}, statemachine.HashPart{Parts: replayed.Parts}, upgraded)
+	switch {
+	case !sameMethod(saved, replayed), upgraded && c.Compared:
+		return c
+	case saved.Sum == replayed.Sum:
+		return Comparison{Compared: true}
+	case upgraded && len(c.Skipped) > 0: // the changed methods of the parts explain the other sum
+		return c
+	case len(c.Different) == 0:
+		c.addDifference(wholeState, upgraded)
+	}
+	return c
+}
+
+// addParts compares the parts that lie below path.
+func (c *Comparison) addParts(path string, saved, replayed statemachine.HashPart, upgraded bool) {
+	for _, part := range replayed.Parts {
+		name := path + "." + part.Name
+		if path == "" || part.Name == "[]" {
+			name = path + part.Name
+		}
+		sameName := func(p statemachine.HashPart) bool { return p.Name == part.Name }
+		i := slices.IndexFunc(saved.Parts, func(p statemachine.HashPart) bool { return sameName(p) && p.Method == part.Method })
+		var earlier statemachine.HashPart
+		switch {
+		case i >= 0:
+			earlier = saved.Parts[i]
+			c.Compared = c.Compared || part.Sum != 0 || len(part.Parts) == 0
+		case slices.ContainsFunc(saved.Parts, sameName):
+			c.Skipped = append(c.Skipped, name)
+			continue
+		case replayed.NewPartsEmpty:
+			part.NewPartsEmpty = true // the part is compared with an empty one, at every depth
+		default:
+			continue
+		}
+		if part.Sum != earlier.Sum {
+			// A program's own hash of an empty value need not be 0.
+			c.addDifference(name, (part.Versioned || earlier.Versioned) && (upgraded || i < 0))
+		}
+		c.addParts(name, earlier, part, upgraded)
+	}
+}
+
+func (c *Comparison) addDifference(path string, uncertain bool) {
+	c.Compared = true
+	if uncertain {
+		c.Uncertain = append(c.Uncertain, path)
+	} else {
+		c.Different = append(c.Different, path)
+	}
+}
