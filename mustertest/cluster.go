@@ -162,12 +162,15 @@ func (c *Cluster) TryStart(name string) (*Member, error) {
 		c.t.Fatalf("start %s: it is already running", name)
 	}
 	cfg := c.Config(name)
-	m := &Member{Name: name, Machine: c.opt.Machine(name)}
+	m := &Member{Name: name, Machine: c.opt.Machine(name), dir: cfg.DataDir}
 	cfg.OnEvent = m.listen(cfg.OnEvent)
 	c.net.Up(name)
 	node, err := muster.Start(context.Background(), cfg, c.guardMachine(m, cfg))
 	if err != nil {
 		return nil, err
+	}
+	if err := checkMachine(c.t, m.Machine); err != nil {
+		c.t.Errorf("the snapshots of %s can't be verified: %v", name, err)
 	}
 	m.Node = node
 	c.mu.Lock()

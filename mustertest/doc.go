@@ -17,6 +17,7 @@
 //
 // To test an upgrade, save the state of one version with [Cluster.SaveSnapshot],
 // and give it to the next with [LoadSnapshot] or [Cluster.RestoreSnapshot].
+// [Cluster.SaveLog] and [ReplayLog] check that old commands replay as before.
 //
 // The members are real nodes of package muster, with their goroutines, timeouts
 // and files (in t.TempDir). Only the network is in memory. In a

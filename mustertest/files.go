@@ -29,6 +29,23 @@ func contents(dir string) (map[string][]byte, error) {
 	return out, err
 }
 
+// writeContents writes a result of contents to dir.
+func writeContents(dir string, files map[string][]byte) error {
+	for name, b := range files {
+		if !filepath.IsLocal(name) {
+			return fmt.Errorf("invalid file name %q", name)
+		}
+		name = filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+			return err
+		}
+		if err := os.WriteFile(name, b, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // unchanged returns an error if the files in dir differ from the given earlier contents.
 func unchanged(dir string, before map[string][]byte) error {
 	after, err := contents(dir)
@@ -60,16 +77,7 @@ func copyConsistent(from, to string) error {
 		if after, err := contents(from); err != nil || !maps.EqualFunc(before, after, bytes.Equal) {
 			continue
 		}
-		for name, b := range before {
-			name = filepath.Join(to, name)
-			if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
-				return err
-			}
-			if err := os.WriteFile(name, b, 0o600); err != nil {
-				return err
-			}
-		}
-		return nil
+		return writeContents(to, before)
 	}
 	return fmt.Errorf("the files in %s keep changing", from)
 }

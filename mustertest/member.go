@@ -16,6 +16,7 @@ type Member struct {
 	Name    string
 	Machine statemachine.Machine // the machine that Options.Machine returned for it
 
+	dir   string // the data directory
 	stop  func() // the result of Options.Start
 	guard *guard // nil if Agree can't read the state
 	group string // Agree compares the members of one group

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"testing"
 	"time"
 
 	"github.com/musterhq/muster/statemachine"
@@ -17,6 +18,24 @@ func require[T any](s *subject) T {
 		panic(violation{})
 	}
 	return x
+}
+
+// checkMachine logs the warnings of a [statemachine.Checker], and returns its error.
+func checkMachine(t testing.TB, m statemachine.Machine) error {
+	t.Helper()
+	checker, ok := m.(statemachine.Checker)
+	if !ok {
+		return nil
+	}
+	warnings, err := checker.Check()
+	for _, warning := range warnings {
+		t.Logf("warning: %s", warning)
+	}
+	return err
+}
+
+func (w *harness) checkFindsNoFault() {
+	check(checkMachine(w.t, w.start(w.tempDir()).Machine), "snapshots can't be verified")
 }
 
 func (s *subject) hash() uint64 {

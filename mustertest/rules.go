@@ -16,6 +16,7 @@ type rule struct {
 }
 
 var rules = []rule{
+	{"Check", (*harness).checkFindsNoFault},
 	{"EmptyIsZero", (*harness).emptyIsZero},
 	{"ResultsPerEntry", (*harness).resultsPerEntry},
 	{"Clock", (*harness).clock},

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"testing"
@@ -23,12 +24,14 @@ func (c *Cluster) SaveSnapshot(ctx context.Context, path string) {
 	c.t.Helper()
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
-	if err := saveSnapshot(ctx, c.Leader(ctx).Node, path); err != nil {
+	leader := c.Leader(ctx)
+	if err := writeFile(path, func(w io.Writer) error { _, err := leader.Backup(ctx, w); return err }); err != nil {
 		c.t.Fatalf("save the snapshot %s: %v", path, err)
 	}
 }
 
-func saveSnapshot(ctx context.Context, node *muster.Node, path string) error {
+// writeFile creates or replaces a file, unless write fails.
+func writeFile(path string, write func(io.Writer) error) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
@@ -36,8 +39,7 @@ func saveSnapshot(ctx context.Context, node *muster.Node, path string) error {
 	if err != nil {
 		return err
 	}
-	_, err = node.Backup(ctx, f)
-	if err = cmp.Or(err, f.Close()); err != nil {
+	if err = cmp.Or(write(f), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
 	return os.Rename(f.Name(), path)
@@ -79,6 +81,13 @@ func LoadSnapshot(t testing.TB, path string, m statemachine.Machine) error {
 	if err != nil {
 		t.Fatalf("read the snapshot %s: %v", path, err)
 	}
+	openMachine(t, m)
+	return m.Restore(files, index)
+}
+
+// openMachine opens m in an empty directory, and closes it when the test ends.
+func openMachine(t testing.TB, m statemachine.Machine) {
+	t.Helper()
 	if _, err := m.Open(t.TempDir()); err != nil {
 		t.Fatalf("open the machine: %v", err)
 	}
@@ -87,7 +96,6 @@ func LoadSnapshot(t testing.TB, path string, m statemachine.Machine) error {
 			t.Errorf("close the machine: %v", err)
 		}
 	})
-	return m.Restore(files, index)
 }
 
 // extractSnapshot writes the checkpoint in a snapshot file to dir, and returns its index.

@@ -49,7 +49,7 @@ var allowed = map[string]string{
 	"typed":                small + public,
 	"metrics":              small + public,
 	"sharedport":           small + public,
-	"mustertest":           small + public + "internal/compare internal/network/transport internal/storage/fsys internal/storage/snapshot",
+	"mustertest":           small + public + "internal/compare internal/network internal/node/member internal/node/statehash internal/storage",
 	"examples":             public,
 	"internal/testkit":     public + "internal",
 	"test":                 public + "internal/testkit",

@@ -1,0 +1,193 @@
+package mustertest
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/node/statehash"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/statemachine"
+)
+
+const logFormat = 1
+
+// savedLog is the JSON document that SaveLog writes.
+type savedLog struct {
+	Format   int                  `json:"log_format"`
+	After    uint64               `json:"after"`              // index of the snapshot
+	Snapshot map[string][]byte    `json:"snapshot,omitempty"` // its files
+	Entries  []savedEntry         `json:"entries"`
+	Summary  statemachine.Summary `json:"summary"` // of the state after the last entry
+}
+
+type savedEntry struct {
+	Index    uint64   `json:"index"`
+	Term     uint64   `json:"term"`
+	Commands [][]byte `json:"commands,omitempty"`
+}
+
+// SaveLog writes to a file what the leader would replay after a restart: its newest snapshot, if it has one, and the
+// commands since then. It adds the hashes of the resulting state, so the machine must be a [statemachine.Hasher].
+// SaveLog creates missing directories, and ends the test if there is no command to replay.
+//
+// Save a file under testdata for each release of a program. The tests of later versions pass it to [ReplayLog].
+func (c *Cluster) SaveLog(ctx context.Context, path string) {
+	c.t.Helper()
+	leader := c.Leader(ctx)
+	err := writeFile(path, func(w io.Writer) error {
+		saved, err := c.copyLog(leader)
+		if err != nil {
+			return err
+		}
+		return json.NewEncoder(w).Encode(saved)
+	})
+	if err != nil {
+		c.t.Fatalf("save the log %s: %v", path, err)
+	}
+}
+
+// copyLog returns the log of a running member, up to the index that its machine has applied.
+func (c *Cluster) copyLog(m *Member) (*savedLog, error) {
+	if m.guard == nil {
+		return nil, errNoHash
+	}
+	m.guard.acquire()
+	defer m.guard.release()
+	summary, err := summarize(m.Machine)
+	if err != nil {
+		return nil, err
+	}
+	dir := c.t.TempDir()
+	if err := copyConsistent(m.dir, dir); err != nil {
+		return nil, err
+	}
+	saved := &savedLog{Format: logFormat, Summary: summary}
+	if err := saved.readDir(dir, m.guard.through); err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(saved.Entries, func(e savedEntry) bool { return len(e.Commands) > 0 }) {
+		return nil, errors.New("the log has no command after the newest snapshot; " +
+			"call SaveLog before SaveSnapshot, or propose more commands")
+	}
+	return saved, nil
+}
+
+// readDir reads the newest snapshot of a data directory, and the entries after it up to the given index.
+func (s *savedLog) readDir(path string, through uint64) (err error) {
+	dir, err := datadir.Open(path, datadir.Options{Offline: true})
+	if err != nil {
+		return err
+	}
+	defer func() { err = cmp.Or(err, dir.Close()) }()
+	snapshots, err := snapshot.Open(dir.SnapshotPath(), dir.FS())
+	if err != nil {
+		return err
+	}
+	s.After = member.GenesisIndex
+	if newest := snapshots.Newest(); newest != nil && newest.Index > s.After {
+		s.After = newest.Index
+		if s.Snapshot, err = contents(newest.Dir()); err != nil || s.After == through {
+			return err
+		}
+	}
+	log, err := raftlog.Open(dir.LogPath(), raftlog.Options{FS: dir.FS(), ReadOnly: true})
+	if err != nil {
+		return err
+	}
+	entries, err := log.Entries(s.After+1, through+1, math.MaxUint64)
+	for _, e := range entries {
+		saved := savedEntry{Index: e.GetIndex(), Term: e.GetTerm()}
+		if e.GetType() == raftpb.EntryNormal && wire.HasCommands(e.GetData()) {
+			err = cmp.Or(err, wire.ReadCommands(e.GetData(), func(_ wire.RequestID, command []byte) {
+				saved.Commands = append(saved.Commands, command)
+			}))
+		}
+		s.Entries = append(s.Entries, saved)
+	}
+	return cmp.Or(err, log.Close())
+}
+
+// ReplayLog opens the new machine m, and replays a file that [Cluster.SaveLog] has written. It then compares the state
+// with the saved hashes, as a member does after an upgrade. The machine is closed when the test ends.
+//
+// The error names the command that the machine refuses, or the parts of the state that differ. ReplayLog is stricter
+// than a member: it also returns an error if nothing could be compared, or if the program's own Hash method has another
+// result. It logs the parts that it couldn't compare. A missing or damaged file ends the test.
+func ReplayLog(t testing.TB, path string, m statemachine.Machine) error {
+	t.Helper()
+	var saved savedLog
+	b, err := os.ReadFile(path)
+	if err = cmp.Or(err, json.Unmarshal(b, &saved)); err == nil && saved.Format != logFormat {
+		err = fmt.Errorf("it has format %d, want %d", saved.Format, logFormat)
+	}
+	files := t.TempDir()
+	if err = cmp.Or(err, writeContents(files, saved.Snapshot)); err != nil {
+		t.Fatalf("read %s as a file of SaveLog: %v", path, err)
+	}
+	openMachine(t, m)
+	if err := saved.replay(m, files); err != nil {
+		return err
+	}
+	replayed, err := summarize(m)
+	if err != nil {
+		return fmt.Errorf("nothing could be compared: %w", err)
+	}
+	switch c := statehash.Compare(saved.Summary, replayed, true); {
+	case len(c.Different) > 0:
+		return fmt.Errorf("%w: the hash of %v differs; %s", statehash.ErrReplayDiffers, c.Different, statehash.Advice)
+	case len(c.Uncertain) > 0:
+		return fmt.Errorf("the hash of %v differs: old commands replay differently, or a Hash method has changed", c.Uncertain)
+	case !c.Compared:
+		return errors.New("nothing could be compared: the state is hashed in another way than when the log was saved")
+	case len(c.Skipped) > 0:
+		t.Logf("warning: not compared, because it is now hashed in another way: %v", c.Skipped)
+	}
+	return nil
+}
+
+// replay restores m from the snapshot, whose files are in dir, and applies the entries.
+func (s *savedLog) replay(m statemachine.Machine, dir string) error {
+	if s.After > member.GenesisIndex {
+		if err := m.Restore(dir, s.After); err != nil {
+			return fmt.Errorf("restore the snapshot at index %d: %w", s.After, err)
+		}
+	}
+	for _, e := range s.Entries {
+		var batch []statemachine.Entry
+		for _, command := range e.Commands {
+			batch = append(batch, statemachine.Entry{Index: e.Index, Term: e.Term, Command: command})
+		}
+		if _, err := m.Apply(e.Index, batch); err != nil {
+			return fmt.Errorf("apply entry %d: %w", e.Index, err)
+		}
+	}
+	return nil
+}
+
+var errNoHash = errors.New("the machine has no method Hash")
+
+// summarize returns the hashes of the state of m.
+func summarize(m statemachine.Machine) (statemachine.Summary, error) {
+	hasher, ok := m.(statemachine.Hasher)
+	if !ok {
+		return statemachine.Summary{}, errNoHash
+	}
+	if finish := statehash.Summarize(m); finish != nil {
+		return finish()
+	}
+	return statehash.SumOnly(hasher)()
+}
