@@ -1,6 +1,7 @@
 package typed
 
 import (
+	"cmp"
 	"encoding/binary"
 	"maps"
 	"slices"
@@ -53,7 +54,10 @@ func (t *sessionTable[R]) add(e *envelope, o outcome[R]) {
 	s := t.byID[e.session]
 	if s == nil {
 		if len(t.byID) == maxSessions {
-			t.removeOldest()
+			byAge := func(a, b uint64) int { return cmp.Compare(t.byID[a].lastSeq, t.byID[b].lastSeq) }
+			oldest := slices.MinFunc(slices.Sorted(maps.Keys(t.byID)), byAge)
+			t.forgotten = max(t.forgotten, t.byID[oldest].lastSeq)
+			delete(t.byID, oldest)
 		}
 		s = new(session[R])
 		t.byID[e.session] = s
@@ -62,18 +66,6 @@ func (t *sessionTable[R]) add(e *envelope, o outcome[R]) {
 		s.slots = append(s.slots, make([]slotRecord[R], missing)...)
 	}
 	s.lastSeq, s.slots[e.slot] = o.seq, slotRecord[R]{e.number, o}
-}
-
-func (t *sessionTable[R]) removeOldest() {
-	ids := slices.Sorted(maps.Keys(t.byID))
-	oldest := ids[0]
-	for _, id := range ids {
-		if t.byID[id].lastSeq < t.byID[oldest].lastSeq {
-			oldest = id
-		}
-	}
-	t.forgotten = max(t.forgotten, t.byID[oldest].lastSeq)
-	delete(t.byID, oldest)
 }
 
 func (t *sessionTable[R]) clone() sessionTable[R] {

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 )
@@ -20,7 +22,7 @@ const Feature cluster.Feature = "muster/typed-format-2"
 type formatChoice struct {
 	required atomic.Bool // the cluster is known to require Feature
 	node     atomic.Pointer[muster.Node]
-	checks   limiter
+	checks   rate.Sometimes // limits how often a command calls isRequired
 
 	requiring sync.Once
 	tried     chan struct{} // closed after the first attempt of requireSoon
@@ -85,7 +87,8 @@ func (r *Replica[S, C, R]) chooseFormat(ctx context.Context, e *envelope, comman
 		case <-ctx.Done():
 		}
 	}
-	if !e.exact || m.format.required.Load() || m.format.checks.allow() && m.format.isRequired() {
+	m.format.checks.Do(func() { m.format.isRequired() })
+	if !e.exact || m.format.required.Load() {
 		return nil
 	}
 	var old envelope
@@ -98,12 +101,4 @@ func (r *Replica[S, C, R]) chooseFormat(ctx context.Context, e *envelope, comman
 		return notProposed(ctx, fmt.Errorf("%w; this command needs the exact format instead of JSON: %w", loss, err))
 	}
 	return nil
-}
-
-// limiter lets a check run at most once per second.
-type limiter struct{ second atomic.Int64 }
-
-func (l *limiter) allow() bool {
-	now := time.Now().Unix()
-	return l.second.Load() != now && l.second.Swap(now) != now
 }

@@ -6,6 +6,8 @@ import (
 	"hash/crc32"
 	"math"
 	"time"
+
+	"github.com/musterhq/muster/typed/internal/exact"
 )
 
 // The versions of the formats of commands and snapshots. Format 2 replaces JSON by package exact, and needs
@@ -103,28 +105,28 @@ func (e *envelope) decode(data []byte) error {
 	if len(data) < 5 || binary.BigEndian.Uint32(data) != crc32.Checksum(data[4:], castagnoli) {
 		return errMalformed
 	}
-	r := reader{data: data[4:]}
-	format := r.uvarint()
+	r := exact.NewInput(data[4:], nil)
+	format := r.Uvarint()
 	if format > format2 {
 		return errLaterFormat
 	}
-	e.exact, e.awaitsReport = format == format2, len(r.data) > 0 && r.data[0]&awaitsReportFlag != 0
-	e.kind, e.program, e.version = r.uvarint(), r.upTo(math.MaxInt), r.upTo(math.MaxInt)
-	e.time, e.retryAfter = int64(r.fixed()), r.uvarint()
+	e.exact, e.awaitsReport = format == format2, len(r.Buffered()) > 0 && r.Buffered()[0]&awaitsReportFlag != 0
+	e.kind, e.program, e.version = r.Uvarint(), r.UpTo(math.MaxInt), r.UpTo(math.MaxInt)
+	e.time, e.retryAfter = int64(r.Fixed()), r.Uvarint()
 	switch e.kind {
 	case kindSession:
-		e.session, e.slot, e.number = r.fixed(), r.upTo(maxSlots-1), r.uvarint()
+		e.session, e.slot, e.number = r.Fixed(), r.UpTo(maxSlots-1), r.Uvarint()
 	case kindKey:
-		copy(e.key[:], r.next(len(e.key)))
-		e.digest, e.window, e.maxKeys = r.fixed(), time.Duration(r.uvarint()), r.upTo(math.MaxInt)
+		copy(e.key[:], r.Take(len(e.key)))
+		e.digest, e.window, e.maxKeys = r.Fixed(), time.Duration(r.Uvarint()), r.UpTo(math.MaxInt)
 	case kindResetTime, kindReport, kindQuery, kindDismiss:
 	default:
 		return errMalformed
 	}
-	if r.failed || format == 0 || e.window < 0 {
+	if r.Err() != nil || format == 0 || e.window < 0 {
 		return errMalformed
 	}
-	e.command = r.data
+	e.command = r.Buffered()
 	return nil
 }
 
@@ -139,54 +141,3 @@ func appendUvarints(b []byte, numbers ...uint64) []byte {
 func appendBytes[T string | []byte](b []byte, data T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(data))), data...)
 }
-
-// reader reads the fields of a command or a snapshot. After an error it returns zero values.
-type reader struct {
-	data   []byte
-	failed bool
-}
-
-func (r *reader) fail() { r.data, r.failed = nil, true }
-
-func (r *reader) uvarint() uint64 {
-	x, n := binary.Uvarint(r.data)
-	if n <= 0 {
-		r.fail()
-		return 0
-	}
-	r.data = r.data[n:]
-	return x
-}
-
-// upTo reads a uvarint that must not exceed limit.
-func (r *reader) upTo(limit int) int {
-	x := r.uvarint()
-	if x > uint64(limit) {
-		r.fail()
-		return 0
-	}
-	return int(x)
-}
-
-// count reads the number of the following items, each of which has at least size bytes.
-func (r *reader) count(size int) int { return r.upTo(len(r.data) / size) }
-
-func (r *reader) next(n int) []byte {
-	if n > len(r.data) {
-		r.fail()
-		return nil
-	}
-	b := r.data[:n]
-	r.data = r.data[n:]
-	return b
-}
-
-func (r *reader) fixed() uint64 {
-	if b := r.next(8); b != nil {
-		return binary.BigEndian.Uint64(b)
-	}
-	return 0
-}
-
-// bytes reads what appendBytes wrote.
-func (r *reader) bytes() []byte { return r.next(r.count(1)) }

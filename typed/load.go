@@ -1,10 +1,8 @@
 package typed
 
 import (
-	"bufio"
 	"bytes"
-	"encoding/binary"
-	"errors"
+	"cmp"
 	"fmt"
 	"io"
 	"math"
@@ -14,87 +12,76 @@ import (
 
 // load decodes a snapshot. It returns an error if this program has no place for a part of the data.
 func (p *program[S, C, R]) load(from io.Reader) (contents[S, R], error) {
-	c, in := newContents[S, R](), bufio.NewReader(from)
-	format, head, err := readHead(in)
-	if err != nil {
-		return c, err
-	}
-	r := &reader{data: head}
-	writer := r.upTo(math.MaxInt)
-	c.version, c.seq, c.time = r.upTo(math.MaxInt), r.uvarint(), int64(r.uvarint())
-	c.sessions.load(r)
-	c.keys.load(r, p.opt.MaxResultBytes)
-	if format == format2 {
-		c.unreported = bytes.Clone(r.bytes())
-	}
-	state, err := findState(format, r, in)
+	c := newContents[S, R]()
+	state, err := c.read(from, p.opt.MaxResultBytes)
 	switch {
 	case err != nil:
 		return c, err
-	case r.failed || len(r.data) > 0:
-		return c, errMalformed
 	case c.version > p.opt.AppVersion:
 		return c, p.tooOld("the snapshot", c.version)
 	}
-	if err := p.decodeState(state, writer, c.state); err != nil {
-		if err = p.notUnderstood("the snapshot", writer, err); writer <= p.opt.AppVersion {
+	if err := p.decodeState(state, state.writer, c.state); err != nil {
+		if err = p.notUnderstood("the snapshot", state.writer, err); state.writer <= p.opt.AppVersion {
 			err = fmt.Errorf("%w, convert the state with Options.Migration, or give an obsolete field the type typed.Dropped", err)
 		}
 		return c, err
 	}
-	if format == format2 {
+	if state.format == format2 {
 		p.format.required.Store(true)
 	}
 	return c, nil
 }
 
-// readHead returns the format version of a snapshot, and the bytes that follow it: all of them in format 1, and those
-// before the application's state in format 2.
-func readHead(in *bufio.Reader) (format uint64, head []byte, err error) {
-	start, err := in.Peek(len(snapshotMagic) + 2*binary.MaxVarintLen64)
-	if err != nil && !errors.Is(err, io.EOF) {
-		return 0, nil, err
-	}
-	r := reader{data: start}
-	magic, format, size := string(r.next(len(snapshotMagic))), r.uvarint(), math.MaxInt
-	switch {
-	case magic != snapshotMagic || format == 0:
-		return 0, nil, errMalformed
-	case format > format2:
-		return 0, nil, errLaterFormat
-	case format == format2:
-		size = r.upTo(math.MaxInt)
-	}
-	_, _ = in.Discard(len(start) - len(r.data)) // these bytes are in the buffer
-	head, err = io.ReadAll(io.LimitReader(in, int64(size)))
-	return format, head, err
-}
-
 // encodedState is the application's state as it is encoded in a snapshot.
 type encodedState struct {
+	format    uint64
+	writer    int       // application version of the program that has saved the snapshot
 	stream    io.Reader // from package exact; nil if the state's coder has written data
 	data      []byte
 	inventory *exact.Inventory // only in format 2
 }
 
-// findState locates the application's encoded state in a snapshot, by reading the last fields of the snapshot's
-// header. rest is the part of the snapshot after the header.
-func findState(format uint64, head *reader, rest io.Reader) (s encodedState, err error) {
-	if format == format1 {
-		return encodedState{data: head.bytes()}, nil
+// read sets all of c but the application's state from a snapshot, and returns that state undecoded.
+func (c *contents[S, R]) read(from io.Reader, maxResultBytes int) (s encodedState, err error) {
+	in := new(exact.NewInput(nil, from))
+	magic, head := string(in.Take(len(snapshotMagic))), in
+	switch s.format = in.Uvarint(); {
+	case magic != snapshotMagic || s.format == 0:
+		return s, cmp.Or(in.Err(), errMalformed)
+	case s.format > format2:
+		return s, errLaterFormat
+	case s.format == format2:
+		head = new(exact.NewInput(in.Bytes(), nil))
 	}
-	switch head.uvarint() {
-	case stateExact:
-		return encodedState{stream: rest}, nil
-	case stateCoded:
-		s.inventory = &exact.Inventory{Values: head.upTo(math.MaxInt)}
-		for range head.count(1) {
-			s.inventory.Fields = append(s.inventory.Fields, string(head.bytes()))
+	s.writer, c.version = head.UpTo(math.MaxInt), head.UpTo(math.MaxInt)
+	c.seq, c.time = head.Uvarint(), int64(head.Uvarint())
+	c.sessions.load(head)
+	valid := c.keys.load(head, maxResultBytes)
+	rest := func() io.Reader { return io.MultiReader(bytes.NewReader(in.Buffered()), from) }
+	if s.format == format1 {
+		size := head.UpTo(math.MaxInt)
+		s.data, err = io.ReadAll(rest())
+		valid = valid && len(s.data) == size
+	} else {
+		c.unreported = bytes.Clone(head.Bytes())
+		switch head.Uvarint() {
+		case stateExact:
+			s.stream = rest()
+		case stateCoded:
+			s.inventory = &exact.Inventory{Values: head.UpTo(math.MaxInt)}
+			for range head.Length() {
+				s.inventory.Fields = append(s.inventory.Fields, string(head.Bytes()))
+			}
+			s.data, err = io.ReadAll(rest())
+		default:
+			valid = false
 		}
-		s.data, err = io.ReadAll(rest)
-		return s, err
+		valid = valid && len(head.Buffered()) == 0
 	}
-	return s, errMalformed
+	if err = cmp.Or(in.Err(), head.Err(), err); err == nil && !valid {
+		err = errMalformed
+	}
+	return s, err
 }
 
 func (s encodedState) decode(c coder, state any) error {
@@ -126,28 +113,28 @@ func (p *program[S, C, R]) decodeState(encoded encodedState, writer int, state *
 	return nil
 }
 
-func (t *sessionTable[R]) load(r *reader) {
-	t.forgotten = r.uvarint()
-	for range r.upTo(maxSessions) {
-		id, s := r.uvarint(), &session[R]{lastSeq: r.uvarint()}
-		s.slots = make([]slotRecord[R], r.upTo(min(maxSlots, len(r.data)/2)))
+func (t *sessionTable[R]) load(r *exact.Input) {
+	t.forgotten = r.Uvarint()
+	for range r.UpTo(maxSessions) {
+		id, s := r.Uvarint(), &session[R]{lastSeq: r.Uvarint()}
+		s.slots = make([]slotRecord[R], r.UpTo(maxSlots))
 		for i := range s.slots {
-			s.slots[i].number, s.slots[i].outcome.stored = r.uvarint(), bytes.Clone(r.bytes())
+			s.slots[i].number, s.slots[i].outcome.stored = r.Uvarint(), bytes.Clone(r.Bytes())
 		}
 		t.byID[id] = s
 	}
 }
 
-func (t *keyTable) load(r *reader, maxBytes int) {
-	t.forgotten, t.elapsed, t.lastTime = r.uvarint(), r.uvarint(), int64(r.uvarint())
-	for range r.count(len(keyHash{})) {
+func (t *keyTable) load(r *exact.Input, maxBytes int) (valid bool) {
+	t.forgotten, t.elapsed, t.lastTime = r.Uvarint(), r.Uvarint(), int64(r.Uvarint())
+	for range r.Length() {
 		var k keyRecord
-		copy(k.key[:], r.next(len(k.key)))
-		k.digest, k.seq, k.added = r.fixed(), r.uvarint(), r.uvarint()
-		if _, twice := t.positions[k.key]; twice || r.failed {
-			r.fail()
-			return
+		copy(k.key[:], r.Take(len(k.key)))
+		k.digest, k.seq, k.added = r.Fixed(), r.Uvarint(), r.Uvarint()
+		if _, twice := t.positions[k.key]; twice || r.Err() != nil {
+			return false
 		}
-		t.add(k, bytes.Clone(r.bytes()), math.MaxInt, maxBytes)
+		t.add(k, bytes.Clone(r.Bytes()), math.MaxInt, maxBytes)
 	}
+	return true
 }

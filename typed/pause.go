@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -97,7 +98,7 @@ func (m *machine[S, C, R]) noteRejection(e *envelope, r *rejection) {
 	}
 	if disputed {
 		m.disputed.Store(&dispute{failure: f, awaitsReport: e.awaitsReport, err: m.notUnderstood("a command", e.program, r.err)})
-		m.reports.wake()
+		wait.Notify(m.reports.work)
 	}
 }
 
@@ -184,5 +185,5 @@ func (m *machine[S, C, R]) endPause() {
 	m.pause.held, m.pause.answers = nil, nil
 	m.disputed.Store(nil)
 	m.lastHeld.Store(nil)
-	m.reports.wake()
+	wait.Notify(m.reports.work)
 }

@@ -17,12 +17,9 @@ type rejection struct {
 	values []string // those errors that can be encoded, each after its valuePrefix
 }
 
-// valueMark is the prefix that tells the encoded value of an error from the error texts that are stored with it, for
-// a rejected command. muster 0.3.0 doesn't know the prefix, and reads the value as the text of another wrapped error.
-const valueMark = "\x00value "
-
-// valuePrefix returns the beginning of a stored error of type t.
-func valuePrefix(t reflect.Type) string { return valueMark + t.String() + "\x00" }
+// valuePrefix returns the prefix that tells the encoded value of an error of type t from the error texts that are
+// stored with it. muster 0.3.0 doesn't know the prefix, and reads the value as the text of another wrapped error.
+func valuePrefix(t reflect.Type) string { return "\x00value " + t.String() + "\x00" }
 
 // maxTexts limits the number of wrapped errors that a rejection records.
 const maxTexts = 16
@@ -81,15 +78,12 @@ func (r *rejection) store() []byte {
 // loadRejection decodes a stored error of the apply function, given the result of rejection.store without its first
 // byte.
 func loadRejection(data []byte) error {
-	r := reader{data: data}
-	copied := rejection{texts: []string{string(r.bytes())}}
-	for len(r.data) > 0 {
-		if text := string(r.bytes()); strings.HasPrefix(text, valueMark) {
-			copied.values = append(copied.values, text)
-		} else {
-			copied.texts = append(copied.texts, text)
-		}
+	r := exact.NewInput(data, nil)
+	copied := rejection{texts: []string{string(r.Bytes())}}
+	for len(r.Buffered()) > 0 {
+		copied.texts = append(copied.texts, string(r.Bytes()))
 	}
+	copied.values = copied.texts[1:] // As finds the values by their prefix
 	return &copied
 }
 

@@ -69,9 +69,8 @@ type Replica[S, C, R any] struct {
 	machine *machine[S, C, R]
 	adapted statemachine.Machine
 
-	node     atomic.Pointer[muster.Node]
 	versions versionCheck
-	attached chan struct{} // closed when node is set
+	attached chan struct{} // closed by Attach
 	caughtUp atomic.Bool   // the machine was up to date at some time
 
 	mu    sync.Mutex
@@ -115,6 +114,8 @@ func New[S, C, R any](apply func(*S, C, Info) (R, error), opt *Options) (*Replic
 	_, _ = rand.Read(id[:]) // never fails
 	m := &machine[S, C, R]{program: p, session: binary.BigEndian.Uint64(id[:]), contents: newContents[S, R]()}
 	m.failureHashes = rate.NewLimiter(failureHashRate, failureHashRate)
+	m.waiters.signals = map[string]*signal{}
+	m.format.checks.Interval = time.Second
 	m.reports.work = make(chan struct{}, 1)
 	var memory statemachine.Memory = m
 	if p.clone != nil {
@@ -154,25 +155,24 @@ func (r *Replica[S, C, R]) Attach(node *muster.Node) {
 	switch {
 	case node == nil:
 		panic("typed: Attach of a nil node")
-	case r.node.CompareAndSwap(nil, node):
-		r.machine.format.node.Store(node)
+	case r.machine.format.node.CompareAndSwap(nil, node):
 		close(r.attached)
 		go r.machine.sendReports(node)
-	case r.node.Load() != node:
+	case r.Node() != node:
 		panic("typed: Attach of a second node; each start of a node needs a new Replica")
 	}
 }
 
 // Node returns the replica's node, or nil before [Replica.Attach].
-func (r *Replica[S, C, R]) Node() *muster.Node { return r.node.Load() }
+func (r *Replica[S, C, R]) Node() *muster.Node { return r.machine.format.node.Load() }
 
 func (r *Replica[S, C, R]) waitForNode(ctx context.Context) (*muster.Node, error) {
-	if node := r.node.Load(); node != nil {
+	if node := r.Node(); node != nil {
 		return node, nil
 	}
 	select {
 	case <-r.attached:
-		return r.node.Load(), nil
+		return r.Node(), nil
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%w: Replica.Attach was not called: %w", muster.ErrNotMember, ctx.Err())
 	}

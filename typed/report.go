@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/typed/internal/exact"
 )
 
 // A member may fail on a command that a later version of the program has submitted: it can't decode the command,
@@ -58,10 +59,10 @@ func appendFailures(b []byte, failures []failure) []byte {
 	return b
 }
 
-// failures decodes descriptions of rejected commands up to the end of the data.
-func (r *reader) failures() (all []failure) {
-	for len(r.data) > 0 {
-		all = append(all, failure{r.uvarint(), r.uvarint(), r.uvarint()})
+// readFailures decodes descriptions of rejected commands up to the end of the data.
+func readFailures(r *exact.Input) (all []failure) {
+	for len(r.Buffered()) > 0 {
+		all = append(all, failure{r.Uvarint(), r.Uvarint(), r.Uvarint()})
 	}
 	return all
 }
@@ -73,8 +74,8 @@ func (r *report) envelope() *envelope {
 }
 
 func decodeReport(e *envelope) report {
-	in := reader{data: e.command}
-	return report{kind: e.kind, first: in.uvarint(), last: in.uvarint(), failures: in.failures()}
+	in := exact.NewInput(e.command, nil)
+	return report{kind: e.kind, first: in.Uvarint(), last: in.Uvarint(), failures: readFailures(&in)}
 }
 
 const (
@@ -139,17 +140,16 @@ func proposeOnce(ctx context.Context, node *muster.Node, e *envelope) error {
 
 // versionCheck finds out whether the cluster has a member with a lower application version than this one.
 type versionCheck struct {
-	checks   limiter
-	checking atomic.Bool
+	checking atomic.Bool  // a check is running, or has ended less than a second ago
 	lowest   atomic.Int64 // at the last check that has reached all members
 }
 
 // mayHaveOlder reports whether the last check found that a member may run an older application version, and begins the
 // next check if it is due. An outdated result costs time or makes an older member stop, but loses nothing.
 func (v *versionCheck) mayHaveOlder(node *muster.Node, own int) bool {
-	if v.checks.allow() && !v.checking.Swap(true) {
+	if !v.checking.Load() && !v.checking.Swap(true) {
 		go func() {
-			defer v.checking.Store(false)
+			defer time.AfterFunc(time.Second, func() { v.checking.Store(false) })
 			ctx, cancel := context.WithTimeout(context.Background(), maxTimeout)
 			defer cancel()
 			if lowest, err := node.SupportedVersion(ctx); err == nil {

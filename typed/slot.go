@@ -24,25 +24,21 @@ type slot struct {
 
 // takeSlot reserves a slot, which numbers the commands of one call of Submit at a time so that retries are
 // recognised. It prefers the free slot that was used last, so that few slots are in use.
-func (r *Replica[S, C, R]) takeSlot(ctx context.Context) (*slot, error) {
-	var pause retryPause
-	for {
-		var s *slot
+func (r *Replica[S, C, R]) takeSlot(ctx context.Context) (s *slot, err error) {
+	err = retry(ctx, func() error {
 		r.mu.Lock()
+		defer r.mu.Unlock()
 		if n := len(r.free); n > 0 {
 			s, r.free = r.free[n-1], r.free[:n-1]
 		} else if r.slots < maxSlots {
 			s = &slot{index: r.slots}
 			r.slots++
+		} else {
+			return muster.ErrOverloaded
 		}
-		r.mu.Unlock()
-		if s != nil {
-			return s, nil
-		}
-		if !pause.sleep(ctx) {
-			return nil, withContext(ctx, muster.ErrOverloaded)
-		}
-	}
+		return nil
+	})
+	return s, err
 }
 
 func (r *Replica[S, C, R]) releaseSlot(s *slot) {
@@ -74,23 +70,16 @@ func (s *slot) attempt(ctx context.Context, node *muster.Node, cmd []byte, timeo
 // Deriving a context is costly at high rates, so the next attempt reuses it if its caller has the same context. If the
 // timer fires late, it ends that attempt, which is then retried.
 func (s *slot) limit(ctx context.Context, timeout time.Duration) context.Context {
-	if s.timer == nil {
-		s.derive(ctx)
-		s.timer = time.AfterFunc(timeout, s.release)
+	canCompare := reflect.TypeOf(ctx).Kind() == reflect.Pointer || ctx == context.Background()
+	if s.timer != nil && s.timer.Reset(timeout) && canCompare && ctx == s.parent {
 		return s.limited
 	}
-	canCompare := reflect.TypeOf(ctx).Kind() == reflect.Pointer || ctx == context.Background()
-	if running := s.timer.Reset(timeout); !running || !canCompare || ctx != s.parent {
-		s.release()
-		s.derive(ctx)
-	}
-	return s.limited
-}
-
-func (s *slot) derive(ctx context.Context) {
 	limited, cancel := context.WithCancel(ctx)
 	s.limited, s.parent = limited, ctx
-	s.cancel.Store(cancel)
+	if previous := s.cancel.Swap(cancel); previous != nil {
+		previous.(context.CancelFunc)()
+	} else {
+		s.timer = time.AfterFunc(timeout, func() { s.cancel.Load().(context.CancelFunc)() })
+	}
+	return limited
 }
-
-func (s *slot) release() { s.cancel.Load().(context.CancelFunc)() }

@@ -64,7 +64,7 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 	result, err := m.result(o)
 	if e.awaitsReport || e.program > e.version && (errors.Is(err, ErrUnknownCommand) || errors.Is(err, ErrPanicked)) {
 		// If the report gets lost, older members reject the command. So only an accepted command has an unknown outcome.
-		if reportErr := m.reports.await(ctx, r.node.Load(), o.seq); reportErr != nil && !errors.Is(err, ErrRejected) {
+		if reportErr := m.reports.await(ctx, r.Node(), o.seq); reportErr != nil && !errors.Is(err, ErrRejected) {
 			return zero, unknownOutcome(ctx, reportErr)
 		}
 	}
@@ -93,7 +93,7 @@ func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, co
 	}
 	s.number++
 	e.program, e.session, e.slot, e.number = m.opt.AppVersion, m.session, s.index, s.number
-	e.awaitsReport = e.program > e.version && r.versions.mayHaveOlder(r.node.Load(), e.program)
+	e.awaitsReport = e.program > e.version && r.versions.mayHaveOlder(r.Node(), e.program)
 	if m.format.required.Load() {
 		return nil
 	}
@@ -103,7 +103,7 @@ func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, co
 // require makes the cluster require at least the application version needed, and returns the
 // version that it requires.
 func (r *Replica[S, C, R]) require(ctx context.Context, needed int) (int, error) {
-	node, own := r.node.Load(), r.machine.opt.AppVersion
+	node, own := r.Node(), r.machine.opt.AppVersion
 	required := node.RequiredVersion()
 	switch { // a command that needs a later version than this program's might stop all members
 	case needed > own:
@@ -143,7 +143,7 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (o
 			return o, nil
 		}
 	}
-	node, timeout, refusals, unknown := r.node.Load(), firstTimeout, 0, false
+	node, timeout, refusals, unknown := r.Node(), firstTimeout, 0, false
 	var pause retryPause
 	for {
 		e.time = unixNano(node.CommandTime(ctx))
@@ -210,15 +210,11 @@ func isTemporary(err error) bool {
 // retry calls request until it succeeds, fails for good, or ctx ends.
 func retry(ctx context.Context, request func() error) error {
 	var pause retryPause
-	for {
-		err := request()
-		if err == nil {
-			return nil
-		}
-		if !isTemporary(err) || !pause.sleep(ctx) {
-			return withContext(ctx, err)
-		}
+	err := request()
+	for err != nil && isTemporary(err) && pause.sleep(ctx) {
+		err = request()
 	}
+	return withContext(ctx, err)
 }
 
 const minPause, maxPause = 4 * time.Millisecond, 256 * time.Millisecond
@@ -233,9 +229,9 @@ func (p *retryPause) sleep(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// withContext returns an error that matches err, and the error of ctx if ctx has ended.
+// withContext returns an error that matches err, and the error of ctx if ctx has ended. It returns nil for nil.
 func withContext(ctx context.Context, err error) error {
-	if ctx.Err() == nil || errors.Is(err, ctx.Err()) {
+	if err == nil || ctx.Err() == nil || errors.Is(err, ctx.Err()) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", err, ctx.Err())

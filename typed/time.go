@@ -14,12 +14,13 @@ import (
 // ResetTime makes the cluster require [Feature], and returns [muster.ErrRefused] if a member prevents that. After
 // any error it may be called again.
 func (r *Replica[S, C, R]) ResetTime(ctx context.Context) error {
-	if err := r.catchUp(ctx); err != nil {
-		return err
-	}
-	node := r.node.Load()
 	pause := retryPause{last: maxPause}
-	for isAhead(r.machine.time.Load(), unixNano(node.CommandTime(ctx))) {
+	for {
+		err := r.catchUp(ctx)
+		node := r.Node()
+		if err != nil || !isAhead(r.machine.time.Load(), unixNano(node.CommandTime(ctx))) {
+			return err
+		}
 		if err := r.machine.format.require(ctx); err != nil {
 			return fmt.Errorf("reset the time: %w", err)
 		}
@@ -27,11 +28,7 @@ func (r *Replica[S, C, R]) ResetTime(ctx context.Context) error {
 		if err := proposeOnce(ctx, node, &e); err != nil && (!isTemporary(err) || !pause.sleep(ctx)) {
 			return withContext(ctx, fmt.Errorf("reset the time: %w", err))
 		}
-		if err := r.catchUp(ctx); err != nil {
-			return err
-		}
 	}
-	return nil
 }
 
 func isAhead(replicated, now int64) bool { return replicated-int64(time.Minute) > now }

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/typed/internal/exact"
 )
 
 const (
@@ -31,13 +33,6 @@ type reports struct {
 	unreported []uint64                 // the commands that older members may still dismiss, in ascending order
 }
 
-func (r *reports) wake() {
-	select {
-	case r.work <- struct{}{}:
-	default:
-	}
-}
-
 // save encodes for a snapshot the commands whose outcomes are not yet reported to older members: their count, their
 // sequence numbers, and the failures since the first. Without them, a member that has loaded the snapshot would not
 // notice if older members, for lack of a report, reject a command that it has accepted.
@@ -55,13 +50,13 @@ func (r *reports) save() []byte {
 func (r *reports) load(seq uint64, saved []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	in := reader{data: saved}
+	in := exact.NewInput(saved, nil)
 	r.after, r.unreported = seq, nil
-	for range in.count(1) {
-		r.unreported = append(r.unreported, in.uvarint())
+	for range in.Length() {
+		r.unreported = append(r.unreported, in.Uvarint())
 		r.after = r.unreported[0] - 1
 	}
-	r.failures = in.failures()
+	r.failures = readFailures(&in)
 	r.finish(0, r.after)
 }
 
@@ -136,7 +131,7 @@ func (r *reports) want(seq uint64) <-chan struct{} {
 			r.wanted = map[uint64]chan struct{}{}
 		}
 		r.wanted[seq] = make(chan struct{})
-		r.wake()
+		wait.Notify(r.work)
 	}
 	return r.wanted[seq]
 }

@@ -1,12 +1,12 @@
 package typed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"reflect"
 	"sync"
-	"sync/atomic"
 
 	"github.com/musterhq/muster"
 )
@@ -17,7 +17,7 @@ import (
 //
 // Each command wakes each call of Wait. For many calls at once, such as long polls, use [Replica.WaitFor].
 func (r *Replica[S, C, R]) Wait(ctx context.Context, done func(state *S) bool) error {
-	return r.wait(ctx, subject{all: true}, done)
+	return r.wait(ctx, anyCommand, done)
 }
 
 // WaitFor is like [Replica.Wait], but only the commands about a topic wake it, so it costs the other commands
@@ -33,13 +33,13 @@ func (r *Replica[S, C, R]) WaitFor(ctx context.Context, topic string, done func(
 		return fmt.Errorf("%w: WaitFor needs the method Topics(%v, %v) []string of *%v",
 			muster.ErrConfig, reflect.TypeFor[C](), reflect.TypeFor[R](), reflect.TypeFor[S]())
 	}
-	return r.wait(ctx, subject{topic: topic}, done)
+	return r.wait(ctx, topic, done)
 }
 
 // topical is a state with the method Topics, which [Replica.WaitFor] needs.
 type topical[C, R any] interface{ Topics(C, R) []string }
 
-func (r *Replica[S, C, R]) wait(ctx context.Context, about subject, done func(*S) bool) error {
+func (r *Replica[S, C, R]) wait(ctx context.Context, topic string, done func(*S) bool) error {
 	node, err := r.waitForNode(ctx)
 	if err == nil && node.Status().Self.IsWitness() {
 		return muster.ErrWitness
@@ -48,20 +48,17 @@ func (r *Replica[S, C, R]) wait(ctx context.Context, about subject, done func(*S
 		var s *signal
 		r.ReadStale(func(state *S) {
 			if !done(state) {
-				s = waiters.add(about) // before the next command can be applied
+				s = waiters.add(topic) // before the next command can be applied
 			}
 		})
 		if s == nil {
 			return nil
 		}
 		if err = receive(ctx, node, s.changed); err != nil {
-			waiters.remove(about, s)
+			waiters.remove(topic, s)
 		}
 	}
-	if err != nil {
-		return err
-	}
-	return ctx.Err()
+	return cmp.Or(err, ctx.Err())
 }
 
 // receive waits for c. It returns an error if ctx ends or the node stops first.
@@ -78,7 +75,7 @@ func receive[T any](ctx context.Context, node *muster.Node, c <-chan T) error {
 
 // wakeWaiters wakes the callers that wait for m.command, which has been applied. The caller holds mu.
 func (m *machine[S, C, R]) wakeWaiters(result R, rejected *rejection) {
-	if m.waiters.count.Load() == 0 {
+	if !m.waiters.wake(anyCommand) {
 		return
 	}
 	defer func() {
@@ -87,24 +84,20 @@ func (m *machine[S, C, R]) wakeWaiters(result R, rejected *rejection) {
 			m.waiters.wakeAll()
 		}
 	}()
-	m.waiters.wake(subject{all: true})
 	if rejected != nil && rejected.cause == causePanic {
 		m.waiters.wakeAll()
 	}
-	if state, ok := any(m.contents.state).(topical[C, R]); ok && rejected == nil && m.waiters.count.Load() > 0 {
+	if state, ok := any(m.contents.state).(topical[C, R]); ok && rejected == nil {
 		for _, topic := range state.Topics(m.command, result) {
-			m.waiters.wake(subject{topic: topic})
+			m.waiters.wake(topic)
 		}
 	}
 }
 
-// subject is what a caller waits for: all commands, or those about a topic.
-type subject struct {
-	all   bool
-	topic string
-}
+// anyCommand is the topic of Wait. If a program used it too, its callers would only be woken more often.
+const anyCommand = "\x00any command"
 
-// signal wakes the callers that wait for the same thing: any command (Wait), or a command about one topic (WaitFor).
+// signal wakes the callers that wait for the same topic.
 type signal struct {
 	changed chan struct{}
 	callers int
@@ -113,53 +106,46 @@ type signal struct {
 // waiters holds the calls of Wait and WaitFor.
 type waiters struct {
 	mu      sync.Mutex
-	signals map[subject]*signal
-	count   atomic.Int64 // len(signals)
+	signals map[string]*signal
 }
 
-func (w *waiters) unlock() {
-	w.count.Store(int64(len(w.signals)))
-	w.mu.Unlock()
-}
-
-func (w *waiters) add(about subject) *signal {
+func (w *waiters) add(topic string) *signal {
 	w.mu.Lock()
-	defer w.unlock()
-	s := w.signals[about]
+	defer w.mu.Unlock()
+	s := w.signals[topic]
 	if s == nil {
-		if w.signals == nil {
-			w.signals = map[subject]*signal{}
-		}
 		s = &signal{changed: make(chan struct{})}
-		w.signals[about] = s
+		w.signals[topic] = s
 	}
 	s.callers++
 	return s
 }
 
 // remove removes a caller that has stopped waiting.
-func (w *waiters) remove(about subject, s *signal) {
+func (w *waiters) remove(topic string, s *signal) {
 	w.mu.Lock()
-	defer w.unlock()
-	if s.callers--; s.callers == 0 && w.signals[about] == s {
-		delete(w.signals, about)
+	defer w.mu.Unlock()
+	if s.callers--; s.callers == 0 && w.signals[topic] == s {
+		delete(w.signals, topic)
 	}
 }
 
-func (w *waiters) wake(about subject) {
+// wake wakes the callers that wait for a topic, and reports whether others still wait.
+func (w *waiters) wake(topic string) bool {
 	w.mu.Lock()
-	defer w.unlock()
-	if s := w.signals[about]; s != nil {
+	defer w.mu.Unlock()
+	if s := w.signals[topic]; s != nil {
 		close(s.changed)
-		delete(w.signals, about)
+		delete(w.signals, topic)
 	}
+	return len(w.signals) > 0
 }
 
 func (w *waiters) wakeAll() {
 	w.mu.Lock()
-	defer w.unlock()
+	defer w.mu.Unlock()
 	for _, s := range w.signals {
 		close(s.changed)
 	}
-	w.signals = nil
+	w.signals = map[string]*signal{}
 }

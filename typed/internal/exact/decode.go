@@ -28,7 +28,7 @@ const (
 
 // Decode reads r to its end, and decodes the data into target.
 func Decode(r io.Reader, target any, s Strictness) error {
-	d := decoder{input: input{r: r}, strictness: s}
+	d := decoder{Input: Input{r: r}, strictness: s}
 	return d.whole(target)
 }
 
@@ -45,7 +45,7 @@ func Unmarshal(data []byte, target any, s Strictness) error {
 var decoders = sync.Pool{New: func() any { return new(decoder) }}
 
 type decoder struct {
-	input
+	Input
 	strictness Strictness
 	depth      int
 	spare      int64           // unused bytes minus used bytes of the slices so far
@@ -114,7 +114,7 @@ func (d *decoder) value(tag byte, t *typeInfo, v reflect.Value) error {
 		return d.plain(d.tag(), t, v)
 	case tag == tagTime && t.typ == timeType:
 		var err error
-		*v.Addr().Interface().(*time.Time), err = parseTime(d.bytes())
+		*v.Addr().Interface().(*time.Time), err = parseTime(d.Bytes())
 		return err
 	case t.methods != nil || tag >= tagTime && tag != tagSpare:
 		return d.withMethods(tag, t, v)
@@ -143,7 +143,7 @@ func (d *decoder) bind(v reflect.Value) {
 var errSharedTypeChanged = errors.New("the value is shared with another field, which was dropped or has another type now")
 
 func (d *decoder) reference(t *typeInfo, v reflect.Value) error {
-	n := d.uvarint()
+	n := d.Uvarint()
 	shared := reflect.ValueOf(d.root)
 	if n > uint64(len(d.shared)) {
 		return errMalformed
@@ -167,7 +167,7 @@ func (d *decoder) part(t *typeInfo, v reflect.Value) error {
 	if err := d.next(slice, whole); err != nil {
 		return err
 	}
-	offset, length, capacity, total := d.uvarint(), d.uvarint(), d.uvarint(), uint64(whole.Len())
+	offset, length, capacity, total := d.Uvarint(), d.Uvarint(), d.Uvarint(), uint64(whole.Len())
 	switch {
 	case offset >= total || length > total-offset || length > capacity:
 		return errMalformed
@@ -185,23 +185,23 @@ func (d *decoder) part(t *typeInfo, v reflect.Value) error {
 func (d *decoder) plain(tag byte, t *typeInfo, v reflect.Value) error {
 	var spare uint64
 	if tag == tagSpare {
-		spare, tag = d.uvarint(), d.tag()
+		spare, tag = d.Uvarint(), d.tag()
 	}
 	switch {
 	case tag == tagStruct && t.kind == reflect.Struct:
 		return d.fields(t, v)
 	case tag == tagString && t.kind == reflect.String:
-		v.SetString(string(d.bytes()))
+		v.SetString(string(d.Bytes()))
 	case tag == tagUint || tag == tagNegative:
-		return setInteger(v, d.uvarint(), tag == tagNegative)
+		return setInteger(v, d.Uvarint(), tag == tagNegative)
 	case tag == tagFloat:
-		return setFloat(v, d.float())
+		return setFloat(v, math.Float64frombits(d.Fixed()))
 	case (tag == tagFalse || tag == tagTrue) && t.kind == reflect.Bool:
 		v.SetBool(tag == tagTrue)
 	case tag == tagNil:
 		v.SetZero()
 	case tag == tagBytes && t.isBytes && t.kind == reflect.Slice:
-		data := d.bytes()
+		data := d.Bytes()
 		copied := make([]byte, len(data), d.capacity(t, len(data), spare))
 		copy(copied, data)
 		v.SetBytes(copied)
@@ -268,7 +268,7 @@ func (d *decoder) capacity(t *typeInfo, n int, spare uint64) int {
 }
 
 func (d *decoder) elements(tag byte, t *typeInfo, v reflect.Value, spare uint64) error {
-	n := d.length()
+	n := d.Length()
 	if t.kind == reflect.Slice {
 		if !d.keeps(v, n) {
 			v.Set(reflect.MakeSlice(t.typ, n, d.capacity(t, n, spare)))
@@ -278,13 +278,13 @@ func (d *decoder) elements(tag byte, t *typeInfo, v reflect.Value, spare uint64)
 		return doesNotFit(t.typ)
 	}
 	if tag == tagBytes && t.isBytes {
-		copy(v.Bytes(), d.take(n))
+		copy(v.Bytes(), d.Take(n))
 		return nil
 	}
 	for i := range n {
 		var err error
 		if tag == tagBytes {
-			err = setInteger(v.Index(i), uint64(d.take(1)[0]), false)
+			err = setInteger(v.Index(i), uint64(d.Take(1)[0]), false)
 		} else {
 			err = d.next(t.elem, v.Index(i))
 		}
@@ -298,7 +298,7 @@ func (d *decoder) elements(tag byte, t *typeInfo, v reflect.Value, spare uint64)
 var errKeysMerged = errors.New("different keys of the map decode to the same key")
 
 func (d *decoder) entries(t *typeInfo, v reflect.Value) error {
-	n := d.length()
+	n := d.Length()
 	if !d.keeps(v, n) {
 		v.Set(reflect.MakeMapWithSize(t.typ, n))
 	}
@@ -338,48 +338,35 @@ func (d *decoder) key(t *typeInfo, v reflect.Value) error {
 
 func (d *decoder) fields(t *typeInfo, v reflect.Value) error {
 	for rest := t.encoded; ; {
-		name := d.bytes()
+		name := d.Bytes()
 		if len(name) == 0 {
 			return nil
 		}
 		for len(rest) > 0 && rest[0].name != string(name) { // the order is usually that of the type
 			rest = rest[1:]
 		}
-		var err error
+		var f *field
 		if len(rest) > 0 {
-			err, rest = d.field(rest[0], v), rest[1:]
+			f, rest = rest[0], rest[1:]
 		} else {
-			err, rest = d.otherField(t, string(name), v), t.encoded
+			f, rest = t.fieldNamed(string(name)), t.encoded
+			// A name that differs in case must not overwrite a field that has its data already.
+			if name := string(name); f == nil || f.name != name && !isEmpty(f.of(v)) {
+				if hasData, err := d.skip(d.tag()); err != nil || hasData && d.strictness != IgnoreUnknown {
+					return inField(name, cmp.Or(err, ErrUnknownField))
+				}
+				continue
+			}
 		}
-		if err != nil {
-			return err
+		if err := d.next(f.typeInfo, f.of(v)); err != nil {
+			return inField(f.name, err)
 		}
 	}
-}
-
-func (d *decoder) field(f *field, parent reflect.Value) error {
-	if err := d.next(f.typeInfo, f.of(parent)); err != nil {
-		return inField(f.name, err)
-	}
-	return nil
-}
-
-// otherField decodes a struct field that is out of order, whose name differs in case, or that the destination type
-// lacks.
-func (d *decoder) otherField(t *typeInfo, name string, parent reflect.Value) error {
-	if f := t.fieldNamed(name); f != nil && (f.name == name || isEmpty(f.of(parent))) {
-		return d.field(f, parent)
-	}
-	hasData, err := d.skip(d.tag())
-	if err == nil && hasData && d.strictness != IgnoreUnknown {
-		return inField(name, ErrUnknownField)
-	}
-	return err
 }
 
 // skip reads and discards an encoded value, and reports whether it holds any data.
 func (d *decoder) skip(tag byte) (hasData bool, err error) {
-	c := jsonConverter{decoder: d, discard: true}
+	c := jsonConverter{decoder: d, w: io.Discard}
 	err = c.value(tag, nil)
 	return c.hasData, err
 }

@@ -11,19 +11,28 @@ import (
 
 var errMalformed = errors.New("the encoded value is malformed")
 
-// input reads encoded data from memory or from a stream. After an error it returns zero values.
-type input struct {
+// Input reads encoded data from memory or from a stream. After an error it returns zero values.
+type Input struct {
 	data []byte    // not read yet
 	r    io.Reader // has what follows data; may be nil
 	buf  []byte    // the memory of data, if r is set
 	err  error
 }
 
-func (in *input) fail(err error) { in.data, in.r, in.err = nil, nil, cmp.Or(in.err, err) }
+// NewInput returns an Input that reads data, and then r unless r is nil.
+func NewInput(data []byte, r io.Reader) Input { return Input{data: data, r: r} }
+
+// Err returns the first error.
+func (in *Input) Err() error { return in.err }
+
+// Buffered returns the bytes in memory that are not read yet.
+func (in *Input) Buffered() []byte { return in.data }
+
+func (in *Input) fail(err error) { in.data, in.r, in.err = nil, nil, cmp.Or(in.err, err) }
 
 // has reports whether n more bytes exist, and reads them into data. The buffer grows only as data arrives,
 // so a wrong length allocates little.
-func (in *input) has(n int) bool {
+func (in *Input) has(n int) bool {
 	if len(in.data) >= n || in.r == nil {
 		return len(in.data) >= n
 	}
@@ -44,8 +53,8 @@ func (in *input) has(n int) bool {
 	return len(b) >= n
 }
 
-// take returns n bytes, which are valid until the next read.
-func (in *input) take(n int) []byte {
+// Take returns n bytes, which are valid until the next read.
+func (in *Input) Take(n int) []byte {
 	if len(in.data) < n && !in.has(n) {
 		in.fail(errMalformed)
 		return nil
@@ -55,14 +64,15 @@ func (in *input) take(n int) []byte {
 	return b
 }
 
-func (in *input) tag() byte {
-	if b := in.take(1); b != nil {
+func (in *Input) tag() byte {
+	if b := in.Take(1); b != nil {
 		return b[0]
 	}
 	return tagNil
 }
 
-func (in *input) uvarint() uint64 {
+// Uvarint reads a number.
+func (in *Input) Uvarint() uint64 {
 	if b := in.data; len(b) > 0 && b[0] < 0x80 {
 		in.data = b[1:]
 		return uint64(b[0])
@@ -77,21 +87,33 @@ func (in *input) uvarint() uint64 {
 	return x
 }
 
-// length reads the number of the items that follow, each of which has at least one byte.
-func (in *input) length() int {
-	n := in.uvarint()
-	if n > math.MaxInt || !in.has(int(n)) {
-		in.fail(errMalformed)
-		return 0
+// UpTo reads a number that must not exceed limit.
+func (in *Input) UpTo(limit int) int {
+	if n := in.Uvarint(); n <= uint64(limit) {
+		return int(n)
 	}
-	return int(n)
+	in.fail(errMalformed)
+	return 0
 }
 
-func (in *input) bytes() []byte { return in.take(in.length()) }
+// Length reads the number of the items that follow, each of which has at least one byte.
+func (in *Input) Length() int {
+	if n := in.Uvarint(); n <= math.MaxInt && in.has(int(n)) {
+		return int(n)
+	}
+	in.fail(errMalformed)
+	return 0
+}
 
-func (in *input) float() float64 {
-	if b := in.take(8); b != nil {
-		return math.Float64frombits(binary.BigEndian.Uint64(b))
+// Bytes reads a length and that many bytes, which are valid until the next read.
+func (in *Input) Bytes() []byte { return in.Take(in.Length()) }
+
+func (in *Input) bytes() []byte { return in.Bytes() }
+
+// Fixed reads a big-endian number of 8 bytes.
+func (in *Input) Fixed() uint64 {
+	if b := in.Take(8); b != nil {
+		return binary.BigEndian.Uint64(b)
 	}
 	return 0
 }

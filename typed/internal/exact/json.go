@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"maps"
 	"reflect"
 	"regexp"
@@ -78,14 +79,9 @@ func (c jsonCheck) member(t *typeInfo, keys map[any]bool) error {
 	name, _ := token.(string)
 	if t.kind == reflect.Struct {
 		if f := t.jsonField(name, nil); f != nil {
-			err = c.value(f.typeInfo)
-		} else {
-			err = c.unknown(ErrUnknownField)
+			return inField(name, c.value(f.typeInfo))
 		}
-		if err != nil {
-			return inField(name, err)
-		}
-		return nil
+		return inField(name, c.unknown(ErrUnknownField))
 	}
 	if c.strictness != TrustMethods && slices.Contains(t.key.methods, textMethod) {
 		key := t.key.zero()
@@ -94,10 +90,7 @@ func (c jsonCheck) member(t *typeInfo, keys map[any]bool) error {
 		}
 		keys[key.Interface()] = true
 	}
-	if err := c.value(t.elem); err != nil {
-		return inMap(err)
-	}
-	return nil
+	return inMap(c.value(t.elem))
 }
 
 // jsonField is like fieldNamed, but also looks into the embedded types that only package json inlines.
@@ -128,16 +121,13 @@ func (c jsonCheck) unknown(lost error) error {
 
 // leaf checks that decoding has lost no data of a JSON scalar, or of a value with its own unmarshaling method.
 func (c jsonCheck) leaf(t *typeInfo, raw []byte) error {
-	if c.strictness == TrustMethods || t.dropped {
+	isFloat := t.kind == reflect.Float32 || t.kind == reflect.Float64
+	switch {
+	case c.strictness == TrustMethods || t.dropped:
 		return nil
-	}
-	if t.methods == nil {
-		if (t.kind == reflect.Float32 || t.kind == reflect.Float64) && isRounded(string(raw), t.typ.Bits()) {
-			return doesNotFit(t.typ)
-		}
-		return nil
-	}
-	if raw[0] != '{' && raw[0] != '[' {
+	case t.methods == nil && isFloat && isRounded(string(raw), t.typ.Bits()):
+		return doesNotFit(t.typ)
+	case t.methods == nil || raw[0] != '{' && raw[0] != '[':
 		return nil
 	}
 	whole, err := decodeWithMaps(t, raw)
@@ -150,8 +140,11 @@ func (c jsonCheck) leaf(t *typeInfo, raw []byte) error {
 	}
 	// A JSON field that is missing after decoding and encoding again need not be lost: the type's unmarshaling method
 	// may have moved its data to a new field. The field is lost if decoding gives the same value without it.
-	before, missing := parseJSON(raw), missingFields{}
+	before, missing := parseJSON(raw), map[string]missingField{}
 	c.findMissing(missing, t, "", before, parseJSON(again))
+	if len(missing) > max(16, (64<<20)/len(raw)) { // each name costs a pass over the document
+		return errors.New("UnmarshalJSON renames or drops too many fields or keys to check that it loses none")
+	}
 	for _, name := range slices.Sorted(maps.Keys(missing)) {
 		without, err := decodeWithMaps(t, missing[name].without(before, name))
 		if err != nil {
@@ -191,19 +184,14 @@ func isRounded(number string, bits int) bool {
 	return written != strconv.FormatFloat(exact, 'f', -1, 64)
 }
 
-// missingFields holds, by name, the fields of one JSON document that another document lacks.
-type missingFields map[string]*missingField
-
-// maxMissing limits the names in missingFields. Each costs a pass over the document, and they may be keys of a map.
-const maxMissing = 16
-
+// missingField is a field of one JSON document that another document lacks.
 type missingField struct {
 	path    string           // of one occurrence
 	objects []map[string]any // all that have the field
 }
 
 // without returns the encoding of the JSON document without this field.
-func (f *missingField) without(document any, name string) []byte {
+func (f missingField) without(document any, name string) []byte {
 	for _, object := range f.objects {
 		defer func(value any) { object[name] = value }(object[name])
 		delete(object, name)
@@ -214,7 +202,7 @@ func (f *missingField) without(document any, name string) []byte {
 
 // findMissing adds the fields of before that are not empty, and that after lacks. t is the type of the documents
 // if it is known, and otherwise nil.
-func (c jsonCheck) findMissing(missing missingFields, t *typeInfo, path string, before, after any) {
+func (c jsonCheck) findMissing(missing map[string]missingField, t *typeInfo, path string, before, after any) {
 	t = t.target()
 	switch before := before.(type) {
 	case map[string]any:
@@ -228,11 +216,8 @@ func (c jsonCheck) findMissing(missing missingFields, t *typeInfo, path string, 
 			case inner != nil && inner.dropped:
 			case isKept:
 				c.findMissing(missing, inner, path+step, value, kept[name])
-			case !c.hasData(value):
-			case missing[name] != nil:
-				missing[name].objects = append(missing[name].objects, before)
-			case len(missing) < maxMissing:
-				missing[name] = &missingField{path + step, []map[string]any{before}}
+			case c.hasData(value):
+				missing[name] = missingField{path + step, append(missing[name].objects, before)}
 			}
 		}
 	case []any:

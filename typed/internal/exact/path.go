@@ -30,8 +30,11 @@ func (e *pathError) Error() string {
 	return strings.TrimPrefix(strings.Join(steps, ""), ".") + ": " + e.err.Error()
 }
 
-// within prepends a field name or an index to the path in err, which must not be nil.
+// within prepends a field name or an index to the path in err. It returns nil for nil.
 func within(step string, err error) error {
+	if err == nil {
+		return nil
+	}
 	e, ok := err.(*pathError) //nolint:errorlint // the path of a wrapped error belongs to another value
 	if !ok {
 		e = &pathError{err: err}

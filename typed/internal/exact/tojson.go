@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"math"
 	"reflect"
 	"slices"
 	"strings"
@@ -13,47 +15,68 @@ import (
 	"unicode/utf8"
 )
 
-// jsonConverter reads an encoded value, and converts it to JSON or discards it.
+// Print reads an encoded value from r, and writes it to w as JSON. A value that JSON can't represent becomes a string,
+// or an object whose keys begin with "$".
+func Print(w io.Writer, r io.Reader) error {
+	c := jsonConverter{decoder: &decoder{Input: Input{r: r}}, w: w}
+	if err := cmp.Or(c.value(c.tag(), nil), c.err); err != nil || c.has(1) {
+		return cmp.Or(err, errMalformed)
+	}
+	_, err := w.Write(c.out)
+	return err
+}
+
+// jsonConverter reads an encoded value, and converts it to JSON.
 type jsonConverter struct {
 	*decoder
-	discard bool
+	w       io.Writer // nil: all JSON stays in out to be decoded, and a value that JSON would change is an error
 	out     []byte
+	keys    int  // the number of unfinished map keys in out
 	hasData bool // the value is not empty
 }
 
-func (c *jsonConverter) write(s string) {
-	if !c.discard {
-		c.out = append(c.out, s...)
-	}
-}
+func (c *jsonConverter) write(s string) { c.out = append(c.out, s...) }
 
-// scalar converts a value that package json can encode.
+// scalar converts a value that has no parts.
 func (c *jsonConverter) scalar(v any) error {
-	c.hasData = c.hasData || !isEmpty(reflect.ValueOf(v))
-	if c.discard {
+	if c.hasData = c.hasData || !isEmpty(reflect.ValueOf(v)); c.w == io.Discard {
 		return nil
 	}
 	if s, ok := v.(string); ok && !utf8.ValidString(s) {
-		return ErrInvalidUTF8
+		return c.substitute(ErrInvalidUTF8, map[string][]byte{"$base64": []byte(s)})
 	}
 	data, err := json.Marshal(v)
+	if err != nil {
+		return c.substitute(err, fmt.Sprint(v)) // NaN, an infinity, or a time after the year 9999
+	}
 	c.out = append(c.out, data...)
-	return err
+	return nil
 }
 
-// unconvertible returns err, the error for a value that JSON can't represent, unless the value is being discarded
-// anyway.
-func (c *jsonConverter) unconvertible(err error) error {
-	if c.hasData = true; c.discard {
-		return nil
+// substitute prints v in place of a value that JSON can't represent. If the JSON is to be decoded, it returns err.
+func (c *jsonConverter) substitute(err error, v any) error {
+	if c.w == nil {
+		return err
 	}
-	return err
+	return c.scalar(v)
+}
+
+// after writes a prefix, and converts the next value.
+func (c *jsonConverter) after(prefix string, t *typeInfo) error {
+	c.write(prefix)
+	return c.value(c.tag(), t)
 }
 
 // value converts the next value to the JSON that package json expects for t, which is nil if it is not known.
 func (c *jsonConverter) value(tag byte, t *typeInfo) error {
 	t = t.target()
-	if c.err != nil || c.depth >= 3*maxDepth {
+	if c.w != nil && c.keys == 0 && len(c.out) >= bufferBytes {
+		if _, err := c.w.Write(c.out); err != nil {
+			return err
+		}
+		c.out = c.out[:0]
+	}
+	if c.err != nil || c.depth >= 3*maxDepth || c.keys > 8 { // each key within a key doubles the backslashes
 		return cmp.Or(c.err, errTooDeep)
 	}
 	c.depth++
@@ -65,56 +88,69 @@ func (c *jsonConverter) value(tag byte, t *typeInfo) error {
 	case tagFalse, tagTrue:
 		return c.scalar(tag == tagTrue)
 	case tagUint:
-		return c.scalar(c.uvarint())
+		return c.scalar(c.Uvarint())
 	case tagNegative:
-		return c.scalar(^int64(c.uvarint()))
+		return c.scalar(^int64(c.Uvarint()))
 	case tagFloat:
-		return c.scalar(c.float())
+		return c.scalar(math.Float64frombits(c.Fixed()))
 	case tagString, tagText:
-		return c.scalar(string(c.bytes()))
+		return c.scalar(string(c.Bytes()))
 	case tagBytes:
-		data := c.bytes()
+		data := c.Bytes()
 		if t.kind != reflect.Array || t.methods != nil {
 			return c.scalar(data)
 		}
 		c.write(strings.ReplaceAll(fmt.Sprint(data), " ", ",")) // only slices are in base64
 		return nil
 	case tagTime:
-		at, err := parseTime(c.bytes())
-		if at.Location() != time.Local && !isFixed(at) {
-			return c.unconvertible(errors.New("the type now decodes this time as JSON, which would lose its time zone"))
+		at, err := parseTime(c.Bytes())
+		if at.Location() != time.Local && !isFixed(at) || err != nil && !errors.Is(err, errMalformed) {
+			text := fmt.Sprintf("%s[%v]", at.Format(time.RFC3339Nano), at.Location())
+			return c.substitute(errors.New("the type now decodes this time as JSON, which would lose its time zone"), text)
 		}
 		return cmp.Or(err, c.scalar(at))
 	case tagJSON:
-		data := string(c.bytes())
-		c.hasData = c.hasData || !slices.Contains([]string{"", "null", "{}", "[]"}, data)
-		c.write(data)
+		data := c.Bytes()
+		if c.w != nil && c.w != io.Discard && (!json.Valid(data) || !utf8.Valid(data)) {
+			return c.scalar(map[string][]byte{"$base64": data})
+		}
+		c.hasData = c.hasData || !slices.Contains([]string{"", "null", "{}", "[]"}, string(data))
+		c.out = append(c.out, data...)
 		return nil
 	case tagBinary, tagGob:
-		c.bytes()
-		return c.unconvertible(errors.New("the data needs the method UnmarshalBinary or GobDecode of its earlier type"))
+		err := errors.New("the data needs the method UnmarshalBinary or GobDecode of its earlier type")
+		return c.substitute(err, map[string][]byte{"$base64": c.Bytes()})
 	case tagReference:
-		c.uvarint()
-		return c.unconvertible(errSharedTypeChanged)
+		return c.substitute(errSharedTypeChanged, map[string]uint64{"$ref": c.Uvarint()})
 	case tagPart:
-		err := c.value(c.tag(), nil)
-		_, _, _ = c.uvarint(), c.uvarint(), c.uvarint()
-		return cmp.Or(err, c.unconvertible(errSharedTypeChanged))
+		defer c.write("}")
+		err := c.after(`{"$of":`, nil)
+		c.write(`,"$part":`)
+		part := map[string]uint64{"offset": c.Uvarint(), "length": c.Uvarint(), "capacity": c.Uvarint()}
+		return cmp.Or(err, c.substitute(errSharedTypeChanged, part))
 	case tagPatched:
-		err := cmp.Or(c.value(c.tag(), nil), c.value(c.tag(), nil))
-		return cmp.Or(err, c.unconvertible(errors.New("the type now decodes this value as JSON, which would change it")))
-	case tagList, tagMap:
-		return c.items(tag == tagMap, t.elem)
+		if c.hasData = true; c.w == nil {
+			return errors.New("the type now decodes this value as JSON, which would change it")
+		}
+		defer c.write("}")
+		return cmp.Or(c.after(`{"$marshaled":`, nil), c.after(`,"$fields":`, nil))
+	case tagList:
+		return c.items("[", "]", func() error { return c.value(c.tag(), t.elem) })
+	case tagMap:
+		return c.items("{", "}", func() error { return cmp.Or(c.mapKey(), c.after(":", t.elem)) })
 	case tagStruct:
 		return c.fields(t)
 	case tagEmpty:
 		defer func(before bool) { c.hasData = before }(c.hasData)
 	case tagShared:
-		c.shared = append(c.shared, reflect.Value{})
+		if c.shared = append(c.shared, reflect.Value{}); c.w != nil {
+			defer c.write("}")
+			c.out = fmt.Appendf(c.out, `{"$id":%d,"$value":`, len(c.shared))
+		}
 	case tagPointer:
 		c.hasData = true // a pointer to an empty struct often selects the kind of a command
 	case tagSpare:
-		c.uvarint()
+		c.Uvarint()
 	case tagPlain:
 	default:
 		return errMalformed
@@ -122,37 +158,33 @@ func (c *jsonConverter) value(tag byte, t *typeInfo) error {
 	return c.value(c.tag(), t)
 }
 
-// items converts an encoded list or map to JSON.
-func (c *jsonConverter) items(isMap bool, elem *typeInfo) error {
-	brackets := "[]"
-	if isMap {
-		brackets = "{}"
-	}
-	c.write(brackets[:1])
-	for i := range c.length() {
+// items converts an encoded list or map, by calling item for each element or entry.
+func (c *jsonConverter) items(begin, end string, item func() error) (err error) {
+	c.write(begin)
+	for i, n := 0, c.Length(); i < n && err == nil; i++ {
 		if c.hasData = true; i > 0 {
 			c.write(",")
 		}
-		if start := len(c.out); isMap {
-			if err := c.value(c.tag(), nil); err != nil {
-				return err
-			}
-			if start < len(c.out) && c.out[start] != '"' { // a number
-				c.out = append(slices.Insert(c.out, start, '"'), '"')
-			}
-			c.write(":")
-		}
-		if err := c.value(c.tag(), elem); err != nil {
-			return err
-		}
+		err = item()
 	}
-	c.write(brackets[1:])
-	return nil
+	c.write(end)
+	return err
+}
+
+// mapKey converts a key of a map. A key that is not a string becomes a string with its JSON.
+func (c *jsonConverter) mapKey() error {
+	start := len(c.out)
+	c.keys++
+	err := c.value(c.tag(), nil)
+	if c.keys--; err == nil && start < len(c.out) && c.out[start] != '"' {
+		c.out = append(c.out[:start], quote(string(c.out[start:]))...)
+	}
+	return err
 }
 
 func (c *jsonConverter) fields(t *typeInfo) error {
 	c.write("{")
-	for name := string(c.bytes()); name != ""; name = string(c.bytes()) {
+	for name := string(c.Bytes()); name != ""; name = string(c.Bytes()) {
 		if err := c.field(t, name); err != nil {
 			return inField(name, err)
 		}
@@ -165,18 +197,17 @@ func (c *jsonConverter) fields(t *typeInfo) error {
 // field converts a field of the struct t, and adds a comma unless it has written nothing.
 func (c *jsonConverter) field(t *typeInfo, name string) error {
 	tag := c.tag()
-	if tag == tagZero {
+	if tag == tagZero && c.w == nil {
 		return nil // null would not decode to the zero value
 	}
-	f, declared := &field{}, reflect.StructField{}
-	if known := t.fieldNamed(name); known != nil {
-		f, declared = known, t.typ.FieldByIndex(known.index)
-	}
-	start := len(c.out)
-	if err := c.value(tag, f.typeInfo); err != nil || c.discard {
+	f, start := t.fieldNamed(name), len(c.out)
+	c.out = append(append(c.out, quote(name)...), ':')
+	valueStart := len(c.out)
+	if err := c.value(tag, cmp.Or(f, &field{}).typeInfo); err != nil || f == nil {
+		c.write(",")
 		return err
 	}
-	value, inner := c.out[start:], f.target()
+	value, inner, declared := c.out[valueStart:], f.target(), t.typ.FieldByIndex(f.index)
 	tagName, options, _ := strings.Cut(declared.Tag.Get("json"), ",")
 	switch {
 	case declared.Anonymous && tagName == "" && inner.kind == reflect.Struct && inner.methods == nil:
@@ -186,9 +217,9 @@ func (c *jsonConverter) field(t *typeInfo, name string) error {
 		}
 		return nil
 	case strings.Contains(options, "string") && tag != tagNil && inner.methods == nil && inner.elem == nil && inner.kind != reflect.Struct:
-		c.out = append(c.out[:start], quote(string(value))...)
+		c.out = append(c.out[:valueStart], quote(string(value))...)
 	}
-	c.out = append(slices.Insert(c.out, start, append(quote(name), ':')...), ',')
+	c.write(",")
 	return nil
 }
 
