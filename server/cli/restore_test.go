@@ -93,6 +93,7 @@ func TestEveryReaderNamesEveryFormat(t *testing.T) {
 		o.try(exit.OK, "backup keygen "+key)
 		readers := map[string]string{
 			"status":  "snapshot status",
+			"print":   "snapshot print",
 			"etcdutl": "snapshot restore --data-dir " + dir,
 			"restore": "restore --data-dir " + dir,
 			"from":    "restore --data-dir " + dir + " --from",
@@ -103,7 +104,7 @@ func TestEveryReaderNamesEveryFormat(t *testing.T) {
 		for _, c := range []struct{ path, says, readBy string }{
 			{in.snapshot, "muster restore " + in.snapshot, "status etcdutl restore"},
 			{releasedFiles + "cfc75f0/store.snapshot", "muster 0.1.0", "status etcdutl restore"},
-			{releasedFiles + "a3e23442/typed.backup", "muster.RestoreFrom", "library"},
+			{releasedFiles + "a3e23442/typed.backup", "muster.RestoreFrom; if the program uses package typed, `muster snapshot print", "print"},
 			{fulls[0], "restore --from " + series + "`", ""},
 			{filepath.Dir(fulls[0]), "restore --from " + series + "`", ""},
 			{fileWith(t, string(full)), "one file of a series", ""},
@@ -129,7 +130,7 @@ func TestEveryReaderNamesEveryFormat(t *testing.T) {
 			}
 			_, err = muster.RestoreFrom(t.TempDir(), muster.RestoreOptions{}, f)
 			f.Close()
-			if c.readBy != "library" && (!errors.Is(err, muster.ErrBadBackup) || !strings.Contains(err.Error(), c.says)) {
+			if c.readBy != "print" && (!errors.Is(err, muster.ErrBadBackup) || !strings.Contains(err.Error(), c.says)) {
 				t.Errorf("RestoreFrom %s: %v, want %q", c.path, err, c.says)
 			}
 		}

@@ -65,6 +65,9 @@ var allowed = map[string]string{
 	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback",
 	"cmd/muster":        "server/cli",
 
+	// `muster snapshot print` reads the library's own files.
+	"server/cli/internal/snapshotcmd": small + public + files + "kv server internal/kvshared internal/storage/snapshot",
+
 	"server/internal/testkit": public + "kv server internal",
 	"server/test":             "server/internal/testkit",
 	"cmd/mustersim":           "server/test/simcmd",

@@ -40,6 +40,7 @@ const HeadLen = 262
 const (
 	readsSnapshot = "`muster snapshot status PATH` checks it, and `muster restore PATH` restores it"
 	readsBackups  = "`muster backup list --from PATH` lists the backups, and `muster restore --from PATH` restores them"
+	printsTyped   = "; if the program uses package typed, `muster snapshot print PATH` shows the state"
 )
 
 // kinds describes each kind. In reader, PATH stands for the path of the input.
@@ -62,7 +63,7 @@ var kinds = [...]struct {
 	},
 	LibraryBackup: {
 		name:   "a backup from the library's Node.Backup",
-		reader: "the program that wrote it restores it with muster.RestoreFrom",
+		reader: "the program that wrote it restores it with muster.RestoreFrom" + printsTyped,
 		magic:  []string{"MUSTBAK1MUSTSNP"},
 	},
 	BackupFile: {
@@ -107,7 +108,7 @@ var kinds = [...]struct {
 	},
 	LibraryDir: {
 		name:   "a data directory without the server's store, probably of a program that embeds the library",
-		reader: "that program saves its data with Node.Backup, and `muster recover inspect --data-dir PATH` shows its log",
+		reader: "that program saves its data with Node.Backup, and `muster recover inspect --data-dir PATH` shows its log" + printsTyped,
 	},
 	EtcdDir: {name: "the data directory of etcd", reader: "once etcd is stopped, `muster restore PATH` imports it"},
 }

@@ -13,11 +13,11 @@ import (
 func Snapshot(p *process.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
-		Short: "Save, check, convert or restore a snapshot file",
+		Short: "Save, check, print, convert or restore a snapshot file",
 		Long: `A snapshot is a file with the whole contents of the store at one revision.
 By default it has etcd's format, so both ` + "`muster restore` and `etcdutl snapshot restore`" + `
 create a new cluster from it. For regular backups, see ` + "`muster help backup`.\n\n" + usage.WhichCommand,
 	}
-	cmd.AddCommand(restorecmd.SnapshotRestore(p), saveCommand(p), convertCommand(p), statusCommand(p, "table"))
+	cmd.AddCommand(restorecmd.SnapshotRestore(p), saveCommand(p), convertCommand(p), statusCommand(p, "table"), printCommand(p))
 	return cmd
 }
