@@ -75,7 +75,7 @@ func receive[T any](ctx context.Context, node *muster.Node, c <-chan T) error {
 
 // wakeWaiters wakes the callers that wait for m.command, which has been applied. The caller holds mu.
 func (m *machine[S, C, R]) wakeWaiters(result R, rejected *rejection) {
-	if !m.waiters.wake(anyCommand) {
+	if !m.waiters.used || !m.waiters.wake(anyCommand) {
 		return
 	}
 	defer func() {
@@ -107,6 +107,7 @@ type signal struct {
 type waiters struct {
 	mu      sync.Mutex
 	signals map[string]*signal
+	used    bool // add was called; its callers hold the machine's lock, so commands read this without mu
 }
 
 func (w *waiters) add(topic string) *signal {
@@ -118,6 +119,7 @@ func (w *waiters) add(topic string) *signal {
 		w.signals[topic] = s
 	}
 	s.callers++
+	w.used = true
 	return s
 }
 

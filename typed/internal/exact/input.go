@@ -1,12 +1,12 @@
 package exact
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
 	"io"
 	"math"
-	"slices"
 )
 
 var errMalformed = errors.New("the encoded value is malformed")
@@ -33,24 +33,14 @@ func (in *Input) fail(err error) { in.data, in.r, in.err = nil, nil, cmp.Or(in.e
 // has reports whether n more bytes exist, and reads them into data. The buffer grows only as data arrives,
 // so a wrong length allocates little.
 func (in *Input) has(n int) bool {
-	if len(in.data) >= n || in.r == nil {
-		return len(in.data) >= n
-	}
-	b := append(in.buf[:0], in.data...)
-	for len(b) < n && in.r != nil {
-		if len(b) == cap(b) {
-			b = slices.Grow(b, max(bufferBytes, min(len(b), n-len(b))))
-		}
-		read, err := in.r.Read(b[len(b):cap(b)])
-		if b = b[:len(b)+read]; err == io.EOF {
-			in.r = nil
-		} else if err != nil {
+	if len(in.data) < n && in.r != nil {
+		b := bytes.NewBuffer(append(in.buf[:0], in.data...))
+		_, err := b.ReadFrom(io.LimitReader(in.r, int64(max(n-b.Len(), bufferBytes))))
+		if in.buf, in.data = b.Bytes(), b.Bytes(); err != nil {
 			in.fail(err)
-			return false
 		}
 	}
-	in.buf, in.data = b, b
-	return len(b) >= n
+	return len(in.data) >= n
 }
 
 // Take returns n bytes, which are valid until the next read.
