@@ -24,7 +24,7 @@ type cloneCheck struct {
 }
 
 const (
-	// cloneSample is the number of elements of each map or slice in which a clone is compared with the state.
+	// cloneSample is the number of elements in which a clone that is only hashed is compared with the state.
 	cloneSample = 5000
 	// quickSave is the longest time for a save that is done without knowing whether the node needs it.
 	quickSave = 100 * time.Millisecond
@@ -32,20 +32,33 @@ const (
 
 // Capture implements statemachine.MemoryCapturer.
 func (m cloningMachine[S, C, R]) Capture() statemachine.Saver {
-	if m.isPaused() {
-		return &captured[S, C, R]{err: errPaused}
-	}
-	c := &captured[S, C, R]{program: m.program, contents: m.contents}
-	var err error
-	if c.contents.state, err = m.cloneState(); err != nil {
-		c.err = unsavable(fmt.Errorf("clone the state: %w", err))
-		return c
-	}
-	c.contents.sessions, c.contents.keys.positions, c.contents.unreported = m.contents.sessions.clone(), nil, m.reports.save()
-	if !m.isTrueClone(c.contents.state) {
+	c := m.capture()
+	if c.err == nil && !m.isTrueClone(c.contents.state) {
 		c.write = m.saveNow()
 	}
 	return c
+}
+
+// Summarize implements statemachine.Summarizer. A hash replaces no data, so a sample of the clone is checked.
+func (m cloningMachine[S, C, R]) Summarize() func() (statemachine.Summary, error) {
+	c := m.capture()
+	if c.err != nil || m.clones.failed || exact.Sample(m.contents.state, cloneSample) != exact.Sample(c.contents.state, cloneSample) {
+		return m.machine.Summarize()
+	}
+	return func() (statemachine.Summary, error) { return m.summarize(&c.contents, unlimited) }
+}
+
+func (m cloningMachine[S, C, R]) capture() *captured[S, C, R] {
+	if m.isPaused() {
+		return &captured[S, C, R]{err: errPaused}
+	}
+	state, err := m.cloneState()
+	if err != nil {
+		return &captured[S, C, R]{err: unsavable(fmt.Errorf("clone the state: %w", err))}
+	}
+	c := m.contents
+	c.state, c.sessions, c.results, c.keys.positions, c.unreported = state, c.sessions.clone(), c.results.Clone(), nil, m.reports.save()
+	return &captured[S, C, R]{program: m.program, contents: c}
 }
 
 func (m cloningMachine[S, C, R]) cloneState() (_ *S, err error) {
@@ -60,13 +73,12 @@ func (m cloningMachine[S, C, R]) cloneState() (_ *S, err error) {
 
 // isTrueClone reports whether the result of the state's Clone method equals the state, so that a snapshot can be made
 // from it. The snapshot is later verified only against the clone, so only this check can find a field that Clone
-// forgets. The check blocks commands, so it compares only a sample of the state. After one difference Clone is never
-// trusted again, because the next sample might miss that difference.
+// forgets. The check blocks commands, but skips the memory that the clone shares with the state.
 func (m cloningMachine[S, C, R]) isTrueClone(clone *S) bool {
 	if m.clones.failed {
 		return false
 	}
-	_, err := exact.Rules{Level: exact.Equivalent, Sample: cloneSample}.Compare(m.contents.state, clone)
+	_, err := exact.Rules{Level: exact.Equivalent}.Compare(m.contents.state, clone)
 	if m.clones.failed = err != nil; err != nil {
 		m.opt.Logger.Error("the result of Clone differs from the state, so this member pauses for each snapshot", "error", err)
 	}
@@ -74,7 +86,7 @@ func (m cloningMachine[S, C, R]) isTrueClone(clone *S) bool {
 }
 
 // saveNow encodes the state into a buffer, and returns a function that writes the buffer. It is used if the state's
-// Clone method is faulty. The node usually captures a state only to hash it, so saveNow skips the encoding if that
+// Clone method is faulty. A capture may be needed only for a hash, so saveNow skips the encoding if that
 // was slow last time. Calling the returned function then fails, and makes the next call of saveNow encode the state.
 func (m cloningMachine[S, C, R]) saveNow() func(io.Writer) error {
 	check := &m.clones
@@ -120,5 +132,6 @@ func (c *captured[S, C, R]) Hash() (uint64, error) {
 	if c.err != nil {
 		return 0, c.err
 	}
-	return c.program.hash(&c.contents, unlimited)
+	s, err := c.program.summarize(&c.contents, unlimited)
+	return s.Sum, err
 }

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/musterhq/muster/typed/internal/exact"
 )
 
 // This file has the two tables that recognize a repeated command. Which commands a table holds
@@ -79,9 +81,9 @@ func (t *sessionTable[R]) clone() sessionTable[R] {
 func (t *sessionTable[R]) hash() uint64 {
 	sum := t.forgotten
 	for id, s := range t.byID {
-		h := mix(id, s.lastSeq)
+		h := exact.Mix(id, s.lastSeq)
 		for i := range s.slots {
-			h = mix(h, s.slots[i].number)
+			h = exact.Mix(h, s.slots[i].number)
 		}
 		sum += h
 	}
@@ -99,7 +101,7 @@ type keyRecord struct {
 }
 
 func (k keyRecord) hash() uint64 {
-	return mix(mix(binary.BigEndian.Uint64(k.key[:]), k.digest), mix(k.seq, k.added))
+	return exact.Mix(exact.Mix(binary.BigEndian.Uint64(k.key[:]), k.digest), exact.Mix(k.seq, k.added))
 }
 
 // keyTable holds the idempotency keys, oldest first. Elements of its slices never change, so a copy of the struct is
@@ -189,5 +191,5 @@ func (t *keyTable) dropOutcome() {
 }
 
 func (t *keyTable) hash() uint64 {
-	return mix(mix(t.sum, t.forgotten), mix(t.elapsed, uint64(t.lastTime)))
+	return exact.Mix(exact.Mix(t.sum, t.forgotten), exact.Mix(t.elapsed, uint64(t.lastTime)))
 }

@@ -31,22 +31,29 @@
 // # The types
 //
 // The state begins as its zero value, except that maps in its exported fields are empty instead of
-// nil. It is kept in memory. [Start] refuses types of which JSON would lose a part, such as unexported
-// fields and interfaces. In commands, strings must be valid UTF-8 and numbers finite.
+// nil. It is kept in memory. All plain data is accepted, with any keys but pointers, and so are protobuf messages and
+// types that encode themselves. [Start] refuses other unexported fields, and interfaces. In commands, strings must be
+// valid UTF-8 and numbers finite.
 //
-// Values are encoded by their methods MarshalBinary and UnmarshalBinary if they have them, otherwise by
-// [Options.Codec], and by default in a binary encoding that is exact; see [Feature]. Like package json, it
-// uses the JSON names of fields, leaves out those tagged `json:"-"`, and calls MarshalJSON and MarshalText.
-// Unlike JSON, it keeps nil and empty apart, keeps time zones and equal pointers in the state, and encodes the
-// fields of a value whose methods would not give it back.
+// Each of the three types is encoded by its methods MarshalBinary and UnmarshalBinary if it has them, otherwise by
+// [Options.Codec], and by default in a binary encoding that is exact; see [Feature]. That stores fields under their
+// JSON names, and keeps nil and empty apart, time zones, and equal pointers in the state. A field may have a tag:
 //
-// Each snapshot is decoded and compared with the state before it replaces the log. After a difference the member
-// keeps its log, and Why of the node names the field. Unexported fields are compared too, unless they are tagged
-// `json:"-"`, their struct has an Equal method, or the state has a Hash method.
+//	typed:"keep"     store it, although it is unexported or tagged `json:"-"`
+//	typed:"derived"  don't store it; the state's Rebuild method builds it, in the empty state and after each load
+//	typed:"-"        don't store it; it may be lost, as a cache may. `json:"-"` alone does that with a warning.
+//
+// A snapshot replaces the log only if it decodes to an equal state. Otherwise the member keeps its log, and Why of the
+// node names the field. Unexported fields must come back identical, unless their type, or one that holds it, has one of
+// these methods. Trees and lists need that proof; without it, package mustertest fails.
+//
+//	func (x *T) Equal(*T) bool
+//	func (x *T) Hash() (uint64, error)
 //
 // These methods are optional:
 //
 //	func (s *State) Clone() *State
+//	func (s *State) Rebuild() error
 //	func (s *State) Hash() (uint64, error)
 //	func (s *State) Topics(Command, Result) []string // see Replica.WaitFor
 //	func (c Command) MinVersion() int
@@ -55,9 +62,9 @@
 // computed while further commands are applied. Without it, a member pauses to write a snapshot.
 //
 // Hash replaces the hash by which the members compare their states; see [statemachine.Hasher].
-// The default covers the exported fields. Of a value that encodes itself, it covers the bytes of
-// the encoding in any order. Without Clone, it covers about 100,000 elements of maps and slices at
-// most, and only the length of a larger map, so that the pause is short.
+// The default calls the Hash methods of inner types, and leaves out a container that has only Equal.
+// Without Clone, it covers about 100,000 elements of maps and slices at most, and only the
+// length of a larger map, so that the pause is short.
 //
 // # Upgrades
 //

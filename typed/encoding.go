@@ -2,6 +2,7 @@ package typed
 
 import (
 	"bytes"
+	"cmp"
 	"encoding"
 	"encoding/json"
 	"fmt"
@@ -24,28 +25,29 @@ type Codec interface {
 type coder struct {
 	codec Codec // nil: JSON
 
-	exact    bool // format 2 uses package exact instead
-	plain    bool // the exported fields show the whole value; see checkJSON
-	fallible bool // decoding may fail for data that the same program has encoded, or give another value
+	exact.Report
+	exact bool // format 2 uses package exact instead
+	plain bool // exact.Digest covers the whole value
 }
 
 // newCoder returns the coder for t, or an error if values of t would lose data.
-func newCoder(t reflect.Type, codec Codec, isState bool) (coder, error) {
-	fallible, err := checkJSON(t, isState)
-	c := coder{codec: codec, plain: err == nil, fallible: true}
+func newCoder(t reflect.Type, codec Codec) (coder, error) {
+	c := coder{codec: codec, Report: exact.Inspect(t)}
+	c.plain = c.Refused == nil && !c.BeyondJSON
 	marshals, unmarshals := exact.Implements[encoding.BinaryMarshaler](t), exact.Implements[encoding.BinaryUnmarshaler](t)
 	switch {
-	case marshals && unmarshals && !embedsTime(t):
+	case marshals && unmarshals && !exact.EmbedsTime(t):
 		// Methods that are promoted from an embedded field ignore the other fields.
-		c.codec, c.exact = binaryCodec{}, c.plain && embedded(t, exact.Implements[encoding.BinaryMarshaler]) >= 0
+		c.codec, c.exact = binaryCodec{}, c.plain && exact.Embedded(t, exact.Implements[encoding.BinaryMarshaler]) >= 0
 	case codec != nil:
 	case marshals != unmarshals:
 		return c, fmt.Errorf("%v must have both MarshalBinary and UnmarshalBinary, or neither", t)
 	default:
-		c.exact, c.fallible = true, fallible || exact.CallsMethods(t)
-		return c, err
+		c.exact, c.plain = true, true
+		return c, cmp.Or(c.BadTag, c.Refused)
 	}
-	return c, nil
+	c.Fallible, c.BeyondJSON = true, false
+	return c, c.BadTag
 }
 
 // binaryCodec uses the methods of the value.

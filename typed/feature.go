@@ -21,6 +21,7 @@ const Feature cluster.Feature = "muster/typed-format-2"
 // formatChoice decides whether commands and snapshots use format 1 (JSON) or format 2 (package exact).
 type formatChoice struct {
 	required atomic.Bool // the cluster is known to require Feature
+	always   bool        // JSON can't encode the types, so no member can run them on muster 0.3.0
 	node     atomic.Pointer[muster.Node]
 	checks   rate.Sometimes // limits how often a command calls isRequired
 

@@ -70,6 +70,8 @@ type envelope struct {
 // maxEnvelope is an upper bound of the bytes that an envelope adds to a command.
 const maxEnvelope = 4 + 3 + 8 + 16 + 8 + 5*binary.MaxVarintLen64
 
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
 var (
 	errMalformed   = errors.New("the data was not written by package typed")
 	errLaterFormat = errors.New("the data was written by a later release of muster; upgrade this member")

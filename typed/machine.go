@@ -39,7 +39,8 @@ type machine[S, C, R any] struct {
 
 	// Only the goroutine that applies commands uses these fields.
 	pause   pause
-	command C // memory for the command that is being applied
+	command C                // memory for the command that is being applied
+	hashed  hashedOutcome[R] // memory for its outcome
 	clones  cloneCheck
 
 	failureHashes *rate.Limiter
@@ -141,6 +142,11 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 		// The result may refer to the state, which the next command changes.
 		o = outcome[R]{seq: c.seq, stored: m.stored(o)}
 	}
+	m.hashed = hashedOutcome[R]{Rejected: rejected != nil}
+	if rejected == nil {
+		m.hashed.Value = value
+	}
+	c.results.Add(c.seq, &m.hashed)
 	if e.kind == kindKey {
 		record := keyRecord{key: e.key, digest: e.digest, seq: c.seq, added: c.keys.elapsed}
 		stored := m.stored(o)
@@ -209,6 +215,9 @@ func (m *machine[S, C, R]) Save(w io.Writer) error {
 // Load implements statemachine.Memory. After an error the machine is unchanged.
 func (m *machine[S, C, R]) Load(r io.Reader) error {
 	loaded, err := m.load(r)
+	if err == nil {
+		err = m.states.rebuild(loaded.state)
+	}
 	if err != nil {
 		return err
 	}
@@ -217,20 +226,10 @@ func (m *machine[S, C, R]) Load(r io.Reader) error {
 	m.keysMu.Lock()
 	defer m.keysMu.Unlock()
 	m.contents = loaded
+	m.replayStarts.Store(&[]resultHashes{{after: loaded.seq}})
 	m.endPause()
 	m.reports.load(loaded.seq, loaded.unreported)
 	m.publish()
 	m.waiters.wakeAll()
 	return nil
-}
-
-// Hash implements statemachine.Hasher.
-func (m *machine[S, C, R]) Hash() (uint64, error) {
-	switch {
-	case m.isPaused():
-		return 0, errPaused
-	case m.clone != nil:
-		return m.hash(&m.contents, unlimited) // must equal the hash of a copy
-	}
-	return m.hash(&m.contents, pauseBudget)
 }

@@ -1,6 +1,7 @@
 package typed
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 
@@ -61,7 +62,7 @@ func (m *Migration) check(to reflect.Type, below int, codec Codec) error {
 		return fmt.Errorf("the version of a migration is %d, but must be at least 0 and less than %d, "+
 			"which is Config.AppVersion or the version of the next migration", m.version, below)
 	}
-	if _, err := newCoder(m.from, codec, true); err != nil {
+	if _, err := newCoder(m.from, codec); err != nil {
 		return fmt.Errorf("the migration from version %d: %w", m.version, err)
 	}
 	return m.earlier.check(m.from, m.version, codec)
@@ -75,15 +76,15 @@ func (m *Migration) covers(writer int) bool { return m != nil && writer <= m.ver
 func (m *Migration) migrate(encoded encodedState, writer int, codec Codec, state any) (err error) {
 	old := reflect.New(m.from).Interface()
 	exact.MakeMaps(old)
+	c, _ := newCoder(m.from, codec) // check has returned the error
 	if m.earlier.covers(writer) {
 		if err := m.earlier.migrate(encoded, writer, codec, old); err != nil {
 			return err
 		}
 	} else {
-		c, _ := newCoder(m.from, codec, true) // check has returned the error
 		err = encoded.decode(c, old)
 	}
-	if err == nil {
+	if err = cmp.Or(err, c.rebuild(old)); err == nil {
 		err = m.convert(old, state)
 	}
 	if err != nil {

@@ -55,7 +55,7 @@ func (p *program[S, C, R]) storedInFormat1(stored []byte) ([]byte, error) {
 		return nil, nil // it is lost already
 	}
 	data, err := p.results.encode(&result)
-	if err == nil && (p.results.fallible || replacedInvalidUTF8(data)) {
+	if err == nil && (p.results.Fallible || replacedInvalidUTF8(data)) {
 		err = checkLoss(p.results, &result, data)
 	}
 	if err != nil {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/statemachine"
+	"github.com/musterhq/muster/typed/internal/exact"
 )
 
 // A machine pauses at a disputed command; see report.go. The answer comes later in the log, so the machine can't
@@ -89,8 +89,7 @@ func (m *machine[S, C, R]) noteRejection(e *envelope, r *rejection) {
 	disputed := e.program > m.opt.AppVersion && r.cause != causeError
 	mayBeAsked := e.version < e.program && e.program <= m.opt.AppVersion // an older member may dispute the command
 	if disputed || mayBeAsked && (e.awaitsReport || m.failureHashes.AllowN(time.Unix(0, m.contents.time), 1)) {
-		h := hasher{unordered: true, shallow: true}
-		f.state = mix(1, h.hash(reflect.ValueOf(m.contents.state).Elem(), failureBudget))
+		f.state = exact.Sample(m.contents.state, failureBudget)
 	}
 	m.reports.addFailure(f)
 	if mayBeAsked && !e.awaitsReport && !e.exact && r.cause != causeError {

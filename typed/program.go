@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -18,11 +19,13 @@ type program[S, C, R any] struct {
 	opt   Options // with defaults
 
 	states, commands, results coder
-	flatResults               bool        // see isFlat
+	flatResults               bool        // see exact.IsFlat
 	clone                     func(*S) *S // nil if the state has no Clone method
 	hashes                    bool        // the state has a Hash method
 
 	format formatChoice
+
+	replayStarts atomic.Pointer[[]resultHashes] // as of the last few snapshots
 
 	warnedPartial, hashFails atomic.Bool
 }
@@ -40,22 +43,32 @@ func newProgram[S, C, R any](apply func(*S, C, Info) (R, error), opt Options) (*
 	opt.Logger = cmp.Or(opt.Logger, slog.New(slog.DiscardHandler))
 
 	state, command, result := reflect.TypeFor[S](), reflect.TypeFor[C](), reflect.TypeFor[R]()
-	p := &program[S, C, R]{apply: apply, opt: opt, flatResults: isFlat(result)}
+	p := &program[S, C, R]{apply: apply, opt: opt, flatResults: exact.IsFlat(result)}
 	var errs [3]error
-	p.states, errs[0] = newCoder(state, opt.Codec, true)
-	p.commands, errs[1] = newCoder(command, opt.Codec, false)
-	p.results, errs[2] = newCoder(result, opt.Codec, false)
+	p.states, errs[0] = newCoder(state, opt.Codec)
+	p.commands, errs[1] = newCoder(command, opt.Codec)
+	p.results, errs[2] = newCoder(result, opt.Codec)
 	switch any(new(S)).(type) {
 	case interface{ Clone() *S }:
 		p.clone = func(s *S) *S { return any(s).(interface{ Clone() *S }).Clone() }
 	case interface{ Clone() S }:
 		p.clone = func(s *S) *S { return new(any(s).(interface{ Clone() S }).Clone()) }
 	}
-	p.hashes = exact.Implements[interface{ Hash() uint64 }](state) || exact.Implements[interface{ Hash() (uint64, error) }](state)
+	p.hashes = exact.HasHash(state)
+	p.format.always = p.states.BeyondJSON || p.commands.BeyondJSON || p.results.BeyondJSON
+	p.format.required.Store(p.format.always)
+	if p.states.Derived != "" && !exact.Implements[interface{ Rebuild() }](state) && !exact.Implements[interface{ Rebuild() error }](state) {
+		return nil, fmt.Errorf("%s is derived, so %v needs the method Rebuild() error, which builds it", p.states.Derived, state)
+	}
 	return p, errors.Join(errs[0], errs[1], errs[2], opt.Migration.check(state, opt.AppVersion, opt.Codec),
 		checkMethod(state, "Clone", p.clone != nil, fmt.Sprintf("Clone() *%v", state)),
 		checkMethod(state, "Hash", p.hashes, "Hash() (uint64, error)"),
 		checkMethod(command, "MinVersion", exact.Implements[versioned](command), "MinVersion() int"))
+}
+
+// Check implements statemachine.Checker.
+func (p *program[S, C, R]) Check() (warnings []string, err error) {
+	return slices.Concat(p.states.Ignored, p.commands.Ignored, p.results.Ignored, p.states.Unhashed), p.states.Unproven
 }
 
 // checkMethod returns an error if t has the named method with a wrong signature, so that it would never be called.
@@ -88,10 +101,10 @@ func minVersion[C any](command *C) int {
 func (p *program[S, C, R]) encodeCommand(e *envelope, command *C) (err error) {
 	c := p.commands
 	if e.exact {
-		if e.command, err = exact.MarshalCommand(command); err == nil && c.fallible {
+		if e.command, err = exact.MarshalCommand(command); err == nil && c.Fallible {
 			err = exact.Unmarshal(e.command, new(C), exact.TrustMethods)
 		}
-	} else if e.command, err = c.encode(command); err == nil && (c.fallible || replacedInvalidUTF8(e.command)) {
+	} else if e.command, err = c.encode(command); err == nil && (c.Fallible || replacedInvalidUTF8(e.command)) {
 		err = checkLoss(c, command, e.command)
 	}
 	if err != nil {
@@ -116,12 +129,11 @@ func (p *program[S, C, R]) decodeCommand(e *envelope, command *C) error {
 // possible it hashes the value, because the encoding changes when a later version adds a field.
 func (p *program[S, C, R]) digest(command *C, encoded []byte) uint64 {
 	if p.commands.plain {
-		var h hasher
-		if digest := h.hash(reflect.ValueOf(command).Elem(), unlimited); !h.endless {
+		if digest, err := exact.Digest(command); err == nil {
 			return digest
 		}
 	}
-	return hashBytes(encoded)
+	return exact.HashBytes(encoded)
 }
 
 // tooOld returns the error for a command or a snapshot that needs a later version.

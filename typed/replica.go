@@ -117,6 +117,14 @@ func New[S, C, R any](apply func(*S, C, Info) (R, error), opt *Options) (*Replic
 	m.waiters.signals = map[string]*signal{}
 	m.format.checks.Interval = time.Second
 	m.reports.work = make(chan struct{}, 1)
+	if err := p.states.rebuild(m.contents.state); err != nil {
+		return nil, fmt.Errorf("%w: build the derived fields of the empty state: %w", muster.ErrConfig, err)
+	}
+	p.replayStarts.Store(&[]resultHashes{{}})
+	warnings, _ := p.Check() // the node reports the error
+	for _, text := range warnings {
+		p.opt.Logger.Warn(text)
+	}
 	var memory statemachine.Memory = m
 	if p.clone != nil {
 		memory = cloningMachine[S, C, R]{m}

@@ -37,24 +37,25 @@ const (
 func (p *program[S, C, R]) save(w io.Writer, c *contents[S, R]) error {
 	out := bufio.NewWriter(w) // keeps the first error for Flush
 	shared, err := exact.FindShared(c.state)
+	rules := exact.Rules{Level: exact.Equivalent, Shared: shared}
+	if p.states.exact {
+		rules.Level = exact.Same
+	}
 	switch {
 	case err != nil:
 	case p.format.isRequired():
-		err = p.saveFormat2(out, c, shared)
+		err = p.saveFormat2(out, c, rules)
 	default:
-		err = p.saveFormat1(out, c, shared)
+		err = p.saveFormat1(out, c, rules)
 	}
 	if writeErr := out.Flush(); writeErr != nil || err == nil {
+		p.addReplayStart(c)
 		return writeErr
 	}
 	return unsavable(fmt.Errorf("the snapshot of %v would not load as the same state: %w", reflect.TypeFor[S](), err))
 }
 
-func (p *program[S, C, R]) saveFormat1(out io.Writer, c *contents[S, R], shared exact.Shared) error {
-	rules := exact.Rules{Level: exact.Equivalent, Shared: shared}
-	if p.states.exact {
-		rules.Level = exact.Same // format 2 would keep nil slices and time zones
-	}
+func (p *program[S, C, R]) saveFormat1(out io.Writer, c *contents[S, R], rules exact.Rules) error {
 	state, _, err := p.encodeState(c.state, rules)
 	if err != nil && !p.states.exact {
 		return err
@@ -71,8 +72,7 @@ func (p *program[S, C, R]) saveFormat1(out io.Writer, c *contents[S, R], shared 
 	return writeAll(out, appendUvarints(head, uint64(len(state))), state)
 }
 
-func (p *program[S, C, R]) saveFormat2(out io.Writer, c *contents[S, R], shared exact.Shared) error {
-	rules := exact.Rules{Level: exact.Equivalent, Shared: shared}
+func (p *program[S, C, R]) saveFormat2(out io.Writer, c *contents[S, R], rules exact.Rules) error {
 	head := p.appendHead(nil, c, func(stored []byte) []byte { return stored })
 	head = appendBytes(head, c.unreported)
 	begin := func(head []byte) error {
@@ -162,21 +162,11 @@ func (p *program[S, C, R]) streamState(out io.Writer, state *S, rules exact.Rule
 	return p.compareStates(state, decoded, rules)
 }
 
-// compareStates returns an error if decoded differs from state. If unexported fields can't be compared, the hashes
-// must be equal instead. If the state has a Hash method, equal hashes also excuse unexported fields that differ.
+// compareStates completes decoded as Load would, and returns an error unless it is proven to equal state.
 func (p *program[S, C, R]) compareStates(state, decoded *S, rules exact.Rules) error {
-	partial, err := rules.Compare(state, decoded)
-	if err != nil && p.hashes && !errors.Is(err, exact.ErrUnshared) {
-		rules.ExportedOnly = true
-		partial, err = rules.Compare(state, decoded)
+	err := p.states.rebuild(decoded)
+	if err == nil {
+		_, err = rules.Compare(state, decoded)
 	}
-	if err != nil || !partial {
-		return err
-	}
-	before, beforeErr := p.hashState(state, unlimited)
-	after, afterErr := p.hashState(decoded, unlimited)
-	if err := cmp.Or(beforeErr, afterErr); err != nil || before == after {
-		return err
-	}
-	return errors.New("the decoded state has another hash, because of an unexported field")
+	return err
 }

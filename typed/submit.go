@@ -94,6 +94,9 @@ func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, co
 	s.number++
 	e.program, e.session, e.slot, e.number = m.opt.AppVersion, m.session, s.index, s.number
 	e.awaitsReport = e.program > e.version && r.versions.mayHaveOlder(r.Node(), e.program)
+	if m.format.always {
+		m.format.requireSoon()
+	}
 	if m.format.required.Load() {
 		return nil
 	}

@@ -65,14 +65,10 @@ func TestTypesThatWouldLoseDataAreRefused(t *testing.T) {
 	_, version := Start(t.Context(), muster.Config{AppVersion: 1}, unchanged[int], &Options{AppVersion: 2})
 	for text, err := range map[string]error{
 		"M[].a is not exported":    newError[struct{ M map[string]*hidden }](),
-		"O.m is not exported":      newError[struct{ O opaque }](),
 		"V[] is an interface":      newError[struct{ V []any }](),
 		"JSON can't encode":        newError[struct{ F func() }](),
-		"keys of type typed.inner": newError[map[inner]int](),
+		"pointers as keys":         newError[map[*inner]int](),
 		"same JSON name":           newError[twice](),
-		"embeds time.Time":         newError[stamped](),
-		"store a pointer":          newError[map[string]big.Int](),
-		"use omitzero":             newError[[]omitted](),
 		"Clone() *typed.badClone":  newError[badClone](),
 		"hidden.a is not exported": command,
 		"{} is an interface":       result,
@@ -91,6 +87,10 @@ func TestTypesThatWouldLoseDataAreRefused(t *testing.T) {
 		Numbers map[uint8]*big.Int
 		Raw     json.RawMessage
 		Cache   any `json:"-"`
+		Binary  opaque
+		Keys    map[inner]big.Int
+		Stamped stamped
+		Omitted []omitted
 	}
 	if err := errors.Join(newError[fine](), newError[opaque](), newError[int](), newError[map[string][]byte]()); err != nil {
 		t.Error(err)

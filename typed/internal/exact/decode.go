@@ -81,6 +81,8 @@ func (d *decoder) nested(tag byte, t *typeInfo, v reflect.Value) error {
 
 func (d *decoder) value(tag byte, t *typeInfo, v reflect.Value) error {
 	switch {
+	case t.dropped && infoOf(t.typ).complete && infoOf(t.typ).references:
+		return d.value(tag, infoOf(t.typ), t.zero()) // the field is derived now, and others may refer to its records
 	case t.dropped:
 		_, err := d.skip(tag)
 		return err
@@ -116,7 +118,7 @@ func (d *decoder) value(tag byte, t *typeInfo, v reflect.Value) error {
 		var err error
 		*v.Addr().Interface().(*time.Time), err = parseTime(d.Bytes())
 		return err
-	case t.methods != nil || tag >= tagTime && tag != tagSpare:
+	case t.hasJSONMethods() || tag >= tagTime && tag != tagSpare:
 		return d.withMethods(tag, t, v)
 	default:
 		return d.plain(tag, t, v)
@@ -196,6 +198,12 @@ func (d *decoder) plain(tag byte, t *typeInfo, v reflect.Value) error {
 		return setInteger(v, d.Uvarint(), tag == tagNegative)
 	case tag == tagFloat:
 		return setFloat(v, math.Float64frombits(d.Fixed()))
+	case tag == tagList && v.CanComplex():
+		var parts [2]float64
+		t, array := root(&parts)
+		err := d.plain(tag, t, array)
+		v.SetComplex(complex(parts[0], parts[1]))
+		return err
 	case (tag == tagFalse || tag == tagTrue) && t.kind == reflect.Bool:
 		v.SetBool(tag == tagTrue)
 	case tag == tagNil:

@@ -1,4 +1,5 @@
-// Package exact encodes Go values so that they decode to the same values, and compares them.
+// Package exact encodes Go values so that they decode to the same values, and compares and hashes them.
+// One description of a type (types.go) and one walk over its values (walk.go) decide what a value consists of.
 //
 // The encoding follows package json where programs rely on that: fields have their JSON names, types may gain
 // fields, and the methods with which a type encodes itself are called. Unlike JSON it keeps the difference between

@@ -218,21 +218,17 @@ func (e *encoder) plain(t *typeInfo, v reflect.Value) error {
 		e.buf = append(e.buf, tagNil)
 	case t.isBytes:
 		e.bytes(tagBytes, v.Bytes())
+	case v.CanComplex():
+		return e.plain(root(&[2]float64{real(v.Complex()), imag(v.Complex())}))
 	case t.kind == reflect.Pointer:
 		e.buf = append(e.buf, tagPointer)
 		return e.value(t.elem, v.Elem())
 	case t.kind == reflect.Map:
 		e.number(tagMap, uint64(v.Len()))
-		return t.eachEntry(v, func(key, value reflect.Value) error {
-			return cmp.Or(e.value(t.key, key), e.value(t.elem, value))
-		})
+		return new(walk).each(t, v, false, func(p part) error { return cmp.Or(e.value(t.key, p.key), e.value(p.t, p.v)) })
 	case t.kind == reflect.Slice || t.kind == reflect.Array:
 		e.number(tagList, uint64(v.Len()))
-		for i := range v.Len() {
-			if err := e.value(t.elem, v.Index(i)); err != nil {
-				return inElement(i, err)
-			}
-		}
+		return new(walk).each(t, v, false, func(p part) error { return e.value(p.t, p.v) })
 	default:
 		return fmt.Errorf("the type %v can't be encoded", t.typ)
 	}

@@ -18,8 +18,8 @@ type Inventory struct {
 func TakeInventory(value any) (Inventory, error) {
 	var inventory Inventory
 	used := map[*field]bool{}
-	w := walker{visit: func(f *field, t *typeInfo, v reflect.Value) error {
-		switch {
+	err := eachExported(value, always, func(p part) error {
+		switch t, v := p.t, p.v; {
 		case isEmpty(v):
 			return nil
 		case !t.isBytes && (t.kind == reflect.Map || t.kind == reflect.Slice):
@@ -27,10 +27,9 @@ func TakeInventory(value any) (Inventory, error) {
 		case t.kind != reflect.Pointer && len(t.encoded) == 0:
 			inventory.Values++
 		}
-		used[f] = true
+		used[p.field] = true
 		return nil
-	}}
-	err := w.walk(value)
+	})
 	var list func(t *typeInfo, prefix string)
 	list = func(t *typeInfo, prefix string) {
 		for _, f := range t.innermost().declared {
@@ -74,5 +73,6 @@ func (inventory Inventory) Check(decoded any) error {
 // drops reports whether a field path leads to or through a field whose data is discarded on purpose; see [Dropped].
 func (t *typeInfo) drops(path string) bool {
 	name, rest, _ := strings.Cut(path, ".")
-	return t.dropped || slices.ContainsFunc(t.innermost().declared, func(f *field) bool { return f.name == name && f.drops(rest) })
+	t = t.innermost()
+	return t.dropped || slices.ContainsFunc(slices.Concat(t.declared, t.omitted), func(f *field) bool { return f.name == name && f.drops(rest) })
 }

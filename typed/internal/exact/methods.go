@@ -6,7 +6,10 @@ import (
 	"encoding"
 	"encoding/json"
 	"errors"
+	"net/url"
 	"reflect"
+
+	"google.golang.org/protobuf/proto"
 )
 
 // method is a pair of methods with which a type may encode itself.
@@ -48,10 +51,26 @@ var (
 		func(v any) ([]byte, error) { return v.(gobCoder).GobEncode() },
 		func(v any, data []byte) error { return v.(gobCoder).GobDecode(data) },
 	}
+	protoMethod = &method{
+		tagBinary,
+		func(v any) ([]byte, error) { return proto.Marshal(v.(proto.Message)) },
+		func(v any, data []byte) error { return proto.Unmarshal(data, v.(proto.Message)) },
+	}
+	// userinfoMethod lets a url.URL be encoded by its fields. Its own methods change or refuse some URLs.
+	userinfoMethod = &method{
+		tagText,
+		func(v any) ([]byte, error) { return []byte(v.(*url.Userinfo).String()), nil },
+		func(v any, data []byte) error {
+			u, err := url.Parse("//" + string(data) + "@host")
+			if err == nil {
+				*v.(*url.Userinfo) = *u.User
+			}
+			return err
+		},
+	}
 )
 
-// methodsOf returns the encodings of t. The first is the one that package json would use. The result is nil if
-// package json would call no method.
+// methodsOf returns the encodings of t. If package json would use one, that is the first.
 func methodsOf(t reflect.Type) []*method {
 	var all []*method
 	if Implements[json.Marshaler](t) || Implements[json.Unmarshaler](t) ||
@@ -61,13 +80,22 @@ func methodsOf(t reflect.Type) []*method {
 	if Implements[textCoder](t) {
 		all = append(all, textMethod)
 	}
-	if all != nil && Implements[binaryCoder](t) {
+	switch {
+	case Implements[binaryCoder](t):
 		all = append(all, binaryMethod)
+	case isMessage(t):
+		all = append(all, protoMethod)
+	case t == reflect.TypeFor[url.Userinfo]():
+		all = append(all, userinfoMethod)
 	}
-	if all != nil && Implements[gobCoder](t) {
+	if Implements[gobCoder](t) {
 		all = append(all, gobMethod)
 	}
 	return all
+}
+
+func (t *typeInfo) hasJSONMethods() bool {
+	return t.methods != nil && (t.methods[0] == jsonMethod || t.methods[0] == textMethod)
 }
 
 func (m *method) encode(v reflect.Value) (_ []byte, err error) {
@@ -85,7 +113,7 @@ func (m *method) decode(v reflect.Value, data []byte) (err error) {
 // because a later version of the program may rely on them to read the data. The methods may lose data, which only
 // decoding their output again can show.
 func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
-	rules := Rules{Level: identical, Shared: e.shared}
+	rules := Rules{Level: identical}
 	if e.command {
 		rules.Level = NoLoss
 	}
@@ -93,8 +121,9 @@ func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
 	var firstData []byte
 	var firstDecoded reflect.Value
 	var firstErr error
+	patchable := false
 	for i, m := range t.methods {
-		if i == 0 && t.complete && e.shared.within(t, v) {
+		if i == 0 && t.complete && (!t.unmarshals || e.shared.within(t, v)) {
 			break
 		}
 		decoded := t.zero()
@@ -109,6 +138,7 @@ func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
 			return err // programs validate commands in these methods
 		}
 		if err == nil {
+			patchable = patchable || m == first && !e.command
 			_, err = rules.compare(t, v, decoded)
 		}
 		if err == nil {
@@ -118,7 +148,7 @@ func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
 		firstErr = cmp.Or(firstErr, err)
 	}
 	switch {
-	case t.complete:
+	case t.complete && !(t.needsMore && patchable): // muster 0.4.0 can read the patch
 		e.buf = append(e.buf, tagPlain)
 		return e.plain(t, v)
 	case v.IsZero():

@@ -10,7 +10,7 @@ import "reflect"
 // methods changes them. The decoder uses this patch to correct the fields. It returns nil if no such patch is needed
 // or possible.
 func patchFor(t *typeInfo, original, decoded reflect.Value) []byte {
-	if _, err := (Rules{Level: Same, ExportedOnly: true}).compare(t, original, decoded); err == nil || t.comparison != nil {
+	if _, err := (Rules{Level: Same, ExportedOnly: true}).compare(t, original, decoded); err == nil || t.known {
 		return nil
 	}
 	e := encoder{outer: map[span]bool{}}

@@ -66,28 +66,14 @@ func (shared Shared) within(t *typeInfo, v reflect.Value) bool {
 	}) != nil
 }
 
-// eachReference calls f for the references in a value. In unexported fields it takes only maps and pointers to
-// structs with exported fields. Other memory there belongs to types such as decimals, which share it and never change it.
+// eachReference calls f for the pointers, slices and maps in the exported parts of a value.
 func eachReference(value any, f func(*typeInfo, reflect.Value, span) error) error {
-	w := walker{referencesOnly: true}
-	w.visit = func(_ *field, t *typeInfo, v reflect.Value) error {
-		if s, ok := spanOf(t, v); ok && (!w.hidden || t.isRecord()) {
-			return f(t, v, s)
+	return eachExported(value, func(t *typeInfo) bool { return t.references }, func(p part) error {
+		if s, ok := spanOf(p.t, p.v); ok {
+			return f(p.t, p.v, s)
 		}
 		return nil
-	}
-	return w.walk(value)
-}
-
-// isRecord reports whether t is a map, or a pointer to a struct with exported fields.
-func (t *typeInfo) isRecord() bool {
-	return t.kind == reflect.Map || t.kind == reflect.Pointer && len(t.elem.encoded) > 0
-}
-
-// mayShare reports whether FindShared looks into the field f of t. It leaves out the same unexported fields as a
-// comparison does.
-func (t *typeInfo) mayShare(f *field) bool {
-	return !f.hidden || !f.linked && t.equal == nil && t.comparison == nil
+	})
 }
 
 var errOverlap = errors.New("a pointer or slice refers to a field of another value, which a snapshot can't keep; store a copy or a key")
@@ -115,7 +101,7 @@ func FindShared(value any) (Shared, error) {
 		spans = spans[n:]
 	}
 	if len(shared) == 0 {
-		return nil, nil
+		return shared, nil
 	}
 	if r := shared[rootSpan(value)]; r != nil {
 		r.first = infoOf(reflect.TypeOf(value))
@@ -136,73 +122,4 @@ func FindShared(value any) (Shared, error) {
 		return nil, err
 	}
 	return shared, nil
-}
-
-// walker visits the exported parts of a value.
-type walker struct {
-	// visit is called for each part of the value, with the struct field if the part is a field. An error ends the walk.
-	visit          func(*field, *typeInfo, reflect.Value) error
-	referencesOnly bool // visit the parts that may share memory instead
-
-	hidden  bool // within an unexported field
-	entered map[span]bool
-	depth   int
-}
-
-func (w *walker) walk(value any) error {
-	w.entered = map[span]bool{rootSpan(value): true}
-	t, v := root(value)
-	return w.value(nil, t, v)
-}
-
-func (w *walker) leavesOut(t *typeInfo) bool { return w.referencesOnly && !t.references }
-
-func (w *walker) value(f *field, t *typeInfo, v reflect.Value) error {
-	if w.leavesOut(t) {
-		return nil
-	}
-	if err := w.visit(f, t, v); err != nil || t.isBytes || t.elem != nil && w.leavesOut(t.elem) {
-		return err
-	}
-	// Remember visited references of recursive types, so that a cycle ends, and large slices and maps, so that each
-	// is walked only once. Remembering other references would only cost memory.
-	const large = 16
-	if s, ok := spanOf(t, v); ok && (t.recursive || t.kind != reflect.Pointer && v.Len() > large) {
-		if w.entered[s] {
-			return nil
-		}
-		w.entered[s] = true
-	}
-	if w.depth == maxDepth {
-		return errTooDeep
-	}
-	w.depth++
-	defer func() { w.depth-- }()
-	switch t.kind {
-	case reflect.Pointer:
-		if !v.IsNil() {
-			return w.value(nil, t.elem, v.Elem())
-		}
-	case reflect.Map:
-		return t.eachEntry(v, func(_, value reflect.Value) error { return w.value(nil, t.elem, value) })
-	case reflect.Slice, reflect.Array:
-		for i := range v.Len() {
-			if err := w.value(nil, t.elem, v.Index(i)); err != nil {
-				return inElement(i, err)
-			}
-		}
-	case reflect.Struct:
-		hidden := w.hidden
-		defer func() { w.hidden = hidden }()
-		for _, f := range t.declared {
-			if f.hidden && !(w.referencesOnly && t.mayShare(f)) {
-				continue
-			}
-			w.hidden = hidden || f.hidden
-			if err := w.value(f, f.typeInfo, f.of(v)); err != nil {
-				return inField(f.name, err)
-			}
-		}
-	}
-	return nil
 }

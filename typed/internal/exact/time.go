@@ -77,10 +77,10 @@ func parseTime(data []byte) (time.Time, error) {
 }
 
 // sameZone reports whether decoded has the time zone of original. Only the offset counts if that zone is local or
-// has no name.
+// has no name. UTC equals a local zone that is UTC.
 func sameZone(original, decoded time.Time) bool {
 	_, a := original.Zone()
-	_, b := decoded.Zone()
+	name, b := decoded.Zone()
 	l := original.Location()
-	return a == b && (l == time.Local || l.String() == "" || l.String() == decoded.Location().String())
+	return a == b && (l == time.Local || l.String() == "" || l.String() == decoded.Location().String() || l == time.UTC && name == "UTC")
 }

@@ -46,34 +46,51 @@ func WithUnexported(value any) any {
 	return reflect.NewAt(t.typ, v.Addr().UnsafePointer()).Interface()
 }
 
-// typeInfo holds what this package needs to know about a type.
+// typeInfo defines what belongs to the values of a type. Encoding, comparison and hash all follow it.
 type typeInfo struct {
 	typ       reflect.Type
 	kind      reflect.Kind
 	key, elem *typeInfo
-	declared  []*field // the fields as they are declared, without those that are tagged `json:"-"`
+	declared  []*field // the fields that belong to the value
+	omitted   []*field // the other fields: locks, and those that a tag leaves out
 	encoded   []*field // the exported fields by JSON name, including those of embedded structs
+	mutex     *field   // guards the unexported fields; may be nil
 
-	methods    []*method // the type's own encodings, the preferred one first
-	equal      func(a, b reflect.Value) bool
-	comparison func(a, b reflect.Value) bool // see knownComparison
+	methods              []*method // the type's own encodings, the preferred one first
+	marshals, unmarshals bool      // it has such a method for JSON or text
+	marshalsBinary       bool
+	proof
 
-	marshals   bool // it has MarshalJSON or MarshalText
 	dropped    bool
 	isBytes    bool // a slice or an array of plain bytes
+	flat       bool // see IsFlat
 	opaque     bool // it has a field that is not encoded, or a kind that can't be
 	complete   bool // a value can be encoded without the methods of this type
+	needsMore  bool // it is complete only with methods that muster 0.4.0 doesn't call
 	references bool // a value may hold pointers, slices or maps that FindShared looks at
-	recursive  bool // a value may refer to another value of this type
-	linked     bool // it contains a recursive type or an unsafe pointer, as trees and hash tables do
+	cyclic     bool // it is built from itself
+	recursive  bool // it is cyclic, or may be so through an interface
+	linked     bool // it is or contains a recursive type
 }
 
 type field struct {
 	*typeInfo
 	name      string
 	index     []int
-	hidden    bool // not exported
-	omittable bool // tagged omitempty or omitzero
+	tag       reflect.StructTag
+	inlined   bool      // an embedded struct whose fields are encoded as those of the outer one
+	hidden    bool      // not exported, and not tagged "keep"
+	private   bool      // equal values may differ in it; see proof.go
+	omittable bool      // tagged omitempty or omitzero
+	hashes    [2]uint64 // of name, and of the JSON name in lower case
+}
+
+// jsonName returns the name under which a declared or omitted field is stored.
+func (f *field) jsonName() string {
+	if name, _, _ := strings.Cut(f.tag.Get("json"), ","); name != "" && f.tag.Get("json") != "-" {
+		return name
+	}
+	return f.name
 }
 
 // of returns the field of the addressable struct v. The result can be read and set even if the field is not exported.
@@ -126,25 +143,13 @@ func infoOf(typ reflect.Type) *typeInfo {
 	}
 	graph := typeGraph{}
 	result := graph.add(typ)
-	// These properties depend on other types, so they are derived only after all types that this one is built from
-	// are known.
-	for _, t := range graph {
-		t.addEncoded(t, nil)
-		t.recursive = t.reaches(always, func(p *typeInfo) bool { return p == t || p.kind == reflect.Interface })
-	}
-	for _, t := range graph {
-		plain := func(p *typeInfo) bool { return p.methods == nil }
-		t.complete = !t.opaque && !t.reaches(plain, func(p *typeInfo) bool { return p.opaque && plain(p) })
-		t.linked = t.reaches(always, func(p *typeInfo) bool {
-			return p.kind == reflect.UnsafePointer || p.recursive && p.reaches(always, func(q *typeInfo) bool { return q == p })
-		})
-	}
-	for _, t := range graph {
-		t.references = t.hasReferences()
-		// For the key of a map, package json calls methods only if the type has UnmarshalText.
-		if t.key != nil && t.key.kind != reflect.Struct && !Implements[encoding.TextUnmarshaler](t.key.typ) {
-			t.key = new(*t.key)
-			t.key.methods = nil
+	// Each step needs the results of the earlier steps for all types.
+	for _, step := range []func(*typeInfo){
+		(*typeInfo).findCycles, (*typeInfo).findPrivate, (*typeInfo).chooseMethods, (*typeInfo).chooseProof,
+		(*typeInfo).describeEncoding, (*typeInfo).describeKey,
+	} {
+		for _, t := range graph {
+			step(t)
 		}
 	}
 	infos.Store(typ, result)
@@ -159,65 +164,120 @@ func (g typeGraph) add(typ reflect.Type) *typeInfo {
 		return t
 	}
 	t := &typeInfo{
-		typ:        typ,
-		kind:       typ.Kind(),
-		methods:    methodsOf(typ),
-		marshals:   Implements[json.Marshaler](typ) || Implements[encoding.TextMarshaler](typ),
-		comparison: knownComparison(typ),
-		dropped:    typ.Kind() == reflect.Struct && typ.NumField() == 1 && typ.Field(0).Type == reflect.TypeFor[Dropped](),
+		typ:            typ,
+		kind:           typ.Kind(),
+		methods:        methodsOf(typ),
+		marshals:       Implements[json.Marshaler](typ) || Implements[encoding.TextMarshaler](typ),
+		unmarshals:     Implements[json.Unmarshaler](typ) || Implements[encoding.TextUnmarshaler](typ),
+		marshalsBinary: Implements[encoding.BinaryMarshaler](typ),
+		proof:          proofOf(typ),
+		flat:           IsFlat(typ),
+		dropped:        typ.Kind() == reflect.Struct && typ.NumField() == 1 && typ.Field(0).Type == reflect.TypeFor[Dropped](),
 	}
 	g[typ] = t
+	t.opaque = t.known || t.kind == reflect.Interface || t.isUnreadable()
 	switch t.kind {
 	case reflect.Map:
 		t.key, t.elem = g.add(typ.Key()), g.add(typ.Elem())
 	case reflect.Pointer, reflect.Slice, reflect.Array:
 		t.elem = g.add(typ.Elem())
-		t.isBytes = t.kind != reflect.Pointer && t.elem.kind == reflect.Uint8 && t.elem.methods == nil
+		t.isBytes = t.kind != reflect.Pointer && t.elem.kind == reflect.Uint8 && !t.elem.hasJSONMethods()
 	case reflect.Struct:
 		for f := range typ.Fields() {
-			hidden := !f.IsExported() && !(f.Anonymous && f.Type.Kind() == reflect.Struct)
-			ignored := f.Tag.Get("json") == "-"
-			t.opaque = t.opaque || f.Name != "_" && (hidden || ignored)
-			if !ignored && f.Name != "_" {
-				t.declared = append(t.declared, &field{typeInfo: g.add(f.Type), name: f.Name, index: f.Index, hidden: hidden})
+			if f.Name != "_" && (!t.known || strings.HasPrefix(string(f.Tag), "protobuf")) {
+				g.addField(t, f)
 			}
 		}
-		t.equal = equalMethod(t)
-	case reflect.Interface, reflect.Chan, reflect.Func, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
-		t.opaque = true
 	}
 	return t
 }
 
-// addEncoded adds the exported fields of from, which is t itself or is embedded in t at index.
+// addField decides whether a field belongs to the values of the struct t.
+func (g typeGraph) addField(t *typeInfo, from reflect.StructField) {
+	tag, isEmbedded := from.Tag.Get("typed"), from.Anonymous && from.Type.Kind() == reflect.Struct
+	name, options, _ := strings.Cut(from.Tag.Get("json"), ",")
+	f := &field{name: from.Name, index: from.Index, tag: from.Tag, omittable: strings.Contains(options, "omit")}
+	f.hidden, f.inlined = !from.IsExported() && !isEmbedded && tag != "keep", isEmbedded && name == ""
+	f.hashes = [2]uint64{hashString(f.name), hashString(strings.ToLower(f.jsonName()))}
+	if tag == "keep" || tag == "" && from.Tag.Get("json") != "-" && !isLock(from.Type) {
+		f.typeInfo = g.add(from.Type)
+		t.declared, t.opaque = append(t.declared, f), t.opaque || f.hidden
+		return
+	}
+	f.typeInfo = &typeInfo{typ: from.Type, dropped: true}
+	t.omitted, t.opaque = append(t.omitted, f), true
+	if from.Type == reflect.TypeFor[sync.Mutex]() || from.Type == reflect.TypeFor[sync.RWMutex]() {
+		t.mutex = cmp.Or(t.mutex, f)
+	}
+}
+
+// isLock reports whether t is or points to a type of package sync that holds no data.
+func isLock(t reflect.Type) bool {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	return t.PkgPath() == "sync" && t.Name() != "Map"
+}
+
+func (t *typeInfo) findCycles() {
+	t.cyclic = t.reaches(always, func(p *typeInfo) bool { return p == t })
+	t.recursive = t.cyclic || t.contains(always, func(p *typeInfo) bool { return p.kind == reflect.Interface })
+}
+
+// chooseMethods keeps binary methods only if the type has others too, or if its fields can't be encoded.
+func (t *typeInfo) chooseMethods() {
+	withoutMethods := func(p *typeInfo) bool { return p.methods == nil }
+	if t.methods != nil && !t.hasJSONMethods() && !t.contains(withoutMethods, func(p *typeInfo) bool {
+		return p.known || p.refusal() != ""
+	}) {
+		t.methods = nil
+	}
+}
+
+func (t *typeInfo) describeEncoding() {
+	t.addEncoded(t, nil)
+	isOpaque := func(p *typeInfo) bool { return p.opaque }
+	t.complete = !t.contains(func(p *typeInfo) bool { return p.methods == nil }, isOpaque)
+	t.needsMore = t.contains(func(p *typeInfo) bool { return !p.hasJSONMethods() }, isOpaque)
+	t.linked = t.contains(always, func(p *typeInfo) bool { return p.recursive })
+	t.references = t.contains(always, (*typeInfo).isReference)
+}
+
+// describeKey follows package json, which calls the methods of a map's key only if the type has UnmarshalText.
+func (t *typeInfo) describeKey() {
+	if t.key != nil && t.key.kind != reflect.Struct && t.key.complete && !Implements[encoding.TextUnmarshaler](t.key.typ) {
+		t.key = new(*t.key)
+		t.key.methods, t.key.hashing = nil, byParts
+	}
+}
+
+// addEncoded adds the exported fields of from, which is t itself or is embedded in t at index. A field that a tag of
+// this package leaves out is added too, because it may be in earlier data.
 func (t *typeInfo) addEncoded(from *typeInfo, index []int) {
-	for _, f := range from.declared {
-		declared, index := from.typ.Field(f.index[0]), slices.Concat(index, f.index)
-		name, options, _ := strings.Cut(declared.Tag.Get("json"), ",")
-		switch {
-		case f.hidden:
-		case declared.Anonymous && name == "" && f.kind == reflect.Struct && f.methods == nil:
+	for _, f := range slices.Concat(from.declared, from.omitted) {
+		switch index := slices.Concat(index, f.index); {
+		case f.hidden, f.dropped && f.tag.Get("json") == "-" && f.tag.Get("typed") == "":
+		case f.inlined && f.methods == nil:
 			t.addEncoded(f.typeInfo, index)
 		default:
-			name = cmp.Or(name, f.name)
+			name := f.jsonName()
 			for slices.ContainsFunc(t.encoded, func(other *field) bool { return other.name == name }) {
 				name += "'"
 			}
-			omittable := strings.Contains(options, "omit")
-			t.encoded = append(t.encoded, &field{typeInfo: f.typeInfo, name: name, index: index, omittable: omittable})
+			t.encoded = append(t.encoded, &field{typeInfo: f.typeInfo, name: name, index: index, omittable: f.omittable})
 		}
 	}
 }
 
 func always(*typeInfo) bool { return true }
 
-// CallsMethods reports whether encoding or decoding a value of the type may call a method of the program.
-func CallsMethods(typ reflect.Type) bool {
-	has := func(t *typeInfo) bool { return t.methods != nil && t.typ != timeType }
-	return has(infoOf(typ)) || infoOf(typ).reaches(always, has)
+// contains reports whether t or a type that it is built from matches. It ignores the inner types for which enter
+// returns false.
+func (t *typeInfo) contains(enter, match func(*typeInfo) bool) bool {
+	return match(t) || t.reaches(enter, match)
 }
 
-// reaches reports whether a type that t is built from matches. It looks into the types for which enter returns true.
+// reaches is like contains, but tests t only if t is built from itself.
 func (t *typeInfo) reaches(enter, match func(*typeInfo) bool) bool {
 	seen := map[*typeInfo]bool{nil: true}
 	for todo := []*typeInfo{t}; len(todo) > 0; todo = todo[1:] {
@@ -226,15 +286,13 @@ func (t *typeInfo) reaches(enter, match func(*typeInfo) bool) bool {
 			parts = append(parts, f.typeInfo)
 		}
 		for _, part := range parts {
-			if seen[part] {
+			if seen[part] || !enter(part) {
 				continue
 			}
 			if seen[part] = true; match(part) {
 				return true
 			}
-			if enter(part) {
-				todo = append(todo, part)
-			}
+			todo = append(todo, part)
 		}
 	}
 	return false
@@ -244,25 +302,17 @@ func (t *typeInfo) isReference() bool {
 	return t.kind == reflect.Pointer || t.kind == reflect.Slice || t.kind == reflect.Map
 }
 
-func (t *typeInfo) hasReferences() bool {
-	return t.isReference() || t.kind == reflect.Array && t.elem.hasReferences() ||
-		slices.ContainsFunc(t.declared, func(f *field) bool { return t.mayShare(f) && f.hasReferences() })
+// isUnreadable reports whether reflection can't show what the values of t refer to.
+func (t *typeInfo) isUnreadable() bool {
+	return t.kind == reflect.Func || t.kind == reflect.Chan || t.kind == reflect.UnsafePointer
 }
 
-// eachEntry calls f with addressable copies of each key and value of the map v, until f returns an error.
-func (t *typeInfo) eachEntry(v reflect.Value, f func(key, value reflect.Value) error) error {
-	if v.Len() == 0 {
-		return nil
+// IsFlat reports whether a copy of a value of type t shares no mutable memory with the original.
+func IsFlat(t reflect.Type) bool {
+	if t.Kind() == reflect.Struct && t != timeType {
+		return !slices.ContainsFunc(slices.Collect(t.Fields()), func(f reflect.StructField) bool { return !IsFlat(f.Type) })
 	}
-	key, value := t.key.zero(), t.elem.zero()
-	for entry := v.MapRange(); entry.Next(); {
-		key.SetIterKey(entry)
-		value.SetIterValue(entry)
-		if err := f(key, value); err != nil {
-			return inMap(err)
-		}
-	}
-	return nil
+	return t.Kind() <= reflect.Complex128 || t.Kind() == reflect.String || t == timeType || t.Kind() == reflect.Array && IsFlat(t.Elem())
 }
 
 // isEmpty reports whether v is zero or has no elements.

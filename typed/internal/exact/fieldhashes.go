@@ -1,0 +1,129 @@
+package exact
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/statemachine"
+)
+
+// FieldHashes holds one hash for each field of a type, at any depth. The hash for Jobs[].Owner covers the owners of
+// all jobs, so it can be compared after the other fields have changed. The zero value is empty.
+type FieldHashes struct {
+	sum     uint64
+	partial bool          // values were left out
+	inner   []FieldHashes // for the declared fields of a struct, or one for all elements
+}
+
+// isLeaf reports whether FieldHashes has one hash for the whole of a value.
+func (t *typeInfo) isLeaf() bool {
+	return t.hashing != byParts || t.cyclic || t.elem == nil && t.kind != reflect.Struct ||
+		t.kind == reflect.Slice && t.elem.kind == reflect.Uint8
+}
+
+// enter returns the scope for the field i of t, or for its elements.
+func (s scope) enter(t *typeInfo, i int) scope {
+	if t.proves {
+		s.private, s.covered = false, true
+	}
+	if s.fields != nil {
+		if s.fields.inner == nil {
+			s.fields.inner = make([]FieldHashes, max(1, len(t.declared)))
+		}
+		s.fields = &s.fields.inner[i]
+	}
+	return s
+}
+
+// Add adds the result of the command with the number seq. The order of its slices doesn't count.
+func (f *FieldHashes) Add(seq uint64, result any) {
+	h := hasher{anyOrder: true}
+	if _, err := h.root(result, scope{budget: Unlimited, covered: true, fields: f, position: Mix(0, seq)}); err != nil {
+		f.partial = true
+	}
+}
+
+// Clone returns a copy that Add doesn't change.
+func (f FieldHashes) Clone() FieldHashes { return f.Since(FieldHashes{}) }
+
+// Since returns the hashes of what was added after earlier was cloned from f.
+func (f FieldHashes) Since(earlier FieldHashes) FieldHashes {
+	f.sum, f.inner = f.sum-earlier.sum, slices.Clone(f.inner)
+	if earlier.inner == nil {
+		earlier.inner = make([]FieldHashes, len(f.inner))
+	}
+	for i := range f.inner {
+		f.inner[i] = f.inner[i].Since(earlier.inner[i])
+	}
+	return f
+}
+
+// Part returns the hashes with the names and types of their fields. stored is true if this package encodes the value
+// for snapshots. A field that an earlier type lacks is then empty after decoding, unless a method fills it.
+func (f FieldHashes) Part(name string, typ reflect.Type, stored bool) statemachine.HashPart {
+	return f.part(name, infoOf(typ), stored)
+}
+
+func (f FieldHashes) part(name string, t *typeInfo, stored bool) statemachine.HashPart {
+	t = t.target()
+	p := statemachine.HashPart{Name: name, Method: t.class(), Sum: f.sum, NewPartsEmpty: stored && t.methods == nil}
+	switch {
+	case f.partial:
+		return statemachine.HashPart{Name: name, Method: "none"}
+	case t.isLeaf():
+		p.Method, p.Versioned = t.shape(), t.contains(always, func(p *typeInfo) bool { return p.hashing == byHash && !p.known })
+	case t.kind == reflect.Map:
+		p.Method += " " + t.key.shape()
+	}
+	if t.elem != nil && f.inner != nil {
+		p.Parts = append(p.Parts, f.inner[0].part("[]", t.elem, p.NewPartsEmpty))
+	} else if f.inner != nil {
+		f.addFields(&p, t)
+	}
+	return p
+}
+
+// addFields adds a part for each field of the struct t. As in a snapshot, the case of a name doesn't matter.
+func (f FieldHashes) addFields(p *statemachine.HashPart, t *typeInfo) {
+	for i, x := range slices.Concat(t.declared, t.omitted) {
+		name := strings.ToLower(x.jsonName())
+		for slices.ContainsFunc(p.Parts, func(other statemachine.HashPart) bool { return other.Name == name }) {
+			name += "'"
+		}
+		switch {
+		case i >= len(f.inner) || x.dropped || !(scope{}).hashes(t, x):
+			p.Parts = append(p.Parts, statemachine.HashPart{Name: name, Method: "none"})
+		case x.inlined && x.methods == nil && !x.isLeaf() && !x.proves:
+			f.inner[i].addFields(p, x.typeInfo)
+		default:
+			if p.Parts = append(p.Parts, f.inner[i].part(name, x.typeInfo, p.NewPartsEmpty)); x.inlined {
+				p.Method += " " + name // another version may list the fields of x here
+			}
+		}
+	}
+}
+
+// class returns the same text for types that are hashed alike, apart from their inner types.
+func (t *typeInfo) class() string {
+	kind := t.kind.String()
+	if t.known && t.hash != nil {
+		kind = t.typ.String()
+	} else if t.kind >= reflect.Int && t.kind <= reflect.Uintptr {
+		kind = "int"
+	}
+	return fmt.Sprint(kind, t.hashing, t.proves, t.isBytes, t.hashing == byText && Implements[textCoder](t.typ))
+}
+
+// shape returns the same text for types that are hashed alike. The names of the types don't matter.
+func (t *typeInfo) shape() string {
+	var text []byte
+	t.eachType("", func(p *typeInfo, f *field, _ string) bool {
+		if text = fmt.Append(text, p.class(), len(p.declared)); f != nil {
+			text = append(text, strings.ToLower(f.jsonName())...)
+		}
+		return true
+	})
+	return fmt.Sprintf("%x", HashBytes(text))
+}

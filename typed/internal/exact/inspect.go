@@ -1,0 +1,184 @@
+package exact
+
+import (
+	"cmp"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// Report describes a type of the program. Its errors and warnings name a field.
+type Report struct {
+	Refused    error // why this package can't encode the type
+	BadTag     error
+	Unproven   error    // the fields that need a proof, and have none
+	Ignored    []string // a warning for each field that only `json:"-"` leaves out
+	Unhashed   []string // a warning for each type whose private memory is not hashed
+	Derived    string   // the path of a derived field, if there is one
+	BeyondJSON bool     // package json would refuse values, or lose a part of them
+	Fallible   bool     // decoding may fail for data that the same program has encoded, or give another value
+	Shape      string   // equal for types that are hashed alike
+	NewHash    bool     // muster 0.4.0 may have another hash for the same value
+}
+
+// Inspect returns the report for a type.
+func Inspect(typ reflect.Type) Report {
+	root := infoOf(typ)
+	r, noted := Report{Shape: root.shape()}, map[*field]bool{}
+	root.eachType(typ.String(), func(t *typeInfo, _ *field, path string) bool {
+		r.Fallible = r.Fallible || t.cyclic || t.methods != nil && t.typ != timeType || Embedded(t.typ, isPointer) >= 0
+		r.NewHash = r.NewHash || t.typ != timeType && t.typ != rawType && (t.marshals || t.marshalsBinary || t.known) ||
+			!t.visible || t.hasOwnTags() || t.zero().CanComplex()
+		for _, f := range t.omitted {
+			if !noted[f] {
+				noted[f] = true
+				r.noteOmitted(f, path+"."+f.name)
+			}
+		}
+		return true
+	})
+	root.eachType(typ.String(), func(t *typeInfo, _ *field, path string) bool {
+		if t.marshals && t.unmarshals && !EmbedsTime(t.typ) {
+			return false
+		}
+		isBinary := t.methods != nil && (!t.hasJSONMethods() || !t.complete && len(t.methods) > 1 && !EmbedsTime(t.typ))
+		r.BeyondJSON = r.BeyondJSON || isBinary || t.isBeyondJSON()
+		if why := cmp.Or(t.refusal(), t.nameConflict()); why != "" && !isBinary && r.Refused == nil {
+			r.Refused = errors.New(path + why)
+		}
+		return !isBinary
+	})
+	r.findUnproven(root)
+	return r
+}
+
+func isPointer(t reflect.Type) bool { return t.Kind() == reflect.Pointer }
+
+func (r *Report) noteOmitted(f *field, path string) {
+	switch tag := f.tag.Get("typed"); {
+	case tag == "derived":
+		r.Derived = path
+	case tag == "" && !isLock(f.typ):
+		r.Ignored = append(r.Ignored, path+" is tagged `json:\"-\"`, so it is lost in commands and snapshots; "+
+			"add `typed:\"keep\"` to store it, or `typed:\"-\"` if it may be lost")
+	case tag != "" && tag != "-":
+		r.BadTag = fmt.Errorf(`%s has the tag typed:%q; use "keep", "derived" or "-"`, path, tag)
+	}
+}
+
+// findUnproven sets Unproven and Unhashed.
+func (r *Report) findUnproven(root *typeInfo) {
+	var paths []string
+	root.eachType(root.typ.String(), func(t *typeInfo, f *field, path string) bool {
+		if f != nil && f.needsProof() {
+			paths = append(paths, path)
+			return false
+		}
+		return t.lacksProof()
+	})
+	if paths != nil {
+		r.Unproven = fmt.Errorf("a snapshot can't be proven to give back %s, whose memory may differ between equal values; %s",
+			strings.Join(paths[:min(len(paths), 8)], ", "), choices)
+	}
+	root.eachType(root.typ.String(), func(t *typeInfo, _ *field, path string) bool {
+		skips := t.hashing == byParts && slices.ContainsFunc(t.declared, func(f *field) bool { return !(scope{}).hashes(t, f) })
+		if skips && root.hash == nil && paths == nil {
+			r.Unhashed = append(r.Unhashed, "the members don't compare the unexported fields of "+path+"; give it a Hash method")
+		}
+		return t.hashing == byParts && !skips
+	})
+}
+
+// eachType calls visit for t, and for each field, key and element that t is built from. It looks into a type once, if
+// visit returns true.
+func (t *typeInfo) eachType(path string, visit func(t *typeInfo, f *field, path string) bool) {
+	entered := map[*typeInfo]bool{}
+	var step func(t *typeInfo, f *field, path string)
+	step = func(t *typeInfo, f *field, path string) {
+		if t == nil || !visit(t, f, path) || entered[t] {
+			return
+		}
+		entered[t] = true
+		for _, f := range t.declared {
+			step(f.typeInfo, f, path+"."+f.name)
+		}
+		if step(t.key, nil, path+"[key]"); t.kind != reflect.Pointer {
+			path += "[]"
+		}
+		step(t.elem, nil, path)
+	}
+	step(t, nil, path)
+}
+
+// refusal says why t can't be encoded without methods, as a text that follows a path. It is empty if t can be.
+func (t *typeInfo) refusal() string {
+	switch hidden := slices.IndexFunc(t.declared, func(f *field) bool { return f.hidden }); {
+	case t.kind == reflect.Interface:
+		return " is an interface, so the type of its value would be lost; use a struct with a pointer for each alternative"
+	case t.isUnreadable() || t.known:
+		return fmt.Sprintf(" has the type %v, which the binary format and JSON can't encode; tag it `typed:\"derived\"`", t.typ)
+	case t.key != nil && t.key.kind == reflect.Pointer:
+		return " has pointers as keys, whose addresses differ between members; use IDs"
+	case hidden >= 0:
+		return "." + t.declared[hidden].name + " is not exported, so it would be lost; export it, or tag it `typed:\"keep\"`; " +
+			"or give a type that holds it MarshalBinary and UnmarshalBinary; or tag an index `typed:\"derived\"`"
+	}
+	return ""
+}
+
+// nameConflict is like refusal, for the names under which the fields of t are stored.
+func (t *typeInfo) nameConflict() string {
+	for _, f := range t.encoded {
+		if name := "." + t.typ.FieldByIndex(f.index).Name; strings.HasSuffix(f.name, "'") && !f.dropped {
+			return name + " has the same JSON name as another field; fields are stored by that name, so change one"
+		} else if f.dropped && f.unmarshals && !f.omittable {
+			return name + " is dropped; tag it `json:\",omitzero\"`, so that it is not written"
+		}
+	}
+	return ""
+}
+
+// hasOwnTags reports whether the tag for JSON fails to show that a field of t is kept or left out.
+func (t *typeInfo) hasOwnTags() bool {
+	return slices.ContainsFunc(t.declared, func(f *field) bool { return f.tag.Get("typed") != "" }) ||
+		slices.ContainsFunc(t.omitted, func(f *field) bool { return f.tag.Get("json") != "-" })
+}
+
+// isBeyondJSON reports whether package json would refuse t, or lose a part of it. t doesn't encode and decode itself.
+func (t *typeInfo) isBeyondJSON() bool {
+	if t.key == nil {
+		return t.marshals || t.hasOwnTags() || t.zero().CanComplex()
+	}
+	// In a map, package json calls no method with a pointer receiver.
+	text, key := reflect.TypeFor[encoding.TextMarshaler](), t.key.zero()
+	byValue := func(p *typeInfo) bool {
+		return p.typ.Implements(text) || p.typ.Implements(reflect.TypeFor[json.Marshaler]())
+	}
+	isKey := key.Kind() == reflect.String || key.CanInt() || key.CanUint() || t.key.typ.Implements(text) && t.key.unmarshals
+	inPlace := func(p *typeInfo) bool { return !p.isReference() && !byValue(p) }
+	return t.marshals || !isKey || t.reaches(inPlace, func(p *typeInfo) bool { return p.marshals && p != t.key })
+}
+
+// Embedded returns the index of an embedded field of t whose type matches. It returns -1 if there is none, or if t
+// is not a struct with further fields.
+func Embedded(t reflect.Type, match func(reflect.Type) bool) int {
+	for i := 0; t.Kind() == reflect.Struct && t.NumField() > 1 && i < t.NumField(); i++ {
+		if f := t.Field(i); f.Anonymous && (match(f.Type) || isPointer(f.Type) && match(f.Type.Elem())) {
+			return i
+		}
+	}
+	return -1
+}
+
+// EmbedsTime reports whether t is a struct that embeds time.Time. It inherits methods that ignore its other fields.
+func EmbedsTime(t reflect.Type) bool {
+	if t.Kind() != reflect.Struct || t.NumField() < 2 {
+		return false
+	}
+	f, ok := t.FieldByName("Time")
+	return ok && f.Anonymous && f.Type == timeType
+}

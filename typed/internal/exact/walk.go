@@ -1,0 +1,143 @@
+package exact
+
+import (
+	"errors"
+	"reflect"
+	"sync"
+	"time"
+)
+
+// part is a field or an element of a value, or what a pointer or an interface refers to.
+type part struct {
+	t     *typeInfo
+	v     reflect.Value // addressable; for an entry of a map, a copy that is valid during the visit
+	field *field
+	key   reflect.Value // of a map
+	index int           // in the slice or array, or in typeInfo.declared
+}
+
+// walk is the state of one pass over a value.
+type walk struct {
+	depth   int
+	entered map[span]*typeInfo
+	locked  map[uintptr]bool
+}
+
+// each calls visit for the parts of the addressable value v, and adds the path to its first error. It leaves out the
+// unexported fields unless hidden is true.
+func (w *walk) each(t *typeInfo, v reflect.Value, hidden bool, visit func(part) error) error {
+	if w.depth == maxDepth {
+		return errTooDeep
+	}
+	w.depth++
+	defer func() { w.depth-- }()
+	switch {
+	case t.kind == reflect.Struct:
+		for i, f := range t.declared {
+			var err error
+			if p := (part{t: f.typeInfo, v: f.of(v), field: f, index: i}); !f.hidden || hidden && t.mutex == nil {
+				err = visit(p)
+			} else if hidden {
+				err = w.withLock(t.mutex.of(v), func() error { return visit(p) })
+			}
+			if err != nil {
+				return inField(f.name, err)
+			}
+		}
+	case t.kind == reflect.Slice || t.kind == reflect.Array:
+		for i := range v.Len() {
+			if err := visit(part{t: t.elem, v: v.Index(i), index: i}); err != nil {
+				return inElement(i, err)
+			}
+		}
+	case t.kind == reflect.Map && v.Len() > 0:
+		p := part{t: t.elem, v: t.elem.zero(), key: t.key.zero()}
+		for entry := v.MapRange(); entry.Next(); {
+			p.key.SetIterKey(entry)
+			p.v.SetIterValue(entry)
+			if err := visit(p); err != nil {
+				return inMap(err)
+			}
+		}
+	case t.kind == reflect.Pointer && !v.IsNil():
+		return visit(part{t: t.elem, v: v.Elem()})
+	case t.kind == reflect.Interface && !v.IsNil():
+		return visit(part{t: infoOf(v.Elem().Type()), v: targetOf(v)})
+	}
+	return nil
+}
+
+// targetOf returns what a pointer or an interface refers to, as an addressable value.
+func targetOf(v reflect.Value) reflect.Value {
+	if v = v.Elem(); v.CanAddr() {
+		return v
+	}
+	copied := reflect.New(v.Type()).Elem()
+	copied.Set(v)
+	return copied
+}
+
+// withLock calls f while it holds a mutex of the value. Other goroutines may use private memory: a reader may fill a
+// cache, and a B-tree shares its free list with its clones. The order of the locks is unknown, so it never blocks.
+func (w *walk) withLock(mutex reflect.Value, f func() error) error {
+	if w.locked[mutex.UnsafeAddr()] {
+		return f()
+	}
+	var tryLock func() bool
+	var unlock func()
+	switch m := mutex.Addr().Interface().(type) {
+	case *sync.Mutex:
+		tryLock, unlock = m.TryLock, m.Unlock
+	case *sync.RWMutex:
+		tryLock, unlock = m.TryRLock, m.RUnlock
+	}
+	for attempt := 0; !tryLock(); attempt++ {
+		if time.Sleep(time.Millisecond); attempt == 1000 {
+			return errors.New("the mutex beside this field stays locked")
+		}
+	}
+	defer unlock()
+	put(&w.locked, mutex.UnsafeAddr(), true)
+	defer delete(w.locked, mutex.UnsafeAddr())
+	return f()
+}
+
+// isNew reports whether the walk has yet to visit the content of v. It remembers references of recursive types, so
+// that a cycle ends, and large slices and maps. Remembering other references would only cost memory.
+func (w *walk) isNew(t *typeInfo, v reflect.Value) bool {
+	const large = 16
+	if s, ok := spanOf(t, v); ok && (t.recursive || t.kind != reflect.Pointer && !t.isBytes && v.Len() > large) {
+		if first := w.entered[s]; first != nil {
+			return first.typ != t.typ // a struct and its only field have the same span
+		}
+		put(&w.entered, s, t)
+	}
+	return true
+}
+
+// put sets an entry of a map, which it makes if necessary.
+func put[K comparable, V any](m *map[K]V, key K, value V) {
+	if *m == nil {
+		*m = map[K]V{}
+	}
+	(*m)[key] = value
+}
+
+// eachExported calls visit for a value, and for its exported parts at any depth whose types are wanted.
+func eachExported(value any, wanted func(*typeInfo) bool, visit func(part) error) error {
+	var w walk
+	var step func(p part) error
+	step = func(p part) error {
+		if !wanted(p.t) {
+			return nil
+		}
+		err := visit(p)
+		if err != nil || p.t.isBytes || p.t.kind == reflect.Interface || p.t.elem != nil && !wanted(p.t.elem) || !w.isNew(p.t, p.v) {
+			return err
+		}
+		return w.each(p.t, p.v, false, step)
+	}
+	w.isNew(infoOf(reflect.TypeOf(value)), reflect.ValueOf(value))
+	t, v := root(value)
+	return step(part{t: t, v: v})
+}
