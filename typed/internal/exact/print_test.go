@@ -55,7 +55,7 @@ func TestPrintWritesJSONForEveryValue(t *testing.T) {
 func TestPrintNeedsNoTimeZoneDatabase(t *testing.T) {
 	berlin, _ := time.LoadLocation("Europe/Berlin")
 	data := encoded(t, new(time.Date(2026, 1, 1, 12, 0, 0, 0, berlin)))
-	for _, city := range []string{"Berlin"} {
+	for _, city := range []string{"Berlin", "Utopia"} {
 		got := printed(t, bytes.Replace(data, []byte("Berlin"), []byte(city), 1))
 		if got != `"2026-01-01T12:00:00+01:00[Europe/`+city+`]"` {
 			t.Errorf("got %s", got)

@@ -67,7 +67,7 @@ func parseTime(data []byte) (time.Time, error) {
 		if !ok {
 			var err error
 			if location, err = time.LoadLocation(name); err != nil {
-				return t, fmt.Errorf("%w; import time/tzdata", err)
+				return t.In(time.FixedZone(name, offset)), fmt.Errorf("%w; import time/tzdata", err) // enough for Print
 			}
 			locations.Store(name, location)
 		}
