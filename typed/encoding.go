@@ -86,14 +86,18 @@ func (c coder) decode(data []byte, v any, s exact.Strictness) (err error) {
 	return c.codec.Unmarshal(bytes.Clone(data), v)
 }
 
-// checkLoss returns an error unless data decodes to a value that has all the data of v.
-func checkLoss[T any](c coder, v *T, data []byte) error {
-	decoded := new(T)
-	if err := c.decode(data, decoded, exact.TrustMethods); err != nil {
-		return err
+// encodeWithoutLoss encodes v, and returns an error unless the result decodes to a value that has all the data of v.
+func encodeWithoutLoss[T any](c coder, v *T) ([]byte, error) {
+	data, err := c.encode(v)
+	// json.Marshal writes \ufffd for each byte of invalid UTF-8.
+	if err != nil || !c.Fallible && !bytes.Contains(data, []byte(`\ufffd`)) {
+		return data, err
 	}
-	_, err := exact.Rules{Level: exact.NoLoss}.Compare(v, decoded)
-	return err
+	decoded := new(T)
+	if err = c.decode(data, decoded, exact.TrustMethods); err == nil {
+		_, err = exact.Rules{Level: exact.NoLoss}.Compare(v, decoded)
+	}
+	return data, err
 }
 
 // strictDecoder is a reusable JSON decoder that refuses unknown fields.
@@ -126,19 +130,4 @@ func decodeKnownFields(data []byte, v any) bool {
 		strictDecoders.Put(d)
 	}
 	return true
-}
-
-// replacedInvalidUTF8 reports whether json.Marshal has replaced bytes of a string while it
-// produced data. Marshal writes \ufffd for an invalid byte, but doesn't escape a real U+FFFD.
-func replacedInvalidUTF8(data []byte) bool {
-	for {
-		i := bytes.IndexByte(data, '\\')
-		if i < 0 || i+2 > len(data) {
-			return false
-		}
-		if bytes.HasPrefix(data[i:], []byte(`\ufffd`)) {
-			return true
-		}
-		data = data[i+2:]
-	}
 }

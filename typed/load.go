@@ -20,7 +20,7 @@ func (p *program[S, C, R]) load(from io.Reader) (contents[S, R], error) {
 	case c.version > p.opt.AppVersion:
 		return c, p.tooOld("the snapshot", c.version)
 	}
-	if err := p.decodeState(state, state.writer, c.state); err != nil {
+	if err := p.decodeState(state, c.state); err != nil {
 		if err = p.notUnderstood("the snapshot", state.writer, err); state.writer <= p.opt.AppVersion {
 			err = fmt.Errorf("%w, convert the state with Options.Migration, or give an obsolete field the type typed.Dropped", err)
 		}
@@ -94,11 +94,10 @@ func (s encodedState) decode(c coder, state any) error {
 	return s.inventory.Check(state)
 }
 
-// decodeState decodes the application's state from a snapshot. writer is the application version of the program that
-// saved it.
-func (p *program[S, C, R]) decodeState(encoded encodedState, writer int, state *S) error {
-	if m := p.opt.Migration; m.covers(writer) {
-		return m.migrate(encoded, writer, p.opt.Codec, state)
+// decodeState decodes the application's state from a snapshot.
+func (p *program[S, C, R]) decodeState(encoded encodedState, state *S) error {
+	if m := p.opt.Migration; m.covers(encoded.writer) {
+		return m.migrate(encoded, p.opt.Codec, state)
 	}
 	err := encoded.decode(p.states, state)
 	if _, ownMethods := p.states.codec.(binaryCodec); err != nil || p.states.codec == nil || ownMethods || encoded.inventory != nil {

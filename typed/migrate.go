@@ -73,12 +73,12 @@ func (m *Migration) check(to reflect.Type, below int, codec Codec) error {
 func (m *Migration) covers(writer int) bool { return m != nil && writer <= m.version }
 
 // migrate decodes the state of an earlier version, and converts it.
-func (m *Migration) migrate(encoded encodedState, writer int, codec Codec, state any) (err error) {
+func (m *Migration) migrate(encoded encodedState, codec Codec, state any) (err error) {
 	old := reflect.New(m.from).Interface()
 	exact.MakeMaps(old)
 	c, _ := newCoder(m.from, codec) // check has returned the error
-	if m.earlier.covers(writer) {
-		if err := m.earlier.migrate(encoded, writer, codec, old); err != nil {
+	if m.earlier.covers(encoded.writer) {
+		if err := m.earlier.migrate(encoded, codec, old); err != nil {
 			return err
 		}
 	} else {

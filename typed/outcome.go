@@ -54,10 +54,7 @@ func (p *program[S, C, R]) storedInFormat1(stored []byte) ([]byte, error) {
 	if err != nil {
 		return nil, nil // it is lost already
 	}
-	data, err := p.results.encode(&result)
-	if err == nil && (p.results.Fallible || replacedInvalidUTF8(data)) {
-		err = checkLoss(p.results, &result, data)
-	}
+	data, err := encodeWithoutLoss(p.results, &result)
 	if err != nil {
 		return nil, fmt.Errorf("the result of a command: %w", err)
 	}

@@ -99,13 +99,10 @@ func minVersion[C any](command *C) int {
 // encodeCommand sets the command of e, in the encoding that e.exact selects.
 // Members stop at a command that they can't decode, so such a command must never get into the log.
 func (p *program[S, C, R]) encodeCommand(e *envelope, command *C) (err error) {
-	c := p.commands
-	if e.exact {
-		if e.command, err = exact.MarshalCommand(command); err == nil && c.Fallible {
-			err = exact.Unmarshal(e.command, new(C), exact.TrustMethods)
-		}
-	} else if e.command, err = c.encode(command); err == nil && (c.Fallible || replacedInvalidUTF8(e.command)) {
-		err = checkLoss(c, command, e.command)
+	if !e.exact {
+		e.command, err = encodeWithoutLoss(p.commands, command)
+	} else if e.command, err = exact.MarshalCommand(command); err == nil && p.commands.Fallible {
+		err = exact.Unmarshal(e.command, new(C), exact.TrustMethods)
 	}
 	if err != nil {
 		return fmt.Errorf("encode the command: %w", err)

@@ -98,8 +98,6 @@ func (in *Input) Length() int {
 // Bytes reads a length and that many bytes, which are valid until the next read.
 func (in *Input) Bytes() []byte { return in.Take(in.Length()) }
 
-func (in *Input) bytes() []byte { return in.Bytes() }
-
 // Fixed reads a big-endian number of 8 bytes.
 func (in *Input) Fixed() uint64 {
 	if b := in.Take(8); b != nil {

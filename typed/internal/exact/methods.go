@@ -35,27 +35,11 @@ type (
 )
 
 var (
-	jsonMethod = &method{tagJSON, json.Marshal, func(v any, data []byte) error { return json.Unmarshal(data, v) }}
-	textMethod = &method{
-		tagText,
-		func(v any) ([]byte, error) { return v.(textCoder).MarshalText() },
-		func(v any, data []byte) error { return v.(textCoder).UnmarshalText(data) },
-	}
-	binaryMethod = &method{
-		tagBinary,
-		func(v any) ([]byte, error) { return v.(binaryCoder).MarshalBinary() },
-		func(v any, data []byte) error { return v.(binaryCoder).UnmarshalBinary(data) },
-	}
-	gobMethod = &method{
-		tagGob,
-		func(v any) ([]byte, error) { return v.(gobCoder).GobEncode() },
-		func(v any, data []byte) error { return v.(gobCoder).GobDecode(data) },
-	}
-	protoMethod = &method{
-		tagBinary,
-		func(v any) ([]byte, error) { return proto.Marshal(v.(proto.Message)) },
-		func(v any, data []byte) error { return proto.Unmarshal(data, v.(proto.Message)) },
-	}
+	jsonMethod   = &method{tagJSON, json.Marshal, func(v any, data []byte) error { return json.Unmarshal(data, v) }}
+	textMethod   = methodOf(tagText, textCoder.MarshalText, textCoder.UnmarshalText)
+	binaryMethod = methodOf(tagBinary, binaryCoder.MarshalBinary, binaryCoder.UnmarshalBinary)
+	gobMethod    = methodOf(tagGob, gobCoder.GobEncode, gobCoder.GobDecode)
+	protoMethod  = methodOf(tagBinary, proto.Marshal, func(m proto.Message, data []byte) error { return proto.Unmarshal(data, m) })
 	// userinfoMethod lets a url.URL be encoded by its fields. Its own methods change or refuse some URLs.
 	userinfoMethod = &method{
 		tagText,
@@ -69,6 +53,14 @@ var (
 		},
 	}
 )
+
+func methodOf[T any](tag byte, marshal func(T) ([]byte, error), unmarshal func(T, []byte) error) *method {
+	return &method{
+		tag,
+		func(v any) ([]byte, error) { return marshal(v.(T)) },
+		func(v any, data []byte) error { return unmarshal(v.(T), data) },
+	}
+}
 
 // methodsOf returns the encodings of t. If package json would use one, that is the first.
 func methodsOf(t reflect.Type) []*method {
@@ -193,7 +185,7 @@ func (d *decoder) withMethods(tag byte, t *typeInfo, v reflect.Value) error {
 	}
 	for _, m := range t.methods {
 		if m.tag == tag && tag != tagJSON {
-			data := d.bytes()
+			data := d.Bytes()
 			if d.err != nil {
 				return d.err
 			}
