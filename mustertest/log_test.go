@@ -25,7 +25,7 @@ func ExampleReplayLog() {
 	}
 	_ = func(t *testing.T) { // func TestUpgrade, in version 2
 		stock := newStock(t, func(s *stockV2, item string, info typed.Info) (int, error) {
-			if s.Items[item]++; info.Version >= 2 { // without this condition, the error names state.Last
+			if s.Items[item]++; info.Version >= 2 { // without this condition, the error names this field
 				s.Last = item
 			}
 			return s.Items[item], nil

@@ -244,7 +244,7 @@ const Advice = "apply old commands as before, and change only those of a higher 
 
 // causes says what can make a replay differ.
 func causes(upgraded bool) string {
-	changed := "Apply or Hash has changed without a new application version"
+	changed := "The program has changed Apply or Hash without a new application version"
 	if upgraded {
 		changed = "This version of the program applies old commands differently"
 	}
