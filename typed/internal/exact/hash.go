@@ -270,7 +270,7 @@ func (h *hasher) elements(t *typeInfo, v reflect.Value, s scope) uint64 {
 	return length + h.sum(t, v, s, func(p part) uint64 {
 		key, inner := uint64(first+p.index), s.enter(t, 0)
 		if cuts := h.cuts; t.kind == reflect.Map {
-			if key = h.value(t.key, p.key, scope{budget: s.budget, covered: true}); h.cuts > cuts {
+			if key = h.value(t.key, p.key, scope{budget: s.budget, private: t.key.flat, covered: true}); h.cuts > cuts {
 				h.cut(s)
 			}
 		}
@@ -293,7 +293,8 @@ func (h *hasher) byMethods(t *typeInfo, v reflect.Value, s scope) (sum uint64, o
 	switch {
 	case h.command && t.typ != timeType && (t.marshals || t.marshalsBinary):
 		return h.encoded(t, v)
-	case t.hashing == byParts, h.command && !t.known, h.sample && t.hashing == byHash && !t.known:
+	case t.hashing == byParts, h.sample && t.hashing == byHash && !t.known,
+		h.command && !t.known && !slices.Contains(t.methods, gobMethod): // the output of gob varies for equal values
 		return 0, false
 	case t.hashing == byRoundTrip:
 		if s.private || s.covered {

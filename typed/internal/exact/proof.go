@@ -134,7 +134,10 @@ func (t *typeInfo) chooseProof() {
 	isSingle := t.typ != rawType && !t.known && !t.contains(always, func(p *typeInfo) bool {
 		return p.recursive || p.isUnreadable() || p.typ == timeType || p.kind == reflect.Map || p.kind == reflect.Slice && !p.isBytes
 	})
-	t.proves = t.known || !t.lacksProof() && (owns || hasTrees || !t.visible && t.methods != nil)
+	encodes := t.methods != nil || slices.ContainsFunc(t.declared, func(f *field) bool {
+		return t.typ.FieldByIndex(f.index).Anonymous && f.target().methods != nil && f.target().lacksProof()
+	})
+	t.proves = t.known || !t.lacksProof() && (owns || hasTrees || !t.visible && encodes)
 	t.zeroHash = sync.OnceValue(func() uint64 { sum, _ := t.ownHash(t.zero()); return sum })
 	switch {
 	case t.proves && t.hash != nil:

@@ -69,7 +69,7 @@ type typeInfo struct {
 	needsMore  bool // it is complete only with methods that muster 0.4.0 doesn't call
 	references bool // a value may hold pointers, slices or maps that FindShared looks at
 	cyclic     bool // it is built from itself
-	recursive  bool // it is cyclic, or may be so through an interface
+	recursive  bool // it is cyclic, or may be so through an interface or an unsafe pointer
 	linked     bool // it is or contains a recursive type
 }
 
@@ -221,7 +221,9 @@ func isLock(t reflect.Type) bool {
 
 func (t *typeInfo) findCycles() {
 	t.cyclic = t.reaches(always, func(p *typeInfo) bool { return p == t })
-	t.recursive = t.cyclic || t.contains(always, func(p *typeInfo) bool { return p.kind == reflect.Interface })
+	t.recursive = t.cyclic || t.contains(always, func(p *typeInfo) bool {
+		return p.kind == reflect.Interface || p.kind == reflect.UnsafePointer
+	})
 }
 
 // chooseMethods keeps binary methods only if the type has others too, or if its fields can't be encoded.
