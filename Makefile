@@ -196,7 +196,7 @@ module: ## use muster from a module of its own, as programs that import it do
 	test/module/run
 
 .PHONY: hashicorp-test
-hashicorp-test: containers-test ## test the adapter for hashicorp/raft, and the move of a cluster to muster and back
+hashicorp-test: ## test the adapter for hashicorp/raft, and the move of a cluster to muster and back
 	cd hashicorp && $(GO) test ./...
 
 .PHONY: containers-test
@@ -269,6 +269,7 @@ check-tests: ## the part of `make check` that often waits, for processes and tim
 	$(MAKE) --no-print-directory race
 	$(MAKE) --no-print-directory mutants-fast
 	$(MAKE) --no-print-directory hashicorp-test
+	$(MAKE) --no-print-directory containers-test
 	$(MAKE) --no-print-directory bench-test
 	$(MAKE) --no-print-directory compat
 	$(MAKE) --no-print-directory comparison
