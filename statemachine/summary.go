@@ -23,13 +23,15 @@ type Summary struct {
 }
 
 // HashPart is the hash of one part of a state, such as a field. It is compared with the earlier part that has the
-// same Name and Method, and so are its own Parts.
+// same Name and Method, and so are its own Parts. The case of a name is ignored.
 type HashPart struct {
 	Name   string     `json:"name"`
 	Method string     `json:"method,omitzero"`
 	Sum    uint64     `json:"sum,omitzero"` // doesn't cover Parts; 0 if the part is empty
 	Parts  []HashPart `json:"parts,omitzero"`
 
+	// Unknown is true if the part could not be hashed. Neither it nor its Parts are compared.
+	Unknown bool `json:"unknown,omitzero"`
 	// Versioned is true if another application version may compute Sum differently under the same Method.
 	Versioned bool `json:"versioned,omitzero"`
 	// NewPartsEmpty is true if each of Parts whose name the earlier summary lacks must be empty after a replay.

@@ -39,14 +39,19 @@ func (m cloningMachine[S, C, R]) Capture() statemachine.Saver {
 	return c
 }
 
-// Summarize implements statemachine.Summarizer. A hash replaces no data, so a sample of the clone is checked.
+// Summarize implements statemachine.Summarizer. A hash replaces no data, so only a sample of the clone is checked.
 func (m cloningMachine[S, C, R]) Summarize() func() (statemachine.Summary, error) {
 	c := m.capture()
-	if c.err != nil || m.clones.failed || exact.Sample(m.contents.state, cloneSample) != exact.Sample(c.contents.state, cloneSample) {
+	if c.err != nil || exact.Sample(m.contents.state, cloneSample) != exact.Sample(c.contents.state, cloneSample) {
 		return m.machine.Summarize()
+	} else if m.clones.failed {
+		// Other members, and this one after a restart, may not know of the fault, and would hash their clones.
+		return func() (statemachine.Summary, error) { return statemachine.Summary{}, unsavable(errFaultyClone) }
 	}
 	return func() (statemachine.Summary, error) { return m.summarize(&c.contents, unlimited) }
 }
+
+var errFaultyClone = errors.New("the result of Clone differs from the state")
 
 func (m cloningMachine[S, C, R]) capture() *captured[S, C, R] {
 	if m.isPaused() {
@@ -86,14 +91,14 @@ func (m cloningMachine[S, C, R]) isTrueClone(clone *S) bool {
 }
 
 // saveNow encodes the state into a buffer, and returns a function that writes the buffer. It is used if the state's
-// Clone method is faulty. A capture may be needed only for a hash, so saveNow skips the encoding if that
-// was slow last time. Calling the returned function then fails, and makes the next call of saveNow encode the state.
+// Clone method is faulty. Behind a wrapper without Summarize, most captures are only hashed, so saveNow skips the
+// encoding if that was slow last time. The returned function then fails, and makes the next call encode the state.
 func (m cloningMachine[S, C, R]) saveNow() func(io.Writer) error {
 	check := &m.clones
 	if check.took > quickSave && !check.wanted.Load() {
 		return func(io.Writer) error {
 			check.wanted.Store(true)
-			return unsavable(errors.New("the result of Clone differs from the state; the next attempt does without Clone"))
+			return unsavable(fmt.Errorf("%w; the next attempt does without Clone", errFaultyClone))
 		}
 	}
 	var saved bytes.Buffer

@@ -42,7 +42,7 @@ func (m *machine[S, C, R]) Hash() (uint64, error) {
 func (m *machine[S, C, R]) Summarize() func() (statemachine.Summary, error) {
 	s, err, budget := statemachine.Summary{}, errPaused, pauseBudget
 	if m.clone != nil {
-		budget = unlimited // as for a copy
+		budget = unlimited // the hash must equal that of a clone
 	}
 	if !m.isPaused() {
 		s, err = m.summarize(&m.contents, budget)
@@ -61,11 +61,13 @@ func (p *program[S, C, R]) summarize(c *contents[S, R], budget int) (statemachin
 	}
 	counters := exact.Mix(exact.Mix(c.seq, uint64(c.time)), uint64(c.version))
 	s.Sum = exact.Mix(exact.Mix(s.Sum, counters), exact.Mix(c.sessions.hash(), c.keys.hash()))
-	if m := p.opt.Migration; m != nil {
-		s.Parts[0].Method += fmt.Sprint(" migrated from ", m.version) // a field may have another meaning now
+	for i := range s.Parts {
+		if m := p.opt.Migration; m != nil {
+			s.Parts[i].Method += fmt.Sprint(" migrated from ", m.version) // a field may have another meaning now
+		}
 	}
 	for _, start := range *p.replayStarts.Load() {
-		name := fmt.Sprint("results after command ", start.after)
+		name := fmt.Sprintf("(results after command %d)", start.after)
 		s.Parts = append(s.Parts, c.results.Since(start.hashes).Part(name, reflect.TypeFor[hashedOutcome[R]](), false))
 	}
 	return s, nil
@@ -79,9 +81,13 @@ func (p *program[S, C, R]) hashState(state *S, budget int) (statemachine.Summary
 		return statemachine.Summary{Sum: sum, Method: "Hash", Compatible: true, Parts: []statemachine.HashPart{part}}, err
 	}
 	sum, fields, partial, err := exact.Hash(state, budget)
-	s := statemachine.Summary{Sum: sum, Method: p.states.Shape, Compatible: !p.states.NewHash}
+	s := statemachine.Summary{Sum: sum, Method: fmt.Sprint(p.states.Shape, " ", budget == unlimited), Compatible: !p.states.NewHash}
 	s.Parts = append(s.Parts, fields.Part("state", reflect.TypeFor[S](), p.states.exact))
-	if s.Method += fmt.Sprint(" ", budget == unlimited); partial && err == nil && !p.warnedPartial.Swap(true) {
+	if partial { // the fields that were cut short can be compared only under the same types
+		sample := statemachine.HashPart{Name: "a sample of the state", Method: s.Method, Sum: sum, Versioned: p.states.CallsHash}
+		s.Parts = append(s.Parts, sample)
+	}
+	if partial && err == nil && !p.warnedPartial.Swap(true) {
 		p.opt.Logger.Warn("the state is large or refers to itself, so the members compare only a part of it; "+
 			"give it a Hash method, or a Clone method if it is large", "type", reflect.TypeFor[S]().String())
 	}

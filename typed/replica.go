@@ -61,6 +61,8 @@ type Options struct {
 	// Logger gets panics of the apply function, and warnings. [Start] uses muster.Config.Logger
 	// by default, and [New] logs nothing.
 	Logger *slog.Logger
+
+	nodeLogs bool // the node has the same Logger, and logs the warnings of Check
 }
 
 // Replica is one member's copy of a replicated state of type S, which commands of type C change,
@@ -89,7 +91,7 @@ func Start[S, C, R any](
 	if o.AppVersion != 0 && o.AppVersion != cfg.AppVersion {
 		return nil, fmt.Errorf("%w: Options.AppVersion is %d, but Config.AppVersion is %d", muster.ErrConfig, o.AppVersion, cfg.AppVersion)
 	}
-	o.AppVersion = cfg.AppVersion
+	o.AppVersion, o.nodeLogs = cfg.AppVersion, o.Logger == cfg.Logger
 	r, err := New(apply, &o)
 	if err != nil {
 		return nil, err
@@ -122,8 +124,8 @@ func New[S, C, R any](apply func(*S, C, Info) (R, error), opt *Options) (*Replic
 	}
 	p.replayStarts.Store(&[]resultHashes{{}})
 	warnings, _ := p.Check() // the node reports the error
-	for _, text := range warnings {
-		p.opt.Logger.Warn(text)
+	for i := 0; i < len(warnings) && !p.opt.nodeLogs; i++ {
+		p.opt.Logger.Warn(warnings[i])
 	}
 	var memory statemachine.Memory = m
 	if p.clone != nil {

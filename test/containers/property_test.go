@@ -225,8 +225,8 @@ func TestHashDependsOnlyOnTheData(t *testing.T) {
 		data := describe(m)
 		_ = m.Checkpoint(t.TempDir()) // fills caches, even if it fails
 		wantSameHash(t, "after another history, a read and a snapshot", m, filled(t, seed, 1, unchanged))
-		if !program.isProven() || program.proof != "Hash" && program.shared != "map" {
-			return // the hash doesn't cover the records
+		if !program.isProven() || program.proof != "Hash" && (program.shared != "map" || seed%4 == 0) {
+			return // only a Hash method covers the records in a container, and their unexported field
 		}
 		other := filled(t, seed, 0, changes[seed%4])
 		x, errA := m.hash()

@@ -231,7 +231,7 @@ func (h *Hashes) compareSaved() error {
 	case !c.Compared:
 		log.Warn(notCompared, "cause", "the state is hashed in another way")
 	case len(c.Skipped) > 0:
-		log.Warn(notCompared, "cause", "some parts are hashed in another way; the others are equal", "parts", c.Skipped.String())
+		log.Warn(notCompared, "cause", "these parts are not hashed, or in another way", "parts", c.Skipped.String())
 	case !upgraded && saved.Method == replayed.Method:
 		r.unhashed = false
 	}

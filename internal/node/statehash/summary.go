@@ -64,7 +64,7 @@ type Comparison struct {
 	Compared  bool  // at least one pair of hashes was compared
 	Different Paths // the parts that are known to differ
 	Uncertain Paths // the parts whose hashes differ, possibly because the new version hashes in another way
-	Skipped   Paths // the parts whose method has changed
+	Skipped   Paths // the parts that have no hash, or whose method has changed
 }
 
 // Compare compares the summary of a replayed state with the one that was saved at the same log index. upgraded says
@@ -75,8 +75,9 @@ func Compare(saved, replayed statemachine.Summary, upgraded bool) Comparison {
 	switch {
 	case !sameMethod(saved, replayed), upgraded && c.Compared:
 		return c
+	case len(c.Different) > 0 && len(c.Skipped) > 0: // Sum doesn't cover the whole state, so it excuses nothing
 	case saved.Sum == replayed.Sum:
-		return Comparison{Compared: true}
+		return Comparison{Compared: true, Skipped: c.Skipped}
 	case upgraded && len(c.Skipped) > 0: // the changed methods of the parts explain the other sum
 		return c
 	case len(c.Different) == 0:
@@ -92,14 +93,14 @@ func (c *Comparison) addParts(path string, saved, replayed statemachine.HashPart
 		if path == "" || part.Name == "[]" {
 			name = path + part.Name
 		}
-		sameName := func(p statemachine.HashPart) bool { return p.Name == part.Name }
+		sameName := func(p statemachine.HashPart) bool { return strings.EqualFold(p.Name, part.Name) }
 		i := slices.IndexFunc(saved.Parts, func(p statemachine.HashPart) bool { return sameName(p) && p.Method == part.Method })
 		var earlier statemachine.HashPart
 		switch {
-		case i >= 0:
+		case i >= 0 && !part.Unknown && !saved.Parts[i].Unknown:
 			earlier = saved.Parts[i]
 			c.Compared = c.Compared || part.Sum != 0 || len(part.Parts) == 0
-		case slices.ContainsFunc(saved.Parts, sameName):
+		case part.Unknown || slices.ContainsFunc(saved.Parts, sameName):
 			c.Skipped = append(c.Skipped, name)
 			continue
 		case replayed.NewPartsEmpty:

@@ -97,7 +97,7 @@ type comparer struct {
 type place struct {
 	decodes bool // the nearest outer type with methods has only one that decodes
 	covered bool // an outer type brings the proof for private memory
-	hidden  bool // the nearest field is unexported; with NoLoss, any outer field
+	hidden  bool // the value is directly in an unexported field, or with NoLoss anywhere below one
 }
 
 // errIf returns err if the values differ, unless the comparison looks only for lost data.

@@ -366,10 +366,24 @@ func (d *decoder) fields(t *typeInfo, v reflect.Value) error {
 				continue
 			}
 		}
-		if err := d.next(f.typeInfo, f.of(v)); err != nil {
+		if err := d.field(f, v); err != nil {
 			return inField(f.name, err)
 		}
 	}
+}
+
+func (d *decoder) field(f *field, parent reflect.Value) error {
+	if !d.skipDerived() {
+		return d.next(f.typeInfo, f.of(parent))
+	} else if !f.dropped {
+		return errors.New("the program that wrote the data derives this field instead of storing it")
+	}
+	return nil
+}
+
+// skipDerived reads the next value if it is derivedMark, and reports whether it was.
+func (d *decoder) skipDerived() bool {
+	return d.has(len(derivedMark)) && string(d.data[:len(derivedMark)]) == derivedMark && d.Take(len(derivedMark)) != nil
 }
 
 // skip reads and discards an encoded value, and reports whether it holds any data.

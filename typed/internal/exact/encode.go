@@ -240,11 +240,13 @@ func (e *encoder) fields(t *typeInfo, v reflect.Value) error {
 	for _, f := range t.encoded {
 		value := f.of(v)
 		// Only commands omit fields. The maps of a state are not nil before decoding, and IsZero is true for -0.
-		if f.dropped || e.command && f.omittable && value.IsZero() {
+		if f.dropped && (!f.derived || e.w == nil) || e.command && f.omittable && value.IsZero() {
 			continue
 		}
 		e.buf = append(binary.AppendUvarint(e.buf, uint64(len(f.name))), f.name...)
-		if err := e.value(f.typeInfo, value); err != nil {
+		if f.derived {
+			e.buf = append(e.buf, derivedMark...)
+		} else if err := e.value(f.typeInfo, value); err != nil {
 			return inField(t.typ.FieldByIndex(f.index).Name, err)
 		}
 	}

@@ -25,9 +25,7 @@ func (t *typeInfo) isLeaf() bool {
 
 // enter returns the scope for the field i of t, or for its elements.
 func (s scope) enter(t *typeInfo, i int) scope {
-	if t.proves {
-		s.private, s.covered = false, true
-	}
+	s.covered = s.covered || t.proves
 	if s.fields != nil {
 		if s.fields.inner == nil {
 			s.fields.inner = make([]FieldHashes, max(1, len(t.declared)))
@@ -40,7 +38,7 @@ func (s scope) enter(t *typeInfo, i int) scope {
 // Add adds the result of the command with the number seq. The order of its slices doesn't count.
 func (f *FieldHashes) Add(seq uint64, result any) {
 	h := hasher{anyOrder: true}
-	if _, err := h.root(result, scope{budget: Unlimited, covered: true, fields: f, position: Mix(0, seq)}); err != nil {
+	if _, err := h.root(result, scope{budget: Unlimited, fields: f, position: Mix(0, seq)}); err != nil {
 		f.partial = true
 	}
 }
@@ -51,11 +49,8 @@ func (f FieldHashes) Clone() FieldHashes { return f.Since(FieldHashes{}) }
 // Since returns the hashes of what was added after earlier was cloned from f.
 func (f FieldHashes) Since(earlier FieldHashes) FieldHashes {
 	f.sum, f.inner = f.sum-earlier.sum, slices.Clone(f.inner)
-	if earlier.inner == nil {
-		earlier.inner = make([]FieldHashes, len(f.inner))
-	}
 	for i := range f.inner {
-		f.inner[i] = f.inner[i].Since(earlier.inner[i])
+		f.inner[i] = f.inner[i].Since(earlier.at(i))
 	}
 	return f
 }
@@ -70,35 +65,46 @@ func (f FieldHashes) part(name string, t *typeInfo, stored bool) statemachine.Ha
 	t = t.target()
 	p := statemachine.HashPart{Name: name, Method: t.class(), Sum: f.sum, NewPartsEmpty: stored && t.methods == nil}
 	switch {
-	case f.partial:
-		return statemachine.HashPart{Name: name, Method: "none"}
-	case t.isLeaf():
-		p.Method, p.Versioned = t.shape(), t.contains(always, func(p *typeInfo) bool { return p.hashing == byHash && !p.known })
-	case t.kind == reflect.Map:
-		p.Method += " " + t.key.shape()
-	}
-	if t.elem != nil && f.inner != nil {
-		p.Parts = append(p.Parts, f.inner[0].part("[]", t.elem, p.NewPartsEmpty))
-	} else if f.inner != nil {
+	case f.partial || t.isLeaf():
+		p.Method, p.Versioned, p.Unknown = t.shape(), t.callsHash(), f.partial
+	case t.kind == reflect.Struct:
 		f.addFields(&p, t)
+	case t.kind == reflect.Map:
+		p.Method, p.Unknown = p.Method+" "+t.key.shape(), t.key.callsHash()
+		fallthrough
+	default:
+		p.Parts = append(p.Parts, f.at(0).part("[]", t.elem, p.NewPartsEmpty))
 	}
 	return p
+}
+
+// at returns inner[i], which is empty if no value has had that part.
+func (f FieldHashes) at(i int) FieldHashes {
+	if f.inner == nil {
+		return FieldHashes{}
+	}
+	return f.inner[i]
+}
+
+// callsHash reports whether the hash of a value depends on a Hash method of the program.
+func (t *typeInfo) callsHash() bool {
+	return t.contains(always, func(p *typeInfo) bool { return p.hashing == byHash && !p.known })
 }
 
 // addFields adds a part for each field of the struct t. As in a snapshot, the case of a name doesn't matter.
 func (f FieldHashes) addFields(p *statemachine.HashPart, t *typeInfo) {
 	for i, x := range slices.Concat(t.declared, t.omitted) {
-		name := strings.ToLower(x.jsonName())
-		for slices.ContainsFunc(p.Parts, func(other statemachine.HashPart) bool { return other.Name == name }) {
+		name := x.jsonName()
+		for slices.ContainsFunc(p.Parts, func(other statemachine.HashPart) bool { return strings.EqualFold(other.Name, name) }) {
 			name += "'"
 		}
 		switch {
-		case i >= len(f.inner) || x.dropped || !(scope{}).hashes(t, x):
-			p.Parts = append(p.Parts, statemachine.HashPart{Name: name, Method: "none"})
+		case x.dropped || !(scope{}).hashes(t, x):
+			p.Parts = append(p.Parts, statemachine.HashPart{Name: name, Method: "none", Unknown: !x.dropped})
 		case x.inlined && x.methods == nil && !x.isLeaf() && !x.proves:
-			f.inner[i].addFields(p, x.typeInfo)
+			f.at(i).addFields(p, x.typeInfo)
 		default:
-			if p.Parts = append(p.Parts, f.inner[i].part(name, x.typeInfo, p.NewPartsEmpty)); x.inlined {
+			if p.Parts = append(p.Parts, f.at(i).part(name, x.typeInfo, p.NewPartsEmpty)); x.inlined {
 				p.Method += " " + name // another version may list the fields of x here
 			}
 		}
@@ -113,7 +119,7 @@ func (t *typeInfo) class() string {
 	} else if t.kind >= reflect.Int && t.kind <= reflect.Uintptr {
 		kind = "int"
 	}
-	return fmt.Sprint(kind, t.hashing, t.proves, t.isBytes, t.hashing == byText && Implements[textCoder](t.typ))
+	return fmt.Sprint(kind, t.hashing, t.proves, t.isWrapper, t.isBytes, t.hashing == byText && Implements[textCoder](t.typ))
 }
 
 // shape returns the same text for types that are hashed alike. The names of the types don't matter.

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"encoding"
 	"errors"
-	"fmt"
 	"hash/crc32"
 	"math"
 	"reflect"
@@ -63,18 +62,17 @@ type hasher struct {
 	shallow  bool // leave out what is deeper than shallowDepth
 	anyOrder bool // the hashes of fields don't depend on the order of slices
 
-	cuts    int                    // how often the budget or the depth has left something out
-	skipped bool                   // private memory was left out
-	err     error                  // why the hash is invalid
-	known   map[pointed]uint64     // the hashes of deep pointers, which may be reached on many paths
-	outer   map[reflect.Value]bool // the values below shallowDepth that are being hashed
+	cuts  int                     // how often the budget or the depth has left something out
+	err   error                   // why the hash is invalid
+	known map[pointed]pointedHash // the hashes of deep pointers, which may be reached on many paths
+	outer map[reflect.Value]bool  // the values below shallowDepth that are being hashed
 }
 
 // scope describes the position of a value within the one that is hashed.
 type scope struct {
 	budget   int          // the number of elements of maps and slices that may be visited
-	private  bool         // an outer type has byRoundTrip
-	covered  bool         // an outer type has an Equal method, so snapshots may change private memory
+	private  bool         // private memory is hashed: it identifies a key, or is all that a command has
+	covered  bool         // the Equal method of an outer type lets snapshots change private memory
 	fields   *FieldHashes // gets the hash of the value; may be nil
 	position uint64       // hash of the keys and indexes that lead to the value
 }
@@ -82,6 +80,11 @@ type scope struct {
 type pointed struct {
 	value reflect.Value
 	scope
+}
+
+type pointedHash struct {
+	sum uint64
+	cut bool
 }
 
 // Hash returns the hash of a state and those of its fields. It visits about budget elements at most, the same ones
@@ -95,10 +98,11 @@ func Hash(state any, budget int) (sum uint64, fields FieldHashes, partial bool, 
 	return sum, fields, h.cuts > 0, err
 }
 
-// Sample is like [Hash], but is always quick. It returns 0 if it would need the methods Hash or Equal.
+// Sample is like [Hash], but calls no Hash method, so that it is always quick. It returns 0 after an error, or if all
+// data of the state may be in private memory.
 func Sample(state any, budget int) uint64 {
 	h := hasher{sample: true, shallow: true}
-	if sum, err := h.root(state, scope{budget: budget}); err == nil && !h.skipped {
+	if sum, err := h.root(state, scope{budget: budget}); err == nil && (sum != 0 || infoOf(reflect.TypeOf(state)).visible) {
 		return Mix(1, sum)
 	}
 	return 0
@@ -137,7 +141,7 @@ func (h *hasher) value(t *typeInfo, v reflect.Value, s scope) (sum uint64) {
 		put(&h.outer, v, true)
 		defer delete(h.outer, v)
 	}
-	if sum, ok := h.byMethods(t, v, s); ok {
+	if sum, ok := h.byMethods(t, v); ok {
 		return sum
 	}
 	switch {
@@ -167,7 +171,7 @@ func (h *hasher) value(t *typeInfo, v reflect.Value, s scope) (sum uint64) {
 
 // sum adds up the hashes of the parts of v.
 func (h *hasher) sum(t *typeInfo, v reflect.Value, s scope, hash func(part) uint64) (sum uint64) {
-	err := h.each(t, v, s.private, func(p part) error { sum += hash(p); return h.err })
+	err := h.each(t, v, s.private || t.isWrapper && !h.command, func(p part) error { sum += hash(p); return h.err })
 	if err != nil {
 		h.err = err
 	}
@@ -198,29 +202,30 @@ func (h *hasher) target(p part, s scope) uint64 {
 	case s.budget == 0 && slices.ContainsFunc(p.t.declared, func(f *field) bool { return !f.flat }):
 		h.cut(s)
 		return 0
-	case h.shallow || h.depth < shallowDepth/2 || s.fields != nil || !p.t.recursive:
+	case h.shallow || h.depth < shallowDepth/2 || s.fields != nil || !p.t.recursive || p.t.known:
 		return h.value(p.t, p.v, s)
 	}
-	sum, ok := h.known[pointed{p.v, s}]
-	if !ok {
-		sum = h.value(p.t, p.v, s)
-		put(&h.known, pointed{p.v, s}, sum)
-	} else if s.budget != Unlimited {
-		h.cut(s) // the first visit may have left something out
+	known, ok := h.known[pointed{p.v, s}]
+	if before := h.cuts; !ok {
+		known.sum = h.value(p.t, p.v, s)
+		known.cut = h.cuts > before
+		put(&h.known, pointed{p.v, s}, known)
+	} else if known.cut {
+		h.cut(s)
 	}
-	return sum
+	return known.sum
 }
 
 // hashes reports whether the field f of t goes into the hash of a state.
 func (s scope) hashes(t *typeInfo, f *field) bool {
-	return !f.private || t.known && !f.hidden || s.private && !t.proves
+	return !f.private || t.known && !f.hidden || s.private || t.isWrapper && !s.covered
 }
 
 func (h *hasher) fields(t *typeInfo, v reflect.Value, s scope) uint64 {
 	if s.budget != Unlimited {
 		s.budget /= max(1, s.usedContainers(t, v))
 	}
-	h.skipped = h.skipped || h.sample && slices.ContainsFunc(t.declared, func(f *field) bool { return !s.hashes(t, f) })
+	s.private = s.private || h.command && t.methods != nil && t.methods[0] == gobMethod // its output varies for equal values
 	return h.sum(t, v, s, func(p part) uint64 {
 		name := p.field.hashes[1]
 		if h.command {
@@ -243,7 +248,7 @@ func (s scope) usedContainers(t *typeInfo, v reflect.Value) (n int) {
 		case f.flat || !s.hashes(t, f):
 		case f.kind == reflect.Struct:
 			n += min(1, s.usedContainers(f.typeInfo, f.of(v)))
-		case f.kind == reflect.Array || !isEmpty(f.of(v)):
+		case f.kind == reflect.Array && f.typ.Len() > 0 || !isEmpty(f.of(v)):
 			n++
 		}
 	}
@@ -270,7 +275,7 @@ func (h *hasher) elements(t *typeInfo, v reflect.Value, s scope) uint64 {
 	return length + h.sum(t, v, s, func(p part) uint64 {
 		key, inner := uint64(first+p.index), s.enter(t, 0)
 		if cuts := h.cuts; t.kind == reflect.Map {
-			if key = h.value(t.key, p.key, scope{budget: s.budget, private: t.key.flat, covered: true}); h.cuts > cuts {
+			if key = h.value(t.key, p.key, scope{budget: s.budget, private: t.key.flat}); h.cuts > cuts {
 				h.cut(s)
 			}
 		}
@@ -288,19 +293,13 @@ func (h *hasher) elements(t *typeInfo, v reflect.Value, s scope) uint64 {
 }
 
 // byMethods hashes a value with the methods of its type. It returns false if the parts must be hashed instead.
-func (h *hasher) byMethods(t *typeInfo, v reflect.Value, s scope) (sum uint64, ok bool) {
+func (h *hasher) byMethods(t *typeInfo, v reflect.Value) (sum uint64, ok bool) {
 	var err error
 	switch {
 	case h.command && t.typ != timeType && (t.marshals || t.marshalsBinary):
 		return h.encoded(t, v)
-	case t.hashing == byParts, h.sample && t.hashing == byHash && !t.known,
-		h.command && !t.known && !slices.Contains(t.methods, gobMethod): // the output of gob varies for equal values
+	case t.hashing == byParts, h.sample && t.hashing == byHash && !t.known, h.command && !t.known:
 		return 0, false
-	case t.hashing == byRoundTrip:
-		if s.private || s.covered {
-			return 0, false
-		}
-		sum, err = h.roundTrip(t, v, s)
 	case t.known:
 		sum, err = t.hash(v)
 	case !v.IsZero():
@@ -311,30 +310,6 @@ func (h *hasher) byMethods(t *typeInfo, v reflect.Value, s scope) (sum uint64, o
 	}
 	h.err = cmp.Or(h.err, err)
 	return sum, true
-}
-
-// roundTrip hashes a value with its private memory. It returns an error unless a decoded copy has the same hash,
-// because the memory may hold a cache or a random seed then.
-func (h *hasher) roundTrip(t *typeInfo, v reflect.Value, s scope) (uint64, error) {
-	hash, cuts := h.value, h.cuts
-	if t.kind == reflect.Struct {
-		hash = h.fields
-	}
-	s.private, s.budget = true, max(s.budget, 1000)
-	sum := hash(t, v, s)
-	if h.err != nil || len(t.declared) == 1 && t.declared[0].visible { // the only field is the data
-		return sum, nil
-	} else if h.cuts > cuts {
-		return 0, fmt.Errorf("%v is too large to be hashed in a pause; give it a Hash method, or the state a Clone method", t.typ)
-	}
-	decoded := t.zero()
-	makeMaps(decoded)
-	data, err := Append(nil, v.Addr().Interface())
-	if err = cmp.Or(err, Unmarshal(data, decoded.Addr().Interface(), IgnoreUnknown)); err != nil || hash(t, decoded, s) == sum {
-		return sum, err
-	}
-	_, err = Rules{Level: Equivalent}.compare(t, v, decoded)
-	return 0, cmp.Or(err, errChanged)
 }
 
 // encoded hashes a part of a command by its own encoding. It returns false if the value can't be encoded, or if its

@@ -22,13 +22,14 @@ type Report struct {
 	BeyondJSON bool     // package json would refuse values, or lose a part of them
 	Fallible   bool     // decoding may fail for data that the same program has encoded, or give another value
 	Shape      string   // equal for types that are hashed alike
+	CallsHash  bool     // the hash depends on a Hash method of the program
 	NewHash    bool     // muster 0.4.0 may have another hash for the same value
 }
 
 // Inspect returns the report for a type.
 func Inspect(typ reflect.Type) Report {
 	root := infoOf(typ)
-	r, noted := Report{Shape: root.shape()}, map[*field]bool{}
+	r, noted := Report{Shape: root.shape(), CallsHash: root.callsHash()}, map[*field]bool{}
 	root.eachType(typ.String(), func(t *typeInfo, _ *field, path string) bool {
 		r.Fallible = r.Fallible || t.cyclic || t.methods != nil && t.typ != timeType || Embedded(t.typ, isPointer) >= 0
 		r.NewHash = r.NewHash || t.typ != timeType && t.typ != rawType && (t.marshals || t.marshalsBinary || t.known) ||
@@ -42,7 +43,8 @@ func Inspect(typ reflect.Type) Report {
 		return true
 	})
 	root.eachType(typ.String(), func(t *typeInfo, _ *field, path string) bool {
-		if t.marshals && t.unmarshals && !EmbedsTime(t.typ) {
+		isPlainKey := strings.HasSuffix(path, "[key]") && (t.kind == reflect.String || t.kind <= reflect.Uintptr)
+		if isPlainKey || t.marshals && t.unmarshals && !EmbedsTime(t.typ) {
 			return false
 		}
 		isBinary := t.methods != nil && (!t.hasJSONMethods() || !t.complete && len(t.methods) > 1 && !EmbedsTime(t.typ))
@@ -64,7 +66,8 @@ func (r *Report) noteOmitted(f *field, path string) {
 		r.Derived = path
 	case tag == "" && !isLock(f.typ):
 		r.Ignored = append(r.Ignored, path+" is tagged `json:\"-\"`, so it is lost in commands and snapshots; "+
-			"add `typed:\"keep\"` to store it, or `typed:\"-\"` if it may be lost")
+			"add `typed:\"-\"` if that is intended, or else `typed:\"keep\"`; in a running cluster that adds a field, "+
+			"so raise AppVersion, and give the commands that fill it a MinVersion")
 	case tag != "" && tag != "-":
 		r.BadTag = fmt.Errorf(`%s has the tag typed:%q; use "keep", "derived" or "-"`, path, tag)
 	}
@@ -81,12 +84,12 @@ func (r *Report) findUnproven(root *typeInfo) {
 		return t.lacksProof()
 	})
 	if paths != nil {
-		r.Unproven = fmt.Errorf("a snapshot can't be proven to give back %s, whose memory may differ between equal values; %s",
+		r.Unproven = fmt.Errorf("snapshots of %s can't be verified, because package typed can't compare such values; %s",
 			strings.Join(paths[:min(len(paths), 8)], ", "), choices)
 	}
 	root.eachType(root.typ.String(), func(t *typeInfo, _ *field, path string) bool {
 		skips := t.hashing == byParts && slices.ContainsFunc(t.declared, func(f *field) bool { return !(scope{}).hashes(t, f) })
-		if skips && root.hash == nil && paths == nil {
+		if skips && root.hash == nil && paths == nil && !(t.flat && strings.HasSuffix(path, "[key]")) {
 			r.Unhashed = append(r.Unhashed, "the members don't compare the unexported fields of "+path+"; give it a Hash method")
 		}
 		return t.hashing == byParts && !skips
@@ -142,7 +145,7 @@ func (t *typeInfo) nameConflict() string {
 	return ""
 }
 
-// hasOwnTags reports whether the tag for JSON fails to show that a field of t is kept or left out.
+// hasOwnTags reports whether this package may keep other fields of t than package json does.
 func (t *typeInfo) hasOwnTags() bool {
 	return slices.ContainsFunc(t.declared, func(f *field) bool { return f.tag.Get("typed") != "" }) ||
 		slices.ContainsFunc(t.omitted, func(f *field) bool { return f.tag.Get("json") != "-" })

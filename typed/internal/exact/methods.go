@@ -41,18 +41,16 @@ var (
 	gobMethod    = methodOf(tagGob, gobCoder.GobEncode, gobCoder.GobDecode)
 	protoMethod  = methodOf(tagBinary, proto.Marshal, func(m proto.Message, data []byte) error { return proto.Unmarshal(data, m) })
 	// userinfoMethod lets a url.URL be encoded by its fields. Its own methods change or refuse some URLs.
-	userinfoMethod = &method{
-		tagText,
-		func(v any) ([]byte, error) { return []byte(v.(*url.Userinfo).String()), nil },
-		func(v any, data []byte) error {
-			u, err := url.Parse("//" + string(data) + "@host")
-			if err == nil {
-				*v.(*url.Userinfo) = *u.User
-			}
-			return err
-		},
-	}
+	userinfoMethod = methodOf(tagText, func(u *url.Userinfo) ([]byte, error) { return []byte(u.String()), nil }, parseUserinfo)
 )
+
+func parseUserinfo(user *url.Userinfo, text []byte) error {
+	u, err := url.Parse("//" + string(text) + "@host")
+	if err == nil {
+		*user = *u.User
+	}
+	return err
+}
 
 func methodOf[T any](tag byte, marshal func(T) ([]byte, error), unmarshal func(T, []byte) error) *method {
 	return &method{
@@ -140,7 +138,7 @@ func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
 		firstErr = cmp.Or(firstErr, err)
 	}
 	switch {
-	case t.complete && !(t.needsMore && patchable): // muster 0.4.0 can read the patch
+	case t.completeJSON || t.complete && !patchable: // otherwise muster 0.4.0 can read only a patch
 		e.buf = append(e.buf, tagPlain)
 		return e.plain(t, v)
 	case v.IsZero():

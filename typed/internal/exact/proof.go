@@ -18,8 +18,8 @@ import (
 // copy has the same data: an outer type has Equal or Hash, and these agree; or the private memory is identical.
 
 // choices is the advice for private memory without a proof.
-const choices = "give the type, or one that holds it, an Equal method or a Hash method that returns another hash for other data; " +
-	"or tag the field `typed:\"derived\"` and build it in Rebuild; or tag it `typed:\"-\"` if it may be lost"
+const choices = "give the type that encodes it a Hash method, which returns another hash for other data, or at least an " +
+	"Equal method; or tag the field `typed:\"derived\"` and build it in Rebuild; or tag it `typed:\"-\"` if it may be lost"
 
 // proof says how the values of a type are compared and hashed.
 type proof struct {
@@ -27,7 +27,8 @@ type proof struct {
 	hash  func(reflect.Value) (uint64, error)
 	known bool // this package supplies the two functions
 
-	proves       bool // they stand for the private memory; otherwise they are not called, as Equal may compare only IDs
+	proves       bool // equal and hash are called, and the private memory is not compared
+	isWrapper    bool // it encodes itself and has one field, which therefore holds data and no cache
 	visible      bool // it contains no private memory and no interface
 	holdsRecords bool // see links.comparePrivate
 	hashing      hashing
@@ -38,17 +39,16 @@ type proof struct {
 type hashing int
 
 const (
-	byParts     hashing = iota // without private memory
-	byHash                     // proof.hash
-	byText                     // the text of a single value, such as a decimal; it has no elements whose order could vary
-	byRoundTrip                // see hasher.roundTrip
+	byParts hashing = iota // without private memory
+	byHash                 // proof.hash
+	byText                 // the text of a single value, such as a decimal; it has no elements whose order could vary
 )
 
 var knownProofs = map[reflect.Type]proof{
 	reflect.TypeFor[big.Int]():       byString(func(x *big.Int) string { return x.Text(16) }),
 	reflect.TypeFor[big.Rat]():       byString((*big.Rat).String),
 	reflect.TypeFor[big.Float]():     byString(func(x *big.Float) string { return fmt.Sprint(x.Prec(), x.Mode(), x.Text('p', 0)) }),
-	reflect.TypeFor[time.Location](): byString((*time.Location).String),
+	reflect.TypeFor[time.Location](): byString(func(l *time.Location) string { return fmt.Sprint(l, time.Unix(0, 0).In(l)) }),
 	reflect.TypeFor[url.Userinfo]():  byString((*url.Userinfo).String),
 	timeType: {known: true, hash: func(v reflect.Value) (uint64, error) {
 		if t := (*time.Time)(v.Addr().UnsafePointer()); !t.IsZero() {
@@ -104,6 +104,7 @@ func proofOf(t reflect.Type) proof {
 
 func (t *typeInfo) lacksProof() bool { return t.equal == nil && t.hash == nil }
 
+// findPrivate marks the private fields of t. Some trees export their root, although only their own code may rely on it.
 func (t *typeInfo) findPrivate() {
 	ownsNodes := slices.ContainsFunc(t.declared, func(f *field) bool { return f.hidden }) || t.methods != nil && !t.lacksProof()
 	for _, f := range t.declared {
@@ -122,9 +123,9 @@ func (f *field) needsProof() bool {
 	})
 }
 
+// chooseProof decides whether the methods Equal and Hash of t count, and how t is hashed. On a plain record they
+// don't, because they may look only at its ID.
 func (t *typeInfo) chooseProof() {
-	// Inner types with methods of their own are responsible for their private memory.
-	owns := t.contains(func(p *typeInfo) bool { return p.lacksProof() && p.methods == nil }, (*typeInfo).hasPrivate)
 	t.visible = !t.contains(always, func(p *typeInfo) bool { return p.hasPrivate() || p.kind == reflect.Interface })
 	t.holdsRecords = t.contains(always, func(p *typeInfo) bool { return p.recursive || p.isRecord() })
 	if t.methods == nil && t.lacksProof() {
@@ -137,15 +138,15 @@ func (t *typeInfo) chooseProof() {
 	encodes := t.methods != nil || slices.ContainsFunc(t.declared, func(f *field) bool {
 		return t.typ.FieldByIndex(f.index).Anonymous && f.target().methods != nil && f.target().lacksProof()
 	})
-	t.proves = t.known || !t.lacksProof() && (owns || hasTrees || !t.visible && encodes)
+	t.proves = t.known || t.equal != nil && t.hasPrivate() || !t.lacksProof() && (hasTrees || !t.visible && encodes)
+	t.isWrapper = len(t.declared) == 1 && t.hasPrivate() && !t.proves && !hasTrees && t.methods != nil
+	allPrivate := !slices.ContainsFunc(t.declared, func(f *field) bool { return !f.private })
 	t.zeroHash = sync.OnceValue(func() uint64 { sum, _ := t.ownHash(t.zero()); return sum })
 	switch {
+	case isSingle && t.marshals && t.unmarshals && (allPrivate || t.hasPrivate() && t.proves && t.hash == nil):
+		t.hashing = byText
 	case t.proves && t.hash != nil:
 		t.hashing = byHash
-	case isSingle && t.marshals && t.unmarshals && (t.kind != reflect.Struct || owns && (t.proves || Implements[textCoder](t.typ))):
-		t.hashing = byText
-	case owns && !hasTrees && !t.proves:
-		t.hashing = byRoundTrip
 	}
 }
 

@@ -196,11 +196,14 @@ func (c *jsonConverter) fields(t *typeInfo) error {
 
 // field converts a field of the struct t, and adds a comma unless it has written nothing.
 func (c *jsonConverter) field(t *typeInfo, name string) error {
+	f, start := t.fieldNamed(name), len(c.out)
+	if (f == nil || f.dropped) && c.skipDerived() {
+		return nil
+	}
 	tag := c.tag()
 	if tag == tagZero && c.w == nil {
 		return nil // null would not decode to the zero value
 	}
-	f, start := t.fieldNamed(name), len(c.out)
 	c.out = append(append(c.out, quote(name)...), ':')
 	valueStart := len(c.out)
 	if err := c.value(tag, cmp.Or(f, &field{}).typeInfo); err != nil || f == nil {

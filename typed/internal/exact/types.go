@@ -61,16 +61,16 @@ type typeInfo struct {
 	marshalsBinary       bool
 	proof
 
-	dropped    bool
-	isBytes    bool // a slice or an array of plain bytes
-	flat       bool // see IsFlat
-	opaque     bool // it has a field that is not encoded, or a kind that can't be
-	complete   bool // a value can be encoded without the methods of this type
-	needsMore  bool // it is complete only with methods that muster 0.4.0 doesn't call
-	references bool // a value may hold pointers, slices or maps that FindShared looks at
-	cyclic     bool // it is built from itself
-	recursive  bool // it is cyclic, or may be so through an interface or an unsafe pointer
-	linked     bool // it is or contains a recursive type
+	dropped      bool
+	isBytes      bool // a slice or an array of plain bytes
+	flat         bool // see IsFlat
+	opaque       bool // it has a field that is not encoded, or a kind that can't be
+	complete     bool // a value can be encoded without the methods of this type
+	completeJSON bool // it is complete without the binary methods of inner types, which muster 0.4.0 ignores
+	references   bool // a value may hold pointers, slices or maps that FindShared looks at
+	cyclic       bool // it is built from itself
+	recursive    bool // it is cyclic, or may be so through an interface or an unsafe pointer
+	linked       bool // it is or contains a recursive type
 }
 
 type field struct {
@@ -78,9 +78,10 @@ type field struct {
 	name      string
 	index     []int
 	tag       reflect.StructTag
-	inlined   bool      // an embedded struct whose fields are encoded as those of the outer one
-	hidden    bool      // not exported, and not tagged "keep"
-	private   bool      // equal values may differ in it; see proof.go
+	inlined   bool // an embedded struct whose fields are encoded as those of the outer one
+	hidden    bool // not exported, and not tagged "keep"
+	private   bool // equal values may differ in it; see proof.go
+	derived   bool
 	omittable bool      // tagged omitempty or omitzero
 	hashes    [2]uint64 // of name, and of the JSON name in lower case
 }
@@ -204,7 +205,7 @@ func (g typeGraph) addField(t *typeInfo, from reflect.StructField) {
 		t.declared, t.opaque = append(t.declared, f), t.opaque || f.hidden
 		return
 	}
-	f.typeInfo = &typeInfo{typ: from.Type, dropped: true}
+	f.typeInfo, f.derived = &typeInfo{typ: from.Type, dropped: true}, tag == "derived"
 	t.omitted, t.opaque = append(t.omitted, f), true
 	if from.Type == reflect.TypeFor[sync.Mutex]() || from.Type == reflect.TypeFor[sync.RWMutex]() {
 		t.mutex = cmp.Or(t.mutex, f)
@@ -240,7 +241,7 @@ func (t *typeInfo) describeEncoding() {
 	t.addEncoded(t, nil)
 	isOpaque := func(p *typeInfo) bool { return p.opaque }
 	t.complete = !t.contains(func(p *typeInfo) bool { return p.methods == nil }, isOpaque)
-	t.needsMore = t.contains(func(p *typeInfo) bool { return !p.hasJSONMethods() }, isOpaque)
+	t.completeJSON = !t.contains(func(p *typeInfo) bool { return !p.hasJSONMethods() }, isOpaque)
 	t.linked = t.contains(always, func(p *typeInfo) bool { return p.recursive })
 	t.references = t.contains(always, (*typeInfo).isReference)
 }
@@ -258,7 +259,7 @@ func (t *typeInfo) describeKey() {
 func (t *typeInfo) addEncoded(from *typeInfo, index []int) {
 	for _, f := range slices.Concat(from.declared, from.omitted) {
 		switch index := slices.Concat(index, f.index); {
-		case f.hidden, f.dropped && f.tag.Get("json") == "-" && f.tag.Get("typed") == "":
+		case f.hidden && (!f.derived || t.fieldNamed(f.name) != nil), f.dropped && f.tag.Get("json") == "-" && f.tag.Get("typed") == "":
 		case f.inlined && f.methods == nil:
 			t.addEncoded(f.typeInfo, index)
 		default:
@@ -266,7 +267,7 @@ func (t *typeInfo) addEncoded(from *typeInfo, index []int) {
 			for slices.ContainsFunc(t.encoded, func(other *field) bool { return other.name == name }) {
 				name += "'"
 			}
-			t.encoded = append(t.encoded, &field{typeInfo: f.typeInfo, name: name, index: index, omittable: f.omittable})
+			t.encoded = append(t.encoded, &field{typeInfo: f.typeInfo, name: name, index: index, omittable: f.omittable, derived: f.derived})
 		}
 	}
 }
