@@ -32,6 +32,7 @@ type savedLog struct {
 	Snapshot map[string][]byte    `json:"snapshot,omitempty"` // its files
 	Entries  []savedEntry         `json:"entries"`
 	Summary  statemachine.Summary `json:"summary"` // of the state after the last entry
+	Final    map[string][]byte    `json:"final"`   // the files of a checkpoint of that state
 }
 
 type savedEntry struct {
@@ -41,7 +42,7 @@ type savedEntry struct {
 }
 
 // SaveLog writes to a file what the leader would replay after a restart: its newest snapshot, if it has one, and the
-// commands since then. It adds the hashes of the resulting state, so the machine must be a [statemachine.Hasher].
+// commands since then. It adds the resulting state and its hashes. The machine must be a [statemachine.Hasher].
 // SaveLog creates missing directories, and ends the test if there is no command to replay.
 //
 // Save a file under testdata for each release of a program. The tests of later versions pass it to [ReplayLog].
@@ -76,6 +77,13 @@ func (c *Cluster) copyLog(m *Member) (*savedLog, error) {
 		return nil, err
 	}
 	saved := &savedLog{Format: logFormat, Summary: summary}
+	final := c.t.TempDir()
+	if err := m.Machine.Checkpoint(final); err != nil {
+		return nil, err
+	}
+	if saved.Final, err = contents(final); err != nil {
+		return nil, err
+	}
 	if err := saved.readDir(dir, m.guard.through); err != nil {
 		return nil, err
 	}
@@ -122,20 +130,20 @@ func (s *savedLog) readDir(path string, through uint64) (err error) {
 }
 
 // ReplayLog opens the new machine m, and replays a file that [Cluster.SaveLog] has written. It then compares the state
-// with the saved hashes, as a member does after an upgrade. The machine is closed when the test ends.
+// with the saved hashes, as a member does after an upgrade. Then it restores m from the saved final state, which must
+// equal the replayed one. That also checks a migration, and parts that are now hashed in another way.
 //
-// The error names the command that the machine refuses, or the parts of the state that differ. ReplayLog is stricter
-// than a member: it also returns an error if nothing could be compared, or if the program's own Hash method has another
-// result. It logs the parts that it couldn't compare. A missing or damaged file ends the test.
+// The error names the command that the machine refuses, or the parts of the state that differ. ReplayLog logs the parts
+// that have no hash. A missing or damaged file ends the test. The machine is closed when the test ends.
 func ReplayLog(t testing.TB, path string, m statemachine.Machine) error {
 	t.Helper()
 	var saved savedLog
 	b, err := os.ReadFile(path)
-	if err = cmp.Or(err, json.Unmarshal(b, &saved)); err == nil && saved.Format != logFormat {
-		err = fmt.Errorf("it has format %d, want %d", saved.Format, logFormat)
+	if err = cmp.Or(err, json.Unmarshal(b, &saved)); err == nil && (saved.Format != logFormat || len(saved.Entries) == 0) {
+		err = fmt.Errorf("it has %d entries in format %d, want format %d", len(saved.Entries), saved.Format, logFormat)
 	}
-	files := t.TempDir()
-	if err = cmp.Or(err, writeContents(files, saved.Snapshot)); err != nil {
+	files, final := t.TempDir(), t.TempDir()
+	if err = cmp.Or(err, writeContents(files, saved.Snapshot), writeContents(final, saved.Final)); err != nil {
 		t.Fatalf("read %s as a file of SaveLog: %v", path, err)
 	}
 	openMachine(t, m)
@@ -146,15 +154,21 @@ func ReplayLog(t testing.TB, path string, m statemachine.Machine) error {
 	if err != nil {
 		return fmt.Errorf("nothing could be compared: %w", err)
 	}
-	switch c := statehash.Compare(saved.Summary, replayed, true); {
-	case len(c.Different) > 0:
+	if c := statehash.Compare(saved.Summary, replayed, true); len(c.Different) > 0 {
 		return fmt.Errorf("%w: the hash of %v differs; %s", statehash.ErrReplayDiffers, c.Different, statehash.Advice)
-	case len(c.Uncertain) > 0:
-		return fmt.Errorf("the hash of %v differs: old commands replay differently, or a Hash method has changed", c.Uncertain)
-	case !c.Compared:
-		return errors.New("nothing could be compared: the state is hashed in another way than when the log was saved")
+	}
+	if err := m.Restore(final, saved.Entries[len(saved.Entries)-1].Index); err != nil {
+		return fmt.Errorf("restore the saved final state: %w", err)
+	}
+	restored, err := summarize(m)
+	switch c := statehash.Compare(restored, replayed, false); {
+	case err != nil:
+		return fmt.Errorf("hash the saved final state: %w", err)
+	case len(c.Different) > 0:
+		return fmt.Errorf("%w: the hash of %v differs between the replay and the saved final state; "+
+			"Apply has changed, or a migration doesn't give the state that Apply builds", statehash.ErrReplayDiffers, c.Different)
 	case len(c.Skipped) > 0:
-		t.Logf("warning: not compared, because it is now hashed in another way: %v", c.Skipped)
+		t.Logf("warning: not compared, because it has no hash: %v", c.Skipped)
 	}
 	return nil
 }

@@ -169,3 +169,23 @@ func upgradeShelf(t *testing.T, next shelfProgram, snapshot bool, differs string
 		t.Errorf("after the rollback: %s", why)
 	}
 }
+
+func TestReplayLogFindsAMigrationThatLosesData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newShelfProgram(nil, (*shelf[int32]).add)(t, 0)
+		c := mustertest.New(t, mustertest.Options{
+			Founders: 1,
+			Machine:  func(string) statemachine.Machine { return r.machine },
+			Start:    func(m *mustertest.Member) func() { r.attach(m.Node); return nil },
+		})
+		c.Start()
+		r.submit("tea")
+		path := filepath.Join(t.TempDir(), "log.json")
+		c.SaveLog(t.Context(), path)
+		forget := typed.Migrate(0, func(*shelf[int32], *migratedShelf) error { return nil })
+		next := newShelfProgram(forget, func(s *migratedShelf, x string) int { return countItem(s.Counts, x) })
+		if err := mustertest.ReplayLog(t, path, next(t, 1).machine); !strings.Contains(fmt.Sprint(err), "state.Counts") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
