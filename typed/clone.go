@@ -62,7 +62,7 @@ func (m cloningMachine[S, C, R]) capture() *captured[S, C, R] {
 		return &captured[S, C, R]{err: unsavable(fmt.Errorf("clone the state: %w", err))}
 	}
 	c := m.contents
-	c.state, c.sessions, c.results, c.keys.positions, c.unreported = state, c.sessions.clone(), c.results.Clone(), nil, m.reports.save()
+	c.state, c.sessions, c.results, c.keys.positions, c.unreported = state, c.sessions.clone(), c.results.clone(), nil, m.reports.save()
 	return &captured[S, C, R]{program: m.program, contents: c}
 }
 

@@ -16,8 +16,8 @@ type contents[S, R any] struct {
 	sessions sessionTable[R]
 	keys     keyTable
 
-	results    exact.FieldHashes // of the commands since the start or the last Load; not in snapshots
-	unreported []byte            // see reports.save; only set to pass it to or from a snapshot
+	results    resultHashes // of the commands since the start or the last Load; not in snapshots
+	unreported []byte       // see reports.save; only set to pass it to or from a snapshot
 }
 
 func newState[S any]() *S {

@@ -59,7 +59,8 @@
 //	func (c Command) MinVersion() int
 //
 // Clone returns a copy that later commands don't change. With it, snapshots are written and hashes
-// computed while further commands are applied. Without it, a member pauses to write a snapshot.
+// computed while further commands are applied, after a pause to compare the copy with the state. Without it,
+// a member pauses for the whole snapshot.
 //
 // Hash replaces the hash by which the members compare their states; see [statemachine.Hasher].
 // The default calls the Hash methods of inner types, and leaves out a container that has only Equal.

@@ -12,23 +12,30 @@ import (
 // The numbers of elements that are hashed, with and without a Clone method.
 const unlimited, pauseBudget = exact.Unlimited, exact.PauseBudget
 
-// hashedOutcome is what a replay of a command must repeat. The text of an error may change.
-type hashedOutcome[R any] struct {
-	Rejected bool
-	Value    R
+// resultHashes holds the hashes of the outcomes that a replay must repeat. The text of an error may change.
+type resultHashes struct {
+	after      uint64 // sequence number of the last command that they cover
+	values     exact.FieldHashes
+	rejections uint64
 }
 
-// resultHashes holds contents.results as it was at a snapshot.
-type resultHashes struct {
-	after  uint64 // sequence number
-	hashes exact.FieldHashes
+func (h *resultHashes) add(seq uint64, value any, rejected bool) {
+	if h.after = seq; rejected {
+		h.rejections += exact.Mix(0, seq)
+	} else {
+		h.values.Add(seq, value)
+	}
+}
+
+func (h *resultHashes) clone() resultHashes {
+	return resultHashes{h.after, h.values.Clone(), h.rejections}
 }
 
 // addReplayStart records that a replay may start from a snapshot of c. The node may fail to store that snapshot, so
 // two earlier ones are kept.
 func (p *program[S, C, R]) addReplayStart(c *contents[S, R]) {
 	if all := *p.replayStarts.Load(); all[len(all)-1].after != c.seq {
-		p.replayStarts.Store(new(append(slices.Clone(all[max(0, len(all)-2):]), resultHashes{c.seq, c.results.Clone()})))
+		p.replayStarts.Store(new(append(slices.Clone(all[max(0, len(all)-2):]), c.results.clone())))
 	}
 }
 
@@ -68,7 +75,10 @@ func (p *program[S, C, R]) summarize(c *contents[S, R], budget int) (statemachin
 	}
 	for _, start := range *p.replayStarts.Load() {
 		name := fmt.Sprintf("(results after command %d)", start.after)
-		s.Parts = append(s.Parts, c.results.Since(start.hashes).Part(name, reflect.TypeFor[hashedOutcome[R]](), false))
+		s.Parts = append(s.Parts, statemachine.HashPart{Name: name, Parts: []statemachine.HashPart{
+			{Name: "error", Sum: c.results.rejections - start.rejections},
+			c.results.values.Since(start.values).Part("value", reflect.TypeFor[R](), false),
+		}})
 	}
 	return s, nil
 }

@@ -38,10 +38,10 @@ type machine[S, C, R any] struct {
 	lastHeld atomic.Pointer[heldEntry] // the newest entry that waits for the end of the pause, or nil
 
 	// Only the goroutine that applies commands uses these fields.
-	pause   pause
-	command C                // memory for the command that is being applied
-	hashed  hashedOutcome[R] // memory for its outcome
-	clones  cloneCheck
+	pause    pause
+	command  C // memory for the command that is being applied
+	returned R // memory for its result
+	clones   cloneCheck
 
 	failureHashes *rate.Limiter
 }
@@ -142,11 +142,8 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 		// The result may refer to the state, which the next command changes.
 		o = outcome[R]{seq: c.seq, stored: m.stored(o)}
 	}
-	m.hashed = hashedOutcome[R]{Rejected: rejected != nil}
-	if rejected == nil {
-		m.hashed.Value = value
-	}
-	c.results.Add(c.seq, &m.hashed)
+	m.returned = value
+	c.results.add(c.seq, &m.returned, rejected != nil)
 	if e.kind == kindKey {
 		record := keyRecord{key: e.key, digest: e.digest, seq: c.seq, added: c.keys.elapsed}
 		stored := m.stored(o)

@@ -37,9 +37,20 @@ func (s scope) enter(t *typeInfo, i int) scope {
 
 // Add adds the result of the command with the number seq. The order of its slices doesn't count.
 func (f *FieldHashes) Add(seq uint64, result any) {
-	h := hasher{anyOrder: true}
-	if _, err := h.root(result, scope{budget: Unlimited, fields: f, position: Mix(0, seq)}); err != nil {
-		f.partial = true
+	switch n := result.(type) { // the most common results need no walk
+	case *int:
+		f.add(Mix(0, seq), uint64(*n))
+	case *uint64:
+		f.add(Mix(0, seq), *n)
+	default:
+		_, err := (&hasher{anyOrder: true}).root(result, scope{budget: Unlimited, fields: f, position: Mix(0, seq)})
+		f.partial = f.partial || err != nil
+	}
+}
+
+func (f *FieldHashes) add(position, hash uint64) {
+	if hash != 0 {
+		f.sum += Mix(position, hash)
 	}
 }
 

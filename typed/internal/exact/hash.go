@@ -128,9 +128,8 @@ func (h *hasher) value(t *typeInfo, v reflect.Value, s scope) (sum uint64) {
 	}
 	if fields, position, cuts := s.fields, s.position, h.cuts; fields != nil && t.isLeaf() {
 		s.fields, s.position = nil, 0
-		if sum = h.value(t, v, s); sum != 0 && h.err == nil {
-			fields.sum += Mix(position, sum)
-		}
+		sum = h.value(t, v, s)
+		fields.add(position, sum)
 		fields.partial = fields.partial || h.cuts > cuts
 		return sum
 	}
