@@ -1,7 +1,6 @@
 package typed
 
 import (
-	"cmp"
 	"fmt"
 	"reflect"
 
@@ -84,7 +83,10 @@ func (m *Migration) migrate(encoded encodedState, codec Codec, state any) (err e
 	} else {
 		err = encoded.decode(c, old)
 	}
-	if err = cmp.Or(err, c.rebuild(old)); err == nil {
+	if err == nil {
+		err = c.rebuild(old)
+	}
+	if err == nil {
 		err = m.convert(old, state)
 	}
 	if err != nil {

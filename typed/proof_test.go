@@ -103,3 +103,15 @@ func TestProgramThatStoresADerivedFieldRefusesTheSnapshot(t *testing.T) {
 		t.Errorf("printed %s, %v", &printed, err)
 	}
 }
+
+// After a restart, the replay begins at the last snapshot that was written.
+func TestFailedWritesKeepTheResultHashesOfTheLastSnapshot(t *testing.T) {
+	m := newCounts(t, Options{})
+	for i := range 4 {
+		want(t, m, inSession(uint64(i+1), "a"), i+1, nil)
+		wantError(t, m.Save(failingWriter{}), io.ErrShortWrite, "")
+	}
+	if starts := *m.replayStarts.Load(); len(starts) != 1 || starts[0].after != 0 {
+		t.Errorf("got %+v", starts)
+	}
+}

@@ -48,9 +48,12 @@ func (p *program[S, C, R]) save(w io.Writer, c *contents[S, R]) error {
 	default:
 		err = p.saveFormat1(out, c, rules)
 	}
-	if writeErr := out.Flush(); writeErr != nil || err == nil {
-		p.addReplayStart(c)
+	if writeErr := out.Flush(); writeErr != nil {
 		return writeErr
+	}
+	if err == nil {
+		p.addReplayStart(c)
+		return nil
 	}
 	return unsavable(fmt.Errorf("the snapshot of %v would not load as the same state: %w", reflect.TypeFor[S](), err))
 }
