@@ -113,7 +113,8 @@ func exportCommand(ctx context.Context, flags *flag.FlagSet, args []string, out 
 	if err != nil {
 		return err
 	}
-	// There is no default, because a program that opens another file would lose the term without noticing.
+	// -bolt and -wal have no default. The export stores the Raft term there, and the old program would silently lose
+	// that term if it opened another path.
 	if *backup == "" || (*bolt == "") == (*wal == "") || !filepath.IsLocal(*bolt+*wal) {
 		return usageError(errors.New("-backup is required, and either -bolt or -wal with a path within -dir"))
 	}

@@ -4,9 +4,9 @@ package statemachine
 // separately. A member can then check the replay of its log after the application version or the types of the
 // state have changed, and can name the part that differs.
 type Summarizer interface {
-	// Summarize is called between two calls of Apply, instead of Hash and of a Capture for Hash. The node calls the
-	// returned function once, possibly while further commands are applied, under the rules for a [Captured].
-	// If the function is nil, the node uses Hash.
+	// Summarize returns a function that hashes the state as of the last Apply. The node calls Summarize between two
+	// calls of Apply. It calls the function once, possibly while further commands are applied, so the function must not
+	// read data that Apply changes. If Summarize returns nil, the node calls Hash instead.
 	Summarize() func() (Summary, error)
 }
 
@@ -34,7 +34,8 @@ type HashPart struct {
 	Unknown bool `json:"unknown,omitzero"`
 	// Versioned is true if another application version may compute Sum differently under the same Method.
 	Versioned bool `json:"versioned,omitzero"`
-	// NewPartsEmpty is true if each of Parts whose name the earlier summary lacks must be empty after a replay.
+	// NewPartsEmpty is true if replaying old commands must leave new parts empty. A new part is an element of Parts
+	// whose name is not in the earlier summary.
 	NewPartsEmpty bool `json:"-"`
 }
 

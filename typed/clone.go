@@ -24,7 +24,7 @@ type cloneCheck struct {
 }
 
 const (
-	// cloneSample is the number of elements in which a clone that is only hashed is compared with the state.
+	// cloneSample is the number of elements that are compared between a clone and the state before the clone is hashed.
 	cloneSample = 5000
 	// quickSave is the longest time for a save that is done without knowing whether the node needs it.
 	quickSave = 100 * time.Millisecond

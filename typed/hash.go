@@ -12,7 +12,8 @@ import (
 // The numbers of elements that are hashed, with and without a Clone method.
 const unlimited, pauseBudget = exact.Unlimited, exact.PauseBudget
 
-// resultHashes holds the hashes of the outcomes that a replay must repeat. The text of an error may change.
+// resultHashes holds hashes of the results of commands, and of which commands were rejected. A replay must give the
+// same hashes. Error texts are not hashed, so a new version may reword them.
 type resultHashes struct {
 	after      uint64 // sequence number of the last command that they cover
 	values     exact.FieldHashes

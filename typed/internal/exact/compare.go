@@ -24,7 +24,7 @@ const (
 	// or the reverse, a nil map that has become empty, and the sign of zero. See proof.go for private memory.
 	Equivalent
 
-	// Same counts those differences too, except for nil and empty in unexported fields.
+	// Same is like Equivalent, but tells -0 from 0, and nil from empty in exported fields.
 	Same
 
 	// identical is like Same, but calls no Equal or Hash method of the program, and ignores functions.
@@ -38,8 +38,9 @@ type Rules struct {
 	ExportedOnly bool   // ignore unexported fields and shared memory, and call no Equal or Hash method of the program
 }
 
-// Compare returns nil only if two values of one type are proven to be equal. Otherwise the error has the path of the
-// difference. private is true if that is in private memory, so that the values may hold the same data all the same.
+// Compare returns a nil error only if two values of one type are proven to be equal. Otherwise the error has the
+// path of the difference. private reports whether the difference is in private memory (see proof.go), in which case
+// the two values may still hold the same data.
 func (r Rules) Compare(original, copied any) (private bool, err error) {
 	t, a := root(original)
 	b := reflect.ValueOf(copied).Elem()

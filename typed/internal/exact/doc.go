@@ -42,8 +42,8 @@ const (
 	tagSpare     // the unused capacity of a slice, and the slice
 )
 
-// derivedMark is the value of a derived field in a snapshot. A program without that field skips it as empty. One that
-// stores the field refuses it, also with muster 0.4.0, because it would not rebuild the field.
+// derivedMark is written to a snapshot in place of a derived field. A program that lacks the field skips the mark. A
+// program that stores the field can't rebuild it, and refuses the snapshot; muster 0.4.0 does so too.
 const derivedMark = string(rune(tagEmpty)) + string(rune(tagReference)) + "\x00"
 
 // maxDepth limits the nesting of values, so that a long linked list gives an error instead of a stack overflow.

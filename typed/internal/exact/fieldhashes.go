@@ -57,7 +57,7 @@ func (f *FieldHashes) add(position, hash uint64) {
 // Clone returns a copy that Add doesn't change.
 func (f FieldHashes) Clone() FieldHashes { return f.Since(FieldHashes{}) }
 
-// Since returns the hashes of what was added after earlier was cloned from f.
+// Since returns the hashes of the results that were added since earlier, an older clone of f, was made.
 func (f FieldHashes) Since(earlier FieldHashes) FieldHashes {
 	f.sum, f.inner = f.sum-earlier.sum, slices.Clone(f.inner)
 	for i := range f.inner {
@@ -122,7 +122,7 @@ func (f FieldHashes) addFields(p *statemachine.HashPart, t *typeInfo) {
 	}
 }
 
-// class returns the same text for types that are hashed alike, apart from their inner types.
+// class returns a string that identifies how t is hashed, without regard to its fields and elements.
 func (t *typeInfo) class() string {
 	kind := t.kind.String()
 	if t.known && t.hash != nil {
@@ -133,7 +133,7 @@ func (t *typeInfo) class() string {
 	return fmt.Sprint(kind, t.hashing, t.proves, t.isWrapper, t.isBytes, t.hashing == byText && Implements[textCoder](t.typ))
 }
 
-// shape returns the same text for types that are hashed alike. The names of the types don't matter.
+// shape returns a fingerprint of how t and all its inner types are hashed. Renaming a type doesn't change it.
 func (t *typeInfo) shape() string {
 	var text []byte
 	t.eachType("", func(p *typeInfo, f *field, _ string) bool {

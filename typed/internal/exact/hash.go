@@ -14,7 +14,7 @@ import (
 const (
 	// Unlimited is the budget with which the whole value is hashed.
 	Unlimited = math.MaxInt
-	// PauseBudget is the number of elements that are hashed while no command can be applied.
+	// PauseBudget limits the number of elements that are hashed when hashing blocks the apply function.
 	PauseBudget = 100_000
 	// bytesPerElement is the number of bytes of a string that count as one element.
 	bytesPerElement = 256
@@ -108,7 +108,7 @@ func Sample(state any, budget int) uint64 {
 	return 0
 }
 
-// Digest returns the hash of a command. A part that encodes itself counts as its encoding.
+// Digest returns the hash of a command. For a value with a marshaling method, it hashes that method's output.
 func Digest(command any) (uint64, error) {
 	return (&hasher{command: true}).root(command, scope{budget: Unlimited})
 }
@@ -254,8 +254,8 @@ func (s scope) usedContainers(t *typeInfo, v reflect.Value) (n int) {
 	return n
 }
 
-// elements hashes a map, a slice or an array. If a slice is too long, its last elements are hashed. Of a map that is
-// too large only the length is, because finding the same few entries on all members would take a pass over all.
+// elements hashes a map, a slice or an array. If a slice exceeds the budget, only its last elements are hashed. If a
+// map does, only its length is hashed: choosing the same few entries on all members would mean reading every entry.
 func (h *hasher) elements(t *typeInfo, v reflect.Value, s scope) uint64 {
 	var length uint64
 	if t.kind != reflect.Array {

@@ -11,7 +11,8 @@ import (
 	"strings"
 )
 
-// Report describes a type of the program. Its errors and warnings name a field.
+// Report says whether a state, command or result type can be encoded, verified and hashed. Each error and warning
+// names the field that causes it.
 type Report struct {
 	Refused    error // why this package can't encode the type
 	BadTag     error
@@ -117,7 +118,8 @@ func (t *typeInfo) eachType(path string, visit func(t *typeInfo, f *field, path 
 	step(t, nil, path)
 }
 
-// refusal says why t can't be encoded without methods, as a text that follows a path. It is empty if t can be.
+// refusal returns the reason why t can't be encoded without marshaling methods, or "" if it can be. The caller puts
+// the path of the field before the reason.
 func (t *typeInfo) refusal() string {
 	switch hidden := slices.IndexFunc(t.declared, func(f *field) bool { return f.hidden }); {
 	case t.kind == reflect.Interface:
@@ -151,7 +153,8 @@ func (t *typeInfo) hasOwnTags() bool {
 		slices.ContainsFunc(t.omitted, func(f *field) bool { return f.tag.Get("json") != "-" })
 }
 
-// isBeyondJSON reports whether package json would refuse t, or lose a part of it. t doesn't encode and decode itself.
+// isBeyondJSON reports whether package json would refuse t, or lose a part of it. It is not called for types whose
+// own methods encode and decode all of their JSON.
 func (t *typeInfo) isBeyondJSON() bool {
 	if t.key == nil {
 		return t.marshals || t.hasOwnTags() || t.zero().CanComplex()
@@ -177,7 +180,8 @@ func Embedded(t reflect.Type, match func(reflect.Type) bool) int {
 	return -1
 }
 
-// EmbedsTime reports whether t is a struct that embeds time.Time. It inherits methods that ignore its other fields.
+// EmbedsTime reports whether t is a struct that embeds time.Time. Such a struct inherits the marshaling methods of
+// time.Time, which ignore the other fields.
 func EmbedsTime(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct || t.NumField() < 2 {
 		return false

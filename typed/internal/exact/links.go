@@ -14,7 +14,7 @@ import (
 var ErrUnshared = errors.New("the copy no longer shares this memory with another field; " +
 	"store a clone or a key, or tag an index `typed:\"derived\"`")
 
-// link is memory of an original value, with the distance to the same memory in its copy.
+// link pairs a range of memory in the original with its copy, which begins at start+distance.
 type link struct {
 	span
 	distance uintptr
@@ -32,7 +32,8 @@ func (l *links) add(s span, copied uintptr) {
 	l.compared[0] = append(l.compared[0], link{s, copied - s.start, len(l.compared[0])})
 }
 
-// sort ends the calls of add. It reports whether all references that overlap in the original do so in the copy.
+// sort must be called after the last add. It reports whether all references that overlap in the original overlap in
+// the same way in the copy.
 func (l *links) sort() (ok bool) {
 	l.compared[0], ok = merge(l.compared[0])
 	return ok

@@ -17,7 +17,7 @@ import (
 // such fields exports. It may differ between equal values, as the shape of a tree does. There are two proofs that a
 // copy has the same data: an outer type has Equal or Hash, and these agree; or the private memory is identical.
 
-// choices is the advice for private memory without a proof.
+// choices tells the user how to fix a field whose snapshots can't be verified.
 const choices = "give the type that encodes it a Hash method, which returns another hash for other data, or at least an " +
 	"Equal method; or tag the field `typed:\"derived\"` and build it in Rebuild; or tag it `typed:\"-\"` if it may be lost"
 
@@ -116,7 +116,8 @@ func (t *typeInfo) hasPrivate() bool {
 	return slices.ContainsFunc(t.declared, func(f *field) bool { return f.private })
 }
 
-// needsProof reports whether f is private memory that a correct copy can't be expected to repeat, such as a tree.
+// needsProof reports whether f needs an Equal or Hash method, because even a correct copy may have other private
+// memory. A tree is an example.
 func (f *field) needsProof() bool {
 	return f.private && f.lacksProof() && f.contains((*typeInfo).lacksProof, func(p *typeInfo) bool {
 		return p.cyclic || p.kind == reflect.Interface || p.isUnreadable()

@@ -46,7 +46,7 @@ func WithUnexported(value any) any {
 	return reflect.NewAt(t.typ, v.Addr().UnsafePointer()).Interface()
 }
 
-// typeInfo defines what belongs to the values of a type. Encoding, comparison and hash all follow it.
+// typeInfo describes a type, and says which of its fields hold data. Encoding, comparison and hashing all use it.
 type typeInfo struct {
 	typ       reflect.Type
 	kind      reflect.Kind
