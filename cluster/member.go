@@ -240,6 +240,7 @@ func (m Membership) Clone() Membership {
 	m.Leaving = slices.Clone(m.Leaving)
 	m.Outcomes = slices.Clone(m.Outcomes)
 	m.Policy.LeaderZones = slices.Clone(m.Policy.LeaderZones)
+	m.Policy.VoterZones = slices.Clone(m.Policy.VoterZones)
 	m.Features = slices.Clone(m.Features)
 	m.Announced = slices.Clone(m.Announced)
 	for i := range m.Announced {

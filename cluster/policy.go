@@ -40,6 +40,10 @@ type Policy struct {
 	// LeaderZones lists the preferred zones of the leader, best first. The
 	// default is any zone.
 	LeaderZones []string `json:"leader_zones,omitempty"`
+	// VoterZones lists the zones whose members may vote. The default is any zone. Members elsewhere, and those without
+	// a zone, store all data as learners, and are not removed after RemoveAfter. If the list changes, the votes and
+	// the leadership move as soon as the new zones have caught up and would survive a failure.
+	VoterZones []string `json:"voter_zones,omitempty"`
 	// Paused is the reason why automatic changes are paused, as given by the
 	// operator, or "" if they aren't. Changes that operators request are still
 	// made.
@@ -62,6 +66,11 @@ type Policy struct {
 	// listed until a member is removed. ListedOnly applies in addition to Join, if the leader or the
 	// new node sets it. It has no effect while Join is [JoinOpen]. It is not stored in the log.
 	ListedOnly bool `json:"-"`
+}
+
+// VotesIn reports whether p.VoterZones lets the members in a zone vote.
+func (p Policy) VotesIn(zone string) bool {
+	return len(p.VoterZones) == 0 || slices.Contains(p.VoterZones, zone)
 }
 
 // JoinPolicy says which new nodes a cluster adds.
@@ -115,7 +124,8 @@ func (d *Duration) UnmarshalText(b []byte) error {
 // PolicyKeys returns the keys of all settings, sorted.
 func PolicyKeys() []string {
 	return []string{
-		"dead-after", "floor", "join", "join-expiry", "leader-zones", "min-copies", "paused", "remove-after", "stability", "target-voters",
+		"dead-after", "floor", "join", "join-expiry", "leader-zones", "min-copies", "paused", "remove-after", "stability",
+		"target-voters", "voter-zones",
 	}
 }
 
@@ -147,6 +157,8 @@ func (p *Policy) Set(key, value string) error {
 		next.JoinExpiry, err = duration(value)
 	case "leader-zones":
 		next.LeaderZones, err = zones(value)
+	case "voter-zones":
+		next.VoterZones, err = zones(value)
 	case "paused":
 		next.Paused = value
 	case "join":
@@ -183,6 +195,8 @@ func (p *Policy) Get(key string) string {
 		return nonzero(p.JoinExpiry)
 	case "leader-zones":
 		return strings.Join(p.LeaderZones, ",")
+	case "voter-zones":
+		return strings.Join(p.VoterZones, ",")
 	case "paused":
 		return p.Paused
 	case "join":
@@ -194,7 +208,7 @@ func (p *Policy) Get(key string) string {
 // Edited returns a copy of p with the settings in edits changed, or an error
 // that lists all faults of the edits and of the resulting policy.
 func (p Policy) Edited(edits map[string]string) (Policy, error) {
-	p.LeaderZones = slices.Clone(p.LeaderZones)
+	p.LeaderZones, p.VoterZones = slices.Clone(p.LeaderZones), slices.Clone(p.VoterZones)
 	var faults []error
 	for _, key := range slices.Sorted(maps.Keys(edits)) {
 		faults = append(faults, p.Set(key, edits[key]))
@@ -226,6 +240,9 @@ func (p Policy) Validate() error {
 	}
 	if len(faults) == 0 && !slices.Equal(again.LeaderZones, p.LeaderZones) {
 		faults = append(faults, fmt.Errorf("leader-zones %q: want the names of different zones, without commas", p.LeaderZones))
+	}
+	if len(faults) == 0 && !slices.Equal(again.VoterZones, p.VoterZones) {
+		faults = append(faults, fmt.Errorf("voter-zones %q: want the names of different zones, without commas", p.VoterZones))
 	}
 	if target := cmp.Or(p.TargetVoters, DefaultTargetVoters); p.Floor > target {
 		faults = append(faults, fmt.Errorf("floor %d: want 1 to target-voters (%d)", p.Floor, target))

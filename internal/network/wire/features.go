@@ -35,15 +35,20 @@ const FeatureRecoveryCommand cluster.Feature = "muster/recovery-command"
 // FeatureWitnessToken means that members know witness tokens, and give their holders no secret and no other right.
 const FeatureWitnessToken cluster.Feature = "muster/witness-token"
 
+// FeatureVoterZones means that members understand the setting "voter-zones" of the membership policy.
+const FeatureVoterZones cluster.Feature = "muster/voter-zones"
+
 // SettingFeatures holds the feature that a setting of the membership policy needs, if any. An earlier release would
 // refuse such a setting while this one applies it, and the memberships would differ.
-var SettingFeatures = map[string]cluster.Feature{"join": FeatureJoinPolicy, "min-copies": FeatureNodeRoles}
+var SettingFeatures = map[string]cluster.Feature{
+	"join": FeatureJoinPolicy, "min-copies": FeatureNodeRoles, "voter-zones": FeatureVoterZones,
+}
 
 // LibraryFeatures lists the features that this build supports with any state machine. A
 // new feature also gets a line in test/repo/formats_test.go.
 var LibraryFeatures = cluster.Features{
 	FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat, FeatureNodeRoles, FeatureRecoveryCommand, FeatureWitnessToken,
-	FeatureCertificateLimits,
+	FeatureCertificateLimits, FeatureVoterZones,
 }
 
 // Describe returns the name of f for a message, such as `the feature "migration"` or
