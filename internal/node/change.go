@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/node/live"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/node/outcome"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // changeOnce requests a membership or policy change once and waits for the reply.
@@ -109,7 +110,7 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 		m := n.live.View().Membership
 		_, err := m.Policy.Edited(edits)
 		if err == nil && !m.Features.Has(feature) {
-			err, _ = onLoop(ctx, n, func() error { return n.m.CheckCopies(edits) }) // if ctx has ended, Require fails
+			err, _ = onLoop(ctx, n, func() error { return n.m.CheckPolicy(edits) }) // if ctx has ended, Require fails
 		}
 		if err != nil {
 			return n.cfg.RefusedError(event.CodeInvalid, err.Error())
@@ -121,6 +122,22 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 	}
 	_, err := n.Change(ctx, wire.Change{Policy: edits, Why: why})
 	return err
+}
+
+// requireVoterZones runs on a node whose configuration sets voter zones. It makes the cluster require the feature, after
+// which the replica stores the setting. That needs a response from every member.
+func (n *Node) requireVoterZones() {
+	for warned := false; n.live.Wait(n.ctx, func(v *member.View) bool { return v.Status.Leader != 0 }) == nil; warned = true {
+		ctx, cancel := context.WithTimeout(n.ctx, 3*member.CallTimeout)
+		err := n.Features.Require(ctx, wire.FeatureVoterZones)
+		cancel()
+		if err == nil || wait.Sleep(n.ctx, n.live.ElectionTimeout) != nil {
+			return
+		}
+		if !warned && !n.live.View().Membership.Features.Has(wire.FeatureVoterZones) {
+			n.log.Warn("the cluster has not stored voter-zones yet", "err", err)
+		}
+	}
 }
 
 // requireInBackground implements member.Config.Require.

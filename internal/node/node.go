@@ -232,6 +232,9 @@ func Start(cfg Config) (*Node, error) {
 	if cfg.Keyring != nil {
 		n.Keyring.Start()
 	}
+	if len(cfg.Policy.VoterZones) > 0 && !cfg.Self.Member(0).IsWitness() {
+		n.live.Go(n.requireVoterZones)
+	}
 	if cfg.RecordsPeerMode {
 		n.live.Go(n.TLSMove.Run)
 	}

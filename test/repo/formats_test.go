@@ -95,6 +95,7 @@ var features = map[string]struct{ release, requiredBy string }{
 	"muster/certificate-revocation": {"0.4.0", "the first revocation of a client certificate"},
 	"muster/join-policy":            {"0.3.0", "the policy setting `join`"},
 	"muster/witness-token":          {"0.5.0", "a witness token"},
+	"muster/voter-zones":            {"0.5.0", "the setting `voter-zones`"},
 	"muster/certificate-limits":     {"0.5.0", "`muster cert client` with `--max-ttl` or `--proxy`"},
 	"muster/recovery-command":       {"0.5.0", "a recovery from a lost majority that has raised the revision"},
 	"muster/node-roles":             {"0.4.0", "a witness or a read replica; the policy setting `min-copies`"},

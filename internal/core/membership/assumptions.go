@@ -19,8 +19,8 @@ const assumptionForms = "remove NAME, fail NAME, recover NAME, add [ZONE], add-w
 var verbs = []string{"remove", "fail", "recover", "add", "add-witness", "set"}
 
 // parseAssumptions parses a list of assumptions. Text after a comma that begins with
-// no known verb belongs to the value of the setting before it, because the value of
-// leader-zones may contain commas.
+// no known verb belongs to the value of the setting before it, because a list of zones
+// contains commas.
 func parseAssumptions(text string) ([]assumption, error) {
 	var all []assumption
 	if strings.TrimSpace(text) == "" {
@@ -65,7 +65,7 @@ func (x *simulation) changeSettings(all []assumption) error {
 	}
 	edited, err := x.settings.Edited(edits)
 	if err == nil {
-		err = CheckCopies(x.assumedMembers(all), x.settings, edited)
+		err = CheckPolicy(x.assumedMembers(all), x.settings, edited)
 	}
 	if err != nil && len(edits) > 0 {
 		return err
@@ -77,14 +77,17 @@ func (x *simulation) changeSettings(all []assumption) error {
 	return nil
 }
 
-// assumedMembers returns the members, and a new one for each "add" assumption.
+// assumedMembers returns the members, and a new one for each assumption that adds one.
 func (x *simulation) assumedMembers(all []assumption) (members []cluster.Member) {
 	for _, m := range x.Members {
 		members = append(members, m.Member)
 	}
 	for _, a := range all {
-		if a.verb == "add" {
-			members = append(members, cluster.Member{Role: cluster.Voter})
+		switch a.verb {
+		case "add":
+			members = append(members, cluster.Member{Role: cluster.Voter, Zone: a.object})
+		case "add-witness":
+			members = append(members, cluster.Member{NodeRole: cluster.Witness, Zone: a.object})
 		}
 	}
 	return members

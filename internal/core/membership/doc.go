@@ -23,6 +23,7 @@
 //     A learner that fills a vacancy is promoted as soon as it has caught up
 //     (vacancy.go).
 //   - At most one witness votes, and a read replica never does (witness.go).
+//   - It promotes only members in [Policy.VoterZones].
 //   - It never demotes the leader.
 //   - It never goes below the cluster's size, or leaves fewer voters with data than
 //     min-copies needs (size.go).
@@ -35,17 +36,19 @@
 //
 //  1. Remove a member whose disk was lost and that has a replacement
 //     (new_disk.go), or that was added and never responded (remove_learner.go).
-//  2. Demote voters above the target, or promote learners below it
+//  2. Move votes and leadership into the voter zones (voter_zones.go). While a
+//     voter is outside them, 3, 5 and 7 don't apply.
+//  3. Demote voters above the target, or promote learners below it
 //     (voter_count.go).
-//  3. Replace dead voters by learners (replace_voter.go). Without a learner that
+//  4. Replace dead voters by learners (replace_voter.go). Without a learner that
 //     is ready, a dead voter keeps its vote, unless the cluster is larger than
 //     its size. For [Policy.AllVote] or [Policy.MinCopies], a standby that
 //     replaces nobody is promoted before that demotion.
-//  4. Move votes from crowded zones to emptier ones, and from a witness to a
+//  5. Move votes from crowded zones to emptier ones, and from a witness to a
 //     learner with data (zones.go).
-//  5. Remove learners that have been silent for long, if all voters work
+//  6. Remove learners that have been silent for long, if all voters work
 //     (remove_learner.go).
-//  6. Move leadership to a preferred zone (leader_zone.go).
+//  7. Move leadership to a preferred zone (leader_zone.go).
 //
 // # Why the planner comes to an end
 //
@@ -53,4 +56,9 @@
 // number of members; of voters above the target; of dead voters; of missing voters;
 // the sum over all zones of the square of the number of their voters; the number
 // of voting witnesses; the rank of the leader's zone.
+//
+// That holds once all voters are in the voter zones. They stay there, because no rule
+// promotes a member outside them. Until then, the numbers are those of: members;
+// voters outside the zones; voters that are dead or have lost their disk; learners;
+// leaders outside the zones.
 package membership

@@ -12,16 +12,22 @@ import (
 // entries.
 const maxLeaderLag = 64
 
-// moveLeader transfers leadership to a voter in a more preferred zone, if one is ready.
+// moveLeader transfers leadership to a voter in a more preferred zone, if one is ready. During a move, moveVotes
+// chooses the leader instead.
 func (v *view) moveLeader() (Change, Why) {
 	ready := where(v.votersInBetterZones(), func(m MemberState) bool { return v.leadershipBlocker(m) == "" })
-	if len(ready) == 0 {
+	if len(ready) == 0 || v.moving() {
 		return Change{}, nil
 	}
-	best := slices.MinFunc(ready, func(a, b MemberState) int {
+	best := v.bestLeader(ready)
+	return Change{Lead: best.Member.ID}, Why{about(best, diagnose.LeaderZone(v.label(best), zoneText(best), zoneText(v.leader())))}
+}
+
+// bestLeader returns the member in the most preferred zone, and of several the one with the longest log.
+func (v *view) bestLeader(ms []MemberState) MemberState {
+	return slices.MinFunc(ms, func(a, b MemberState) int {
 		return cmp.Or(v.zoneRank(a)-v.zoneRank(b), cmp.Compare(b.Match, a.Match))
 	})
-	return Change{Lead: best.Member.ID}, Why{about(best, diagnose.LeaderZone(v.label(best), zoneText(best), zoneText(v.leader())))}
 }
 
 // votersInBetterZones returns the voters with data whose zone is preferred to the leader's,

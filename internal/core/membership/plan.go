@@ -74,7 +74,7 @@ func (v *view) nextChange() (Change, Why) {
 	// The order keeps the planner from undoing its own changes. For example, an old disk is removed before votes move
 	// between zones, because its removal frees a learner that may be the better choice.
 	for _, rule := range []func() (Change, Why){
-		v.removeReplaced, v.removeUnseen, v.demoteSurplus, v.promoteMissing, v.replaceVoters,
+		v.removeReplaced, v.removeUnseen, v.moveVotes, v.demoteSurplus, v.promoteMissing, v.replaceVoters,
 		v.promoteLast, v.demoteDead, v.spreadZones, v.removeDead, v.moveLeader,
 	} {
 		if c, why := rule(); !c.Empty() && v.keepsCopies(c) {

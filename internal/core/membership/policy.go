@@ -19,6 +19,7 @@ type Policy struct {
 	DeadTicks          int      // when a silent voter is replaced by a learner; 0 means never
 	RemoveTicks        int      // when a silent learner is removed if nothing depends on it; 0 means never
 	LeaderZones        []string // preferred zones of the leader, best first
+	VoterZones         []string // zones whose members may vote; empty means any
 	AllVote            bool     // standbys are promoted even if the number of voters becomes even; TargetVoters is ignored
 
 	// Tick is the length of a tick. It is used only to print durations in messages. If it
@@ -52,6 +53,7 @@ func PolicyOf(p cluster.Policy, tick cluster.Duration) Policy {
 		DeadTicks:          ticks(p.DeadAfter, defaultDeadAfter),
 		RemoveTicks:        ticks(p.RemoveAfter, defaultRemoveAfter),
 		LeaderZones:        p.LeaderZones,
+		VoterZones:         p.VoterZones,
 		AllVote:            p.AllVote && p.TargetVoters == 0,
 		Tick:               tick,
 	}

@@ -24,7 +24,7 @@ func (v *view) removeDead() (Change, Why) {
 	if v.lacksVoter() {
 		return Change{}, nil
 	}
-	gone := where(v.learners, v.silentTooLong)
+	gone := where(v.learners, func(m MemberState) bool { return v.silentTooLong(m) && !v.keptAsStandby(m) })
 	return Change{Remove: ids(gone)}, aboutEach(gone, func(m MemberState) event.Reason {
 		return diagnose.RemovingDead(v.label(m), v.absence(m))
 	})

@@ -20,10 +20,10 @@ import (
 // code the caller can try again later.
 func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	s.Members = slices.Clone(s.Members)
-	requested := false // somebody has asked for the promotion before
+	var wanted cluster.Role // before this request
 	for i := range s.Members {
 		if m := &s.Members[i].Member; m.ID == id {
-			requested, m.Wanted = m.Wanted == cluster.Voter, cluster.Voter
+			wanted, m.Wanted = m.Wanted, cluster.Voter
 		}
 	}
 	v := newView(s, p)
@@ -35,7 +35,9 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 		return refuse(m, diagnose.NotLearner(v.label(m)))
 	case m.Member.NodeRole == cluster.ReadReplica:
 		return refuse(m, diagnose.ReadReplica(v.label(m), name(m)))
-	case requested:
+	case !p.inZones(m) && wanted != cluster.Learner: // an announced learner needs the request to take part in a move
+		return refuse(m, v.whyOutside(m))
+	case wanted == cluster.Voter:
 		return refuse(m, diagnose.NotLearnerWanted(v.label(m)))
 	}
 	// The request only makes the learner eligible. The planner's rules decide, so it can't bypass their quorum
@@ -70,6 +72,8 @@ func PlanLead(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 		return refuse(m, diagnose.WitnessNeverLeads(v.label(m)))
 	case m.Member.Role == cluster.Voter:
 		return refuse(m, diagnose.NotLearner(v.label(m)))
+	case !p.inZones(m):
+		return refuse(m, v.whyOutside(m))
 	case v.promotionBlocker(m) != "":
 		return refuse(m, v.whyNotReady(m))
 	case v.blockedByPair(m, 0):

@@ -17,12 +17,24 @@ import (
 const minSize = 3
 
 // Size returns the size of the cluster.
-func Size(m *cluster.Membership, p Policy) int { return size(m.Size, len(m.Voters()), p) }
+func Size(m *cluster.Membership, p Policy) int {
+	counted := 0
+	for _, mem := range m.Members {
+		if p.counts(MemberState{Member: mem}) {
+			counted++
+		}
+	}
+	return size(m.Size, len(m.Voters()), counted, p)
+}
 
-// size returns the size of a cluster with the given [cluster.Membership.Size] and number of voters.
-func size(recorded, voters int, p Policy) int {
+// size returns the size of a cluster with the given [cluster.Membership.Size] and number of voters. counted is the
+// number of members that vote or are in the voter zones.
+func size(recorded, voters, counted int, p Policy) int {
 	if recorded == 0 || p.AllVote {
 		recorded = voters | 1 // no member has joined yet, or each member is meant to vote
+	}
+	if len(p.VoterZones) > 0 {
+		recorded = min(recorded, counted) // the founders may have been in both regions
 	}
 	return cmp.Or(p.MinVoters, p.TargetVoters, max(recorded, minSize))
 }
@@ -45,16 +57,19 @@ func (v *view) keepsCopies(c Change) bool {
 	return v.copiesAfter(c) >= min(v.policy.MinCopies, v.copiesAfter(Change{}))
 }
 
-// CheckCopies returns an error if a cluster with the given members could not keep min-copies after a change of its
-// policy from before to p.
-func CheckCopies(members []cluster.Member, before, p cluster.Policy) error {
+// CheckPolicy returns an error if a cluster with the given members could not follow voter-zones or keep min-copies
+// after a change of its policy from before to p.
+func CheckPolicy(members []cluster.Member, before, p cluster.Policy) error {
+	if err := checkZones(members, before, p); err != nil {
+		return err
+	}
 	limit := PolicyOf(p, 1).voterLimit()
 	if p.MinCopies <= max(1, before.MinCopies) && limit >= PolicyOf(before, 1).voterLimit() {
 		return nil // the change makes min-copies no harder to keep
 	}
 	var data []MemberState
 	for _, m := range members {
-		if !m.IsWitness() {
+		if !m.IsWitness() && p.VotesIn(m.Zone) {
 			data = append(data, MemberState{Member: m})
 		}
 	}

@@ -63,6 +63,9 @@ func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason)
 // replaceByStandby returns the change in which a standby takes the place of the voter out, and whether there is a safe
 // one.
 func (v *view) replaceByStandby(out MemberState) (Change, bool) {
+	if !v.policy.inZones(out) && (v.Paused != "" || !v.destination().ready()) {
+		return Change{}, false // a rolling restart would carry out a move that has to wait
+	}
 	kept := without(v.voters, []MemberState{out})
 	ready := where(v.candidates(out.Member.ID, 0), func(in MemberState) bool {
 		c := swap{out, in}.change()

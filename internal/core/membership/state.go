@@ -57,6 +57,8 @@ type view struct {
 	voters      []MemberState // sorted by ID
 	learners    []MemberState // sorted by ID
 	standbys    []MemberState // learners that can replace any voter, sorted by ID
+	outside     []MemberState // voters outside the voter zones, sorted by ID
+	statedSize  int           // the setting floor or target-voters, or else minSize
 	memberCount int           // result of countLiving
 	target      int           // desired number of voters
 	size        int           // no automatic change leaves fewer voters; see size.go
@@ -64,7 +66,7 @@ type view struct {
 }
 
 func newView(s State, p Policy) view {
-	v := view{State: s, policy: p}
+	v := view{State: s, policy: p, statedSize: cmp.Or(p.MinVoters, p.TargetVoters, minSize)}
 	v.policy.TargetVoters = p.voterLimit()
 	v.policy.StabilityTicks = cmp.Or(p.StabilityTicks, defaultStabilityTicks)
 	for _, m := range s.Members {
@@ -77,10 +79,14 @@ func newView(s State, p Policy) view {
 	}
 	v.memberCount = v.countLiving(s.Members)
 	v.target = Target(v.memberCount, p)
-	v.size = size(s.Size, len(v.voters), p)
+	if v.outside = where(v.voters, func(m MemberState) bool { return !p.inZones(m) }); v.moving() {
+		v.target = len(v.voters) // only moveVotes may add or drop healthy voters
+	}
+	counted := where(s.Members, p.counts)
+	v.size = size(s.Size, len(v.voters), len(counted), p)
 	// The minimum is lower than the size if there are too few members. Silent members count here, so that failures never
 	// lower the minimum.
-	v.minVoters = cmp.Or(p.MinVoters, min(v.size, Target(countMembers(s.Members), p)))
+	v.minVoters = cmp.Or(p.MinVoters, min(v.size, Target(countMembers(counted), p)))
 	v.standbys = v.substitutes(MemberState{})
 	return v
 }
@@ -90,7 +96,7 @@ func newView(s State, p Policy) view {
 // so that a failure doesn't make another voter surplus.
 func (v *view) countLiving(ms []MemberState) int {
 	return countMembers(where(ms, func(m MemberState) bool {
-		return m.Member.Role == cluster.Voter || !v.isDead(m) && !v.silentTooLong(m)
+		return m.Member.Role == cluster.Voter || v.policy.inZones(m) && !v.isDead(m) && !v.silentTooLong(m)
 	}))
 }
 

@@ -23,6 +23,7 @@ import (
 //
 //	plan [target=N] [floor=N] [expiry=N] [dead=N] [remove=N] [tick=DURATION]
 //	     [lead=(ZONE,…)] [joint] [pending] [paused] [removed=N] [all-vote] [size=N] [copies=N]
+//	     [zones=(ZONE,…)]
 //	settle (as plan: applies plans until none comes)
 //	remove NUMBER [below-floor] (as plan)
 //	stand-down NUMBER (as plan)
@@ -108,6 +109,8 @@ func parse(t *testing.T, d *datadriven.TestData) (State, Policy) {
 			}
 		case "lead":
 			p.LeaderZones = a.Vals
+		case "zones":
+			p.VoterZones = a.Vals
 		case "all-vote":
 			p.AllVote = true
 		case "joint":

@@ -28,7 +28,7 @@ func (v *view) promoteMissing() (Change, Why) {
 // cases the operator expects each write to be on both disks.
 func (v *view) promoteLast() (Change, Why) {
 	standbys := where(v.standbys, hasData)
-	wanted := v.policy.AllVote || v.copiesAfter(Change{}) < v.policy.MinCopies
+	wanted := v.policy.AllVote && !v.moving() || v.copiesAfter(Change{}) < v.policy.MinCopies
 	if !wanted || len(standbys) == 0 || len(v.voters) > 1 && !keepsQuorum(v.voters, 1) {
 		return Change{}, nil
 	}

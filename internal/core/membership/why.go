@@ -32,7 +32,9 @@ func (v *view) whyUnchanged(c Change) Why {
 			why = append(why, about(m, diagnose.KeptForFloor(v.label(m), v.target, v.minVoters)))
 		}
 	}
-	if c.Empty() {
+	if c.Empty() && v.moving() {
+		why = append(why, v.whyMoveWaits())
+	} else if c.Empty() {
 		why = slices.Concat(why, v.whyTwoVoters(), v.whyZoneHasHalf(), v.whyLeaderZone())
 	}
 	return why
@@ -47,9 +49,15 @@ func (v *view) whyLearner(m MemberState, c Change) event.Reason {
 	case partnerActive:
 		return diagnose.ReplacesLiving(who, partner.Member.ID, m.Member.ID)
 	case v.silentTooLong(m):
-		return diagnose.RemovalWaits(who, v.absence(m), v.neededFor(), restartAdvice(m), v.nameOrID(m))
+		return diagnose.RemovalWaits(who, v.absence(m), v.neededFor(m), restartAdvice(m), v.nameOrID(m))
 	case !m.Active, unready == event.CodeAnnouncedLearner, unready == event.CodeReadReplica:
 		return v.whyNotReady(m)
+	case !v.policy.inZones(m):
+		return v.whyOutside(m)
+	case v.moving() && unready != "":
+		return v.whyNotReady(m)
+	case v.moving() && !paired:
+		return diagnose.ReadyForMove(who)
 	case isWitness(m) && !keptLearner && (!v.mayVote(m, m.Member.Replaces) || !tooFew && !paired && !v.improvesZones(m)):
 		return diagnose.WitnessOnStandby(who)
 	case keptLearner && !tooFew && !paired:
@@ -94,7 +102,7 @@ func (v *view) whyNotReady(m MemberState) event.Reason {
 		return diagnose.NotActiveReplaced(who, v.absence(m), namesake.Member.PeerAddr, m.Member.ID)
 	case m.Unseen && v.policy.LearnerExpiryTicks > 0:
 		return diagnose.NotActiveNew(who, v.span(v.policy.LearnerExpiryTicks), restartAdvice(m), v.nameOrID(m))
-	case v.policy.RemoveTicks > 0 && !v.lacksVoter():
+	case v.policy.RemoveTicks > 0 && !v.lacksVoter() && !v.keptAsStandby(m):
 		return diagnose.NotActiveOld(who, v.absence(m), v.span(v.policy.RemoveTicks), restartAdvice(m), v.nameOrID(m))
 	}
 	return diagnose.NotActive(v.label(m), v.absence(m), restartAdvice(m), v.nameOrID(m))
@@ -129,7 +137,7 @@ func (v *view) keptForMinimum() int {
 // whyZoneHasHalf returns a reason if the failure of one zone would stop the cluster.
 func (v *view) whyZoneHasHalf() Why {
 	z, n := v.zoneWithHalf()
-	if z == "" {
+	if zones := len(v.policy.VoterZones); z == "" || zones > 0 && zones < minSize { // the operator has chosen that
 		return nil
 	}
 	return Why{diagnose.ZoneHasHalf("zone "+z, n, len(v.voters))}
@@ -144,9 +152,10 @@ func (v *view) whyLeaderZone() Why {
 			why = append(why, about(m, diagnose.LeaderZoneWaits(v.label(m), zoneText(m), blocker, name(m))))
 		}
 	}
-	if m := v.leader(); len(better) == 0 && len(v.policy.LeaderZones) > 0 && v.zoneRank(m) > 0 {
-		preferred := strings.Join(v.policy.LeaderZones[:v.zoneRank(m)], " or ")
-		why = append(why, about(m, diagnose.LeaderZoneEmpty(v.label(m), zoneText(m), preferred)))
+	m := v.leader()
+	preferred := slices.DeleteFunc(slices.Clone(v.policy.LeaderZones[:v.zoneRank(m)]), func(z string) bool { return !v.policy.votesIn(z) })
+	if len(better) == 0 && len(preferred) > 0 {
+		why = append(why, about(m, diagnose.LeaderZoneEmpty(v.label(m), zoneText(m), strings.Join(preferred, " or "))))
 	}
 	return why
 }
@@ -217,9 +226,11 @@ func (v *view) nameOrID(m MemberState) string {
 	return name(m)
 }
 
-// neededFor returns why a learner that has been silent for long is not removed.
-func (v *view) neededFor() string {
+// neededFor returns why the learner m, which has been silent for long, is not removed.
+func (v *view) neededFor(m MemberState) string {
 	switch n := len(v.voters); {
+	case v.keptAsStandby(m):
+		return "only an operator removes a member of a standby region"
 	case countActive(v.voters) < n:
 		return fmt.Sprintf("only %d of %s respond", countActive(v.voters), event.Count(n, "voter"))
 	case v.lacksVoter():

@@ -15,9 +15,12 @@ func isWitness(m MemberState) bool { return m.Member.IsWitness() }
 
 func hasData(m MemberState) bool { return !m.Member.IsWitness() }
 
-// mayVote reports whether the node role of the learner m lets it vote in place of the voter with the ID out, which
-// may be 0.
+// mayVote reports whether the zone and the node role of the learner m let it vote in place of the voter with the ID
+// out, which may be 0.
 func (v *view) mayVote(m MemberState, out cluster.NodeID) bool {
+	if !v.policy.inZones(m) {
+		return false
+	}
 	if isWitness(m) {
 		return !slices.ContainsFunc(v.voters, func(o MemberState) bool { return isWitness(o) && o.Member.ID != out })
 	}

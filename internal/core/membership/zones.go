@@ -10,10 +10,10 @@ import (
 
 // spreadZones demotes a voter in a zone with many voters, and promotes a learner in a
 // zone with fewer. If the zones allow it, it also gives the vote of a witness to a learner
-// with data. It does nothing while other promotions are expected.
+// with data. It does nothing during a move, or while other promotions are expected.
 func (v *view) spreadZones() (Change, Why) {
 	s, ok := v.bestZoneSwap()
-	if !ok || !v.promotionsDone() {
+	if !ok || v.moving() || !v.promotionsDone() {
 		return Change{}, nil
 	}
 	c, zones := s.change(), countZoneVotes(v.voters)

@@ -185,7 +185,7 @@ func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 	}
 	// Only the leader checks min-copies. The function check also runs when the entry is applied, where a refusal would
 	// make this member's policy differ from that of a 0.4.0 member.
-	if err := r.CheckCopies(c.Policy); err != nil {
+	if err := r.CheckPolicy(c.Policy); err != nil {
 		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: r.applied, Code: event.CodeInvalid, Reason: err.Error()}
 	}
 	if code, why := check(&r.membership, c); why != "" {

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/membership"
+	"github.com/musterhq/muster/internal/network/wire"
 )
 
 // plan runs regularly on a leader, and starts the next change that package membership
@@ -30,7 +31,13 @@ func (r *Replica) plan() {
 	if state.Pending || state.Joint {
 		return
 	}
-	switch {
+	switch m := &r.membership; {
+	case len(r.cfg.Policy.VoterZones) > 0 && len(m.Policy.VoterZones) == 0 && m.Features.Has(wire.FeatureVoterZones):
+		// Unlike the other settings of the configuration, this one is stored. A leader without it would move votes,
+		// and a recovery must know it.
+		c := r.ownChange(membership.Change{}, "the leader's configuration")
+		c.Policy = map[string]string{"voter-zones": r.cfg.Policy.Get("voter-zones")}
+		r.changes.queue = append(r.changes.queue, change{c: c})
 	case plan.Lead != 0:
 		if r.tick-r.peers.handOverAt > uint64(4*r.cfg.ElectionTicks) { // don't repeat it at once if it failed
 			r.transferTo(plan.Lead)
@@ -50,11 +57,10 @@ func (r *Replica) leaveJoint() {
 // changed come from this member's configuration.
 func (r *Replica) effectivePolicy() cluster.Policy { return r.membership.Policy.Or(r.cfg.Policy) }
 
-// CheckCopies returns an error if the cluster could not keep min-copies after the edits of its policy. It ignores
-// invalid edits.
-func (r *Replica) CheckCopies(edits map[string]string) error {
+// CheckPolicy returns an error if the cluster could not follow its policy after the edits. It ignores invalid edits.
+func (r *Replica) CheckPolicy(edits map[string]string) error {
 	edited, _ := r.membership.Policy.Edited(edits)
-	return membership.CheckCopies(r.membership.Members, r.effectivePolicy(), edited.Or(r.cfg.Policy))
+	return membership.CheckPolicy(r.membership.Members, r.effectivePolicy(), edited.Or(r.cfg.Policy))
 }
 
 func (r *Replica) policy() membership.Policy {

@@ -32,6 +32,9 @@ func (r *Replica) Transfer(to cluster.NodeID) *event.Reason {
 		return new(diagnose.About(to, "", diagnose.WitnessNeverLeads(m.Name)))
 	case m.NodeRole == cluster.ReadReplica:
 		return new(diagnose.About(to, "", diagnose.ReadReplica(m.Name, m.Name)))
+	case m.Role == cluster.Learner && !r.effectivePolicy().VotesIn(m.Zone):
+		_, why := membership.PlanLead(r.plannerState(), r.policy(), to)
+		return why
 	case best.ID == 0 && to == 0:
 		return new(diagnose.NoCandidate())
 	case best.ID == 0:

@@ -97,12 +97,12 @@ func (m *Member) Forecast(suppose string) (event.Forecast, error) {
 	return m.rep.Forecast(suppose)
 }
 
-// CheckCopies calls [replica.Replica.CheckCopies], or returns nil if this node is in no cluster.
-func (m *Member) CheckCopies(edits map[string]string) error {
+// CheckPolicy calls [replica.Replica.CheckPolicy], or returns nil if this node is in no cluster.
+func (m *Member) CheckPolicy(edits map[string]string) error {
 	if !m.InCluster() {
 		return nil
 	}
-	return m.rep.CheckCopies(edits)
+	return m.rep.CheckPolicy(edits)
 }
 
 // TransferLeadership begins a transfer of leadership to the voter with the given ID or, if

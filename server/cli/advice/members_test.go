@@ -122,9 +122,29 @@ var memberAdvice = []adviceCase{
 		"change leader-zones": runs("policy set leader-zones=b"),
 		"add a member there":  func(w *world) { w.join("n4"); w.run("n1", "remove n3"); w.stopRemoved() },
 	}},
+	{"OutsideVoterZones", "n1", withStandbyRegion, steps{"change voter-zones": runs("policy set voter-zones=a,b")}},
+	{"MoveWaits", "n1", withWaitingMove, steps{
+		"start or add members":    starts("n6", "--zone=b"),
+		"change voter-zones back": runs("policy set voter-zones=a"),
+		"set target-voters":       runs("policy set target-voters=1"),
+	}},
+	{"ReadyForMove", "n1", withWaitingMove, steps{"start or add": starts("n6", "--zone=b")}},
 	{"Paused HeldByPause", "n1", func(w *world) { w.found("n1"); w.run("n1", "pause"); w.join("n2 n3") }, steps{
 		"muster resume": nil,
 	}},
+}
+
+// withStandbyRegion starts three voters in zone a, and two standbys in zone b.
+func withStandbyRegion(w *world) {
+	w.zones("a a a b b")
+	w.found(three)
+	w.run("n1", "policy set voter-zones=a")
+	w.join("n4 n5")
+}
+
+func withWaitingMove(w *world) {
+	withStandbyRegion(w)
+	w.run("n1", "policy set voter-zones=b")
 }
 
 // refusalAdvice holds the advice in the errors of commands. After the step, the command in

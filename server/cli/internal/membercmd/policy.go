@@ -32,6 +32,7 @@ var settings = map[string]struct{ meaning, def string }{
 		"approved with --etcd-flags, or with users and no cluster token, join token or authority for members only"},
 	"join-expiry":  {"how long a new member may take to respond for the first time before it is removed", "10m"},
 	"leader-zones": {"preferred zones of the leader, best first, separated by commas", "any"},
+	"voter-zones":  {"zones whose members may vote, separated by commas; a change moves the votes and the leader", "any"},
 	"min-copies":   {"how many voters with data writes need, not counting those in whose place a witness votes", "1"},
 	"paused":       {"why automatic changes are paused; `muster pause` sets it", "not paused"},
 }
@@ -88,7 +89,7 @@ value restores the default. ` + "`muster plan --if 'set KEY=VALUE'`" + ` shows t
 without changing anything.
 
 The setting join ` + usage.EndsWayBack("0.3.0") + `,
-and min-copies to those before 0.4.0.
+min-copies to those before 0.4.0, and voter-zones to those before 0.5.0.
 
 ` + settingsHelp(),
 		Example: "  muster policy set target-voters=3\n  muster policy set dead-after=2m remove-after=never\n  muster policy set floor=",

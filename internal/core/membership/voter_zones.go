@@ -1,0 +1,190 @@
+package membership
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+)
+
+// Only members in Policy.VoterZones are promoted. While a voter is outside these zones, a move is due. With three
+// voters, from zone E to zone W, it goes through EEE, EEW, EWW, a transfer of leadership, and WWW. The transfer comes
+// when W has a quorum, so the election needs no vote from E.
+//
+// Nothing records the progress of a move. Each step follows from the members and the policy, so any leader can
+// continue the move, and another value of the setting reverses it.
+
+// inZones reports whether the policy lets the members in m's zone vote.
+func (p Policy) inZones(m MemberState) bool { return p.votesIn(m.Member.Zone) }
+
+func (p Policy) votesIn(zone string) bool {
+	return cluster.Policy{VoterZones: p.VoterZones}.VotesIn(zone)
+}
+
+// counts reports whether m votes, or is in a zone whose members may vote.
+func (p Policy) counts(m MemberState) bool { return m.Member.Role == cluster.Voter || p.inZones(m) }
+
+// moving reports whether a voter is outside the voter zones.
+func (v *view) moving() bool { return len(v.outside) > 0 }
+
+// destination describes the members in the voter zones during a move.
+type destination struct {
+	members  []MemberState
+	voters   []MemberState // that work and have caught up
+	learners []MemberState // likewise, and may be promoted
+	need     int           // number of such voters and learners without which the move waits
+	copies   int           // how many of them must have data
+}
+
+func (v *view) destination() destination {
+	d := destination{members: where(slices.Concat(v.voters, v.learners), v.policy.inZones)}
+	ready := withOneWitness(where(d.members, func(m MemberState) bool { return v.moveBlocker(m) == "" }))
+	d.voters, d.learners = without(ready, v.learners), without(ready, v.voters)
+	// The operator may move a cluster to zones with fewer members than it was founded with. Silent members count, so
+	// that a failure doesn't make the cluster smaller.
+	possible := min(max(v.size, minSize), Target(countMembers(d.members), v.policy))
+	d.need = min(max(v.statedSize, possible), max(len(v.voters), minSize))
+	d.copies = max(1, min(v.policy.MinCopies, v.copiesAfter(Change{})))
+	return d
+}
+
+// ready reports whether the voter zones could take over all votes now.
+func (d destination) ready() bool {
+	all := slices.Concat(d.voters, d.learners)
+	return len(all) >= d.need && len(where(all, hasData)) >= d.copies
+}
+
+// moveBlocker returns the phrase that says why a move can't count on m, or "".
+func (v *view) moveBlocker(m MemberState) string {
+	switch blocker := v.leadershipBlocker(m); {
+	case blocker != "" || m.Member.Role == cluster.Voter:
+		return blocker
+	case m.Member.NodeRole == cluster.ReadReplica:
+		return "is a read replica"
+	case m.Member.Wanted == cluster.Learner:
+		return "was announced as a learner, and is not promoted yet"
+	case v.blockedByPair(m, 0):
+		return "shares its name with another member"
+	case v.promotionBlocker(m) != "":
+		return "is catching up"
+	}
+	return ""
+}
+
+// moveVotes returns the next step of a move.
+func (v *view) moveVotes() (Change, Why) {
+	if !v.moving() {
+		return Change{}, nil
+	}
+	c := v.moveStep(v.destination())
+	affected := where(v.Members, func(m MemberState) bool { return c.affects(m.Member.ID) })
+	return c, aboutEach(affected, func(m MemberState) event.Reason {
+		role := "a learner"
+		if m.Member.ID == c.Lead {
+			role = "the leader"
+		} else if m.Member.Role == cluster.Learner {
+			role = "a voter"
+		}
+		return diagnose.MovingVotes(v.label(m), role, v.voterZones())
+	})
+}
+
+func (v *view) moveStep(d destination) Change {
+	missing := max(d.need, Target(v.countLiving(d.members), v.policy)) - len(d.voters)
+	missing = min(max(missing, d.copies-len(where(d.voters, hasData))), len(d.learners))
+	done := d.ready() && missing <= 0 // with promotions
+	leaders := where(d.voters, hasData)
+	switch {
+	// Once the new zones have a quorum, the leader follows even if the move has to wait. Otherwise each write would
+	// cross the link between the regions.
+	case !v.policy.inZones(v.leader()) && len(leaders) > 0 && (done || len(d.voters) >= majority(len(v.voters))):
+		return Change{Lead: v.bestLeader(leaders).Member.ID}
+	case done && keepsQuorum(without(v.voters, v.outside), 0):
+		return Change{Demote: ids(v.outside)}
+	case done || !d.ready():
+		return Change{}
+	case len(v.voters) < minSize:
+		// No voter can be spared yet.
+		ready := where(d.learners, func(m MemberState) bool { return v.mayVote(m, 0) })
+		return Change{Promote: ids(v.pickForMove(d, ready, min(missing, v.promotionStep())))}
+	}
+	out := without(v.outside, []MemberState{v.leader()})
+	slices.SortFunc(out, func(a, b MemberState) int { return cmp.Or(compareActive(a, b), compareForDemotion(a, b)) })
+	for _, o := range out {
+		ready := where(d.learners, func(m MemberState) bool { return v.mayVote(m, o.Member.ID) && v.keepsCopies(swap{o, m}.change()) })
+		// One vote moves at a time, so that the other voters are a quorum both before and after the change.
+		if len(ready) > 0 && keepsQuorum(without(v.voters, []MemberState{o}), 1) {
+			return swap{o, v.pickForMove(d, ready, 1)[0]}.change()
+		}
+	}
+	return Change{}
+}
+
+// pickForMove picks at most n of the learners. Members with data come first, and the very first is in the best of the
+// leader zones, so that one transfer of leadership is enough.
+func (v *view) pickForMove(d destination, learners []MemberState, n int) (chosen []MemberState) {
+	if data := where(learners, hasData); len(data) > 0 {
+		learners = data
+		best := v.bestLeader(data)
+		if !slices.ContainsFunc(d.voters, func(m MemberState) bool { return v.zoneRank(m) <= v.zoneRank(best) }) {
+			chosen = append(chosen, best)
+		}
+	}
+	zones := countZoneVotes(slices.Concat(d.voters, chosen))
+	return append(chosen, zones.pickPromoted(without(learners, chosen), min(n, len(learners))-len(chosen))...)
+}
+
+// whyMoveWaits returns the reason why voters remain outside the voter zones.
+func (v *view) whyMoveWaits() event.Reason {
+	d := v.destination()
+	causes := []string{fmt.Sprintf("it needs %s there, and has %d", event.Count(d.need, "ready member"), len(d.voters)+len(d.learners))}
+	if d.ready() {
+		causes[0] = "the next step could cost the quorum"
+	} else if len(d.voters)+len(d.learners) >= d.need {
+		causes[0] = fmt.Sprintf("it needs %s with data there", event.Count(d.copies, "ready member"))
+	}
+	for _, m := range d.members {
+		if blocker := v.moveBlocker(m); blocker != "" {
+			causes = append(causes, v.label(m)+" "+blocker)
+		}
+	}
+	return diagnose.MoveWaits(diagnose.Names(sortedNames(v.outside)), v.voterZones(), strings.Join(causes, "; "))
+}
+
+// whyOutside returns the reason why m, which is outside the voter zones, gets no vote.
+func (v *view) whyOutside(m MemberState) event.Reason {
+	return diagnose.OutsideVoterZones(v.label(m), zoneText(m), v.voterZones())
+}
+
+// keptAsStandby reports whether the learner m stays a member however long it is silent. Nothing takes the place of a
+// standby region, so its removal would only hide that the copy is gone. A member whose name another node has taken is
+// not kept.
+func (v *view) keptAsStandby(m MemberState) bool {
+	_, replaced := first(v.Members, func(o MemberState) bool { return replaces(o, m) })
+	return (v.moving() || !v.policy.inZones(m)) && !replaced
+}
+
+func (v *view) voterZones() string { return strings.Join(v.policy.VoterZones, ",") }
+
+// checkZones returns an error if p has a new voter zone without a member, which may be mistyped. A move there would
+// begin by surprise, whenever members join.
+func checkZones(members []cluster.Member, before, p cluster.Policy) error {
+	var zones []string
+	for _, m := range members {
+		if m.Zone != "" && !slices.Contains(zones, m.Zone) {
+			zones = append(zones, m.Zone)
+		}
+	}
+	slices.Sort(zones)
+	for _, z := range p.VoterZones {
+		if !slices.Contains(zones, z) && !slices.Contains(before.VoterZones, z) {
+			return fmt.Errorf("voter-zones: no member is in zone %q; start its members first (zones with members: %s)",
+				z, cmp.Or(strings.Join(zones, ", "), "none"))
+		}
+	}
+	return nil
+}
