@@ -10,6 +10,7 @@ import (
 var allSet = map[string]string{
 	"target-voters": "3", "floor": "1", "stability": "5s", "dead-after": "1m0s", "remove-after": "never",
 	"join-expiry": "10m0s", "leader-zones": "a,b", "paused": "by hand", "join": "approved", "min-copies": "2",
+	"voter-zones": "a,c",
 }
 
 // TestPolicySettings checks that each setting can be set, read, encoded as JSON

@@ -27,6 +27,7 @@ var sections = map[string]string{
 	"table_planned.go":     "Planned changes",
 	"table_refused.go":     "Refused changes",
 	"table_witness.go":     "Witnesses, read replicas, and two members",
+	"table_regions.go":     "A second region",
 	"table_copies.go":      "Too few copies",
 	"table_network.go":     "No leader, and connections between members",
 	"table_restore.go":     "Restored nodes and different histories",
