@@ -63,6 +63,10 @@ type Inspection struct {
 	// BestCopy is true if the cluster has stopped because other members have lost acknowledged writes, and
 	// this member is the one to keep.
 	BestCopy bool `json:"best_copy,omitempty"`
+
+	// CompleteAsOf is a time, by this member's clock, before which it has every acknowledged write. A recovery from this
+	// member loses at most the later writes. The time is measured while Policy.VoterZones is set, and zero if unknown.
+	CompleteAsOf time.Time `json:"complete_as_of,omitzero"`
 }
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.

@@ -50,7 +50,8 @@ type Config struct {
 	// RequestType is the type of the requests that the members' handlers send each other. Register
 	// [Handler.Answer] for it in the node's [muster.RequestMux], as the example of [NewHandler] does.
 	RequestType byte
-	// PeerTimeout is how long the handler waits for another member. Default: 1 s.
+	// PeerTimeout is how long the handler waits for another member. Default: 1 s. It is doubled between a member
+	// inside the policy's voter zones and one outside.
 	PeerTimeout time.Duration
 	// Fallback returns an HTTP client for a member whose release is too old to report its status over the peer
 	// connections. Default: that member's figures are missing from responses.

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
@@ -47,7 +48,15 @@ func (h *Handler) Answer(ctx context.Context, _ cluster.NodeID, request []byte) 
 
 // ask requests a path from another member. An error that the member responds with is an [*Error].
 func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) (body T, err error) {
-	ctx, cancel := context.WithTimeout(ctx, h.cfg.PeerTimeout)
+	timeout := h.cfg.PeerTimeout
+	if st := h.node.Status(); st.Policy.VotesIn(m.Zone) != st.Policy.VotesIn(st.Self.Zone) {
+		// The member is in the other region. That may be away for days, and a new connection takes several round trips.
+		if link, _ := st.Member(m.ID); !link.Connected && link.Err != "" {
+			return body, noAnswer(m.PeerAddr, timeout, errors.New(strings.TrimPrefix(link.Err, m.PeerAddr+": ")))
+		}
+		timeout *= 2
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	b, err := h.node.Ask(ctx, m.ID, append([]byte{h.cfg.RequestType}, path...))
 	if errors.Is(err, muster.ErrRefused) && h.cfg.Fallback != nil {
@@ -57,7 +66,7 @@ func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) 
 		}
 		body, err = Get[T](ctx, c, path)
 		if _, unanswered := errors.AsType[*url.Error](err); unanswered {
-			err = h.noAnswer(m.ClientAddr, err)
+			err = noAnswer(m.ClientAddr, timeout, err)
 		}
 		return body, err
 	}
@@ -65,7 +74,7 @@ func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) 
 		return body, fmt.Errorf("%w at %s: the member is starting, or its program has no admin handler", errNoAnswer, m.PeerAddr)
 	}
 	if err != nil {
-		return body, h.noAnswer(m.PeerAddr, err)
+		return body, noAnswer(m.PeerAddr, timeout, err)
 	}
 	var response peerResponse[T]
 	if err = json.Unmarshal(b, &response); err == nil && response.Error != nil {
@@ -76,9 +85,9 @@ func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) 
 
 // noAnswer returns a short error for a request to addr that got no response. It doesn't wrap err:
 // the request changes nothing, so its outcome is never unknown.
-func (h *Handler) noAnswer(addr string, err error) error {
+func noAnswer(addr string, timeout time.Duration, err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("%w at %s within %s", errNoAnswer, addr, h.cfg.PeerTimeout)
+		return fmt.Errorf("%w at %s within %s", errNoAnswer, addr, timeout)
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		err = op.Err

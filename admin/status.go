@@ -26,6 +26,8 @@ type ClusterStatus struct {
 
 	Degraded *cluster.Degraded `json:"degraded,omitempty"` // see cluster.Status
 
+	Zones []cluster.ZoneStatus `json:"zones,omitempty"` // all zones with data, while the policy has voter zones
+
 	Protection Protection `json:"protection,omitzero"` // of all members
 }
 
@@ -58,6 +60,9 @@ type MemberLine struct {
 
 	// Inactive is for how many milliseconds the leader has seen no response or no progress.
 	Inactive int64 `json:"inactive_ms,omitempty"`
+
+	// Lag is the smaller of the bounds that the member and the leader have. See cluster.MemberStatus.
+	Lag *cluster.Lag `json:"lag,omitempty"`
 
 	Protection Protection `json:"protection,omitzero"` // zero if the member does not report it
 }
@@ -112,6 +117,7 @@ func merge(st *cluster.Status, views []memberStatus, errs []error) ClusterStatus
 		}
 	}
 	out.Degraded = leader.Degraded
+	var lags []cluster.MemberStatus
 	for i, m := range st.Members {
 		line := MemberLine{
 			ID: m.ID, Name: m.Name, Role: m.Role, NodeRole: m.NodeRole, Leader: m.ID == out.Leader,
@@ -123,17 +129,26 @@ func merge(st *cluster.Status, views []memberStatus, errs []error) ClusterStatus
 		if p, ok := leader.Member(m.ID); ok {
 			line.Match, line.Progress, line.Sent, line.Total = p.Match, p.Progress, p.Sent, p.Total
 			line.DiskStalled, line.ApplyStalled, line.Inactive = p.DiskStalled, p.ApplyStalled, p.Inactive
+			line.Lag = p.Lag
 		}
 		if v := &views[i]; errs[i] == nil {
 			line.Term, line.Committed, line.Applied, line.First, line.LogBytes = v.Term, v.Committed, v.Applied, v.First, v.LogBytes
 			line.Protection = v.Protection
 			own, _ := v.Member(m.ID)
 			line.DiskStalled, line.ApplyStalled = max(line.DiskStalled, own.DiskStalled), max(line.ApplyStalled, own.ApplyStalled)
+			if own.Lag.Less(line.Lag) {
+				line.Lag = own.Lag
+			}
 		} else {
 			line.Err = errs[i].Error()
 		}
+		if line.Lag == nil && len(leader.Policy.VoterZones) > 0 && !m.IsWitness() {
+			line.Lag = &cluster.Lag{Unknown: true}
+		}
+		lags = append(lags, cluster.MemberStatus{Member: m.Member, Lag: line.Lag})
 		out.Members = append(out.Members, line)
 	}
+	out.Zones = cluster.Zones(lags, leader.Policy)
 	withData := slices.DeleteFunc(slices.Clone(out.Members), func(m MemberLine) bool { return m.NodeRole == cluster.Witness })
 	out.Protection.Clients = summarize(withData, func(p Protection) PortProtection { return p.Clients })
 	out.Protection.Peers = summarize(out.Members, func(p Protection) PortProtection { return p.Peers })

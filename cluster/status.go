@@ -38,6 +38,10 @@ type Status struct {
 	// last election. After the next command, that voter can't lead with the witness until it has caught up. So periodic
 	// commands that can wait should wait. With a witness, it is also set in a leader's first election timeout.
 	AvoidWrites bool `json:"avoid_writes,omitempty"`
+
+	// Zones has the lag of each zone while Policy.VoterZones is set. The leader lists all zones with data. Another
+	// member lists only its own zone, with its own lag.
+	Zones []ZoneStatus `json:"zones,omitempty"`
 }
 
 // Glance is the part of a [Status] that is sent with every response to a
@@ -88,6 +92,10 @@ type MemberStatus struct {
 	// DueToVote is set for a learner that will be promoted as soon as it has caught up, to replace a voter that was
 	// removed or lost its disk. Until then, stopping another voter may cost the quorum.
 	DueToVote bool `json:"due_to_vote,omitempty"`
+
+	// Lag is set for members with data while Policy.VoterZones is set. The leader has it for all of them; another
+	// member has only its own, even while it is cut off.
+	Lag *Lag `json:"lag,omitempty"`
 }
 
 // Traffic counts what this node exchanged with one other member.

@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -50,6 +51,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	s := scrape{out, &st}
 	s.addStatus()
 	s.addMembers()
+	s.addLags()
 	s.addTraffic(c.node.Traffic())
 	s.addReasons(c.node.Why())
 	found, repaired := c.node.Repairs()
@@ -142,10 +144,28 @@ func (s scrape) addMembers() {
 	s.add(joint, flag(st.Joint))
 }
 
+func (s scrape) addLags() {
+	seconds := func(l cluster.Lag) float64 {
+		if l.Unknown {
+			return math.Inf(1) // so that a change of leader doesn't end an alert
+		}
+		return l.Seconds
+	}
+	for _, m := range s.st.Members {
+		if m.Lag != nil {
+			s.add(memberLag, seconds(*m.Lag), m.ID.String(), m.Name, m.Zone)
+		}
+	}
+	for _, z := range s.st.Zones {
+		s.add(zoneLag, seconds(z.Lag), z.Zone)
+	}
+}
+
 func (s scrape) addTraffic(traffic []cluster.Traffic) {
 	local := memberLabel(s.st, s.st.Self.ID)
 	for _, m := range s.st.Members { // as in etcd, this member counts too
 		s.add(knownPeers, 1, local, memberLabel(s.st, m.ID))
+		s.add(otherRegion, flag(s.st.Policy.VotesIn(m.Zone) != s.st.Policy.VotesIn(s.st.Self.Zone)), memberLabel(s.st, m.ID))
 	}
 	for _, t := range traffic {
 		id := memberLabel(s.st, t.ID)

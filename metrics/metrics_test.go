@@ -3,6 +3,7 @@ package metrics_test
 import (
 	"context"
 	"errors"
+	"math"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -201,5 +202,30 @@ func TestScrapeDoesNotWaitForAStalledDisk(t *testing.T) {
 		if sums := f.scrape("n1"); sums["muster_disk_size_bytes"] != 0 || sums["muster_version"] != 1 {
 			t.Errorf("with a stalled disk: %v", sums)
 		}
+	})
+}
+
+func TestLagGrowsAndIsInfiniteIfUnknown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, func(cfg *muster.Config) { cfg.Zone = cfg.Name[:1] })
+		f.start("n1", "n2", "n3")
+		f.Ready(t.Context())
+		if err := f.Member("n1").SetPolicy(t.Context(), map[string]string{"voter-zones": "n"}, ""); err != nil {
+			t.Fatal(err)
+		}
+		f.start("w1")
+		f.Ready(t.Context())
+		time.Sleep(time.Second)
+		f.Isolate("w1")
+		time.Sleep(3 * time.Second)
+		if lag := f.scrape("w1")["muster_zone_lag_seconds"]; lag < 3 || lag > 4 {
+			t.Errorf("the lag is %v", lag)
+		}
+		f.Crash("w1")
+		f.start("w1")
+		time.Sleep(time.Second)
+		f.want("w1", map[string]float64{
+			"muster_zone_lag_seconds": math.Inf(1), "muster_member_lag_seconds": math.Inf(1), "muster_peer_in_other_region": 3,
+		})
 	})
 }

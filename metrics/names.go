@@ -101,6 +101,11 @@ var (
 		"Leader only: whether the member responds and, as a voter, makes progress: 1, or 0.", "id", "name")
 	peerLag = gauge("muster_peer_lag_entries",
 		"Leader only: committed log entries that are not known to be on the member's disk. Absent for a witness.", "id", "name")
+	memberLag = gauge("muster_member_lag_seconds",
+		"With voter-zones: how old the member's data may be; +Inf if unknown. From the leader and the member itself.",
+		"id", "name", "zone")
+	zoneLag = gauge("muster_zone_lag_seconds",
+		"With voter-zones: the smallest muster_member_lag_seconds that this member reports for the zone.", "zone")
 	peerMatch = gauge("muster_peer_match_index",
 		"Leader only: the last log index known to be on the member's disk.", "id", "name")
 	peerDiskStalled = gauge("muster_peer_disk_stalled_seconds",
@@ -113,6 +118,8 @@ var (
 		"1 for each member, including this one.", "Local", "Remote")
 	activePeers = gauge("etcd_network_active_peers",
 		"Whether messages can be sent to the member: 1, or 0.", "Local", "Remote")
+	otherRegion = gauge("muster_peer_in_other_region",
+		"Whether one of this member and the peer is inside voter-zones, and the other outside: 1, or 0.", "To")
 	sentBytes = counter("etcd_network_peer_sent_bytes_total",
 		"The total number of bytes sent to peers.", "To")
 	receivedBytes = counter("etcd_network_peer_received_bytes_total",

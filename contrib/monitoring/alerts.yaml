@@ -187,6 +187,20 @@ groups:
             Run `muster status`. If the member is receiving a snapshot, wait, or raise --snapshot-send-rate.
             Otherwise give the member a faster disk or network.
 
+      # The leader and the member itself each report an upper bound, which also grows while the member is away.
+      - alert: MusterStandbyLagging
+        expr: |
+          min by (cluster, namespace, job, zone, name) (muster_member_lag_seconds{job=~".*muster.*"}) > 30
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A member of a cluster with a standby region is behind or away.
+          description: "Member {{ $labels.name }} of {{ $labels.job }} in zone {{ $labels.zone }} may lack more than 30 seconds of writes."
+          runbook: >-
+            Run `muster status` and `muster why`. Start the member, or repair or widen the link to it. If it is
+            gone for good, run `muster remove`: a standby is never removed automatically.
+
       - alert: MusterMembershipPaused
         expr: |
           group by (cluster, namespace, job) (muster_why{job=~".*muster.*", code="paused"})
@@ -423,6 +437,7 @@ groups:
       - alert: MusterNetworkSlow
         expr: |
           histogram_quantile(0.9, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~".*muster.*"}[5m])) > 0.2
+          unless muster_peer_in_other_region{job=~".*muster.*"} == 1
         for: 10m
         labels:
           severity: warning

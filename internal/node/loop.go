@@ -44,6 +44,7 @@ func (n *Node) loop() {
 		if ticked {
 			n.ticked.start()
 			n.m.Tick()
+			n.m.MeasureLag(time.Since(n.lag.start))
 		}
 		n.propose(in.proposals)
 		n.read(in.reads)
@@ -55,6 +56,7 @@ func (n *Node) loop() {
 		n.finishCommits()
 		n.preview.commitKeyrings()
 		n.tracer.recordConfirmedReads(n.m, n.reading)
+		n.lag.publish(n.m.Completeness())
 		if ticked {
 			n.m.AfterTick()
 			n.backlog.tick(n.cfg.Heartbeat)

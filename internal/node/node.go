@@ -117,6 +117,7 @@ type Node struct {
 	live     *live.State
 	refusals refusals
 	contact  contact
+	lag      lag
 	sources  []*source
 	streams  streams
 	disk     diskMonitor
@@ -149,6 +150,7 @@ func newNode(cfg Config) *Node {
 		applies:   newQueue[member.ApplyJob](),
 		events:    newQueue[event.Event](),
 		reading:   map[uint64]*read{},
+		lag:       lag{start: time.Now()},
 		loopEnded: make(chan struct{}),
 	}
 	n.live = live.New(live.Config{
@@ -223,6 +225,7 @@ func Start(cfg Config) (*Node, error) {
 	n.live.Go(n.appender)
 	n.live.Go(func() { n.applier(a) })
 	n.live.Go(n.deliverEvents)
+	n.live.Go(n.keepLagSaved)
 	n.live.Go(func() { n.cfg.Guard.Run(n.ctx, n, n.live.ElectionTimeout, n.log) })
 	if n.hashes.Enabled() {
 		n.live.Go(func() { n.hashes.KeepSaved(n.ctx, cfg.Heartbeat) })

@@ -44,6 +44,7 @@ func (n *Node) Status() *cluster.Status {
 			m.Sent, m.Total = p.at, p.total
 		}
 	}
+	n.lag.addTo(&s)
 	return &s
 }
 
@@ -75,10 +76,12 @@ func (n *Node) Glance() cluster.Glance {
 // Recovered describes the data directory; see [member.Member.Recovered]. It also lists the members that unapplied
 // entries add, because one of them may have more data than this member.
 func (n *Node) Recovered(ctx context.Context) (member.Recovered, error) {
+	complete, _ := n.lag.of(n.cfg.Self.NodeID) // first, so that the log in r has its index
 	r, err := onLoop(ctx, n, n.m.Recovered)
 	if err != nil {
 		return r, err
 	}
+	r.Lag = n.lagRecord(complete)
 	if err := replica.AdmitUnapplied(&r.Replayed.Membership, n.cfg.Disk.Log, r.Commit+1, r.Last+1); err != nil {
 		return r, fmt.Errorf("read the unapplied log entries: %w", err)
 	}

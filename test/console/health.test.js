@@ -12,6 +12,19 @@ function verdict(codes) {
   return `${tone}: ${label}`;
 }
 
+test("a standby counts for the health of the cluster only if it lags", () => {
+  const label = (lag) => {
+    const members = [
+      { id: "e1", name: "e1", role: "voter", leader: true },
+      { id: "w1", name: "w1", role: "learner", lag },
+    ];
+    const why = { node: "e1", reasons: [], survey: { members: [], reasons: [] } };
+    return clusterHealth({ status: { from: "e1", members }, why, offline: false }).label;
+  };
+  assert.equal(label({ seconds: 0.4 }), "Healthy");
+  assert.equal(label({ seconds: 45 }), "w1 behind");
+});
+
 test("the reasons of the members count for the health of the cluster", () => {
   assert.equal(verdict({ n1: "standby" }), "good: Healthy");
   assert.equal(verdict({ n1: "disk_full" }), "warn: n1 disk full");

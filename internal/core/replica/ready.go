@@ -52,6 +52,7 @@ func (r *Replica) ready(rd raft.Ready) {
 	r.recordTerms(rd)
 	for _, s := range rd.ReadStates {
 		r.handleReadState(s)
+		r.handleLagProbe(s)
 	}
 	confirms := r.confirmsConfChange(rd)
 	// Requests for votes wait until the candidate has stored its own term and vote; see sendVoteRequests.

@@ -64,6 +64,7 @@ type Replica struct {
 	proposals  proposals
 	lastAck    lastAck
 	reads      reads
+	lag        lag
 	changes    changes
 	peers      peers
 	election   election

@@ -37,6 +37,7 @@ type Recovered struct {
 	Commit        uint64 // highest index known to be committed; later entries may be committed too
 	Replayed      replica.Replayed
 	Doubt         raftlog.Doubt
+	Lag           LagRecord // set only by a node that runs
 }
 
 // Reformed reports whether the cluster was re-formed with this member as its only voter, and the member has written

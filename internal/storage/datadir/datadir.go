@@ -210,12 +210,20 @@ func (d *Dir) LoadHashes(v any) (bool, error) { return d.loadDocument(hashesFile
 
 // SaveHashes durably replaces the file with hashes of the state machine. A node works without that file, so
 // SaveHashes doesn't wait for space on a full disk, and its error doesn't affect other calls.
-func (d *Dir) SaveHashes(v any) error {
+func (d *Dir) SaveHashes(v any) error { return d.saveOptional(hashesFile, v) }
+
+// LoadLag is like LoadState, but reads the file that SaveLag writes.
+func (d *Dir) LoadLag(v any) (bool, error) { return d.loadDocument(lagFile, v) }
+
+// SaveLag is like SaveHashes, but writes the file with the time up to which the node has all writes.
+func (d *Dir) SaveLag(v any) error { return d.saveOptional(lagFile, v) }
+
+func (d *Dir) saveOptional(name string, v any) error {
 	b, err := encode(v)
 	if err = cmp.Or(err, d.failure()); err != nil {
 		return err
 	}
-	return replace(d.fs, nil, d.path, hashesFile, b)
+	return replace(d.fs, nil, d.path, name, b)
 }
 
 // HashesPath returns the path of the file that SaveHashes writes.
@@ -298,7 +306,7 @@ func (d *Dir) removeLateFiles() {
 		return
 	}
 	for _, name := range names {
-		if slices.Contains([]string{stateFile, peersFile, keyringFile, hashesFile}, strings.TrimSuffix(name, tmpSuffix)) {
+		if slices.Contains([]string{stateFile, peersFile, keyringFile, hashesFile, lagFile}, strings.TrimSuffix(name, tmpSuffix)) {
 			_ = d.fs.Remove(filepath.Join(d.path, name)) // the next Open reports a file that remains
 		}
 	}

@@ -25,6 +25,7 @@ const (
 	retiringDir  = "retiring"     // see Retire
 	keyringFile  = "keyring"      // see Dir.SaveKeyring
 	hashesFile   = "state-hashes" // see Dir.SaveHashes; not in ownFiles, because earlier releases leave it behind
+	lagFile      = "lag"          // see Dir.SaveLag; not in ownFiles either
 	tmpSuffix    = ".tmp"
 )
 

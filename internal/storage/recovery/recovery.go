@@ -62,6 +62,7 @@ type Report struct {
 	Damage          string
 	LogInDoubt      bool
 	BestCopy        bool
+	CompleteAsOf    time.Time
 }
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
@@ -245,8 +246,25 @@ func (p *stopped) report() Report {
 	} else if h.State.Outdated == "" {
 		r.BestCopy = len(h.State.Diverged) > 0
 	}
+	r.CompleteAsOf = p.completeAsOf(&r)
 	r.Unfit = p.unfit(&r)
 	return r
+}
+
+// completeAsOf returns the time up to which the member has all acknowledged writes, or the zero time.
+func (p *stopped) completeAsOf(r *Report) time.Time {
+	lag := p.held.Lag
+	if lag.Index == 0 {
+		if _, err := p.dir.LoadLag(&lag); err != nil {
+			return time.Time{}
+		}
+	}
+	// The file may have outlived the identity, the generation or the log that it describes.
+	if lag.Index == 0 || lag.Index > r.LastIndex || lag.Self != r.ID || lag.Generation != r.Generation ||
+		r.Damage != "" || r.Outdated != "" {
+		return time.Time{}
+	}
+	return lag.AsOf
 }
 
 // These are the messages with which ForceNew refuses a member that an earlier ForceNew has

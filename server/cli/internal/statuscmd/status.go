@@ -50,6 +50,13 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 	if p := st.Protection.Peers; p.Text != "" {
 		output.Printf(w, "peers    %s\n", p.Text)
 	}
+	for _, z := range st.Zones {
+		role := "voting"
+		if z.Standby {
+			role = "standby"
+		}
+		output.Printf(w, "zone     %s: %s, lag %s\n", cmp.Or(z.Zone, "(none)"), role, z.Lag.String())
+	}
 	if st.Generation > 0 {
 		output.Printf(w, "generation %d: the cluster was formed again after it lost a majority\n", st.Generation)
 	}
@@ -84,12 +91,22 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 	}
 	var rows [][]string
 	for _, m := range st.Members {
-		rows = append(rows, []string{
+		row := []string{
 			m.ID.String(), m.Name, output.Role(m.Role, m.NodeRole, m.Leader), output.Dash(m.ClientAddr), m.PeerAddr,
-			known(m.Match), known(m.Committed), known(m.Applied), memberNotes(m, replacementNote(m.ID, byID)),
-		})
+			known(m.Match), known(m.Committed), known(m.Applied),
+		}
+		if m.Lag != nil {
+			row = append(row, output.Dash(m.Zone), m.Lag.String())
+		} else if len(st.Zones) > 0 {
+			row = append(row, output.Dash(m.Zone), "-")
+		}
+		rows = append(rows, append(row, memberNotes(m, replacementNote(m.ID, byID))))
 	}
-	output.Table(w, []string{"ID", "NAME", "ROLE", "CLIENTS", "PEERS", "#MATCH", "#COMMITTED", "#APPLIED", ""}, rows)
+	header := []string{"ID", "NAME", "ROLE", "CLIENTS", "PEERS", "#MATCH", "#COMMITTED", "#APPLIED"}
+	if len(st.Zones) > 0 {
+		header = append(header, "ZONE", "#LAG")
+	}
+	output.Table(w, append(header, ""), rows)
 }
 
 // memberNotes returns the last column of the table: what is unusual about a member.

@@ -5,7 +5,7 @@ import { authorization, needsSignIn, RequestError } from "./api.js";
 import { backupLine } from "./backups.js";
 import { button, byId, el, fact, fill, icon, notice, update } from "./dom.js";
 import { clock, number } from "./format.js";
-import { clusterHealth, committed, leaderOf, reasons, voters } from "./health.js";
+import { clusterHealth, committed, lagText, leaderOf, reasons, voters } from "./health.js";
 import { consoleLink, membersTable } from "./members.js";
 import { observe, showEvents } from "./timeline.js";
 
@@ -128,6 +128,7 @@ function show(view) {
     el("div", `verdict ${tone}`, icon(tone), el("div", {}, el("h1", {}, label), el("p", "muted", detail))),
     facts(view),
     ports(view),
+    zones(view),
     !view.offline && backups && el("dl", "facts line", fact("Backups", ...withCode(backupLine(backups, Date.now())))),
   );
   update(byId("members"), membersTable(view, disks));
@@ -158,6 +159,18 @@ function facts(view) {
 function ports({ offline, status: { protection } }) {
   if (offline || !protection?.clients || !protection.peers) return "";
   return el("dl", "facts line", fact("Client port", protection.clients.text), fact("Peer port", protection.peers.text));
+}
+
+/**
+ * Returns the lag of each zone.
+ * @param {View} view
+ */
+function zones({ offline, status }) {
+  if (offline || !status.zones) return "";
+  const items = status.zones.map((z) =>
+    fact(z.zone ? `Zone ${z.zone}` : "No zone", `${z.standby ? "standby" : "voting"}, ${lagText(z.lag)}`),
+  );
+  return el("dl", "facts line", ...items);
 }
 
 /** @param {View} view */

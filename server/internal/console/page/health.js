@@ -1,7 +1,8 @@
 // Derives the health of the members and of the cluster from their status and their reasons.
 
-import { count } from "./format.js";
+import { count, duration } from "./format.js";
 
+/** @typedef {{seconds: number, unknown?: boolean}} Lag */
 /**
  * @typedef {object} Member MemberLine in package server.
  * @property {string} id
@@ -21,6 +22,7 @@ import { count } from "./format.js";
  * @property {number} [inactive_ms]
  * @property {number} [disk_stalled_ms]
  * @property {number} [apply_stalled_ms]
+ * @property {Lag} [lag]
  * @property {string} [err]
  */
 /** @typedef {{clients?: {text: string}, peers?: {text: string}}} Protection */
@@ -31,6 +33,7 @@ import { count } from "./format.js";
  * @property {string} from
  * @property {string} stage
  * @property {Member[]} members
+ * @property {{zone: string, standby: boolean, lag: Lag}[]} [zones]
  * @property {Protection} [protection]
  * @property {{copies: number, lacking?: string[], refused?: boolean}} [degraded]
  */
@@ -88,6 +91,12 @@ export function lag(view, m) {
   return Math.max(0, committed(view) - (m.err ? m.match : m.applied));
 }
 
+/** The lag above which a member counts as impaired, as in the alert MusterStandbyLagging. */
+const maxLagSeconds = 30;
+
+/** @param {Lag} lag */
+export const lagText = ({ seconds, unknown }) => `lag ${unknown ? "unknown" : duration(Number(seconds.toFixed(1)))}`;
+
 /**
  * Returns the number of all voters, of those that respond, and of those that a quorum needs.
  * @param {View} view
@@ -117,6 +126,7 @@ export function memberHealth(view, m) {
   if (m.inactive_ms) return { tone: "warn", label: "Not following" };
   if (view.status.degraded?.lacking?.includes(m.id))
     return { tone: "warn", label: "Behind", detail: "the witness votes in its place" };
+  if (m.lag && m.lag.seconds > maxLagSeconds) return { tone: "warn", label: "Behind", detail: lagText(m.lag) };
   return { tone: "good", label: "Up", detail: m.err && `client port: ${m.err}` };
 }
 

@@ -2,7 +2,7 @@
 
 import { el } from "./dom.js";
 import { count, number, size } from "./format.js";
-import { lag, leaderOf, memberHealth } from "./health.js";
+import { lag, lagText, leaderOf, memberHealth } from "./health.js";
 
 /** @import { Member, View } from "./health.js" */
 /**
@@ -70,6 +70,7 @@ function row(view, m, disk) {
     [m.zone || el("span", "muted", "none")],
     [
       behind === undefined ? unknown() : count(behind, "entry", "entries"),
+      !view.offline && m.lag && el("small", {}, lagText(m.lag)),
       responds && el("small", {}, `applied ${number(m.applied)}`),
     ],
     [disk ? size(disk.store_bytes) : unknown(), responds && el("small", {}, `log ${size(m.log_bytes)}`)],

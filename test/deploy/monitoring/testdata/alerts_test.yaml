@@ -340,6 +340,40 @@ tests:
     alert_rule_test:
       - {alertname: MusterMemberLagging, eval_time: 16m, exp_alerts: []}
 
+  - name: MusterStandbyLagging fires for a standby that is away, across a change of leader
+    interval: 1m
+    input_series:
+      - series: muster_member_lag_seconds{job="muster", instance="e1", zone="west", name="w1"}
+        values: 0.3 60 stale
+      - series: muster_member_lag_seconds{job="muster", instance="e2", zone="west", name="w1"}
+        values: _ _ Inf Inf Inf
+      - series: muster_member_lag_seconds{job="muster", instance="w2", zone="west", name="w2"}
+        values: 0.6x4
+    alert_rule_test:
+      - {alertname: MusterStandbyLagging, eval_time: 2m, exp_alerts: []}
+      - alertname: MusterStandbyLagging
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: muster, zone: west, name: w1, severity: warning}
+            exp_annotations:
+              summary: A member of a cluster with a standby region is behind or away.
+              description: Member w1 of muster in zone west may lack more than 30 seconds of writes.
+              runbook: >-
+                Run `muster status` and `muster why`. Start the member, or repair or widen the link to it. If it is
+                gone for good, run `muster remove`: a standby is never removed automatically.
+
+  - name: MusterNetworkSlow does not fire for the link to a standby region
+    interval: 1m
+    input_series:
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{job="muster", instance="n1", To="3c", le="0.4096"}
+        values: 0+100x90
+      - series: etcd_network_peer_round_trip_time_seconds_bucket{job="muster", instance="n1", To="3c", le="+Inf"}
+        values: 0+100x90
+      - series: muster_peer_in_other_region{job="muster", instance="n1", To="3c"}
+        values: 1x90
+    alert_rule_test:
+      - {alertname: MusterNetworkSlow, eval_time: 11m, exp_alerts: []}
+
   - name: MusterFewerCopies and MusterWritesRefused fire for the affected clusters
     interval: 1m
     input_series:

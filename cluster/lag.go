@@ -1,0 +1,63 @@
+package cluster
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/musterhq/muster/internal/units"
+)
+
+// Lag says how old the data of a member may be. It is measured only while Policy.VoterZones is set, and doesn't depend
+// on synchronized clocks.
+type Lag struct {
+	// Seconds is an upper bound: the member has stored every write that was acknowledged longer ago than this.
+	// It grows while the member is cut off, even if nothing is written.
+	Seconds float64 `json:"seconds"`
+	// Unknown is set if there is no such bound, as after a restart or a change of leader. Seconds is then how long
+	// there has been none, and the data may be much older.
+	Unknown bool `json:"unknown,omitempty"`
+}
+
+// Less reports whether l is a smaller bound than o. Any lag is less than nil, and a known one is less than an unknown.
+func (l *Lag) Less(o *Lag) bool {
+	switch {
+	case l == nil || o == nil:
+		return l != nil
+	case l.Unknown != o.Unknown:
+		return o.Unknown
+	}
+	return l.Seconds < o.Seconds
+}
+
+// String returns a text such as "0.4s" or "unknown for 12s".
+func (l Lag) String() string {
+	span := units.ApproximateMillis(int64(l.Seconds * 1000))
+	switch {
+	case !l.Unknown:
+		return span
+	case l.Seconds < 1:
+		return "unknown"
+	}
+	return "unknown for " + span
+}
+
+// ZoneStatus is the state of the members with data in one zone.
+type ZoneStatus struct {
+	Zone    string `json:"zone"`    // "" for the members without a zone
+	Standby bool   `json:"standby"` // the zone is not in Policy.VoterZones
+	Lag     Lag    `json:"lag"`     // of the most current member, because a recovery would use that member's data
+}
+
+// Zones returns the zones of the members that have a Lag, sorted by name.
+func Zones(members []MemberStatus, p Policy) (zones []ZoneStatus) {
+	least := map[string]*Lag{}
+	for _, m := range members {
+		if m.Lag.Less(least[m.Zone]) {
+			least[m.Zone] = m.Lag
+		}
+	}
+	for _, zone := range slices.Sorted(maps.Keys(least)) {
+		zones = append(zones, ZoneStatus{Zone: zone, Standby: !p.VotesIn(zone), Lag: *least[zone]})
+	}
+	return zones
+}

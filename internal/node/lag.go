@@ -1,0 +1,71 @@
+package node
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/core/replica"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/wait"
+)
+
+// saveLagInterval is how often a learner saves the time up to which it has all writes.
+const saveLagInterval = 5 * time.Second
+
+// lag passes the results of [replica.Replica.MeasureLag] from the event loop to other goroutines.
+type lag struct {
+	start   time.Time // the times in members count from here
+	members atomic.Pointer[replica.Completeness]
+}
+
+func (l *lag) publish(c *replica.Completeness) {
+	if c != l.members.Load() {
+		l.members.Store(c)
+	}
+}
+
+func (l *lag) of(id cluster.NodeID) (c replica.Complete, ok bool) {
+	if all := l.members.Load(); all != nil {
+		c, ok = (*all)[id]
+	}
+	return c, ok
+}
+
+// addTo sets the lags in s. They are computed now, so that they grow even while the event loop is blocked.
+func (l *lag) addTo(s *cluster.Status) {
+	if len(s.Policy.VoterZones) == 0 {
+		return
+	}
+	for i := range s.Members {
+		m := &s.Members[i]
+		if c, ok := l.of(m.ID); ok || m.ID == s.Self.ID && !m.IsWitness() {
+			m.Lag = &cluster.Lag{Seconds: float64((time.Since(l.start) - c.AsOf).Milliseconds()) / 1000, Unknown: c.Index == 0}
+		}
+	}
+	s.Zones = cluster.Zones(s.Members, s.Policy)
+}
+
+// lagRecord converts this node's result c to the wall clock.
+func (n *Node) lagRecord(c replica.Complete) member.LagRecord {
+	return member.LagRecord{
+		Self:       n.cfg.Self.NodeID,
+		Generation: n.live.View().Status.Generation,
+		Index:      c.Index,
+		AsOf:       n.cfg.Clock.Now().Add(c.AsOf - time.Since(n.lag.start)).UTC().Truncate(time.Millisecond),
+	}
+}
+
+// keepLagSaved saves the time up to which this node has all writes, until the node ends. A voter does so only at the
+// end, because writes wait for its disk.
+func (n *Node) keepLagSaved() {
+	var saved replica.Complete
+	for ended := false; !ended; {
+		ended = wait.Sleep(n.ctx, saveLagInterval) != nil
+		c, _ := n.lag.of(n.cfg.Self.NodeID)
+		due := c.Index != 0 && c != saved && (ended || n.live.View().Status.Self.Role == cluster.Learner)
+		if due && n.cfg.Dir.SaveLag(n.lagRecord(c)) == nil { // after an error, the previous record is still true
+			saved = c
+		}
+	}
+}

@@ -1,0 +1,32 @@
+package member
+
+import (
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/core/replica"
+)
+
+// LagRecord is the content of the file "lag". It states that the log of the member Self, up to Index, has every write
+// that was acknowledged before AsOf, by that member's wall clock. Index is 0 if nothing is known.
+type LagRecord struct {
+	Self       cluster.NodeID `json:"self"`
+	Generation uint64         `json:"generation"`
+	Index      uint64         `json:"index"`
+	AsOf       time.Time      `json:"as_of"`
+}
+
+// MeasureLag calls [replica.Replica.MeasureLag] if the node is in a cluster.
+func (m *Member) MeasureLag(now time.Duration) {
+	if m.rep != nil {
+		m.rep.MeasureLag(now)
+	}
+}
+
+// Completeness returns the last result of [Member.MeasureLag], or nil.
+func (m *Member) Completeness() *replica.Completeness {
+	if m.rep == nil {
+		return nil
+	}
+	return m.rep.Completeness()
+}
