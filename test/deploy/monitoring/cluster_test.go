@@ -59,7 +59,7 @@ func (c *cluster) start(t *testing.T, i int) {
 	m := c.members[i]
 	check(t, m.Start(c.program, append(m.MusterArgs(c.members),
 		"--listen-metrics", c.metrics[i], "--metrics", "extensive", "--quota-backend-bytes", "8000000000",
-		"--audit-log", os.DevNull, "--backup-to", c.backups,
+		"--audit-log", os.DevNull, "--backup-to", c.backups, "--zone", "east",
 		"--peer-tls-cert", c.cert.Cert, "--peer-tls-key", c.cert.Key, "--peer-tls-ca", c.ca.File)...))
 }
 
@@ -124,6 +124,10 @@ func TestAlertsAndDashboardsFollowTheCluster(t *testing.T) {
 	t.Log("a healthy cluster fires no alert")
 	p.finds(t, "sum(etcd_server_has_leader) == 3")
 	resp, err := client.Post("http://"+c.members[0].Client+"/v1/quotas?prefix=a&keys=10", "application/json", nil)
+	check(t, err)
+	resp.Body.Close()
+	policy := strings.NewReader(`{"settings":{"voter-zones":"east"}}`)
+	resp, err = client.Post("http://"+c.members[0].Client+"/v1/policy", "application/json", policy)
 	check(t, err)
 	resp.Body.Close()
 	c.sendRequests(t)

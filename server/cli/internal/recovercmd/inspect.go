@@ -63,6 +63,9 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *survivor.Backup
 	if r.LogInDoubt {
 		line("in doubt", "the end of the log was incomplete or damaged, and may have held later acknowledged writes")
 	}
+	if !r.CompleteAsOf.IsZero() {
+		line("complete", "has all writes acknowledged before %s, by its own clock", output.TimeWithAge(r.CompleteAsOf))
+	}
 	line("term", "%d", r.Term)
 	line("committed", "at least to index %d; %d later entries may be committed or not",
 		r.Committed, r.LastIndex-r.Committed)
