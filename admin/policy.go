@@ -61,7 +61,11 @@ func (h *Handler) setPolicy(ctx context.Context, r *http.Request) (any, error) {
 	if err := h.node.SetPolicy(ctx, edit.Settings, edit.Why); err != nil {
 		return nil, fmt.Errorf("change the policy: %w", err)
 	}
-	return Done{Done: event.PolicyChanged{Settings: edit.Settings}.Text()}, nil
+	text := event.PolicyChanged{Settings: edit.Settings}.Text()
+	if edit.Settings["voter-zones"] != "" {
+		text += "; `muster plan` shows the votes that still have to move, and what they wait for"
+	}
+	return Done{Done: text}, nil
 }
 
 // Plan returns the membership changes that the cluster would make next. See [muster.Node.Plan].

@@ -11,7 +11,7 @@ var (
 		"the move of the votes from {voters} to {voter zones} waits: {cause}",
 		"start or add members in {voter zones}, and let them catch up; or change voter-zones back with `muster policy set`. "+
 			"To move to fewer voters, set target-voters")
-	ReadyForMove = reason[func(member string) Reason](event.CodeStandby,
+	ReadyForMove = reason[func(member string) Reason](event.CodeNext,
 		"{member} is ready to take a vote in the move", "if the move waits, start or add the other members that it needs")
 	MovingVotes = reason[func(member, newRole, voterZones string) Reason](event.CodeMovingVotes,
 		"{member} becomes {new role}: voter-zones is {voter zones}", "")
