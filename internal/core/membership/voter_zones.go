@@ -48,6 +48,9 @@ func (v *view) destination() destination {
 	// that a failure doesn't make the cluster smaller.
 	possible := min(max(v.size, minSize), Target(countMembers(d.members), v.policy))
 	d.need = min(max(v.statedSize, possible), max(len(v.voters), minSize))
+	if d.need == 2 {
+		d.need = minSize // two voters survive no failure
+	}
 	d.copies = max(1, min(v.policy.MinCopies, v.copiesAfter(Change{})))
 	return d
 }
@@ -104,7 +107,7 @@ func (v *view) moveStep(d destination) Change {
 	case !v.policy.inZones(v.leader()) && len(leaders) > 0 && (done || len(d.voters) >= majority(len(v.voters))):
 		return Change{Lead: v.bestLeader(leaders).Member.ID}
 	case done && keepsQuorum(without(v.voters, v.outside), 0):
-		return Change{Demote: ids(v.outside)}
+		return v.finishMove(d)
 	case done || !d.ready():
 		return Change{}
 	case len(v.voters) < minSize:
@@ -122,6 +125,18 @@ func (v *view) moveStep(d destination) Change {
 		}
 	}
 	return Change{}
+}
+
+// finishMove demotes the voters outside the zones. It demotes one more if an even number would remain that nobody has
+// asked for, because demoteSurplus would take that number for intended.
+func (v *view) finishMove(d destination) Change {
+	inside := without(v.voters, v.outside)
+	surplus := countZoneVotes(inside).pickDemoted(inside, v.Leader, 1-len(inside)%2)
+	c := Change{Demote: ids(slices.Concat(v.outside, surplus))}
+	if v.policy.AllVote || len(inside) <= d.need || !v.keepsCopies(c) {
+		c.Demote = ids(v.outside)
+	}
+	return c
 }
 
 // pickForMove picks at most n of the learners. Members with data come first, and the very first is in the best of the
