@@ -32,6 +32,7 @@ const (
 type episode struct {
 	*run
 	voters int // at the start
+	votes  voteLog
 
 	mayLoseWrites atomic.Bool  // the faults are beyond what a replicated log can survive
 	mustKeep      atomic.Int64 // even so, the writes up to this revision must be there after the healing
@@ -44,6 +45,7 @@ type episode struct {
 func (r *run) playEpisode(actions ...action) {
 	e := &episode{run: r, voters: r.voters()}
 	r.episode.Store(e)
+	start := r.leader().status()
 	r.say("an episode begins with %d voters", e.voters)
 	// While another fault lets the witness replace a member, the destroyed disk may have the only copy of a write.
 	if e.hasWitness() && len(actions) > 1 && slices.ContainsFunc(actions, func(a action) bool { return a.kind == destructive }) {
@@ -65,21 +67,31 @@ func (r *run) playEpisode(actions ...action) {
 		e.heal()
 	}
 	e.checkKeptWrites()
+	e.checkPromotedMembers(start)
 	if !r.history.abandoned() {
 		r.episode.Store(&episode{run: r, voters: r.voters()})
 	}
 }
 
-func allActions() []action { return slices.Concat(faults, steps) }
+func allActions() []action { return slices.Concat(faults, steps, regionActions) }
+
+// byWeight returns a list that has each action as often as its weight says.
+func byWeight(actions []action) (weighted []action) {
+	for _, a := range actions {
+		weighted = append(weighted, slices.Repeat([]action{a}, a.weight)...)
+	}
+	return weighted
+}
 
 // drawActions returns up to three actions that may overlap. One of them is from the flag -with, if that
 // names any.
-func drawActions(d dice) (drawn []action) {
-	var weighted, wanted []action
-	for _, a := range allActions() {
-		weighted = append(weighted, slices.Repeat([]action{a}, a.weight)...)
-		if requested(a.name) {
-			wanted = append(wanted, a)
+func (r *run) drawActions(d dice) (drawn []action) {
+	weighted := byWeight(slices.Concat(faults, steps))
+	wanted := slices.DeleteFunc(allActions(), func(a action) bool { return !requested(a.name) })
+	if r.hasRegions() {
+		weighted = byWeight(allActions())
+		if len(wanted) == 0 && d.percent(80) {
+			wanted = byWeight(regionActions)
 		}
 	}
 	if len(wanted) == 0 {

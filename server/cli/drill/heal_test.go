@@ -32,6 +32,7 @@ var advice = []struct {
 	follow func(e *episode, at *member, reason event.Reason) (done bool) // false: the text says to wait
 }{
 	{event.CodeNotApproved, time.Second, approve},
+	{event.CodePaused, time.Second, resume},
 	{event.CodeAlarmNoSpace, time.Second, followRunbook},
 	{event.CodeConflictLogsDiffer, 10 * time.Second, reformAfterLoss},
 	{event.CodeLogInDoubt, 20 * time.Second, reformAfterLoss},
@@ -73,7 +74,7 @@ func (e *episode) heal() {
 }
 
 // checkHealthy returns an error unless the cluster has exactly the wanted members, each of them takes a
-// write, and the record has caught up.
+// write, the record has caught up, and no move between regions is unfinished.
 func (e *episode) checkHealthy(ctx context.Context) error {
 	members := e.everyone()
 	for _, m := range members {
@@ -96,7 +97,7 @@ func (e *episode) checkHealthy(ctx context.Context) error {
 			return fmt.Errorf("put at %s: %w", m.Name, err)
 		}
 	}
-	return e.awaitRecord(ctx)
+	return errors.Join(e.awaitRecord(ctx), e.checkVotes())
 }
 
 // awaitRecord waits until the watches have delivered all revisions that the clients have heard of.

@@ -109,7 +109,10 @@ func (m *member) supervise() {
 		}
 		cfg, cfgErr := m.config()
 		cfg.Node.MaxPendingBytes = m.run.options.queueBytes
-		cfg.Node.OnEvent = func(e event.Event) { m.run.degraded.note(m.Name, e) }
+		cfg.Node.OnEvent = func(e event.Event) {
+			m.run.degraded.note(m.Name, e)
+			m.run.episode.Load().votes.note(e)
+		}
 		m.Config = cfg
 		m.Launch()
 		m.mu.Unlock()
@@ -181,7 +184,8 @@ func (m *member) config() (server.Config, error) {
 	} else if err := set.Parse(m.musterArgs()); err != nil {
 		return server.Config{}, err
 	}
-	if err := set.Parse(append(slices.Clip(o.flags), fmt.Sprint("--witness=", m.isWitness()))); err != nil {
+	own := []string{fmt.Sprint("--witness=", m.isWitness()), "--zone=" + m.run.zoneOf(m.Name)}
+	if err := set.Parse(slices.Concat(o.flags, own)); err != nil {
 		return server.Config{}, err
 	}
 	return flags.ServerConfig(nil)

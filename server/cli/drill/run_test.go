@@ -32,6 +32,7 @@ type run struct {
 	stopRecording context.CancelFunc
 
 	options  options
+	regions  regions
 	founders int
 	history  *clientHistory
 	root     *caller
@@ -56,6 +57,7 @@ func newRun(t *testing.T, c *servertest.Cluster, seed uint64, reached *situation
 	r := &run{Cluster: c, t: t, dice: dice{rand.New(rand.NewPCG(seed, 0))}, reached: reached, blocks: map[[2]string]int{}}
 	r.ctx, r.cancel = context.WithCancel(c.Context())
 	r.recording, r.stopRecording = context.WithCancel(r.ctx)
+	r.regions = drawRegions(seed)
 	r.degraded.until = map[string]time.Time{}
 	r.history = newClientHistory(r.violation)
 	r.episode.Store(&episode{run: r})
@@ -66,14 +68,20 @@ func newRun(t *testing.T, c *servertest.Cluster, seed uint64, reached *situation
 func (r *run) play() {
 	defer r.tasks.Wait()
 	defer r.cancel()
-	r.found(cmp.Or(*size, pick(r.dice, 1, 1, 2, 3, 3, 3, 3, 3, 3, 5)))
+	if r.hasRegions() {
+		r.LinkDelay = r.linkDelay
+		r.found(regionSize)
+		r.episode.Load().addStandby()
+	} else {
+		r.found(cmp.Or(*size, pick(r.dice, 1, 1, 2, 3, 3, 3, 3, 3, 3, 5)))
+	}
 	stopClients := r.startClients()
 	defer stopClients()
 	if r.options.retention {
 		r.playEpisode(action{name: outgrewQuota, kind: alone, play: outgrowQuota})
 	}
 	for n := 2 + r.dice.IntN(3); n > 0 && r.ctx.Err() == nil && !r.history.abandoned(); n-- {
-		r.playEpisode(drawActions(r.dice)...)
+		r.playEpisode(r.drawActions(r.dice)...)
 	}
 	stopClients()
 	sleep(r.ctx, 10*time.Second) // a write whose client has stopped may still be applied

@@ -44,6 +44,7 @@ var required = []string{
 	event.CodeApplyStalled, event.CodeSnapshotReceiving, event.CodeDamageRepaired, event.CodeResponsesWaiting,
 	event.CodeConflictLogsDiffer, event.CodeLogInDoubt, event.CodeDiskReserve, event.CodeDescriptorLimit, event.CodeNotServing,
 	event.CodeDegraded, witnessTokenIssued,
+	twoRegions, moveReversed, movePaused, moveLostLeader, moveCut,
 }
 
 // situations counts how often each situation was reached in all runs.

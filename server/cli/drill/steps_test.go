@@ -46,7 +46,7 @@ func transferLeadership(e *episode, d dice) bool {
 }
 
 func addMember(e *episode, _ dice) bool {
-	if len(e.everyone()) >= 5 {
+	if len(e.everyone()) >= 5 && !e.hasRegions() {
 		return false
 	}
 	e.startNewMember()
@@ -63,7 +63,7 @@ func (e *episode) startNewMember() {
 // removeMember asks for the removal of a member. If that fails, the operator tries again during the healing.
 func removeMember(e *episode, d dice) bool {
 	m := e.anyTarget(d)
-	if len(e.everyone()) <= 3 || e.voters < 3 {
+	if len(e.membersIn(m.region())) <= 3 || e.voters < 3 {
 		return false
 	}
 	m.leaving.Store(true)

@@ -65,7 +65,8 @@ func (e *episode) replaceWitness(m *member) (done bool) {
 	if s == nil || e.Leader() == nil {
 		return false
 	}
-	token, err := muster.NewWitnessToken(pki.Witness{Cluster: s.Status().Cluster, Name: m.Name, Addr: m.PeerAddr()})
+	witness := pki.Witness{Cluster: s.Status().Cluster, Name: m.Name, Addr: m.PeerAddr(), Zone: e.zoneOf(m.Name)}
+	token, err := muster.NewWitnessToken(witness)
 	if err = errors.Join(err, m.checkNoKeyring()); err != nil {
 		e.fail("%v", err)
 	}

@@ -56,6 +56,8 @@ type Cluster struct {
 	Shared *crashfs.FS
 	// Log gets the log lines of all servers. The default is the test's output. Set it before the first start.
 	Log io.Writer
+	// LinkDelay, if not nil, returns the additional latency between two hosts. Set it before the first start.
+	LinkDelay func(a, b string) time.Duration
 
 	t           testing.TB
 	real        bool // see NewReal

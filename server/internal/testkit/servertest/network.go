@@ -87,6 +87,10 @@ func (c slowConn) Read(b []byte) (int, error) {
 	var delay time.Duration
 	if n > 0 && n < len(b) { // after a full read, more bytes have usually arrived already
 		delay = time.Duration(c.p.host.latency.Load())
+		if linkDelay := c.p.host.c.LinkDelay; linkDelay != nil {
+			peer, _, _ := net.SplitHostPort(c.RemoteAddr().String())
+			delay += linkDelay(c.p.host.Name, peer)
+		}
 	}
 	if rate > 0 {
 		delay += time.Duration(n) * time.Second / time.Duration(rate)
