@@ -3,6 +3,7 @@
 // tool for testing muster, not part of the product. See docs/internals/robustness.md.
 //
 //	mustersim -seeds 10000        run seeds 1 to 10000, on all cores
+//	mustersim -seeds 50 -regions  run 50 clusters in two regions
 //	mustersim -for 1h             run as many seeds as possible in an hour
 //	mustersim -first 7 -v         run seed 7 and print its transcript
 //	mustersim -first 7 -keep 3,9  run seed 7 with only these lines of its script

@@ -42,7 +42,11 @@ func Main() {
 	flag.IntVar(&o.shrink, "shrink", 300, "maximum number of runs for shortening the script of a failed seed")
 	flag.BoolVar(&o.worker, "worker", false, "run seeds and report to the parent process (for internal use)")
 	flag.Uint64Var(&o.stride, "stride", 1, "difference between two seeds of a worker (for internal use)")
+	regions := flag.Bool("regions", false, "run only clusters in two regions; by default one follows every tenth seed")
 	flag.Parse()
+	if *regions && o.first < sim.RegionSeeds {
+		o.first += sim.RegionSeeds
+	}
 	if flag.NArg() > 0 {
 		fmt.Fprintf(os.Stderr, "mustersim: unknown argument %q; see -help\n", flag.Arg(0))
 		os.Exit(2)
@@ -103,13 +107,15 @@ func (o options) work(w io.Writer) error {
 		if o.limit > 0 && time.Since(begun) > o.limit {
 			return nil
 		}
-		r := sim.Run(o.first+n, sim.NewScript(o.first+n))
-		r.Script = nil // follows from the seed
-		if r.Failure == "" {
-			r.Tail = nil
-		}
-		if err := enc.Encode(r); err != nil {
-			return err
+		for _, seed := range sim.Seeds(o.first + n) {
+			r := sim.Run(seed, sim.NewScript(seed))
+			r.Script = nil // follows from the seed
+			if r.Failure == "" {
+				r.Tail = nil
+			}
+			if err := enc.Encode(r); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -60,6 +60,7 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 	w := p.node.w
 	old, now := len(before.Voters()), len(after.Voters())
 	own := c.Why == whyRoster
+	w.checkRegions(c.Why, at, before, after)
 	if slices.Equal(before.Voters(), after.Voters()) && len(before.Members) == len(after.Members) {
 		t.countEdit(w, c)
 		return
@@ -70,7 +71,8 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 	// By itself, the leader makes an odd number of voters even only for min-copies, or before it removes a dead voter.
 	policy := before.Policy.Or(w.plan.policy)
 	forCopies, forRemoval := now > old && policy.MinCopies > 1, now < old && now >= 4 && policy.RemoveAfter != cluster.Never
-	if own && now%2 == 0 && old%2 == 1 && !forCopies && !forRemoval {
+	forMove := old == 1 && votersOutside(before) == 1 // the only voter can hand over only to a second one
+	if own && now%2 == 0 && old%2 == 1 && !forCopies && !forRemoval && !forMove {
 		w.fail("the change at index %d makes %d voters of %d: an even number", at, now, old)
 	}
 	if floor := w.floorOf(before); now < old && now < floor && (own || c.Why == whyAsked) {
@@ -170,14 +172,18 @@ func (w *World) floorOf(m *cluster.Membership) int {
 
 // targetOf returns how many voters there should be.
 func (w *World) targetOf(m *cluster.Membership) int {
+	return membership.Target(eligible(m), membership.Policy{TargetVoters: m.Policy.Or(w.plan.policy).TargetVoters})
+}
+
+// eligible returns how many members could vote at the same time.
+func eligible(m *cluster.Membership) int {
 	heads := map[cluster.NodeRole]int{}
 	for _, x := range m.Members {
-		if _, pair := m.Member(x.Replaces); !pair && x.Wanted != cluster.Learner {
+		if _, pair := m.Member(x.Replaces); !pair && x.Wanted != cluster.Learner && m.Policy.VotesIn(x.Zone) {
 			heads[x.NodeRole]++
 		}
 	}
-	eligible := heads[cluster.DataNode] + min(heads[cluster.Witness], 1)
-	return membership.Target(eligible, membership.Policy{TargetVoters: m.Policy.Or(w.plan.policy).TargetVoters})
+	return heads[cluster.DataNode] + min(heads[cluster.Witness], 1)
 }
 
 // countChange counts the automatic changes by kind.

@@ -149,6 +149,9 @@ func (w *World) countDeath(p *process) {
 	switch s := &v.Status; {
 	case s.State == "leader":
 		w.saw(leaderDied)
+		if isMoving(&w.checker.latest) {
+			w.saw(moveLostLeader)
+		}
 		if s.Joint {
 			w.saw(leaderDiedInJoint)
 		}

@@ -222,6 +222,7 @@ func (w *World) unfinished(l *process) string {
 		}
 		return "changes are paused"
 	}
+	w.addForMove(m)
 	if lost := w.ops.lost(); len(lost) > 0 {
 		return fmt.Sprintf("%s is a member, but its disk is lost", lost[0].Name)
 	}
@@ -231,7 +232,7 @@ func (w *World) unfinished(l *process) string {
 		}
 	}
 	for _, x := range m.Members {
-		if x.Wanted == cluster.Learner && x.NodeRole != cluster.ReadReplica {
+		if x.Wanted == cluster.Learner && x.NodeRole != cluster.ReadReplica && m.Policy.VotesIn(x.Zone) {
 			if w.ops.waiting() == 0 {
 				w.ops.promote(l, x)
 			}
@@ -240,6 +241,9 @@ func (w *World) unfinished(l *process) string {
 		if _, isMember := m.Member(x.Replaces); isMember {
 			return fmt.Sprintf("%s replaces a member that is still there", x.Name)
 		}
+	}
+	if n := votersOutside(m); n > 0 {
+		return fmt.Sprintf("%d voters are outside voter-zones", n)
 	}
 	if d := l.view.Status.Degraded; d != nil && len(d.Lacking) > 0 {
 		return "the cluster is degraded"

@@ -236,7 +236,7 @@ func (l *link) transmit(k packet) {
 		x.w.saw(messageLost)
 		return
 	}
-	at := x.w.now + x.transit() + x.distant[l.from.node.host] + x.distant[far.node.host]
+	at := x.w.now + x.transit() + x.distant[l.from.node.host] + x.distant[far.node.host] + x.w.linkDelay(l.from.node, far.node)
 	if !x.chance(x.reorder) {
 		at = max(at, l.last)
 		l.last = at

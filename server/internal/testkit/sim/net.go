@@ -192,7 +192,8 @@ func (x *network) serve(p, far *process, mine wire.Hello, req wire.Request, end 
 	if x.chance(x.loss) {
 		return // the caller's timeout will end
 	}
-	far.input("asked", x.transit(), func() {
+	delay := x.w.linkDelay(p.node, far.node)
+	far.input("asked", x.transit()+delay, func() {
 		far.m.Control(mine, req, func(resp wire.Response) {
 			if !far.alive() {
 				return
@@ -201,7 +202,7 @@ func (x *network) serve(p, far *process, mine wire.Hello, req wire.Request, end 
 			if x.chance(x.loss) || !x.passes(far.node.host, p.node.host) {
 				return
 			}
-			p.input("answered", x.transit(), func() { end(resp, hello, nil) })
+			p.input("answered", x.transit()+delay, func() { end(resp, hello, nil) })
 		})
 	})
 }

@@ -258,6 +258,7 @@ func (p *process) tick() {
 		if p.alive() {
 			p.m.AfterTick()
 			p.checkHealthy()
+			p.requireVoterZones()
 			p.stopSecondFounding()
 		}
 		p.tick()

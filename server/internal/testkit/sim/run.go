@@ -90,8 +90,12 @@ func (w *World) live(script Script) {
 		w.checkWatches()
 		w.checkHistories()
 	}
-	if w.failure == "" && !w.plan.keyspace && w.seed%rollbackRuns == 0 {
+	switch {
+	case w.failure != "":
+	case !w.plan.keyspace && w.seed%rollbackRuns == 0:
 		w.rollBack()
+	case w.votingRegion() != "":
+		w.cutOffStandby()
 	}
 }
 

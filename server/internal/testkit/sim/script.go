@@ -136,13 +136,16 @@ func newScript(seed uint64, p plan) Script {
 		}
 		at += instant(r.Int64N(int64(700 * millisecond)))
 	}
+	if p.hasRegions() {
+		addRegionFaults(seed, s)
+	}
 	return s
 }
 
 // runFault carries out one fault or operator command of the run's script.
 func (w *World) runFault(f Fault) {
 	w.logf("fault: %s", f)
-	for _, k := range slices.Concat(kinds, keyKinds, witnessKinds) {
+	for _, k := range slices.Concat(kinds, keyKinds, witnessKinds, regionKinds) {
 		if k.kind == f.Kind {
 			k.do(w, f)
 			break
@@ -288,6 +291,9 @@ func (w *World) replaceLost(p *process) {
 func (w *World) zoneOf(n int) string {
 	if w.plan.zones == 0 {
 		return ""
+	}
+	if w.plan.hasRegions() {
+		return w.plan.zonesIn([]string{east, west}[n/regionSize%2])[n%w.plan.zones]
 	}
 	return fmt.Sprintf("z%d", 1+n%w.plan.zones)
 }

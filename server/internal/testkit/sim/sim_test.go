@@ -28,9 +28,10 @@ func TestMain(m *testing.M) {
 // the command that it prints.
 func TestSeeds(t *testing.T) {
 	for i := range *seeds {
-		seed := *first + uint64(i)
-		if r := Run(seed, NewScript(seed)); r.Failure != "" {
-			t.Fatal(Explain(Shrink(r, 100)))
+		for _, seed := range Seeds(*first + uint64(i)) {
+			if r := Run(seed, NewScript(seed)); r.Failure != "" {
+				t.Fatal(Explain(Shrink(r, 100)))
+			}
 		}
 	}
 }

@@ -180,8 +180,11 @@ func (t *checker) checkCopies(p *process, e *raftpb.Entry) {
 	}
 }
 
-// mayVote reports whether the learner in may replace the voter out, given the roles of the nodes and min-copies.
+// mayVote reports whether the learner in may replace the voter out, given the roles of the nodes and the policy.
 func (w *World) mayVote(m *cluster.Membership, in, out cluster.Member) bool {
+	if !m.Policy.VotesIn(in.Zone) {
+		return false
+	}
 	otherWitness := func(x cluster.Member) bool { return x.IsWitness() && x.Role == cluster.Voter && x.ID != out.ID }
 	keepsCopies := out.IsWitness() || len(m.Voters()) > m.Policy.Or(w.plan.policy).MinCopies
 	return in.NodeRole == cluster.DataNode || in.IsWitness() && keepsCopies && !slices.ContainsFunc(m.Members, otherWitness)

@@ -51,6 +51,8 @@ type World struct {
 
 	rollbacks *rollbacks // nil until the last part of a run; see rollBack
 
+	interruptions []Fault // each strikes when a vote has moved to the other region
+
 	triggers   []trigger
 	transcript transcript
 	counters   map[string]int
@@ -70,7 +72,8 @@ type plan struct {
 	snapshotBytes int64
 	trouble       instant // duration of the faults
 	clients       int
-	zones         int                        // number of zones; 0 means that nodes have none
+	zones         int                        // number of zones, in each region; 0 means that nodes have none
+	linkDelay     instant                    // between the two regions, in one direction; 0 without regions
 	policy        cluster.Policy             // policy in the configuration of every node
 	keyspace      bool                       // the state machine is an etcd-compatible store
 	roles         [maxNodes]cluster.NodeRole // of the machines
@@ -109,6 +112,9 @@ func newPlan(seed uint64) plan {
 		p.policy.TargetVoters = 0 // the cluster may shrink to the size with which it was founded
 	}
 	p.roles = drawRoles(seed, p.founders)
+	if seed >= RegionSeeds {
+		return withRegions(seed, p)
+	}
 	return p
 }
 
@@ -141,6 +147,11 @@ func newWorld(seed uint64, p plan) *World {
 	}
 	for range w.plan.founders {
 		w.add(mode, seeds)
+	}
+	if p.hasRegions() {
+		for range regionSize {
+			w.add(formation.JoinOnly, w.hosts())
+		}
 	}
 	return w
 }
