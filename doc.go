@@ -42,7 +42,8 @@
 //
 //   - Requests between members: [RequestMux], [RequestHandler], [AnswerError].
 //   - Tokens and certificates: [Authority], [PeerTLS], [ParseToken], [NewWitnessToken].
-//   - A lost majority: [Inspect], then [Recover] or its short form [ForceNew].
+//   - A lost majority: [Inspect], then [Recover] or its short form [ForceNew]. [Rejoin] brings back
+//     a member that the recovery has left behind.
 //   - Another transport than TCP: [Network].
 //   - The reason for a refusal: [RefusedError].
 //   - The release of muster: [Version].

@@ -150,9 +150,10 @@ func classify(err error) error {
 	case errors.As(err, &corrupt), is(member.ErrCorrupt, snapshot.ErrDamaged, snapshot.ErrInvalid,
 		statemachine.ErrDamaged, damage.ErrRecurring, statehash.ErrReplayDiffers,
 		datadir.ErrInUse, datadir.ErrForeign, datadir.ErrOtherNode, datadir.ErrDamaged, datadir.ErrAssembling, datadir.ErrOccupied,
-		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, member.ErrPin, member.ErrUnsupported, member.ErrOtherRole):
+		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, recovery.ErrNotOutdated,
+		member.ErrPin, member.ErrUnsupported, member.ErrOtherRole):
 		return fmt.Errorf("%w: %w", ErrData, err)
-	case is(datadir.ErrPinPlace):
+	case is(datadir.ErrPinPlace, recovery.ErrZones):
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	case is(raftlog.ErrFailed, datadir.ErrFailed, snapshot.ErrStorage, snapshot.ErrNoSpace), diskio.IsFull(err):
 		return fmt.Errorf("%w: %w", ErrDisk, err)

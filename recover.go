@@ -45,6 +45,12 @@ type Inspection struct {
 	Members []cluster.Member    `json:"members"`
 	Removed []cluster.Tombstone `json:"removed,omitempty"`
 	Joint   bool                `json:"joint"` // the log ends in a joint configuration
+	Policy  cluster.Policy      `json:"policy,omitzero"`
+
+	// SharedIndex is set if [Recover] has left this member behind. The re-formed cluster has this member's entries up
+	// to that index, and may lack all later ones. SharedRevision is [RecoverOptions.Revision]. Each is 0 if unknown.
+	SharedIndex    uint64 `json:"shared_index,omitempty"`
+	SharedRevision int64  `json:"shared_revision,omitempty"`
 
 	// Outdated describes the evidence that a ForceNew on another member has excluded this
 	// member from the cluster, or that its disk was put back to an older state. It is empty if
@@ -115,6 +121,13 @@ func (r *Inspection) Compare(o *Inspection) int {
 func (r *Inspection) CompareLog(o *Inspection) int {
 	end := cluster.LogEnd{Generation: r.Generation, Term: r.LastTerm, Index: r.LastIndex}
 	return end.Compare(cluster.LogEnd{Generation: o.Generation, Term: o.LastTerm, Index: o.LastIndex})
+}
+
+// VoterZonesAfter returns the zones that vote after [Recover] was called with opt on this member, or nil if the cluster
+// has no voter zones. It returns ErrConfig if opt.VoterZones is invalid, or is needed to decide.
+func (r *Inspection) VoterZonesAfter(opt RecoverOptions) ([]string, error) {
+	zones, err := (*recovery.Report)(r).VoterZonesAfter(opt.Survivors, opt.VoterZones)
+	return zones, classify(err)
 }
 
 // Report is the name under which [Reformation] embeds an [Inspection].
@@ -193,7 +206,16 @@ type RecoverOptions struct {
 	// If Survivors is not empty, the other members rejoin automatically. Each one stops with ErrNeedsRepair, joins as a
 	// new member at its next start, and only then sets its old files aside. A member stops with ErrOldGeneration instead
 	// if its log is ahead of this member's, or has committed entries that this member lacks.
+	//
+	// In a cluster with [cluster.Policy.VoterZones], no member is removed. Those that stop with ErrNeedsRepair keep
+	// their ID and their data, and the ones in VoterZones are promoted. A pause of the policy ends.
 	Survivors []cluster.Member
+	// VoterZones replaces [cluster.Policy.VoterZones], and is ignored if that is not set. Default: the region of the
+	// survivors; see [Inspection.VoterZonesAfter].
+	VoterZones []string
+	// Revision is an optional number by which the program identifies this member's committed state. With Survivors, the
+	// members that are left behind report it as [Inspection.SharedRevision].
+	Revision int64
 	// Command is an optional command that the state machine applies after the old cluster's last entry, and before any
 	// new command. Use it to make clients notice that writes were lost. If it is set, releases before 0.5.0 can't run
 	// in the cluster afterwards.
@@ -204,8 +226,22 @@ type RecoverOptions struct {
 func Recover(dir string, opt RecoverOptions) (Reformation, error) {
 	out, err := recovery.ForceNew(dir, recovery.Options{
 		Cluster: opt.Cluster, Outdated: opt.Outdated, Now: recoveryTime(nil), Command: opt.Command, Survivors: opt.Survivors,
+		VoterZones: opt.VoterZones, Revision: opt.Revision,
 	})
 	return Reformation{Inspection(out.Report), out.Kept, out.Unknown, out.Lost, out.Before, out.LostEnd}, classify(err)
+}
+
+// Rejoin prepares the data directory of a node that has stopped with ErrOldGeneration. At its next start, with its usual
+// Config, the node joins the re-formed cluster under a new ID. It never founds a cluster.
+//
+// Rejoin moves the node's data to a folder in dir, which muster never deletes, and returns its path. To read the writes
+// that the cluster lacks, pass that path to [OpenRemains], and replay the entries after [Inspection.SharedIndex]. The
+// path is "" if the node has no such writes, and joins by itself.
+//
+// After an error or a crash, call Rejoin again. Errors: ErrData, and those of the disk.
+func Rejoin(dir string) (kept string, err error) {
+	kept, err = recovery.Rejoin(dir, recovery.Options{})
+	return kept, classify(err)
 }
 
 // recoveryTime returns the time from which a restored or re-formed cluster derives its first term. It first lets some

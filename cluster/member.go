@@ -204,11 +204,22 @@ type Membership struct {
 type Rejoin struct {
 	// Kept is the end of the log from which the cluster was re-formed. A member may discard its own log if Kept
 	// covers it; see [LogEnd.Covers].
-	Kept LogEnd `json:"kept"`
+	Kept KeptLog `json:"kept"`
 	// Index is the log index of the entry that has re-formed the cluster.
 	Index uint64 `json:"index"`
 	// Approved has the peer addresses of the survivors that were compared, by name. They need no approval to join.
 	Approved map[string]string `json:"approved,omitempty"`
+}
+
+// KeptLog describes the log from which a cluster was re-formed, for the members that have to compare theirs with it.
+//
+// Deprecated: Only muster itself can use it: it is a part of [Membership].
+type KeptLog struct {
+	LogEnd
+	Committed uint64 `json:"committed,omitempty"` // index up to which the old cluster has the same entries
+	Revision  int64  `json:"revision,omitempty"`  // see RecoverOptions in package muster
+	// Members is set if the other members were kept too, as learners. That needs [Policy.VoterZones].
+	Members bool `json:"members,omitempty"`
 }
 
 // LogEnd identifies the last entry of a member's log.
@@ -307,10 +318,13 @@ func (m *Membership) Remove(id NodeID, index uint64) {
 
 // Reform makes the given member the cluster's sole voter, to recover from a permanent loss
 // of quorum. It removes all other members at the given log index, clears m.Announced, and
-// sets m.Generation.
+// sets m.Generation. If m.Rejoin keeps the members, they become learners instead.
 func (m *Membership) Reform(only Member, generation, index uint64) {
 	for _, mem := range m.Clone().Members {
-		if mem.ID != only.ID {
+		if m.Rejoin.Kept.Members && mem.Name != only.Name {
+			mem.Role = Learner
+			m.Put(mem)
+		} else if mem.ID != only.ID {
 			m.Remove(mem.ID, index)
 		}
 	}

@@ -34,6 +34,8 @@ func whyNoLeader(s *State) []event.Reason {
 		r = NoQuorumReachableLost(since, e.Term, up, voters, need, missingText, lost, s.Status.Cluster)
 	case up < need && refused == len(missing) && !slices.ContainsFunc(s.Peers, otherNodeThere):
 		r = NoQuorumReachableRefused(since, e.Term, up, voters, need, missingText)
+	case up == 0 && len(s.Membership.Policy.VoterZones) > 0:
+		r = NoQuorumReachableStandby(since, e.Term, up, voters, need, missingText, s.Status.Cluster)
 	case up < need:
 		r = NoQuorumReachable(since, e.Term, up, voters, need, missingText, need-up, s.Status.Cluster)
 	case has(s.Core, event.CodeLogInDoubt), has(s.Core, event.CodeWitnessAhead):

@@ -21,8 +21,9 @@ const (
 	// Without --join-only, a node with an empty directory may found a second cluster.
 	emptyAndJoin  = "an empty data directory and {--join-only}"
 	startAsNew    = "start this node with " + emptyAndJoin + ", under the same name: it takes the place of the old member"
-	oldGeneration = "the cluster was re-formed without the writes that only {name} has: keep its directory if you may need " +
-		"them, and start {name} with " + emptyAndJoin
+	oldGeneration = "the cluster was re-formed without the writes that only {name} has: " +
+		"run `muster recover rejoin --data-dir DIR`, which keeps those writes, and start it as " +
+		"before. Or start {name} with " + emptyAndJoin
 	forceNew = "run `muster recover force-new --data-dir DIR --cluster {cluster name}` on it, start it, and start each " +
 		"of the others with " + emptyAndJoin
 	// A member doesn't know what the others have, so this advice names no member. The command compares them.

@@ -15,6 +15,11 @@ var (
 		"start {more} of the missing members again with their data directories, or repair the network to them; "+
 			"if they run at new addresses, restart this node with those in {--seeds}. Only if so many voters are "+
 			"lost for good that fewer than {quorum} are left: "+reform)
+	NoQuorumReachableStandby = reason[func(leaderless time.Duration, term uint64, reached, voters, quorum int,
+		missing, clusterName string) Reason](event.CodeNoQuorumReachable, "",
+		"start the missing members, or repair the network to them: if their region is only cut off, it goes on taking "+
+			"writes. Only if it is lost, run `muster recover quorum --cluster {cluster name}` in this region, "+
+			"which makes the standbys the voters; writes that have not reached them are lost")
 	NoQuorumReachableLost = reason[func(leaderless time.Duration, term uint64, reached, voters, quorum int,
 		missing string, lost []string, clusterName string) Reason](event.CodeNoQuorumReachable, "",
 		"the data directories of {lost} seem to be lost or outdated. If their latest ones still exist, start the members with them. "+

@@ -127,6 +127,7 @@ func (d *Disk) open() (err error) {
 		return err
 	}
 	switch {
+	case d.state.Emptied:
 	case d.identityErr != nil:
 		err = d.require(needIdentity, datadir.PartIdentity, d.identityErr)
 	case stateErr != nil:
@@ -139,7 +140,7 @@ func (d *Disk) open() (err error) {
 	if err != nil {
 		return err
 	}
-	if d.state.Rejoins && !d.NeedsPeers() {
+	if d.state.Rejoins && !d.state.Stays && !d.NeedsPeers() {
 		if err := d.beginRejoin(); err != nil {
 			return err
 		}

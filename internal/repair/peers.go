@@ -55,6 +55,7 @@ type remote struct {
 
 	clusterID  cluster.ClusterID
 	generation uint64 // the highest one that the disk knows
+	hasNoData  bool   // the repair can lose no write
 
 	successor   member.Config        // the new identity, which exists only in memory so far
 	asMember    *transport.Transport // connects under the old identity
@@ -72,6 +73,7 @@ type remote struct {
 // earlier if the disk fails, or if the cluster refuses this member for good.
 func (d *Disk) FromPeers(ctx context.Context, cfg Peers) (err error) {
 	r := &remote{disk: d, cfg: cfg, clusterID: d.state.ClusterID, generation: max(d.state.Generation, d.state.Newer)}
+	r.hasNoData = cfg.Member.Self.IsWitness() || d.state.Emptied
 	stopped := member.StoppedView(cfg.Member, d.state)
 	// With the summary of this log in the Hello, a peer that has other committed entries refuses to send its
 	// snapshot.
@@ -196,7 +198,7 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 // node's log. This log may then be the last copy of some writes, so a repair must not give it up.
 func (r *remote) hasMoreThan(peer wire.Hello) bool {
 	end := r.cfg.LogEnd
-	if peer.Generation <= end.Generation || peer.Kept == (cluster.LogEnd{}) || r.cfg.Member.Self.IsWitness() {
+	if peer.Generation <= end.Generation || peer.Kept.Index == 0 || r.hasNoData {
 		return false
 	}
 	// After a disk was put back, a log with a higher last term may still lack committed entries.

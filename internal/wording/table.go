@@ -129,6 +129,11 @@ var calls = []struct{ command, call string }{
 		"stop all members, also learners, call muster.ForceNew on the one whose muster.Inspect ranks highest in " +
 			"Inspection.Compare, start it, and start the others with an empty data directory and Config.JoinOnly",
 	},
+	{"run `muster recover rejoin --data-dir DIR`", "call muster.Rejoin"},
+	{
+		"run `muster recover quorum --cluster {cluster name}` in this region",
+		"call muster.Recover with RecoverOptions.Survivors on the member here that ranks highest in Inspection.Compare",
+	},
 	{"`muster recover quorum`", "muster.ForceNew"},
 	{"`muster help recover`", "the documentation of muster.ForceNew"},
 	{"`muster recover inspect --data-dir DIR`", "muster.Inspect"},

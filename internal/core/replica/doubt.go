@@ -173,7 +173,10 @@ func (r *Replica) stepRaft(m *raftpb.Message) {
 	case typ == raftpb.MsgVote || typ == raftpb.MsgPreVote:
 		r.noteVoteRequest(m)
 	case (typ == raftpb.MsgVoteResp || typ == raftpb.MsgPreVoteResp) && !m.GetReject():
-		r.countGrant(m)
+		// Members that follow a re-formed cluster may still be a quorum of the old voters, and must not elect a leader.
+		if r.membership.Generation >= r.cfg.Generation {
+			r.countGrant(m)
+		}
 		return
 	}
 	// An error means that the message no longer matters: it comes from a node that is not

@@ -124,7 +124,7 @@ func (r *Replica) CampaignIfSoleVoter() {
 		return
 	}
 	sole := slices.Equal(r.conf.GetVoters(), []uint64{uint64(r.cfg.Self.ID)})
-	if sole && r.raft.BasicStatus().RaftState == raft.StateFollower {
+	if sole && r.membership.Generation >= r.cfg.Generation && r.raft.BasicStatus().RaftState == raft.StateFollower {
 		_ = r.raft.Campaign() // see CampaignAtStart
 	}
 }

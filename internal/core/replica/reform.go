@@ -22,8 +22,9 @@ type Reform struct {
 	Generation uint64 `json:"generation"` // the new generation of the cluster
 	Unknown    uint64 `json:"unknown"`    // number of kept entries that were not known to be committed
 
-	Command []byte         `json:"command,omitempty"` // for the state machine; its entry has the index Index-1
-	Rejoin  cluster.Rejoin `json:"rejoin,omitzero"`
+	Command []byte            `json:"command,omitempty"` // for the state machine; its entry has the index Index-1
+	Rejoin  cluster.Rejoin    `json:"rejoin,omitzero"`
+	Policy  map[string]string `json:"policy,omitempty"` // settings to change; needs wire.FeatureVoterZones
 }
 
 // Kept returns the index of the last entry of the old cluster.
@@ -42,6 +43,7 @@ func (r *Reform) Entries() (entries []*raftpb.Entry) {
 	c := wire.Change{
 		Request: fmt.Sprintf("reform-%s-%d", r.Only.ID, r.Generation), Generation: r.Generation, Rejoin: r.Rejoin,
 		Steps: []wire.Step{{Op: wire.OpReform, Member: r.Only}}, Why: "the majority was lost for good",
+		Policy: r.Policy,
 	}
 	if len(r.Command) > 0 {
 		data := wire.AppendGroup([]byte{byte(wire.EntryCommands)}, wire.RequestID{}, [][]byte{r.Command})
@@ -58,10 +60,14 @@ func (r *Reform) Entries() (entries []*raftpb.Entry) {
 }
 
 // reform applies the last of [Reform.Entries], which makes one member the only voter
-// and removes all others. It first leaves the current joint configuration, if any, and
+// and removes or demotes all others. It first leaves the current joint configuration, if any, and
 // then makes the change by entering and leaving a new joint configuration.
 func (r *Replica) reform(index uint64, c wire.Change) {
 	only := c.Steps[0].Member
+	before := len(r.membership.Members)
+	r.membership.Rejoin = c.Rejoin
+	r.membership.Reform(only, c.Generation, index)
+	r.membership.Policy, _ = r.membership.Policy.Edited(c.Policy) // package recovery has checked the settings
 	leave := &raftpb.ConfChangeV2{}
 	// The lost majority can't commit the end of a joint configuration, and raft enters no second one.
 	if r.joint() {
@@ -72,7 +78,9 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 		Changes:    []*raftpb.ConfChangeSingle{confSingle(raftpb.ConfChangeAddNode, uint64(only.ID))},
 	}
 	for _, id := range slices.Concat(r.conf.GetVoters(), r.conf.GetLearners()) {
-		if id != uint64(only.ID) {
+		if m, kept := r.membership.Member(cluster.NodeID(id)); m.Role == cluster.Learner {
+			enter.Changes = append(enter.Changes, confSingle(raftpb.ConfChangeAddLearnerNode, id))
+		} else if !kept {
 			enter.Changes = append(enter.Changes, confSingle(raftpb.ConfChangeRemoveNode, id))
 		}
 	}
@@ -81,9 +89,7 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 	r.raft.ApplyConfChange(enter)
 	r.conf = r.raft.ApplyConfChange(leave)
 	r.storage.conf = index
-	lost := len(r.membership.Members) - 1
-	r.membership.Reform(only, c.Generation, index)
-	r.membership.Rejoin = c.Rejoin
+	lost := before - len(r.membership.Members)
 	if m := &r.membership; c.Require != nil && !m.Features.Has(c.Require.Feature) {
 		m.Features = append(slices.Clip(m.Features), c.Require.Feature)
 	}

@@ -24,6 +24,7 @@ type Config struct {
 	Earlier        wire.LogSummary  // what an earlier run knew about the log; see SummarizeLog
 	Committed      uint64           // index up to which the log is known to be committed, if its hard state is behind
 	StaleMachine   bool             // the state machine holds data that the empty first snapshot of a cluster can't replace
+	Generation     uint64           // the replica wins no election until it has applied the start of this generation
 	Restored       bool             // the cluster began with the data of another one
 	FirstSeq       uint64           // first request number of this run; no earlier run has used it or a higher one
 	Policy         cluster.Policy   // for settings that the cluster's policy leaves at their default

@@ -64,6 +64,9 @@ type StateHash struct {
 
 // Probe asks a node which other nodes it knows.
 type Probe struct {
+	// Successor is set if the sender has learned that the cluster was re-formed. It needs FeatureVoterZones.
+	Successor *Successor `json:"successor,omitempty"`
+
 	Stopping bool `json:"stopping,omitempty"` // the sender is a member that is about to stop; releases before 0.5.0 ignore it
 }
 

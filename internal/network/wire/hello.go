@@ -66,6 +66,13 @@ type Duplicate struct {
 	Cluster cluster.ClusterID `json:"cluster_id"` // the ID of the first cluster
 }
 
+// Successor describes a re-formed cluster to a member of an earlier generation. The fields are those of [Hello].
+type Successor struct {
+	Generation uint64          `json:"generation"`
+	ReformedBy cluster.NodeID  `json:"reformed_by"`
+	Kept       cluster.KeptLog `json:"kept,omitzero"`
+}
+
 // Hello is the first frame of every connection, in both directions.
 type Hello struct {
 	Protocol  int               `json:"protocol"`          // the lowest version that the sender speaks
@@ -96,10 +103,10 @@ type Hello struct {
 	// Age is the time since the sender's data directory was created, in milliseconds. It is 0 if unknown.
 	Age int64 `json:"age,omitempty"`
 
-	Generation uint64         `json:"generation,omitempty"`  // how often the cluster was re-formed
-	ReformedBy cluster.NodeID `json:"reformed_by,omitempty"` // the member around which it was re-formed last
-	Kept       cluster.LogEnd `json:"kept,omitzero"`         // see [cluster.Rejoin]
-	Now        int64          `json:"now,omitempty"`         // the sender's time in Unix milliseconds
+	Generation uint64          `json:"generation,omitempty"`  // how often the cluster was re-formed
+	ReformedBy cluster.NodeID  `json:"reformed_by,omitempty"` // the member around which it was re-formed last
+	Kept       cluster.KeptLog `json:"kept,omitzero"`         // see [cluster.Rejoin]
+	Now        int64           `json:"now,omitempty"`         // the sender's time in Unix milliseconds
 	// Pin is the ID of the sender's former cluster, if the sender has lost its data
 	// directory. The ID comes from the pin file, which is kept outside that directory.
 	Pin   cluster.ClusterID `json:"pin,omitzero"`
@@ -219,8 +226,9 @@ type Refusal struct {
 	From   Identity          `json:"from"`
 	Member cluster.ClusterID `json:"cluster_id"` // the refusing node's cluster, if any
 
-	Generation uint64         `json:"generation,omitempty"` // of that cluster
-	Kept       cluster.LogEnd `json:"kept,omitzero"`        // see [cluster.Rejoin]
+	Generation uint64          `json:"generation,omitempty"`  // of that cluster
+	ReformedBy cluster.NodeID  `json:"reformed_by,omitempty"` // see [Hello]
+	Kept       cluster.KeptLog `json:"kept,omitzero"`         // see [cluster.Rejoin]
 	// Invites is the name of the refusing node's cluster. It is set only with the code RefusedCluster, and only if that
 	// cluster expects the dialler as a member.
 	Invites string `json:"invites,omitempty"`

@@ -47,7 +47,7 @@ func (v *View) CheckPeer(peer wire.Hello, inbound bool) *wire.Refusal {
 		return nil
 	}
 	r := &wire.Refusal{Code: code, Reason: why, Index: index, From: v.cfg.Self, Member: v.Status.ClusterID,
-		Generation: v.Status.Generation, Kept: v.kept}
+		Generation: v.Status.Generation, ReformedBy: v.reformedBy, Kept: v.kept}
 	if code == wire.RefusedCluster && inbound {
 		r.Invites = v.invitation(peer)
 	}
@@ -221,7 +221,8 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 	switch code, why := m.view.checkGeneration(peer); code {
 	case "":
 	case wire.RefusedNewGeneration:
-		m.endOutdated(peer.Generation, peer.Kept, fmt.Sprintf("%s at %s has connected: %s", peer.Self.Name, peer.Self.PeerAddr, why))
+		m.endOutdated(wire.Successor{Generation: peer.Generation, ReformedBy: peer.ReformedBy, Kept: peer.Kept},
+			fmt.Sprintf("%s at %s has connected: %s", peer.Self.Name, peer.Self.PeerAddr, why))
 		return
 	default:
 		return

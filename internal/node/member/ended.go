@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/damage"
@@ -93,7 +92,7 @@ func (m *Member) Refused(r *wire.Refusal) {
 	case r.Code == wire.RefusedRolledBack:
 		m.endRolledBack(says)
 	case r.Code == wire.RefusedOldGeneration && m.InCluster():
-		m.endOutdated(r.Generation, r.Kept, says)
+		m.endOutdated(wire.Successor{Generation: r.Generation, ReformedBy: r.ReformedBy, Kept: r.Kept}, says)
 	}
 }
 
@@ -127,23 +126,6 @@ func (m *Member) Left(index uint64) {
 func (m *Member) endRolledBack(reason string) {
 	next := m.state
 	next.RolledBack = reason + "; " + string(diagnose.Fix(wire.RefusedRolledBack, m.cfg.Self.Name))
-	m.saveAndEnd(next)
-}
-
-// endOutdated records on disk that the cluster was re-formed without this member, and
-// stops the member permanently. The first argument is the generation number of the
-// re-formed cluster. Without the record, the excluded members could form a majority of
-// the old cluster.
-//
-// If the re-formed cluster has kept a log that covers this one, the next start joins it. A member whose committed
-// entries are known to differ from those of others keeps them, wherever its log ends.
-func (m *Member) endOutdated(newer uint64, kept cluster.LogEnd, reason string) {
-	next := m.state
-	next.Newer, next.Rejoins = newer, kept.Covers(m.logEnd()) && len(m.state.Diverged) == 0
-	if m.cfg.Self.IsWitness() { // it has no data to lose
-		next.Rejoins = kept != cluster.LogEnd{}
-	}
-	next.Outdated = reason + "; " + string(diagnose.Fix(wire.RefusedOldGeneration, m.cfg.Self.Name))
 	m.saveAndEnd(next)
 }
 

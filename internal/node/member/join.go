@@ -43,6 +43,9 @@ func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangePending, Code: "not_a_member", Reason: NotListed}})
 	case req.Change != nil:
 		m.Change(*req.Change, func(r wire.ChangeReply) { reply(wire.Response{Change: &r}) })
+	case req.Probe != nil && req.Probe.Successor != nil && m.view.Lists(peer) && peer.Self.WitnessToken == "":
+		m.endOutdated(*req.Probe.Successor, peer.Self.Name+" has met the re-formed cluster")
+		reply(wire.Response{Probe: &wire.ProbeReply{}})
 	case req.Probe != nil && req.Probe.Stopping && code == "" && m.InCluster() && m.view.Lists(peer):
 		m.rep.NoteStopping(peer.Self.NodeID)
 		reply(wire.Response{Probe: &wire.ProbeReply{}})

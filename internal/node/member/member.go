@@ -122,7 +122,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	}
 	// A node that has ended must not rely on its peers to refuse it again. It could form a quorum with others like
 	// it.
-	if err := m.state.ended(m.cfg.Self.Name); err != nil {
+	if err := m.state.ended(m.cfg.Self.Name); err != nil && !m.state.Stays { // see followSuccessor
 		return nil, err
 	}
 	if err := m.loadBackup(); err != nil {

@@ -21,9 +21,11 @@ type Reform = replica.Reform
 
 // ReformOptions says how a cluster is re-formed.
 type ReformOptions struct {
-	Now       time.Time        // from which the new term is derived; zero if unknown
-	Command   []byte           // see muster.RecoverOptions
-	Survivors []cluster.Member // likewise
+	Now       time.Time         // from which the new term is derived; zero if unknown
+	Command   []byte            // see muster.RecoverOptions
+	Survivors []cluster.Member  // likewise
+	Revision  int64             // likewise
+	Policy    map[string]string // settings to change; nil unless the cluster has voter zones
 }
 
 // Recovered describes the data directory of a stopped member.
@@ -91,7 +93,7 @@ func (m *Member) Recovered() Recovered {
 		log, end := m.disk.Log, m.logEnd()
 		r.SnapshotIndex, r.First, r.Last, r.LastTerm, r.Doubt = snap.Index, log.FirstIndex(), end.Index, end.Term, log.Doubt()
 		r.Commit, _ = m.Indexes()
-		r.Term = m.view.Status.Term
+		r.Term, r.State.Generation = m.view.Status.Term, end.Generation
 	}
 	return r
 }
@@ -101,7 +103,7 @@ func (m *Member) logEnd() cluster.LogEnd {
 	for {
 		last := m.disk.Log.LastIndex()
 		if term, err := m.disk.Log.Term(last); err == nil { // otherwise the log writer has just replaced the entry
-			return cluster.LogEnd{Generation: m.view.Status.Generation, Term: term, Index: last}
+			return cluster.LogEnd{Generation: m.logGeneration(term), Term: term, Index: last}
 		}
 	}
 }
@@ -128,6 +130,7 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 	// A rolled-back disk is safe to use again: the new generation excludes all members that may hold
 	// votes or entries that this disk has lost.
 	next.Outdated, next.Newer, next.RolledBack, next.Restored = "", 0, "", nil
+	next.Stays, next.Successor = false, wire.Successor{}
 	next.Rejoins, next.Diverged, next.NodeRole = false, nil, cluster.DataNode // a read replica becomes the only voter
 	known := max(r.Term, r.Doubt.Term)                                        // an entry of a higher term ends the doubt
 	if r.State.Restored != nil {
@@ -137,12 +140,14 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 	// The entry follows the whole log, not the commit index. The lost majority may have committed the later entries,
 	// and acknowledged them to clients.
 	next.Reform = &Reform{Only: only, Index: r.Last + 1, Term: term, Generation: next.Generation, Unknown: r.Last - r.Commit}
+	next.Reform.Policy = opt.Policy
 	if len(opt.Command) > 0 {
 		next.Reform.Command, next.Reform.Index = opt.Command, r.Last+2
 		next.Features = slices.Concat(next.Features, cluster.Features{wire.FeatureRecoveryCommand}.Without(next.Features))
 	}
 	if len(opt.Survivors) > 0 {
-		kept := cluster.LogEnd{Generation: max(m.Generation, r.State.Generation), Term: r.LastTerm, Index: r.Last}
+		end := cluster.LogEnd{Generation: max(m.Generation, r.State.Generation), Term: r.LastTerm, Index: r.Last}
+		kept := cluster.KeptLog{LogEnd: end, Committed: r.Commit, Revision: opt.Revision, Members: opt.Policy != nil}
 		next.Reform.Rejoin = cluster.Rejoin{Kept: kept, Index: next.Reform.Index, Approved: map[string]string{}}
 		for _, s := range opt.Survivors {
 			next.Reform.Rejoin.Approved[s.Name] = s.PeerAddr

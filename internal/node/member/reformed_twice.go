@@ -63,7 +63,11 @@ func (m *Member) reformProbeFor(addr string) (p *reformProbe, added bool) {
 // connection, and [Member.Refused] records the conflict.
 func (m *Member) sendReformProbe(p *reformProbe) {
 	p.inFlight = true
-	m.call(p.addr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout, func(_ wire.Response, _ wire.Hello, err error) {
+	timeout := CallTimeout
+	if m.view.kept.Members {
+		timeout = regionTimeout
+	}
+	m.call(p.addr, 0, wire.Request{Probe: &wire.Probe{}}, timeout, func(_ wire.Response, _ wire.Hello, err error) {
 		p.inFlight = false
 		if r, ok := errors.AsType[*wire.Refusal](err); ok && r.Code == wire.RefusedGenerationConflict {
 			return

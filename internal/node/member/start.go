@@ -27,6 +27,9 @@ func (m *Member) becomeMember() error {
 	if err := m.checkDisk(); err != nil {
 		return err
 	}
+	if err := m.followSuccessor(); err != nil {
+		return err
+	}
 	// Only a founder that has never run gets a first log. Any other would start again as a voter without its entries.
 	if !m.state.Begun && m.state.Founded {
 		if err := m.writeGenesis(); err != nil {
@@ -203,6 +206,7 @@ func (m *Member) startReplica() error {
 		Process:         m.cfg.processID(),
 		Earlier:         m.runs.log,
 		Committed:       known,
+		Generation:      m.state.Successor.Generation,
 		StaleMachine:    m.disk.Stale,
 		Restored:        m.state.Backup != "" && !m.cfg.Policy.AllVote, // etcd's flags list the members that are wanted
 		FirstSeq:        m.cfg.Epoch<<bootBits | 1,

@@ -72,11 +72,17 @@ type State struct {
 	// Outdated explains that the cluster was re-formed without this node, or is "". See
 	// ErrOldGeneration.
 	Outdated string `json:"outdated,omitempty"`
-	// Newer is the generation number of the re-formed cluster, if Outdated is set.
+	// Newer is the generation number of the re-formed cluster, if Outdated is or was set.
 	Newer uint64 `json:"newer,omitempty"`
 	// Rejoins is set with Outdated if the re-formed cluster covers this member's log. Package repair then makes the
 	// node a new member. Earlier releases ignore it.
 	Rejoins bool `json:"rejoins,omitempty"`
+	// Stays is set with Rejoins if the member keeps its identity and its data instead; see successor.go.
+	Stays bool `json:"stays,omitempty"`
+	// Emptied is set with Rejoins once muster.Rejoin has moved the member's identity and data to a folder.
+	Emptied bool `json:"emptied,omitempty"`
+	// Successor describes the cluster of the generation Newer. The member belongs to it unless Outdated is set.
+	Successor wire.Successor `json:"successor,omitzero"`
 	// Diverged is set once the members are known to have different committed entries. The member
 	// then takes no part in Raft until the cluster is re-formed. Earlier releases ignore it.
 	Diverged wire.Divergence `json:"diverged,omitempty"`
@@ -154,7 +160,10 @@ func (m *Member) saveBegun() error {
 // re-formed from one surviving member, the ID of the latest such member, and the end of the log that
 // it has kept. It consults the saved state too, because the given membership lags until the log is
 // applied.
-func (m *Member) generation(all *cluster.Membership) (uint64, cluster.NodeID, cluster.LogEnd) {
+func (m *Member) generation(all *cluster.Membership) (uint64, cluster.NodeID, cluster.KeptLog) {
+	if s := m.state.Successor; m.state.Outdated == "" && s.Generation > all.Generation {
+		return s.Generation, s.ReformedBy, s.Kept
+	}
 	if r := m.state.Reform; r != nil && r.Generation > all.Generation {
 		return r.Generation, r.Only.ID, r.Rejoin.Kept
 	}

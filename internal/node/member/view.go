@@ -37,7 +37,7 @@ type View struct {
 	diverged   wire.Divergence  // see State
 	required   cluster.Features // see State.Features
 	reformedBy cluster.NodeID   // the member around which the cluster was last re-formed
-	kept       cluster.LogEnd   // see [cluster.Rejoin]
+	kept       cluster.KeptLog  // see [cluster.Rejoin]
 
 	approvalByDefault bool          // see State
 	invited           announcedNode // see Member.prepareInvitation

@@ -33,6 +33,30 @@ func Retire(fs fsys.FS, path, name string) (moved bool, err error) {
 	return err == nil, errors.Join(err, lock.Close())
 }
 
+// MoveData durably moves the node's identity and data to the directory at path, which can then be read like the data
+// directory of a stopped node. The state file is copied. MoveData can be repeated after an interruption.
+func (d *Dir) MoveData(path string) error {
+	exists := func(dir, name string) bool {
+		_, err := d.fs.Stat(filepath.Join(dir, name))
+		return !errors.Is(err, os.ErrNotExist)
+	}
+	if exists(d.path, identityFile) && exists(path, identityFile) {
+		return fmt.Errorf("%w: %s has the files of another node; move it away", os.ErrExist, path)
+	}
+	state, err := readAll(d.fs, filepath.Join(d.path, stateFile))
+	if err = errors.Join(err, d.fs.MkdirAll(path, 0o700), fsys.SyncDir(d.fs, d.path)); err == nil {
+		err = replace(d.fs, nil, path, stateFile, state)
+	}
+	// The identity goes first, so that it never runs without its log.
+	for _, name := range []string{identityFile, machineDir, logDir, snapshotDir} {
+		if err == nil && exists(d.path, name) && !exists(path, name) {
+			err = errors.Join(d.fs.Rename(filepath.Join(d.path, name), filepath.Join(path, name)),
+				fsys.SyncDir(d.fs, path), fsys.SyncDir(d.fs, d.path))
+		}
+	}
+	return errors.Join(err, d.fs.MkdirAll(d.SnapshotPath(), 0o700)) // LastStart recognises the node by it
+}
+
 // LastStart reports whether path has a node, and when that node was last started or created. It
 // reads no file and needs no lock, so it also works if the node runs or is damaged.
 func LastStart(fs fsys.FS, path string) (t time.Time, hasNode bool, err error) {

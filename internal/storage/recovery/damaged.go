@@ -72,6 +72,8 @@ func (p *stopped) readRemains() error {
 			"so the member needs an intact state machine that has applied it", lost)
 	}
 	if reform := r.State.Reform; r.Reforming() {
+		h.Replayed.Membership.Rejoin = reform.Rejoin
+		h.Replayed.Membership.Policy, _ = r.Membership.Policy.Edited(reform.Policy)
 		h.Replayed.Membership.Reform(reform.Only, reform.Generation, reform.Index)
 		h.Replayed.Joint, h.Doubt = false, raftlog.Doubt{}
 		h.Last, h.Commit, h.Term, h.LastTerm = reform.Index, reform.Index, reform.Term, reform.Term

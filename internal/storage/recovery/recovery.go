@@ -35,9 +35,11 @@ type Options struct {
 	Outdated bool
 	// Now is the wall time, from which ForceNew derives the new term. It is zero if unknown.
 	Now time.Time
-	// Command and Survivors are those of muster.RecoverOptions.
-	Command   []byte
-	Survivors []cluster.Member
+	// The remaining fields are those of muster.RecoverOptions.
+	Command    []byte
+	Survivors  []cluster.Member
+	VoterZones []string
+	Revision   int64
 }
 
 // Report is the result of [Inspect]. It is converted to muster.Inspection, which documents the fields.
@@ -58,6 +60,9 @@ type Report struct {
 	Members         []cluster.Member
 	Removed         []cluster.Tombstone
 	Joint           bool
+	Policy          cluster.Policy
+	SharedIndex     uint64
+	SharedRevision  int64
 	Outdated, Unfit string
 	Damage          string
 	LogInDoubt      bool
@@ -238,7 +243,10 @@ func (p *stopped) report() Report {
 		Stage: string(cmp.Or(h.State.Stage, wire.Blank)), Restored: h.State.Restored != nil, NodeRole: h.State.NodeRole,
 		Term: h.Term, LastTerm: h.LastTerm, LastIndex: h.Last, First: h.First, Committed: h.Commit, Snapshot: h.SnapshotIndex,
 		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint, Damage: p.damage,
-		LogInDoubt: h.Doubt != raftlog.Doubt{},
+		LogInDoubt: h.Doubt != raftlog.Doubt{}, Policy: all.Policy,
+	}
+	if kept := h.State.Successor.Kept; h.State.Outdated != "" && kept.Generation == r.Generation {
+		r.SharedIndex, r.SharedRevision = kept.Committed, kept.Revision
 	}
 	r.Outdated = cmp.Or(h.State.Outdated, member.RolledBackCause(h.State.RolledBack))
 	if keep, ok := h.State.BetterCopy(r.ID); ok && h.State.Outdated == "" {
@@ -322,6 +330,10 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 		return Outcome{Report: r}, fmt.Errorf("%w: it belongs to cluster %q, not %q; check the path of the directory",
 			ErrUnfit, r.Cluster, name)
 	}
+	policy, err := r.recoveryPolicy(opt)
+	if err != nil {
+		return Outcome{Report: r}, err
+	}
 	// The log is opened for writing only after all checks. That drops a torn record, and a refusal must change
 	// nothing.
 	p.writable = true
@@ -335,7 +347,10 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 		out.Before = false // the earlier call had another command, or none
 	}
 	if !out.Before {
-		if err := p.reform(member.ReformOptions{Now: opt.Now, Command: opt.Command, Survivors: opt.Survivors}); err != nil {
+		err := p.reform(member.ReformOptions{
+			Now: opt.Now, Command: opt.Command, Survivors: opt.Survivors, Revision: opt.Revision, Policy: policy,
+		})
+		if err != nil {
 			return Outcome{Report: r}, err
 		}
 	}

@@ -28,6 +28,11 @@ var recoveryAdvice = []adviceCase{
 	{"WitnessAhead", "n2", damagedIsCurrent, steps{recoverQuorum: recoversFrom("n1")}},
 	{"DamageNeedsQuorum", "n1", damagedIsCurrent, steps{recoverQuorum: recoversFrom("n1")}},
 	{"NoQuorumReachable", "n1", func(w *world) { onlyLearnerIsCurrent(w); w.start("n1") }, steps{recoverQuorum: recoversFrom("n5")}},
+	{"NoQuorumReachableStandby", "n4", func(w *world) { eastAndWest(w); w.stop(eastHosts) }, steps{recoverQuorum: recovers}},
+	{"OldGeneration RefusedOldGeneration", "n2", reformedAt("n1"), steps{"muster recover rejoin": func(w *world) {
+		w.follow("n2", "muster recover rejoin")
+		w.start("n2")
+	}}},
 	{"RestoreWaitsForListedSeed", "n1", func(w *world) { restoreListing(w, "n1 n2", three) }, steps{
 		"with an empty data directory": starts("n3"),
 		"restore each again": func(w *world) {

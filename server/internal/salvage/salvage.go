@@ -108,6 +108,8 @@ type saver struct {
 	fs      fsys.FS
 	remains *muster.Remains
 	work    string // directory for temporary files
+
+	beforeEntry func(*kv.Store) error // if not nil, it is called before each log entry is applied
 }
 
 // explainNoStore adds to err that dir may belong to another state machine, if it has no files of a store.
@@ -225,6 +227,19 @@ func (s *saver) replay(ctx context.Context, store *kv.Store, r *Report) error {
 	}
 	hadQuotas := len(store.Quotas()) > 0
 	err := s.remains.Replay(ctx, r.FromIndex, min(r.Index, last), func(through uint64, entries []statemachine.Entry) error {
+		for s.beforeEntry != nil && len(entries) > 0 {
+			index := entries[0].Index
+			n := slices.IndexFunc(entries, func(e statemachine.Entry) bool { return e.Index > index })
+			if err := s.beforeEntry(store); err != nil {
+				return err
+			} else if n < 0 {
+				break
+			}
+			if _, err := store.Apply(index, entries[:n]); err != nil {
+				return err
+			}
+			entries = entries[n:]
+		}
 		_, err := store.Apply(through, entries)
 		return err
 	})

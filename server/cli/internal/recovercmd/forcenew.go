@@ -153,6 +153,7 @@ func printReformation(w io.Writer, r *muster.Reformation, backups *survivor.Back
 		output.Printf(w, "; it was known to be committed up to index %d", r.Kept-r.Unknown)
 	}
 	fmt.Fprintln(w, ".")
+	fmt.Fprint(w, describeZones(r.Policy.VoterZones))
 	if backups.Verdict == survivor.Newer {
 		output.Printf(w,
 			"Not kept: the newer state in the backups, at revision %d. You can still restore it instead:\n  %s\n",

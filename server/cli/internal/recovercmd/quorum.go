@@ -35,6 +35,7 @@ type quorumCall struct {
 	Generation   uint64                `json:"generation"`
 	BumpRevision int64                 `json:"bump_revision"`
 	Backups      survivor.BackupReport `json:"backups"`
+	VoterZones   []string              `json:"voter_zones,omitempty"`
 
 	session *session.Session
 	check   *backupCheck
@@ -55,7 +56,7 @@ the members that it could not ask: make sure that they stay stopped.
 
 A running member restarts by itself, and the other survivors join it again. If writes
 may be lost, the revision is raised and marked as compacted, so that clients that
-watch read everything again.
+watch read everything again. If voter-zones is set, the surviving region gets the votes.
 
 The command refuses while a quorum responds. It needs the role root, or access to the
 directory of the best survivor. Without --cluster or --yes it only shows what it would do.
@@ -78,6 +79,8 @@ Raising the revision ` + usage.EndsWayBack("0.5.0") + `.
 	cmd.Flags().BoolVar(&c.yes, "yes", false, "confirm the change without the name of the cluster")
 	cmd.Flags().Int64Var(&c.BumpRevision, "bump-revision", 0,
 		fmt.Sprintf("number to add to the revision; 0 keeps the history (default: %d if writes may be lost)", archive.BumpUnit))
+	cmd.Flags().StringSliceVar(&c.VoterZones, "voter-zones", nil,
+		"zones that vote afterwards, if the cluster has that setting (default: the region of the survivors)")
 	c.check = newBackupCheck(p, cmd.Flags())
 	return cmd
 }
@@ -91,6 +94,9 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 		return err
 	}
 	best := c.Best()
+	if err := c.chooseZones(ctx); err != nil {
+		return err
+	}
 	if !bumpGiven && c.MayLoseWrites() {
 		c.BumpRevision = archive.BumpUnit
 	}
@@ -107,13 +113,15 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 	if c.cluster == "" && !c.yes {
 		return exit.WithHint(exit.Usagef("nothing was changed, because the change was not confirmed"),
 			fmt.Sprintf("It would re-form the cluster from %s. %sTo confirm, add --cluster %s",
-				best.Name, c.loss(), shell.Quote(best.Cluster)))
+				best.Name, c.loss()+c.policyChanges(), shell.Quote(best.Cluster)))
 	}
 	if best.Endpoint != "" {
 		err = c.reformRunning(ctx)
 	} else {
 		var r muster.Reformation
-		r, err = salvage.Recover(ctx, best.Dir, muster.RecoverOptions{Command: command, Survivors: c.Members()}, nil)
+		r, err = salvage.Recover(ctx, best.Dir, muster.RecoverOptions{
+			Command: command, Survivors: c.Members(), VoterZones: c.VoterZones, Revision: best.Revision,
+		}, nil)
 		c.Generation = r.Generation
 	}
 	if err != nil {
@@ -172,7 +180,9 @@ func (c *quorumCall) reformRunning(ctx context.Context) error {
 	best, client := c.Best(), c.session.Client
 	requestCtx, cancel := client.Timeout(ctx)
 	defer cancel()
-	req := recovery.Request{ID: best.ID, Generation: best.Generation, BumpRevision: c.BumpRevision, Survivors: c.Members()}
+	req := recovery.Request{
+		ID: best.ID, Generation: best.Generation, BumpRevision: c.BumpRevision, Survivors: c.Members(), VoterZones: c.VoterZones,
+	}
 	if _, err := client.Only(best.Endpoint).Post(requestCtx, recovery.Path, req); err != nil {
 		return err
 	}
@@ -236,7 +246,7 @@ func (c *quorumCall) printResult(w io.Writer) {
 	best := c.Best()
 	output.Printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n",
 		best.Cluster, best.ClusterID, best.Name, c.Generation)
-	fmt.Fprint(w, c.loss())
+	fmt.Fprint(w, c.loss(), c.policyChanges())
 	fmt.Fprintln(w, "\nNext:")
 	if best.Endpoint == "" {
 		output.Printf(w, "  Start %s with the same flags as before.\n", best.Name)
@@ -267,7 +277,9 @@ func (c *quorumCall) printResult(w io.Writer) {
 	if len(running) > 0 {
 		output.Printf(w, "  Leave %s running: each joins again by itself.\n", strings.Join(running, ", "))
 	}
-	if len(lost) > 0 {
+	if len(lost) > 0 && len(c.VoterZones) > 0 {
+		output.Printf(w, returnSteps, strings.Join(lost, ", "))
+	} else if len(lost) > 0 {
 		output.Printf(w, "  Replace %s, and keep their old data directories if you may need them.\n", strings.Join(lost, ", "))
 		printJoin(w, best.Name, best.PeerAddr)
 	}

@@ -29,7 +29,7 @@ were put back from copies that were taken at different times.
 
 ` + usage.WhichCommand,
 	}
-	cmd.AddCommand(quorumCommand(p), inspectCommand(p), forceNewCommand(p))
+	cmd.AddCommand(quorumCommand(p), inspectCommand(p), forceNewCommand(p), rejoinCommand(p), writesCommand(p))
 	return cmd
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
@@ -20,7 +21,9 @@ const EarlierRelease = "If a member runs a release before 0.5.0, restart it with
 // Ask reads the data directories, and asks the endpoints and all members that the best survivor lists. It changes
 // nothing. It fails if a directory can't be read, if no member is found, or if the members are of different clusters.
 func Ask(ctx context.Context, c *client.Client, endpoints, dirs []string) (*Survey, error) {
-	q := &survey{client: c, errs: map[string]error{}}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	q := &survey{client: c, timeout: c.RequestTimeout(), errs: map[string]error{}, peerResponds: map[string]func() bool{}}
 	for _, dir := range dirs {
 		r, err := Inspect(ctx, dir)
 		if err != nil {
@@ -43,8 +46,13 @@ func Ask(ctx context.Context, c *client.Client, endpoints, dirs []string) (*Surv
 		return nil, fmt.Errorf("%s is in cluster %s, but %s is in cluster %s; name the members of only one",
 			best.Name, best.ClusterID, s.Survivors[i].Name, s.Survivors[i].ClusterID)
 	}
+	if len(best.Policy.VoterZones) > 0 {
+		// A lost region may drop all packets, and clients wait meanwhile. A member that is taken for lost by mistake
+		// remains a member, and keeps its data.
+		q.timeout /= 2
+	}
 	// A member that is found in this way may list further ones.
-	for q.ask(ctx, q.listedEndpoints(s.Survivors)) {
+	for q.probePeers(ctx, s.Best()); q.ask(ctx, q.listedEndpoints(s.Survivors)); q.probePeers(ctx, s.Best()) {
 		s.Survivors = q.members(func(a *Asked) bool { return a.ClusterID == best.ClusterID })
 	}
 	for _, m := range s.Best().Members {
@@ -52,11 +60,9 @@ func Ask(ctx context.Context, c *client.Client, endpoints, dirs []string) (*Surv
 			s.Unasked = append(s.Unasked, Unasked{Name: m.Name, Member: m})
 		}
 	}
-	var probes sync.WaitGroup
 	for i := range s.Unasked {
-		probes.Go(func() { q.explain(ctx, &s.Unasked[i]) })
+		q.explain(&s.Unasked[i])
 	}
-	probes.Wait()
 	return s, ctx.Err()
 }
 
@@ -65,6 +71,21 @@ type survey struct {
 	client *client.Client
 	nodes  []Asked
 	errs   map[string]error // of each endpoint that was asked; nil if it has responded
+
+	timeout      time.Duration          // of each request
+	peerResponds map[string]func() bool // by peer address; waits for the result of the probe
+}
+
+// probePeers starts to probe the peer ports of the members that a survivor lists.
+func (q *survey) probePeers(ctx context.Context, a *Asked) {
+	for _, m := range a.Members {
+		if q.peerResponds[m.PeerAddr] == nil {
+			q.peerResponds[m.PeerAddr] = sync.OnceValue(func() bool {
+				return peerPortResponds(ctx, m.PeerAddr, max(q.timeout, peerProbeTimeout/2))
+			})
+			go q.peerResponds[m.PeerAddr]()
+		}
+	}
 }
 
 // ask asks the endpoints that were not asked before, and reports whether there were any.
@@ -74,6 +95,8 @@ func (q *survey) ask(ctx context.Context, endpoints []string) bool {
 		return asked
 	})
 	nodes, errs := make([]Asked, len(endpoints)), make([]error, len(endpoints))
+	ctx, cancel := context.WithTimeout(ctx, q.timeout)
+	defer cancel()
 	var requests sync.WaitGroup
 	for i, e := range endpoints {
 		requests.Go(func() { nodes[i], errs[i] = AskOne(ctx, q.client, e) })
@@ -126,7 +149,7 @@ func (q *survey) listedEndpoints(survivors []Asked) (endpoints []string) {
 }
 
 // explain finds out why a member has not said what it has.
-func (q *survey) explain(ctx context.Context, u *Unasked) {
+func (q *survey) explain(u *Unasked) {
 	m := u.Member
 	i := slices.IndexFunc(q.nodes, func(a Asked) bool {
 		return a.Endpoint != "" && (a.Endpoint == m.ClientAddr || a.PeerAddr == m.PeerAddr)
@@ -136,9 +159,9 @@ func (q *survey) explain(ctx context.Context, u *Unasked) {
 		u.Error, u.Joins = "a node without its data runs at "+q.nodes[i].Endpoint, q.nodes[i].ClusterID.IsZero()
 	case m.IsWitness():
 		u.Error = "it is a witness, which has no data and lists no client address"
-		u.Joins = m.WitnessToken == "" && peerPortResponds(ctx, m.PeerAddr) // a witness token works only once
+		u.Joins = m.WitnessToken == "" && q.peerResponds[m.PeerAddr]() // a witness token works only once
 	default:
-		u.Error, u.Runs = "it has no client address", peerPortResponds(ctx, m.PeerAddr)
+		u.Error, u.Runs = "it has no client address", q.peerResponds[m.PeerAddr]()
 		if err := q.errs[m.ClientAddr]; err != nil {
 			u.Error = err.Error()
 		}

@@ -28,7 +28,7 @@ func WhySplit(ctx context.Context, stored *muster.Inspection) string {
 	var wg sync.WaitGroup
 	for i, m := range stored.Members {
 		if m.ID != stored.ID {
-			wg.Go(func() { responds[i] = peerPortResponds(ctx, m.PeerAddr) })
+			wg.Go(func() { responds[i] = peerPortResponds(ctx, m.PeerAddr, peerProbeTimeout) })
 			wg.Go(func() { lists[i] = memberNames(ctx, m.PeerAddr) })
 		}
 	}
@@ -79,16 +79,16 @@ func memberNames(ctx context.Context, addr string) (names []string) {
 
 // peerPortResponds reports whether a node listens at addr. An accepted connection doesn't show that,
 // because a proxy may accept it. A node responds to plain HTTP even if it uses TLS, with a refusal.
-func peerPortResponds(ctx context.Context, addr string) bool {
+func peerPortResponds(ctx context.Context, addr string, timeout time.Duration) bool {
 	const proxyError = "HTTP/1.1 5"
-	ctx, cancel := context.WithTimeout(ctx, peerProbeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := address.Dial(ctx, "tcp", addr)
 	if err != nil {
 		return false
 	}
 	defer conn.Close()
-	err = conn.SetDeadline(time.Now().Add(peerProbeTimeout))
+	err = conn.SetDeadline(time.Now().Add(timeout))
 	_, writeErr := fmt.Fprintf(conn, "GET /version HTTP/1.1\r\nHost: %s\r\n\r\n", addr)
 	head := make([]byte, len(proxyError))
 	_, readErr := io.ReadFull(conn, head)

@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/salvage"
 )
 
@@ -17,4 +18,15 @@ func Inspect(ctx context.Context, dir string) (muster.Inspection, error) {
 	}
 	_, err = salvage.MarkUnfit(ctx, &r)
 	return r, err
+}
+
+// CommittedRevision returns the revision of a stopped member without the entries that may not be committed, or 0 if
+// the member's store can't be read.
+func CommittedRevision(ctx context.Context, member *muster.Inspection) (revision int64) {
+	if remains, err := muster.OpenRemains(ctx, member.Dir); err == nil {
+		defer remains.Close()
+		remains.LastIndex = member.Committed
+		_ = salvage.Read(ctx, remains, member.Dir, func(s *kv.Store) { revision, _ = s.Revision() })
+	}
+	return revision
 }

@@ -55,7 +55,8 @@ type Request struct {
 	Generation uint64         `json:"generation"`
 
 	BumpRevision int64            `json:"bump_revision"`
-	Survivors    []cluster.Member `json:"survivors"` // see muster.RecoverOptions
+	Survivors    []cluster.Member `json:"survivors"`             // see muster.RecoverOptions
+	VoterZones   []string         `json:"voter_zones,omitempty"` // likewise
 }
 
 // Node has the methods of *muster.Node that this service needs besides [service.Node].
@@ -92,7 +93,11 @@ func Service(m *service.Member, node Node, stopThen func(func() error)) service.
 			if cause := s.refusal(&req); cause != "" {
 				return nil, fmt.Errorf("%w: the cluster is not re-formed from %s: %s", muster.ErrRefused, s.Name, cause)
 			}
-			stopThen(func() error { return reform(s.Dir, muster.RecoverOptions{Command: command, Survivors: req.Survivors}) })
+			opt := muster.RecoverOptions{Command: command, Survivors: req.Survivors, VoterZones: req.VoterZones, Revision: s.Revision}
+			if _, err := s.VoterZonesAfter(opt); err != nil {
+				return nil, err
+			}
+			stopThen(func() error { return reform(s.Dir, opt) })
 			return admin.Done{Done: s.Name + " restarts, and re-forms the cluster"}, nil
 		},
 	}}

@@ -1,0 +1,95 @@
+package member
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// This file handles the news that the cluster was re-formed from another member. This member records the news and
+// stops. If the re-formed cluster has kept its members, this one may follow it from its next start on, with its
+// identity and its data. That is safe for these reasons:
+//
+//   - The kept log has all entries that this member knows to be committed. To Raft, the new leader is then an ordinary
+//     leader of a later term. An old leader may have sent more entries after the survivors were compared, so the
+//     member compares the logs itself, at its start, when nothing can change its log.
+//   - The restart ends all connections, proposals and reads of the old generation, whose members are refused afterwards.
+//   - Until the member has applied the re-forming entry, it has the old configuration, and wins no election; see
+//     replica.Config.Generation.
+//   - Each of the two steps is one write of the state file. After a crash before a write, the member repeats the step.
+
+// regionTimeout is the timeout of the requests that delay the promotion of a region if the other region drops packets.
+const regionTimeout = time.Second
+
+// endOutdated records on disk that the cluster was re-formed, and stops the member. Without the record, the members that
+// were left behind could form a majority of the old cluster.
+func (m *Member) endOutdated(s wire.Successor, reason string) {
+	if m.failed || m.state.Outdated != "" || s.Generation <= m.view.Status.Generation {
+		return
+	}
+	next := m.state
+	next.Newer, next.Successor = s.Generation, s
+	next.Rejoins, next.Stays = m.compareWithKept(s.Kept, m.logEnd())
+	next.Stays = next.Stays && !m.rep.Unlisted() // the kept log may lack the entry that has added this member
+	next.Outdated = reason + "; " + string(diagnose.Fix(wire.RefusedOldGeneration, m.cfg.Self.Name))
+	peers := m.peers()
+	if !next.Features.Has(wire.FeatureVoterZones) || len(peers) == 0 {
+		m.saveAndEnd(next)
+		return
+	}
+	// This may be the only member of its region that reaches the other region. It tells its peers before it stops.
+	m.rep.Halt()
+	if !m.save(next) {
+		return
+	}
+	req := wire.Request{Probe: &wire.Probe{Successor: &s}}
+	for _, id := range slices.Sorted(maps.Keys(peers)) {
+		m.runtime.Call(peers[id], id, req, regionTimeout, func(wire.Response, wire.Hello, error) {
+			if delete(peers, id); len(peers) == 0 {
+				m.fail(next.ended(m.cfg.Self.Name))
+			}
+		})
+	}
+}
+
+// compareWithKept returns the values of State.Rejoins and State.Stays for this member's log, which ends in end. A member
+// whose committed entries are known to differ from those of others keeps them, wherever its log ends.
+func (m *Member) compareWithKept(kept cluster.KeptLog, end cluster.LogEnd) (rejoins, stays bool) {
+	covered := kept.Covers(end) && len(m.state.Diverged) == 0
+	// A covered log that ends in the same term is a prefix of the kept log. Any other may have entries that the kept log
+	// lacks, but only the leader of a term after kept.Term can have committed those (Raft thesis, section 3.6).
+	agrees := end.Term == kept.Term || m.disk.Log.HardState().GetTerm() <= kept.Term
+	// A witness has no data to lose.
+	return covered || m.cfg.Self.IsWitness() && kept.Index > 0, covered && agrees && kept.Members
+}
+
+// followSuccessor runs at a start, and makes a member with State.Stays a member of the re-formed cluster. It compares
+// the logs again, because entries or a snapshot may have been on their way to the disk when the member stopped.
+func (m *Member) followSuccessor() error {
+	if !m.state.Stays {
+		return nil
+	}
+	next, end := m.state, m.logEnd()
+	end.Generation = next.Successor.Kept.Generation // endOutdated has checked that
+	if next.Rejoins, next.Stays = m.compareWithKept(next.Successor.Kept, end); next.Stays {
+		next.Outdated, next.Rejoins, next.Stays = "", false, false
+	}
+	if err := m.store(next); err != nil {
+		return err
+	}
+	return next.ended(m.cfg.Self.Name)
+}
+
+// logGeneration returns the generation of this member's log, whose last entry has the given term. A member that follows
+// a re-formed cluster has a log of the earlier generation until it gets a new entry.
+func (m *Member) logGeneration(lastTerm uint64) uint64 {
+	if s := m.state.Successor; m.state.Outdated == "" && lastTerm <= s.Kept.Term && s.Kept.Members {
+		return s.Kept.Generation
+	}
+	generation, _, _ := m.generation(new(m.Membership()))
+	return generation
+}

@@ -1,0 +1,112 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/salvage"
+)
+
+var (
+	// ErrZones is returned if the operator has to name the zones that vote, or has named wrong ones.
+	ErrZones = errors.New("can't choose the zones that vote after the recovery")
+	// ErrNotOutdated is returned by [Rejoin] for a node that knows of no re-formed cluster.
+	ErrNotOutdated = errors.New("this node doesn't know of a re-formed cluster that has left it behind; " +
+		"start it while it can reach that cluster, and try again if it stops")
+)
+
+// zonesOf returns the sorted zones of the members for which counts is true.
+func (r *Report) zonesOf(counts func(cluster.Member) bool) (zones []string) {
+	for _, m := range r.Members {
+		if m.Zone != "" && counts(m) {
+			zones = append(zones, m.Zone)
+		}
+	}
+	slices.Sort(zones)
+	return slices.Compact(zones)
+}
+
+// VoterZonesAfter returns the setting voter-zones for a cluster that is re-formed from this member. wanted is the
+// operator's choice, or empty. The zones in the setting count as one region, and all others as the second one.
+func (r *Report) VoterZonesAfter(survivors []cluster.Member, wanted []string) ([]string, error) {
+	mayVote := func(m cluster.Member) bool { return m.NodeRole != cluster.ReadReplica || m.ID == r.ID }
+	survives := func(m cluster.Member) bool {
+		return m.ID == r.ID || slices.ContainsFunc(survivors, func(s cluster.Member) bool { return s.Name == m.Name })
+	}
+	alive := r.zonesOf(func(m cluster.Member) bool { return mayVote(m) && !m.IsWitness() && survives(m) })
+	isStandby := func(m cluster.Member) bool { return mayVote(m) && !r.Policy.VotesIn(m.Zone) }
+	switch {
+	case len(r.Policy.VoterZones) == 0:
+		return nil, nil
+	case len(wanted) > 0:
+		known := r.zonesOf(func(m cluster.Member) bool { return slices.Contains(wanted, m.Zone) })
+		if len(known) == len(wanted) && slices.ContainsFunc(alive, cluster.Policy{VoterZones: wanted}.VotesIn) {
+			return wanted, nil
+		}
+	case len(alive) == 0 && len(survivors) == 0:
+		return nil, nil // the only member has no zone
+	case len(alive) == 0:
+	case !slices.ContainsFunc(alive, func(zone string) bool { return !r.Policy.VotesIn(zone) }):
+		return r.Policy.VoterZones, nil
+	// A standby zone without a survivor may be in the surviving region, or in a third one.
+	case len(survivors) == 0, slices.Equal(alive, r.zonesOf(func(m cluster.Member) bool { return isStandby(m) && !m.IsWitness() })):
+		return r.zonesOf(isStandby), nil
+	}
+	return nil, fmt.Errorf("%w: voter-zones is %q, the members are in %q, and the survivors in %q", ErrZones,
+		r.Policy.Get("voter-zones"), strings.Join(r.zonesOf(mayVote), ","), strings.Join(alive, ","))
+}
+
+// recoveryPolicy returns the settings that the re-forming entry changes, or nil if the cluster has no voter zones.
+func (r *Report) recoveryPolicy(opt Options) (map[string]string, error) {
+	zones, err := r.VoterZonesAfter(opt.Survivors, opt.VoterZones)
+	if err != nil || len(r.Policy.VoterZones) == 0 {
+		return nil, err
+	}
+	edits := map[string]string{"voter-zones": strings.Join(zones, ",")}
+	if len(opt.Survivors) > 0 {
+		edits["paused"] = "" // a pause would leave the cluster with one voter
+	}
+	_, err = r.Policy.Edited(edits)
+	return edits, err
+}
+
+// Rejoin implements muster.Rejoin. It leaves the state and the keyring in place, so the node still knows its cluster and
+// can connect to it. Package repair does the rest at the next start.
+func Rejoin(path string, opt Options) (kept string, err error) {
+	dir, err := datadir.OpenDamaged(path, opt.FS)
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, dir.Close()) }()
+	r, err := salvage.Read(dir)
+	if err != nil {
+		return "", err
+	}
+	r.Close()
+	state := r.State
+	kept = filepath.Join(dir.Path(), fmt.Sprint("before-generation-", state.Newer))
+	switch {
+	case state.Outdated == "":
+		return "", ErrNotOutdated
+	case state.Emptied:
+		return kept, nil
+	case state.Rejoins:
+		return "", nil
+	case !dir.Identity().Incarnation.IsZero(): // nothing was moved yet
+		state.Hint = &r.Membership // the seeds may list no member of the re-formed cluster
+		if err := dir.SaveState(state); err != nil {
+			return "", err
+		}
+	}
+	if err := dir.MoveData(kept); err != nil {
+		return "", err
+	}
+	// Until this write the node refuses to start, so no repair can delete data that was not moved yet.
+	state.Rejoins, state.Emptied = true, true
+	return kept, dir.SaveState(state)
+}

@@ -1,0 +1,164 @@
+package advice
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/server/internal/archive"
+)
+
+const eastHosts, westHosts = "n1 n2 n3", "n4 n5 n6"
+
+// eastAndWest starts three voters in the zone east, and three standbys in the zone west.
+func eastAndWest(w *world) {
+	w.found(eastHosts, "--zone=east")
+	w.run("n1", "policy set voter-zones=east")
+	w.join(westHosts, "--zone=west")
+}
+
+func (w *world) cutRegions() {
+	for name := range strings.FieldsSeq(eastHosts) {
+		w.cut(name, westHosts)
+	}
+}
+
+// awaitVoters waits until exactly these hosts vote, and no name is listed twice.
+func (w *world) awaitVoters(hosts string) {
+	w.t.Helper()
+	want := strings.Fields(hosts)
+	w.until(hosts+" vote", func() bool {
+		st := w.status(want[0])
+		return st.Leader != 0 && !st.Joint && !slices.ContainsFunc(st.Members, func(m cluster.MemberStatus) bool {
+			return m.Replaces != 0 || (m.Role == cluster.Voter) != slices.Contains(want, m.Name)
+		})
+	})
+}
+
+func (w *world) idsOf(hosts string) (ids []cluster.NodeID) {
+	for name := range strings.FieldsSeq(hosts) {
+		ids = append(ids, w.status(name).Self.ID)
+	}
+	return ids
+}
+
+// Members that have no more than the best survivor keep their IDs, also those that were down.
+func TestPromotionWipesNoMember(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		eastAndWest(w)
+		ids := w.idsOf(eastHosts + " " + westHosts)
+		w.run("n1", "policy set min-copies=2 floor=3 leader-zones=east paused=test")
+		writeWithout(w, "n6")
+		w.stop(eastHosts)
+		w.run("n4", "recover quorum --yes")
+		w.checkServing()
+		w.checkRefused("n5", "recover quorum --yes", "has a quorum")
+		w.start("n6")
+		w.awaitVoters(westHosts)
+
+		// The old voters learn of the new generation, but get none of its entries. They must not elect a leader.
+		for name := range strings.FieldsSeq(westHosts) {
+			w.block(name, eastHosts)
+		}
+		w.start(eastHosts)
+		w.await(func() { time.Sleep(10 * time.Second) })
+		if st := w.status("n1"); st.Generation != 1 || st.Leader != 0 {
+			w.t.Fatalf("n1 has the leader %s in generation %d", st.Leader, st.Generation)
+		}
+		w.repairNetwork()
+		w.checkServing()
+		if r := w.watchFrom("n6", 4); r.GetCompactRevision() != 3+archive.BumpUnit {
+			w.t.Errorf("the watch got %v", r)
+		}
+
+		w.stop(westHosts + " " + eastHosts)
+		w.followRecovery(w.run("n1", "recover quorum --yes --data-dir "+w.path("n1")))
+		w.start("n2 n3")
+		w.awaitVoters(eastHosts)
+		if now := w.idsOf(eastHosts); !slices.Equal(now, ids[:3]) {
+			w.t.Errorf("the IDs were %v, and are %v", ids, now)
+		}
+		for _, m := range w.status("n1").Members {
+			if !slices.Contains(ids, m.ID) {
+				w.t.Errorf("%s has a new ID", m.Name)
+			}
+		}
+	})
+}
+
+func TestOldRegionStopsAndKeepsItsWrites(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		w.set(eastHosts+" "+westHosts, w.tokenFlag())
+		w.set("n3 n6", "--role=witness")
+		eastAndWest(w)
+		w.run("n1", "policy set join=approved")
+		time.Sleep(time.Second)
+		w.cutRegions()
+		w.run("n1", "put lost 1")
+		w.run("n1", "del "+dataKey)
+		w.stop(eastHosts)
+		w.checkRefused("n4", "recover rejoin --data-dir "+w.path("n1"), "doesn't know of a re-formed cluster")
+		w.run("n4", "recover quorum --yes")
+		w.awaitVoters(westHosts)
+		w.start(eastHosts)
+		w.retry("n1", "put lost 2")
+		w.run("n1", "compact 5")
+		time.Sleep(time.Second)
+
+		w.firewall.mu.Lock()
+		delete(w.firewall.closed, [2]string{"n5", "n3:2380"}) // one link returns, in one direction
+		w.firewall.mu.Unlock()
+		for _, name := range []string{"n1", "n2"} {
+			h := w.host(name)
+			w.until(name+" has stopped", func() bool { return errors.Is(h.server.Err(), muster.ErrOldGeneration) })
+			if _, err := h.startAgain(); !strings.Contains(fmt.Sprint(err), "muster recover rejoin") {
+				w.t.Fatalf("%s starts with the error %v", name, err)
+			}
+		}
+		// The command was interrupted on n2.
+		w.check(os.Mkdir(w.path("n2/before-generation-1"), 0o700))
+		w.move("n2/identity", "n2/before-generation-1/identity")
+		for _, name := range []string{"n1", "n1", "n2"} {
+			w.run("n4", "recover rejoin --data-dir "+w.path(name))
+		}
+		w.start(eastHosts)
+		time.Sleep(5 * time.Second) // time to found a cluster by mistake
+		w.repairNetwork()
+		w.checkServing()
+		w.awaitVoters(westHosts)
+		const want = "Writes after revision 2:\n3 PUT \"lost\" \"1\"\n4 DELETE \"data\"\n5 PUT \"lost\" \"2\"\n"
+		if out := w.run("n4", "recover writes --data-dir "+w.path("n2/before-generation-1")); out != want {
+			w.t.Errorf("got:\n%swant:\n%s", out, want)
+		}
+		w.run("n4", "policy set voter-zones=east")
+		w.awaitVoters(eastHosts)
+	})
+}
+
+func TestOperatorChoosesBetweenSurvivingRegions(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		eastAndWest(w)
+		w.cutRegions()
+		w.check(w.put("n1", lastKey, 1))
+		w.stop("n2 n3")
+		time.Sleep(5 * time.Second)
+		w.repairNetwork()
+		w.checkRefused("n4", "recover quorum --yes", `the survivors in "east,west"`)
+		w.run("n4", "recover quorum --yes --voter-zones west")
+		w.awaitVoters(westHosts)
+		w.checkHas("n5", lastKey)
+		w.stop("n1 " + westHosts)
+		if out := w.run("n1", "recover force-new --yes --data-dir "+w.path("n1")); !strings.Contains(out, "voter-zones=east") {
+			w.t.Errorf("force-new has left the votes in the west:\n%s", out)
+		}
+	})
+}

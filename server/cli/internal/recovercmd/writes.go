@@ -1,0 +1,52 @@
+package recovercmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/server/cli/internal/exit"
+	"github.com/musterhq/muster/server/cli/internal/output"
+	"github.com/musterhq/muster/server/cli/internal/process"
+	"github.com/musterhq/muster/server/internal/salvage"
+)
+
+func writesCommand(p *process.Process) *cobra.Command {
+	var after int64
+	cmd := offlineCommand(p, &cobra.Command{
+		Use:   "writes --data-dir DIR [--after REVISION]",
+		Short: "List the puts and deletes of a stopped member that the re-formed cluster lacks",
+		Long: `List the puts and deletes of a stopped member that a recovery has left behind, each with
+its revision. The cluster may have the first few, if they were in flight at the failure,
+and the last few may not have been acknowledged. The command changes nothing.`,
+	}, func(ctx context.Context, dir string, out *output.Printer) error {
+		if after == 0 {
+			r, err := muster.Inspect(dir)
+			if err != nil {
+				return exit.WithHint(err, "After `muster recover rejoin`, the old data is in DIR/before-generation-N.")
+			}
+			after = r.SharedRevision
+		}
+		if after <= 0 {
+			return exit.Usagef("%s doesn't record up to which revision a re-formed cluster has its writes; add --after", dir)
+		}
+		output.Printf(p.Err, "Writes after revision %d:\n", after)
+		missing, err := salvage.Writes(ctx, dir, after, func(e *mvccpb.Event) error {
+			return out.Print(map[string]any{"type": e.Type.String(), "kv": e.Kv}, func(w io.Writer) {
+				fmt.Fprintf(w, "%d %s %q", e.Kv.ModRevision, e.Type, e.Kv.Key)
+				if e.Type == mvccpb.Event_PUT {
+					fmt.Fprintf(w, " %q", e.Kv.Value)
+				}
+				fmt.Fprintln(w)
+			})
+		})
+		return cmp.Or(err, exit.IfMissing(missing))
+	})
+	cmd.Flags().Int64Var(&after, "after", 0, "list the writes after this revision (default: where the cluster was re-formed)")
+	return cmd
+}
