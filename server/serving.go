@@ -116,7 +116,7 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 		add(obstacle{check: checkLinearizable, err: err, local: true})
 	case s.store.Migration().Incomplete():
 		add(obstacle{check: checkLinearizable, err: errors.New("the migration has not copied all data of etcd yet")})
-	case st.Leader == 0:
+	case st.Leader == 0 && !st.Transferring: // during a transfer, requests only wait for a moment
 		add(obstacle{check: checkLinearizable, err: because("RAFT NO LEADER")}) // as in etcd
 	case st.Committed > 0 && st.Committed == s.redirect.stuckAt.Load(): // reads work, because they need no disk
 		err := errors.New("new entries of the log are not being committed, because no quorum of voters has written them")

@@ -11,11 +11,13 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// election records the votes that this member has seen since it last knew a leader. It is used only for diagnostics.
+// election records the votes that this member has seen since it last knew a leader. Raft doesn't depend on it.
 type election struct {
 	since   uint64   // tick at which the last leader was lost
 	decided uint64   // last term that had a leader
 	ballots []ballot // at most one for each candidate, voter and kind
+
+	transferTerm uint64 // term of the last election that a leader has asked for
 }
 
 type ballot struct {
@@ -37,6 +39,7 @@ var campaignTransfer = []byte("CampaignTransfer")
 // the vote.
 func (r *Replica) noteVoteMessage(m *raftpb.Message) {
 	from, self, typ := cluster.NodeID(m.GetFrom()), r.cfg.Self.ID, m.GetType()
+	r.noteTransfer(m)
 	switch typ {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		b := cluster.Ballot{Candidate: from, Voter: self, Term: m.GetTerm(), Poll: typ == raftpb.MsgPreVote}
@@ -72,6 +75,19 @@ func (r *Replica) noteVoteSent(m *raftpb.Message) {
 			b.Granted, b.Why = true, ""
 		}
 	}
+}
+
+// noteTransfer records the term of m, if m is a vote request after a transfer of leadership.
+func (r *Replica) noteTransfer(m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgVote && bytes.Equal(m.GetContext(), campaignTransfer) {
+		r.election.transferTerm = m.GetTerm()
+	}
+}
+
+// electsSuccessor returns the value of [cluster.Status.Transferring].
+func (r *Replica) electsSuccessor() bool {
+	e := &r.election
+	return e.transferTerm == r.basic.GetTerm() && e.decided < e.transferTerm && r.tick-e.since < uint64(r.cfg.ElectionTicks)
 }
 
 // hasLeader reports whether this member leads, or has heard from its leader within an

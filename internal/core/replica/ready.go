@@ -76,6 +76,7 @@ func (r *Replica) ready(rd raft.Ready) {
 		case m.GetType() == raftpb.MsgPreVote && r.delaysCampaign():
 			// Not sent. Raft tries again after an election timeout if there is no leader.
 		case m.GetType() == raftpb.MsgVote:
+			r.noteTransfer(m)
 			votes.raft(m)
 		case m.GetType() == raftpb.MsgSnap:
 			r.sendSnapshot(m)

@@ -29,6 +29,7 @@ func (r *Replica) Status() cluster.Status {
 		First: r.storage.log.FirstIndex(), Last: r.last,
 		Joint: r.joint(), Policy: r.membership.Policy, Announced: slices.Clone(r.membership.Announced),
 		Degraded: r.degraded.status, Size: membership.Size(&r.membership, r.policy()), AvoidWrites: r.AvoidsWrites(),
+		Transferring: r.electsSuccessor(),
 	}
 	progress, due := r.progress(), r.dueToVote()
 	for _, m := range r.membership.Members {
