@@ -56,6 +56,8 @@ func (v *view) leadershipBlocker(m MemberState) string {
 		return "has responded for " + v.span(m.ActiveTicks) + " only"
 	case m.Snapshotting || !m.CaughtUp && m.Match+maxLeaderLag < v.LastIndex:
 		return "is catching up"
+	case m.ApplyBehind:
+		return "is still applying its log"
 	}
 	return ""
 }

@@ -41,6 +41,9 @@ type MemberState struct {
 	// ApplyStalled is set if the member's state machine hangs or did recently. The
 	// member then doesn't become the leader.
 	ApplyStalled bool
+	// ApplyBehind is set if the member's state machine is an election timeout or more
+	// behind its log. The planner then doesn't make the member the leader.
+	ApplyBehind bool
 	// Wrong is set if the member's data differs from that of a majority. Such a member
 	// gives up leadership at once.
 	Wrong bool

@@ -35,6 +35,7 @@ type peer struct {
 	// probes the peer, as a new leader does until the first acknowledgement.
 	acked, stored uint64
 	match         uint64 // highest acknowledged index
+	apply         applyProgress
 
 	stall    stall  // last report of the peer about its disk and its state machine
 	reported uint64 // tick of that report; 0 if there was none
@@ -84,6 +85,7 @@ func (r *Replica) peerHeard(m *raftpb.Message) {
 		r.peers.known[from] = p
 	}
 	p.last = r.tick
+	r.noteApplied(p, m)
 }
 
 // active reports whether the peer responds. p may be nil.

@@ -38,6 +38,7 @@ func (r *Replica) plan() {
 		c := r.ownChange(membership.Change{}, "the leader's configuration")
 		c.Policy = map[string]string{"voter-zones": r.cfg.Policy.Get("voter-zones")}
 		r.changes.queue = append(r.changes.queue, change{c: c})
+	case r.lacksConfiguration(plan.Lead): // if that lasts, the planner sees ApplyBehind
 	case plan.Lead != 0:
 		if r.tick-r.peers.handOverAt > uint64(4*r.cfg.ElectionTicks) { // don't repeat it at once if it failed
 			r.transferTo(plan.Lead)
@@ -122,6 +123,7 @@ func (r *Replica) memberState(m cluster.Member, pr tracker.Progress) membership.
 	case p.active(r.tick, r.cfg.ElectionTicks):
 		ms.Active, ms.CaughtUp, ms.ActiveTicks = true, p.caughtUp, int(r.tick-p.since)
 		ms.Stopping = r.tick < r.stopping[m.ID]
+		ms.ApplyBehind = p.apply.behind
 	default:
 		ms.SilentTicks, ms.Unseen = r.peers.silence(m.ID, r.tick)
 	}

@@ -82,6 +82,7 @@ func (r *Replica) ready(rd raft.Ready) {
 			r.sendSnapshot(m)
 		default:
 			r.markUnlisted(m)
+			r.markApplied(m)
 			r.noteVoteSent(m)
 			r.markVote(m)
 			r.markDegraded(m)

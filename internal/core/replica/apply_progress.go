@@ -1,0 +1,42 @@
+package replica
+
+import (
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// applyProgress is what a leader knows about a follower's state machine. The planner must not transfer leadership to a
+// member that has stored the log but is far from having applied it: writes would pause until the member has caught up.
+type applyProgress struct {
+	index  uint64 // the applied index; 0 for a witness, and for releases before 0.5.0, which don't report it
+	goal   uint64 // index that ends the current round, as in [peer.endRound]
+	began  uint64 // tick at which the round began
+	behind bool   // this round or the last one has taken at least the [StallLimit]
+}
+
+// markApplied sends the applied index as the Index of a heartbeat response, where raft doesn't use that field.
+func (r *Replica) markApplied(m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgHeartbeatResp && !r.cfg.Self.IsWitness() {
+		m.Index = new(r.applied)
+	}
+}
+
+// noteApplied records the applied index in a response of the peer p, if it has one.
+func (r *Replica) noteApplied(p *peer, m *raftpb.Message) {
+	if m.GetType() != raftpb.MsgHeartbeatResp || m.GetIndex() == 0 {
+		return
+	}
+	a := &p.apply
+	slow := a.index < a.goal && r.tick-a.began >= r.workers.log.limit
+	if a.index, a.behind = m.GetIndex(), a.behind || slow; a.index >= a.goal {
+		a.goal, a.began, a.behind = min(p.match, r.basic.GetCommit()), r.tick, slow
+	}
+}
+
+// lacksConfiguration reports whether a peer has yet to apply the last configuration change. Raft doesn't let it campaign
+// before that, so a transfer would only block writes.
+func (r *Replica) lacksConfiguration(id cluster.NodeID) bool {
+	p := r.peers.known[id]
+	return p != nil && p.apply.index != 0 && p.apply.index < r.storage.conf
+}
