@@ -53,6 +53,10 @@ const (
 //
 // The zero value is ready to use. A Window is not safe for concurrent use.
 type Window struct {
+	// Distance is a known lower bound of the base time. Without it, a window that is in use must shrink to one command
+	// to find out that the quorum has moved far away.
+	Distance time.Duration
+
 	used   time.Duration // by commands that were admitted in turn
 	spare  [Levels]time.Duration
 	total  time.Duration // used and spare
@@ -110,7 +114,7 @@ func (w *Window) Time(t Target) time.Duration { return t.Delay + time.Duration(t
 func (w *Window) SyncTime() time.Duration { return min(w.syncs[0], w.syncs[1]) }
 
 // BaseTime returns the base time; see [Target].
-func (w *Window) BaseTime() time.Duration { return max(w.base, w.SyncTime()) }
+func (w *Window) BaseTime() time.Duration { return max(w.base, w.SyncTime(), w.Distance) }
 
 // HasRoom reports whether another command may be proposed. The command may be larger than the room.
 func (w *Window) HasRoom(t Target) bool {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,6 +71,8 @@ type backlog struct {
 	appliedAt time.Time // a command of this member was applied
 	refusedAt time.Time
 	modestAt  time.Time // see noteModest
+
+	roundTrips map[cluster.NodeID]time.Duration // the shortest to each peer
 }
 
 const noTimeout = math.MaxInt64
@@ -296,6 +299,7 @@ func (b *backlog) tick(interval time.Duration) {
 	now := time.Now()
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.window.Distance = b.distance()
 	own := b.committed[b.live.Self]
 	for id, cost := range b.committed {
 		if modestRatio*cost < own {
@@ -310,6 +314,26 @@ func (b *backlog) tick(interval time.Duration) {
 		b.admitFirst(now)
 	}
 	b.admitWaiting(now)
+}
+
+func (b *backlog) noteRoundTrip(to cluster.NodeID, took time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.roundTrips == nil {
+		b.roundTrips = map[cluster.NodeID]time.Duration{}
+	}
+	b.roundTrips[to] = min(cmp.Or(b.roundTrips[to], took), took)
+}
+
+// distance returns the round-trip time to the voters in the other region, or 0 if there are none.
+func (b *backlog) distance() (d time.Duration) {
+	st := &b.live.View().Status
+	for _, m := range st.Members {
+		if m.Role == cluster.Voter && st.Policy.VotesIn(m.Zone) != st.Policy.VotesIn(st.Self.Zone) {
+			d = max(d, b.roundTrips[m.ID])
+		}
+	}
+	return d
 }
 
 // countCommitted counts the commands in newly committed entries as waiting to be applied. It is called on the event

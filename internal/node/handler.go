@@ -99,8 +99,9 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 	return wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}}
 }
 
-// roundTrip calls Config.OnRoundTrip.
+// roundTrip records the round-trip time to a peer, and calls Config.OnRoundTrip.
 func (n *Node) roundTrip(to cluster.NodeID, took time.Duration) {
+	n.backlog.noteRoundTrip(to, took)
 	if n.cfg.OnRoundTrip != nil {
 		n.live.RunOwned(func() { n.cfg.OnRoundTrip(to, took) })
 	}
