@@ -1,7 +1,7 @@
 //go:build deploy && linux
 
-// Package controlplane tests the real kube-apiserver, kube-controller-manager and kube-scheduler on three members.
-// The programs must be on the PATH.
+// Package controlplane tests the real kube-apiserver, kube-controller-manager and kube-scheduler on muster.
+// The programs must be on the PATH. The tests of two regions need root, ip, nsenter and /dev/net/tun.
 package controlplane
 
 import (
@@ -42,19 +42,31 @@ func startCluster(t *testing.T, third ...string) *cluster {
 		} else {
 			c.store = append(c.store, "http://"+m.Client)
 		}
-		check(t, m.Start(c.program, args...))
-		t.Cleanup(func() {
-			defer m.Kill()
-			check(t, m.Alive())
-		})
+		c.start(m, c.program, args...)
 	}
+	_, port, _ := strings.Cut(addrs[6], ":")
+	c.startControlPlane(port, false)
+	return c
+}
+
+// start starts the process of a member, and kills it when the test ends.
+func (c *cluster) start(m *testproc.Member, program string, args ...string) {
+	check(c.t, m.Start(program, args...))
+	c.t.Cleanup(func() {
+		defer m.Kill()
+		check(c.t, m.Alive())
+	})
+}
+
+// startControlPlane waits for the members in c.store, and starts a control plane that uses them.
+func (c *cluster) startControlPlane(port string, onlyAPIServer bool) {
+	t, dir := c.t, c.t.TempDir()
 	for _, url := range c.store {
 		eventually.NoError(t, url+" is healthy", func() error { return errorOf(c.get(url + "/health")) })
 	}
 
 	ctx, cancel := context.WithTimeout(t.Context(), eventually.Timeout)
 	defer cancel()
-	_, port, _ := strings.Cut(addrs[6], ":")
 	var err error
 	c.ControlPlane, err = testkube.Start(ctx, testkube.Config{
 		Dir:        dir,
@@ -64,10 +76,10 @@ func startCluster(t *testing.T, third ...string) *cluster {
 		// The reconciler refuses a loopback address. A reserved port can only be bound with SO_REUSEADDR.
 		APIServer:         []string{"--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--permit-address-sharing"},
 		ControllerManager: []string{"--controllers=nodelifecycle,serviceaccount"},
+		OnlyAPIServer:     onlyAPIServer,
 	})
 	check(t, err)
 	t.Cleanup(func() { check(t, c.Stop()) })
-	return c
 }
 
 // await calls f until it succeeds. It fails the test at once if a program of the control plane has ended.
