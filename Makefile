@@ -321,7 +321,7 @@ kubeadm-test: bin/etcd-v3.5.21 ## follow docs/kubernetes.md with kubeadm, the ku
 	$(DEPLOY_TEST) $(call depth,,-timeout 1h) ./test/deploy/kubeadm
 
 .PHONY: controlplane-test
-controlplane-test: ## test a Kubernetes control plane while events flood its store
+controlplane-test: ## test a Kubernetes control plane while events flood its store, and while the store moves (needs root)
 	$(DEPLOY_TEST) ./test/deploy/controlplane
 
 .PHONY: monitoring-test

@@ -173,7 +173,7 @@ func (r *regions) measureLag() {
 		if err != nil {
 			r.t.Error(err)
 		}
-		r.t.Logf("the leader reports %v", regexp.MustCompile(`(?m)^muster_\w*lag_seconds.*`).FindAllString(metrics, -1))
+		r.t.Logf("the leader reports %v", regexp.MustCompile(`(?m)^muster_zone_lag_seconds.*`).FindAllString(metrics, -1))
 	})
 	for len(seen) < count {
 		resp, err := watch.Recv()
