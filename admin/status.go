@@ -2,8 +2,10 @@ package admin
 
 import (
 	"context"
+	"math"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 )
@@ -95,15 +97,15 @@ func leads(st *cluster.Status) bool { return st.Leader != 0 && st.Leader == st.S
 
 // ClusterStatus asks all other members for their status, which takes up to Config.PeerTimeout.
 func (h *Handler) ClusterStatus(ctx context.Context) ClusterStatus {
-	st := h.node.Status()
+	began, st := time.Now(), h.node.Status()
 	views, errs := askAll(ctx, h, st, "/v1/status",
 		func() memberStatus { return memberStatus{*st, h.protection()} }, func(v memberStatus) cluster.NodeID { return v.Self.ID })
-	return merge(st, views, errs)
+	return merge(st, views, errs, time.Since(began))
 }
 
 // merge combines this member's status st with the status of each member. views and
-// errs are in the order of st.Members; a view is valid if its error is nil.
-func merge(st *cluster.Status, views []memberStatus, errs []error) ClusterStatus {
+// errs are in the order of st.Members; a view is valid if its error is nil. waited is how long the requests took.
+func merge(st *cluster.Status, views []memberStatus, errs []error, waited time.Duration) ClusterStatus {
 	out := ClusterStatus{
 		Cluster: st.Cluster, ClusterID: st.ClusterID, Leader: st.Leader, Term: st.Term,
 		Joint: st.Joint, From: st.Self.ID, Stage: st.Stage, Members: []MemberLine{}, Generation: st.Generation,
@@ -141,6 +143,9 @@ func merge(st *cluster.Status, views []memberStatus, errs []error) ClusterStatus
 			}
 		} else {
 			line.Err = errs[i].Error()
+			if l := line.Lag; l != nil { // the leader's figure is from before the wait for this member
+				line.Lag = &cluster.Lag{Seconds: math.Round((l.Seconds+waited.Seconds())*1000) / 1000, Unknown: l.Unknown}
+			}
 		}
 		if line.Lag == nil && len(leader.Policy.VoterZones) > 0 && !m.IsWitness() {
 			line.Lag = &cluster.Lag{Unknown: true}

@@ -187,7 +187,7 @@ func TestLagOfAStandbyThatIsCutOff(t *testing.T) {
 		c := startLagCluster(t, func(cfg *muster.Config) { cfg.SnapshotLogBytes = 4 << 10 })
 		c.Partition([]string{"w1", "w2"})
 		cut := time.Now()
-		time.Sleep(10 * time.Second)
+		time.Sleep(10*time.Second - c.wantWest("n1", false, 2, 2.5)) // the lag includes the wait for a response
 		for _, name := range c.Running() {
 			if took := c.wantWest(name, false, 9.8, 11); took > 0 {
 				t.Errorf("the status at %s took %v", name, took)
