@@ -35,6 +35,7 @@ type quorumCall struct {
 	Generation   uint64                `json:"generation"`
 	BumpRevision int64                 `json:"bump_revision"`
 	Backups      survivor.BackupReport `json:"backups"`
+	CompleteAsOf time.Time             `json:"complete_as_of,omitzero"` // of the best survivor
 	VoterZones   []string              `json:"voter_zones,omitempty"`
 
 	session *session.Session
@@ -97,6 +98,7 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 	if err := c.chooseZones(ctx); err != nil {
 		return err
 	}
+	c.CompleteAsOf = best.CompleteAsOf
 	if !bumpGiven && c.MayLoseWrites() {
 		c.BumpRevision = archive.BumpUnit
 	}
@@ -236,6 +238,7 @@ func (c *quorumCall) loss() string {
 	text := "No acknowledged write is lost.\n"
 	if c.MayLoseWrites() {
 		text = fmt.Sprintf("Writes after index %d of its log, if there were any, are lost.\n", c.Best().LastIndex)
+		text += lossInTime(&c.Best().Inspection)
 	} else if c.BumpRevision == 0 {
 		return text
 	}
