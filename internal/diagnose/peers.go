@@ -60,6 +60,8 @@ func linkProblem(s *State, p Peer) Reason {
 		return OneWayLink(node, millis(p.For), p.Err, p.Addr, name)
 	case p.Refusal == nil:
 		return PeerUnreachable(node, millis(p.For), p.Err)
+	case p.Refusal.Code == wire.RefusedOldGeneration && !p.OwnRefusal:
+		return Reason{} // this node is about to stop, and the advice is not for the peer
 	case p.Refusal.Code == wire.RefusedTLSToken && member.WitnessToken != "": // never advise a cluster token for it
 		return PeerRefuses(node, p.Refusal.Reason, newWitness)
 	case p.Refusal.Code.TLS():
@@ -121,6 +123,7 @@ func whyRefused(s *State) (out []event.Reason) {
 		memberAddr := slices.ContainsFunc(s.Membership.Members, func(m cluster.Member) bool { return m.PeerAddr == r.Addr })
 		dialRefused := slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.Peer == r.ID && p.Refusal != nil })
 		switch {
+		case r.Code == wire.RefusedNewGeneration: // this node is about to stop
 		case r.Code.TLS() && memberAddr: // whyPeers explains it
 		case r.Code == wire.RefusedTLSToken && s.Status.Self.WitnessToken != "":
 			// This is normal: a joining node dials its seeds before it has learned this witness's token.

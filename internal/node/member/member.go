@@ -121,8 +121,8 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 		return nil, err
 	}
 	// A node that has ended must not rely on its peers to refuse it again. It could form a quorum with others like
-	// it.
-	if err := m.state.ended(m.cfg.Self.Name); err != nil && !m.state.Stays { // see followSuccessor
+	// it. For a member that may stay in a re-formed cluster, followSuccessor decides.
+	if err := m.state.ended(m.cfg.Self.Name); err != nil && (!m.state.Stays || m.state.Stage != wire.InCluster) {
 		return nil, err
 	}
 	if err := m.loadBackup(); err != nil {

@@ -28,7 +28,7 @@ const regionTimeout = time.Second
 // endOutdated records on disk that the cluster was re-formed, and stops the member. Without the record, the members that
 // were left behind could form a majority of the old cluster.
 func (m *Member) endOutdated(s wire.Successor, reason string) {
-	if m.failed || m.state.Outdated != "" || s.Generation <= m.view.Status.Generation {
+	if m.failed || m.state.Outdated != "" {
 		return
 	}
 	next := m.state

@@ -238,6 +238,9 @@ func (c *quorumCall) loss() string {
 	text := "No acknowledged write is lost.\n"
 	if c.MayLoseWrites() {
 		text = fmt.Sprintf("Writes after index %d of its log, if there were any, are lost.\n", c.Best().LastIndex)
+		if revision := c.Best().Revision; revision > 0 {
+			text += fmt.Sprintf("All writes up to revision %d are kept.\n", revision)
+		}
 		text += lossInTime(&c.Best().Inspection)
 	} else if c.BumpRevision == 0 {
 		return text

@@ -23,7 +23,8 @@ const EarlierRelease = "If a member runs a release before 0.5.0, restart it with
 func Ask(ctx context.Context, c *client.Client, endpoints, dirs []string) (*Survey, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	q := &survey{client: c, timeout: c.RequestTimeout(), errs: map[string]error{}, peerResponds: map[string]func() bool{}}
+	q := &survey{client: c, timeout: c.RequestTimeout(), errs: map[string]error{}}
+	q.peerResponds = map[string]func() bool{}
 	for _, dir := range dirs {
 		r, err := Inspect(ctx, dir)
 		if err != nil {
@@ -73,17 +74,24 @@ type survey struct {
 	errs   map[string]error // of each endpoint that was asked; nil if it has responded
 
 	timeout      time.Duration          // of each request
+	responded    sync.Map               // has the IDs of the members that have responded
 	peerResponds map[string]func() bool // by peer address; waits for the result of the probe
 }
 
-// probePeers starts to probe the peer ports of the members that a survivor lists.
+// probePeers starts to probe the peer ports of the members that a survivor lists, so that a silent member costs one
+// timeout instead of two. It spares members that respond in time, because they may report the probe as a stranger.
 func (q *survey) probePeers(ctx context.Context, a *Asked) {
 	for _, m := range a.Members {
 		if q.peerResponds[m.PeerAddr] == nil {
 			q.peerResponds[m.PeerAddr] = sync.OnceValue(func() bool {
 				return peerPortResponds(ctx, m.PeerAddr, max(q.timeout, peerProbeTimeout/2))
 			})
-			go q.peerResponds[m.PeerAddr]()
+			probe := q.peerResponds[m.PeerAddr]
+			time.AfterFunc(q.timeout/4, func() {
+				if _, ok := q.responded.Load(m.ID); !ok && ctx.Err() == nil {
+					probe()
+				}
+			})
 		}
 	}
 }
@@ -99,7 +107,10 @@ func (q *survey) ask(ctx context.Context, endpoints []string) bool {
 	defer cancel()
 	var requests sync.WaitGroup
 	for i, e := range endpoints {
-		requests.Go(func() { nodes[i], errs[i] = AskOne(ctx, q.client, e) })
+		requests.Go(func() {
+			nodes[i], errs[i] = AskOne(ctx, q.client, e)
+			q.responded.Store(nodes[i].ID, true)
+		})
 	}
 	requests.Wait()
 	for i, e := range endpoints {
