@@ -45,6 +45,16 @@ func NewEtcd() *Etcd {
 	return &Etcd{Rev: 1, keys: map[string]KeyValue{}, leases: map[int64]int64{}}
 }
 
+// EtcdWith returns a store that has the given keys at a revision, and whose earlier history is compacted.
+func EtcdWith(rev int64, keys []KeyValue) *Etcd {
+	s := NewEtcd()
+	s.Rev, s.Compacted = rev, rev
+	for _, kv := range keys {
+		s.keys[kv.Key] = kv
+	}
+	return s
+}
+
 // Get returns the current version of a key.
 func (s *Etcd) Get(key string) (KeyValue, bool) {
 	kv, ok := s.keys[key]

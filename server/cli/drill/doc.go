@@ -12,6 +12,7 @@
 //	clients_test.go     clients that run all the time
 //	faults_test.go      faults
 //	steps_test.go       steps of an operator
+//	regions_test.go     faults and steps that need two regions
 //	heal_test.go        what the operator does about each reason of `muster why`
 //	checks_test.go      checks at the end of a run
 //	situations_test.go  rare situations that a long drill must reach
@@ -19,6 +20,10 @@
 // `go test` runs a few seeds, and `make virtual-drill` runs 200. To run one seed 20 times:
 //
 //	go test ./server/cli/drill -first SEED -runs 1 -count 20
+//
+// One run in ten has two regions with a delayed link, and adds moves, partitions and promotions. To run only these:
+//
+//	go test ./server/cli/drill -runs 20 -with regions
 //
 // A seed always gives the same script of faults, but not the same history, because Go chooses at random in
 // select statements and maps. So a run that fails keeps its script and the logs of all servers in a file.

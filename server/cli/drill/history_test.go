@@ -28,10 +28,11 @@ type clientHistory struct {
 	ignoring  atomic.Bool // abandon was called
 
 	mu      sync.Mutex
-	writes  map[string]*write // by label
-	states  []*history.Etcd   // by revision; states[0] is unused
-	newest  int64             // the highest revision in any response or event
-	pending []response        // responses whose revisions are not in states yet
+	writes  map[string]*write       // by label
+	states  map[int64]*history.Etcd // by revision; a promotion leaves a gap
+	top     int64                   // the highest revision in states
+	newest  int64                   // the highest revision in any response or event
+	pending []response              // responses whose revisions are not in states yet
 	deleted map[string]time.Time
 
 	minCopies    int   // see requireCopies
@@ -74,7 +75,7 @@ var noise = sync.OnceValue(func() []byte {
 func newClientHistory(violation func(string, ...any)) *clientHistory {
 	return &clientHistory{
 		violation: violation, writes: map[string]*write{}, deleted: map[string]time.Time{},
-		states: []*history.Etcd{nil, history.NewEtcd()}, newest: 1,
+		states: map[int64]*history.Etcd{1: history.NewEtcd()}, top: 1, newest: 1,
 	}
 }
 
@@ -106,7 +107,10 @@ func (r *clientHistory) revisions() (last, newest int64) {
 	return r.last(), r.newest
 }
 
-func (r *clientHistory) last() int64 { return int64(len(r.states) - 1) }
+func (r *clientHistory) last() int64 { return r.top }
+
+// push adds the newest state.
+func (r *clientHistory) push(state *history.Etcd) { r.states[state.Rev], r.top = state, state.Rev }
 
 // newWrite records a write that is about to be sent. It returns the request that build makes of the whole value.
 func (r *clientHistory) newWrite(size int, build func(value []byte) proto.Message) (*write, proto.Message) {
@@ -199,7 +203,7 @@ func (r *clientHistory) responded(from string, req proto.Message, w *write, resp
 // checkPending compares the responses whose revisions the record has reached with the model.
 func (r *clientHistory) checkPending() (err error) {
 	r.pending = slices.DeleteFunc(r.pending, func(p response) bool {
-		if p.revision > r.last() {
+		if r.states[p.revision] == nil {
 			return false
 		}
 		state, want := r.states[p.revision], ""
@@ -233,7 +237,7 @@ func (r *clientHistory) changed(from string, events []*mvccpb.Event) {
 			}
 		}
 		var want []history.KeyValue
-		if revision <= r.last() {
+		if r.states[revision] != nil {
 			for _, e := range r.states[revision].Events() {
 				want = append(want, e.KV)
 			}
@@ -253,7 +257,7 @@ func (r *clientHistory) extend(events []history.KeyValue) error {
 	if key := events[0].Key; i < 0 && strings.HasPrefix(key, leasePrefix) {
 		state, _ = state.Do(&pb.DeleteRangeRequest{Key: []byte(key)})
 		r.deleted[key] = time.Now()
-		r.states = append(r.states, state)
+		r.push(state)
 		return nil
 	}
 	if i < 0 || r.writes[events[i].Value] == nil {
@@ -267,7 +271,7 @@ func (r *clientHistory) extend(events []history.KeyValue) error {
 		state, _ = state.Do(&pb.LeaseGrantRequest{ID: lease})
 	}
 	state, w.answer = state.Do(w.request)
-	r.states = append(r.states, state)
+	r.push(state)
 	return w.checkRefusal()
 }
 
@@ -283,7 +287,7 @@ func (r *clientHistory) deletedAt(key string) (time.Time, bool) {
 func (r *clientHistory) compare(revision int64, kvs []*mvccpb.KeyValue) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if revision > r.last() {
+	if r.states[revision] == nil {
 		return fmt.Errorf("there is no revision %d; the last one is %d", revision, r.last())
 	}
 	got := r.answer(&pb.RangeResponse{Header: &pb.ResponseHeader{Revision: revision}, Kvs: kvs, Count: int64(len(kvs))})

@@ -56,18 +56,19 @@ func (c *client) changeQuota(ctx context.Context, quotas prefixes.Client) error 
 
 // checkQuotas compares the usage of each quota on each member with the keys, and with `muster du`.
 func (r *run) checkQuotas() error {
-	return r.retry(func(ctx context.Context) error {
-		for _, m := range r.all() {
+	for _, m := range r.all() {
+		err := r.retry(func(ctx context.Context) error {
 			list, err := prefixes.Client{Admin: r.root.admin(m)}.Quotas(ctx)
 			for i := 0; i < len(list.Quotas) && err == nil; i++ {
 				err = r.checkQuota(ctx, m, list.Quotas[i])
 			}
-			if err != nil {
-				return err
-			}
+			return err
+		})
+		if err != nil {
+			return err
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 func (r *run) checkQuota(ctx context.Context, m *member, q prefixes.Quota) error {

@@ -41,6 +41,7 @@ var regionActions = []action{
 	{"region-partition", 3, ordinary, partitionRegions},
 	{"planned-move", 2, alone, moveUndisturbed},
 	{"standby-outage", 2, alone, loseStandby},
+	{"promotion", 6, alone, promoteStandby},
 }
 
 // regions describes the two regions of a run. It is zero in a run without regions.
@@ -52,7 +53,7 @@ type regions struct {
 // drawRegions uses its own random source, so that it doesn't change the other runs. A drill that selects its runs with
 // -with or -size gets regions only on request.
 func drawRegions(seed uint64) regions {
-	d := dice{rand.New(rand.NewPCG(seed, 1))}
+	d := dice{rand.New(rand.NewPCG(seed, 5))}
 	drawn := d.percent(regionPercent) && *with == "" && *size == 0
 	if !drawn && !requested(twoRegions) && !slices.ContainsFunc(regionActions, func(a action) bool { return requested(a.name) }) {
 		return regions{}

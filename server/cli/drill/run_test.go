@@ -30,6 +30,7 @@ type run struct {
 
 	recording     context.Context // ends when the record no longer needs watches
 	stopRecording context.CancelFunc
+	stopClients   func()
 
 	options  options
 	regions  regions
@@ -75,15 +76,19 @@ func (r *run) play() {
 	} else {
 		r.found(cmp.Or(*size, pick(r.dice, 1, 1, 2, 3, 3, 3, 3, 3, 3, 5)))
 	}
-	stopClients := r.startClients()
-	defer stopClients()
+	r.stopClients = r.startClients()
+	defer func() { r.stopClients() }()
 	if r.options.retention {
 		r.playEpisode(action{name: outgrewQuota, kind: alone, play: outgrowQuota})
 	}
-	for n := 2 + r.dice.IntN(3); n > 0 && r.ctx.Err() == nil && !r.history.abandoned(); n-- {
+	episodes := 2 + r.dice.IntN(3)
+	if r.hasRegions() {
+		episodes = 2 // six members take twice the CPU time
+	}
+	for n := episodes; n > 0 && r.ctx.Err() == nil && !r.history.abandoned(); n-- {
 		r.playEpisode(r.drawActions(r.dice)...)
 	}
-	stopClients()
+	r.stopClients()
 	sleep(r.ctx, 10*time.Second) // a write whose client has stopped may still be applied
 	for _, c := range finalChecks {
 		if r.ctx.Err() != nil {

@@ -45,6 +45,7 @@ var required = []string{
 	event.CodeConflictLogsDiffer, event.CodeLogInDoubt, event.CodeDiskReserve, event.CodeDescriptorLimit, event.CodeNotServing,
 	event.CodeDegraded, witnessTokenIssued,
 	twoRegions, moveReversed, movePaused, moveLostLeader, moveCut,
+	promotedAfterLoss, promotedAfterCut, oldMemberRejoins, lostWriteListed,
 }
 
 // situations counts how often each situation was reached in all runs.
