@@ -18,7 +18,7 @@ quick_flags = $(call depth,GOFLAGS="$$($(GO) env GOFLAGS) $(1)",)
 # Inputs for each target. A count and no time: when its time is up, Go 1.26 may
 # call that a failure (go.dev/issue/75804).
 FUZZTIME ?= $(call depth,2000x,20000x)
-SEEDS ?= $(call depth,500,10000)
+SEEDS ?= $(call depth,400,8000)
 # The path of the linter. The default is built from source.
 LINTER ?= bin/golangci-lint
 # Flags for the benchmarks, such as BENCH='-rounds 5 -data-dir /mnt/nvme'.
@@ -129,7 +129,7 @@ mutants-fast: ## a dozen of the mutants, each until the first test has found it
 	$(GO) run ./test/mutants -fast
 
 .PHONY: sim
-sim: ## SEEDS (500; deep: 10000) simulated clusters through faults, on all cores
+sim: ## SEEDS (400; deep: 8000) simulated clusters through faults, and some in two regions, on all cores
 	nice $(GO) run ./cmd/mustersim -seeds $(SEEDS)
 
 .PHONY: soak

@@ -42,7 +42,7 @@ func Main() {
 	flag.IntVar(&o.shrink, "shrink", 300, "maximum number of runs for shortening the script of a failed seed")
 	flag.BoolVar(&o.worker, "worker", false, "run seeds and report to the parent process (for internal use)")
 	flag.Uint64Var(&o.stride, "stride", 1, "difference between two seeds of a worker (for internal use)")
-	regions := flag.Bool("regions", false, "run only clusters in two regions; by default one follows every tenth seed")
+	regions := flag.Bool("regions", false, "run only clusters in two regions; by default one follows every 20th seed")
 	flag.Parse()
 	if *regions && o.first < sim.RegionSeeds {
 		o.first += sim.RegionSeeds

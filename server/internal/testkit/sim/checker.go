@@ -210,6 +210,9 @@ func (t *checker) changed(p *process, v *member.View) {
 	if p.node.isWitness() && (s.State == "leader" || s.State == "candidate") {
 		w.fail("the witness %s is a %s", p, s.State)
 	}
+	if s.Generation > 0 && w.plan.hasRegions() {
+		p.node.givenUp = false // it follows the promoted region
+	}
 	if p.node.givenUp || w.rollbacks != nil {
 		return
 	}
@@ -277,7 +280,7 @@ func (t *checker) membership(p *process, at uint64, m cluster.Membership) {
 		w.fail("%s has another membership at index %d than others had: %s", p, at, b)
 	}
 	t.members[at] = h.Sum64()
-	if at <= t.latestAt {
+	if at <= t.latestAt || m.Generation < t.latest.Generation {
 		return
 	}
 	if c, ok := t.between(at); ok && t.latestAt > 0 {

@@ -13,6 +13,10 @@
 // completely. The checker observes all members and checks the invariants after each
 // step. The script is drawn before the run, so that [Shrink] can shorten a failing one.
 //
+// Seeds from [RegionSeeds] on have two regions with a delayed link. Their scripts also move
+// the votes, and interrupt the moves (regions.go). Most of these runs end with the promotion
+// of the standby region, and the return of the old one (promotion.go).
+//
 // The same seed and script always give the same transcript. So nothing here depends on
 // the real time, the order of maps or unseeded random numbers. Raft draws its election
 // timeouts from crypto/rand.Reader, which is global: a run replaces it, so a process

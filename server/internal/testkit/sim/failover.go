@@ -169,7 +169,8 @@ func (p *process) checkPreVotes(b *wire.Batch) {
 // connections and refuses new ones. what describes p's action for the failure message.
 func (p *process) checkEvidence(what string) {
 	w, c := p.node.w, p.contact
-	if c.leader == nil || p.ticks-c.tick >= electionTicks || w.rollbacks != nil { // a member that halts forgets its leader
+	mayHalt := w.rollbacks != nil || p.node.givenUp // a member that halts forgets its leader
+	if c.leader == nil || p.ticks-c.tick >= electionTicks || mayHalt {
 		return
 	}
 	if _, term := p.m.Leader(); term != c.term {

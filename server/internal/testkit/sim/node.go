@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
@@ -44,7 +45,8 @@ type node struct {
 
 	poweredOff bool // it is silent, and doesn't even refuse connections
 
-	givenUp bool // the cluster was re-formed without its member
+	givenUp        bool // the cluster was re-formed without its member
+	hasLostEntries bool // it has applied entries that the re-formed cluster lacks
 
 	skew        float64 // of its clock: 2 means that a tick takes twice the time
 	pausedUntil instant
@@ -84,9 +86,12 @@ func (n *node) start() {
 		n.w.logf("%s doesn't come up: it was removed", n.host)
 		n.gone = true
 		p.end(err)
-	case errors.Is(err, member.ErrRolledBack), errors.Is(err, member.ErrOldGeneration) && n.refused:
+	case errors.Is(err, member.ErrRolledBack), errors.Is(err, member.ErrOldGeneration) && n.givenUp:
 		n.w.logf("%s doesn't come up: %v", n.host, err)
 		p.end(err)
+	case errors.Is(err, damage.ErrNeedsRepair) && n.givenUp:
+		p.end(err)
+		n.rejoin()
 	case err == nil && n.refused:
 		p.dead = true
 		n.w.fail("%s starts again, though it was told that it is not trusted", n.host)
@@ -310,7 +315,7 @@ func (p *process) end(err error) {
 		n.refusedAsOld(err)
 	} else if errors.Is(err, member.ErrOldGeneration) && n.givenUp {
 		n.refused = true
-	} else if p.afterCrash == nil && !n.disk.faulted(err) {
+	} else if follows := errors.Is(err, damage.ErrNeedsRepair) && n.givenUp; !follows && p.afterCrash == nil && !n.disk.faulted(err) {
 		n.w.fail("%s ended by itself: %v", n.host, err)
 	}
 }

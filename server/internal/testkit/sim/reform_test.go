@@ -1,14 +1,11 @@
 package sim
 
 import (
-	"encoding/json"
-	"fmt"
 	"slices"
 	"testing"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/core/formation"
-	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/recovery"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -133,44 +130,6 @@ func (o *operators) forceNew(n *node) recovery.Outcome {
 	}
 	w.checker.fork(out.Kept)
 	return out
-}
-
-// fork forgets the entries above an index, the leaders and the memberships.
-func (t *checker) fork(kept uint64) {
-	old := newChecker()
-	old.first, old.owners, old.clusterOf, old.real, old.removed, old.ever = t.first, t.owners, t.clusterOf, t.real, t.removed, t.ever
-	old.hadSingleVoter, old.lost = true, map[int]bool{}
-	for op, x := range t.applied {
-		if x.index > kept {
-			old.lost[op] = true
-		}
-	}
-	for _, s := range t.log {
-		if s.entry.GetIndex() <= kept {
-			old.log = append(old.log, s)
-			old.replay(s)
-		}
-	}
-	*t = old
-}
-
-// replay applies the commands of an entry to the model again.
-func (t *checker) replay(s entrySum) {
-	data := s.entry.GetData()
-	if len(data) == 0 || wire.EntryKind(data[0]) != wire.EntryCommands {
-		return
-	}
-	err := wire.ReadCommands(data, func(_ wire.RequestID, cmd []byte) {
-		var c command
-		if err := json.Unmarshal(cmd, &c); err != nil {
-			panic(err) // it was read before
-		}
-		r := registers{state: t.model}
-		t.applied[c.Op] = outcome{index: s.entry.GetIndex(), won: r.carryOut(c)}
-	})
-	if err != nil {
-		panic(fmt.Sprintf("sim: %v", err)) // it was read before
-	}
 }
 
 // aloneWith reports whether the node is the only voter.

@@ -36,8 +36,9 @@ var (
 // replace the runs that tests and mutants rely on.
 const RegionSeeds = 1_000_000_000_000
 
-// regionRuns is the number of ordinary seeds after which [Seeds] adds one with two regions.
-const regionRuns = 10
+// regionRuns is the number of ordinary seeds after which [Seeds] adds one with two regions. That one takes as
+// long as five others.
+const regionRuns = 20
 
 // Seeds returns the seeds to run for the number n in a series: n itself, and sometimes also a seed with two regions.
 func Seeds(n uint64) []uint64 {

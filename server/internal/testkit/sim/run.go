@@ -95,7 +95,9 @@ func (w *World) live(script Script) {
 	case !w.plan.keyspace && w.seed%rollbackRuns == 0:
 		w.rollBack()
 	case w.votingRegion() != "":
-		w.cutOffStandby()
+		if w.cutOffStandby(); w.failure == "" && !w.plan.keyspace {
+			w.promoteStandby()
+		}
 	}
 }
 

@@ -40,7 +40,7 @@ func TestSeeds(t *testing.T) {
 // the fault was mended. As scripts are
 // drawn otherwise when this package changes, they may no longer meet it: the
 // mutants see to it that the faults themselves stay findable.
-var found = []uint64{4, 13, 31, 38, 90, 176, 638, 1239, 1370, 1624, 1724, 4518, 6016}
+var found = []uint64{4, 13, 31, 38, 90, 176, 638, 1239, 1370, 1624, 1724, 4518, 6016, RegionSeeds + 2, RegionSeeds + 11}
 
 func TestFound(t *testing.T) {
 	for _, seed := range found {
