@@ -56,6 +56,10 @@ type Degraded struct {
 // Lacks reports whether the member with the given ID is listed in d.Lacking. d may be nil.
 func (d *Degraded) Lacks(id NodeID) bool { return d != nil && slices.Contains(d.Lacking, id) }
 
+// IsRemote reports whether m is a learner outside p.VoterZones. Such a member stores all data and serves its own
+// clients, but requests to the voters don't wait for it.
+func (p Policy) IsRemote(m Member) bool { return m.Role == Learner && !p.VotesIn(m.Zone) }
+
 // WithoutWitnesses returns the status with only the members that store data. It doesn't modify s.
 func (s *Status) WithoutWitnesses() *Status {
 	if !slices.ContainsFunc(s.Members, MemberStatus.IsWitness) {

@@ -29,15 +29,22 @@ type formatChoice struct {
 	tried     chan struct{} // closed after the first attempt of requireSoon
 }
 
-// isRequired reports whether the cluster requires Feature. It is too slow to be called for each command.
+// isRequired reports whether the cluster requires Feature, or has voter zones. That setting shuts out all releases
+// without Feature, so commands need not wait for another region to confirm it. isRequired is too slow to be called for
+// each command.
 func (f *formatChoice) isRequired() bool {
-	if node := f.node.Load(); node != nil && !f.required.Load() && node.Status().Features.Has(Feature) {
-		f.required.Store(true)
+	if node := f.node.Load(); node != nil && !f.required.Load() {
+		if st := node.Status(); st.Features.Has(Feature) || len(st.Policy.VoterZones) > 0 {
+			f.required.Store(true)
+		}
 	}
 	return f.required.Load()
 }
 
 func (f *formatChoice) require(ctx context.Context) error {
+	if f.isRequired() {
+		return nil
+	}
 	err := retry(ctx, func() error { return f.node.Load().Require(ctx, Feature) })
 	if err == nil {
 		f.required.Store(true)

@@ -72,7 +72,7 @@ func withLedgers(t *testing.T, test func(c *ledgerCluster)) {
 		defer cancel()
 		c := &ledgerCluster{t: t, ctx: ctx, versions: map[string]int{"n1": 1, "n2": 1, "n3": 1}}
 		c.Cluster = mustertest.New(t, mustertest.Options{
-			Config: func(name string, cfg *muster.Config) { cfg.AppVersion = c.versions[name] },
+			Config: func(name string, cfg *muster.Config) { cfg.AppVersion, cfg.Zone = c.versions[name], "east" },
 			Machine: func(name string) statemachine.Machine {
 				v := c.versions[name]
 				r, err := New(func(l *ledger, o operation, info Info) (int, error) { return l.apply(v, o, info) }, &Options{AppVersion: v})

@@ -68,6 +68,8 @@ type catchUp struct {
 	acceptsUnlisted bool // as of its last heartbeat response
 	slowDisk        bool // see hasSlowDisk
 
+	nextHeartbeat, nextProbe uint64 // ticks; see repeatsHeartbeat and repeatsProbe
+
 	// The remaining fields are used only to explain a wait in `muster why`.
 	rounds       int       // finished catch-up rounds
 	disconnects  int       // how often it stopped responding

@@ -54,7 +54,14 @@ func (r *Replica) EnqueueJoin(m cluster.Member) *wire.ChangeReply {
 	} else if ahead = len(p.joinQueue); ahead < maxJoinQueue {
 		p.joinQueue = append(p.joinQueue, joinRequest{member: m, first: r.tick, last: r.tick})
 	}
-	newcomers := r.countNewcomers()
+	// A node in the voter zones doesn't wait for remote members, which may take hours to catch up.
+	remote := r.membership.Policy.IsRemote(m)
+	for _, q := range p.joinQueue[:ahead] {
+		if !remote && r.membership.Policy.IsRemote(q.member) {
+			ahead--
+		}
+	}
+	newcomers := r.countNewcomers(remote)
 	if newcomers+ahead < maxNewcomers {
 		return nil
 	}
@@ -80,10 +87,10 @@ func (r *Replica) pruneJoinQueue() {
 
 // countNewcomers returns the number of learners that have not caught up with this
 // leader, and of nodes that are about to be added.
-func (r *Replica) countNewcomers() int {
+func (r *Replica) countNewcomers(withRemote bool) int {
 	n := 0
 	for _, m := range r.membership.Members {
-		if m.Role != cluster.Learner || m.ID == r.cfg.Self.ID {
+		if m.Role != cluster.Learner || m.ID == r.cfg.Self.ID || !withRemote && r.isRemote(m.ID) {
 			continue
 		}
 		p := r.peers.known[m.ID]
@@ -120,7 +127,7 @@ func (r *Replica) whyJoinsWait() []event.Reason {
 		return nil
 	}
 	r.pruneJoinQueue()
-	newcomers := r.countNewcomers()
+	newcomers := r.countNewcomers(true)
 	waiting := r.peers.joinQueue
 	waiting = waiting[min(len(waiting), max(0, maxNewcomers-newcomers)):] // the first ones may be added now
 	if len(waiting) == 0 {

@@ -124,7 +124,7 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 		MaxCommittedSizePerReady:  16 << 20,
 		MaxUncommittedEntriesSize: 256 << 20,
 		MaxInflightMsgs:           512,
-		MaxInflightBytes:          64 << 20,
+		MaxInflightBytes:          16 << 20, // the event loop reads this much at once for a member that catches up
 		CheckQuorum:               true,
 		PreVote:                   true,
 		StepDownOnRemoval:         true,
@@ -222,7 +222,7 @@ func (r *Replica) Step(m *raftpb.Message) {
 	r.peerHeard(m)
 	r.noteDegraded(m)
 	r.takeOffer(m)
-	if m.GetType() == raftpb.MsgReadIndex && r.confirmRead(m) {
+	if m.GetType() == raftpb.MsgReadIndex && r.confirmRead(m) || r.repeatsProbe(m) {
 		return
 	}
 	r.stepRaft(m)

@@ -54,7 +54,8 @@ func (r *Replica) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wir
 // lost. A stopping voter waits for such a member, because the member may be needed to replace that voter.
 func (r *Replica) awaitsResponses() bool {
 	return slices.ContainsFunc(r.membership.Members, func(m cluster.Member) bool {
-		if m.ID == r.cfg.Self.ID || r.links[m.ID].down() || r.peers.known[m.ID].active(r.tick, r.cfg.ElectionTicks) {
+		if m.ID == r.cfg.Self.ID || r.isRemote(m.ID) || r.links[m.ID].down() ||
+			r.peers.known[m.ID].active(r.tick, r.cfg.ElectionTicks) {
 			return false
 		}
 		silent, _ := r.peers.silence(m.ID, r.tick)
@@ -82,5 +83,6 @@ func (r *Replica) MayStandDown() bool {
 		return true // a voter that has not responded yet may be able to take over
 	}
 	surplus := len(r.membership.Voters()) > membership.Size(&r.membership, r.policy())
-	return r.cfg.Self.NodeRole != cluster.ReadReplica && (len(r.conf.GetLearners()) > 0 || surplus || r.joint())
+	standby := slices.ContainsFunc(r.conf.GetLearners(), func(id uint64) bool { return !r.isRemote(cluster.NodeID(id)) })
+	return r.cfg.Self.NodeRole != cluster.ReadReplica && !r.isRemote(r.cfg.Self.ID) && (standby || surplus || r.joint())
 }

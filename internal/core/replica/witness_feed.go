@@ -62,11 +62,11 @@ func (r *Replica) expected(id cluster.NodeID) uint64 {
 	return r.last
 }
 
-// withholds reports whether a message from raft is for a witness, and must not be sent.
+// withholds reports whether a message from raft is for a witness or a remote member, and must not be sent.
 func (r *Replica) withholds(m *raftpb.Message) bool {
 	f := r.witnesses.feeds[cluster.NodeID(m.GetTo())]
 	if f == nil {
-		return false
+		return r.repeatsHeartbeat(m)
 	}
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgSnap:

@@ -35,7 +35,14 @@ func (c *Monitor) ClusterTime(ctx context.Context) cluster.Time {
 func (c *Monitor) isUnread(p transport.PeerStatus) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return p.Connected && c.skews[p.ID].At.IsZero()
+	return p.Connected && c.skews[p.ID].At.IsZero() && !c.ignores(p.ID)
+}
+
+// ignores reports whether id is a remote peer. Its clock has no vote, because commands would have to wait for it.
+func (c *Monitor) ignores(id cluster.NodeID) bool {
+	all := &c.Live.View().Membership
+	m, _ := all.Member(id)
+	return id != c.Live.Self && all.Policy.IsRemote(m)
 }
 
 // vote returns the cluster's time according to the last reading of each clock. The readings advance with the monotonic
@@ -45,7 +52,10 @@ func (c *Monitor) vote() cluster.Time {
 	defer c.mu.Unlock()
 	own := c.watchClockLocked()
 	clocks := append(make([]time.Time, 0, 8), own)
-	for _, s := range c.skews {
+	for id, s := range c.skews {
+		if c.ignores(id) {
+			continue
+		}
 		if t := s.Wall.Add(c.last.At.Sub(s.At)); own.Before(t) || own.After(t.Add(s.Took)) {
 			clocks = append(clocks, t.Add(s.Took/2))
 		} else { // a slow response is no sign of a wrong clock

@@ -198,12 +198,13 @@ func (c *Monitor) pollClocks(v *member.View, p *clockPoll) {
 	defer cancel()
 	self, voters := c.Live.Self, v.Membership.Voters()
 	responses := make(chan clockResponse, p.members)
-	for _, m := range v.Membership.Members {
+	asked := slices.DeleteFunc(slices.Clone(v.Membership.Members), func(m cluster.Member) bool { return c.ignores(m.ID) })
+	for _, m := range asked {
 		c.Live.Go(func() { responses <- clockResponse{m.ID, c.read(ctx, v.Addr(m), m.ID)} })
 	}
 	var grace <-chan time.Time
 	votes, agreeing := 0, 0
-	for range p.members {
+	for range asked {
 		var r clockResponse
 		select {
 		case r = <-responses:
@@ -226,7 +227,7 @@ func (c *Monitor) pollClocks(v *member.View, p *clockPoll) {
 			agreeing++
 		}
 		// The remaining clocks can't outvote this node's any more.
-		if p.enough && 2*agreeing > p.members {
+		if p.enough && 2*agreeing > len(asked) {
 			return
 		}
 	}

@@ -63,11 +63,12 @@ func (m *Member) probeBeforeRemoval(id cluster.NodeID, done func()) {
 }
 
 // probeMembers sends a request to each other member for which selected returns true, and then
-// calls done. A member that doesn't respond counts as silent from then on.
+// calls done. A member that doesn't respond counts as silent from then on. Remote members are
+// skipped, because no change counts on them.
 func (m *Member) probeMembers(selected func(cluster.MemberStatus) bool, done func(allRespond bool)) {
 	pending, allRespond := 0, true
 	for _, o := range m.rep.Status().Members {
-		if o.ID == m.cfg.Self.NodeID || !selected(o) {
+		if o.ID == m.cfg.Self.NodeID || m.view.Membership.Policy.IsRemote(o.Member) || !selected(o) {
 			continue
 		}
 		pending++
