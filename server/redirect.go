@@ -134,7 +134,9 @@ func (r *redirect) decide(ctx context.Context) error {
 	}
 	var members []cluster.NodeID
 	for _, m := range st.Members {
-		if m.ID != st.Self.ID && m.Connected && (askAll || m.ID == st.Leader) {
+		// The clients of the voting region don't know the remote members.
+		usable := m.Connected && (!st.Policy.IsRemote(m.Member) || st.Policy.IsRemote(st.Self))
+		if m.ID != st.Self.ID && usable && (askAll || m.ID == st.Leader) {
 			members = append(members, m.ID)
 		}
 	}

@@ -38,7 +38,7 @@ func (s *maintenanceService) Status(context.Context, *pb.StatusRequest) (*pb.Sta
 		RaftIndex:        st.Committed,
 		RaftTerm:         st.Term,
 		RaftAppliedIndex: st.Applied,
-		IsLearner:        isLearner(st.Self),
+		IsLearner:        isLearner(st, st.Self),
 		StorageVersion:   storageVersion,
 		DowngradeInfo:    &pb.DowngradeInfo{},
 	}
@@ -119,7 +119,7 @@ func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderReq
 		return nil, rpctypes.ErrGRPCNotLeader
 	}
 	m, ok := st.Known(cluster.NodeID(r.TargetID))
-	if !ok || isLearner(m.Member) {
+	if !ok || isLearner(st, m.Member) {
 		return nil, rpctypes.ErrGRPCBadLeaderTransferee
 	}
 	ctx, cancel := s.withClientDeadline(ctx)

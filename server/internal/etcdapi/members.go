@@ -152,8 +152,9 @@ func learnerNotReady(code string) bool {
 // standbyNotReady reports whether a removal was refused for lack of a voter, while there is a standby
 // that may soon be ready to vote.
 func (s *Server) standbyNotReady(code string) bool {
-	return code == event.CodeLastVoter && slices.ContainsFunc(s.cfg.Node.Status().Members, func(m cluster.MemberStatus) bool {
-		return m.Role == cluster.Learner && !isLearner(m.Member)
+	st := s.cfg.Node.Status()
+	return code == event.CodeLastVoter && slices.ContainsFunc(st.Members, func(m cluster.MemberStatus) bool {
+		return m.Role == cluster.Learner && !isLearner(st, m.Member)
 	})
 }
 
@@ -180,12 +181,15 @@ func (s *Server) members() []*pb.Member {
 		if m.ID == st.Self.ID && m.PeerAddr == "" {
 			m.Member = st.Self // a restored member records its addresses shortly after its first election
 		}
+		if outsideVotingRegion(st, m.Member) && !outsideVotingRegion(st, st.Self) {
+			m.ClientAddr = "" // many clients use all listed URLs, also those of learners
+		}
 		out = append(out, &pb.Member{
 			ID:         uint64(m.KnownAs()),
 			Name:       m.Name,
 			PeerURLs:   formatURLs(s.peerScheme(m.Member), cmp.Or(m.MovesTo, m.PeerAddr)),
 			ClientURLs: formatURLs("http", m.ClientAddrs()...),
-			IsLearner:  isLearner(m.Member),
+			IsLearner:  isLearner(st, m.Member),
 		})
 	}
 	for _, a := range st.Announced {
@@ -214,16 +218,29 @@ func announcedMember(a cluster.Announced) *pb.Member {
 // isLearner reports whether clients see m as a learner. A read replica is always one, even if it was added as a
 // voter, so that tools don't count on its vote. A voting witness is not shown as a learner, because tools would try
 // to promote it, wait for its promotion, or remove it.
-func isLearner(m cluster.Member) bool { return m.Awaits() || m.NodeRole == cluster.ReadReplica }
+func isLearner(st *cluster.Status, m cluster.Member) bool {
+	return m.Awaits() || m.NodeRole == cluster.ReadReplica || outsideVotingRegion(st, m)
+}
 
-// sortMembers sorts ms by ID as etcd does, but puts the kinds of members that etcd doesn't have last: read replicas,
-// then witnesses. Tools connect to the first member, or transfer leadership to the first one that doesn't lead.
+// outsideVotingRegion reports whether m is remote, or is a learner in voter zones to which no vote has moved yet. Such
+// a move may wait for a long time, and clients should stay with the voters meanwhile.
+func outsideVotingRegion(st *cluster.Status, m cluster.Member) bool {
+	votesInside := func(o cluster.MemberStatus) bool {
+		return o.Role == cluster.Voter && !o.IsWitness() && st.Policy.VotesIn(o.Zone)
+	}
+	return st.Policy.IsRemote(m) ||
+		m.Role == cluster.Learner && len(st.Policy.VoterZones) > 0 && !slices.ContainsFunc(st.Members, votesInside)
+}
+
+// sortMembers sorts ms by ID as etcd does, but puts the kinds of members that etcd doesn't have last: read replicas and
+// the members of another region, then witnesses. Tools connect to the first member, or transfer leadership to the first
+// one that doesn't lead.
 func sortMembers(st *cluster.Status, ms []*pb.Member) []*pb.Member {
 	rank := func(listed *pb.Member) int {
 		switch m, _ := st.Known(cluster.NodeID(listed.ID)); {
 		case m.IsWitness():
 			return 2
-		case m.NodeRole == cluster.ReadReplica:
+		case m.NodeRole == cluster.ReadReplica, outsideVotingRegion(st, m.Member):
 			return 1
 		}
 		return 0

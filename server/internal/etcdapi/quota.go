@@ -63,10 +63,13 @@ func (s *Server) isOutOfSpace() bool {
 }
 
 // checkQuota returns an error if the quota has no room for cost bytes. It then also
-// raises the alarm NOSPACE, which makes all members refuse writes.
+// raises the alarm NOSPACE, which makes all members refuse writes, unless this member is remote.
 func (s *Server) checkQuota(ctx context.Context, cost int64) error {
 	if s.cfg.Quota == nil || s.cfg.Quota.Admit(cost) {
 		return nil
+	}
+	if st := s.cfg.Node.Status(); st.Policy.IsRemote(st.Self) {
+		return rpctypes.ErrGRPCNoSpace
 	}
 	self := uint64(s.cfg.Node.Glance().KnownAs())
 	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: self}

@@ -17,8 +17,8 @@ type assigner struct {
 	search   backoff   // delays the next attempt to replace an active uploader
 }
 
-// assign runs on the leader. It replaces the member that uploads the backups if that member is gone, fails, or is the
-// leader itself.
+// assign runs on the leader. It replaces the member that uploads the backups if that member is gone, fails, is remote,
+// or is the leader itself.
 func (s *backups) assign(ctx context.Context, _ uint64) {
 	a := assigner{backups: s}
 	for ctx.Err() == nil {
@@ -62,13 +62,16 @@ func (a *assigner) step(ctx context.Context, st *state) error {
 	failing := st.uploaderFails()
 	local := a.backups.uploader.Load()
 	idleLeader := st.Uploader == members.Self.ID && !members.AvoidWrites && (local == nil || local.currentWork() == nil)
-	if !gone && !failing && !idleLeader {
+	if !gone && !failing && !idleLeader && !members.Policy.IsRemote(current.Member) {
 		if st.Uploader != members.Self.ID && st.Verified != nil && len(st.Failures) == 0 && a.search.over() {
 			a.search = backoff{}
 		}
 		return nil
 	}
 	candidates := candidates(members, st.Uploader)
+	if !gone && !failing {
+		candidates = withoutRemote(candidates, members.Policy)
+	}
 	if len(candidates) == 0 || !gone && !a.search.over() {
 		return nil
 	}
@@ -101,21 +104,29 @@ func isUsable(m cluster.MemberStatus, members *cluster.Status) bool {
 }
 
 // candidates returns the members that could upload the backups in place of the current uploader. The list begins with
-// the next higher ID, so that the followers take turns, and ends with the leader.
+// the next higher ID, so that the followers take turns, and ends with the leader and the remote members. All members
+// keep their history until it is uploaded, so an uploader that lags would cost them space.
 func candidates(members *cluster.Status, current cluster.NodeID) (list []cluster.MemberStatus) {
-	var before, leader []cluster.MemberStatus
+	var before, leader, remote []cluster.MemberStatus
 	for _, m := range members.Members {
 		switch {
 		case m.ID == current || !isUsable(m, members):
 		case m.ID == members.Self.ID:
 			leader = append(leader, m)
+		case members.Policy.IsRemote(m.Member):
+			remote = append(remote, m)
 		case m.ID < current:
 			before = append(before, m)
 		default:
 			list = append(list, m)
 		}
 	}
-	return slices.Concat(list, before, leader)
+	return slices.Concat(list, before, leader, remote)
+}
+
+// withoutRemote returns a copy of members that lacks the remote ones.
+func withoutRemote(members []cluster.MemberStatus, p cluster.Policy) []cluster.MemberStatus {
+	return slices.DeleteFunc(slices.Clone(members), func(m cluster.MemberStatus) bool { return p.IsRemote(m.Member) })
 }
 
 // firstThatWrites returns the first candidate that can write to the backup target, or 0.

@@ -48,7 +48,7 @@ func (s *backups) ownDisk() diskID {
 // doesn't write into the backups of the original.
 func (u *uploader) checkDisks(ctx context.Context) error {
 	known, members := u.current().Disks, u.Node.Status()
-	disks, _ := askEach[diskID](ctx, u.backups, members.Members, request{Disk: true})
+	disks, _ := askEach[diskID](ctx, u.backups, withoutRemote(members.Members, members.Policy), request{Disk: true})
 	copies, originals := 0, 0
 	for id, d := range disks {
 		if old, ok := known[id]; ok && d.isCopyOf(old) {

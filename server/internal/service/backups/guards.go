@@ -60,9 +60,10 @@ func (r *backupRecord) leavePrevious(needsKey bool) {
 
 // checkRetention returns an error if a member of an earlier release could delete too much with the new settings p.
 // Release 0.4.0 ends the holds that a new target lacks, and 0.3.0 deletes expired files without a grace period.
+// Neither can serve in a cluster with voter zones.
 func (s *backups) checkRetention(ctx context.Context, r *backupRecord, p policy) error {
 	old := r.Settings
-	if len(r.Holds) > 0 && !p.HasAddressOf(old) {
+	if len(r.Holds) > 0 && !p.HasAddressOf(old) && len(s.Node.Status().Policy.VoterZones) == 0 {
 		if _, err := askEach[any](ctx, s, reachableOthers(s.Node.Status()), request{KeepsHolds: true}); err != nil {
 			return refusal("nothing was changed: a member doesn't respond, or runs a release that forgets holds when the " +
 				"target changes; upgrade all members, or release the holds")
@@ -80,7 +81,7 @@ func (s *backups) checkRetention(ctx context.Context, r *backupRecord, p policy)
 // doesn't respond.
 func (s *backups) allSupportFeature2(ctx context.Context, ifSilent bool) bool {
 	members := s.Node.Status()
-	if members.Features.Has(Feature2) {
+	if members.Features.Has(Feature2) || len(members.Policy.VoterZones) > 0 { // that setting is newer than Feature2
 		return true
 	}
 	_, err := askEach[diskID](ctx, s, members.Members, request{Disk: true}) // an earlier release refuses this request

@@ -139,8 +139,8 @@ func (s *backups) writeProbe(ctx context.Context, t target.Target, req *probeReq
 // random ID, so members that read the same ID see the same folder. learnMarkers asks each reachable member that has not
 // reported an ID yet, and records the responses.
 func (u *uploader) learnMarkers(ctx context.Context) error {
-	st := u.current()
-	unknown := slices.DeleteFunc(reachableOthers(u.Node.Status()), func(m cluster.MemberStatus) bool {
+	st, members := u.current(), u.Node.Status()
+	unknown := slices.DeleteFunc(withoutRemote(reachableOthers(members), members.Policy), func(m cluster.MemberStatus) bool {
 		return st.Markers[m.ID] != ""
 	})
 	if len(unknown) == 0 {

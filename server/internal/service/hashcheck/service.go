@@ -34,13 +34,13 @@ func Service(m *service.Member, monitor bool, check Schedule) service.Service {
 				group.Go(func() { x.Run(ctx) })
 			}
 			if check.AtStart && m.Node.Ready(ctx) == nil {
-				checkForAlarm(ctx, m, x)
+				checkForAlarm(ctx, m, x, monitor)
 			}
 		},
 		Lead: func(ctx context.Context, _ uint64) {
 			// The times count from the start, so that frequent elections don't prevent all checks.
 			for check.Every > 0 && wait.Sleep(ctx, check.Every-time.Since(started)%check.Every) == nil {
-				checkForAlarm(ctx, m, x)
+				checkForAlarm(ctx, m, x, monitor)
 			}
 		},
 		Requests: map[byte]muster.RequestHandler{
@@ -54,8 +54,9 @@ func Service(m *service.Member, monitor bool, check Schedule) service.Service {
 	}
 }
 
-// checkForAlarm compares the keys of all members and raises the alarm CORRUPT for those that differ.
-func checkForAlarm(ctx context.Context, m *service.Member, x *Monitor) {
+// checkForAlarm compares the keys of all members and raises the alarm CORRUPT for those that differ. If the data
+// is monitored, a wrong remote member sends its clients away, and need not stop the writes of the voting region.
+func checkForAlarm(ctx context.Context, m *service.Member, x *Monitor, monitored bool) {
 	const timeout = 10 * time.Minute // each member reads its whole store
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -65,7 +66,9 @@ func checkForAlarm(ctx context.Context, m *service.Member, x *Monitor) {
 	}
 	for _, id := range verdict.Wrong {
 		m.Log.Error("a member's data differs from that of the other members", "member", id.String())
-		wrong, _ := m.Node.Status().Member(id)
-		alarm.Raise(ctx, m, pb.AlarmType_CORRUPT, cmp.Or(wrong.Alias, id))
+		st := m.Node.Status()
+		if wrong, _ := st.Member(id); !monitored || !st.Policy.IsRemote(wrong.Member) {
+			alarm.Raise(ctx, m, pb.AlarmType_CORRUPT, cmp.Or(wrong.Alias, id))
+		}
 	}
 }

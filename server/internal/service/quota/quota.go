@@ -9,6 +9,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/time/rate"
 
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/service"
@@ -134,11 +135,17 @@ func (q *Quota) Check(ctx context.Context, now time.Time) (exceeded bool) {
 }
 
 // Service returns the service that raises the alarm NOSPACE when the quota is exceeded. If q is nil, it
-// does nothing.
+// does nothing. A remote member only warns, because the alarm would stop the writes of the voting region.
 func (q *Quota) Service(m *service.Member) service.Service {
 	return service.Service{Run: func(ctx context.Context) {
+		warning := rate.Sometimes{Interval: maxPause}
 		for q != nil && wait.Tick(ctx, time.Second) == nil {
-			if q.Check(ctx, time.Now()) {
+			if !q.Check(ctx, time.Now()) {
+				continue
+			}
+			if st := m.Node.Status(); st.Policy.IsRemote(st.Self) {
+				warning.Do(func() { m.Log.Warn("the store exceeds this member's quota; raise the quota before the member votes") })
+			} else {
 				alarm.Raise(ctx, m, pb.AlarmType_NOSPACE, m.Node.Glance().KnownAs())
 			}
 		}

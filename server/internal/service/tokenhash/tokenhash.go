@@ -72,6 +72,9 @@ func (s *Survey) ask() map[cluster.NodeID]bool {
 	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
 	defer cancel()
 	st, accepts := s.node.Status(), map[cluster.NodeID]bool{}
+	if len(st.Policy.VoterZones) > 0 {
+		return nil // the setting shuts out the earlier releases, and a login must not wait for another region
+	}
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	for _, m := range st.Members {

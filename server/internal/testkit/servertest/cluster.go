@@ -58,6 +58,9 @@ type Cluster struct {
 	Log io.Writer
 	// LinkDelay, if not nil, returns the additional latency between two hosts. Set it before the first start.
 	LinkDelay func(a, b string) time.Duration
+	// ZoneDelay is the time that bytes take between members of different zones, each way. Unlike LinkDelay, it is exact,
+	// and also delays the opening of connections. Set it before the first start.
+	ZoneDelay time.Duration
 
 	t           testing.TB
 	real        bool // see NewReal

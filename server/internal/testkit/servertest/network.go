@@ -51,6 +51,7 @@ func (p *process) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	conn = p.host.c.withZoneDelay(ctx, conn, p.host, addr)
 	if p.ended() { // the next process has brought the host up again
 		conn.Close()
 		return nil, ErrKilled
