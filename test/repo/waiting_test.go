@@ -18,6 +18,8 @@ var ownPolling = map[string]string{
 	"examples/scheduler/scheduler_test.go":    "disturb",      // injects faults until the test is done
 	"kv/purge_bench_test.go":                  "puts",         // paces a load
 	"test/deploy/controlplane/events_test.go": "keepProbing",  // paces requests, each of which must succeed
+	"test/deploy/controlplane/move_test.go":   "repeat",       // likewise
+	"server/test/regions/clients_test.go":     "repeat",       // likewise
 	"server/renewal_test.go":                  "keepRenewing", // paces renewals, each of which must succeed
 }
 
