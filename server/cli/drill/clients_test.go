@@ -169,7 +169,7 @@ func (c *client) cancelRequests() {
 // pastRevision returns one of the last n revisions, from which a watch can start.
 func (c *client) pastRevision(n int64) int64 {
 	last, _ := c.history.revisions()
-	return max(2, last-c.dice.Int64N(n))
+	return max(2, c.history.rebased.Load()+1, last-c.dice.Int64N(n))
 }
 
 // smallWindow makes the server notice at once that a client reads slowly.

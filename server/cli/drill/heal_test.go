@@ -154,6 +154,8 @@ func (e *episode) followRefusal(m *member, err error, waited time.Duration) {
 	switch {
 	case errors.Is(err, errNoWitnessToken):
 		e.replaceWitness(m)
+	case e.reformed.Load() && e.hasRegions() && strings.Contains(err.Error(), newWitnessAdvice): // it was ahead of the standby
+		e.replaceWitness(m)
 	case !e.destroyed.Load():
 		e.fail("%s refuses to start, although no disk has lost data: %v", m.Name, err)
 	case strings.Contains(err.Error(), newWitnessAdvice) && e.Leader() != nil:

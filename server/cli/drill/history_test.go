@@ -25,7 +25,8 @@ import (
 // request was sent. Together this means that the history is linearizable, and it needs no search.
 type clientHistory struct {
 	violation func(format string, args ...any)
-	ignoring  atomic.Bool // abandon was called
+	ignoring  atomic.Bool  // abandon was called
+	rebased   atomic.Int64 // the revision to which the last promotion has jumped; it has no events
 
 	mu      sync.Mutex
 	writes  map[string]*write       // by label

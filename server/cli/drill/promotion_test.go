@@ -244,6 +244,7 @@ func (r *clientHistory) rebase(base *pb.RangeResponse, bump int64) error {
 		}
 		keys = append(keys, got)
 	}
+	r.rebased.Store(first)
 	r.push(history.EtcdWith(first, keys))
 	r.newest, r.pending = first, nil
 	return nil

@@ -307,8 +307,14 @@ func (e *episode) keepUsing(m *member, during string) (stop func()) {
 		})
 	}
 	using.Go(func() {
-		last, _ := e.history.revisions()
-		failed("a watch", e.root.watch(ctx, m, last+1, 0))
+		for began := time.Now(); ; {
+			last, _ := e.history.revisions()
+			// A new watch with an outdated login token is refused, and the caller logs in again.
+			if err := e.root.watch(ctx, m, last+1, 0); !e.root.expired(err.Error()) || time.Since(began) > time.Second {
+				failed("a watch", err)
+				return
+			}
+		}
 	})
 	using.Go(func() {
 		put := func(ctx context.Context) error { return e.root.put(ctx, m, registerPrefix+"steady", 10) }
