@@ -44,10 +44,16 @@ func (w *World) promoteStandby() {
 	moves := w.rng.IntN(3) == 0
 	if moves {
 		w.setVoterZones(w.leader(), region)
-	} else if w.rng.IntN(2) == 0 {
-		w.isolate(survivors[w.rng.IntN(len(survivors))]) // it falls behind
+		for i := 0; i < 3*electionTicks && !isMoving(&w.checker.latest); i++ {
+			w.writeFor(heartbeatTime)
+		}
+		w.writeFor(w.jitter(5 * w.plan.linkDelay))
+	} else {
+		if w.rng.IntN(2) == 0 {
+			w.isolate(survivors[w.rng.IntN(len(survivors))]) // it falls behind
+		}
+		w.writeFor(w.jitter(2 * second))
 	}
-	w.writeFor(w.jitter(2 * second))
 	w.net.reconnect()
 	if w.cutRegions(); w.rng.IntN(2) == 0 {
 		w.killRegion(otherRegion(region))
