@@ -261,7 +261,10 @@ func (w *World) checkRegions(why string, at uint64, before, after *cluster.Membe
 // addForMove acts as an operator whose voter zones have too few members for a move.
 func (w *World) addForMove(m *cluster.Membership) {
 	p := m.Policy.Or(w.plan.policy)
-	if votersOutside(m) > 0 && eligible(m) < cmp.Or(p.Floor, p.TargetVoters, regionSize)|1 {
+	data := m.Clone()
+	data.Members = slices.DeleteFunc(data.Members, func(x cluster.Member) bool { return x.IsWitness() })
+	tooFew := eligible(m) < cmp.Or(p.Floor, p.TargetVoters, regionSize)|1 || eligible(&data) < p.MinCopies
+	if votersOutside(m) > 0 && tooFew {
 		n := w.add(formation.JoinOnly, w.hosts())
 		n.zone, n.role = p.VoterZones[len(w.nodes)%len(p.VoterZones)], cluster.DataNode
 		w.logf("operator: %s is to join in %s", n.host, n.zone)
