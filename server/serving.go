@@ -1,9 +1,12 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -11,6 +14,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/service"
 )
@@ -175,9 +179,30 @@ func (s *Server) isCaughtUp() bool {
 	}
 }
 
+// keepConnections keeps the connections for requests to other zones open while the cluster has voter zones. Opening
+// one to a new leader in the other region takes up to three round trips, in which a client may give up a short lease.
+func (s *Server) keepConnections(ctx context.Context) {
+	for !s.cfg.isWitness() && wait.Tick(ctx, 2*time.Second) == nil {
+		st := s.services.Node.Status()
+		if len(st.Policy.VoterZones) == 0 {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+		var asking sync.WaitGroup
+		for _, m := range st.Members {
+			if m.Connected && m.Zone != st.Self.Zone {
+				asking.Go(func() { _, _ = s.node.Ask(ctx, m.ID, []byte{service.ServingRequest}) })
+			}
+		}
+		asking.Wait()
+		cancel()
+	}
+}
+
 // servingService returns the service that reports why this member can't serve.
 func (s *Server) servingService() service.Service {
 	return service.Service{
+		Run: s.keepConnections,
 		Why: func() (reasons []event.Reason) {
 			all := s.obstacles()
 			err := all.first(func(o obstacle) bool { return o.unexplained })
