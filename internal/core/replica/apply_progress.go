@@ -24,7 +24,11 @@ func (r *Replica) markApplied(m *raftpb.Message) {
 
 // noteApplied records the applied index in a response of the peer p, if it has one.
 func (r *Replica) noteApplied(p *peer, m *raftpb.Message) {
-	if m.GetType() != raftpb.MsgHeartbeatResp || m.GetIndex() == 0 {
+	if m.GetType() != raftpb.MsgHeartbeatResp {
+		return
+	}
+	if m.GetIndex() == 0 { // the peer may have restarted with an earlier release
+		p.apply = applyProgress{}
 		return
 	}
 	a := &p.apply
