@@ -218,6 +218,8 @@ type KeptLog struct {
 	LogEnd
 	Committed uint64 `json:"committed,omitempty"` // index up to which the old cluster has the same entries
 	Revision  int64  `json:"revision,omitempty"`  // see RecoverOptions in package muster
+	// ReformedBy is [Membership.ReformedBy] of that log. It tells apart two clusters of the same generation.
+	ReformedBy NodeID `json:"reformed_by,omitempty"`
 	// Members is set if the other members were kept too, as learners. That needs [Policy.VoterZones].
 	Members bool `json:"members,omitempty"`
 }

@@ -147,7 +147,9 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 	}
 	if len(opt.Survivors) > 0 {
 		end := cluster.LogEnd{Generation: max(m.Generation, r.State.Generation), Term: r.LastTerm, Index: r.Last}
-		kept := cluster.KeptLog{LogEnd: end, Committed: r.Commit, Revision: opt.Revision, Members: opt.Policy != nil}
+		kept := cluster.KeptLog{
+			LogEnd: end, Committed: r.Commit, Revision: opt.Revision, ReformedBy: m.ReformedBy, Members: opt.Policy != nil,
+		}
 		next.Reform.Rejoin = cluster.Rejoin{Kept: kept, Index: next.Reform.Index, Approved: map[string]string{}}
 		for _, s := range opt.Survivors {
 			next.Reform.Rejoin.Approved[s.Name] = s.PeerAddr

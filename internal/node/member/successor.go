@@ -35,6 +35,10 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 	next.Newer, next.Successor = s.Generation, s
 	next.Rejoins, next.Stays = m.compareWithKept(s.Kept, m.logEnd())
 	next.Stays = next.Stays && !m.rep.Unlisted() // the kept log may lack the entry that has added this member
+	// If both regions were promoted, their logs have the same generation, but a later term says nothing about the entries.
+	if s.Kept.Members && s.Kept.ReformedBy != m.logReformedBy() {
+		next.Rejoins, next.Stays, next.Successor.Kept = m.cfg.Self.IsWitness(), false, cluster.KeptLog{}
+	}
 	next.Outdated = reason + "; " + string(diagnose.Fix(wire.RefusedOldGeneration, m.cfg.Self.Name))
 	peers := m.peers()
 	if !next.Features.Has(wire.FeatureVoterZones) || len(peers) == 0 {
@@ -92,4 +96,12 @@ func (m *Member) logGeneration(lastTerm uint64) uint64 {
 	}
 	generation, _, _ := m.generation(new(m.Membership()))
 	return generation
+}
+
+// logReformedBy returns the member that has begun the generation of this member's log, or 0 for the first generation.
+func (m *Member) logReformedBy() cluster.NodeID {
+	if s := m.state.Successor; m.logEnd().Generation < s.Generation {
+		return s.Kept.ReformedBy
+	}
+	return m.view.reformedBy
 }

@@ -57,17 +57,18 @@ type Report struct {
 
 	Term, LastTerm, LastIndex, First, Committed, Snapshot uint64
 
-	Members         []cluster.Member
-	Removed         []cluster.Tombstone
-	Joint           bool
-	Policy          cluster.Policy
-	SharedIndex     uint64
-	SharedRevision  int64
-	Outdated, Unfit string
-	Damage          string
-	LogInDoubt      bool
-	BestCopy        bool
-	CompleteAsOf    time.Time
+	Members           []cluster.Member
+	Removed           []cluster.Tombstone
+	Joint             bool
+	Policy            cluster.Policy
+	SharedIndex       uint64
+	SharedRevision    int64
+	MissedGenerations uint64
+	Outdated, Unfit   string
+	Damage            string
+	LogInDoubt        bool
+	BestCopy          bool
+	CompleteAsOf      time.Time
 }
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
@@ -247,6 +248,9 @@ func (p *stopped) report() Report {
 	}
 	if kept := h.State.Successor.Kept; h.State.Outdated != "" && kept.Generation == r.Generation {
 		r.SharedIndex, r.SharedRevision = kept.Committed, kept.Revision
+	}
+	if h.State.Outdated == "" && h.State.Newer > r.Generation {
+		r.MissedGenerations = h.State.Newer - r.Generation
 	}
 	r.Outdated = cmp.Or(h.State.Outdated, member.RolledBackCause(h.State.RolledBack))
 	if keep, ok := h.State.BetterCopy(r.ID); ok && h.State.Outdated == "" {

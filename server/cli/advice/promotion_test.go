@@ -162,3 +162,46 @@ func TestOperatorChoosesBetweenSurvivingRegions(t *testing.T) {
 		}
 	})
 }
+
+// The east has learned of the promotion of the west, but has none of its entries when the west is lost too.
+func TestPromotionAfterAMissedOneRaisesTheRevisionFurther(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		eastAndWest(w)
+		w.stop(eastHosts + " n5 n6")
+		w.run("n4", "recover quorum --yes")
+		w.run("n4", "put west 1")
+		w.block("n4", eastHosts)
+		w.start(eastHosts)
+		w.await(func() { time.Sleep(6 * time.Second) })
+		w.stop("n4")
+		w.run("n1", "recover quorum --yes")
+		w.awaitVoters(eastHosts)
+		if r := w.watchFrom("n1", 4+archive.BumpUnit); r.GetCompactRevision() != 2+2*archive.BumpUnit {
+			w.t.Errorf("a client of the west got %v", r)
+		}
+	})
+}
+
+// Both regions have a generation 1, and that of the east has the later term.
+func TestRegionThatWasPromotedTooKeepsItsWrites(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		eastAndWest(w)
+		w.stop(eastHosts + " n5 n6")
+		w.run("n4", "recover quorum --yes")
+		w.run("n4", "put west 1")
+		w.stop("n4")
+		for range 2 {
+			w.stop("n1")
+			w.run("n1", "recover quorum --yes --data-dir "+w.path("n1"))
+			w.start(eastHosts)
+			w.awaitVoters(eastHosts)
+			w.stop("n2 n3")
+		}
+		w.start("n2 n3 n4")
+		w.until("n4 has stopped", func() bool { return errors.Is(w.host("n4").server.Err(), muster.ErrOldGeneration) })
+		w.stop("n4")
+		w.checkServing()
+	})
+}

@@ -113,7 +113,7 @@ func forceNewFlags(r *muster.Inspection) string {
 	case r.NeedsOutdated(): // the cluster that is given up may have been bumped already
 		flags += fmt.Sprint(" --outdated --bump-revision ", 2*archive.BumpUnit)
 	case len(r.Members) > 1 || r.LogInDoubt:
-		flags += fmt.Sprint(" --bump-revision ", archive.BumpUnit)
+		flags += fmt.Sprint(" --bump-revision ", archive.BumpUnit*(1+r.MissedGenerations))
 	}
 	return flags
 }

@@ -100,7 +100,7 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 	}
 	c.CompleteAsOf = best.CompleteAsOf
 	if !bumpGiven && c.MayLoseWrites() {
-		c.BumpRevision = archive.BumpUnit
+		c.BumpRevision = archive.BumpUnit * int64(1+c.MissedGenerations()) // each of those may have raised the revision too
 	}
 	command, err := kv.EncodeBump(c.BumpRevision)
 	if err != nil {

@@ -36,6 +36,15 @@ type Survey struct {
 // Best returns the survivor that ranks highest.
 func (s *Survey) Best() *Asked { return &s.Survivors[0] }
 
+// MissedGenerations returns the number of recoveries that a survivor knows of, and that the best one has no entry of.
+func (s *Survey) MissedGenerations() uint64 {
+	newest := s.Best().Generation
+	for _, a := range s.Survivors {
+		newest = max(newest, a.Generation+a.MissedGenerations)
+	}
+	return newest - s.Best().Generation
+}
+
 // ErrQuorum means that the cluster needs no recovery.
 var ErrQuorum = errors.New("nothing was changed, because the cluster has a quorum")
 
@@ -58,7 +67,7 @@ func (s *Survey) CheckQuorum() error {
 		return a.Damage == "" && !a.LogInDoubt && a.Outdated == "" && !a.BestCopy && !a.Joint && a.Role() == cluster.Voter
 	}
 	i := slices.IndexFunc(s.Survivors, func(a Asked) bool { return a.Unfit == "" && votes(&a) })
-	if i < 0 || s.Survivors[i].Generation < s.Best().Generation {
+	if i < 0 || s.Survivors[i].Generation < s.Best().Generation || s.MissedGenerations() > 0 {
 		return nil
 	}
 	candidate := &s.Survivors[i]
@@ -89,7 +98,7 @@ func (s *Survey) countVoters(of *Asked, counts func(*Asked) bool) (n, all int) {
 func (s *Survey) MayLoseWrites() bool {
 	best := s.Best()
 	// An entry that is not known to be committed may change who the voters are.
-	if best.Joint || best.Committed < best.LastIndex || best.BestCopy {
+	if best.Joint || best.Committed < best.LastIndex || best.BestCopy || s.MissedGenerations() > 0 {
 		return true
 	}
 	n, all := s.countVoters(best, func(a *Asked) bool {

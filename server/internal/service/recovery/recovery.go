@@ -108,6 +108,9 @@ func describe(ctx context.Context, m *service.Member, node Node) (s Survivor, er
 	if s.Inspection, err = node.Inspect(ctx); err != nil {
 		return s, err
 	}
+	if s.Quorum == Electing && s.MissedGenerations > 0 {
+		s.Quorum = Missing
+	}
 	st := node.Status()
 	s.PeerAddr, s.Backups = st.Self.PeerAddr, m.Store.Journal().State().On
 	s.Revision, _ = m.Store.Revision()
