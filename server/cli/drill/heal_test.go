@@ -316,7 +316,12 @@ func (e *episode) reform() {
 	if !opt.Outdated { // otherwise the command says to run force-new --outdated
 		opt.Survivors = s.Members()
 	}
-	if _, err := recovery.ForceNew(servertest.DataDir, opt); err != nil {
+	_, err := recovery.ForceNew(servertest.DataDir, opt)
+	if errors.Is(err, recovery.ErrZones) { // the command asks for --voter-zones
+		opt.VoterZones = e.zonesIn(keep.region())
+		_, err = recovery.ForceNew(servertest.DataDir, opt)
+	}
+	if err != nil {
 		e.fail("recovery on %s: %v", keep.Name, err)
 	}
 	keep.leaving.Store(false)
