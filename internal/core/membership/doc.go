@@ -23,7 +23,8 @@
 //     A learner that fills a vacancy is promoted as soon as it has caught up
 //     (vacancy.go).
 //   - At most one witness votes, and a read replica never does (witness.go).
-//   - It promotes only members in [Policy.VoterZones].
+//   - It promotes only members in [Policy.VoterZones], except in place of a failed
+//     voter that is outside them too.
 //   - It never demotes the leader.
 //   - It never goes below the cluster's size, or leaves fewer voters with data than
 //     min-copies needs (size.go).
@@ -58,7 +59,7 @@
 // of voting witnesses; the rank of the leader's zone.
 //
 // That holds once all voters are in the voter zones. They stay there, because no rule
-// promotes a member outside them. Until then, the numbers are those of: members;
+// adds a vote outside them. Until then, the numbers are those of: members;
 // voters outside the zones; voters that are dead or have lost their disk; learners;
 // leaders outside the zones.
 package membership

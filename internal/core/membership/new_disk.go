@@ -72,7 +72,11 @@ func (v *view) blockedByPair(m MemberState, besides cluster.NodeID) bool {
 // substitutes returns the learners that are ready to be promoted in place of the given
 // voter.
 func (v *view) substitutes(out MemberState) []MemberState {
-	return withOneWitness(v.candidates(out.Member.ID, out.Member.ID))
+	all := v.candidates(out.Member.ID, out.Member.ID)
+	if old := where(all, func(m MemberState) bool { return hasData(m) && !v.policy.inZones(m) }); len(old) > 0 {
+		return old // a failure should not start a move that has to wait
+	}
+	return withOneWitness(all)
 }
 
 // candidates returns the learners that may be promoted in place of the voter out. A learner that is paired with a voter

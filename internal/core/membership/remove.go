@@ -42,6 +42,9 @@ func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 	// Keep the present number of voters if enough members remain, so that writes stay on as many disks as before.
 	want := max(Target(members, v.policy), min(len(v.voters), members, v.maxVoters()))
 	ready := v.substitutes(gone)
+	if v.moving() {
+		want = min(want, len(v.voters)) // only moveVotes adds voters
+	}
 	keepsData := slices.ContainsFunc(kept, hasData)
 	if !keepsData {
 		ready = where(ready, hasData)

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// Only members in Policy.VoterZones are promoted. While a voter is outside these zones, a move is due. With three
+// Only members in Policy.VoterZones gain votes. While a voter is outside these zones, a move is due. With three
 // voters, from zone E to zone W, it goes through EEE, EEW, EWW, a transfer of leadership, and WWW. The transfer comes
 // when W has a quorum, so the election needs no vote from E.
 //
@@ -30,6 +30,13 @@ func (p Policy) counts(m MemberState) bool { return m.Member.Role == cluster.Vot
 
 // moving reports whether a voter is outside the voter zones.
 func (v *view) moving() bool { return len(v.outside) > 0 }
+
+// healsOldRegion reports whether the learner m would replace the silent voter out in the zones that a move has yet to
+// leave. A move may wait for a long time, and the old region must survive failures meanwhile.
+func (v *view) healsOldRegion(m MemberState, out cluster.NodeID) bool {
+	old, ok := find(v.outside, out)
+	return ok && !old.Active && slices.ContainsFunc(v.outside, func(o MemberState) bool { return o.Member.Zone == m.Member.Zone })
+}
 
 // destination describes the members in the voter zones during a move.
 type destination struct {
@@ -99,8 +106,9 @@ func (v *view) moveVotes() (Change, Why) {
 func (v *view) moveStep(d destination) Change {
 	missing := max(d.need, Target(v.countLiving(d.members), v.policy)) - len(d.voters)
 	missing = min(max(missing, d.copies-len(where(d.voters, hasData))), len(d.learners))
-	done := d.ready() && missing <= 0 // with promotions
+	done := d.ready() && missing <= 0 // no learner is left to promote
 	leaders := where(d.voters, hasData)
+	extra := where(d.learners, func(m MemberState) bool { return v.mayVote(m, 0) })
 	switch {
 	// Once the new zones have a quorum, the leader follows even if the move has to wait. Otherwise each write would
 	// cross the link between the regions.
@@ -108,12 +116,11 @@ func (v *view) moveStep(d destination) Change {
 		return Change{Lead: v.bestLeader(leaders).Member.ID}
 	case done && keepsQuorum(without(v.voters, v.outside), 0):
 		return v.finishMove(d)
+	// One or two voters can spare none. They survive no failure either, so they become three even if the move must wait.
+	case len(v.voters) < minSize && missing > 0 && (d.ready() || len(v.voters)+len(extra) >= minSize):
+		return Change{Promote: ids(v.pickForMove(d, extra, min(missing, v.promotionStep())))}
 	case done || !d.ready():
 		return Change{}
-	case len(v.voters) < minSize:
-		// No voter can be spared yet.
-		ready := where(d.learners, func(m MemberState) bool { return v.mayVote(m, 0) })
-		return Change{Promote: ids(v.pickForMove(d, ready, min(missing, v.promotionStep())))}
 	}
 	out := without(v.outside, []MemberState{v.leader()})
 	slices.SortFunc(out, func(a, b MemberState) int { return cmp.Or(compareActive(a, b), compareForDemotion(a, b)) })

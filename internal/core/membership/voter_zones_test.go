@@ -40,11 +40,12 @@ func wrongInRegions(s State, p Policy, c Change) string {
 	working := where(s.Members, func(m MemberState) bool {
 		return p.inZones(m) && m.Active && (m.CaughtUp || m.Member.Role == cluster.Voter)
 	})
+	heals := len(after.outside) <= len(before.outside) && countActive(without(before.outside, after.outside)) == 0
 	for _, m := range s.Members {
 		_, replaced := first(s.Members, func(o MemberState) bool { return replaces(o, m) })
 		switch id := m.Member.ID; {
 		case p.inZones(m):
-		case slices.Contains(c.Promote, id) || c.Lead == id:
+		case slices.Contains(c.Promote, id) && !heals || c.Lead == id:
 			return "a member outside the zones gets a vote or leads"
 		case slices.Contains(c.Remove, id) && !m.Unseen && !replaced:
 			return "a standby is removed"

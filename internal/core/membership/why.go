@@ -52,7 +52,7 @@ func (v *view) whyLearner(m MemberState, c Change) event.Reason {
 		return diagnose.RemovalWaits(who, v.absence(m), v.neededFor(m), restartAdvice(m), v.nameOrID(m))
 	case !m.Active, unready == event.CodeAnnouncedLearner, unready == event.CodeReadReplica:
 		return v.whyNotReady(m)
-	case !v.policy.inZones(m):
+	case !v.policy.inZones(m) && !v.healsOldRegion(m, m.Member.Replaces):
 		return v.whyOutside(m)
 	case v.moving() && unready != "":
 		return v.whyNotReady(m)

@@ -18,7 +18,7 @@ func hasData(m MemberState) bool { return !m.Member.IsWitness() }
 // mayVote reports whether the zone and the node role of the learner m let it vote in place of the voter with the ID
 // out, which may be 0.
 func (v *view) mayVote(m MemberState, out cluster.NodeID) bool {
-	if !v.policy.inZones(m) {
+	if !v.policy.inZones(m) && !v.healsOldRegion(m, out) {
 		return false
 	}
 	if isWitness(m) {

@@ -169,7 +169,7 @@ func (r *run) checkVotes() error {
 	return nil
 }
 
-// voteLog records the promotions of members and the changes of voter-zones, by their index in the log.
+// voteLog records the promotions and demotions of members, and the changes of voter-zones, by their index in the log.
 type voteLog struct {
 	mu     sync.Mutex
 	events map[uint64][]event.Event
@@ -184,13 +184,15 @@ func (l *voteLog) note(e event.Event) {
 	switch e := e.(type) {
 	case event.Promoted:
 		l.events[e.Index] = append(l.events[e.Index], e)
+	case event.Demoted:
+		l.events[e.Index] = append(l.events[e.Index], e)
 	case event.PolicyChanged:
 		l.events[e.Index] = append(l.events[e.Index], e)
 	}
 }
 
-// checkPromotedMembers checks that no member outside voter-zones has got a vote during the episode. start is the
-// leader's status before the episode.
+// checkPromotedMembers checks that no member outside voter-zones has got a vote during the episode, except from
+// another one. start is the leader's status before the episode.
 func (e *episode) checkPromotedMembers(start *cluster.Status) {
 	if e.reformed.Load() || e.history.abandoned() { // an index may stand for two entries
 		return
@@ -200,10 +202,14 @@ func (e *episode) checkPromotedMembers(start *cluster.Status) {
 	e.votes.mu.Unlock()
 	maps.DeleteFunc(events, func(index uint64, _ []event.Event) bool { return index <= start.Applied })
 	for _, index := range slices.Sorted(maps.Keys(events)) {
+		replaces := slices.ContainsFunc(events[index], func(x event.Event) bool {
+			d, ok := x.(event.Demoted)
+			return ok && !policy.VotesIn(e.zoneOf(d.Name))
+		})
 		for _, x := range events[index] {
 			if c, ok := x.(event.PolicyChanged); ok && c.Settings["voter-zones"] != "" {
 				policy.VoterZones = strings.Split(c.Settings["voter-zones"], ",")
-			} else if p, ok := x.(event.Promoted); ok && !policy.VotesIn(e.zoneOf(p.Name)) {
+			} else if p, ok := x.(event.Promoted); ok && !replaces && !policy.VotesIn(e.zoneOf(p.Name)) {
 				e.fail("%s is promoted at index %d, outside the voter-zones %v", p.Name, index, policy.VoterZones)
 			}
 		}

@@ -14,7 +14,7 @@ import (
 
 // This file has the clusters in two regions, and their invariants:
 //
-//   - No member outside voter-zones gets a vote, and none is removed for its silence.
+//   - No change adds a vote outside voter-zones, or removes a member there for its silence.
 //   - Only an operator changes voter-zones.
 //   - After the faults, all voters are inside voter-zones.
 
@@ -243,7 +243,7 @@ func (w *World) checkRegions(why string, at uint64, before, after *cluster.Membe
 		replaced := slices.ContainsFunc(before.Members, func(o cluster.Member) bool { return o.Replaces == m.ID })
 		switch {
 		case before.Policy.VotesIn(m.Zone):
-		case m.Role != cluster.Voter && now.Role == cluster.Voter:
+		case m.Role != cluster.Voter && now.Role == cluster.Voter && votersOutside(after) > votersOutside(before):
 			w.fail("%s in %s is promoted at index %d (%s), outside voter-zones", m.Name, m.Zone, at, why)
 		case !stays && why == whyRoster && !replaced:
 			w.fail("%s in %s is removed for its silence at index %d, outside voter-zones", m.Name, m.Zone, at)
