@@ -174,6 +174,11 @@ func (v *view) whyMoveWaits() event.Reason {
 			causes = append(causes, v.label(m)+" "+blocker)
 		}
 	}
+	for _, m := range v.outside {
+		if m.Member.Zone == "" {
+			causes = append(causes, v.label(m)+" has no zone")
+		}
+	}
 	return diagnose.MoveWaits(diagnose.Names(sortedNames(v.outside)), v.voterZones(), strings.Join(causes, "; "))
 }
 
@@ -183,11 +188,12 @@ func (v *view) whyOutside(m MemberState) event.Reason {
 }
 
 // keptAsStandby reports whether the learner m stays a member however long it is silent. Nothing takes the place of a
-// standby region, so its removal would only hide that the copy is gone. A member whose name another node has taken is
-// not kept.
+// standby region, so its removal would only hide that the copy is gone. After a promotion, a member of the region is
+// kept while its vote is missing. A member whose name another node has taken is not kept.
 func (v *view) keptAsStandby(m MemberState) bool {
 	_, replaced := first(v.Members, func(o MemberState) bool { return replaces(o, m) })
-	return (v.moving() || !v.policy.inZones(m)) && !replaced
+	missed := len(v.policy.VoterZones) > 0 && len(v.voters) < v.size
+	return (v.moving() || missed || !v.policy.inZones(m)) && !replaced
 }
 
 func (v *view) voterZones() string { return strings.Join(v.policy.VoterZones, ",") }

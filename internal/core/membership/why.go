@@ -229,6 +229,8 @@ func (v *view) nameOrID(m MemberState) string {
 // neededFor returns why the learner m, which has been silent for long, is not removed.
 func (v *view) neededFor(m MemberState) string {
 	switch n := len(v.voters); {
+	case v.keptAsStandby(m) && v.policy.inZones(m):
+		return "voter-zones may need its vote"
 	case v.keptAsStandby(m):
 		return "only an operator removes a member of a standby region"
 	case countActive(v.voters) < n:
