@@ -29,6 +29,8 @@ type ClusterStatus struct {
 	Degraded *cluster.Degraded `json:"degraded,omitempty"` // see cluster.Status
 
 	Zones []cluster.ZoneStatus `json:"zones,omitempty"` // all zones with data, while the policy has voter zones
+	// MovingTo has the policy's voter zones while a member outside them still votes.
+	MovingTo []string `json:"moving_to,omitempty"`
 
 	Protection Protection `json:"protection,omitzero"` // of all members
 }
@@ -150,10 +152,13 @@ func merge(st *cluster.Status, views []memberStatus, errs []error, waited time.D
 		if line.Lag == nil && len(leader.Policy.VoterZones) > 0 && !m.IsWitness() {
 			line.Lag = &cluster.Lag{Unknown: true}
 		}
+		if !leader.Policy.VotesIn(m.Zone) && m.Role == cluster.Voter {
+			out.MovingTo = leader.Policy.VoterZones
+		}
 		lags = append(lags, cluster.MemberStatus{Member: m.Member, Lag: line.Lag})
 		out.Members = append(out.Members, line)
 	}
-	out.Zones = cluster.Zones(lags, leader.Policy)
+	out.Zones = cluster.Zones(lags)
 	withData := slices.DeleteFunc(slices.Clone(out.Members), func(m MemberLine) bool { return m.NodeRole == cluster.Witness })
 	out.Protection.Clients = summarize(withData, func(p Protection) PortProtection { return p.Clients })
 	out.Protection.Peers = summarize(out.Members, func(p Protection) PortProtection { return p.Peers })

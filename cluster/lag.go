@@ -44,12 +44,12 @@ func (l Lag) String() string {
 // ZoneStatus is the state of the members with data in one zone.
 type ZoneStatus struct {
 	Zone    string `json:"zone"`    // "" for the members without a zone
-	Standby bool   `json:"standby"` // the zone is not in Policy.VoterZones
+	Standby bool   `json:"standby"` // none of these members votes
 	Lag     Lag    `json:"lag"`     // of the most current member, because a recovery would use that member's data
 }
 
 // Zones returns the zones of the members that have a Lag, sorted by name.
-func Zones(members []MemberStatus, p Policy) (zones []ZoneStatus) {
+func Zones(members []MemberStatus) (zones []ZoneStatus) {
 	least := map[string]*Lag{}
 	for _, m := range members {
 		if m.Lag.Less(least[m.Zone]) {
@@ -57,7 +57,8 @@ func Zones(members []MemberStatus, p Policy) (zones []ZoneStatus) {
 		}
 	}
 	for _, zone := range slices.Sorted(maps.Keys(least)) {
-		zones = append(zones, ZoneStatus{Zone: zone, Standby: !p.VotesIn(zone), Lag: *least[zone]})
+		votes := slices.ContainsFunc(members, func(m MemberStatus) bool { return m.Zone == zone && m.Role == Voter && !m.IsWitness() })
+		zones = append(zones, ZoneStatus{Zone: zone, Standby: !votes, Lag: *least[zone]})
 	}
 	return zones
 }

@@ -22,7 +22,7 @@ const (
 	emptyAndJoin  = "an empty data directory and {--join-only}"
 	startAsNew    = "start this node with " + emptyAndJoin + ", under the same name: it takes the place of the old member"
 	oldGeneration = "the cluster was re-formed without the writes that only {name} has: " +
-		"run `muster recover rejoin --data-dir DIR`, which keeps those writes, and start it as " +
+		"run `muster recover rejoin --data-dir DIR`, which saves its old data, and start it as " +
 		"before. Or start {name} with " + emptyAndJoin
 	forceNew = "run `muster recover force-new --data-dir DIR --cluster {cluster name}` on it, start it, and start each " +
 		"of the others with " + emptyAndJoin

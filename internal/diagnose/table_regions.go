@@ -5,7 +5,7 @@ import "github.com/musterhq/muster/event"
 // The reasons about the setting voter-zones.
 var (
 	OutsideVoterZones = reason[func(member, zone, voterZones string) Reason](event.CodeStandby,
-		"{member} is a standby that never votes: it is in {zone}, and voter-zones is {voter zones}",
+		"{member} is a standby, as intended: it is in {zone}, and voter-zones is {voter zones}",
 		"to give votes to other zones, change voter-zones with `muster policy set`")
 	MoveWaits = reason[func(voters, voterZones, cause string) Reason](event.CodeMoveWaits,
 		"the move of the votes from {voters} to {voter zones} waits: {cause}",

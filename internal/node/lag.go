@@ -43,7 +43,7 @@ func (l *lag) addTo(s *cluster.Status) {
 			m.Lag = &cluster.Lag{Seconds: float64((time.Since(l.start) - c.AsOf).Milliseconds()) / 1000, Unknown: c.Index == 0}
 		}
 	}
-	s.Zones = cluster.Zones(s.Members, s.Policy)
+	s.Zones = cluster.Zones(s.Members)
 }
 
 // lagRecord converts this node's result c to the wall clock.

@@ -145,6 +145,9 @@ func withStandbyRegion(w *world) {
 func withWaitingMove(w *world) {
 	withStandbyRegion(w)
 	w.run("n1", "policy set voter-zones=b")
+	if out := w.run("n1", "status"); !strings.Contains(out, "b: standby") || !strings.Contains(out, "to b is not finished") {
+		w.t.Errorf("status doesn't show that the move waits:\n%s", out)
+	}
 }
 
 // refusalAdvice holds the advice in the errors of commands. After the step, the command in

@@ -91,7 +91,8 @@ func (f *Flags) applyWitnessToken(n *muster.Config) error {
 	case n.Role != cluster.Witness && f.set.Changed("role"), n.Single, f.StatefulSet:
 		return wording.Errorf("{--token-file} has a witness token, with which a node can only join as the witness %q", w.Name)
 	case cmp.Or(n.Name, w.Name) != w.Name, cmp.Or(n.Zone, w.Zone) != w.Zone:
-		return wording.Errorf("the witness token is for the name %q and the zone %q; leave out {--name} and {--zone}", w.Name, w.Zone)
+		return wording.Errorf("the witness token is for the name %q and the zone %q; leave out {--name} and {--zone}, "+
+			"or make another token with `muster token witness`", w.Name, w.Zone)
 	}
 	n.Name = w.Name
 	return nil

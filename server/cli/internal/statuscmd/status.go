@@ -57,6 +57,9 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 		}
 		output.Printf(w, "zone     %s: %s, lag %s\n", cmp.Or(z.Zone, "(none)"), role, z.Lag.String())
 	}
+	if len(st.MovingTo) > 0 {
+		output.Printf(w, "move     to %s is not finished; `muster plan` shows what remains\n", strings.Join(st.MovingTo, ","))
+	}
 	if st.Generation > 0 {
 		output.Printf(w, "generation %d: the cluster was formed again after it lost a majority\n", st.Generation)
 	}
