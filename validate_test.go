@@ -76,6 +76,7 @@ func invalidFields(file string) []invalidValues {
 		{"Policy.MinCopies", nil, []any{-1}},
 		{"Policy.Stability", nil, []any{cluster.Never}},
 		{"Policy.LeaderZones", nil, []any{[]string{""}, []string{"a", "a"}, []string{"a,b"}}},
+		{"Policy.VoterZones", nil, []any{[]string{""}, []string{"a", "a"}, []string{"a,b"}}},
 		{"Policy.Paused", nil, []any{"for a while"}},
 		{"Policy.Join", nil, []any{"closed"}},
 		{"Features", nil, []any{

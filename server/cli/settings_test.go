@@ -83,6 +83,7 @@ func existsInGo(name string) bool {
 		"Config": muster.Config{}, "server.Config": server.Config{}, "Node": &muster.Node{}, "Authority": &muster.Authority{},
 		"RestoreOptions": muster.RestoreOptions{}, "ForceNewOptions": muster.ForceNewOptions{},
 		"muster.ForceNew": muster.ForceNew, "muster.Inspect": muster.Inspect,
+		"muster.Recover": muster.Recover, "muster.Rejoin": muster.Rejoin, "RecoverOptions": muster.RecoverOptions{},
 		"muster.NewToken": muster.NewToken, "muster.NewWitnessToken": muster.NewWitnessToken, "muster.OpenRemains": muster.OpenRemains,
 	} {
 		if path, ok := strings.CutPrefix(name+".", prefix+"."); ok {
