@@ -178,6 +178,7 @@ func TestRemoteMemberGetsTheLogOnceAfterACut(t *testing.T) {
 func TestRemoteMemberDoesNotHoldTheLog(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		r := foundEastAndWest(t, c, 1, smallLog)
+		time.Sleep(3 * time.Second) // the leader keeps its log longer for a member that has just got a snapshot
 		keepWriting(t, c.Leader())
 		r.cut()
 		time.Sleep(15 * time.Second)
