@@ -10,7 +10,7 @@ import (
 func TestRecoverySaysFromWhenWritesMayBeLost(t *testing.T) {
 	t.Parallel()
 	for format, pattern := range map[string]string{
-		"table": `At most the writes acknowledged after (\S+)`,
+		"table": `Writes acknowledged after (\S+)`,
 		"json":  `(?s)"bump_revision".*"complete_as_of": ?"([^"]+)"`,
 	} {
 		inWorld(t, func(w *world) {

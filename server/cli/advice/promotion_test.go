@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/server/internal/archive"
+	"github.com/musterhq/muster/server/internal/service/recovery"
 )
 
 const eastHosts, westHosts = "n1 n2 n3", "n4 n5 n6"
@@ -129,6 +130,7 @@ func TestOldRegionStopsAndKeepsItsWrites(t *testing.T) {
 		for _, name := range []string{"n1", "n1", "n2"} {
 			w.run("n4", "recover rejoin --data-dir "+w.path(name))
 		}
+		w.checkRefused("n4", "recover writes --data-dir "+w.path("n1"), "n1/before-generation-1")
 		w.start(eastHosts)
 		time.Sleep(5 * time.Second) // time to found a cluster by mistake
 		w.repairNetwork()
@@ -138,6 +140,7 @@ func TestOldRegionStopsAndKeepsItsWrites(t *testing.T) {
 		if out := w.run("n4", "recover writes --data-dir "+w.path("n2/before-generation-1")); out != want {
 			w.t.Errorf("got:\n%swant:\n%s", out, want)
 		}
+		w.checkRefused("n4", "recover writes --data-dir "+w.path("n2"), "n2/before-generation-1")
 		w.run("n4", "policy set voter-zones=east")
 		w.awaitVoters(eastHosts)
 	})
@@ -153,6 +156,7 @@ func TestOperatorChoosesBetweenSurvivingRegions(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		w.repairNetwork()
 		w.checkRefused("n4", "recover quorum --yes", `the survivors in "east,west"`)
+		w.checkRefused("n4", "recover quorum --yes --voter-zones wset", `no member is in zone "wset"`)
 		w.run("n4", "recover quorum --yes --voter-zones west")
 		w.awaitVoters(westHosts)
 		w.checkHas("n5", lastKey)
@@ -203,5 +207,96 @@ func TestRegionThatWasPromotedTooKeepsItsWrites(t *testing.T) {
 		w.until("n4 has stopped", func() bool { return errors.Is(w.host("n4").server.Err(), muster.ErrOldGeneration) })
 		w.stop("n4")
 		w.checkServing()
+	})
+}
+
+func (w *world) checkSays(out string, texts ...string) {
+	w.t.Helper()
+	for _, text := range texts {
+		if !strings.Contains(out, text) {
+			w.t.Errorf("the output lacks %q:\n%s", text, out)
+		}
+	}
+}
+
+// The second command can't see the member that the first one has chosen.
+func TestSurvivorAcceptsOneChoice(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		onlyLearnerIsCurrent(w)
+		w.stop("n5")
+		w.start("n1")
+		w.run("n1", "recover quorum --yes --endpoint n1:2379 --data-dir "+w.path("n5"))
+		w.checkRefused("n1", "recover quorum --yes", "re-forming the cluster from n5")
+		time.Sleep(recovery.HoldTime)
+		w.run("n1", "recover quorum --yes")
+	})
+}
+
+func TestSurvivorWithAnOldPasswordDoesNotBlockRecovery(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		w.found(three, "--bcrypt-cost=4")
+		w.join("n5", "--role=replica")
+		for _, args := range []string{"user add root:pw", "user grant-role root root", "auth enable"} {
+			w.run("n1", args)
+		}
+		time.Sleep(time.Second)
+		w.cut("n5", three)
+		w.run("n1", "user add bob:pw --user root:pw")
+		w.run("n1", "user grant-role bob root --user root:pw")
+		time.Sleep(time.Second)
+		w.stop("n2 n3")
+		w.run("n1", "recover quorum --yes --user bob:pw")
+	})
+}
+
+// The link drops packets, so the connections to the east still look open.
+func TestPromotionRightAfterACut(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		w.set("n6", "--role=replica")
+		w.set("n3", "--role=witness")
+		eastAndWest(w)
+		time.Sleep(3 * time.Second)
+		w.net.Partition(strings.Fields(eastHosts), strings.Fields(westHosts+" client"))
+		defer time.Sleep(time.Second) // for the dials that outlive their requests
+		defer w.net.Heal()
+		cut := time.Now()
+		w.checkSays(w.run("n5", "recover quorum --yes"),
+			"re-formed from n4", "n6 will not vote", "Only one of n4, n5 will vote", "away from n1, n2:")
+		if took := time.Since(cut); took > 10*time.Second {
+			w.t.Errorf("the promotion took %v", took)
+		}
+	})
+}
+
+func TestRejoinAsksForANewWitnessToken(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		const issue = "token witness n3 n3:2380 --zone east"
+		w.set("n1 n2 n4", "--token="+muster.NewToken(0))
+		w.found("n1 n2", "--zone=east")
+		w.setWitnessToken("n3", w.run("n1", issue))
+		w.start("n3")
+		w.awaitVote("n3")
+		w.run("n1", "policy set voter-zones=east")
+		w.join("n4", "--zone=west")
+		w.cut("n4", eastHosts)
+		w.run("n1", "put lost 1")
+		time.Sleep(time.Second)
+		w.stop("n1 n2")
+		w.run("n4", "recover quorum --yes")
+		w.start("n1 n2")
+		w.retry("n1", "put lost 2")
+		w.repairNetwork()
+		w.cut("n4", "n3") // a witness that meets the west itself keeps its ID
+		time.Sleep(15 * time.Second)
+		w.stop(eastHosts)
+		w.repairNetwork()
+		w.checkSays(w.run("n4", "recover rejoin --data-dir "+w.path("n3")), issue)
+		w.setWitnessToken("n3", w.run("n4", issue))
+		w.startEmpty("n3")
+		w.until("n3 has joined", func() bool { return w.status("n3").Leader != 0 })
 	})
 }

@@ -43,6 +43,7 @@ func Writes(ctx context.Context, dir string, after int64, each func(*mvccpb.Even
 			return err
 		}
 		// Begin with the oldest state that the log continues, to read the writes before a compaction erases them.
+		// The first source always remains: intact ones sort first, and the empty state is intact.
 		reach := s.reach(sources[0].Applied)
 		sources = slices.DeleteFunc(sources, func(x source) bool { return len(x.Damage) > 0 || s.reach(x.Applied) < reach })
 		last, err := s.choose(ctx, sources[len(sources)-1:])

@@ -161,7 +161,7 @@ func followRecovery(c *cluster, value string) {
 	best := c.members[slices.IndexFunc(c.members, func(m *member) bool { return m.Name == name })]
 	c.startAll(best)
 	for _, m := range without(c.members, best) {
-		if regexp.MustCompile(`Start .*` + m.Name + `.*: each joins again by itself`).MatchString(next) {
+		if regexp.MustCompile(`Start .*` + m.Name + `.*: (it|each) joins again by itself`).MatchString(next) {
 			m.start()
 			continue
 		}

@@ -42,18 +42,6 @@ func inspectCommand(p *process.Process) *cobra.Command {
 	return cmd
 }
 
-// lossInTime returns a line that says from when on a recovery from the member may lose writes, or "".
-func lossInTime(r *muster.Inspection) string {
-	switch {
-	case !r.CompleteAsOf.IsZero():
-		return fmt.Sprintf("At most the writes acknowledged after %s, by that member's clock, are lost.\n",
-			output.TimeWithAge(r.CompleteAsOf))
-	case r.Role() == cluster.Learner && r.NodeRole == cluster.DataNode:
-		return "How old its data is, and so the time of the first lost write, is unknown.\n"
-	}
-	return ""
-}
-
 func printInspection(w io.Writer, r *muster.Inspection, backups *survivor.BackupReport) {
 	line := func(name, format string, args ...any) {
 		output.Printf(w, "%-13s %s\n", name, fmt.Sprintf(format, args...))

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -114,9 +115,15 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 	}
 	if c.cluster == "" && !c.yes {
 		return exit.WithHint(exit.Usagef("nothing was changed, because the change was not confirmed"),
-			fmt.Sprintf("It would re-form the cluster from %s. %sTo confirm, add --cluster %s",
-				best.Name, c.loss()+c.policyChanges(), shell.Quote(best.Cluster)))
+			fmt.Sprintf("It would re-form the cluster from %s.\n%sTo confirm, add --cluster %s",
+				best.Name, c.loss()+c.policyChanges()+c.missingVotes(), shell.Quote(best.Cluster)))
 	}
+	if err := c.Reserve(ctx, c.session.Client); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go c.KeepReserved(ctx, c.session.Client)
 	if best.Endpoint != "" {
 		err = c.reformRunning(ctx)
 	} else {
@@ -237,22 +244,36 @@ func (c *quorumCall) printSurvey(w io.Writer) {
 func (c *quorumCall) loss() string {
 	text := "No acknowledged write is lost.\n"
 	if c.MayLoseWrites() {
-		text = fmt.Sprintf("Writes after index %d of its log, if there were any, are lost.\n", c.Best().LastIndex)
-		if revision := c.Best().Revision; revision > 0 {
-			text += fmt.Sprintf("All writes up to revision %d are kept.\n", revision)
-		}
-		text += lossInTime(&c.Best().Inspection)
+		text = describeLoss(c.Best())
 	} else if c.BumpRevision == 0 {
 		return text
 	}
 	return text + describeBump(c.BumpRevision)
 }
 
+// describeLoss returns a line that says which writes a recovery from the survivor keeps.
+func describeLoss(a *survivor.Asked) string {
+	kept := fmt.Sprint("log index ", a.LastIndex)
+	if a.Revision > 0 {
+		kept = fmt.Sprint("revision ", a.Revision)
+	}
+	if !a.CompleteAsOf.IsZero() {
+		return fmt.Sprintf("Writes acknowledged after %s may be lost; all up to %s are kept.\n",
+			output.TimeWithAge(a.CompleteAsOf), kept)
+	}
+	return fmt.Sprintf("Writes after %s may be lost; the time of the first one is unknown.\n", kept)
+}
+
+// sortedNames returns the names as a sorted list.
+func sortedNames(names []string) string {
+	return strings.Join(slices.Sorted(slices.Values(names)), ", ")
+}
+
 func (c *quorumCall) printResult(w io.Writer) {
 	best := c.Best()
 	output.Printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n",
 		best.Cluster, best.ClusterID, best.Name, c.Generation)
-	fmt.Fprint(w, c.loss(), c.policyChanges())
+	fmt.Fprint(w, c.loss(), c.policyChanges(), c.missingVotes())
 	fmt.Fprintln(w, "\nNext:")
 	if best.Endpoint == "" {
 		output.Printf(w, "  Start %s with the same flags as before.\n", best.Name)
@@ -277,16 +298,18 @@ func (c *quorumCall) printResult(w io.Writer) {
 			lost = append(lost, u.Name)
 		}
 	}
+	subject := map[bool]string{true: "it", false: "each"}
 	if len(stopped) > 0 {
-		output.Printf(w, "  Start %s with the same flags as before: each joins again by itself.\n", strings.Join(stopped, ", "))
+		output.Printf(w, "  Start %s with the same flags as before: %s joins again by itself.\n",
+			sortedNames(stopped), subject[len(stopped) == 1])
 	}
 	if len(running) > 0 {
-		output.Printf(w, "  Leave %s running: each joins again by itself.\n", strings.Join(running, ", "))
+		output.Printf(w, "  Leave %s running: %s joins again by itself.\n", sortedNames(running), subject[len(running) == 1])
 	}
 	if len(lost) > 0 && len(c.VoterZones) > 0 {
-		output.Printf(w, returnSteps, strings.Join(lost, ", "))
+		c.printReturnSteps(w, lost)
 	} else if len(lost) > 0 {
-		output.Printf(w, "  Replace %s, and keep their old data directories if you may need them.\n", strings.Join(lost, ", "))
+		output.Printf(w, "  Replace %s, and keep their old data directories if you may need them.\n", sortedNames(lost))
 		printJoin(w, best.Name, best.PeerAddr)
 	}
 	fmt.Fprintln(w, "  Run `muster why` to see what the cluster still waits for.")

@@ -1,14 +1,17 @@
 package recovercmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
@@ -16,10 +19,46 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/survivor"
 )
 
-const returnSteps = `  Keep clients away from %s: a region that is only cut off goes on taking writes.
-    A member that returns with such writes stops. Then run "muster recover rejoin --data-dir DIR".
-    Run "muster remove" for each member that will not return.
-`
+// printReturnSteps says what to do about the lost members of a cluster with voter zones.
+func (c *quorumCall) printReturnSteps(w io.Writer, lost []string) {
+	var old []string
+	for _, m := range c.Best().Members {
+		if slices.Contains(lost, m.Name) && !m.IsWitness() && (m.Role == cluster.Voter || !slices.Contains(c.VoterZones, m.Zone)) {
+			old = append(old, m.Name)
+		}
+	}
+	if len(old) > 0 {
+		output.Printf(w, "  Keep clients away from %s: a region that is only cut off goes on taking writes.\n", sortedNames(old))
+	}
+	fmt.Fprint(w, `  If a member returns with lost writes, it stops. Then run "muster recover rejoin --data-dir DIR".
+  Run "muster remove" for each member that will not return.
+`)
+}
+
+// missingVotes returns a line for each survivor in the voting zones that needs an operator's step to vote.
+func (c *quorumCall) missingVotes() string {
+	best, survivors := c.Best(), c.Members()
+	var lines, eligible []string
+	for _, m := range best.Members {
+		survives := slices.ContainsFunc(survivors, func(s cluster.Member) bool { return s.Name == m.Name })
+		switch name := output.Escape(m.Name); {
+		case !survives, len(c.VoterZones) > 0 && !slices.Contains(c.VoterZones, m.Zone):
+		case m.ID != best.ID && m.NodeRole == cluster.ReadReplica:
+			lines = append(lines, name+" will not vote: it is a read replica. To give it a vote, restart it without --role.\n")
+		case m.ID != best.ID && m.Wanted == cluster.Learner && len(c.VoterZones) > 0: // otherwise it joins as a new member
+			lines = append(lines,
+				fmt.Sprintf("%s will not vote: it was added as a learner. Afterwards, run `muster promote %[1]s`.\n", name))
+		default:
+			eligible = append(eligible, name)
+		}
+	}
+	slices.Sort(lines)
+	if len(eligible) == 2 && best.Policy.MinCopies < 2 {
+		lines = append(lines, fmt.Sprintf("Only one of %s will vote by default, until a third member can vote.\n"+
+			"To let two members with data vote, run `muster policy set min-copies=2` afterwards.\n", sortedNames(eligible)))
+	}
+	return strings.Join(lines, "")
+}
 
 // chooseZones checks --voter-zones, or sets its default.
 func (c *quorumCall) chooseZones(ctx context.Context) (err error) {
@@ -27,8 +66,14 @@ func (c *quorumCall) chooseZones(ctx context.Context) (err error) {
 	if len(c.VoterZones) > 0 && len(best.Policy.VoterZones) == 0 {
 		return exit.Usagef("--voter-zones needs a cluster with the setting voter-zones; set that after the recovery")
 	}
-	c.VoterZones, err = best.VoterZonesAfter(muster.RecoverOptions{Survivors: c.Members(), VoterZones: c.VoterZones})
+	wanted := c.VoterZones
+	c.VoterZones, err = best.VoterZonesAfter(muster.RecoverOptions{Survivors: c.Members(), VoterZones: wanted})
 	if err != nil {
+		for _, zone := range wanted {
+			if !slices.ContainsFunc(best.Members, func(m cluster.Member) bool { return m.Zone == zone }) {
+				err = fmt.Errorf("no member is in zone %q: %w", zone, err)
+			}
+		}
 		return exit.WithHint(err, "Nothing was changed. List all zones of a surviving region in --voter-zones.")
 	}
 	if best.Revision == 0 && len(c.VoterZones) > 0 {
@@ -65,12 +110,22 @@ interrupted, run it again.`,
 		if err != nil {
 			return err
 		}
-		return out.Print(map[string]string{"kept": kept}, func(w io.Writer) {
-			if kept != "" {
+		next := "start this member with the same flags as before."
+		old, _ := muster.Inspect(cmp.Or(kept, dir)) // damaged data gets the usual advice
+		self, _ := (&cluster.Membership{Members: old.Members}).Member(old.ID)
+		if self.WitnessToken != "" {
+			next = "start this witness with an empty data directory and a new token, because a token works only once:\n" +
+				output.Escape(fmt.Sprintf("  muster token witness %s %s", shell.Quote(self.Name), shell.Quote(self.PeerAddr)))
+			if self.Zone != "" {
+				next += " --zone " + output.Escape(shell.Quote(self.Zone))
+			}
+		}
+		return out.Print(map[string]string{"kept": kept, "next": next}, func(w io.Writer) {
+			if kept != "" && !self.IsWitness() {
 				output.Printf(w, "The old data is kept until you delete it. To list the writes that the cluster lacks, run:\n"+
 					"  muster recover writes --data-dir %s\n", shell.Quote(kept))
 			}
-			fmt.Fprintln(w, "Next: start this member with the same flags as before.")
+			fmt.Fprintln(w, "Next:", next)
 		})
 	})
 }

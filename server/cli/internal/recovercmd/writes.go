@@ -5,11 +5,15 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
 	"github.com/musterhq/muster/server/cli/internal/process"
@@ -23,14 +27,20 @@ func writesCommand(p *process.Process) *cobra.Command {
 		Short: "List the puts and deletes of a stopped member that the re-formed cluster lacks",
 		Long: `List the puts and deletes of a stopped member that a recovery has left behind, each with
 its revision. The cluster may have the first few, if they were in flight at the failure,
-and the last few may not have been acknowledged. The command changes nothing.`,
+and the last few may not have been acknowledged. The command lists only keys, not changes
+of users, roles or leases. It changes nothing.`,
 	}, func(ctx context.Context, dir string, out *output.Printer) error {
-		if after == 0 {
-			r, err := muster.Inspect(dir)
-			if err != nil {
-				return exit.WithHint(err, "After `muster recover rejoin`, the old data is in DIR/before-generation-N.")
+		r, err := muster.Inspect(dir)
+		after = cmp.Or(after, r.SharedRevision)
+		if kept, _ := fs.Glob(os.DirFS(dir), "before-generation-*"); len(kept) > 0 && (err != nil || after == 0) {
+			text := "`muster recover rejoin` has moved the old data of this member; run:"
+			for _, name := range kept {
+				text += "\n  muster recover writes --data-dir " + shell.Quote(filepath.Join(dir, name))
 			}
-			after = r.SharedRevision
+			return exit.Usagef("%s", text)
+		}
+		if err != nil && after == 0 {
+			return err
 		}
 		if after <= 0 {
 			return exit.Usagef("%s doesn't record up to which revision a re-formed cluster has its writes; add --after", dir)

@@ -1,6 +1,7 @@
 package survivor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/internal/service/recovery"
@@ -61,6 +63,7 @@ func Ask(ctx context.Context, c *client.Client, endpoints, dirs []string) (*Surv
 			s.Unasked = append(s.Unasked, Unasked{Name: m.Name, Member: m})
 		}
 	}
+	slices.SortFunc(s.Unasked, func(a, b Unasked) int { return cmp.Compare(a.Name, b.Name) })
 	for i := range s.Unasked {
 		q.explain(&s.Unasked[i])
 	}
@@ -83,10 +86,15 @@ type survey struct {
 func (q *survey) probePeers(ctx context.Context, a *Asked) {
 	for _, m := range a.Members {
 		if q.peerResponds[m.PeerAddr] == nil {
-			q.peerResponds[m.PeerAddr] = sync.OnceValue(func() bool {
-				return peerPortResponds(ctx, m.PeerAddr, max(q.timeout, peerProbeTimeout/2))
+			// Callers wait on a channel, because waiting inside a sync.Once would stop the virtual time of tests.
+			responds, done := false, make(chan struct{})
+			probe := sync.OnceFunc(func() {
+				go func() {
+					defer close(done)
+					responds = peerPortResponds(ctx, m.PeerAddr, max(q.timeout, peerProbeTimeout/2))
+				}()
 			})
-			probe := q.peerResponds[m.PeerAddr]
+			q.peerResponds[m.PeerAddr] = func() bool { probe(); <-done; return responds }
 			time.AfterFunc(q.timeout/4, func() {
 				if _, ok := q.responded.Load(m.ID); !ok && ctx.Err() == nil {
 					probe()
@@ -129,11 +137,49 @@ func AskOne(ctx context.Context, c *client.Client, endpoint string) (Asked, erro
 	return Asked{s, endpoint}, err
 }
 
+// Reserve makes the running survivors accept the choice of the best one, and refuse other choices for
+// [recovery.HoldTime]. All commands ask in the same order, so that one of them succeeds. Survivors that can't check the
+// caller's permission are left out: they may lack the latest users.
+func (s *Survey) Reserve(ctx context.Context, c *client.Client) error {
+	return s.reserve(ctx, c, s.Survivors)
+}
+
+// KeepReserved repeats Reserve until ctx ends, because the best survivor may need long to restart.
+func (s *Survey) KeepReserved(ctx context.Context, c *client.Client) {
+	for wait.Sleep(ctx, recovery.HoldTime/3) == nil {
+		_ = s.reserve(ctx, c, s.Survivors[1:]) // fails once the survivors restart to join
+	}
+}
+
+func (s *Survey) reserve(ctx context.Context, c *client.Client, survivors []Asked) error {
+	ctx, cancel := context.WithTimeout(ctx, recovery.HoldTime/2) // no acceptance may expire before the last one
+	defer cancel()
+	for _, a := range slices.SortedStableFunc(slices.Values(survivors), byName) {
+		if a.Endpoint == "" || a.MustStop || a.Unfit != "" {
+			continue
+		}
+		req := recovery.Request{ID: a.ID, Generation: a.Generation, Epoch: a.Epoch, Chosen: s.Best().Name}
+		requestCtx, cancel := c.Timeout(ctx)
+		_, err := c.Only(a.Endpoint).Post(requestCtx, recovery.Path, req)
+		cancel()
+		response := new(admin.Error)
+		denied := errors.As(err, &response) &&
+			(response.Code == admin.CodeUnauthenticated || response.Code == admin.CodePermissionDenied)
+		if err != nil && !denied && (a.Damage == "" || response.Code == admin.CodeRefused) {
+			return &exit.Error{Code: exit.Failed, Err: fmt.Errorf("nothing was changed, because %s has not agreed: %w", a.Name, err)}
+		}
+	}
+	return ctx.Err()
+}
+
+func byName(a, b Asked) int { return cmp.Compare(a.Name, b.Name) }
+
 // members returns the nodes that are in a cluster and for which keep is true, each once, and the best one first. Among
-// equals, a running member that can restart by itself comes first, because the operator has less to do then.
+// equals, a running member that can restart by itself comes first, because the operator has less to do then. The name
+// decides last, so that the choice doesn't depend on the endpoint.
 func (q *survey) members(keep func(*Asked) bool) (members []Asked) {
 	for _, atOnce := range []bool{true, false} {
-		for _, a := range q.nodes {
+		for _, a := range slices.SortedStableFunc(slices.Values(q.nodes), byName) {
 			same := func(b Asked) bool { return a.ID == b.ID && a.Dir == b.Dir }
 			runs := a.Endpoint != "" && !a.MustStop
 			if runs == atOnce && !a.ClusterID.IsZero() && keep(&a) && !slices.ContainsFunc(members, same) {

@@ -3,9 +3,11 @@ package recovery
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/musterhq/muster"
@@ -24,13 +26,16 @@ const Path = "/v1/recover"
 // meetTime is how long a member may need after its start to connect to the other members.
 const meetTime = 2 * time.Second
 
+// HoldTime is how long a survivor that has accepted the choice of a member refuses other choices.
+const HoldTime = 30 * time.Second
+
 // Quorum says what a running member knows about the quorum of its cluster.
 type Quorum string
 
 // These are the values of [Quorum].
 const (
 	Leader   Quorum = "leader"   // a quorum has just confirmed a leader
-	Electing Quorum = "electing" // the member is connected to a quorum of the voters
+	Electing Quorum = "electing" // a quorum of the voters has just responded to the member
 	Blocked  Quorum = "blocked"  // no leader is elected, because writes may be missing, or the cluster is a duplicate
 	Missing  Quorum = "missing"  // too few voters respond
 )
@@ -57,6 +62,33 @@ type Request struct {
 	BumpRevision int64            `json:"bump_revision"`
 	Survivors    []cluster.Member `json:"survivors"`             // see muster.RecoverOptions
 	VoterZones   []string         `json:"voter_zones,omitempty"` // likewise
+
+	// Chosen names the member from which the caller will re-form the cluster. If it is set, the receiver only accepts
+	// that choice for [HoldTime]. Epoch must then be the receiver's, because it forgets an earlier choice when it restarts.
+	Chosen string `json:"chosen,omitempty"`
+	Epoch  uint64 `json:"epoch,omitempty"`
+}
+
+// choice is the member from which the cluster is about to be re-formed. It keeps two commands that share a survivor
+// from creating two clusters.
+type choice struct {
+	mu         sync.Mutex
+	name       string
+	generation uint64
+	until      time.Time
+	begun      bool // this member is the chosen one, and is stopping
+}
+
+// accept records a choice, or returns an error if another one is in effect.
+func (c *choice) accept(name string, generation uint64, begin bool) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if left := time.Until(c.until); left > 0 && generation == c.generation && (name != c.name || c.begun) {
+		return fmt.Errorf("%w: another command is re-forming the cluster from %s; start %[2]s if it is stopped, "+
+			"or try again in %v if it is lost", muster.ErrRefused, c.name, left.Truncate(time.Second)+time.Second)
+	}
+	c.name, c.generation, c.until, c.begun = name, generation, time.Now().Add(HoldTime), begin
+	return nil
 }
 
 // Node has the methods of *muster.Node that this service needs besides [service.Node].
@@ -69,7 +101,7 @@ type Node interface {
 // Service returns the service. stopThen must stop the node without waiting, and call its argument when the data
 // directory is closed. The result of that call is the error with which the server ends.
 func Service(m *service.Member, node Node, stopThen func(func() error)) service.Service {
-	started := time.Now()
+	started, chosen := time.Now(), new(choice)
 	return service.Service{Routes: map[string]admin.Func{
 		"GET /v1/recover": func(ctx context.Context, _ *http.Request) (any, error) { return describe(ctx, m, node) },
 		"POST /v1/recover": func(ctx context.Context, r *http.Request) (any, error) {
@@ -86,6 +118,16 @@ func Service(m *service.Member, node Node, stopThen func(func() error)) service.
 			if err := wait.Sleep(ctx, meetTime-time.Since(started)); err != nil {
 				return nil, fmt.Errorf("%w: this member has just started; try again", muster.ErrRefused)
 			}
+			if req.Chosen != "" {
+				self, err := node.Inspect(ctx)
+				if err != nil {
+					return nil, err
+				}
+				if self.ID != req.ID || self.Generation != req.Generation || self.Epoch != req.Epoch {
+					return nil, fmt.Errorf("%w: it has restarted since it was compared; try again", muster.ErrRefused)
+				}
+				return admin.Done{Done: self.Name + " accepts " + req.Chosen}, chosen.accept(req.Chosen, self.Generation, false)
+			}
 			s, err := describe(ctx, m, node)
 			if err != nil {
 				return nil, err
@@ -95,6 +137,9 @@ func Service(m *service.Member, node Node, stopThen func(func() error)) service.
 			}
 			opt := muster.RecoverOptions{Command: command, Survivors: req.Survivors, VoterZones: req.VoterZones, Revision: s.Revision}
 			if _, err := s.VoterZonesAfter(opt); err != nil {
+				return nil, err
+			}
+			if err := chosen.accept(s.Name, s.Generation, true); err != nil {
 				return nil, err
 			}
 			stopThen(func() error { return reform(s.Dir, opt) })
@@ -119,10 +164,18 @@ func describe(ctx context.Context, m *service.Member, node Node) (s Survivor, er
 }
 
 func quorum(ctx context.Context, m *service.Member, node Node) Quorum {
-	// A member still reports a leader for some time after the quorum was lost. Only a read shows that it has one.
-	if node.Status().Leader != 0 {
-		ctx, cancel := context.WithTimeout(ctx, min(m.ElectionTimeout, 2*time.Second))
-		defer cancel()
+	// A member still reports a leader and connections for some time after they were lost. Only requests show the truth.
+	ctx, cancel := context.WithTimeout(ctx, min(max(m.ElectionTimeout, time.Second), 2*time.Second))
+	defer cancel()
+	st, voters := node.Status(), 0
+	responses := make(chan bool, len(st.Members))
+	for _, v := range st.Members {
+		if v.Role == cluster.Voter {
+			voters++
+			go func() { responses <- v.ID == st.Self.ID || v.Connected && responds(ctx, m, v.ID) }()
+		}
+	}
+	if st.Leader != 0 {
 		if _, err := m.Node.ReadIndex(ctx); err == nil {
 			return Leader
 		}
@@ -131,19 +184,23 @@ func quorum(ctx context.Context, m *service.Member, node Node) Quorum {
 	if slices.ContainsFunc(node.Why(), func(r event.Reason) bool { return slices.Contains(blocking, r.Code) }) {
 		return Blocked
 	}
-	st, majority := node.Status(), 0
-	for _, v := range st.Members {
-		if v.Role == cluster.Voter && v.Connected {
-			majority++
-		} else if v.Role == cluster.Voter {
-			majority--
+	responding := 0
+	for range voters {
+		if <-responses {
+			responding++
 		}
 	}
 	// A joint configuration also needs a quorum of the former voters, which the status doesn't list.
-	if majority > 0 && (!st.Joint || m.Node.Glance().Leaderless < 10*m.ElectionTimeout) {
+	if responding > voters/2 && (!st.Joint || m.Node.Glance().Leaderless < 10*m.ElectionTimeout) {
 		return Electing
 	}
 	return Missing
+}
+
+// responds reports whether another member responds to a request, even if only with an error.
+func responds(ctx context.Context, m *service.Member, id cluster.NodeID) bool {
+	_, err := m.Node.Ask(ctx, id, append([]byte{service.AdminRequest}, "/v1/status"...))
+	return ctx.Err() == nil && !errors.Is(err, muster.ErrUnreachable) && !errors.Is(err, muster.ErrUnknownOutcome)
 }
 
 // refusal returns why the member doesn't carry out the request, or "".
