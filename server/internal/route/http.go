@@ -85,7 +85,8 @@ var Sections = []Section{
 		{Pattern: "POST /v1/transfer", Command: "`transfer`",
 			Doc: "transfers leadership, to `?to=` or to the most up-to-date voter"},
 		{Pattern: "POST /v1/recover", Rule: Rule{Root, LocalOrNoCluster, Change, Keep}, Command: "`recover quorum`",
-			Doc: "[re-forms the cluster](recovery.md) from this member: its `id` and `generation`, `bump_revision`, `survivors`"},
+			Doc: "[re-forms the cluster](recovery.md) from this member: its `id` and `generation`, `bump_revision`, `survivors`, " +
+				"`voter_zones`; with `chosen` and `epoch`, it only accepts the choice of that survivor"},
 		{Pattern: "POST /v1/abandon-genesis", Rule: Rule{Root, LocalOrNoCluster, Change, Keep}, Command: "`abandon-genesis`",
 			Doc: "`?gone=n2,n3` gives up founding a cluster with these nodes"},
 	}},
