@@ -133,7 +133,7 @@ type Config struct {
 	Role cluster.NodeRole
 	// Policy is the policy of the cluster while this node leads. Settings that were changed
 	// with [Node.SetPolicy] take precedence, and the node logs a warning for each that differs.
-	// The leader stores its VoterZones in the cluster if that has none; change them with SetPolicy.
+	// If the cluster has no VoterZones yet, the leader stores its own. After that, only SetPolicy changes them.
 	Policy cluster.Policy
 
 	// HeartbeatInterval is the time between two heartbeats of the leader, from 1 ms to 1 hour.

@@ -52,8 +52,8 @@ type Inspection struct {
 	SharedIndex    uint64 `json:"shared_index,omitempty"`
 	SharedRevision int64  `json:"shared_revision,omitempty"`
 
-	// MissedGenerations is above 0 if this member follows a re-formed cluster, but has none of its entries yet. That
-	// cluster's generation is this much higher than Generation, and the voters in Members can't elect a leader.
+	// MissedGenerations is the number of recoveries that this member knows of, but that its log doesn't contain yet.
+	// If it is above 0, Members is outdated, and the voters listed there can't elect a leader.
 	MissedGenerations uint64 `json:"missed_generations,omitempty"`
 
 	// Outdated describes the evidence that a ForceNew on another member has excluded this

@@ -39,8 +39,8 @@ type Status struct {
 	// commands that can wait should wait. With a witness, it is also set in a leader's first election timeout.
 	AvoidWrites bool `json:"avoid_writes,omitempty"`
 
-	// Transferring is set while Leader is 0 only because the last leader has handed over, and its successor is being
-	// elected. It ends after an election timeout at the latest.
+	// Transferring is set during the election that follows a leadership transfer, for at most one election timeout.
+	// Leader is 0 during that time.
 	Transferring bool `json:"transferring,omitempty"`
 
 	// Zones has the lag of each zone while Policy.VoterZones is set. The leader lists all zones with data. Another

@@ -56,8 +56,8 @@ func (n *Node) lagRecord(c replica.Complete) member.LagRecord {
 	}
 }
 
-// keepLagSaved saves the time up to which this node has all writes, until the node ends. A voter does so only at the
-// end, because writes wait for its disk.
+// keepLagSaved saves the time up to which this node has all writes, until the node ends. A voter does so only when it
+// stops, because the additional syncs would delay commits.
 func (n *Node) keepLagSaved() {
 	var saved replica.Complete
 	for ended := false; !ended; {

@@ -31,8 +31,8 @@ func (p Policy) counts(m MemberState) bool { return m.Member.Role == cluster.Vot
 // moving reports whether a voter is outside the voter zones.
 func (v *view) moving() bool { return len(v.outside) > 0 }
 
-// healsOldRegion reports whether the learner m would replace the silent voter out in the zones that a move has yet to
-// leave. A move may wait for a long time, and the old region must survive failures meanwhile.
+// healsOldRegion reports whether out is a silent voter outside the voter zones, and the learner m is in the zone of
+// such an outside voter. m may then replace out, because the old region must survive failures while a move waits.
 func (v *view) healsOldRegion(m MemberState, out cluster.NodeID) bool {
 	old, ok := find(v.outside, out)
 	return ok && !old.Active && slices.ContainsFunc(v.outside, func(o MemberState) bool { return o.Member.Zone == m.Member.Zone })
@@ -116,7 +116,7 @@ func (v *view) moveStep(d destination) Change {
 		return Change{Lead: v.bestLeader(leaders).Member.ID}
 	case done && keepsQuorum(without(v.voters, v.outside), 0):
 		return v.finishMove(d)
-	// One or two voters can spare none. They survive no failure either, so they become three even if the move must wait.
+	// With fewer than three voters no swap is safe, so only promote. Growing to three is allowed even if the move waits.
 	case len(v.voters) < minSize && missing > 0 && (d.ready() || len(v.voters)+len(extra) >= minSize):
 		return Change{Promote: ids(v.pickForMove(d, extra, min(missing, v.promotionStep())))}
 	case done || !d.ready():
@@ -134,8 +134,8 @@ func (v *view) moveStep(d destination) Change {
 	return Change{}
 }
 
-// finishMove demotes the voters outside the zones. It demotes one more if an even number would remain that nobody has
-// asked for, because demoteSurplus would take that number for intended.
+// finishMove demotes the voters outside the zones. If an even number of voters would remain, it demotes one more
+// unless the policy needs that voter. demoteSurplus would not do so later.
 func (v *view) finishMove(d destination) Change {
 	inside := without(v.voters, v.outside)
 	surplus := countZoneVotes(inside).pickDemoted(inside, v.Leader, 1-len(inside)%2)
@@ -187,9 +187,9 @@ func (v *view) whyOutside(m MemberState) event.Reason {
 	return diagnose.OutsideVoterZones(v.label(m), zoneText(m), v.voterZones())
 }
 
-// keptAsStandby reports whether the learner m stays a member however long it is silent. Nothing takes the place of a
-// standby region, so its removal would only hide that the copy is gone. After a promotion, a member of the region is
-// kept while its vote is missing. A member whose name another node has taken is not kept.
+// keptAsStandby reports whether the learner m stays a member however long it is silent. Removing a learner outside the
+// voter zones would hide that its copy of the data is gone. A learner inside them is kept during a move, and while the
+// cluster has too few voters. A member whose name another node has taken is not kept.
 func (v *view) keptAsStandby(m MemberState) bool {
 	_, replaced := first(v.Members, func(o MemberState) bool { return replaces(o, m) })
 	missed := len(v.policy.VoterZones) > 0 && len(v.voters) < v.size

@@ -54,7 +54,7 @@ func (r *Replica) EnqueueJoin(m cluster.Member) *wire.ChangeReply {
 	} else if ahead = len(p.joinQueue); ahead < maxJoinQueue {
 		p.joinQueue = append(p.joinQueue, joinRequest{member: m, first: r.tick, last: r.tick})
 	}
-	// A node in the voter zones doesn't wait for remote members, which may take hours to catch up.
+	// A node that joins in the voter zones doesn't queue behind nodes outside them, which may take hours to catch up.
 	remote := r.membership.Policy.IsRemote(m)
 	for _, q := range p.joinQueue[:ahead] {
 		if !remote && r.membership.Policy.IsRemote(q.member) {

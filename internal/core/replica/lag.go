@@ -22,7 +22,7 @@ type Complete struct {
 	Index uint64        // 0: nothing is known, and AsOf is when the measurement began
 }
 
-// Completeness says up to when each member has stored all writes. A follower lists only itself.
+// Completeness maps each member to the latest [Complete] whose Index it has stored. A follower lists only itself.
 type Completeness map[cluster.NodeID]Complete
 
 // lag is the state of [Replica.MeasureLag].
@@ -41,7 +41,7 @@ func (r *Replica) MeasureLag(now time.Duration) {
 	}
 	r.lag.now = now
 	r.updateCompleteness()
-	// The request is no part of a batch of reads, or each read on a distant member would first wait for its response.
+	// This request bypasses the batching of reads. Otherwise reads on a distant member would queue behind it.
 	if r.canReadIndex() && (r.termStart > 0 || now >= r.lag.nextProbe) {
 		r.lag.nextProbe = now + followerProbeInterval
 		r.raft.ReadIndex(binary.BigEndian.AppendUint64(r.lagProbePrefix(), uint64(now)))

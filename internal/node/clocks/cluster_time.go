@@ -38,7 +38,7 @@ func (c *Monitor) isUnread(p transport.PeerStatus) bool {
 	return p.Connected && c.skews[p.ID].At.IsZero() && !c.ignores(p.ID)
 }
 
-// ignores reports whether id is a remote peer. Its clock has no vote, because commands would have to wait for it.
+// ignores reports whether id is a remote peer. Its clock doesn't count, because reading it would delay commands.
 func (c *Monitor) ignores(id cluster.NodeID) bool {
 	all := &c.Live.View().Membership
 	m, _ := all.Member(id)

@@ -22,7 +22,7 @@ import (
 //     replica.Config.Generation.
 //   - Each of the two steps is one write of the state file. After a crash before a write, the member repeats the step.
 
-// regionTimeout is the timeout of the requests that delay the promotion of a region if the other region drops packets.
+// regionTimeout limits requests to members of a lost region. It is short, because a recovery waits for them.
 const regionTimeout = time.Second
 
 // endOutdated records on disk that the cluster was re-formed, and stops the member. Without the record, the members that

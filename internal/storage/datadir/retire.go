@@ -47,7 +47,7 @@ func (d *Dir) MoveData(path string) error {
 	if err = errors.Join(err, d.fs.MkdirAll(path, 0o700), fsys.SyncDir(d.fs, d.path)); err == nil {
 		err = replace(d.fs, nil, path, stateFile, state)
 	}
-	// The identity goes first, so that it never runs without its log.
+	// Move the identity file first, so that the node can never start with its old ID but without its log.
 	for _, name := range []string{identityFile, machineDir, logDir, snapshotDir} {
 		if err == nil && exists(d.path, name) && !exists(path, name) {
 			err = errors.Join(d.fs.Rename(filepath.Join(d.path, name), filepath.Join(path, name)),

@@ -174,7 +174,7 @@ func (r *regions) dialInWest(ctx context.Context, addr string) (net.Conn, error)
 		return nil, err
 	}
 	defer west.Close()
-	// The thread must not end, or the kernel would kill the members that it has started. So it returns to the east.
+	// Restore the thread's network namespace and unlock it. If the thread exited, the kernel would kill its children.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	east, err := os.Open("/proc/thread-self/ns/net")

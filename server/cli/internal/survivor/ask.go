@@ -82,7 +82,7 @@ type survey struct {
 }
 
 // probePeers starts to probe the peer ports of the members that a survivor lists, so that a silent member costs one
-// timeout instead of two. It spares members that respond in time, because they may report the probe as a stranger.
+// timeout instead of two. It skips members that respond in time, which may report the probe as a refused connection.
 func (q *survey) probePeers(ctx context.Context, a *Asked) {
 	for _, m := range a.Members {
 		if q.peerResponds[m.PeerAddr] == nil {

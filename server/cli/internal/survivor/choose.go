@@ -36,7 +36,7 @@ type Survey struct {
 // Best returns the survivor that ranks highest.
 func (s *Survey) Best() *Asked { return &s.Survivors[0] }
 
-// MissedGenerations returns the number of recoveries that a survivor knows of, and that the best one has no entry of.
+// MissedGenerations returns the number of recoveries that some survivor knows of, but the best survivor's log lacks.
 func (s *Survey) MissedGenerations() uint64 {
 	newest := s.Best().Generation
 	for _, a := range s.Survivors {
