@@ -6,7 +6,11 @@ import { clusterHealth } from "../../server/internal/console/page/health.js";
 function verdict(codes) {
   const names = ["n1", "n2", "n3"];
   const members = names.map((id, i) => ({ id, name: id, role: "voter", leader: !i, err: i ? "no answer" : undefined }));
-  const [own, ...others] = names.map((id) => ({ id, name: id, reasons: codes[id] ? [{ code: codes[id] }] : [] }));
+  const [own, ...others] = names.map((id) => ({
+    id,
+    name: id,
+    reasons: codes[id] ? [{ code: codes[id], text: id }] : [],
+  }));
   const why = { node: "n1", reasons: own.reasons, survey: { members: others, reasons: [] } };
   const { tone, label } = clusterHealth({ status: { from: "n1", members }, why, offline: false });
   return `${tone}: ${label}`;
@@ -23,6 +27,13 @@ test("a standby counts for the health of the cluster only if it lags", () => {
   };
   assert.equal(label({ seconds: 0.4 }), "Healthy");
   assert.equal(label({ seconds: 45 }), "w1 behind");
+});
+
+test("the cluster is not green while it refuses writes", () => {
+  assert.equal(verdict({ n1: "client.refused", n2: "prefix_quota_full" }), "warn: Quota full");
+  assert.equal(verdict({ n3: "client.refused" }), "warn: Requests refused");
+  assert.equal(verdict({ n1: "migrating" }), "bad: Writes refused");
+  assert.equal(verdict({ n2: "client.heavy" }), "good: Healthy");
 });
 
 test("the reasons of the members count for the health of the cluster", () => {

@@ -1,6 +1,6 @@
 // Derives the health of the members and of the cluster from their status and their reasons.
 
-import { count, duration } from "./format.js";
+import { count, duration, sentence } from "./format.js";
 
 /** @typedef {{seconds: number, unknown?: boolean}} Lag */
 /**
@@ -162,6 +162,19 @@ export function reasons({ why }) {
  */
 const shortName = (name) => name.replace(/^.{4,}(.{20})$/u, "…$1");
 
+/** The codes of the reasons for which no member takes writes, apart from alarms and the policy. */
+const allWritesRefused = ["migrating", "migration_aborted", "migration_differs", "migrated_away"];
+
+/** The labels for the reasons that make members refuse some requests. The first that applies is shown. */
+const someRefused = {
+  disk_reserve: "Disk nearly full",
+  prefix_quota_full: "Quota full",
+  not_serving: "Member not ready",
+  apply_slow: "Overloaded",
+  descriptor_limit: "Connection limit",
+  "client.refused": "Requests refused",
+};
+
 /**
  * @param {View} view
  * @returns {Health}
@@ -183,6 +196,9 @@ export function clusterHealth(view) {
   if (!leaderOf(view)) return { tone: "bad", label: "No leader", detail: "Writes wait until a leader is elected." };
   const alarm = why.reasons.find((r) => r.code.startsWith("alarm_"));
   if (alarm) return { tone: "bad", label: "Alarm", detail: alarm.text };
+  const waits = reasons(view);
+  const stop = waits.find((r) => allWritesRefused.includes(r.code));
+  if (stop) return { tone: "bad", label: "Writes refused", detail: sentence(stop.text) };
   if (status.degraded) {
     const disks = count(status.degraded.copies, "disk");
     return status.degraded.refused
@@ -209,10 +225,15 @@ export function clusterHealth(view) {
       detail,
     };
   if (impaired.length) return { tone: "warn", label: `${impaired.length} members impaired`, detail };
-  const expected = ["standby", "read_replica"];
-  return {
-    tone: "good",
-    label: reasons(view).every((r) => expected.includes(r.code)) ? "Healthy" : "Available",
-    detail,
-  };
+  for (const [code, label] of Object.entries(someRefused)) {
+    const reason = waits.find((r) => r.code === code);
+    if (reason)
+      return {
+        tone: "warn",
+        label,
+        detail: sentence(reason.text.replace(/this (member|node|process)/, () => reason.names[0])),
+      };
+  }
+  const expected = ["standby", "read_replica", "client.heavy"];
+  return { tone: "good", label: waits.every((r) => expected.includes(r.code)) ? "Healthy" : "Available", detail };
 }

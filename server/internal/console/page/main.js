@@ -7,7 +7,7 @@ import { showLoad } from "./load.js";
 import { showSpace } from "./space.js";
 import { setUpTheme } from "./theme.js";
 
-const views = ["cluster", "keys", "load", "space"];
+const views = ["cluster", "keys", "load", "space", "watches"];
 
 function showView() {
   const current = views.find((name) => location.hash.startsWith(`#/${name}`)) ?? "cluster";

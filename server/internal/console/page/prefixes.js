@@ -54,7 +54,7 @@ export function figureTable(columns, rows) {
       "tr",
       {},
       el("th", { scope: "row" }, ...name),
-      ...figures.map((text, i) => el("td", { "data-label": columns[i + 1] }, text)),
+      ...figures.map((text, i) => el("td", { "data-label": columns[i + 1], class: text === "–" ? "none" : "" }, text)),
     ),
   );
   const head = el("tr", {}, ...columns.map((name) => el("th", { scope: "col" }, name)));

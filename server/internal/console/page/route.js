@@ -17,9 +17,22 @@ const unquote = (text) => text.replace(/%([\da-f]{2})/gi, (_, digits) => String.
  */
 export const folderOf = (key) => key.slice(0, key.lastIndexOf("/") + 1);
 
+/** Returns the parameters in the address. */
+export const addressFields = () =>
+  new Map(Array.from(location.hash.matchAll(/[?&](\w+)=([^&]*)/g), (m) => [m[1], unquote(m[2])]));
+
+/**
+ * Returns a query, including its "?", with the fields that are not empty.
+ * @param {Record<string, Bytes>} fields
+ */
+export function queryOf(fields) {
+  const present = Object.entries(fields).filter(([, value]) => value);
+  return present.map(([name, value], i) => `${i ? "&" : "?"}${name}=${quote(value)}`).join("");
+}
+
 /** @returns {Route} */
 export function currentRoute() {
-  const fields = new Map(Array.from(location.hash.matchAll(/[?&](\w+)=([^&]*)/g), (m) => [m[1], unquote(m[2])]));
+  const fields = addressFields();
   const key = fields.get("key") ?? "";
   return {
     prefix: fields.get("prefix") ?? folderOf(key),
