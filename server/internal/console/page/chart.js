@@ -43,12 +43,13 @@ function path(ages, { values }, top) {
 const indexOfMax = (numbers) => numbers.indexOf(Math.max(...numbers));
 
 /**
- * Returns the index of the series that is furthest above its median at index i.
+ * Returns the index of the series that is furthest above its median at index i, or -1 if all are zero there.
  * @param {Series[]} series
  * @param {number} i
  */
 function risenSeries(series, i) {
   const all = series.map((s) => s.values.map((value) => value ?? 0));
+  if (all.every((values) => !values[i])) return -1;
   const rises = all.map((values) => values[i] - values.toSorted((a, b) => a - b)[values.length >> 1]);
   return indexOfMax(rises.some((rise) => rise > 0) ? rises : all.map((values) => values[i]));
 }
@@ -59,7 +60,7 @@ function risenSeries(series, i) {
  * @param {(value: number) => string} format
  * @param {number} base As for roundUp.
  * @param {(time: string) => void} onPoint Gets "" when the user stops pointing.
- * @param {(time: string, series: number) => void} onSelect Also gets the series that stands out at that time.
+ * @param {(time: string, series: number) => void} onSelect Also gets the result of risenSeries.
  */
 export function newChart(title, format, base, onPoint, onSelect) {
   const legend = el("ul", "legend");

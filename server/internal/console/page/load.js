@@ -154,7 +154,7 @@ function chart(title, ...lines) {
   const { format } = measures[lines[0]];
   const base = format === bytes ? 1024 : 1000;
   return {
-    ...newChart(title, format, base, drawCharts, (at, i) => select(at, measures[lines[i]].sort)),
+    ...newChart(title, format, base, drawCharts, (at, i) => select(at, i < 0 ? "" : measures[lines[i]].sort)),
     series: () => lines.map((field) => ({ name: measures[field].name, values: points.map((p) => p[field] ?? 0) })),
   };
 }
