@@ -47,7 +47,7 @@ with --output json. While authentication is enabled, it needs root.`,
 	cmd.Flags().IntVar(&q.Limit, "limit", top.DefaultLimit, "maximum number of rows in each list")
 	return session.ServerCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
 		if len(args) > 0 {
-			q.Prefix = args[0]
+			q.Prefix = usage.ParsePrefix(args[0])
 		}
 		if err := q.Check(); err != nil {
 			return exit.Usagef("%w", err)
