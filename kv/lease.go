@@ -82,12 +82,18 @@ func (s *Store) Lease(id int64) (Lease, bool) {
 func (s *Store) Leases() []Lease {
 	l := &s.cached.leases
 	l.mu.RLock()
-	defer l.mu.RUnlock()
-	return l.list()
+	list := l.unsorted()
+	l.mu.RUnlock() // the applier must not wait for the sorting
+	return sortByID(list)
 }
 
-func (l *leases) list() []Lease {
-	list := slices.AppendSeq(make([]Lease, 0, len(l.byID)), maps.Values(l.byID))
+func (l *leases) list() []Lease { return sortByID(l.unsorted()) }
+
+func (l *leases) unsorted() []Lease {
+	return slices.AppendSeq(make([]Lease, 0, len(l.byID)), maps.Values(l.byID))
+}
+
+func sortByID(list []Lease) []Lease {
 	slices.SortFunc(list, func(a, b Lease) int { return cmp.Compare(a.ID, b.ID) })
 	return list
 }
@@ -116,8 +122,18 @@ func (s *Store) LeaseKeys(id int64) (keys [][]byte, err error) {
 // EachLeaseKey calls visit for each key that is attached to a lease, in sorted order. The key is valid only during the
 // call. EachLeaseKey stops at the first error of visit, or when ctx ends, and returns that error.
 func (s *Store) EachLeaseKey(ctx context.Context, id int64, visit func(key []byte) error) error {
+	lower, upper := mvcc.AttachmentBounds(id)
+	return s.eachAttachment(ctx, lower, upper, func(_ int64, key []byte) error { return visit(key) })
+}
+
+// EachLeasedKey is like [Store.EachLeaseKey] for all leases, one lease after another.
+func (s *Store) EachLeasedKey(ctx context.Context, visit func(lease int64, key []byte) error) error {
+	lower, upper := mvcc.AllAttachmentBounds()
+	return s.eachAttachment(ctx, lower, upper, visit)
+}
+
+func (s *Store) eachAttachment(ctx context.Context, lower, upper []byte, visit func(int64, []byte) error) error {
 	return s.read(func(v *query.View) error {
-		lower, upper := mvcc.AttachmentBounds(id)
 		visited := 0
 		return engine.Scan(v.DB, lower, upper, func(attachment, _ []byte) error {
 			key, err := mvcc.AttachedKey(attachment)
@@ -127,7 +143,7 @@ func (s *Store) EachLeaseKey(ctx context.Context, id int64, visit func(key []byt
 			if err != nil {
 				return err
 			}
-			return visit(key)
+			return visit(int64(binary.BigEndian.Uint64(attachment[1:])), key) // see mvcc.AppendAttachment
 		})
 	})
 }
