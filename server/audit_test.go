@@ -234,10 +234,13 @@ func TestAuditOverHTTP(t *testing.T) {
 		send("/console/api/write", `{"key":"Yw==","value":"`+b64(auditSecret)+`"}`, "Authorization", token)
 		send("/console/api/list", `{"prefix":"Yw=="}`, "Authorization", token)
 		send("/console/api/history", `{"key":"Yw=="}`, "Authorization", token)
+		send("/console/api/locks", `{"prefix":"bA=="}`, "Authorization", token)
+		send("/console/api/leases", `{}`, "Authorization", token)
 		send("/console/api/get", `{"key":"Yw=="}`)
 		a.want(`action:Authenticate,result:ok,via:console,user:root,target_user:root`,
 			`action:Txn,result:ok,via:console,user:root,succeeded:true,ops:[*{action:Put,branch:success,key:c}]`,
 			`action:Range,result:ok,via:console,user:root,key:c,range_end:d`, `action:Range,result:ok,via:console,user:root,key:c`,
+			`action:Range,result:ok,via:console,user:root,key:l,range_end:m`, `action:Range,result:ok,via:console,user:root,*`,
 			`action:Range,result:unauthenticated,via:console,error:*,key:c`)
 
 		getOver(t, "http://"+a.ClientAddr()+"/v1/status", nil, false)

@@ -145,7 +145,7 @@ func (s *Server) routes(metrics http.Handler) *http.ServeMux {
 	}
 	backend := consoleBackend{s.api, s.inProcess.Conn, s.gate}
 	page := &console.Console{API: backend, Conn: backend, Node: s.node, Store: s.store, NoKeys: s.cfg.HTTP.NoGateway}
-	page.OnRead = s.audit.ConsoleRead
+	page.OnRead, page.LeaseLeft = s.audit.ConsoleRead, s.leases.Left
 	page.Register(mux)
 	mux.HandleFunc("GET /console/api/cluster", s.serveClusterView)
 	s.services.AddRoutes(s.admin)

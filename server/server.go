@@ -81,6 +81,7 @@ type Server struct {
 	authority *muster.Authority // nil without a token
 	gate      *gate.Gate        // nil unless the cluster issues the certificate of the client port
 	store     *kv.Store
+	leases    *lessor.Keeper
 	callbacks *callbacks
 	tracer    *tracing.Tracer // nil: tracing is off
 	audit     *audit.Log      // nil: there is no audit log
@@ -236,7 +237,7 @@ func newServer(
 	s.admin = s.newAdmin(address.NetworkOf(ctx))
 	s.budget = budget.New(cfg.Limits.responseBytes(), log)
 	s.budget.MaxResponse = cfg.Limits.MaxResponseBytes
-	leases := lessor.NewKeeper(lessor.Config{
+	s.leases = lessor.NewKeeper(lessor.Config{
 		Node: s.node, Store: store, RequestTimeout: cfg.RequestTimeout, Logger: log, Stopping: s.stopping.Done(),
 	})
 	if auth.JWT != nil {
@@ -247,7 +248,7 @@ func newServer(
 	api := etcdapi.Config{
 		Node: s.node, Store: reads, Size: store.Size,
 		Version: EtcdVersion, RequestTimeout: cfg.RequestTimeout,
-		Auth: auth, Leases: leases, MinLeaseTTL: cfg.minLeaseTTL(),
+		Auth: auth, Leases: s.leases, MinLeaseTTL: cfg.minLeaseTTL(),
 		SnapshotBytesPerSecond: cfg.Node.SnapshotSendBytesPerSecond,
 		ProgressInterval:       cfg.WatchProgressInterval, ElectionTimeout: cfg.electionTimeout(), Ready: s.hasBegun,
 		CheckData: instrumented.checkData, RelayedTLS: s.relayedTLS, LeaderAgrees: s.leaderAgrees,
@@ -274,7 +275,7 @@ func newServer(
 	s.locks = lockapi.New(s.inProcess.Conn, s.onBehalf)
 	s.gateway = gateway.New(s.inProcess.Conn, s.api.MaxMessageBytes(), s.intake)
 	s.gate = s.newGate()
-	s.services.Services = s.listServices(leases, space)
+	s.services.Services = s.listServices(s.leases, space)
 	s.grpc = s.newGRPC()
 	values := s.metrics.Handler(metrics.Source{
 		Node: cb.nodeMetrics.Collector(s.node), Store: store, Quota: cfg.Limits.QuotaBytes,

@@ -50,9 +50,13 @@ type Store interface {
 	RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error
 	LastChange(key []byte, rev int64) (*mvccpb.KeyValue, error)
 	Revision() (current, compacted int64)
+	Lease(id int64) (kv.Lease, bool)
+	Leases() []kv.Lease
+	EachLeaseKey(ctx context.Context, id int64, visit func(key []byte) error) error
+	EachLeasedKey(ctx context.Context, visit func(lease int64, key []byte) error) error
 }
 
-// Console serves the web console's page and its requests. It has no state and starts no goroutine.
+// Console serves the web console's page and its requests.
 type Console struct {
 	API    API
 	Conn   grpc.ClientConnInterface // connects to API
@@ -62,6 +66,10 @@ type Console struct {
 
 	// OnRead is called after a request has read keys from Store, or failed to. Optional.
 	OnRead func(ctx context.Context, key, end []byte, err error)
+	// LeaseLeft asks the leader for the TTLs of a lease, in seconds. ok is false if there is no such lease.
+	LeaseLeft func(ctx context.Context, id int64) (left, granted int64, ok bool, err error)
+
+	scanning chan struct{} // lets one request at a time scan leases or locks, which limits memory and CPU time
 }
 
 // readRequest is a request that reads keys from the store.
@@ -73,6 +81,7 @@ type readRequest interface {
 // Register adds the console's routes to mux. Cross-origin requests must be refused
 // before they reach mux, because browsers attach client certificates to them.
 func (c *Console) Register(mux *http.ServeMux) {
+	c.scanning = make(chan struct{}, 1)
 	mux.HandleFunc("GET /console", servePage)
 	mux.HandleFunc("GET /console/{$}", redirectToPage)
 	mux.HandleFunc("GET /console/{file}", servePage)
@@ -82,6 +91,8 @@ func (c *Console) Register(mux *http.ServeMux) {
 	mux.Handle("POST /console/api/get", handle(c, c.get))
 	mux.Handle("POST /console/api/history", handle(c, c.history))
 	mux.Handle("POST /console/api/lease", handle(c, c.lease))
+	mux.Handle("POST /console/api/leases", handle(c, c.leases))
+	mux.Handle("POST /console/api/locks", handle(c, c.locks))
 	mux.Handle("POST /console/api/write", handle(c, c.write))
 }
 

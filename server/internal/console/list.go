@@ -87,8 +87,22 @@ func (c *Console) listPage(ctx context.Context, u user, r listRequest) (listResp
 	return resp, nil
 }
 
-// errStop ends a RangeStream early.
-var errStop = errors.New("stop the stream")
+// errStop ends a scan of the store early.
+var errStop = errors.New("stop the scan")
+
+func stopIf(done bool) error {
+	if done {
+		return errStop
+	}
+	return nil
+}
+
+func ignoreStop(err error) error {
+	if errors.Is(err, errStop) {
+		return nil
+	}
+	return err
+}
 
 // firstKey returns the first key in s, or nil. It stops a stream after the first part,
 // because a Range with a limit would go on to count all keys in s.
@@ -100,10 +114,7 @@ func (c *Console) firstKey(ctx context.Context, s span) (key []byte, err error) 
 		}
 		return errStop
 	})
-	if errors.Is(err, errStop) {
-		err = nil
-	}
-	return key, err
+	return key, ignoreStop(err)
 }
 
 // intersect returns the span of the keys that are in both s and t.

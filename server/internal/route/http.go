@@ -191,6 +191,8 @@ var Sections = []Section{
 		{Pattern: "POST /console/api/get", Rule: consoleKeys, Via: "console"},
 		{Pattern: "POST /console/api/history", Rule: consoleKeys, Via: "console"},
 		{Pattern: "POST /console/api/lease", Rule: consoleKeys, Via: "console"},
+		{Pattern: "POST /console/api/leases", Rule: consoleKeys, Via: "console"},
+		{Pattern: "POST /console/api/locks", Rule: consoleKeys, Via: "console"},
 		{Pattern: "POST /console/api/write", Rule: consoleKeys, Via: "console"},
 	}},
 }
