@@ -57,13 +57,14 @@ export function authorization() {
  * @param {string} name
  * @param {object} request
  * @param {string[]} byteFields The response's fields that are in base64.
+ * @param {AbortSignal[]} signals
  */
-function call(name, request, byteFields = []) {
+function call(name, request, byteFields = [], ...signals) {
   const options = {
     method: "POST",
     headers: { "Content-Type": "application/json", ...authorization() },
     body: JSON.stringify(request),
-    signal: AbortSignal.timeout(timeoutMs),
+    signal: AbortSignal.any([AbortSignal.timeout(timeoutMs), ...signals]),
   };
   return send(`console/api/${name}`, options, byteFields);
 }
@@ -142,6 +143,9 @@ export const history = (key, revision = "0") => call("history", { key: btoa(key)
  * @returns {Promise<{left: number, granted: number}>}
  */
 export const lease = (id) => call("lease", { id });
+
+/** @type {(name: "leases" | "locks", request: object, signal: AbortSignal) => Promise<import("./leases.js").Table>} */
+export const table = (name, request, signal) => call(name, request, ["key", "value", "lock"], signal);
 
 /**
  * Reports whether a version has a value, unlike a deletion.

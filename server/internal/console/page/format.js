@@ -12,6 +12,16 @@ export const number = (n) => n.toLocaleString("en-US");
  */
 export const count = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`;
 
+/**
+ * Returns a lease ID as etcdctl prints it.
+ * @param {string} id In decimal.
+ */
+export const leaseID = (id) =>
+  BigInt(id)
+    .toString(16)
+    .padStart(16, "0")
+    .replace(/^(0+)-/, "-$1");
+
 /** @param {number} bytes */
 export function size(bytes) {
   if (bytes < 1024) return `${bytes} B`;

@@ -5,7 +5,7 @@ import * as api from "./api.js";
 import { escapeKey } from "./bytes.js";
 import { button, byId, el, fact, fill, icon, notice, update } from "./dom.js";
 import { deleteKey, editKey } from "./edit.js";
-import { duration, sentence, size } from "./format.js";
+import { duration, leaseID, sentence, size } from "./format.js";
 import { link } from "./route.js";
 import { printable, valueViewer } from "./value.js";
 
@@ -95,6 +95,7 @@ async function load(key, revision) {
 
 /** @param {api.Version} v */
 function facts(v) {
+  const id = leaseID(v.lease);
   return el(
     "dl",
     "facts",
@@ -104,7 +105,7 @@ function facts(v) {
     fact("Created", `revision ${v.created}`),
     v.lease === "0"
       ? fact("Lease", "none")
-      : fact("Lease", el("code", {}, BigInt(v.lease).toString(16)), timeLeft(v.lease)),
+      : fact("Lease", el("a", { class: "mono", href: `#/leases?find=${id}` }, id), timeLeft(v.lease)),
   );
 }
 

@@ -3,11 +3,12 @@
 import { watchCluster } from "./cluster.js";
 import { byId } from "./dom.js";
 import { loadKeys, showKeys } from "./keys.js";
+import { showLeases } from "./leases.js";
 import { showLoad } from "./load.js";
 import { showSpace } from "./space.js";
 import { setUpTheme } from "./theme.js";
 
-const views = ["cluster", "keys", "load", "space", "watches"];
+const views = ["cluster", "keys", "leases", "locks", "load", "space", "watches"];
 
 function showView() {
   const current = views.find((name) => location.hash.startsWith(`#/${name}`)) ?? "cluster";
@@ -15,6 +16,7 @@ function showView() {
     byId(name).hidden = name !== current;
     byId(`to-${name}`).ariaCurrent = name === current ? "page" : null;
   }
+  showLeases();
   showLoad();
   showSpace();
 }

@@ -64,9 +64,10 @@ export function figureTable(columns, rows) {
 /**
  * Returns a card that explains why a request that needs root has failed.
  * @param {unknown} error
+ * @param {boolean} needsRoot If false, the card shows the error's own text.
  */
-export function failure(error) {
-  if (!api.isRefused(error)) {
+export function failure(error, needsRoot = api.isRefused(error)) {
+  if (!needsRoot) {
     return el("div", "card empty", el("h2", {}, "This view is not available"), el("p", {}, sentence(error)));
   }
   const expired = api.needsSignIn(error) && api.hasToken();
