@@ -104,6 +104,8 @@ test("a cluster of three", async (t) => {
     await page.reload();
     await see(page, "#health", "No quorum");
     await checkLook(page, "no-quorum");
+    await page.goto(`${n1.url}/console#/leases`);
+    await see(page, "#leases", "may be out of date");
     await page.goto(`${n1.url}/console#/keys?key=a`);
     await see(page, "#key-pane", /may be out of date.*last/);
     await click(page, "Edit");

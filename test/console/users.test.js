@@ -54,6 +54,8 @@ for (const tokens of ["simple", `jwt,sign-method=HS256,priv-key=${certificate("j
       await seeEntries(page, ["a/"]);
       await page.goto(`${m.url}/console#/keys?key=secret/x`);
       await see(page, "#key-pane", "Permission denied");
+      await page.goto(`${m.url}/console#/locks`);
+      await see(page, "#locks", /Permission denied.*role root/);
     });
 
     await t.test("are offered no edits of read-only keys", async () => {
