@@ -47,6 +47,7 @@ type applier struct {
 
 	onCommit      func(time.Duration)                // Options.OnCommit
 	onExecute     func(Caller, proto.Message) func() // Options.OnExecute
+	onGrant       func(Lease)                        // Options.OnGrant
 	recentBytes   int                                // see recent.New
 	summaryLimits mvcc.SummaryLimits                 // zero: the defaults
 
@@ -59,6 +60,7 @@ type applier struct {
 	partialBatches int              // number of partial batches that the current Apply call has written
 	spansCalls     bool             // a migration makes changes visible in another Apply call than the one that stores them
 	detachedKeys   int              // number of keys that the current Apply call has detached from leases
+	keyGrowth      int64            // engine.State.KeyGrowth, including the current Apply call
 }
 
 // attach makes the applier use the database d, and loads its leases, alarms, quotas, users
@@ -125,7 +127,7 @@ func (a *applier) start() error {
 	st := a.database.State.Load()
 	a.Rev, a.baseRevision, a.Compacted = st.Current, st.Current, st.Compacted
 	a.firstChange, a.partialBatches, a.detachedKeys, a.recent.Added = 0, 0, 0, 0
-	a.spansCalls = false
+	a.spansCalls, a.keyGrowth = false, st.KeyGrowth
 	a.Indexed = a.database.Index.Complete()
 	a.disk.Indexed = a.Indexed
 	if !a.database.Flushed.Swap(false) {
@@ -153,6 +155,7 @@ func (a *applier) finish() error {
 // run executes one command. An error is fatal for this member.
 func (a *applier) run(e statemachine.Entry) (Reply, error) {
 	a.wanted, a.firstChange, a.changeCount = e.Wanted, len(a.pending.Changes), 0
+	keyGrowth := a.keyGrowth
 	resp, err := a.execute(e)
 	if err != nil {
 		if !refuses(err) {
@@ -161,7 +164,7 @@ func (a *applier) run(e statemachine.Entry) (Reply, error) {
 		if a.changeCount > len(a.pending.Changes)-a.firstChange {
 			return Reply{}, fmt.Errorf("log entry %d was refused after a part of its changes was written: %w", e.Index, err)
 		}
-		a.changeCount = 0
+		a.changeCount, a.keyGrowth = 0, keyGrowth
 		a.pending.Rollback(a.firstChange)
 		a.unversioned.rollback()
 		clear(a.quotas.growth)
@@ -283,6 +286,7 @@ func (a *applier) write(key, value []byte, m mvcc.Meta) error {
 	a.Rev = a.baseRevision + 1
 	a.pending.Add(mvcc.Change{Key: key, Value: value, Revision: mvcc.Revision{Main: a.Rev, Sub: uint32(a.changeCount)}, Meta: m})
 	a.changeCount++
+	a.countKey(m.Version != 1, m.Version != 0)
 	a.entry.Bytes += int64(len(key) + len(value))
 	return nil
 }

@@ -100,7 +100,7 @@ func (a *applier) commit(st *engine.State) error {
 		return fmt.Errorf("write revisions up to %d: %w", st.Current, err)
 	}
 	st.Auth, st.Migration, st.Journal = a.cached.auth, a.cached.migration, a.journal.State()
-	st.Quotas = a.quotas.publish()
+	st.Quotas, st.KeyGrowth = a.quotas.publish(), a.keyGrowth
 	a.cacheUnshipped()
 	a.database.Publish(st)
 	a.cached.leases.publish()

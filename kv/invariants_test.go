@@ -46,6 +46,11 @@ func (s *Store) checkInvariants(t testing.TB) {
 	s.checkIndex(t)
 	s.checkAttachments(t, newest)
 	s.checkCachedState(t, newest)
+	var keys int64
+	for _, m := range newest {
+		keys += min(m.Version, 1)
+	}
+	s.expectKeyCount(t, keys)
 }
 
 // checkIndex checks that a complete index has exactly one entry for each version.

@@ -25,6 +25,10 @@ func (a *applier) grant(r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 	a.setUnversioned(mvcc.LeaseKey(l.ID), encodeLease(l))
 	a.leaseChanged(l, LeaseFollower.LeaseGranted)
 	a.journalLease(l)
+	a.counters.grants.Add(1)
+	if a.onGrant != nil {
+		a.onGrant(l)
+	}
 	return &pb.LeaseGrantResponse{Header: a.header(), ID: l.ID, TTL: l.TTL}, nil
 }
 
@@ -58,6 +62,7 @@ func (a *applier) revoke(term uint64, id int64) (*pb.LeaseRevokeResponse, error)
 	a.detachRanges(leases)
 	a.removeLease(id)
 	a.journalRevoked(id)
+	a.counters.revocations.Add(1)
 	return &pb.LeaseRevokeResponse{Header: &pb.ResponseHeader{Revision: a.Rev}}, nil
 }
 

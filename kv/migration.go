@@ -196,6 +196,7 @@ func (a *applier) importChanges(changes []etcdsnap.Change) error {
 			a.writer.MissedDelete = true
 		}
 		a.pending.Imported = true
+		a.countKey(exists, c.Version != 0)
 		a.moveAttachment(c.Key, previous.Lease, c.Lease)
 		// The size of the changes is bounded, so they don't count towards a partial batch.
 		a.pending.Changes = append(a.pending.Changes, mvcc.Change{

@@ -33,6 +33,9 @@ type Options struct {
 	// calls that afterwards. Neither may block, or keep the request. OnExecute may be nil.
 	OnExecute func(Caller, proto.Message) (done func())
 
+	// OnGrant is called when Apply has granted a lease. It must not block. It may be nil.
+	OnGrant func(Lease)
+
 	// OnChange is called at the end of Open, Apply and Restore, when readers can see the
 	// new state. It may read the store, but must not block. It may be nil.
 	OnChange func()

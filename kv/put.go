@@ -59,6 +59,7 @@ func (a *applier) put(p put) (resp *pb.PutResponse, err error) {
 	a.moveAttachment(p.key, prev.Lease, lease)
 	a.quotas.noteChange(p.key, amountOf(p.key, &prev), quota.OfKey(p.key, len(value)))
 	a.counters.puts.Add(1)
+	a.counters.putBytes.Add(uint64(len(p.key) + len(value)))
 	if err := a.write(p.key, value, m); err != nil {
 		return nil, err
 	}

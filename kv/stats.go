@@ -46,15 +46,28 @@ func (s *Store) Stats() (out Stats) {
 type Counts struct {
 	Ranges, Puts, Deletes uint64 // including those in transactions
 	Txns                  uint64 // not including transactions with a single operation
+	PutBytes              uint64 // size of the keys and values of all puts
+	Grants, Revocations   uint64 // of leases; an expiry counts as a revocation
 }
 
 // opCounters are updated by readers and by the applier.
-type opCounters struct{ ranges, puts, deletes, txns atomic.Uint64 }
+type opCounters struct{ ranges, puts, deletes, txns, putBytes, grants, revocations atomic.Uint64 }
 
 // Counts returns how many operations of each kind the store has executed.
 func (s *Store) Counts() Counts {
 	c := &s.counters
-	return Counts{Ranges: c.ranges.Load(), Puts: c.puts.Load(), Deletes: c.deletes.Load(), Txns: c.txns.Load()}
+	return Counts{
+		Ranges: c.ranges.Load(), Puts: c.puts.Load(), Deletes: c.deletes.Load(), Txns: c.txns.Load(),
+		PutBytes: c.putBytes.Load(), Grants: c.grants.Load(), Revocations: c.revocations.Load(),
+	}
+}
+
+// CountLeases returns the number of leases.
+func (s *Store) CountLeases() int {
+	l := &s.cached.leases
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return len(l.byID)
 }
 
 // addTxn counts a transaction, but not its operations.

@@ -37,3 +37,27 @@ func TestCountsOfStreams(t *testing.T) {
 		}
 	}
 }
+
+func TestEventsArePendingUntilTheyAreDelivered(t *testing.T) {
+	d := newDriver(t)
+	g := d.NewWatches()
+	defer g.Close()
+	for id := range int64(3) {
+		_, err := g.Add(id, WatchSpec{Key: []byte("a"), End: []byte("z"), NoPut: id == 0})
+		must(t, err)
+	}
+	d.put("a", "1")
+	d.put("b", "1")
+	d.do(&pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")})
+	for want := uint64(0); ; {
+		if delivered, pending := d.WatchEvents(); delivered != want || pending != 10-want {
+			t.Fatalf("%d events delivered and %d pending, want %d and %d", delivered, pending, want, 10-want)
+		}
+		if want == 10 {
+			return
+		}
+		b, err := g.Next(t.Context())
+		must(t, err)
+		want += uint64(len(b.IDs) * len(b.Events))
+	}
+}

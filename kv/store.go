@@ -57,7 +57,7 @@ func New(opt Options) *Store {
 	s.hub = watch.NewHub(s.engine)
 	s.applier.cached, s.applier.hub, s.applier.counters = &s.cached, s.hub, &s.counters
 	s.applier.limits, s.applier.onCommit = defaultBatchLimits(), s.opt.OnCommit
-	s.applier.onExecute = s.opt.OnExecute
+	s.applier.onExecute, s.applier.onGrant = s.opt.OnExecute, s.opt.OnGrant
 	if opt.CacheBytes >= 16*recentBytes { // a smaller cache means that memory is scarce
 		s.applier.recentBytes = recentBytes
 	}

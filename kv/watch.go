@@ -57,3 +57,8 @@ func (s *Store) NewWatches() *Watches { return s.hub.NewGroup() }
 // WatchStats returns the current numbers of watches and of their groups. It visits every
 // watch, so it is meant for metrics and not for every request.
 func (s *Store) WatchStats() WatchStats { return s.hub.Stats() }
+
+// WatchEvents returns how many events were delivered to watches, and how many wait in memory for their readers. An
+// event counts once for each watch. Events that a slow watch has to read from disk are not pending. Like
+// [Store.WatchStats], WatchEvents visits every watch.
+func (s *Store) WatchEvents() (delivered, pending uint64) { return s.hub.Events() }

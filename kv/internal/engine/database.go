@@ -23,6 +23,7 @@ type Database struct {
 	State     atomic.Pointer[State] // as of the last commit; written only by the goroutine that calls Apply
 	Flushed   atomic.Bool           // set when more data became durable; reset by the applier
 	Unflushed atomic.Int64          // approximate number of bytes that are not flushed yet
+	FirstKeys atomic.Pointer[int64] // number of keys when the database was opened; nil until they are counted
 	Index     Index
 	Summary   *mvcc.Summary // set before the database becomes the current one; nil if it never does
 	Hot       mvcc.HotRanges

@@ -34,6 +34,7 @@ type State struct {
 	Migration *migrationstate.Record
 	Journal   journal.State
 	Quotas    quota.List
+	KeyGrowth int64 // keys created minus keys deleted since the database was opened
 }
 
 // purgeLimit returns the revision before which history may be deleted. While the backup journal is on, backups still

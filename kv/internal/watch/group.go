@@ -90,6 +90,7 @@ type dueRevision struct {
 	// The positions of the watch's first and last event in the revision's commit. Without them, each watch would have to
 	// search all events of the revision.
 	first, last int32
+	events      int32 // how many events of the revision the watch selects
 }
 
 // NewGroup returns an empty group. The caller must close it.
@@ -280,6 +281,7 @@ func (g *Group) batch(ws []*watcher, r *result, fits func(bytes int) bool) (*Bat
 		}
 	}
 	b.Events = slices.Delete(b.Events, len(r.events), len(b.Events)) // the start of a refused revision
+	g.hub.deliveredEvents.Add(uint64(len(b.Events) * len(ws)))
 	if b.Partial = r.partial(); len(b.Events) == 0 {
 		b.Needs, b.Partial = r.refused, g.partial.w != nil
 	}

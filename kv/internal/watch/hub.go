@@ -32,6 +32,8 @@ type Hub struct {
 	// It is counted as part of the next commit, which outlives these events.
 	previousBytes atomic.Int64
 
+	deliveredEvents atomic.Uint64
+
 	mu      sync.Mutex // guards the fields below, and fields of Group and watcher; never held during I/O
 	tail    tail
 	index   index
@@ -161,11 +163,12 @@ func (h *Hub) addDue(w *watcher, e *event, position int32) {
 	switch n := len(w.due); {
 	case n > 0 && w.due[n-1].main == e.Main:
 		w.due[n-1].last = position
+		w.due[n-1].events++
 		return
 	case n == h.Limits.Due:
 		h.setBehind(w, true)
 	default:
-		w.due = append(w.due, dueRevision{e.Main, position, position})
+		w.due = append(w.due, dueRevision{e.Main, position, position, 1})
 	}
 	h.enqueue(w)
 }
@@ -266,4 +269,17 @@ func (h *Hub) Stats() Stats {
 		}
 	}
 	return st
+}
+
+// Events returns how many events were delivered to watches, and how many are in their lists of due revisions.
+func (h *Hub) Events() (delivered, pending uint64) {
+	h.mu.Lock()
+	defer h.unlock()
+	h.dispatch()
+	for w := range h.index.all {
+		for _, due := range w.due {
+			pending += uint64(due.events)
+		}
+	}
+	return h.deliveredEvents.Load(), pending
 }
