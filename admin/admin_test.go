@@ -86,6 +86,9 @@ func TestSilentLeader(t *testing.T) {
 			if silent := strings.HasPrefix(m.Err, "no answer at "+m.PeerAddr); silent != (m.Name == f.leader) {
 				t.Errorf("%s: %q", m.Name, m.Err)
 			}
+			if m.Err == "" && m.Release != muster.Version || m.Err != "" && m.Release != "" {
+				t.Errorf("%s has the release %q and the error %q", m.Name, m.Release, m.Err)
+			}
 		}
 	})
 }

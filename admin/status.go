@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"net/http"
@@ -56,6 +57,9 @@ type MemberLine struct {
 	Sent       int64            `json:"snapshot_sent,omitempty"`  // bytes
 	Total      int64            `json:"snapshot_total,omitempty"` // bytes
 	Err        string           `json:"err,omitempty"`            // why the member's own status is missing
+
+	// Release is the release of muster that the member runs. It is empty if unknown, as for a member that doesn't respond.
+	Release string `json:"release,omitempty"`
 
 	// For how many milliseconds the member's disk or store has been stalled, according
 	// to the member or the leader. See cluster.MemberStatus.
@@ -139,6 +143,7 @@ func merge(st *cluster.Status, views []memberStatus, errs []error, waited time.D
 			line.Term, line.Committed, line.Applied, line.First, line.LogBytes = v.Term, v.Committed, v.Applied, v.First, v.LogBytes
 			line.Protection = v.Protection
 			own, _ := v.Member(m.ID)
+			line.Release = cmp.Or(own.Release, m.Release) // up to 0.4.0, a member tells its release only when it connects
 			line.DiskStalled, line.ApplyStalled = max(line.DiskStalled, own.DiskStalled), max(line.ApplyStalled, own.ApplyStalled)
 			if own.Lag.Less(line.Lag) {
 				line.Lag = own.Lag

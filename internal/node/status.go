@@ -35,11 +35,11 @@ func (n *Node) Status() *cluster.Status {
 	for i := range s.Members {
 		m := &s.Members[i]
 		if m.ID == s.Self.ID {
-			m.Connected, m.Applied = true, s.Applied
+			m.Connected, m.Applied, m.Release = true, s.Applied, n.cfg.Version
 			m.DiskStalled = max(m.DiskStalled, n.loopStalled().Milliseconds())
 			continue
 		}
-		m.Connected, m.Err = links[m.ID].Connected, links[m.ID].Err
+		m.Connected, m.Err, m.Release = links[m.ID].Connected, links[m.ID].Err, links[m.ID].Release
 		if p, ok := n.streams.progressTo(m.ID); ok {
 			m.Sent, m.Total = p.at, p.total
 		}

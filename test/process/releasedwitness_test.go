@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -52,6 +53,7 @@ func TestRollingUpgradeWithWitnessAndQuotas(t *testing.T) {
 			m.start()
 			trio{members: ms}.awaitHealthy(t)
 			for _, reader := range data {
+				expectReleases(t, reader, ms, today)
 				full(t, dial(t, reader), "/while down/", written)
 				expectQuotas(t, reader, fullQuota)
 				expectRefusedByQuota(t, reader, "/keys/more", "")
@@ -74,6 +76,21 @@ func TestRollingUpgradeWithWitnessAndQuotas(t *testing.T) {
 		full(t, dial(t, restored), "/while down/", written)
 		full(t, dial(t, restored), "/round/", round+1)
 		restored.Kill()
+	}
+}
+
+// expectReleases checks that `muster status` shows which members run today's program. The last member is a witness.
+func expectReleases(t *testing.T, asked *member, ms []*member, today string) {
+	t.Helper()
+	for i, m := range ms {
+		release := regexp.QuoteMeta(strings.Fields(runProgram(t, m.binary, "--version"))[2])
+		if i == len(ms)-1 && ms[0].binary != today && ms[1].binary != today {
+			release += "|unknown"
+		}
+		row := regexp.MustCompile(`(?m)^\w{16} +` + m.name + ` .* (` + release + `)$`)
+		eventually(t, fmt.Sprintf("the status at %s matches %s", asked.name, row), func() bool {
+			return row.MatchString(runProgram(t, today, "status", "--endpoint", asked.client))
+		})
 	}
 }
 

@@ -45,6 +45,7 @@ type peer struct {
 	queue     queue
 	connected bool
 	protocol  int       // version of the connection; 0: not connected
+	release   string    // of the peer's program; empty: not connected
 	since     time.Time // of the last change of connected
 	began     time.Time // when it became a peer
 	heard     time.Time // when data arrived last on the connection that the peer dialled
@@ -92,6 +93,7 @@ func (p *peer) status() PeerStatus {
 	defer p.mu.Unlock()
 	s := PeerStatus{
 		ID: p.id, Addr: p.addr, Connected: p.connected, Protocol: p.protocol, Since: p.since, Began: p.began, Heard: p.heard,
+		Release:    p.release,
 		QueueBytes: p.queue.bytes, Dropped: p.queue.dropped, Sent: p.traffic.sent.Load(), Received: p.traffic.received.Load(),
 	}
 	if p.err != nil {
@@ -114,7 +116,7 @@ func (p *peer) run() {
 		var lasted time.Duration
 		if err == nil {
 			start := time.Now()
-			p.setConnected(start, hello.Agreed())
+			p.setConnected(start, hello.Agreed(), hello.Version)
 			err = p.sendMessages(c, addr, hello.Agreed())
 			broke = time.Now()
 			lasted = broke.Sub(start)
@@ -148,9 +150,9 @@ func (p *peer) run() {
 	}
 }
 
-func (p *peer) setConnected(now time.Time, protocol int) {
+func (p *peer) setConnected(now time.Time, protocol int, release string) {
 	p.mu.Lock()
-	p.connected, p.protocol, p.since, p.err, p.reported = true, protocol, now, nil, ""
+	p.connected, p.protocol, p.release, p.since, p.err, p.reported = true, protocol, release, now, nil, ""
 	p.mu.Unlock()
 	p.t.cfg.OnLink(p.id, wire.DialAnswered)
 	p.t.cfg.Logger.Debug("connected to peer", "peer", p.id.String(), "addr", p.address())
@@ -167,7 +169,7 @@ func (p *peer) setDisconnected(addr string, err error) {
 	if wasConnected {
 		p.since = now
 	}
-	p.connected, p.protocol, p.err = false, 0, err
+	p.connected, p.protocol, p.release, p.err = false, 0, "", err
 	expired := p.queue.expire(now.Add(-p.t.cfg.MaxQueueAge))
 	unreachable := wasConnected || expired || p.queue.bytes > 0
 	report := refused && !own && refusal.Error() != p.reported

@@ -280,6 +280,7 @@ type PeerStatus struct {
 	Addr       string
 	Connected  bool          // this node has a connection to send messages
 	Protocol   int           // protocol version of that connection; 0: not connected
+	Release    string        // the peer's release, from its Hello on that connection; empty: not connected
 	Since      time.Time     // when Connected changed last; zero: never
 	Began      time.Time     // when it became a peer
 	Heard      time.Time     // when messages arrived last from the peer, with an accuracy of KeepAlive/2; zero: never

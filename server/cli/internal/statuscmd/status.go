@@ -34,6 +34,7 @@ func Status(p *process.Process) *cobra.Command {
 		if st.ClusterID.IsZero() && !s.JSON() {
 			return explainNode(ctx, s)
 		}
+		addReleases(ctx, s, &st)
 		return s.Print(st, func(w io.Writer) { printStatus(w, st) })
 	})
 }
@@ -98,6 +99,9 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 			m.ID.String(), m.Name, output.Role(m.Role, m.NodeRole, m.Leader), output.Dash(m.ClientAddr), m.PeerAddr,
 			known(m.Match), known(m.Committed), known(m.Applied),
 		}
+		if hasReleases(&st) {
+			row = append(row, cmp.Or(m.Release, "unknown"))
+		}
 		if m.Lag != nil {
 			row = append(row, output.Dash(m.Zone), m.Lag.String())
 		} else if len(st.Zones) > 0 {
@@ -106,6 +110,9 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 		rows = append(rows, append(row, memberNotes(m, replacementNote(m.ID, byID))))
 	}
 	header := []string{"ID", "NAME", "ROLE", "CLIENTS", "PEERS", "#MATCH", "#COMMITTED", "#APPLIED"}
+	if hasReleases(&st) {
+		header = append(header, "RELEASE")
+	}
 	if len(st.Zones) > 0 {
 		header = append(header, "ZONE", "#LAG")
 	}
