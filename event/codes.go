@@ -149,8 +149,9 @@ const (
 	CodeAlarmCorrupt = "alarm_corrupt"
 	CodeAlarmUnknown = "alarm_unknown"
 
-	// Quotas for prefixes.
+	// Space and quotas by prefix.
 	CodePrefixQuotaFull = "prefix_quota_full"
+	CodeStoreFilled     = "store_filled"
 
 	// Requests that wait.
 	CodeNotServing       = "not_serving"

@@ -60,7 +60,8 @@ var mayAsk = map[rank]string{
 		GET /v1/trust/authorities, GET /v1/backup, GET /v1/migration, GET /metrics, GET /console/api/cluster,
 		Auth/AuthStatus, ServerReflection/ServerReflectionInfo`,
 	user: `POST /console/api/session, POST /console/api/list, POST /console/api/lease, Cluster/MemberList, Maintenance/Status,
-		Lease/LeaseGrant, Lease/LeaseRevoke, Lease/LeaseTimeToLive, Lease/LeaseKeepAlive, Lease/LeaseLeases, POST /v1/trust/renew`,
+		Lease/LeaseGrant, Lease/LeaseRevoke, Lease/LeaseTimeToLive, Lease/LeaseKeepAlive, Lease/LeaseLeases, POST /v1/trust/renew,
+		GET /v1/quotas`,
 }
 
 // mayAskNewNode lists what a node in no cluster also serves at its plain address. None of it concerns a cluster.

@@ -75,7 +75,7 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 	if s.refusesAsWitness(w, r, req.Rule) {
 		return
 	}
-	restricted := req.Permission == route.Root || req.Permission == route.Certificate
+	restricted := req.Permission == route.Root || req.Permission == route.Certificate || req.Permission == route.User
 	if restricted {
 		// Otherwise a client could pass the checks now, and send the body when it has lost its permission.
 		if err := readBody(r, req); err != nil {
@@ -96,6 +96,11 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 	switch req.Permission {
 	case route.Root:
 		if err = cmp.Or(s.checkKeyring(r), s.api.AdmitHTTP(r, req.State)); err != nil {
+			refuseNonRoot(w, r, err)
+			return
+		}
+	case route.User:
+		if req.Caller, err = s.api.AdmitUserHTTP(r); err != nil {
 			refuseNonRoot(w, r, err)
 			return
 		}
@@ -194,7 +199,7 @@ func readBody(r *http.Request, req *route.Request) (err error) {
 	return err
 }
 
-// refuseNonRoot responds to a request that needs root, and for which the etcd API has returned err.
+// refuseNonRoot responds to a request that needs root or another user, and for which the etcd API has returned err.
 func refuseNonRoot(w http.ResponseWriter, r *http.Request, err error) {
 	message := ""
 	if r.Header.Get("Authorization") == "" {

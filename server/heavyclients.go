@@ -19,9 +19,10 @@ import (
 	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/server/internal/route"
 	"github.com/musterhq/muster/server/internal/service"
+	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
 
-// This file tells operators which clients make requests wait.
+// This file tells operators which clients make requests wait, and which keys fill the store.
 
 // minQueueDelay is the wait for a turn above which `muster why` names the heaviest flow.
 const minQueueDelay = 50 * time.Millisecond
@@ -37,7 +38,7 @@ type clientReason struct {
 
 // heavyClientsService returns the service that reports the queues of this member.
 func (s *Server) heavyClientsService() service.Service {
-	respond := func(context.Context, cluster.NodeID, []byte) ([]byte, error) { return json.Marshal(s.heavyClients()) }
+	respond := func(context.Context, cluster.NodeID, []byte) ([]byte, error) { return json.Marshal(s.clientReasons()) }
 	return service.Service{
 		Requests: map[byte]muster.RequestHandler{service.HeavyClientsRequest: respond},
 		Gauges: func(gauge service.Gauge) {
@@ -61,6 +62,18 @@ func (s *Server) queues() []queue {
 	unread := s.intake.Waiting()
 	unread.Stalled = s.node.Glance().Leader == 0
 	return []queue{{"write", s.callbacks.backlog.Waiting()}, {"read", s.api.WaitingForScans()}, {"large request", unread}}
+}
+
+// clientReasons returns the reasons of this member whose names only root may see.
+func (s *Server) clientReasons() []clientReason {
+	reasons := s.heavyClients()
+	// With the alarm CORRUPT or a conflict, deletes and compactions could discard the last copy of some writes.
+	if public, named, ok := s.largest.Why(); ok && !slices.ContainsFunc(s.node.Why(), func(r event.Reason) bool {
+		return r.Code == event.CodeAlarmCorrupt || diagnose.IsConflict(r)
+	}) {
+		reasons = append(reasons, clientReason{public, named})
+	}
+	return reasons
 }
 
 // heavyClients returns the reasons about the clients that cause waits on this member.
@@ -121,8 +134,19 @@ func (s *Server) explain(r *http.Request, all bool) admin.WhyAnswer {
 	group.Wait()
 
 	named := sync.OnceValue(func() bool { return s.maySeeNames(r) })
+	isFullQuota := func(r event.Reason) bool { return r.Code == event.CodePrefixQuotaFull }
+	if i := slices.IndexFunc(why.Reasons, isFullQuota); i >= 0 && named() {
+		why.Reasons = slices.Replace(why.Reasons, i, i+1, prefixes.FullQuotas(s.services, true)...)
+	}
+	filled := false // all members have the same keys, so one report of them is enough
 	with := func(reasons []event.Reason, member cluster.NodeID) []event.Reason {
 		for _, c := range heavy[member] {
+			if c.Public.Code == event.CodeStoreFilled {
+				if filled {
+					continue
+				}
+				filled = true
+			}
 			if named() {
 				c.Public = c.Named
 			}
@@ -148,7 +172,7 @@ func (s *Server) heavyClientsByMember(ctx context.Context, all bool) map[cluster
 		return nil // the reasons contain keys
 	}
 	st := s.services.Node.Status()
-	heavy := map[cluster.NodeID][]clientReason{st.Self.ID: s.heavyClients()}
+	heavy := map[cluster.NodeID][]clientReason{st.Self.ID: s.clientReasons()}
 	var others []cluster.NodeID
 	for _, m := range st.Members {
 		if all && m.ID != st.Self.ID {

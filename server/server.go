@@ -87,7 +87,8 @@ type Server struct {
 	audit     *audit.Log      // nil: there is no audit log
 	budget    *budget.Budget
 	intake    *budget.Intake
-	reserve   *reserve.Reserve // nil if the node has no disk or no store
+	reserve   *reserve.Reserve  // nil if the node has no disk or no store
+	largest   *prefixes.Largest // nil on a witness
 	redirect  *redirect
 	nodeWhy   func() []event.Reason // without the reasons of the services
 	admin     *admin.Handler

@@ -26,6 +26,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 	if cfg.isWitness() {
 		return s.witnessServices()
 	}
+	s.largest = prefixes.NewLargest(m, cfg.Limits.QuotaBytes, s.reserve)
 	return []service.Service{
 		leases.Service(),
 		space.Service(m),
@@ -34,6 +35,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		hashcheck.Service(m, !cfg.NoDataComparison, hashcheck.Schedule(cfg.CorruptCheck)),
 		alarm.Service(m),
 		prefixes.Service(m),
+		{Run: s.largest.Run},
 		migration.Service(m),
 		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), backupDisk{s.reserve, s}),
 		recovery.Service(m, s.node, s.stopThen),

@@ -53,18 +53,21 @@ func TestUndoForeseesTheQuotaOfAPrefix(t *testing.T) {
 		to := t.TempDir()
 		o, _ := backedUp(t, to, "")
 		for _, line := range []string{
-			"put /old " + strings.Repeat("x", 300<<10), "del /old", "put /new 1", "quota set / --bytes 1KiB",
+			"put /k/old " + strings.Repeat("x", 300<<10), "del /k/old", "put /k/new 1", "quota set / --bytes 1KiB",
 			"user add root:r", "user grant-role root root", "user add u:p", "role add r", "user grant-role u r",
 			"role grant-permission r readwrite / --prefix", "auth enable",
 		} {
 			o.try(exit.OK, line)
 		}
-		const undo = "backup undo --prefix / --at-revision 2 --yes --user "
+		const undo = "backup undo --prefix /k/ --at-revision 2 --yes --user "
 		o.try(exit.Failed, undo+"root:r --dry-run -o json", `"obstacle": "the prefix`)
 		o.try(exit.Failed, undo+"root:r", "would exceed its quota", "Nothing was changed")
+		o.try(exit.Failed, undo+"u:p --from "+to, "would exceed its quota", "Nothing was changed")
+		o.try(exit.OK, "role revoke-permission r / --prefix --user root:r")
+		o.try(exit.OK, "role grant-permission r readwrite /k --prefix --user root:r")
 		o.try(exit.Failed, undo+"u:p --from "+to, "would exceed its quota", "can't be checked")
 		o.try(exit.OK, "auth disable --user root:r")
-		o.has("/new 1")
+		o.has("/k/new 1")
 	})
 }
 

@@ -116,3 +116,28 @@ func TestUndoFreesAQuotaBeforeItFillsIt(t *testing.T) {
 		o.try(exit.OK, "backup undo --all --yes --at-revision 2", "Wrote 2 of 2 keys")
 	})
 }
+
+func TestPrefixesWorkAsTheyArePrinted(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		o := backupUser{TB: t}
+		o.endpoint, _ = alone(t, "n1", t.TempDir())
+		for prefix, printed := range map[string]string{
+			"\xff\x00/": `\xff\x00/`, `\xff\x00/`: `\\xff\\x00/`, `"a"/`: `\"a\"/`, `a\b/`: `a\\b/`, "a\b/": `a\b/`, "é/": "é/",
+		} {
+			o.try(exit.OK, "put "+prefix+"k 1")
+			o.try(exit.OK, "du", "  "+printed+"\n")
+			o.try(exit.OK, "du "+printed, "  "+printed+"k\n")
+			o.try(exit.OK, "quota set --keys 1 "+printed, `"`+printed+`"`, "100% is used")
+			o.try(exit.OK, `quota delete "`+printed+`"`)
+		}
+		// These prefixes have no keys. Scripts for release 0.4.0 pass backslashes literally.
+		for arg, printed := range map[string]string{
+			`CORP\tom`: `CORP\\tom`, `a\x2db`: `a\\x2db`, `"CORP\tim"`: `CORP\tim`, `"-a\x20"`: `\x2da\x20`, `\xfe`: `\xfe`,
+		} {
+			o.try(exit.OK, "quota set --keys 1 "+arg)
+			o.try(exit.OK, "quota list", "  "+printed+"\n")
+			o.try(exit.OK, "quota delete "+printed)
+		}
+	})
+}

@@ -19,7 +19,7 @@ import (
 const disarm = "muster alarm disarm"
 
 var alarmAdvice = []adviceCase{
-	{"AlarmNoSpace", "n1", overQuota, steps{
+	{"AlarmNoSpace StoreFilled", "n1", overQuota, steps{
 		"delete keys and compact": func(w *world) {
 			w.check(w.call("n1", func(ctx context.Context, conn *grpc.ClientConn) error {
 				r, err := pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("l"), RangeEnd: []byte("m")})
@@ -38,6 +38,17 @@ var alarmAdvice = []adviceCase{
 			disarmAndWrite(w)
 		},
 	}},
+	{"StoreFilledByHistory", "n2", func(w *world) {
+		w.found(three, "--quota-backend-bytes=1000000")
+		for range 12 {
+			_ = w.put("n1", "app/key", 100_000) // the last ones are refused
+		}
+	}, steps{"muster compact": func(w *world) {
+		w.follow("n2", "muster compact")
+		w.follow("n2", "etcdctl defrag")
+		w.follow("n2", disarm)
+		w.check(w.put("n1", "app/key", 100_000))
+	}}},
 	{"AlarmNoSpaceGone", "n1", func(w *world) { w.found("n1"); w.raise(pb.AlarmType_NOSPACE, 7) }, steps{disarm: nil}},
 	{"PrefixQuotaFull", "n1", func(w *world) {
 		w.found("n1")
@@ -127,11 +138,16 @@ func (w *world) raise(alarm pb.AlarmType, id cluster.NodeID) {
 // etcdctl sends the requests of an etcdctl command. The program itself can't reach a network
 // in memory.
 func (w *world) etcdctl(args string) {
-	if args != "endpoint hashkv --cluster" {
+	const defrag = "defrag --cluster"
+	if args != "endpoint hashkv --cluster" && args != defrag {
 		w.t.Fatalf("unknown command: etcdctl %s", args)
 	}
 	for _, name := range w.running() {
 		w.check(w.call(name, func(ctx context.Context, conn *grpc.ClientConn) error {
+			if args == defrag {
+				_, err := pb.NewMaintenanceClient(conn).Defragment(ctx, &pb.DefragmentRequest{})
+				return err
+			}
 			_, err := pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{})
 			return err
 		}))

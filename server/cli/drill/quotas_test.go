@@ -3,11 +3,13 @@ package drill
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
@@ -76,6 +78,15 @@ func (r *run) checkQuota(ctx context.Context, m *member, q prefixes.Quota) error
 	resp, err := pb.NewKVClient(r.root.conn(m)).Range(ctx, &pb.RangeRequest{Key: span.From, RangeEnd: span.End()})
 	if err != nil {
 		return err
+	}
+	if q.UsedRatio >= 1 {
+		why, err := admin.Get[admin.WhyAnswer](ctx, r.root.admin(m), "/v1/why")
+		if err != nil {
+			return err
+		}
+		if !strings.Contains(fmt.Sprint(why.Reasons), fmt.Sprintf("%q uses", q.Raw)) {
+			return fmt.Errorf("%s doesn't name the full prefix %q to root: %v", m.Name, q.Raw, why.Reasons)
+		}
 	}
 	var size int64
 	for _, found := range resp.Kvs {

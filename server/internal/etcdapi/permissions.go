@@ -118,6 +118,24 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 // The caller must already have refused cross-origin requests, because browsers attach passwords and certificates
 // to those too. It must also have read the body, because the result is true only now.
 func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
+	return s.admitHTTP(r, required, (*kv.Auth).MayAdminister)
+}
+
+// AdmitUserHTTP is like [Server.AdmitHTTP] with [route.Latest], but admits any user. It returns the user's name, or ""
+// while authentication is disabled.
+func (s *Server) AdmitUserHTTP(r *http.Request) (name string, err error) {
+	err = s.admitHTTP(r, route.Latest, func(auth *kv.Auth, c kv.Caller) error {
+		if _, exists := auth.User(c.Name); !exists {
+			return auth.MayAdminister(c) // for its error
+		}
+		name = c.Name
+		return nil
+	})
+	return name, err
+}
+
+// admitHTTP identifies the sender of r. While authentication is enabled, it returns the result of check.
+func (s *Server) admitHTTP(r *http.Request, required route.State, check func(*kv.Auth, kv.Caller) error) error {
 	ctx := s.HTTPContext(r)
 	if required >= route.SinceJoinOrCertificate && s.hasRootCertificate(ctx) {
 		return nil
@@ -147,13 +165,13 @@ func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 		if err := s.checkBasic(r, auth); err != nil {
 			return err
 		}
-		return auth.MayAdminister(kv.Caller{Name: name, Revision: auth.Revision()})
+		return check(auth, kv.Caller{Name: name, Revision: auth.Revision()})
 	}
 	auth, c, err := s.access(ctx)
 	if err != nil {
 		return err
 	}
-	return auth.MayAdminister(c)
+	return check(auth, c)
 }
 
 // usersForPassword is like access for an HTTP request with the name and the password of a user.

@@ -119,8 +119,8 @@ var Sections = []Section{
 	{"prefixes", []Route{
 		{Pattern: "GET /v1/du", Rule: rootReads, Command: "`du`",
 			Doc: "the size of the keys with `?prefix=`, and of its largest `children`, up to `?limit=`"},
-		{Pattern: "GET /v1/quotas", Rule: Rule{Root, Latest, Read, Keep}, Command: "`quota list`",
-			Doc: "the [`quotas`](prefix-quotas.md) with their limits and usage"},
+		{Pattern: "GET /v1/quotas", Rule: Rule{User, Latest, Read, Keep}, Command: "`quota list`",
+			Doc: "the [`quotas`](prefix-quotas.md) of the caller's keys, with their limits and usage"},
 		{Pattern: "POST /v1/quotas", Command: "`quota set`",
 			Doc: "sets the limits `?keys=` and `?bytes=` of `?prefix=`. 0 removes a limit; an omitted limit stays. `?wait=0` responds before the keys are counted."},
 		{Pattern: "POST /v1/quotas/delete", Command: "`quota delete`",

@@ -43,6 +43,7 @@ func TestDocumentationIsGenerated(t *testing.T) {
 func markdown(s Section) string {
 	who := map[Permission]string{
 		Root: "root", Certificate: "own certificate", Anyone: "anyone", Login: "login", Public: "public", AsRPC: "as in gRPC",
+		User: "user",
 	}
 	needs := map[State]string{
 		Latest: "quorum", LatestOrRefusing: "quorum", SinceStart: "caught up", SinceJoin: "member", LocalOrNoCluster: "member or new",

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -154,6 +155,9 @@ func (u *undoRun) readRoom(ctx context.Context, member pb.MaintenanceClient) (ro
 	ctx, cancel := u.session.Timeout(ctx)
 	defer cancel()
 	list, err := prefixes.Client{Admin: u.session.Reader()}.Quotas(ctx)
+	if slices.ContainsFunc(list.Quotas, func(q prefixes.Quota) bool { return q.UsageHidden }) {
+		list.Quotas, err = nil, errors.New("a quota also covers keys that you may not read")
+	}
 	if room.Quotas, room.QuotasHidden = list.Quotas, err != nil; err != nil {
 		output.Printf(u.proc.Err, "warning: the quotas of prefixes can't be checked in advance: %v\n", err)
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -26,16 +28,18 @@ func Du(p *process.Process) *cobra.Command {
 		Short: "Show which keys take the most space",
 		Long: `Show the number and the size of the keys with a prefix, grouped up to the next slash. The largest
 group comes first. Sizes are those of keys and values before compression. The history consists of
-the old versions and the deletions that are not compacted yet.`,
+the old versions and the deletions that are not compacted yet.
+
+PREFIX may be a name as this command prints it, with escapes such as \xff.`,
 		Example: "  muster du /registry/",
 		Args:    usage.Args(0, 1),
 	}, func(ctx context.Context, s *session.Session, args []string) error {
 		if limit < 0 || limit > prefixes.MaxChildren {
 			return exit.Usagef("--limit %d: want a number from 0 to %d", limit, prefixes.MaxChildren)
 		}
-		var prefix string
-		if len(args) > 0 {
-			prefix = args[0]
+		prefix, err := prefixOf(ctx, s, args)
+		if err != nil {
+			return err
 		}
 		u, err := clientOf(s).Usage(ctx, prefix, limit)
 		if err != nil {
@@ -52,6 +56,34 @@ the old versions and the deletions that are not compacted yet.`,
 
 func clientOf(s *session.Session) prefixes.Client { return prefixes.Client{Admin: &s.Client.Client} }
 
+// prefixOf returns the prefix that the optional argument names. An argument such as `CORP\tom` may be a printed name
+// with an escape, or literal, as it always was in release 0.4.0. The reading that has a quota or keys wins.
+func prefixOf(ctx context.Context, s *session.Session, args []string) (string, error) {
+	if len(args) == 0 {
+		return "", nil
+	}
+	literal, parsed := args[0], usage.ParsePrefix(args[0])
+	if parsed == literal {
+		return literal, nil
+	}
+	list, err := clientOf(s).Quotas(ctx)
+	if err != nil {
+		return "", err
+	}
+	for _, prefix := range []string{parsed, literal} {
+		if slices.ContainsFunc(list.Quotas, func(q prefixes.Quota) bool { return string(q.Raw) == prefix }) {
+			return prefix, nil
+		}
+		if u, err := clientOf(s).Usage(ctx, prefix, 0); err != nil || u.Total != (kv.Usage{}) {
+			return prefix, err
+		}
+	}
+	if strings.HasPrefix(literal, `"`) || strings.Contains(literal, `\x`) {
+		return parsed, nil
+	}
+	return literal, nil
+}
+
 func printUsage(w io.Writer, u prefixes.Usage) {
 	var rows [][]string
 	add := func(u kv.Usage, name string) {
@@ -61,7 +93,7 @@ func printUsage(w io.Writer, u prefixes.Usage) {
 		})
 	}
 	for _, c := range u.Children {
-		add(c.Usage, c.Text)
+		add(c.Usage, usage.FormatPrefix(string(c.Raw)))
 	}
 	if u.OtherChildren > 0 {
 		add(u.Others, fmt.Sprintf("(%d more)", u.OtherChildren))

@@ -42,8 +42,10 @@ func setQuota(p *process.Process) *cobra.Command {
 		Use:   "set PREFIX",
 		Short: "Create or change the quota of a prefix",
 		Long: `Create or change the quota of a prefix. The cluster then refuses writes that would grow the prefix
-beyond a limit. Deletes always work, and the history doesn't count. A limit that you leave out stays
-as it is.
+beyond a limit. Deletes always work. A limit that you leave out stays as it is.
+
+The history doesn't count, so a client that rewrites its keys can still fill the store. Only a
+compaction removes history: see --auto-compaction-retention of "muster serve".
 
 All members must be running when the first quota is set. Releases before 0.4.0 can't run this
 cluster afterwards.`,
@@ -67,14 +69,22 @@ cluster afterwards.`,
 		if maxKeys < 0 || maxBytes < 0 {
 			return exit.Usagef("a limit can't be negative")
 		}
-		return s.PrintDone(clientOf(s).SetQuota(ctx, args[0], limits))
+		prefix, err := prefixOf(ctx, s, args)
+		if err != nil {
+			return err
+		}
+		return s.PrintDone(clientOf(s).SetQuota(ctx, prefix, limits))
 	})
 }
 
 func deleteQuota(p *process.Process) *cobra.Command {
 	cmd := &cobra.Command{Use: "delete PREFIX", Short: "Delete the quota of a prefix; its keys stay", Args: usage.Args(1, 1)}
 	return session.ServerCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
-		return s.PrintDone(clientOf(s).DeleteQuota(ctx, args[0]))
+		prefix, err := prefixOf(ctx, s, args)
+		if err != nil {
+			return err
+		}
+		return s.PrintDone(clientOf(s).DeleteQuota(ctx, prefix))
 	})
 }
 
@@ -91,13 +101,15 @@ func listQuotas(p *process.Process) *cobra.Command {
 
 func printQuotas(w io.Writer, quotas []prefixes.Quota) {
 	if len(quotas) == 0 {
-		fmt.Fprintln(w, "no prefix has a quota")
+		fmt.Fprintln(w, "no prefix has a quota that applies to you")
 		return
 	}
 	var rows [][]string
 	for _, q := range quotas {
 		keys, maxKeys, size, maxSize, used := "-", "-", "-", "-", "counting"
-		if !q.Counting {
+		if q.UsageHidden {
+			used = "hidden"
+		} else if !q.Counting {
 			keys, size, used = fmt.Sprint(q.Keys), units.ApproximateSize(q.Bytes), prefixes.Percent(q.UsedRatio)
 		}
 		if q.MaxKeys > 0 {
@@ -106,7 +118,7 @@ func printQuotas(w io.Writer, quotas []prefixes.Quota) {
 		if q.MaxBytes > 0 {
 			maxSize = units.ApproximateSize(q.MaxBytes)
 		}
-		rows = append(rows, []string{keys, maxKeys, size, maxSize, used, q.Text})
+		rows = append(rows, []string{keys, maxKeys, size, maxSize, used, usage.FormatPrefix(string(q.Raw))})
 	}
 	output.Table(w, []string{"#KEYS", "#MAX KEYS", "#SIZE", "#MAX SIZE", "#USED", "PREFIX"}, rows)
 }

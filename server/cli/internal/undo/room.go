@@ -16,7 +16,7 @@ import (
 // Room describes the limits that the cluster's writes must stay within.
 type Room struct {
 	Quotas       []prefixes.Quota
-	QuotasHidden bool  // the user may not list the quotas of prefixes
+	QuotasHidden bool  // the user may not see the usage of all quotas that apply
 	Used, Limit  int64 // bytes of the store; Limit is 0 if the store has no quota
 	Alarm        bool  // NOSPACE is raised
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
@@ -76,6 +78,9 @@ func lacks(have, wanted []etcdsnap.Quota) bool {
 func commandsToSet(have, wanted []etcdsnap.Quota) (lines string) {
 	missing := slices.DeleteFunc(slices.Clone(wanted), func(q etcdsnap.Quota) bool { return slices.Contains(have, q) })
 	for _, q := range missing[:min(len(missing), 20)] {
+		if strings.ContainsAny(q.Prefix, "\\\"\x00") { // the command reads escapes, and a shell can't pass a zero byte
+			q.Prefix = strconv.Quote(q.Prefix)
+		}
 		lines += fmt.Sprintf("\n  muster quota set %s --keys %d --bytes %d", shell.QuoteBytes([]byte(q.Prefix)), q.MaxKeys, q.MaxBytes)
 	}
 	return lines

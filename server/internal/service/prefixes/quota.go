@@ -10,14 +10,17 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/route"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -46,12 +49,15 @@ type Quota struct {
 	Counting bool  `json:"counting"`
 
 	UsedRatio float64 `json:"used_ratio"` // of the limit that is closer to being reached
+
+	// UsageHidden is set if the caller may not read all keys with the prefix. Keys, Bytes and UsedRatio are then 0.
+	UsageHidden bool `json:"usage_hidden,omitempty"`
 }
 
 // Limits is a change of a quota. A nil limit stays as it is, and 0 means no limit.
 type Limits struct{ Keys, Bytes *int64 }
 
-// Quotas returns all quotas, sorted by prefix.
+// Quotas returns the quotas of the keys that the caller may read or write, sorted by prefix.
 func (c Client) Quotas(ctx context.Context) (Quotas, error) {
 	return admin.Get[Quotas](ctx, c.Admin, "/v1/quotas")
 }
@@ -75,17 +81,48 @@ func (c Client) DeleteQuota(ctx context.Context, prefix string) (admin.Done, err
 	return c.Admin.Post(ctx, "/v1/quotas/delete?prefix="+url.QueryEscape(prefix), nil)
 }
 
-func (h handler) listQuotas(context.Context, *http.Request) (any, error) {
+// permitted returns the keys that a user may read, and the keys that it may read or write.
+func permitted(auth *kv.Auth, name string) (readable, usable keyrange.Spans) {
+	if !auth.Enabled() || auth.HasRole(name, "root") {
+		return keyrange.Spans{{}}, keyrange.Spans{{}}
+	}
+	var read, write []keyrange.Span
+	user, _ := auth.User(name)
+	for _, roleName := range user.GetRoles() {
+		role, _ := auth.Role(roleName)
+		for _, p := range role.GetKeyPermission() {
+			if span := keyrange.Of(p.GetKey(), p.GetRangeEnd()); p.GetPermType() == authpb.Permission_WRITE {
+				write = append(write, span)
+			} else {
+				read = append(read, span)
+			}
+		}
+	}
+	readable = readable.With(read...)
+	return readable, readable.With(write...)
+}
+
+func (h handler) listQuotas(_ context.Context, r *http.Request) (any, error) {
+	readable, usable := permitted(h.Store.Auth(), route.RequestOf(r.Context()).Caller)
 	list := []Quota{}
 	for _, q := range h.Store.Quotas() {
+		keys := keyrange.Prefix([]byte(q.Prefix))
+		if len(usable.Intersect(keyrange.Spans{keys})) == 0 {
+			continue
+		}
+		hidden := !readable.Contains(keys)
+		if hidden {
+			q.Keys, q.Bytes = 0, 0
+		}
 		list = append(list, Quota{
-			Name:      nameOf(q.Prefix),
-			MaxKeys:   q.MaxKeys,
-			MaxBytes:  q.MaxBytes,
-			Keys:      q.Keys,
-			Bytes:     q.Bytes,
-			Counting:  q.Counting,
-			UsedRatio: usedRatio(q),
+			Name:        nameOf(q.Prefix),
+			MaxKeys:     q.MaxKeys,
+			MaxBytes:    q.MaxBytes,
+			Keys:        q.Keys,
+			Bytes:       q.Bytes,
+			Counting:    q.Counting,
+			UsedRatio:   usedRatio(q),
+			UsageHidden: hidden,
 		})
 	}
 	return Quotas{list}, nil

@@ -1,8 +1,12 @@
 package prefixes
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
@@ -10,7 +14,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Anybody may read reasons and metrics, so they name no prefix while authentication is enabled.
+// Anybody may read reasons and metrics, so they name no prefix while authentication is enabled. The server
+// adds the names to `muster why` for root.
 
 // fullRatio is the used part of a quota from which `muster why` reports it. It is below 1 because a limit on bytes
 // refuses writes before the last byte is used.
@@ -43,21 +48,29 @@ func fullest(quotas []kv.Quota) (most kv.Quota) {
 	return most
 }
 
+// quote returns a name for a reason. It escapes repeated spaces, which `muster why` would print as one.
+func quote(name string) string { return strings.ReplaceAll(strconv.Quote(name), "  ", ` \x20`) }
+
 func (h handler) why() []event.Reason {
-	q := fullest(h.Store.Quotas())
-	if usedRatio(q) < fullRatio {
-		return nil
+	reasons := FullQuotas(h.Member, !h.hidesPrefixes())
+	return reasons[:min(1, len(reasons))]
+}
+
+// FullQuotas returns a reason for each full quota, fullest first. The reasons contain the prefixes only if named is set.
+func FullQuotas(m *service.Member, named bool) (reasons []event.Reason) {
+	full := slices.DeleteFunc(m.Store.Quotas(), func(q kv.Quota) bool { return usedRatio(q) < fullRatio })
+	slices.SortStableFunc(full, func(a, b kv.Quota) int { return cmp.Compare(usedRatio(b), usedRatio(a)) })
+	for _, q := range full {
+		prefix, used := "a prefix", Percent(usedRatio(q))
+		if named {
+			prefix = "the prefix " + quote(q.Prefix)
+		}
+		if q.Counting {
+			used = "at least " + used
+		}
+		reasons = append(reasons, diagnose.PrefixQuotaFull(prefix, used))
 	}
-	prefix := "a prefix"
-	if !h.hidesPrefixes() {
-		prefix = fmt.Sprintf("the prefix %q", q.Prefix)
-	}
-	used := Percent(usedRatio(q))
-	if q.Counting {
-		used = "at least " + used
-	}
-	reasons := []event.Reason{diagnose.PrefixQuotaFull(prefix, used)}
-	if h.Node.Glance().Leader == 0 {
+	if m.Node.Glance().Leader == 0 {
 		diagnose.AfterElection(reasons)
 	}
 	return reasons

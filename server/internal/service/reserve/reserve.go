@@ -167,6 +167,24 @@ func (r *Reserve) why() []event.Reason {
 	return []event.Reason{diagnose.DiskReserveInodes(inodes(have), r.m.DataDir, inodes(need))}
 }
 
+// Filling reports whether the disk is full or nearly full, and whether the store is a main cause of that. While the alarm
+// NOSPACE is raised, more free space still counts as nearly full. Filling doesn't block, and r may be nil.
+func (r *Reserve) Filling(alarmed bool) (filling, byStore bool) {
+	if r == nil {
+		return false, false
+	}
+	st := r.state.Load()
+	want := st.margin()
+	if alarmed {
+		want = st.fluctuation()
+	}
+	if st.total.bytes == 0 || st.headroom().bytes >= max(want.bytes, st.storeBytes/4) {
+		return st.short(), false // inodes may be short
+	}
+	// The log and the snapshots can take twice as much as the store itself.
+	return true, 3*st.storeBytes >= st.total.bytes-st.available().bytes
+}
+
 // Admit reports whether a request that adds cost bytes to the store leaves the reserve intact. It may wait for a
 // measurement, or for other requests. If it returns true, the caller must call [Reserve.Done] when the request has
 // ended. The error is that of ctx.
