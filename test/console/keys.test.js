@@ -174,6 +174,20 @@ test("the key browser", async (t) => {
     await see(page, "#key-pane pre", "kept");
   });
 
+  await t.test("compares any two versions", async () => {
+    const revisions = [];
+    for (const pool of [1, 2, "<b>\u202e"])
+      revisions.push(await m.put("compared", JSON.stringify({ pool, tls: true })));
+    await openKey("compared");
+    await see(page, "#key-pane del", '"pool": 2');
+    await see(page, "#key-pane ins", '"pool": "<b>\\u{202e}"');
+    await page.getByLabel("Compare with").selectOption(`${revisions[0]}`);
+    await see(page, "#key-pane del", '"pool": 1');
+    await checkLook(page, "changes");
+    await go(`key=compared&revision=${revisions[1]}`);
+    await see(page, "#key-pane", `From revision ${revisions[0]} to revision ${revisions[1]}`);
+  });
+
   await t.test("remembers dark mode", async () => {
     await click(page, "Dark mode");
     await page.goto(`${m.url}/console/#/keys?key=app/config`);

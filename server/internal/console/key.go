@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/keyhistory"
 )
 
 const (
@@ -23,6 +25,7 @@ const (
 type keyRequest struct {
 	Key      []byte `json:"key"`
 	Revision int64  `json:"revision,string"` // 0: the current revision
+	Against  int64  `json:"against,string"`  // for get: the revision of a version to compare with; 0: none
 }
 
 func (r keyRequest) keys() (key, end []byte) { return r.Key, nil }
@@ -43,28 +46,46 @@ func versionOf(c *mvccpb.KeyValue) version {
 
 type getResponse struct {
 	version
-	Writable bool `json:"writable"`
-	Stale    bool `json:"stale"`
+	Writable bool   `json:"writable"`
+	Stale    bool   `json:"stale"`
+	Diff     string `json:"diff,omitempty"` // replaces the value if the request has Against
 }
+
+// comparing lets one comparison run at a time, because each may need tens of megabytes.
+var comparing sync.Mutex
 
 // get returns the state of a key at a revision.
 func (c *Console) get(ctx context.Context, r keyRequest) (resp getResponse, err error) {
+	var other *mvccpb.KeyValue
 	resp.Stale, err = c.read(ctx, func(u user) error {
 		if err := u.auth.MayRead(u.caller, r.Key, nil); err != nil {
 			return err
 		}
-		change, err := c.Store.LastChange(r.Key, r.Revision)
-		if errors.Is(err, kv.ErrCompacted) {
-			// A compaction keeps the version that was current at the compacted revision.
-			_, compacted := c.Store.Revision()
-			if kept, _ := c.Store.LastChange(r.Key, compacted); kept != nil && kept.ModRevision <= r.Revision {
-				change, err = kept, nil
-			}
+		change, err := c.versionAt(r.Key, r.Revision)
+		if err == nil && r.Against != 0 {
+			other, err = c.versionAt(r.Key, r.Against)
 		}
 		resp.version, resp.Writable = versionOf(change), u.auth.MayWrite(u.caller, r.Key, nil) == nil
 		return err
 	})
+	if err == nil && r.Against != 0 {
+		comparing.Lock()
+		defer comparing.Unlock()
+		resp.Diff, resp.Value = keyhistory.Diff(other.GetValue(), resp.Value), nil
+	}
 	return resp, err
+}
+
+// versionAt is like Store.LastChange, but also finds the version that was current at the compacted revision.
+func (c *Console) versionAt(key []byte, rev int64) (*mvccpb.KeyValue, error) {
+	change, err := c.Store.LastChange(key, rev)
+	if errors.Is(err, kv.ErrCompacted) {
+		_, compacted := c.Store.Revision()
+		if kept, _ := c.Store.LastChange(key, compacted); kept != nil && kept.ModRevision <= rev {
+			return kept, nil
+		}
+	}
+	return change, err
 }
 
 type historyResponse struct {
@@ -80,22 +101,19 @@ func (c *Console) history(ctx context.Context, r keyRequest) (resp historyRespon
 		if err := u.auth.MayRead(u.caller, r.Key, nil); err != nil {
 			return err
 		}
-		for rev := r.Revision; ; {
-			change, err := c.Store.LastChange(r.Key, rev)
+		for change, err := range keyhistory.Changes(c.Store.LastChange, r.Key, r.Revision) {
 			switch {
-			case errors.Is(err, kv.ErrCompacted):
-				return nil
-			case err != nil || change == nil:
+			case err != nil:
 				return err
 			case len(resp.Versions) == pageVersions:
-				resp.Next = rev
+				resp.Next = resp.Versions[pageVersions-1].Revision - 1
 				return nil
 			}
 			v := versionOf(change)
 			v.Value = bytes.Clone(v.Value[:min(v.Size, previewBytes)])
 			resp.Versions = append(resp.Versions, v)
-			rev = v.Revision - 1 // not 0: the first change of a store has revision 2
 		}
+		return nil
 	})
 	_, resp.Compacted = c.Store.Revision()
 	return resp, err

@@ -134,6 +134,14 @@ export const get = (key, revision = "0") => call("get", { key: btoa(key), revisi
 
 /**
  * @param {Bytes} key
+ * @param {string} against
+ * @param {string} revision
+ * @returns {Promise<{diff?: string}>}
+ */
+export const diff = (key, against, revision) => call("get", { key: btoa(key), against, revision });
+
+/**
+ * @param {Bytes} key
  * @returns {Promise<{versions: Version[], next: string, compacted: string}>}
  */
 export const history = (key, revision = "0") => call("history", { key: btoa(key), revision }, ["value"]);

@@ -7,7 +7,7 @@ import { button, byId, el, fact, fill, icon, notice, update } from "./dom.js";
 import { deleteKey, editKey } from "./edit.js";
 import { duration, leaseID, sentence, size } from "./format.js";
 import { link } from "./route.js";
-import { printable, valueViewer } from "./value.js";
+import { diffViewer, printable, valueViewer } from "./value.js";
 
 /** @import { Bytes } from "./bytes.js" */
 
@@ -90,7 +90,48 @@ async function load(key, revision) {
           shown.revision === "0" ? "This key does not exist." : `This key was deleted at revision ${shown.revision}.`,
         ),
       ];
-  return [el("div", "card", heading(key, ...actions), ...notices, ...body), historyCard(key, history, shown.revision)];
+  const changes = changesCard(key, shown.revision);
+  // The version before an old one may be beyond the first page.
+  if (isOld) changes.offer((await api.history(key, shown.revision)).versions);
+  const list = historyCard(key, history, shown.revision, changes.offer);
+  changes.compare();
+  return [el("div", "card", heading(key, ...actions), ...notices, ...body), changes.card, list];
+}
+
+/**
+ * Returns a card that compares a version with one of the versions passed to offer; at first with the previous one.
+ * @param {Bytes} key
+ * @param {string} shown The revision of the version.
+ */
+function changesCard(key, shown) {
+  const select = el("select", { "aria-label": "Compare with" });
+  const body = el("div", "viewer stack");
+  const card = el("div", "card", el("header", {}, el("h3", {}, "Changes"), select), body);
+  /** @type {(a: string, b: string) => number} */
+  const newestFirst = (a, b) => Number(BigInt(b) - BigInt(a));
+
+  /** @param {api.Version[]} versions */
+  function offer(versions) {
+    const known = new Set([...Array.from(select.options, (o) => o.value), ...versions.map((v) => v.revision)]);
+    const others = [...known].filter((r) => r !== shown).sort(newestFirst);
+    const chosen = select.value || (others.find((r) => newestFirst(shown, r) < 0) ?? others.at(-1));
+    fill(select, ...others.map((value) => el("option", { value }, `Compare with revision ${value}`)));
+    select.value = chosen ?? "";
+    card.hidden = !chosen;
+  }
+
+  async function compare() {
+    const other = select.value;
+    if (!other) return;
+    const [to, from] = [shown, other].sort(newestFirst);
+    const content = await withSignIn(() => api.diff(key, from, to)).then(
+      ({ diff }) => (diff ? diffViewer(diff) : [el("p", {}, "The values are the same.")]),
+      (error) => [notice("warn", sentence(error))],
+    );
+    if (select.value === other) fill(body, el("p", "muted", `From revision ${from} to revision ${to}`), ...content);
+  }
+  select.onchange = compare;
+  return { card, offer, compare };
 }
 
 /** @param {api.Version} v */
@@ -136,13 +177,15 @@ function timeLeft(id) {
  * @param {Bytes} key
  * @param {Awaited<ReturnType<typeof api.history>>} firstPage
  * @param {string} selected The revision that is shown.
+ * @param {(versions: api.Version[]) => void} onPage
  */
-function historyCard(key, firstPage, selected) {
+function historyCard(key, firstPage, selected, onPage) {
   const list = el("ol", { class: "history", "aria-label": "History" });
   const footer = el("footer", "muted");
 
   /** @param {typeof firstPage} page */
   function append({ versions, next, compacted }) {
+    onPage(versions);
     const links = versions.map((v) => versionLink(v, v.revision === selected));
     list.append(...links.map((a) => el("li", {}, a)));
     if (next !== "0")

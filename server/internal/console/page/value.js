@@ -1,6 +1,6 @@
 // Shows values, and the difference between two values.
 
-import { decode, escapeChar, hexDump, plainText, toArray, unprintable } from "./bytes.js";
+import { decode, encode, escapeChar, hexDump, plainText, toArray, unprintable } from "./bytes.js";
 import { button, el, fill, toast } from "./dom.js";
 import { indentJSON, size } from "./format.js";
 
@@ -100,6 +100,25 @@ export function valueViewer(key, value) {
     button("Download", () => download(key, value), "quiet"),
   );
   return el("div", "viewer stack", tools, output, rest);
+}
+
+/**
+ * Returns a viewer for the hunks of a unified diff.
+ * @param {string} diff
+ */
+export function diffViewer(diff) {
+  const lines = diff.split("\n").slice(0, -1);
+  const output = el("pre", { class: "difference lines", tabindex: "0", role: "group", "aria-label": "Difference" });
+  const more = button("Show more lines", showMore);
+  function showMore() {
+    for (const line of lines.splice(0, 500)) {
+      const tag = line[0] === "-" ? "del" : line[0] === "+" ? "ins" : "span";
+      output.append(/^[-+ ]/.test(line) ? el(tag, {}, ...printable(encode(line.slice(1)))) : el(tag, "muted", line));
+    }
+    more.hidden = lines.length === 0;
+  }
+  showMore();
+  return [output, more];
 }
 
 /**
