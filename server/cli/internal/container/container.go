@@ -103,7 +103,9 @@ func FindMembers() []Member {
 	var members []Member
 	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	for _, proc := range processes {
-		if !sameFile(proc+"/exe", "/proc/self/exe") || !sameFile(proc+"/root", "/") {
+		// During an upgrade, a member runs another file of the same name.
+		sameName := readStrings(proc + "/comm")[0] == readStrings("/proc/self/comm")[0]
+		if !sameName && !sameFile(proc+"/exe", "/proc/self/exe") || !sameFile(proc+"/root", "/") {
 			continue
 		}
 		line, env := readStrings(proc+"/cmdline"), config.Environment(readStrings(proc+"/environ"))

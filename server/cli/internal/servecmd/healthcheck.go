@@ -15,10 +15,12 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/container"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
@@ -30,16 +32,28 @@ import (
 func Healthcheck(p *process.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "healthcheck",
-		Short: "Check whether the member in this container is ready for clients",
-		Long: `Check whether the member in this container is ready for clients. The exit code is 0 if
+		Short: "Check whether a member is ready for clients",
+		Long: `Check whether a member is ready for clients. The exit code is 0 if
 it is ready, and 1 otherwise. A member is not ready without a quorum, so use --live where
 a failed check restarts the container or hides it from the other members.
 
-The command finds the member's process, and takes the address and the certificates from
-the flags, variables and configuration file of that process. If it finds no process, it
-uses its own environment variables.`,
+--endpoint or MUSTER_ENDPOINT names the member. Of several endpoints, exactly one must
+belong to a member on this machine. A container that runs a member ignores the
+MUSTER_ENDPOINT with which it was started. ETCDCTL_ENDPOINTS has no effect.
+
+Without an endpoint, the command finds the member's process, and takes the address and the
+certificates from the configuration of that process. It fails if it finds several
+processes. If it finds none, it uses its own environment variables.`,
 		Args: usage.NoArgs,
 	}
+	remoteFlags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	remote := client.New(remoteFlags)
+	for _, name := range []string{"endpoint", "cacert", "cert", "key", "insecure-skip-tls-verify", "token-file"} {
+		cmd.Flags().AddFlag(remoteFlags.Lookup(name))
+	}
+	cmd.Flags().SetNormalizeFunc(remoteFlags.GetNormalizeFunc())
+	endpoint := cmd.Flag("endpoint")
+	endpoint.Usage, endpoint.DefValue = "client address of the member (default: the one on this machine; env MUSTER_ENDPOINT)", "[]"
 	timeout := config.Duration(cmd.Flags(), "timeout", 4*time.Second, "how long to wait for a response")
 	live := cmd.Flags().Bool("live", false, "check only that the member runs and responds, which needs no quorum")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -50,23 +64,80 @@ uses its own environment variables.`,
 		ctx, cancel := context.WithTimeout(cmd.Context(), *timeout)
 		defer cancel()
 		members := container.FindMembers()
-		if len(members) == 0 {
+		var named *client.Client
+		if endpoint.Changed || namesMember(p.Env, members) {
+			_ = remoteFlags.Set("user", "") // the check needs no login, so it must not ask for a password
+			if err := remote.Complete(remoteFlags, p.Env, nil, p.Err); err != nil {
+				return err
+			}
+			named = remote
+		} else if len(members) == 0 {
 			args, _ := container.Command("entrypoint", nil, p.Env)
 			members = []container.Member{{Args: args[1:], Env: p.Env, Dir: "."}}
 		}
-		for _, m := range members {
-			cfg, err := memberConfig(m)
-			if err != nil {
-				return fmt.Errorf("read the configuration of the member: %w", err)
-			}
-			if err := want.check(ctx, cfg); err != nil {
-				return err
-			}
+		if err := want.checkOne(ctx, members, named); err != nil {
+			return err
 		}
 		fmt.Fprintln(p.Out, want.state)
 		return nil
 	}
 	return cmd
+}
+
+// namesMember reports whether MUSTER_ENDPOINT says which member to check. A value that is set for a member's whole
+// container is meant for other commands: it may name a service that is reachable only after the check has passed.
+func namesMember(env map[string]string, local []container.Member) bool {
+	name := config.Variable("endpoint")
+	return env[name] != "" && !(container.Inside(env) && len(local) == 1 && local[0].Env[name] == env[name])
+}
+
+// checkOne checks the member at an endpoint of named, or the only local member if named is nil. It returns an error
+// if several members could be meant.
+func (p healthProbe) checkOne(ctx context.Context, local []container.Member, named *client.Client) error {
+	var chosen server.Config
+	var dir string
+	var addrs []string
+	for _, m := range local {
+		cfg, err := memberConfig(m)
+		if err != nil && named == nil {
+			return fmt.Errorf("read the configuration of the member: %w", err)
+		}
+		if named == nil || err == nil && slices.ContainsFunc(named.Endpoints, func(e string) bool { return servesAt(cfg, e) }) {
+			chosen, dir, addrs = cfg, m.Dir, append(addrs, cfg.Listen)
+		}
+	}
+	switch {
+	case len(addrs) == 1:
+		if err := os.Chdir(dir); err != nil {
+			return err
+		}
+		return p.check(ctx, chosen)
+	case named != nil && len(named.Endpoints) == 1:
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.path, nil)
+		if err != nil {
+			return err
+		}
+		resp, err := named.Do(req)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		return p.result(named.Addr, resp)
+	case named != nil:
+		addrs = named.Endpoints
+	}
+	return exit.WithHint(fmt.Errorf("several members could be meant: %s", strings.Join(addrs, ", ")),
+		"Name one with --endpoint or MUSTER_ENDPOINT.")
+}
+
+// servesAt reports whether the configuration of a local member shows that endpoint is its client address.
+func servesAt(cfg server.Config, endpoint string) bool {
+	want, _ := address.Parse(endpoint) // the client has checked it
+	loopback := want.Host == "localhost" || net.ParseIP(want.Host).IsLoopback()
+	return slices.ContainsFunc(address.List(cfg.Listen+","+cfg.Advertise), func(s string) bool {
+		own, err := address.Parse(s)
+		return err == nil && own.Port == want.Port && (own.Lower().Host == want.Host || loopback && address.Unspecified(own.Host))
+	})
 }
 
 // memberConfig returns the configuration of a running member. It changes to the member's
@@ -164,6 +235,11 @@ func (p healthProbe) check(ctx context.Context, cfg server.Config) error {
 		return err
 	}
 	defer resp.Body.Close()
+	return p.result(addr, resp)
+}
+
+// result returns an error unless the response of the member at addr confirms the probe.
+func (p healthProbe) result(addr string, resp *http.Response) error {
 	if resp.StatusCode != http.StatusOK {
 		reason, err := io.ReadAll(io.LimitReader(resp.Body, 4096))
 		return errors.Join(fmt.Errorf("the member at %s is not %s:\n%s", addr, p.state, reason), err)

@@ -7,10 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/container"
 )
 
@@ -53,6 +56,47 @@ func TestHealthcheckFollowsTheConfiguration(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestHealthcheckChecksTheMemberThatIsMeant(t *testing.T) {
+	bubble.Loopback(t, func(t testing.TB) {
+		up, down := bubble.FreeAddr(t), bubble.FreeAddr(t)
+		start(t, "--single", "--data-dir", t.TempDir(), "--listen", up, "--peer-listen", bubble.FreeAddr(t))
+		local := []container.Member{{Args: []string{"--listen", up}, Dir: "."}, {Args: []string{"--listen", down}, Dir: "."}}
+		for _, tt := range []struct {
+			local           []container.Member
+			endpoints, want string
+		}{
+			{local, up, "<nil>"},
+			{nil, up, "<nil>"},
+			{local[:1], down + "," + up, "<nil>"},
+			{local[:1], down, down},
+			{local, "", "several members"},
+			{local, up + "," + down, "several members"},
+		} {
+			var named *client.Client
+			if tt.endpoints != "" {
+				named = client.New(new(pflag.FlagSet))
+				named.Endpoints = strings.Split(tt.endpoints, ",")
+			}
+			eventually.NoError(t, "the check has the expected result", func() error {
+				if got := fmt.Sprint(readiness.checkOne(t.Context(), tt.local, named)); !strings.Contains(got, tt.want) {
+					return fmt.Errorf("%+v: got %s", tt, got)
+				}
+				return nil
+			})
+		}
+	})
+}
+
+func TestHealthcheckIgnoresTheEndpointOfItsContainer(t *testing.T) {
+	env := map[string]string{"MUSTER_CONTAINER": "true", "MUSTER_ENDPOINT": "service:2379"}
+	if namesMember(env, []container.Member{{Env: env}}) {
+		t.Error("the variable of the whole container names the member")
+	}
+	if !namesMember(env, []container.Member{{}}) || !namesMember(env, nil) {
+		t.Error("a variable that only the check has is ignored")
 	}
 }
 
