@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -50,6 +51,9 @@ func execute(p *process.Process, newRoot func(*process.Process) *cobra.Command, 
 	out, ctx := process.NewCheckedOutput(ctx, process.Unchecked(p.Out))
 	p.Out, args = out, client.WithSwitchValues(servecmd.EtcdArgs(args))
 	root := newRoot(p)
+	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
+		eachCommand(root, func(cmd *cobra.Command) { addCompletions(p, cmd) })
+	}
 	parsed := false // flags and arguments are correct
 	root.PersistentPreRun = func(*cobra.Command, []string) { parsed = true }
 	root.SetArgs(args)
