@@ -48,7 +48,7 @@ type getResponse struct {
 	version
 	Writable bool   `json:"writable"`
 	Stale    bool   `json:"stale"`
-	Diff     string `json:"diff,omitempty"` // replaces the value if the request has Against
+	Diff     string `json:"diff"` // replaces the value if the request has Against
 }
 
 // comparing lets one comparison run at a time, because each may need tens of megabytes.

@@ -12,6 +12,7 @@ import { diffViewer, printable, valueViewer } from "./value.js";
 /** @import { Bytes } from "./bytes.js" */
 
 const pane = byId("key-pane");
+const cannotCompare = "The member that responded runs an earlier release, which can't compare versions.";
 const leaseIntervalMs = 2000;
 
 /** Counts the calls of showKey, so that a late response does not replace a newer one. */
@@ -113,7 +114,7 @@ function changesCard(key, shown) {
   /** @param {api.Version[]} versions */
   function offer(versions) {
     const known = new Set([...Array.from(select.options, (o) => o.value), ...versions.map((v) => v.revision)]);
-    const others = [...known].filter((r) => r !== shown).sort(newestFirst);
+    const others = [...known].filter((r) => shown !== "0" && r !== shown).sort(newestFirst);
     const chosen = select.value || (others.find((r) => newestFirst(shown, r) < 0) ?? others.at(-1));
     fill(select, ...others.map((value) => el("option", { value }, `Compare with revision ${value}`)));
     select.value = chosen ?? "";
@@ -125,7 +126,7 @@ function changesCard(key, shown) {
     if (!other) return;
     const [to, from] = [shown, other].sort(newestFirst);
     const content = await withSignIn(() => api.diff(key, from, to)).then(
-      ({ diff }) => (diff ? diffViewer(diff) : [el("p", {}, "The values are the same.")]),
+      ({ diff }) => (diff ? diffViewer(diff) : [diff === "" ? "The values are the same." : cannotCompare]),
       (error) => [notice("warn", sentence(error))],
     );
     if (select.value === other) fill(body, el("p", "muted", `From revision ${from} to revision ${to}`), ...content);
