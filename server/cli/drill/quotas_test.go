@@ -80,7 +80,7 @@ func (r *run) checkQuota(ctx context.Context, m *member, q prefixes.Quota) error
 		return err
 	}
 	if q.UsedRatio >= 1 {
-		why, err := admin.Get[admin.WhyAnswer](ctx, r.root.admin(m), "/v1/why")
+		why, err := admin.Get[admin.WhyAnswer](ctx, r.root.admin(m), "/v1/why?cluster=1")
 		if err != nil {
 			return err
 		}
