@@ -36,8 +36,12 @@ func (r *Recorder) Add(e event.Event) {
 }
 
 func (h *Handler) events(context.Context, *http.Request) (any, error) {
-	r := cmp.Or(h.cfg.Events, &Recorder{})
+	return cmp.Or(h.cfg.Events, &Recorder{}).Events(), nil
+}
+
+// Events returns a copy of the recorded events, oldest first.
+func (r *Recorder) Events() []Recorded {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return append([]Recorded{}, r.events...), nil
+	return append([]Recorded{}, r.events...)
 }

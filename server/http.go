@@ -153,9 +153,14 @@ func (s *Server) routes(metrics http.Handler) *http.ServeMux {
 		mux.HandleFunc("/v1/", serveWitnessError) // the routes of the services that don't run
 	}
 	for _, pattern := range s.admin.Patterns() {
-		if strings.HasSuffix(pattern, "/why") {
+		switch {
+		case strings.HasSuffix(pattern, "/why"):
 			mux.Handle(pattern, http.HandlerFunc(s.serveWhy))
-		} else {
+		case pattern == "GET /v1/events":
+			mux.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) {
+				admin.WriteJSON(w, http.StatusOK, s.outages.Events())
+			})
+		default:
 			mux.Handle(pattern, s.admin)
 		}
 	}

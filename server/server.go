@@ -40,6 +40,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/backups"
 	"github.com/musterhq/muster/server/internal/service/lessor"
 	"github.com/musterhq/muster/server/internal/service/migration"
+	"github.com/musterhq/muster/server/internal/service/outages"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 	"github.com/musterhq/muster/server/internal/service/quota"
 	"github.com/musterhq/muster/server/internal/service/reserve"
@@ -89,6 +90,7 @@ type Server struct {
 	intake    *budget.Intake
 	reserve   *reserve.Reserve  // nil if the node has no disk or no store
 	largest   *prefixes.Largest // nil on a witness
+	outages   *outages.Log
 	redirect  *redirect
 	nodeWhy   func() []event.Reason // without the reasons of the services
 	admin     *admin.Handler
@@ -233,6 +235,7 @@ func newServer(
 	instrumented := instrumentedNode{reservingNode{node, s.reserve}, cb.metrics, s.services}
 	s.node = instrumented
 	s.services.Node = dataNode{s.node}
+	s.outages = &outages.Log{Member: s.services, Status: s.node.Status, NodeEvents: &cb.events}
 	s.audit = s.newAudit()
 	s.inProcess = gateway.NewInProcess(s.audit.DialOptions()...)
 	s.admin = s.newAdmin(address.NetworkOf(ctx))

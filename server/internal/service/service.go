@@ -37,6 +37,7 @@ const (
 	LeaseRequest        = 'L'
 	MigrationRequest    = 'm'
 	MigrationKeyRequest = 'M'
+	OutagesRequest      = 'o' // recent failures; see package outages
 	RoomRequest         = 'r' // whether the disk has room; see package reserve
 	ServingRequest      = 's' // whether the member can serve clients
 	TokenHashRequest    = '#'

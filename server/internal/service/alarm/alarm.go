@@ -17,13 +17,16 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Service returns the service that logs and explains the alarms that any member has raised.
-func Service(m *service.Member) service.Service {
+// Service returns the service that logs and explains the alarms that any member has raised. It calls record
+// when an alarm is raised or cleared.
+func Service(m *service.Member, record func(kind, text string)) service.Service {
 	return service.Service{
 		Run: func(ctx context.Context) {
 			var logged []*pb.AlarmMember
-			for wait.Tick(ctx, time.Second) == nil {
-				logged = logChanges(m, logged)
+			count := 0
+			for m.Changes.Await(ctx, wait.UntilTick(time.Second), func() bool { return len(m.Store.Alarms()) != count }) {
+				count = len(m.Store.Alarms())
+				logged = logChanges(m, logged, record)
 			}
 		},
 		Why: func() []event.Reason {
@@ -115,7 +118,7 @@ func propose(ctx context.Context, m *service.Member, action pb.AlarmRequest_Alar
 
 // logChanges logs the alarms that were raised or cleared since the last call, by any
 // member. It takes the alarms of the last call and returns the current ones.
-func logChanges(m *service.Member, last []*pb.AlarmMember) []*pb.AlarmMember {
+func logChanges(m *service.Member, last []*pb.AlarmMember, record func(kind, text string)) []*pb.AlarmMember {
 	now := m.Store.Alarms()
 	// A store that is not open returns no alarms. Check that afterwards, because the store may be closed at any time.
 	if revision, _ := m.Store.Revision(); revision == 0 {
@@ -125,11 +128,14 @@ func logChanges(m *service.Member, last []*pb.AlarmMember) []*pb.AlarmMember {
 		if !contains(last, a) {
 			r := Why(m.Node.Status(), []*pb.AlarmMember{a})[0]
 			m.Log.Warn(r.Text, "event", "alarm_raised", "way_out", r.WayOut)
+			record("alarm_raised", r.Text)
 		}
 	}
 	for _, a := range last {
 		if !contains(now, a) {
-			m.Log.Info("the alarm "+a.GetAlarm().String()+" was cleared", "event", "alarm_cleared")
+			text := "the alarm " + a.GetAlarm().String() + " was cleared"
+			m.Log.Info(text, "event", "alarm_cleared")
+			record("alarm_cleared", text)
 		}
 	}
 	return now
