@@ -87,6 +87,12 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 		defer s.inFlight.Add(-1)
 	}
 	done, err := s.gate.AdmitHTTP(r, req.Route)
+	isPage := req.Pattern == "GET /console" || req.Pattern == "GET /console/{$}"
+	if isPage && status.Code(err) == codes.Unauthenticated && r.Header.Get("X-Requested-With") == "" {
+		w.Header().Set("WWW-Authenticate", `Bearer realm="muster"`)
+		console.Refuse(w, http.StatusUnauthorized, "This browser has no valid client certificate of the cluster.")
+		return
+	}
 	if err != nil {
 		// With Basic, a browser would open its own dialog in front of the console's.
 		refuse(w, err, "Bearer", "")

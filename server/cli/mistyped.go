@@ -16,7 +16,7 @@ import (
 // harmless lists the names of commands, at any level, that change nothing in a cluster. Only they
 // are suggested for a mistyped command, because users run a suggestion without reading its help.
 var harmless = []string{
-	"completion", "demo", "du", "get", "healthcheck", "help", "inspect", "list", "members", "plan", "policy",
+	"completion", "console", "demo", "du", "get", "healthcheck", "help", "inspect", "list", "members", "plan", "policy",
 	"save", "serve", "status", "timetolive", "top", "verify", "version", "watch", "why",
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server/cli/internal/authcmd"
 	"github.com/musterhq/muster/server/cli/internal/backupcmd"
+	"github.com/musterhq/muster/server/cli/internal/consolecmd"
 	"github.com/musterhq/muster/server/cli/internal/container"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/keycmd"
@@ -61,8 +62,8 @@ find each other, form a cluster, and replace members that fail.
 			authcmd.Role(p), authcmd.User(p),
 		}},
 		{"Inspect the cluster:", []*cobra.Command{
-			servecmd.Healthcheck(p), statuscmd.Members(p), statuscmd.Plan(p), statuscmd.Status(p), statuscmd.Top(p),
-			versionCommand(p), statuscmd.Why(p),
+			consolecmd.Console(p), servecmd.Healthcheck(p), statuscmd.Members(p), statuscmd.Plan(p), statuscmd.Status(p),
+			statuscmd.Top(p), versionCommand(p), statuscmd.Why(p),
 		}},
 		{"Change the cluster:", []*cobra.Command{
 			membercmd.Approve(p), membercmd.Leave(p), membercmd.Pause(p), membercmd.Policy(p),

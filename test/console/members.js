@@ -20,7 +20,7 @@ process.on("exit", () => {
   rmSync(tempDir, { recursive: true, force: true, maxRetries: 5 });
 });
 
-const program = process.env.MUSTER ?? join(import.meta.dirname, "node_modules/.cache/muster");
+export const program = process.env.MUSTER ?? join(import.meta.dirname, "node_modules/.cache/muster");
 if (!process.env.MUSTER)
   execFileSync("go", ["build", "-ldflags=-w", "-o", program, "../../cmd/muster"], { cwd: import.meta.dirname });
 

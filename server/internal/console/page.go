@@ -3,6 +3,8 @@ package console
 import (
 	"cmp"
 	"embed"
+	"fmt"
+	"html"
 	"net/http"
 	"path"
 )
@@ -52,4 +54,24 @@ func contentType(name string) string {
 func redirectToPage(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Location", "../console")
 	w.WriteHeader(http.StatusFound)
+}
+
+// refusalPage is a format with one argument. The page loads no files, because they would be refused too.
+const refusalPage = `<!doctype html>
+<html lang="en"><title>muster</title><meta name="viewport" content="width=device-width, initial-scale=1">
+<style>:root { color-scheme: light dark; font: 1rem/1.5 system-ui } main { max-width: 38rem; margin: 15vh auto; padding: 1rem }
+pre { padding: 1rem; border-radius: .5rem; background: #8882; white-space: pre-wrap }</style>
+<main><h1>Open the console from a terminal</h1><p>%s</p><p>This command opens a new session in your browser:</p>
+<pre>muster console --endpoint HOST:PORT --token-file FILE</pre>
+<p>It takes the same flags and variables as <code>muster status</code>. To connect without the command, give the
+browser a certificate from <code>muster cert client</code>.</p></main></html>
+`
+
+// Refuse responds with a page that shows the reason, and names the command that opens the console.
+func Refuse(w http.ResponseWriter, status int, reason string) {
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	fmt.Fprintf(w, refusalPage, html.EscapeString(reason))
 }

@@ -51,7 +51,7 @@ func (e *clientErrors) handshakeFailed(c net.Conn, err error) {
 		})
 		if isHTTP1(string(plain.RecordHeader[:])) {
 			const header = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n"
-			_, _ = io.WriteString(secure.NetConn(), header+SpeaksTLS+": use https://\n")
+			_, _ = io.WriteString(secure.NetConn(), header+SpeaksTLS+": use https://\nTo open the console in a browser, run `muster console`.\n")
 		}
 	case errors.As(err, &own):
 		e.failedHandshake.Do(func() {

@@ -130,7 +130,7 @@ func (c *Client) Only(endpoint string) *admin.Client {
 	return &admin.Client{Addr: endpoint, User: c.User, Password: c.Password, Do: send}
 }
 
-// Reader returns a client for a long series of GET requests. It stays with one member, and chooses again
+// Reader returns a client for a long series of requests. It stays with one member, and chooses again
 // among all endpoints when that member fails. Unlike c, it is safe for concurrent use.
 func (c *Client) Reader() *admin.Client {
 	var last atomic.Pointer[string]
@@ -141,7 +141,8 @@ func (c *Client) Reader() *admin.Client {
 			if err != nil || resp.StatusCode >= http.StatusInternalServerError {
 				last.Store(nil)
 			}
-			if err == nil || req.Context().Err() != nil {
+			mayRepeat := changesNothing(req) || errors.As(err, new(*unreachableError))
+			if err == nil || req.Context().Err() != nil || !mayRepeat {
 				return resp, err
 			}
 		}

@@ -50,7 +50,8 @@ type Client struct {
 	certificates certificates
 	token        clusterToken
 	tls          *tls.Config
-	tlsVariables []string // the environment variables that have set a flag for TLS
+	transport    *http.Transport // nil: each request opens a connection
+	tlsVariables []string        // the environment variables that have set a flag for TLS
 }
 
 // New returns a Client and registers its command-line flags in flags.
@@ -182,7 +183,7 @@ func (c *Client) send(endpoint string, req *http.Request) (_ *http.Response, err
 // request sends a request, and explains why it has failed.
 func (c *Client) request(endpoint string, req *http.Request) (*http.Response, error) {
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls, DialContext: address.NetworkOf(req.Context()).Dial}
-	resp, err := (&http.Client{Transport: transport}).Do(req)
+	resp, err := (&http.Client{Transport: cmp.Or(c.transport, transport)}).Do(req)
 	if err != nil {
 		failure := requestError(req, endpoint, err)
 		if req.URL.Scheme == "https" {

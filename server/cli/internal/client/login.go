@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
 )
@@ -59,24 +61,69 @@ func (c *Client) Poller() *admin.Client {
 		}
 		resp, err := send(req)
 		if hasPassword && err == nil && resp.StatusCode == http.StatusOK {
-			token = c.tryLogin(req.Context(), resp.Request.URL)
+			token, _ = c.tryLogin(req.Context(), resp.Request.URL)
 		}
 		return resp, err
 	}
 	return poller
 }
 
+// loginPause is how long a forwarder waits after a login that has returned no login token.
+const loginPause = 5 * time.Second
+
+// Forwarder returns a function that sends requests as [Client.Reader] does, but keeps the connections open. A request
+// without the header Authorization gets a login token of --user, or the password while no login succeeds.
+func (c *Client) Forwarder(ctx context.Context) (send func(*http.Request) (*http.Response, error), closeIdle func()) {
+	base := *c
+	base.transport = &http.Transport{TLSClientConfig: c.tls, DialContext: address.NetworkOf(ctx).Dial, MaxIdleConnsPerHost: 8}
+	do := base.Reader().Do
+	var mu sync.Mutex // guards token and failed
+	var token string
+	var failed time.Time
+	authorize := func(req *http.Request) string {
+		mu.Lock()
+		defer mu.Unlock()
+		if req.SetBasicAuth(c.User, c.Password); token != "" {
+			req.Header.Set("Authorization", token)
+		}
+		return token
+	}
+	return func(req *http.Request) (*http.Response, error) {
+		if c.User == "" || req.Header.Get("Authorization") != "" {
+			return do(req)
+		}
+		sent := authorize(req)
+		resp, err := do(req)
+		if err != nil || sent != "" && resp.StatusCode != http.StatusUnauthorized {
+			return resp, err
+		}
+		mu.Lock()
+		if token == sent && time.Since(failed) > loginPause {
+			if token, err = c.tryLogin(req.Context(), resp.Request.URL); token == "" {
+				failed = time.Now()
+			}
+		}
+		mu.Unlock()
+		if errors.Is(err, rpctypes.ErrGRPCAuthFailed) {
+			return nil, ReadError(err)
+		}
+		if resp.StatusCode == http.StatusUnauthorized && authorize(req) != sent {
+			return do(req)
+		}
+		return resp, nil
+	}, base.transport.CloseIdleConnections
+}
+
 // tryLogin returns a login token from the member at u, or "" if it gets none within a second, as without a quorum.
-func (c *Client) tryLogin(ctx context.Context, u *url.URL) string {
+func (c *Client) tryLogin(ctx context.Context, u *url.URL) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	conn, err := c.connect(ctx, strings.TrimPrefix(u.Scheme+"://"+u.Host, "http://"), &loginToken{})
 	if err != nil {
-		return ""
+		return "", err
 	}
 	defer conn.Close()
-	token, _ := c.authenticate(ctx, conn)
-	return token
+	return c.authenticate(ctx, conn)
 }
 
 // needsLogin reports whether err refuses a request that may succeed with a new token.

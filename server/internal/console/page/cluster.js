@@ -7,7 +7,8 @@ import { button, byId, el, fact, fill, icon, notice, update } from "./dom.js";
 import { clock, number } from "./format.js";
 import { clusterHealth, committed, lagText, leaderOf, reasons, voters } from "./health.js";
 import { consoleLink, membersTable } from "./members.js";
-import { observe, showEvents } from "./timeline.js";
+import { hasEnded, inSession, showEnded } from "./session.js";
+import { showEvents } from "./timeline.js";
 
 /** @import { View } from "./health.js" */
 
@@ -76,7 +77,8 @@ async function loadStatus() {
   /** @param {unknown} [error] */
   function fail(error) {
     if (outdated()) return;
-    if (needsSignIn(error)) showSignedOut();
+    if (hasEnded(error)) showEnded(true);
+    else if (needsSignIn(error)) showSignedOut();
     else showOffline();
   }
   // A timer can fire before a waiting response is handled, if the page was busy with a large value.
@@ -91,6 +93,7 @@ async function loadStatus() {
   clearTimeout(silence);
   if (!response || outdated()) return;
   requests.shown = request;
+  showEnded(false);
   lastResponse = new Date();
   view = { status: response.status, why: response.why, offline: false };
   update(byId("offline"));
@@ -111,7 +114,7 @@ function showOffline() {
   if (!view) return update(byId("offline"), notice("bad", "The member does not respond. This page keeps trying."));
   const { members, from } = view.status;
   const others = members
-    .filter((m) => m.id !== from)
+    .filter((m) => m.id !== from && !inSession)
     .flatMap((m, i) => [i ? ", " : " Open the console of ", consoleLink(m)]);
   const text = `${view.why.node}, which serves this page, has not responded since ${clock.format(lastResponse)}. This page keeps trying.`;
   update(byId("offline"), notice("bad", text, ...others));
@@ -133,7 +136,6 @@ function show(view) {
   );
   update(byId("members"), membersTable(view, disks));
   update(byId("reasons"), reasonList(view));
-  observe(view);
 }
 
 /** @param {View} view */

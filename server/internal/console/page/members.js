@@ -3,6 +3,7 @@
 import { el } from "./dom.js";
 import { count, number, size } from "./format.js";
 import { lag, lagText, leaderOf, memberHealth } from "./health.js";
+import { inSession } from "./session.js";
 
 /** @import { Member, View } from "./health.js" */
 /**
@@ -28,6 +29,7 @@ const isLoopback = (url) => /^https?:\/\/(localhost|127\.[\d.]+|\[::1\])(:|$)/.t
  */
 export function consoleLink(m) {
   const url = m.client_addr.includes("://") ? m.client_addr : `http://${m.client_addr}`;
+  if (inSession) return m.name; // the session is not valid at the member's address
   if (isLoopback(url) && !isLoopback(location.origin)) return m.name;
   return /^https?:\/\/./.test(url) ? el("a", { href: `${url}/console${location.hash}` }, m.name) : m.name;
 }

@@ -1,12 +1,9 @@
-// Shows the member's events, together with the failures and recoveries that this page has seen.
+// Shows the member's events, which include the failures and recoveries of all members.
 
 import { byId, el, update } from "./dom.js";
 import { clock } from "./format.js";
-import { isDown } from "./health.js";
 
-/** @typedef {{time: string, kind: string, text: string}} Event */
-
-const maxEvents = 200;
+/** @typedef {{time: string, kind: string, text: string, event: {seen_by?: string}}} Event */
 
 /** @type {Record<string, string>} */
 const tones = {
@@ -26,6 +23,12 @@ const tones = {
   damage_repaired: "good",
   damage_found: "bad",
   member_down: "bad",
+  member_restarted: "warn",
+  member_paused: "warn",
+  quorum_lost: "bad",
+  quorum_regained: "good",
+  alarm_raised: "bad",
+  alarm_cleared: "good",
   stopped: "bad",
   conflict_two_clusters: "bad",
   conflict_reformed_twice: "bad",
@@ -34,21 +37,9 @@ const tones = {
 
 const calendar = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
 
-/** @type {Event[]} */
-let recorded = [];
-/** @type {Event[]} */
-let observed = [];
-/**
- * Whether each member was down in the previous view, by ID.
- * @type {Map<string, boolean>}
- */
-const wasDown = new Map();
-
 /** @param {Event[]} events The response to /v1/events. */
 export function showEvents(events) {
-  recorded = events;
-  const all = [...recorded, ...observed].sort((a, b) => Date.parse(a.time) - Date.parse(b.time));
-  const items = all.slice(-maxEvents).reverse().map(item);
+  const items = events.toReversed().map(item);
   update(
     byId("events"),
     ...items,
@@ -56,26 +47,10 @@ export function showEvents(events) {
   );
 }
 
-/**
- * Adds an event for each member that has failed or recovered since the last call.
- * @param {import("./health.js").View} view
- */
-export function observe(view) {
-  for (const m of view.status.members) {
-    const down = isDown(view, m);
-    if (wasDown.get(m.id) === !down) {
-      const [kind, change] = down ? ["member_down", "stopped responding"] : ["member_up", "responds again"];
-      observed = [...observed.slice(-maxEvents), { time: new Date().toISOString(), kind, text: `${m.name} ${change}` }];
-      showEvents(recorded);
-    }
-    wasDown.set(m.id, down);
-  }
-}
-
 /** @param {Event} event */
 function item(event) {
   const time = new Date(event.time);
-  const source = observed.includes(event) ? "seen by this page" : event.kind.replaceAll("_", " ");
+  const source = event.kind.replaceAll("_", " ") + (event.event.seen_by ? ` · seen by ${event.event.seen_by}` : "");
   return el(
     "li",
     tones[event.kind] ?? "",
