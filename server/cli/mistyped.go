@@ -16,8 +16,8 @@ import (
 // harmless lists the names of commands, at any level, that change nothing in a cluster. Only they
 // are suggested for a mistyped command, because users run a suggestion without reading its help.
 var harmless = []string{
-	"completion", "console", "demo", "du", "get", "healthcheck", "help", "inspect", "list", "members", "plan", "policy",
-	"save", "serve", "status", "timetolive", "top", "verify", "version", "watch", "why",
+	"completion", "console", "demo", "du", "get", "healthcheck", "help", "history", "inspect", "list", "members", "plan",
+	"policy", "save", "serve", "status", "timetolive", "top", "verify", "version", "watch", "why",
 }
 
 // etcdctlCommands says what to use in place of each command of etcdctl that muster lacks. Like a

@@ -55,7 +55,8 @@ find each other, form a cluster, and replace members that fail.
 	}{
 		{"Run members:", []*cobra.Command{servecmd.Demo(p, runInDemo), serve, servecmd.ServeEtcd(p)}},
 		{"Read and write keys:", []*cobra.Command{
-			keycmd.Del(p), keycmd.Get(p), keycmd.Lease(p), keycmd.Lock(p), keycmd.Put(p), keycmd.Txn(p), keycmd.Watch(p),
+			keycmd.Del(p), keycmd.Get(p), keycmd.History(p), keycmd.Lease(p), keycmd.Lock(p), keycmd.Put(p),
+			keycmd.Txn(p), keycmd.Watch(p),
 		}},
 		{"Users and maintenance:", []*cobra.Command{
 			keycmd.Alarm(p), authcmd.Auth(p), keycmd.Compact(p), spacecmd.Du(p), spacecmd.Quota(p),

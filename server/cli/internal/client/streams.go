@@ -10,6 +10,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -128,6 +129,31 @@ func (e *CompactedError) Error() string {
 // until handle fails or ctx ends. After the loss of its member it continues on another, and neither misses nor
 // repeats an event. Only the start is limited by --timeout.
 func (c *Conn) Watch(ctx context.Context, req *pb.WatchCreateRequest, handle func(*pb.WatchResponse) error) error {
+	return c.watch(ctx, req, 0, handle)
+}
+
+// Deletions returns the deletions of a key, oldest first, from the last compaction up to revision rev at least.
+// It also returns the revision of that compaction, or 0.
+func (c *Conn) Deletions(ctx context.Context, key []byte, rev int64) (list []*mvccpb.KeyValue, compacted int64, err error) {
+	req := &pb.WatchCreateRequest{Key: key, Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}}
+	for req.StartRevision = 1; req.StartRevision <= rev; req.StartRevision = compacted {
+		err := c.watch(ctx, req, rev, func(resp *pb.WatchResponse) error {
+			for _, e := range resp.GetEvents() {
+				list = append(list, e.GetKv())
+			}
+			return nil
+		})
+		gone, ok := errors.AsType[*CompactedError](err)
+		if !ok {
+			return list, compacted, err
+		}
+		list, compacted = nil, gone.Revision
+	}
+	return nil, compacted, nil
+}
+
+// watch implements Watch. If until is not 0, the watch ends at that revision, and fails if no member can serve it.
+func (c *Conn) watch(ctx context.Context, req *pb.WatchCreateRequest, until int64, handle func(*pb.WatchResponse) error) error {
 	req, started := proto.CloneOf(req), false
 	return c.persist(ctx, &started, func(ctx context.Context, timer *time.Timer) error {
 		var sender sync.WaitGroup
@@ -146,17 +172,17 @@ func (c *Conn) Watch(ctx context.Context, req *pb.WatchCreateRequest, handle fun
 		}
 		timer.Stop()
 		defer timer.Reset(c.client.timeout)
-		if started = true; req.StartRevision == 0 {
+		if started = until == 0; req.StartRevision == 0 {
 			req.StartRevision = resp.GetHeader().GetRevision() + 1
 		}
 		// Request progress regularly. Otherwise a watch of keys that rarely change would resume from an old
 		// revision, which may have been compacted.
 		sender.Go(func() {
 			progress := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
-			for wait.Sleep(ctx, progressInterval) == nil && stream.Send(progress) == nil {
+			for stream.Send(progress) == nil && wait.Sleep(ctx, progressInterval) == nil {
 			}
 		})
-		for err == nil {
+		for err == nil && (until == 0 || req.StartRevision <= until) {
 			if resp, err = receiveWatch(stream); err != nil {
 				break
 			}
