@@ -114,6 +114,7 @@ func openBrowser(env map[string]string, link string) bool {
 		}
 		args := strings.Fields(strings.ReplaceAll(command, "%s", link))
 		browser := exec.Command(args[0], args[1:]...)
+		browser.SysProcAttr = detached
 		for name, value := range env {
 			if !strings.HasPrefix(name, "MUSTER_") && !strings.HasPrefix(name, "ETCD") { // they may hold credentials
 				browser.Env = append(browser.Env, name+"="+value)
