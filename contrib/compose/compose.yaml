@@ -6,10 +6,10 @@
 #   docker compose exec m1 muster status
 #
 #   clients     https://127.0.0.1:2379, https://127.0.0.1:2479, https://127.0.0.1:2579
-#   console     https://127.0.0.1:2379/console
+#   console     export $(cat token.env); muster console
 #   Prometheus  http://127.0.0.1:9090
 #
-# Clients and browsers need a certificate: `export $(cat token.env); muster cert client root`.
+# Clients need a certificate: `export $(cat token.env); muster cert client root`.
 
 x-member: &member
   image: ghcr.io/musterhq/muster:0.5.0

@@ -61,7 +61,7 @@ var Sections = []Section{
 		{Pattern: "GET /v1/disk", Rule: overview,
 			Doc: "this member's `DiskUsage`. With `?cluster=1`, a list for all members."},
 		{Pattern: "GET /v1/events", Rule: overview,
-			Doc: "the latest 512 events of this node as `Recorded`, oldest first"},
+			Doc: "the latest 512 events of this node and [recent failures](console.md#cluster) as `Recorded`, oldest first"},
 		{Pattern: "GET /v1/top", Rule: Rule{Root, SinceStart, Read, Keep}, Command: "`top`",
 			Doc: "[the heaviest prefixes, users, hosts and keys](top.md#json). Optional: `?prefix=`, `?sort=`, `?limit=`, `?history=1`."},
 		{Pattern: "GET /v1/plan", Rule: overview, Command: "`plan`",
