@@ -156,7 +156,7 @@ func (s *Server) routes(metrics http.Handler) *http.ServeMux {
 		switch {
 		case strings.HasSuffix(pattern, "/why"):
 			mux.Handle(pattern, http.HandlerFunc(s.serveWhy))
-		case pattern == "GET /v1/events":
+		case strings.HasSuffix(pattern, "/events"):
 			mux.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) {
 				admin.WriteJSON(w, http.StatusOK, s.outages.Events())
 			})
