@@ -23,11 +23,11 @@ test("a cluster of three", async (t) => {
     await page.click("#to-cluster");
   });
 
-  await t.test("shows zone, lag and disk of every member", async () => {
+  await t.test("shows release, zone, lag and disk of every member", async () => {
     await see(page, "#health", allUp);
     for (const m of members) {
       const { id, zone } = (await m.status()).self;
-      await see(page, row(m), new RegExp(`${id}.*${zone}0 entries.*iB free of`));
+      await see(page, row(m), new RegExp(`${id}release \\d.*${zone}0 entries.*iB free of`));
     }
     await see(page, "#events", "leader changed");
     await checkLook(page, "cluster");

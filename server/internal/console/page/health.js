@@ -13,6 +13,7 @@ import { count, duration, sentence } from "./format.js";
  * @property {string} zone
  * @property {string} client_addr
  * @property {string} peer_addr
+ * @property {string} [release]
  * @property {number} match
  * @property {number} committed
  * @property {number} applied

@@ -85,10 +85,11 @@ function row(view, m, disk) {
   ];
   if (m.node_role === "witness") cells[3] = cells[4] = [el("span", "muted", "stores no data")];
   const name = m.id === view.status.from ? [m.name, " ", el("span", "badge", "this member")] : [consoleLink(m)];
+  const release = el("small", {}, `release ${(responds && m.release) || "unknown"}`);
   return el(
     "tr",
     {},
-    el("th", { scope: "row" }, ...name, el("small", "mono", m.client_addr), el("small", "mono", m.id)),
+    el("th", { scope: "row" }, ...name, el("small", "mono", m.client_addr), el("small", "mono", m.id), release),
     ...cells.map((content, i) => el("td", { "data-label": columns[i + 1] }, ...content)),
   );
 }
