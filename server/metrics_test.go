@@ -88,6 +88,7 @@ func TestMetricsOfEtcdCountTheSame(t *testing.T) {
 		}
 		rose(5, "etcd_mvcc_put_total")
 		rose(1, "etcd_mvcc_delete_total")
+		rose(3, "etcd_debugging_mvcc_keys_total")
 		rose(4, "etcd_mvcc_range_total")
 		rose(3, "etcd_mvcc_txn_total")
 		rose(2, "etcd_debugging_mvcc_compact_revision")
@@ -207,7 +208,8 @@ func TestMetricsAreDocumented(t *testing.T) {
 				fs[name] = f
 			}
 		}
-		for _, m := range regexp.MustCompile("(?m)^\\| `((?:etcd|grpc)_[a-z_]+)` \\|").FindAllStringSubmatch(string(page), -1) {
+		served, _, _ := strings.Cut(string(page), "## Not served")
+		for _, m := range regexp.MustCompile("(?m)^\\| `((?:etcd|grpc)_[a-z_]+)` \\|").FindAllStringSubmatch(served, -1) {
 			if fs[m[1]] == nil {
 				t.Errorf("%s is in the documentation and not served", m[1])
 			}

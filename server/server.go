@@ -156,7 +156,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	store := kv.New(storehook.Options(ctx, kv.Options{
 		FS: storefs.For(fsys.FromContext(ctx)), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
 		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: cb.committed, OnChange: cb.changes.Notify,
-		OnExecute: cb.rangeWrites.OnExecute,
+		OnExecute: cb.rangeWrites.OnExecute, OnGrant: m.Granted,
 	}))
 	nc := cfg.Node
 	nc.MaxCommandBytes, nc.MaxPendingBytes = cfg.commandBytes(), cfg.waitingBytes()
@@ -283,7 +283,7 @@ func newServer(
 	s.grpc = s.newGRPC()
 	values := s.metrics.Handler(metrics.Source{
 		Node: cb.nodeMetrics.Collector(s.node), Store: store, Quota: cfg.Limits.QuotaBytes,
-		GRPCBytes: &s.grpcBytes, Certificates: cfg.monitoredCertificates(),
+		GRPCBytes: &s.grpcBytes, Certificates: cfg.monitoredCertificates(), LeaseCounts: s.leases.Counts,
 		Gauges: s.services.Gauges, Budget: s.budget, WaitingForPasswords: s.api.WaitingForPasswords, Audit: s.audit,
 		EtcdVersion: EtcdVersion, EtcdClusterVersion: etcdClusterVersion,
 	})

@@ -8,6 +8,7 @@
 //   - ctl: compares the output of etcdctl commands.
 //   - flags: checks the flags that etcd's help lists.
 //   - migration: moves data between etcd and muster, by snapshot and live.
+//   - monitoring: compares metrics and health routes.
 //   - procedures: runs the procedures of operators on etcd and on muster.
 //   - robustness: kills members and checks the histories with etcd's validators.
 //   - startup: measures the start of an embedded server.

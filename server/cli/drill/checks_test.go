@@ -81,6 +81,13 @@ func (r *run) checkMembersAgree() error {
 			if err != nil {
 				return err
 			}
+			metrics, err := r.root.get(ctx, m, "/metrics")
+			if err != nil {
+				return err
+			}
+			if !strings.Contains(metrics, fmt.Sprintf("\netcd_debugging_mvcc_keys_total %d\n", all.Count)) {
+				return fmt.Errorf("the metrics of %s don't count its %d keys", m.Name, all.Count)
+			}
 			hash := fmt.Sprintf("%d keys and the hash %x at revision %d", all.Count, resp.Hash, all.Header.Revision)
 			hashes[hash] = append(hashes[hash], m.Name)
 		}
@@ -95,7 +102,7 @@ func (r *run) checkMembersAgree() error {
 var idleGauges = []string{
 	"etcd_debugging_mvcc_watch_stream_total", "etcd_debugging_mvcc_watcher_total", "etcd_server_proposals_pending",
 	"muster_response_memory_used_bytes", "muster_response_memory_waiting_requests", "muster_password_waiting_requests",
-	queuedWrites, queuedReads,
+	"etcd_debugging_mvcc_pending_events_total", queuedWrites, queuedReads,
 }
 
 // requestFunctions run only while a server handles a request.

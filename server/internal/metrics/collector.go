@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"context"
 	"math"
 	"runtime"
 	"strings"
@@ -32,6 +33,9 @@ type Source struct {
 	// WaitingForPasswords describes the requests that wait for a password to be hashed.
 	WaitingForPasswords func() fair.Waiting
 
+	// LeaseCounts returns the renewals and expiries that this member has seen as the leader.
+	LeaseCounts func() (renewed, expired uint64)
+
 	// Audit is the audit log, or nil.
 	Audit *audit.Log
 
@@ -46,14 +50,18 @@ type Store interface {
 	Revision() (current, compacted int64)
 	Size() (total, used int64)
 	Counts() kv.Counts
+	CountKeys(context.Context) (int64, error)
+	CountLeases() int
 	WatchStats() kv.WatchStats
+	WatchEvents() (delivered, pending uint64)
 	Auth() *kv.Auth
 }
 
 type collector struct {
 	*Metrics
-	from    Source
-	reading wait.Shared[map[string]time.Time] // of the certificates
+	from     Source
+	reading  wait.Shared[map[string]time.Time] // of the certificates
+	counting wait.Shared[*int64]               // of the keys
 }
 
 // Describe implements prometheus.Collector. It sends no descriptors, which makes this an
@@ -143,8 +151,34 @@ func (c *collector) collectStore(gauge service.Gauge, counter func(name, help st
 	counter("etcd_mvcc_put_total", "Total number of puts seen by this member.", counts.Puts)
 	counter("etcd_mvcc_delete_total", "Total number of deletes seen by this member.", counts.Deletes)
 	counter("etcd_mvcc_txn_total", "Transactions, except those of a single operation.", counts.Txns)
+	gauge("etcd_debugging_mvcc_total_put_size_in_bytes", "Size of the keys and values of all puts seen by this member.",
+		float64(counts.PutBytes))
+	if keys, _ := c.counting.Do(filesTimeout, c.countKeys); keys != nil {
+		gauge("etcd_debugging_mvcc_keys_total", "Keys that exist now.", float64(*keys))
+	}
+
+	renewed, expired := c.from.LeaseCounts()
+	gauge("muster_leases", "Leases that exist now.", float64(s.CountLeases()))
+	counter("etcd_debugging_lease_granted_total", "Granted leases. Every member counts them.", counts.Grants)
+	counter("etcd_debugging_lease_revoked_total", "Revoked and expired leases. Every member counts them.", counts.Revocations)
+	counter("etcd_debugging_lease_renewed_total", "Renewals of leases. Only the leader counts them.", renewed)
+	counter("etcd_debugging_server_lease_expired_total", "Expired leases. Only the leader counts them.", expired)
+
+	delivered, pending := s.WatchEvents()
+	counter("etcd_debugging_mvcc_events_total", "Events that this member has sent, counted for each watch.", delivered)
+	gauge("etcd_debugging_mvcc_pending_events_total", "Events that wait to be sent, up to 64 revisions for each watch.", float64(pending))
 	watches := s.WatchStats()
 	gauge("etcd_debugging_mvcc_watch_stream_total", "Total number of watch streams.", float64(watches.Groups))
 	gauge("etcd_debugging_mvcc_watcher_total", "Total number of watchers.", float64(watches.Watches))
 	gauge("etcd_debugging_mvcc_slow_watcher_total", "Watches that lag so far that they read from disk.", float64(watches.Behind))
+}
+
+// countKeys returns the number of keys, or nil if the store can't be read. The first count scans the keys, and may
+// outlast the scrape. Closing the store ends it.
+func (c *collector) countKeys() *int64 {
+	n, err := c.from.Store.CountKeys(context.Background())
+	if err != nil {
+		return nil
+	}
+	return &n
 }

@@ -16,6 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/musterhq/muster/kv"
 )
 
 // Metrics holds what is counted while requests are served. Its methods and fields
@@ -30,6 +32,7 @@ type Metrics struct {
 	failedReadIndexes, slowReadIndexes atomic.Uint64
 	slowApplies                        atomic.Uint64
 
+	leaseTTL prometheus.Observer
 	commit   prometheus.Observer
 	registry *prometheus.Registry // the collectors that describe their metrics
 	scraped  *collector           // the other metrics; set by Handler
@@ -53,6 +56,7 @@ func New(extensive bool) *Metrics {
 		Ranges:   outcomes(ranges),
 		commit: histogram("etcd_disk_backend_commit_duration_seconds", "How long it takes to apply a batch of commands.",
 			0.001, 14).WithLabelValues(),
+		leaseTTL: histogram("etcd_debugging_lease_ttl_total", "The TTLs of granted leases, in seconds.", 1, 24).WithLabelValues(),
 	}
 }
 
@@ -105,6 +109,9 @@ func (m *Metrics) Applied(took time.Duration) {
 		m.slowApplies.Add(1)
 	}
 }
+
+// Granted counts the TTL of a new lease.
+func (m *Metrics) Granted(l kv.Lease) { m.leaseTTL.Observe(float64(l.TTL)) }
 
 // ReadIndex counts a request for a read index.
 func (m *Metrics) ReadIndex(took time.Duration, err error) {

@@ -68,6 +68,7 @@ type Keeper struct {
 
 	confirming atomic.Bool  // a goroutine asks a quorum in advance
 	resetting  atomic.Int32 // goroutines that reset checkpoints
+	renewed    atomic.Uint64
 }
 
 // NewKeeper returns a Keeper. It works once its [Keeper.Service] runs.
@@ -86,6 +87,9 @@ func NewKeeper(cfg Config) *Keeper {
 func (k *Keeper) Service() service.Service {
 	return service.Service{Lead: k.lead, Close: k.close, Requests: map[byte]muster.RequestHandler{service.LeaseRequest: k.answer}}
 }
+
+// Counts returns how many renewals and expiries of leases this member has seen as the leader.
+func (k *Keeper) Counts() (renewed, expired uint64) { return k.renewed.Load(), k.lessor.expired.Load() }
 
 // close stops the keeper and waits for its goroutines. The leases stay as they are.
 func (k *Keeper) close() {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -38,6 +39,7 @@ type Lessor struct {
 	grace              time.Duration
 	maxAge             time.Duration
 	added              chan struct{} // notified when a lease is added
+	expired            atomic.Uint64 // leases that were revoked after their time had run out
 
 	mu           sync.Mutex
 	electedTerm  uint64 // the last term that the member leads or led
@@ -191,6 +193,9 @@ func (l *Lessor) LeaseGone(id int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if e := l.leases[id]; e != nil {
+		if e.revoking {
+			l.expired.Add(1)
+		}
 		delete(l.leases, id)
 		l.expiring.remove(e)
 		l.aging.remove(e)

@@ -76,7 +76,7 @@ func (k *Keeper) RenewAtOnce(id int64) (ttl int64, ok bool) {
 		return 0, false
 	}
 	k.confirmInAdvance(now.Term)
-	return r.Results()[0].TTL, true
+	return k.countRenewed(r.Results())[0].TTL, true
 }
 
 // Left returns the remaining and the granted TTL of a lease in seconds. ok is false if
@@ -160,17 +160,27 @@ func (k *Keeper) renewAsLeader(ctx context.Context, term uint64, ids []int64) ([
 		case Confirm:
 			err = k.confirm(ctx)
 		case Propose:
-			return k.resetCheckpoints(r, command), k.checkLeader(term)
+			return k.countRenewed(k.resetCheckpoints(r, command)), k.checkLeader(term)
 		case Done:
 			if r.AtOnce() {
 				k.confirmInAdvance(term)
 			}
-			return r.Results(), k.checkLeader(term)
+			return k.countRenewed(r.Results()), k.checkLeader(term)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
+}
+
+// countRenewed counts the successful renewals, and returns its argument.
+func (k *Keeper) countRenewed(results []Result) []Result {
+	for _, r := range results {
+		if r.Outcome == Found {
+			k.renewed.Add(1)
+		}
+	}
+	return results
 }
 
 // resetCheckpoints proposes the command that clears the checkpoints of the leases that r renews, and returns the
