@@ -47,7 +47,6 @@ test("a cluster of three", async (t) => {
     const start = Date.now();
     victim.process.kill(signal);
     const ms = (await (await shown).jsonValue()) - start;
-    await see(page, "#events", `${victim.name} stopped responding`);
     await screenshot(page, `${signal}-${victim.name}`);
     if (signal === "SIGSTOP") victim.process.kill("SIGCONT");
     else await victim.exited.then(() => victim.start());
@@ -103,6 +102,7 @@ test("a cluster of three", async (t) => {
     await see(page, "#reasons", "no_quorum");
     await page.reload();
     await see(page, "#health", "No quorum");
+    await see(page, "#events", /no quorum: n1 reaches.*n3 stopped responding.*n1 was restarted/);
     await checkLook(page, "no-quorum");
     await page.goto(`${n1.url}/console#/leases`);
     await see(page, "#leases", "may be out of date");

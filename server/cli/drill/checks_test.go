@@ -29,7 +29,7 @@ var finalChecks = []struct {
 	{"a witness with a witness token has no keyring", (*run).checkWitnessHasNoKeyring},
 	{"a quota counts exactly the keys of its prefix", (*run).checkQuotas},
 	{"an idle server holds nothing for past requests", (*run).checkIdle},
-	{"a restart doesn't change the hash", (*run).checkHashAcrossRestart},
+	{"a restart doesn't change the hash, and is recorded", (*run).checkHashAcrossRestart},
 	{"any restore point equals the recorded state", (*run).checkRestorePoints},
 	{"a snapshot file has the recorded state", (*run).checkSnapshotFile},
 }
@@ -180,7 +180,13 @@ func (r *run) checkHashAcrossRestart() error {
 	if r.compactedAt(m) == compacted && hashes[0].Hash != hashes[1].Hash {
 		return fmt.Errorf("%s had the hash %x, and now has %x", m.Name, hashes[0].Hash, hashes[1].Hash)
 	}
-	return nil
+	return r.retry(func(ctx context.Context) error {
+		events, err := r.root.get(ctx, m, "/v1/events")
+		if err == nil && !strings.Contains(events, m.Name+" was restarted") {
+			return fmt.Errorf("the events of %s lack its restart: %s", m.Name, events)
+		}
+		return err
+	})
 }
 
 // compactedAt returns the revision up to which a member has compacted its history.
