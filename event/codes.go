@@ -159,6 +159,8 @@ const (
 	CodePasswordsWaiting = "passwords_waiting"
 	CodeRequestsQueued   = "requests_queued"
 	CodeWriteSlow        = "write_slow"
+	CodeClientHeavy      = "client_heavy"
+	CodeClientRefused    = "client_refused"
 
 	// File descriptors.
 	CodeDescriptorLimit = "descriptor_limit"

@@ -41,20 +41,25 @@ func (s *Server) newHandlers(metrics http.Handler) (clients, monitoring http.Han
 		if s.gate == nil {
 			to = route.OpenProfiles(to)
 		}
-		s.audit.Serve(w, route.With(r, to), web.ServeHTTP)
+		s.serveRecorded(w, route.With(r, to), web.ServeHTTP)
 	})
 	withoutPages := web.WithoutOtherPages(health)
 	monitoring = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		withoutPages.ServeHTTP(w, route.With(r, route.Find(health, r)))
+		s.api.CountHTTP(w, route.With(r, route.Find(health, r)), withoutPages.ServeHTTP)
 	})
 	return clients, monitoring
+}
+
+// serveRecorded calls next, and records the request in its client's account and in the audit log.
+func (s *Server) serveRecorded(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+	s.api.CountHTTP(w, r, func(w http.ResponseWriter, r *http.Request) { s.audit.Serve(w, r, next) })
 }
 
 // serveProgram checks a request to the embedding program's handlers, and passes it on. The audit log records the
 // result of the checks, but not what the program's handler does.
 func (s *Server) serveProgram(w http.ResponseWriter, r *http.Request, web *middleware.Access) {
 	admitted := false
-	s.audit.Serve(w, route.With(r, route.Program), func(w http.ResponseWriter, r *http.Request) {
+	s.serveRecorded(w, route.With(r, route.Program), func(w http.ResponseWriter, r *http.Request) {
 		if web.Check(w, r) {
 			s.admit(w, r, func(http.ResponseWriter, *http.Request) { admitted = true })
 		}

@@ -66,7 +66,8 @@ func (s *Server) newGRPC() *grpc.Server {
 	admission = slices.Insert(admission, 0, grpc.ChainUnaryInterceptor(etcdapi.Refuse))
 	checks := slices.Concat(s.audit.Around(admission), s.gate.ConfirmOptions())
 	renewals := []grpc.ServerOption{grpc.ChainStreamInterceptor(refuseAfterFirstRenewal)}
-	g := grpc.NewServer(slices.Concat(renewals, traces, s.metrics.Calls.Options(), listener.TrackCalls(), checks, counting, []grpc.ServerOption{
+	calls := slices.Concat(s.api.CountingOptions(s.metrics.Calls.Has), s.metrics.Calls.Options())
+	g := grpc.NewServer(slices.Concat(renewals, traces, calls, listener.TrackCalls(), checks, counting, []grpc.ServerOption{
 		grpc.Creds(listener.Credentials()),
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{

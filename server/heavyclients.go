@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/server/internal/route"
 	"github.com/musterhq/muster/server/internal/service"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
+	"github.com/musterhq/muster/server/internal/service/top"
 )
 
 // This file tells operators which clients make requests wait, and which keys fill the store.
@@ -76,7 +77,7 @@ func (s *Server) clientReasons() []clientReason {
 	return reasons
 }
 
-// heavyClients returns the reasons about the clients that cause waits on this member.
+// heavyClients returns the reasons about the clients that cause waits or unusual load on this member.
 func (s *Server) heavyClients() (reasons []clientReason) {
 	for _, q := range s.queues() {
 		if f := q.Heaviest; q.Longest >= minQueueDelay && !q.Stalled {
@@ -86,6 +87,20 @@ func (s *Server) heavyClients() (reasons []clientReason) {
 			host := "the client at " + cmp.Or(f.Host, "this member")
 			reasons = append(reasons, clientReason{reason(host), reason(withNames(host, f.User, f.Prefix))})
 		}
+	}
+	for _, e := range s.api.Activity().Excesses() {
+		reason, host := diagnose.ClientHeavy, "the client at "+e.Host
+		if e.By == top.Refusals {
+			reason = diagnose.ClientRefused
+		}
+		named := withNames(host, e.User, e.Key)
+		if e.Method != "" {
+			named += ", calling " + strconv.Quote(e.Method)
+		}
+		if e.Cause != "" {
+			named += fmt.Sprintf(", with the error %#q", e.Cause)
+		}
+		reasons = append(reasons, clientReason{reason(e.What, host), reason(e.What, named)})
 	}
 	if w, ok := s.callbacks.rangeWrites.Slow(); ok {
 		reason := func(kind, client string) event.Reason {

@@ -237,7 +237,7 @@ func newServer(
 	s.services.Node = dataNode{s.node}
 	s.outages = &outages.Log{Member: s.services, Status: s.node.Status, NodeEvents: &cb.events}
 	s.audit = s.newAudit()
-	s.inProcess = gateway.NewInProcess(s.audit.DialOptions()...)
+	s.inProcess = gateway.NewInProcess(append(etcdapi.CountingDialOptions(), s.audit.DialOptions()...)...)
 	s.admin = s.newAdmin(address.NetworkOf(ctx))
 	s.budget = budget.New(cfg.Limits.responseBytes(), log)
 	s.budget.MaxResponse = cfg.Limits.MaxResponseBytes
@@ -316,7 +316,7 @@ func (s *Server) serve(clients, monitoring []*endpoint) {
 	s.ports = append(listeners(clients), s.local)
 	s.listener = listener.Split(listener.Config{
 		Log: s.log, MaxStreams: s.cfg.GRPC.MaxConcurrentStreams, GRPCBytes: &s.grpcBytes, HTTPBytes: &s.httpBytes,
-		Refused: s.audit.HandshakeFailed,
+		Refused: s.audit.HandshakeFailed, Opened: s.api.CountConnection,
 	}, s.ports...)
 	run := func(protocol string, serve func(net.Listener) error, l net.Listener) {
 		s.group.Go(func() {

@@ -20,6 +20,12 @@ var (
 	WriteSlow = reason[func(kind string, ago, time time.Duration, client string) Reason](event.CodeWriteSlow,
 		"a {kind} that began {ago} ago has delayed other writes and linearizable reads by {time}; it came from {client}",
 		"make the application read and change fewer keys with each request, and attach fewer keys to each lease")
+	ClientHeavy = reason[func(load, client string) Reason](event.CodeClientHeavy,
+		"one host {load}, which suggests a leak or a loop; it is {client}",
+		"`muster top` shows what that client does and holds; unless it needs that much, fix or restart it")
+	ClientRefused = reason[func(load, client string) Reason](event.CodeClientRefused,
+		"one host {load}; it is {client}",
+		"`muster top --sort refusals` shows the cause; give the client the permission or the space that it lacks, or stop it")
 	PasswordsWaiting = reason[func(count int, time time.Duration) Reason](event.CodePasswordsWaiting,
 		"passwords arrive faster than they are checked, which has delayed {count:request} by up to {time}",
 		"wait; if it happens often, make the clients keep their login tokens, or give this member more processors")

@@ -30,10 +30,10 @@ test("a standby counts for the health of the cluster only if it lags", () => {
 });
 
 test("the cluster is not green while it refuses writes", () => {
-  assert.equal(verdict({ n1: "client.refused", n2: "prefix_quota_full" }), "warn: Quota full");
-  assert.equal(verdict({ n3: "client.refused" }), "warn: Requests refused");
+  assert.equal(verdict({ n1: "client_refused", n2: "prefix_quota_full" }), "warn: Quota full");
+  assert.equal(verdict({ n3: "client_refused" }), "warn: Requests refused");
   assert.equal(verdict({ n1: "migrating" }), "bad: Writes refused");
-  assert.equal(verdict({ n2: "client.heavy" }), "good: Healthy");
+  assert.equal(verdict({ n2: "client_heavy" }), "good: Healthy");
 });
 
 test("the reasons of the members count for the health of the cluster", () => {

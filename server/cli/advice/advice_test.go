@@ -237,6 +237,7 @@ var followedElsewhere = map[string]string{
 	"server/internal/service/backups TestEachMemberEnforcesItsList":    "BackupNotAllowed",
 	"server/internal/service/backups TestConfigurationIsAppliedOnce":   "BackupNotSet",
 	"server/test/fairness TestWhyOnAnyMemberNamesTheFlowToRoot":        "RequestsQueued",
+	"server/test/fairness TestTopNamesEachKindOfMisbehavingClient":     "ClientHeavy ClientRefused",
 	"server TestWhyNamesASlowWrite":                                    "WriteSlow",
 	"server TestAuditLogRecovers":                                      "AuditFailing",
 	"server TestManyLoginsAllSucceed":                                  "PasswordsWaiting",

@@ -12,6 +12,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster/server/internal/service/top"
 )
 
 // This file has the faults in which a client sends more requests than the cluster can serve.
@@ -156,6 +158,10 @@ func floodBesideModestClient(e *episode, d dice) bool {
 			e.reach(floodOvertaken)
 			overtaken = true
 		}
+	}
+	r, err := top.Get(ctx, e.root.admin(flooded), top.Query{Prefix: floodPrefix, Sort: top.Calls.String(), Limit: 1})
+	if err == nil && len(r.Hosts) == 0 {
+		e.fail("top doesn't show the flood of %s", flooded.Name)
 	}
 	return true
 }

@@ -78,6 +78,15 @@ func (b *Budget) Holder() (addr string, bytes int64) {
 	return u.Addr, u.bytes
 }
 
+// Each calls visit with the request and the size of each reservation.
+func (b *Budget) Each(visit func(r Request, bytes int64)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for r := range b.held {
+		visit(r.account.request, r.bytes)
+	}
+}
+
 // largestHolder returns the user, host and key prefix whose responses hold most of the memory for which requests wait.
 func (b *Budget) largestHolder() *usage {
 	all := map[[3]string]*usage{}

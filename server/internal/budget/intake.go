@@ -132,3 +132,12 @@ func (in *Intake) Waiting() fair.Waiting { return in.large.Waiting() }
 
 // LargeBytes returns the memory for large requests.
 func (in *Intake) LargeBytes() int64 { return in.largeBytes }
+
+// Each calls visit with the memory of each connection's requests, apart from that of [Inbound.Reserve].
+func (in *Intake) Each(visit func(conn Conn, bytes int64)) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for conn, c := range in.conns {
+		visit(conn, c.bytes)
+	}
+}

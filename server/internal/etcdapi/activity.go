@@ -1,121 +1,120 @@
 package etcdapi
 
 import (
-	"context"
+	"bytes"
 	"math/rand/v2"
-	"net"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/grpc/peer"
 
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
-// Activity returns the recorder of the server's requests and watch events, for `muster top`.
-func (s *Server) Activity() *top.Recorder { return s.recorder }
+// This file adds the keys, operations and bytes of a request to its client's account. A request that it doesn't know
+// still counts as a call; see counting.go.
 
-// callActivity holds the data about a call that `muster top` needs when the call ends.
-type callActivity struct {
-	start    time.Time
-	host     top.Host // read at the start, because the JSON gateway forgets a client that has given up
-	streamed int      // bytes that a RangeStream has sent
-}
-
-func (s *Server) startActivity(ctx context.Context) callActivity {
-	return callActivity{start: time.Now(), host: s.hostOf(ctx)}
-}
-
-// hostOf returns the host of the client of ctx. It doesn't allocate if the client uses gRPC over TCP.
-func (s *Server) hostOf(ctx context.Context) top.Host {
-	if p, ok := peer.FromContext(ctx); ok {
-		switch addr := p.Addr.(type) {
-		case *net.TCPAddr: // a Relay has no TCP connection
-			return top.Host{IP: addr.AddrPort().Addr().Unmap()}
-		case *net.UnixAddr:
-			return top.Host{Name: "unix socket"}
-		}
-	}
-	return top.Host{Name: s.client(ctx).Host()}
-}
-
-// record records a call about keys or leases, even if it has failed. resp may be nil.
-func (c *call) record(resp any) {
-	r := top.Request{
-		User:     c.user,
-		Host:     c.activity.host,
-		Start:    c.activity.start,
-		Bytes:    c.activity.streamed + responseBytes(resp),
-		ReadTime: c.readTime,
-		Waited:   c.Waited,
-	}
-	switch req := c.req.(type) {
+// describe adds a request to e. resp may be nil.
+func describe(e *top.Entry, req, resp any, took time.Duration) {
+	switch req := req.(type) {
 	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest:
-		addOperation(&r, req, nil)
+		addOperation(e, req, resp)
 	case *pb.TxnRequest:
-		result, _ := resp.(*pb.TxnResponse)
-		addOperation(&r, req, result)
-		if r.Writes+r.Reads == 0 { // it has only compared keys
-			r.Reads, r.Key = 1, keyOf(req)
+		if addOperation(e, req, resp); e.Amounts[top.Writes]+e.Amounts[top.Reads] == 0 { // it has only compared keys
+			e.Amounts[top.Reads] = 1
+			e.SetKey(keyOf(req), false)
 		}
 	case *pb.LeaseGrantRequest, *pb.LeaseRevokeRequest, *pb.CompactionRequest:
-		r.Writes = 1
+		e.Amounts[top.Writes] = 1
 	case *pb.LeaseTimeToLiveRequest, *pb.LeaseLeasesRequest:
-		r.Reads = 1
-	default:
-		return
+		e.Amounts[top.Reads] = 1
+	case *pb.HashRequest, *pb.HashKVRequest, *pb.DefragmentRequest, *pb.SnapshotRequest:
+		addDuration(e, took)
+	case interface{ GetName() []byte }: // a lock or an election
+		e.SetKey(req.GetName(), false)
 	}
-	c.server.recorder.Record(&r)
 }
 
-// addOperation adds a range, put, delete or transaction to r. The first operation sets r.Key. For a transaction,
-// result says which branch has run, and may be nil.
-func addOperation(r *top.Request, op any, result *pb.TxnResponse) {
+// addDuration counts the whole duration of a call as work. It adds at most a second, because the work of a longer call
+// belongs to earlier steps of the history.
+func addDuration(e *top.Entry, took time.Duration) {
+	if e.Amounts[top.Refusals] == 0 {
+		e.Amounts[top.ReadTime] += float64(min(took, time.Second))
+	}
+}
+
+// addOperation adds a range, put, delete or transaction to e. The first operation sets e.Key. result is nil if the
+// operation has not run.
+func addOperation(e *top.Entry, op, result any) {
 	var key, end []byte
 	switch op := op.(type) {
 	case *pb.RangeRequest:
-		r.Reads++
+		e.Amounts[top.Reads]++
 		key, end = op.GetKey(), op.GetRangeEnd()
 	case *pb.PutRequest:
-		r.Writes++
-		r.Bytes += len(op.GetValue())
-		key = op.GetKey()
+		e.Amounts[top.Writes]++
+		e.Amounts[top.Bytes] += float64(len(op.GetValue()))
+		if key = op.GetKey(); result != nil {
+			e.Amounts[top.History] += float64(len(key) + len(op.GetValue()))
+		}
 	case *pb.DeleteRangeRequest:
-		r.Writes++
+		e.Amounts[top.Writes]++
 		key, end = op.GetKey(), op.GetRangeEnd()
+		deleted, _ := result.(*pb.DeleteRangeResponse)
+		e.Amounts[top.History] += float64(deleted.GetDeleted()) * float64(len(key))
 	case *pb.TxnRequest:
-		addTxn(r, op, result)
+		txn, _ := result.(*pb.TxnResponse)
+		addTxn(e, op, txn)
 		return
 	}
-	r.Bytes += len(key)
-	if r.Key == nil {
-		r.Key, r.Range = recordedKey(key, end)
+	e.Amounts[top.Bytes] += float64(len(key))
+	if e.Key == "" && !e.Range {
+		e.SetKey(recordedKey(key, end))
 	}
 }
 
-// recordedKey returns the fields Key and Range of a [top.Request] for the keys from key to end.
+// recordedKey returns the fields Key and Range of a [top.Action] for the keys from key to end.
 func recordedKey(key, end []byte) (_ []byte, isRange bool) {
 	if len(end) == 0 {
 		return key, false
 	}
+	if string(key) == "\x00" { // all keys
+		return nil, true
+	}
 	return prefixOf(key, end), true
 }
 
-// addTxn adds the operations of a transaction to r. It counts the writes of both branches, because the log has to
+// addTxn adds the operations of a transaction to e. It counts the writes of both branches, because the log has to
 // store both, but only the reads that have run.
-func addTxn(r *top.Request, t *pb.TxnRequest, result *pb.TxnResponse) {
+func addTxn(e *top.Entry, t *pb.TxnRequest, result *pb.TxnResponse) {
 	add := func(ops []*pb.RequestOp, ran bool) {
-		for _, op := range ops {
-			if ran || op.GetRequestRange() == nil {
-				addOperation(r, requestOf(op), nil)
+		for i, op := range ops {
+			if ran && i < len(result.GetResponses()) {
+				addOperation(e, requestOf(op), resultOf(result.GetResponses()[i]))
+			} else if ran || op.GetRequestRange() == nil {
+				addOperation(e, requestOf(op), nil)
 			}
 		}
 	}
 	succeeded := result == nil || result.GetSucceeded()
 	add(t.GetSuccess(), succeeded)
 	add(t.GetFailure(), !succeeded)
+}
+
+// resultOf returns the response to an operation of a transaction, or nil.
+func resultOf(op *pb.ResponseOp) any {
+	switch o := op.GetResponse().(type) {
+	case *pb.ResponseOp_ResponseRange:
+		return o.ResponseRange
+	case *pb.ResponseOp_ResponsePut:
+		return o.ResponsePut
+	case *pb.ResponseOp_ResponseDeleteRange:
+		return o.ResponseDeleteRange
+	case *pb.ResponseOp_ResponseTxn:
+		return o.ResponseTxn
+	}
+	return nil
 }
 
 // responseBytes returns the size of the keys and values in a response.
@@ -129,9 +128,12 @@ func responseBytes(resp any) (n int) {
 		return keyValueBytes(r.GetPrevKvs()...)
 	case *pb.TxnResponse:
 		for _, op := range r.GetResponses() {
-			n += responseBytes(op.GetResponseRange()) + responseBytes(op.GetResponsePut()) +
-				responseBytes(op.GetResponseDeleteRange()) + responseBytes(op.GetResponseTxn())
+			n += responseBytes(resultOf(op))
 		}
+	case *pb.LeaseLeasesResponse:
+		return len(r.GetLeases()) * listedLeaseBytes
+	case *pb.SnapshotResponse:
+		return len(r.GetBlob())
 	}
 	return n
 }
@@ -148,28 +150,31 @@ func (ws *watchStream) record(b *kv.WatchBatch) {
 	if len(b.Events) == 0 {
 		return
 	}
-	e := b.Events[rand.IntN(len(b.Events))]
-	ws.recorder.Record(&top.Request{
-		User:        ws.scan.user,
-		Host:        ws.scan.activity.host,
-		Key:         e.GetKv().GetKey(),
-		WatchEvents: len(b.IDs),
-		Bytes:       len(b.IDs) * keyValueBytes(e.GetKv(), e.GetPrevKv()),
-		Others:      len(b.Events) - 1,
-	})
+	event, sent := b.Events[rand.IntN(len(b.Events))], float64(len(b.IDs)*len(b.Events))
+	e := ws.scan.entry()
+	e.SetKey(event.GetKv().GetKey(), !bytes.Equal(b.Events[0].GetKv().GetKey(), b.Events[len(b.Events)-1].GetKv().GetKey()))
+	e.Amounts[top.WatchEvents], e.Amounts[top.Bytes] = sent, sent*float64(keyValueBytes(event.GetKv(), event.GetPrevKv()))
+	ws.recorder.Record(&e, 0)
 }
 
-// recordScan records the time that an unfinished call has spent scanning and waiting, so that `muster top` shows a long
-// scan while it runs. For a watch stream, the time counts under the keys of its first watch.
+// entry returns an entry with what c has used since the last call of entry.
+func (c *call) entry() top.Entry {
+	e := c.counted.entry(c.user)
+	e.Amounts[top.ReadTime], e.Amounts[top.Waited] = float64(c.readTime), float64(c.Waited)
+	e.Amounts[top.Bytes], e.Amounts[top.History] = float64(c.sentBytes), float64(c.rewrittenBytes)
+	c.readTime, c.Waited, c.sentBytes, c.rewrittenBytes = 0, 0, 0, 0
+	return e
+}
+
+// recordScan records what an unfinished call has used, so that `muster top` shows a long scan while it runs. For a
+// watch stream, it counts under the keys of the first watch.
 func (c *call) recordScan() {
-	r := top.Request{User: c.user, Host: c.activity.host, ReadTime: c.readTime, Waited: c.Waited}
-	req := c.req
+	e, req := c.entry(), c.req
 	if t, ok := req.(*pb.TxnRequest); ok {
 		req = firstRange(t)
 	}
 	if keys, ok := req.(keyRange); ok {
-		r.Key, r.Range = recordedKey(keys.GetKey(), keys.GetRangeEnd())
+		e.SetKey(recordedKey(keys.GetKey(), keys.GetRangeEnd()))
 	}
-	c.server.recorder.Record(&r)
-	c.readTime, c.Waited = 0, 0
+	c.server.recorder.Record(&e, 0)
 }

@@ -1,41 +1,27 @@
 package etcdapi
 
 import (
-	"context"
-	"net"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/peer"
 
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
-// recordUpdate returns a function that records a transaction like those of Kubernetes.
-func recordUpdate(ctx context.Context) func() {
-	key := []byte("/registry/leases/kube-node-lease/node-1")
-	c := &call{server: &Server{recorder: top.NewRecorder()}, user: "apiserver", req: &pb.TxnRequest{
-		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: key}}}},
-		Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}},
-	}}
-	resp := &pb.TxnResponse{Succeeded: true, Responses: []*pb.ResponseOp{{}}}
-	ctx = peer.NewContext(ctx, &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1)}})
-	return func() {
-		c.activity = c.server.startActivity(ctx)
-		c.record(resp)
-	}
-}
+// idleSource has no leases, and no requests in flight.
+type idleSource struct{}
 
-func TestRecordingDoesNotAllocate(t *testing.T) {
-	// The average is rounded down, so the buffers that the recorder allocates once don't count.
-	if n := testing.AllocsPerRun(50_000, recordUpdate(t.Context())); n > 0 {
-		t.Errorf("%v allocations for each call", n)
-	}
-}
+func (idleSource) HasLease(int64) bool                  { return false }
+func (idleSource) EachInFlight(func(top.Client, int64)) {}
 
-func BenchmarkRecordCall(b *testing.B) {
-	record := recordUpdate(b.Context())
-	for b.Loop() {
-		record()
+func TestOnlyTheBranchThatHasRunWritesHistory(t *testing.T) {
+	put := func(value string) []*pb.RequestOp {
+		return []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k"), Value: []byte(value)}}}}
+	}
+	resp := &pb.TxnResponse{Responses: []*pb.ResponseOp{{Response: &pb.ResponseOp_ResponsePut{ResponsePut: &pb.PutResponse{}}}}}
+	var e top.Entry
+	describe(&e, &pb.TxnRequest{Success: put("123456789"), Failure: put("12")}, resp, 0)
+	if want := (top.Amounts{top.Writes: 2, top.Bytes: 13, top.History: 3}); e.Amounts != want || e.Key != "k" {
+		t.Errorf("got %+v, want %v", e, want)
 	}
 }

@@ -48,7 +48,9 @@ func (s *Server) withIntake(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 			var refusal error
 			defer inbound.End()
 			return m.Handler(srv, ctx, func(req any) (err error) {
-				refusal, err = s.receive(ctx, &inbound, decode, req.(proto.Message))
+				if refusal, err = s.receive(ctx, &inbound, decode, req.(proto.Message)); err != nil {
+					s.countInvalid(ctx, m.MethodName, err)
+				}
 				return err
 			}, func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 				if refusal != nil {

@@ -22,13 +22,18 @@ type call struct {
 	sliceStart  time.Time           // zero unless the call has a processor for a scan
 	flow        fair.Flow           // zero before the first call of Flow
 	reservation *budget.Reservation // for the response; see holdUntilSent
-	activity    callActivity
+
+	// For the client's account.
+	counted        *counted
+	resp           any
+	sentBytes      int   // of keys and values
+	rewrittenBytes int64 // of the values that puts keep
 }
 
 type callKey struct{}
 
 func (s *Server) newCall(ctx context.Context, req any) *call {
-	c := &call{Context: ctx, server: s, req: req, activity: s.startActivity(ctx)}
+	c := &call{Context: ctx, server: s, req: req, counted: countedOf(ctx)}
 	c.Handler = c
 	return c
 }

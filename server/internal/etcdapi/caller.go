@@ -221,7 +221,7 @@ func (s *Server) OnBehalf(ctx context.Context) context.Context {
 			out.Set(delegatedUserKey, s.secret, c.Name)
 		}
 	}
-	return metadata.NewOutgoingContext(ctx, out)
+	return forwardHost(metadata.NewOutgoingContext(ctx, out)) // etcd's client shares a watch stream among equal metadata
 }
 
 func (s *Server) delegatedUser(md metadata.MD) (name string, ok bool) {

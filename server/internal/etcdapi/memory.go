@@ -79,7 +79,7 @@ func holdUntilSent(ctx context.Context, r *budget.Reservation) {
 func (s *Server) handleUnary(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
 	call := s.newCall(ctx, req)
 	resp, err := handler(call, req)
-	call.record(resp)
+	call.counted.call, call.resp, call.sentBytes = call, resp, responseBytes(resp)
 	if err != nil || call.reservation == nil {
 		call.reservation.Release()
 		return resp, err

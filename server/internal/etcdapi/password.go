@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/base64"
 	"runtime"
+	"time"
 
 	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/grpc/codes"
@@ -23,6 +24,20 @@ func newPasswordSlots() *budget.Slots { return budget.NewSlots(max(1, runtime.GO
 // WaitingForPasswords describes the requests that wait for a password to be hashed.
 func (s *Server) WaitingForPasswords() fair.Waiting { return s.passwords.Waiting() }
 
+// runHash waits for a slot, and calls hash. Its duration counts for the client of ctx.
+func (s *Server) runHash(ctx context.Context, hash func()) error {
+	return s.passwords.Run(ctx, s.client(ctx), func() {
+		began := time.Now()
+		hash()
+		// Otherwise `muster top --user root` would name its own host.
+		if c := countedOf(ctx); c.method != "GET /v1/top" {
+			e := c.entry("")
+			addDuration(&e, time.Since(began))
+			s.recorder.Record(&e, 0)
+		}
+	})
+}
+
 // checkPassword returns an error for the client if the password is not that of the
 // user.
 func (s *Server) checkPassword(ctx context.Context, auth *kv.Auth, name, password string) error {
@@ -38,7 +53,7 @@ func (s *Server) checkPassword(ctx context.Context, auth *kv.Auth, name, passwor
 	}
 	var wrong error
 	compare := func() { wrong = bcrypt.CompareHashAndPassword(u.GetPassword(), []byte(password)) }
-	if err := s.passwords.Run(ctx, s.client(ctx), compare); err != nil {
+	if err := s.runHash(ctx, compare); err != nil {
 		return s.toGRPC(err)
 	}
 	if wrong != nil {
@@ -55,7 +70,7 @@ func (s *authService) hashPassword(ctx context.Context, password string) (string
 	}
 	var hash []byte
 	var invalid error
-	err := s.passwords.Run(ctx, s.client(ctx), func() {
+	err := s.runHash(ctx, func() {
 		hash, invalid = bcrypt.GenerateFromPassword([]byte(password), cmp.Or(s.cfg.Auth.BcryptCost, bcrypt.DefaultCost))
 	})
 	if err != nil {

@@ -24,7 +24,7 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 		return s.toGRPC(err)
 	}
 	ctx := s.newCall(out.Context(), r)
-	defer ctx.record(nil)
+	defer ctx.recordScan()
 	sendUncompressed(ctx)
 	return s.read(ctx, r.Serializable, mayReadRange(r), func(checked *kv.Auth) error {
 		held, err := s.reserveForStream(ctx, r)
@@ -45,7 +45,7 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 				s.fill(part.Header)
 			}
 			held.StartSending()
-			ctx.activity.streamed += responseBytes(part)
+			ctx.sentBytes += responseBytes(part)
 			m := &pb.RangeStreamResponse{RangeResponse: part}
 			last := part.Header != nil
 			if err := s.sendCharged(out, held.Account(), m, int64(proto.Size(m))); err != nil || last {

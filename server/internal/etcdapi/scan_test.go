@@ -200,13 +200,13 @@ func TestTopCountsTheWaitOfALaggingWatch(t *testing.T) {
 
 func TestTopCountsAScanWhileItRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{cfg: Config{Store: timedStore{}}, scans: budget.NewSlots(1), recorder: top.NewRecorder()}
+		s := &Server{cfg: Config{Store: timedStore{}}, scans: budget.NewSlots(1), recorder: top.NewRecorder(idleSource{})}
 		r := &pb.RangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0"), Limit: int64(2 * time.Second / scanSlice)}
 		var scan sync.WaitGroup
 		scan.Go(func() {
 			c := s.newCall(t.Context(), r)
-			resp, _ := s.rangeWithin(c, r, budget.Small)
-			c.record(resp)
+			_, _ = s.rangeWithin(c, r, budget.Small)
+			c.recordScan()
 		})
 		time.Sleep(time.Second + recordInterval/2)
 		during := recordedTotal(t, s)

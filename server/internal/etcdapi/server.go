@@ -52,6 +52,7 @@ type Store interface {
 	Purged(ctx context.Context) error
 	NewWatches() *kv.Watches
 	WatchStats() kv.WatchStats
+	Lease(id int64) (kv.Lease, bool)
 	EachLeaseKey(ctx context.Context, id int64, visit func(key []byte) error) error
 	Auth() *kv.Auth
 	AuthOutlook(through uint64) kv.AuthOutlook
@@ -221,7 +222,7 @@ func New(cfg Config) *Server {
 		cfg.Budget = budget.New(budget.DefaultLimit, cfg.Log)
 	}
 	s := &Server{
-		cfg: cfg, secret: rand.Text(), start: newStartState(cfg.Node.Status()), recorder: top.NewRecorder(),
+		cfg: cfg, secret: rand.Text(), start: newStartState(cfg.Node.Status()),
 		firstLeaderDue: sync.OnceValue(func() time.Time { return time.Now().Add(firstLeaderTimeouts * cfg.ElectionTimeout) }),
 		rootHash:       sync.OnceValue(cfg.Auth.hashRootPassword),
 		passwords:      newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
@@ -231,6 +232,7 @@ func New(cfg Config) *Server {
 		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond),
 		timeouts:      wait.Timeouts{Timeout: cfg.RequestTimeout},
 	}
+	s.recorder = top.NewRecorder(accountSource{s})
 	s.recheck.Store(new(make(chan struct{})))
 	return s
 }

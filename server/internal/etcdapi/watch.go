@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
+	"github.com/musterhq/muster/server/internal/service/top"
 )
 
 type watchService struct {
@@ -43,6 +44,11 @@ func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb
 		watches: map[int64]*watch{}, compacted: map[int64]bool{}, requests: make(chan *pb.WatchRequest),
 	}
 	defer ws.source.Close()
+	defer func() {
+		for id := range ws.watches {
+			ws.forget(id)
+		}
+	}()
 	ws.rechecked = recheckedStream{ServerStream: stream, server: s.Server, may: ws.mayContinue}
 	ws.stream = &grpc.GenericServerStream[pb.WatchRequest, pb.WatchResponse]{ServerStream: &ws.rechecked}
 	sendUncompressed(stream.Context())
@@ -82,6 +88,7 @@ type watch struct {
 	key, end []byte     // as in the request
 	prefix   []byte     // of its keys, for the log
 	wanted   int64      // bytes that were last requested for its next revision, or 0
+	held     *top.Holding
 	fragment bool
 	notify   bool // send progress notifications
 	idle     bool // no events were sent since the last tick
@@ -170,9 +177,17 @@ func (ws *watchStream) cancel(id int64) error {
 	if !ws.source.Remove(id) && !ws.compacted[id] {
 		return nil
 	}
-	delete(ws.watches, id)
+	ws.forget(id)
 	delete(ws.compacted, id)
 	return ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(0), WatchId: id, Canceled: true})
+}
+
+// forget removes a watch from ws.watches, and from the account of its client.
+func (ws *watchStream) forget(id int64) {
+	if w := ws.watches[id]; w != nil {
+		w.held.Release()
+		delete(ws.watches, id)
+	}
 }
 
 // sendBatch sends the next events, if there are any, and reports whether more are ready.
@@ -239,7 +254,8 @@ func (ws *watchStream) sendEvents(b *kv.WatchBatch, held *budget.Reservation) er
 func (ws *watchStream) endCompacted(b *kv.WatchBatch, h *pb.ResponseHeader) error {
 	h.Revision = 0 // as in etcd
 	for _, id := range b.IDs {
-		delete(ws.watches, id)
+		ws.countWatchError(ws.scan, ws.watches[id].key, ws.watches[id].end, rpctypes.ErrGRPCCompacted)
+		ws.forget(id)
 		ws.compacted[id] = true
 		err := ws.stream.Send(&pb.WatchResponse{Header: h, WatchId: id, Canceled: true, CompactRevision: b.Compacted})
 		if err != nil {

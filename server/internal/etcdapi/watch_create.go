@@ -3,6 +3,7 @@ package etcdapi
 import (
 	"bytes"
 	"context"
+	"errors"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -10,14 +11,16 @@ import (
 
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
+	"github.com/musterhq/muster/server/internal/service/top"
 )
 
 // create creates a watch and sends a response, also if the watch is refused.
 func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) error {
 	spec := watchSpec(r)
-	if reason := ws.refusalOf(ctx, r, spec); reason != "" {
+	if err := ws.refusalOf(ctx, r, spec); err != nil {
+		ws.countWatchError(ctx, spec.Key, spec.End, err)
 		return ws.stream.Send(&pb.WatchResponse{
-			Header: ws.headerAt(0), WatchId: allWatches, Created: true, Canceled: true, CancelReason: reason,
+			Header: ws.headerAt(0), WatchId: allWatches, Created: true, Canceled: true, CancelReason: err.Error(),
 		})
 	}
 	id := r.WatchId
@@ -37,8 +40,11 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		ws.scan = ws.newCall(ctx, r)
 		ws.scan.user = ws.User(ctx)
 	}
+	keys := top.Action{Method: ws.scan.counted.method}
+	keys.SetKey(recordedKey(spec.Key, spec.End))
 	ws.watches[id] = &watch{
-		id: encodeWatchID(id), key: spec.Key, end: spec.End, prefix: prefixOf(spec.Key, spec.End),
+		held: ws.recorder.Hold(top.Client{User: ws.scan.user, Host: ws.scan.counted.host}, keys, top.Watches),
+		id:   encodeWatchID(id), key: spec.Key, end: spec.End, prefix: prefixOf(spec.Key, spec.End),
 		fragment: r.Fragment, notify: r.ProgressNotify, idle: r.ProgressNotify,
 	}
 	if r.ProgressNotify {
@@ -49,23 +55,23 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 
 func (ws *watchStream) isUsed(id int64) bool { return ws.source.Has(id) || ws.compacted[id] }
 
-// refusalOf returns the text with which etcd refuses a watch, or "" if the watch can
+// refusalOf returns the error with which etcd refuses a watch, or nil if the watch can
 // be created.
-func (ws *watchStream) refusalOf(ctx context.Context, r *pb.WatchCreateRequest, spec kv.WatchSpec) string {
+func (ws *watchStream) refusalOf(ctx context.Context, r *pb.WatchCreateRequest, spec kv.WatchSpec) error {
 	if r.StartRevision < 0 {
-		return rpctypes.ErrCompacted.Error()
+		return rpctypes.ErrCompacted
 	}
 	if err := ws.mayWatch(ctx, spec.Key, spec.End); err != nil {
-		return err.Error()
+		return err
 	}
 	toLastKey := bytes.Equal(spec.End, []byte{0})
 	if len(spec.End) > 0 && !toLastKey && bytes.Compare(spec.Key, spec.End) >= 0 {
-		return "mvcc: watcher range is empty"
+		return errors.New("mvcc: watcher range is empty")
 	}
 	if r.WatchId != 0 && ws.isUsed(r.WatchId) {
-		return "mvcc: duplicate watch ID provided on the WatchStream"
+		return errors.New("mvcc: duplicate watch ID provided on the WatchStream")
 	}
-	return ""
+	return nil
 }
 
 // mayWatch returns an error unless the caller may read the keys.

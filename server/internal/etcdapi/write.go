@@ -81,6 +81,7 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 		if put, ok := op.(*pb.PutRequest); ok && put.GetIgnoreValue() { // the store writes the old value again
 			size, _ := s.measure(ctx, &pb.RangeRequest{Key: put.GetKey()}) // the state machine reports any error
 			c.Cost += fair.CostOf(0, int(size))
+			c.rewrittenBytes += size
 		}
 	})
 	w, hasRange := rangeWriteOf(c.user, c.req)
@@ -96,7 +97,7 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 		return nil, s.overloaded(c, err.Error())
 	}
 	if reply, _ := result.(kv.Reply); hasRange && (reply.Response != nil || errors.Is(err, muster.ErrUnknownOutcome)) {
-		c.readTime += s.cfg.RangeWrites.timeOf(w, c.activity.start, c.RangeCost())
+		c.readTime += s.cfg.RangeWrites.timeOf(w, c.counted.start, c.RangeCost())
 	}
 	return result, err
 }

@@ -14,6 +14,7 @@ import (
 // returns them again. Only one goroutine at a time may read.
 type conn struct {
 	net.Conn
+	host     string // of the client
 	head     []byte // read already, and to be returned next
 	bytes    *ByteCounts
 	maxWrite int // bytes written at a time; 0: any number
@@ -46,6 +47,19 @@ func (a localAddr) Network() string { return a.conn.Conn.LocalAddr().Network() }
 
 // String implements net.Addr.
 func (a localAddr) String() string { return a.conn.Conn.LocalAddr().String() }
+
+// RemoteHost returns the client's address without the port.
+func (a localAddr) RemoteHost() string { return a.conn.host }
+
+func hostOf(addr net.Addr) string {
+	if _, ok := addr.(*net.UnixAddr); ok || addr == nil {
+		return "unix socket"
+	}
+	if host, _, err := net.SplitHostPort(addr.String()); err == nil {
+		return host
+	}
+	return addr.String()
+}
 
 // Abort closes the connection. It sends no TLS close_notify, which could block.
 func (a localAddr) Abort() {

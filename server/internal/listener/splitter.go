@@ -29,12 +29,15 @@ const preface = http2.ClientPreface
 // request of an HTTP/2 connection.
 const sniffTimeout = 10 * time.Second
 
-// Config configures a [Splitter]. All fields except Refused are required.
+// Config configures a [Splitter]. All fields except Refused and Opened are required.
 type Config struct {
 	Log        *slog.Logger
 	MaxStreams uint32 // concurrent streams of one HTTP/2 connection
 	// Refused is called for each TLS handshake that this side refuses. It must not block.
 	Refused func(client net.Addr, err error)
+	// Opened is called for each new connection. The function that it returns is called once when the connection has
+	// ended, with the error if it has ended before its first request. Neither may block.
+	Opened func(host string) (closed func(error))
 	// GRPCBytes and HTTPBytes count what is received and sent on the connections of
 	// each server.
 	GRPCBytes, HTTPBytes *ByteCounts
@@ -108,7 +111,10 @@ func (s *Splitter) accept(ctx context.Context, port net.Listener) {
 // sniff finds out the protocol of a connection and passes the connection on. If ctx ends
 // first, it closes the connection.
 func (s *Splitter) sniff(ctx context.Context, c net.Conn) {
-	accepted := c
+	accepted, host, closed := c, hostOf(c.RemoteAddr()), func(error) {}
+	if s.cfg.Opened != nil {
+		closed = s.cfg.Opened(host)
+	}
 	keep := context.AfterFunc(ctx, func() { accepted.Close() })
 	if optional, ok := c.(*optionalConn); ok {
 		c = optional.decide()
@@ -120,9 +126,13 @@ func (s *Splitter) sniff(ctx context.Context, c net.Conn) {
 	}
 	switch {
 	case !keep():
+		closed(nil)
 	case err != nil:
 		c.Close()
+		closed(err)
 	default:
+		out.host = host
+		context.AfterFunc(out.closed, func() { closed(nil) })
 		to.add(out)
 	}
 }

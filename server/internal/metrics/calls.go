@@ -196,6 +196,9 @@ func (s *countedStream) RecvMsg(msg any) error {
 	return err
 }
 
+// Has reports whether name is the full name of one of the server's methods.
+func (c *Calls) Has(name string) bool { return c.methods[name] != nil }
+
 // IsUnary reports whether name is the full name of a method that is not a stream.
 func (c *Calls) IsUnary(name string) bool {
 	m := c.methods[name]

@@ -63,7 +63,7 @@ var Sections = []Section{
 		{Pattern: "GET /v1/events", Rule: overview,
 			Doc: "the latest 512 events of this node and [recent failures](console.md#cluster) as `Recorded`, oldest first"},
 		{Pattern: "GET /v1/top", Rule: Rule{Root, SinceStart, Read, Keep}, Command: "`top`",
-			Doc: "[the heaviest prefixes, users, hosts and keys](top.md#json). Optional: `?prefix=`, `?sort=`, `?limit=`, `?history=1`."},
+			Doc: "the heaviest hosts, users, prefixes and keys; see [its parameters and fields](top.md#json)"},
 		{Pattern: "GET /v1/plan", Rule: overview, Command: "`plan`",
 			Doc: "`event.Forecast`: the next membership changes. `?if=remove+n3` adds an [assumption](membership.md)."},
 		{Pattern: "GET /v1/recover", Rule: overview, Command: "`recover quorum`",

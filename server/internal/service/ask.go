@@ -15,9 +15,9 @@ type Response struct {
 	Err  error
 }
 
-// AskEach sends a request without a body to several members at once, and yields the results as they arrive. Each
-// member has one election timeout to respond.
-func (m *Member) AskEach(ctx context.Context, members []cluster.NodeID, requestType byte) iter.Seq[Response] {
+// AskEach sends a request to several members at once, and yields the results as they arrive. Each member has one
+// election timeout to respond.
+func (m *Member) AskEach(ctx context.Context, members []cluster.NodeID, requestType byte, body ...byte) iter.Seq[Response] {
 	return func(yield func(Response) bool) {
 		var asking sync.WaitGroup
 		defer asking.Wait()
@@ -26,8 +26,8 @@ func (m *Member) AskEach(ctx context.Context, members []cluster.NodeID, requestT
 		responses := make(chan Response, len(members))
 		for _, id := range members {
 			asking.Go(func() {
-				body, err := m.Node.Ask(ctx, id, []byte{requestType})
-				responses <- Response{id, body, err}
+				resp, err := m.Node.Ask(ctx, id, append([]byte{requestType}, body...))
+				responses <- Response{id, resp, err}
 			})
 		}
 		for range members {

@@ -41,7 +41,7 @@ const (
 	RoomRequest         = 'r' // whether the disk has room; see package reserve
 	ServingRequest      = 's' // whether the member can serve clients
 	TokenHashRequest    = '#'
-	TopRequest          = 'T' // samples of recent requests; see package top
+	TopRequest          = 'T' // the accounts of clients; see package top
 	TraceRequest        = 't'
 )
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -21,6 +22,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/process"
 	"github.com/musterhq/muster/server/cli/internal/session"
 	"github.com/musterhq/muster/server/cli/internal/usage"
+	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
@@ -31,20 +33,24 @@ const topInterval = 2 * time.Second
 func Top(p *process.Process) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "top [PREFIX]",
-		Short: "Show the prefixes, users, hosts and keys that cause the most load",
-		Long: `Show the prefixes, users, hosts and keys that cause the most load on the whole cluster. All
-figures are per second, over the last three to four seconds. With PREFIX, only the requests
-for keys with that prefix are listed.
+		Short: "Show the hosts, users, prefixes and keys that cause the most load",
+		Long: `Show the hosts, users, prefixes and keys that cause the most load on the whole cluster: their
+calls, failures and refusals per second, and the connections, streams, watches, leases and
+memory that they hold. The figures cover the last two to four seconds, or the time of --last.
+With PREFIX, only the requests for keys with that prefix are listed.
 
 In a terminal, the command refreshes until you press Ctrl+C. It prints once into a pipe, or
 with --output json. While authentication is enabled, it needs root.`,
 		Example: `  muster top
-  muster top /registry/events/ --sort bytes`,
+  muster top /registry/events/ --sort bytes
+  muster top --last 5m --host 10.0.0.7`,
 		Args: usage.Args(0, 1),
 	}
 	var q top.Query
 	cmd.Flags().StringVar(&q.Sort, "sort", top.ByLoad, "what to sort by: "+strings.Join(top.Orders(), ", "))
 	cmd.Flags().IntVar(&q.Limit, "limit", top.DefaultLimit, "maximum number of rows in each list")
+	cmd.Flags().StringVar(&q.Host, "host", "", "list only the load of the client with this address")
+	config.DurationVar(cmd.Flags(), &q.Last, "last", 0, "show the average over this time, at most 5m")
 	return session.ServerCommand(p, cmd, func(ctx context.Context, s *session.Session, args []string) error {
 		if len(args) > 0 {
 			q.Prefix = usage.ParsePrefix(args[0])
@@ -89,41 +95,95 @@ func refreshTop(
 	return nil
 }
 
-// fitTop is like formatTop, but shortens names and lists to fit the screen. Each list keeps at least one row.
+// fitTop is like formatTop, but shortens the lists to fit the screen. Each list keeps at least one row.
 func fitTop(r top.Report, q top.Query, screen *process.Screen) string {
-	const figuresWidth, minNameWidth = 54, 10
 	width, lines := screen.Size()
-	nameWidth := max(width-figuresWidth, minNameWidth)
 	for q.Limit = max(1, min(q.Limit, lines)); ; q.Limit-- {
-		if text := formatTop(r, q, nameWidth); q.Limit == 1 || strings.Count(text, "\n") <= lines {
+		if text := formatTop(r, q, width); q.Limit == 1 || strings.Count(text, "\n") <= lines {
 			return text
 		}
 	}
 }
 
-// formatTop returns a report as text. The names are in the last column, because they may be long.
-func formatTop(r top.Report, q top.Query, nameWidth int) string {
+// topColumn is a column of figures.
+type topColumn struct {
+	measure top.Measure
+	title   string // padded to the usual width of the cells
+	cell    func(float64) string
+}
+
+var topColumns = []topColumn{
+	{top.Calls, " CALLS", rateCell}, {top.Writes, "WRITES", rateCell}, {top.Reads, " READS", rateCell},
+	{top.Failures, "FAILURES", rateCell}, {top.Refusals, "REFUSALS", rateCell},
+	{top.Bytes, "     BYTES", sizeCell}, {top.History, "   HISTORY", sizeCell}, {top.ReadTime, "READ-TIME", timeCell},
+	{top.WatchEvents, "EVENTS", rateCell}, {top.Waited, "  WAIT", timeCell}, {top.Connects, "CONNECTS", rateCell},
+	{top.Connections, "CONNECTIONS*", countCell}, {top.Streams, "STREAMS*", countCell},
+	{top.Watches, "WATCHES*", countCell}, {top.Leases, "LEASES*", countCell}, {top.Memory, "   MEMORY*", sizeCell},
+}
+
+// fitColumns returns the columns that have figures, and the width that they leave for names. If that would be too
+// little, it leaves out the columns that add least to the load.
+func fitColumns(total top.Amounts, order string, width int) (columns []topColumn, nameWidth int) {
+	const minNameWidth = 26
+	importance := func(c topColumn) float64 {
+		var only top.Amounts
+		if only[c.measure] = total[c.measure]; c.measure.String() == order {
+			return math.Inf(1)
+		}
+		return only.Weight(top.ByLoad) + only[top.Waited]
+	}
+	shown := map[top.Measure]bool{}
+	mostImportantFirst := func(a, b topColumn) int { return cmp.Compare(importance(b), importance(a)) }
+	for i, c := range slices.SortedStableFunc(slices.Values(topColumns), mostImportantFirst) {
+		if left := width - len(c.title) - 2; i == 0 || importance(c) > 0 && left >= minNameWidth {
+			shown[c.measure], width = true, left
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(topColumns), func(c topColumn) bool { return !shown[c.measure] }), max(width, 10)
+}
+
+// formatTop returns a report as text for lines of the given width. The names come last, because they may be long.
+func formatTop(r top.Report, q top.Query, width int) string {
 	var b strings.Builder
-	output.Printf(&b, "Per second in the whole cluster, sorted by %s\n", q.Sort)
+	output.Printf(&b, "Per second in the whole cluster, sorted by %s; * is held, not per second\n", q.Sort)
 	for _, m := range r.Members {
 		if m.Err != "" {
 			output.Printf(&b, "Not counted: %s %s\n", cmp.Or(m.Name, m.ID.String()), m.Err)
 		}
 	}
-	rows := [][]string{topCells(r.Total, "all requests")}
-	for _, list := range []struct {
-		title string
-		rows  []top.Row
-	}{{"PREFIXES", r.Prefixes}, {"USERS", r.Users}, {"HOSTS", r.Hosts}, {"KEYS", r.Keys}} {
-		if len(list.rows) > 0 {
-			rows = append(rows, nil, []string{6: list.title})
+	columns, nameWidth := fitColumns(r.Total.Amounts(), q.Sort, width)
+	cells := func(rates top.Rates, name string) (row []string) {
+		for _, c := range columns {
+			text := "-"
+			if n := rates.Amounts()[c.measure]; n > 0 {
+				text = c.cell(n)
+			}
+			row = append(row, text)
 		}
-		for _, row := range list.rows[:min(len(list.rows), q.Limit)] {
-			rows = append(rows, topCells(row.Rates, nameCell(row, nameWidth)))
+		return append(row, name)
+	}
+	rows := [][]string{cells(r.Total, "all requests")}
+	titles := []string{"HOSTS", "USERS", "METHODS", "ERRORS", "PREFIXES", "KEYS"}
+	for i, list := range [][]top.Row{r.Hosts, r.Users, r.Methods, r.Causes, r.Prefixes, r.Keys} {
+		if len(list) > 0 {
+			rows = append(rows, nil, append(make([]string, len(columns)), titles[i]))
+		}
+		for _, row := range list[:min(len(list), q.Limit)] {
+			switch title := titles[i]; {
+			case title == "ERRORS":
+				row.Name = row.Cause // its quotes are not escaped
+			case title == "PREFIXES" && len(row.Raw) > 0:
+				row.Name = usage.FormatPrefix(string(row.Raw))
+			}
+			rows = append(rows, cells(row.Rates, nameCell(row, nameWidth)))
 		}
 	}
+	var header []string
+	for _, c := range columns {
+		header = append(header, "#"+c.title)
+	}
 	b.WriteString("\n")
-	output.Table(&b, []string{"#WRITES", "#READS", "#     BYTES", "#READ-TIME", "#EVENTS", "#  WAIT", ""}, rows)
+	output.Table(&b, append(header, ""), rows)
 	return b.String()
 }
 
@@ -144,32 +204,27 @@ func nameCell(row top.Row, width int) string {
 	return name
 }
 
-func topCells(r top.Rates, name string) []string {
-	size := "-"
-	if r.Bytes > 0 {
-		size = units.ApproximateSize(max(1, int64(r.Bytes)))
-	}
-	return []string{rateCell(r.Writes), rateCell(r.Reads), size, timeCell(r.ReadTime), rateCell(r.WatchEvents), timeCell(r.Waited), name}
-}
+func sizeCell(bytes float64) string { return units.ApproximateSize(max(1, int64(bytes))) }
+
+func countCell(n float64) string { return fmt.Sprintf("%.0f", max(1, n)) }
 
 func rateCell(n float64) string {
 	switch {
-	case n == 0:
-		return "-"
+	case n < 0.05:
+		return "<0.1"
 	case n < 9.95:
 		return fmt.Sprintf("%.1f", n)
 	}
-	return fmt.Sprintf("%.0f", n)
+	return countCell(n)
 }
 
-func timeCell(seconds float64) string {
-	switch {
-	case seconds == 0:
-		return "-"
-	case seconds < 0.001:
+func timeCell(nanoseconds float64) string {
+	switch d := time.Duration(nanoseconds); {
+	case d < time.Millisecond:
 		return "<1 ms"
-	case seconds < 1:
-		return rateCell(seconds*1000) + " ms"
+	case d < time.Second:
+		return rateCell(d.Seconds()*1000) + " ms"
+	default:
+		return rateCell(d.Seconds()) + " s"
 	}
-	return rateCell(seconds) + " s"
 }

@@ -16,26 +16,26 @@ import (
 var defaultQuery = top.Query{Sort: top.ByLoad, Limit: top.DefaultLimit}
 
 func TestTopTable(t *testing.T) {
-	rates := top.Rates{Writes: 1200.4, Reads: 0.3, Bytes: 5 << 20, ReadTime: 0.02, Waited: 2.5}
+	rates := top.Rates{Writes: 1200.4, Reads: 0.3, Bytes: 5 << 20, ReadTime: 0.02, Waited: 2.5, Streams: 900}
 	got := formatTop(top.Report{
 		Members:  []top.Member{{Name: "n1"}, {Name: "n\x1b2", Err: "did not respond"}},
 		Total:    rates,
 		Prefixes: []top.Row{{Name: "a/", Client: "ann@h", Rates: rates}, {}},
-		Keys:     []top.Row{{Name: `a/\xff`, Truncated: true}, {Name: "a/very/long/name", Client: "h"}},
-	}, defaultQuery, 12)
-	const want = `Per second in the whole cluster, sorted by load
+		Keys:     []top.Row{{Name: `a/\xff`, Truncated: true}, {Name: "a/very/long/name/that/does/not/fit", Client: "h"}},
+	}, defaultQuery, 80)
+	const want = `Per second in the whole cluster, sorted by load; * is held, not per second
 Not counted: n\x1b2 did not respond
 
-WRITES  READS       BYTES  READ-TIME  EVENTS    WAIT
-  1200    0.3     5.0 MiB      20 ms       -   2.5 s  all requests
+WRITES       BYTES  READ-TIME    WAIT  STREAMS*
+  1200     5.0 MiB      20 ms   2.5 s       900  all requests
 
-                                                      PREFIXES
-  1200    0.3     5.0 MiB      20 ms       -   2.5 s  a/  by ann@h
-     -      -           -          -       -       -  (other)
+                                                 PREFIXES
+  1200     5.0 MiB      20 ms   2.5 s       900  a/  by ann@h
+     -           -          -       -         -  (other)
 
-                                                      KEYS
-     -      -           -          -       -       -  a/\xff…
-     -      -           -          -       -       -  a/very/…name
+                                                 KEYS
+     -           -          -       -         -  a/\xff…
+     -           -          -       -         -  a/very/long/name/tha…es/not/fit
 `
 	if got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
@@ -45,7 +45,7 @@ WRITES  READS       BYTES  READ-TIME  EVENTS    WAIT
 func TestTopRefreshesUntilItIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rows := slices.Repeat([]top.Row{{Name: "x"}}, 10)
-		report := top.Report{Prefixes: rows, Users: rows, Hosts: rows, Keys: rows}
+		report := top.Report{Prefixes: rows, Users: rows, Hosts: rows, Keys: rows, Methods: rows, Causes: rows}
 		refused := &admin.Error{Code: admin.CodePermissionDenied}
 		results := []error{errors.New("no response"), nil, refused}
 		var out strings.Builder

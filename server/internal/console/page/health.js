@@ -173,7 +173,7 @@ const someRefused = {
   not_serving: "Member not ready",
   apply_slow: "Overloaded",
   descriptor_limit: "Connection limit",
-  "client.refused": "Requests refused",
+  client_refused: "Requests refused",
 };
 
 /**
@@ -235,6 +235,6 @@ export function clusterHealth(view) {
         detail: sentence(reason.text.replace(/this (member|node|process)/, () => reason.names[0])),
       };
   }
-  const expected = ["standby", "read_replica", "client.heavy"];
+  const expected = ["standby", "read_replica", "client_heavy"];
   return { tone: "good", label: waits.every((r) => expected.includes(r.code)) ? "Healthy" : "Available", detail };
 }

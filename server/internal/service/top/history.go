@@ -6,16 +6,18 @@ import (
 	"time"
 )
 
-// The history has the totals of the last five minutes. Members of different releases must agree on stepLength, and
-// on the buckets of a histogram.
+// The history has the totals and the heaviest rows of the last five minutes. Members of different releases must agree
+// on stepLength, and on the buckets of a histogram.
 const (
 	stepLength   = 2 * time.Second
 	historySteps = 150
+	rowsPerStep  = 96
 )
 
 // Point describes the requests that ended in one step of the history.
 type Point struct {
-	Age float64 `json:"age_seconds"` // relative to the newest point
+	Age  float64   `json:"age_seconds"` // relative to the newest point
+	Time time.Time `json:"time"`        // the middle of the step, by the clock of the member that was asked
 	Rates
 	WriteLatency Latency `json:"write_latency,omitzero"`
 	ReadLatency  Latency `json:"read_latency,omitzero"`
@@ -27,36 +29,29 @@ type Latency struct {
 	P99    float64 `json:"p99_seconds"`
 }
 
-// step holds the totals and latencies of the requests that ended within one stepLength.
+// step holds the calls that ended within one stepLength, and what the clients held at its end.
 type step struct {
-	number        int
-	Total         amounts   `json:",omitzero"`
+	number  int
+	entries []Entry // never changed
+	Total   Amounts `json:",omitzero"`
+	latencies
+}
+
+type latencies struct {
 	Writes, Reads histogram `json:",omitzero"`
 }
 
-// step returns the slot for a step, and empties it if it holds an earlier step. r.mu must be held.
-func (r *Recorder) step(number int) *step {
-	s := &r.steps[number%len(r.steps)]
-	if s.number < number {
-		*s = step{number: number}
+// step returns a step that has ended, or the zero step if r doesn't have it. r.stepsMu must be held.
+func (r *Recorder) step(number int) step {
+	if s := &r.steps[number%historySteps]; s.number == number {
+		return *s
 	}
-	return s
-}
-
-// history returns the steps that have ended at the time now, newest first.
-func (r *Recorder) history(now time.Duration) []step {
-	current := int(now / stepLength)
-	steps := make([]step, min(current, historySteps))
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for i := range steps {
-		steps[i] = *r.step(current - 1 - i)
-	}
-	return steps
+	return step{}
 }
 
 // mergeHistories adds up the histories of several members, and returns the oldest point first. It matches steps by
-// their age, so that a wrong clock shifts a member's history by less than one step.
+// their age, so that a wrong clock shifts a member's history by less than one step. The times are those of the first
+// activity.
 func mergeHistories(activities []activity) (points []Point) {
 	for age := historySteps - 1; age >= 0; age-- {
 		var sum step
@@ -64,7 +59,7 @@ func mergeHistories(activities []activity) (points []Point) {
 		for _, a := range activities {
 			if age < len(a.History) {
 				found = true
-				sum.Total.add(a.History[age].Total, 1/stepLength.Seconds())
+				sum.Total.add(&a.History[age].Total, 1/stepLength.Seconds())
 				sum.Writes.add(&a.History[age].Writes)
 				sum.Reads.add(&a.History[age].Reads)
 			}
@@ -72,6 +67,7 @@ func mergeHistories(activities []activity) (points []Point) {
 		if found {
 			points = append(points, Point{
 				Age:          float64(age) * stepLength.Seconds(),
+				Time:         activities[0].newest.Add(-time.Duration(age) * stepLength).UTC(),
 				Rates:        newRates(sum.Total),
 				WriteLatency: sum.Writes.latency(),
 				ReadLatency:  sum.Reads.latency(),

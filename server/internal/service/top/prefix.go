@@ -37,9 +37,27 @@ func prefixOf(key string, levels int) string {
 	return key
 }
 
+// parentOf returns a shorter prefix of key, which must not be empty. The prefix ends after punctuation, and before the
+// first digit of the key's last level, because an ID usually begins there.
+func parentOf(key string) string {
+	level := strings.LastIndexByte(key[:len(key)-1], '/') + 1
+	end := level
+	for i := level; i < len(key); i++ {
+		switch c := key[i]; {
+		case '0' <= c && c <= '9' && end == level:
+			return key[:i]
+		case '0' <= c && c <= '9', i == len(key)-1:
+			return key[:end]
+		case c == ':', c == '|', c == '.', c == '-', c == '_':
+			end = i + 1
+		}
+	}
+	return key[:end]
+}
+
 // choosePrefixes returns the prefix under which each usage is listed. All keys must begin with base, and the prefixes
 // are one level below it, unless base is the root. weight returns the load of a usage.
-func choosePrefixes(usages []usage, base string, weight func(amounts) float64) []string {
+func choosePrefixes(usages []usage, base string, weight func(Amounts) float64) []string {
 	prefix := func(u usage, levels int) string { return base + prefixOf(string(u.Key[len(base):]), levels) }
 	depth := prefixLevels
 	if strings.Trim(base, "/") != "" {

@@ -1,268 +1,160 @@
 package top
 
 import (
-	"container/heap"
-	"math/rand/v2"
-	"net/netip"
+	"context"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
-const (
-	// windowSeconds is the number of seconds for which samples are kept, including the current second.
-	windowSeconds = 4
-	// sampleSize is the number of requests that are kept for each second and each measure.
-	sampleSize = 256
-	// Longer keys and names are truncated. These limits also keep an activity below the 4 MiB that a member can send.
-	maxKeyBytes  = 200
-	maxNameBytes = 64
-)
-
-// The measures of load. Members exchange arrays with these indexes, so a new measure must be added at the end.
-const (
-	writes = iota
-	reads
-	dataBytes
-	readNanos
-	watchEvents
-	waitNanos
-	numMeasures
-)
-
-// amounts has a number for each measure.
-type amounts [numMeasures]float64
-
-// add adds b, multiplied by factor, to a.
-func (a *amounts) add(b amounts, factor float64) {
-	for m := range a {
-		a[m] += b[m] * factor
-	}
+// Source has the facts that a [Recorder] reads at the end of each step.
+type Source interface {
+	// HasLease reports whether the store has a lease.
+	HasLease(id int64) bool
+	// EachInFlight calls visit with the memory of the requests and responses in flight. A client may occur many times.
+	EachInFlight(visit func(c Client, bytes int64))
 }
 
-// Host is the host of a client. Only one field is set. An IP address is formatted only if its request is sampled.
-type Host struct {
-	IP   netip.Addr
-	Name string
-}
-
-// Request describes a request that has ended, or an event that was sent to watches.
-type Request struct {
-	User  string // empty without authentication
-	Host  Host
-	Key   []byte // empty if the request is not about keys
-	Range bool   // Key is the common prefix of several keys, and may be empty
-
-	Writes, Reads, Bytes, WatchEvents int
-	ReadTime, Waited                  time.Duration
-
-	// Start is when the request arrived. It is needed only for reads and writes.
-	Start time.Time
-	// Others is the number of further events in a batch, if the caller records one random event for the whole batch.
-	Others int
-}
-
-// Recorder records the requests of one member. It has no goroutine or timer. Its methods may be called concurrently.
+// Recorder keeps the accounts of one member's clients. Its methods may be called concurrently.
 type Recorder struct {
-	epoch time.Time // seconds and steps are numbered from here
+	source Source
+	epoch  time.Time // steps are numbered from here
+	held   holdings
 
-	mu      sync.Mutex
-	random  *rand.Rand
-	seconds [windowSeconds]second  // a ring
-	steps   [historySteps + 1]step // a ring, which includes the current step
+	mu      sync.Mutex // calls wait for it
+	current table
+	latency latencies
+
+	stepsMu  sync.Mutex         // is locked before the other mutexes
+	number   int                // of the current step
+	previous []Entry            // the calls of the step before it, in full detail
+	steps    [historySteps]step // a ring of the steps that have ended
 }
 
-// second holds the requests that ended in one second.
-type second struct {
-	number  int
-	samples [numMeasures]sample
-}
-
-// NewRecorder returns an empty Recorder.
-func NewRecorder() *Recorder {
+// NewRecorder returns an empty Recorder. It keeps a history while its [Service] runs.
+func NewRecorder(source Source) *Recorder {
 	// Steps begin at the same time on members whose clocks agree. Time.Truncate would drop the monotonic clock.
 	now := time.Now()
 	return &Recorder{
+		source: source,
 		epoch:  now.Add(-time.Duration(now.UnixNano()) % stepLength),
-		random: rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
+		held:   holdings{byClient: map[Client]map[heldKind]*Holding{}, leases: map[int64]*Holding{}},
 	}
 }
 
-// Record records a request. It keeps no reference to req, and allocates only until its buffers have their full size.
-func (r *Recorder) Record(req *Request) {
-	used := amounts{
-		writes:      float64(req.Writes),
-		reads:       float64(req.Reads),
-		dataBytes:   float64(req.Bytes),
-		readNanos:   float64(req.ReadTime),
-		watchEvents: float64(req.WatchEvents),
-		waitNanos:   float64(req.Waited),
-	}
-	now := time.Since(r.epoch)
+// Record adds e to the account of its client. It may change e, and keeps no reference to it. If e has reads or writes,
+// took is their latency; they are not counted if the call has failed or was refused.
+func (r *Recorder) Record(e *Entry, took time.Duration) {
+	e.truncate()
+	a := &e.Amounts
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	sec, step := r.second(int(now/time.Second)), r.step(int(now/stepLength))
-	if req.Writes > 0 {
-		step.Writes.observe(now - req.Start.Sub(r.epoch))
-	} else if req.Reads > 0 {
-		step.Reads.observe(now - req.Start.Sub(r.epoch))
+	switch {
+	case a[Refusals] > 0: // quick refusals would hide the latency of the calls that are served
+	case a[Writes] > 0:
+		r.latency.Writes.observe(took)
+	case a[Reads] > 0:
+		r.latency.Reads.observe(took)
 	}
-	// All measures use the same random number, so that their samples tend to keep the same requests.
-	boost := 1 / (1 - r.random.Float64())
-	for m, amount := range &used {
-		if amount > 0 {
-			amount *= float64(1 + req.Others)
-			step.Total[m] += amount
-			sec.samples[m].offer(req, amount, amount*boost)
-		}
+	if a[Failures]+a[Refusals] > 0 {
+		a[Writes], a[Reads], a[History] = 0, 0, 0
 	}
+	r.current.add(e, 1)
 }
 
-// second returns the slot for a second, and empties it if it holds an earlier second. r.mu must be held.
-func (r *Recorder) second(number int) *second {
-	s := &r.seconds[number%len(r.seconds)]
-	if s.number < number {
-		s.number = number
-		for m := range s.samples {
-			s.samples[m] = sample{kept: s.samples[m].kept[:0]}
-		}
-	}
-	return s
-}
-
-// sample is a weighted random sample of requests, for one measure. It uses priority sampling: the priority of a request
-// is its amount divided by a random number in (0, 1], and the requests with the highest priorities are kept. A request
-// whose amount reaches the threshold is always kept. The smaller ones in the sample also represent those that were dropped.
-type sample struct {
-	kept      byPriority // a heap once it has sampleSize elements
-	threshold float64    // the highest priority of a request that was dropped
-	total     float64    // of all requests
-}
-
-// sampled is a request in a sample.
-type sampled struct {
-	priority, amount float64
-	user, host, key  []byte // the buffers are reused
-	isRange          bool
-	hasOthers        bool // see Request.Others
-}
-
-// offer adds a request to the sample if its priority is high enough.
-func (s *sample) offer(req *Request, amount, priority float64) {
-	s.total += amount
-	switch n := len(s.kept); {
-	case priority <= s.threshold:
-	case n < sampleSize:
-		if s.kept == nil {
-			s.kept = make(byPriority, 0, sampleSize)
-		}
-		if s.kept = s.kept[:n+1]; s.kept[n] == nil {
-			s.kept[n] = new(sampled)
-		}
-		s.kept[n].set(req, amount, priority)
-		if len(s.kept) == sampleSize {
-			heap.Init(&s.kept)
-		}
-	case priority <= s.kept[0].priority:
-		s.threshold = priority
-	default:
-		s.threshold = s.kept[0].priority
-		s.kept[0].set(req, amount, priority)
-		heap.Fix(&s.kept, 0)
+// run ends each step on time, until ctx ends.
+func (r *Recorder) run(ctx context.Context) {
+	for wait.Sleep(ctx, stepLength-time.Since(r.epoch)%stepLength) == nil {
+		r.stepsMu.Lock()
+		r.advance()
+		r.stepsMu.Unlock()
 	}
 }
 
-// estimates yields the requests of s, each with the amount that it represents. These amounts add up to s.total.
-func (s *sample) estimates(yield func(*sampled, float64) bool) {
-	rest, small := s.total, 0.0
-	for _, req := range s.kept {
-		if req.amount >= s.threshold {
-			rest -= req.amount
-		} else {
-			small++
-		}
+// advance ends the current step if its time is over, and returns the time since r.epoch. r.stepsMu must be held.
+func (r *Recorder) advance() (now time.Duration) {
+	now = time.Since(r.epoch)
+	number := int(now / stepLength)
+	if number == r.number {
+		return now
 	}
-	for _, req := range s.kept {
-		estimate := req.amount
-		if req.amount < s.threshold {
-			estimate = rest / small
-		}
-		if !yield(req, estimate) {
-			return
-		}
+	r.mu.Lock()
+	ended, latency := r.current, r.latency
+	r.current, r.latency = table{}, latencies{}
+	r.mu.Unlock()
+
+	if r.previous = nil; number == r.number+1 { // otherwise the process was suspended
+		r.previous = ended.entries()
 	}
+	ended.addAll(r.heldNow(), stepLength.Seconds())
+	ended.shrink(rowsPerStep)
+	r.steps[r.number%historySteps] = step{r.number, ended.entries(), ended.total(), latency}
+	r.number = number
+	return now
 }
 
-// set copies req to s. It keeps one byte more of each name than a report shows, so that truncation can be detected.
-func (s *sampled) set(req *Request, amount, priority float64) {
-	s.priority, s.amount, s.isRange, s.hasOthers = priority, amount, req.Range, req.Others > 0
-	s.user = append(s.user[:0], req.User[:min(len(req.User), maxNameBytes+1)]...)
-	s.host = append(req.Host.IP.AppendTo(s.host[:0]), req.Host.Name[:min(len(req.Host.Name), maxNameBytes+1)]...)
-	s.key = append(s.key[:0], req.Key[:min(len(req.Key), maxKeyBytes+1)]...)
+// period selects the steps for the lists of a report. It uses ages instead of times, because the members' clocks may
+// differ. The zero value selects the current step and the one before it.
+type period struct {
+	Age   time.Duration // of a moment in the newest step
+	Steps int
 }
-
-// byPriority implements heap.Interface for a heap of a fixed size, with the lowest priority first.
-type byPriority []*sampled
-
-func (h byPriority) Len() int           { return len(h) }
-func (h byPriority) Less(i, j int) bool { return h[i].priority < h[j].priority }
-func (h byPriority) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
-func (byPriority) Push(any)             { panic("top: the heap has a fixed size") }
-func (byPriority) Pop() any             { panic("top: the heap has a fixed size") }
 
 // activity is what one member has recorded. Members send it to each other as JSON.
 type activity struct {
-	Seconds float64 // the period that Total and Usages cover
-	Total   amounts
+	Period period // always zero from release 0.4.0
+	// Seconds is the time that Total and Usages cover. What clients hold is multiplied by it, so that all amounts can
+	// be divided by it.
+	Seconds float64
+	Total   Amounts
 	Usages  []usage
 	History []step // the completed steps, newest first
+
+	newest time.Time // the middle of History[0]
 }
 
-// usage is the estimated load that one client has caused with one key or range.
+// usage is an [Entry] as members send it to each other.
 type usage struct {
 	User, Host, Key []byte `json:",omitempty"`
+	Method, Cause   string `json:",omitempty"`
 	Range           bool   `json:",omitempty"`
-	Amounts         amounts
-	// Samples is the number of sampled requests behind each amount. A request that represents only itself counts as
-	// minSamples, because its amount is exact.
-	Samples amounts
+	Amounts         Amounts
+	// Samples is only exchanged with release 0.4.0, which samples requests. It is their number for each measure.
+	Samples []float64 `json:",omitempty"`
 }
 
+// minSamples is the number of samples below which a key from release 0.4.0 also stands for other keys.
+const minSamples = 5
+
 // activity returns a copy of what r has recorded.
-func (r *Recorder) activity() activity {
-	now := time.Since(r.epoch)
-	a := activity{Seconds: windowSeconds - 1 + (now % time.Second).Seconds(), History: r.history(now)}
-	type source struct {
-		user, host, key string
-		isRange         bool
+func (r *Recorder) activity(p period) activity {
+	r.stepsMu.Lock()
+	defer r.stepsMu.Unlock()
+	now := r.advance()
+	a := activity{Period: p, newest: time.Now().Add(-now%stepLength - stepLength/2).Round(time.Second)}
+	for age := range min(r.number, historySteps) {
+		a.History = append(a.History, r.step(r.number-1-age))
 	}
-	indexes := map[source]int{}
-	add := func(m int, s *sampled, estimate float64) {
-		i, ok := indexes[source{string(s.user), string(s.host), string(s.key), s.isRange}]
-		if !ok {
-			from := source{string(s.user), string(s.host), string(s.key), s.isRange}
-			i, indexes[from] = len(a.Usages), len(a.Usages)
-			a.Usages = append(a.Usages, usage{User: []byte(from.user), Host: []byte(from.host), Key: []byte(from.key), Range: s.isRange})
-		}
-		u := &a.Usages[i]
-		u.Amounts[m] += estimate
-		if estimate == s.amount && !s.hasOthers {
-			u.Samples[m] += minSamples
-		} else {
-			u.Samples[m]++
+	var sum table
+	if p.Steps == 0 {
+		r.mu.Lock()
+		current := r.current.entries()
+		r.mu.Unlock()
+		a.Seconds = (stepLength + now%stepLength).Seconds()
+		sum.addAll(r.heldNow(), a.Seconds)
+		sum.addAll(r.previous, 1)
+		sum.addAll(current, 1)
+	} else {
+		a.Seconds = float64(p.Steps) * stepLength.Seconds()
+		newest := min(int((now-p.Age)/stepLength), r.number-1)
+		for n := newest; now >= p.Age && n >= 0 && n > newest-min(p.Steps, historySteps); n-- {
+			sum.addAll(r.step(n).entries, 1)
 		}
 	}
-	current := int(now / time.Second)
-	for number := max(0, current-windowSeconds+1); number <= current; number++ {
-		for m := range numMeasures {
-			r.mu.Lock() // for one sample at a time, because requests wait meanwhile
-			if sec := r.second(number); sec.number == number {
-				a.Total[m] += sec.samples[m].total
-				for s, estimate := range sec.samples[m].estimates {
-					add(m, s, estimate)
-				}
-			}
-			r.mu.Unlock()
-		}
+	a.Total = sum.total()
+	for _, e := range sum.entries() {
+		a.Usages = append(a.Usages, usage{[]byte(e.User), []byte(e.Host), []byte(e.Key), e.Method, e.Cause, e.Range, e.Amounts, nil})
 	}
 	return a
 }

@@ -4,23 +4,26 @@ import (
 	"bytes"
 	"cmp"
 	"maps"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 )
 
-// Report describes the load of the cluster in the last three to four seconds. Each list begins with its heaviest row.
+// Report describes the load of the cluster in the period of a [Query]. Each list begins with its heaviest row.
 type Report struct {
-	Members  []Member `json:"members"`
-	Total    Rates    `json:"total"` // of all requests, regardless of Query.Prefix; unlike the rows, it is not sampled
-	Prefixes []Row    `json:"prefixes"`
-	Users    []Row    `json:"users"`
-	Hosts    []Row    `json:"hosts"`
-	Keys     []Row    `json:"keys"`
-	History  []Point  `json:"history,omitempty"` // of all requests, oldest first
+	Time     time.Time `json:"time"` // Query.At, or the time of the report
+	Members  []Member  `json:"members"`
+	Total    Rates     `json:"total"` // of all requests, even if the query restricts the lists
+	Prefixes []Row     `json:"prefixes"`
+	Users    []Row     `json:"users"`
+	Hosts    []Row     `json:"hosts"`
+	Keys     []Row     `json:"keys"`
+	Methods  []Row     `json:"methods"`
+	Causes   []Row     `json:"causes"`            // of failures and refusals
+	History  []Point   `json:"history,omitempty"` // of all requests, oldest first
 }
 
 // Member is a member that was asked for its requests.
@@ -30,7 +33,7 @@ type Member struct {
 	Err  string         `json:"err,omitempty"` // why its requests are missing, such as "did not respond"
 }
 
-// Row is the load of one prefix, user, host or key.
+// Row is the load of one prefix, user, host, key, method or cause.
 type Row struct {
 	// Name is escaped as in a Go string, so that it is safe to print.
 	Name string `json:"name"`
@@ -41,73 +44,31 @@ type Row struct {
 	// Client is the client that causes most of the row's load, as "user@host", "user" or "host". It is escaped like Name.
 	// It is empty if there is no such client. A user or host that equals the row's name is left out.
 	Client string `json:"client,omitempty"`
+	// Cause is the commonest cause of the row's failures and refusals. It is safe to print.
+	Cause string `json:"cause,omitempty"`
 	// Share is the row's part of the total, from 0 to 1, in the measure by which the rows are sorted.
 	Share float64 `json:"share"`
 	Rates
 }
 
-// Rates are amounts per second.
-type Rates struct {
-	Writes      float64 `json:"writes"`
-	Reads       float64 `json:"reads"`
-	Bytes       float64 `json:"bytes"`        // of keys and values, received and sent
-	ReadTime    float64 `json:"read_seconds"` // spent on reading the store
-	WatchEvents float64 `json:"watch_events"`
-	Waited      float64 `json:"wait_seconds"` // spent on waiting for other requests
-}
-
-func newRates(a amounts) Rates {
-	return Rates{
-		Writes:      round(a[writes]),
-		Reads:       round(a[reads]),
-		Bytes:       round(a[dataBytes]),
-		ReadTime:    round(a[readNanos] / 1e9),
-		WatchEvents: round(a[watchEvents]),
-		Waited:      round(a[waitNanos] / 1e9),
-	}
-}
-
-// round rounds x to six decimal places, which keeps the JSON short.
-func round(x float64) float64 { return math.Round(x*1e6) / 1e6 }
-
-// ByLoad is the default order of rows. It combines all measures except for waiting, which is an effect of load.
-const ByLoad = "load"
-
-// orders has the weight of each measure for each order. Those of ByLoad are rough costs in nanoseconds of CPU time.
-var orders = map[string]amounts{
-	ByLoad:      {writes: 50_000, reads: 25_000, dataBytes: 5, readNanos: 1, watchEvents: 2000},
-	"writes":    {writes: 1},
-	"reads":     {reads: 1},
-	"bytes":     {dataBytes: 1},
-	"read-time": {readNanos: 1},
-	"events":    {watchEvents: 1},
-	"wait":      {waitNanos: 1},
-}
-
-// Orders returns the valid values of Query.Sort.
-func Orders() []string { return slices.Sorted(maps.Keys(orders)) }
-
 // weight returns the number by which a row with the amounts a is sorted.
-func (q Query) weight(a amounts) (sum float64) {
-	for m, factor := range orders[q.Sort] {
-		sum += a[m] * factor
-	}
-	return sum
-}
+func (q Query) weight(a Amounts) float64 { return a.Weight(q.Sort) }
 
-// minSamples is the number of sampled requests from which the load of a single key is estimated. If a million keys are
-// written once each, the few in the sample represent all the others, and would look like hot keys.
-const minSamples = 5
+// includes reports whether the lists of a report count u.
+func (q Query) includes(u *usage) bool {
+	return bytes.HasPrefix(u.Key, []byte(q.Prefix)) &&
+		(q.Host == "" || q.Host == string(u.Host)) && (q.User == "" || q.User == string(u.User))
+}
 
 // newReport combines the activities of several members. It doesn't set Report.Members.
 func newReport(activities []activity, q Query) Report {
-	var total amounts
+	var total Amounts
 	var withKeys []usage
-	prefixes, users, hosts, keys := groups{}, groups{}, groups{}, groups{}
+	prefixes, users, hosts, keys, methods, causes := groups{}, groups{}, groups{}, groups{}, groups{}, groups{}
 	for _, a := range activities {
-		total.add(a.Total, 1/a.Seconds)
+		total.add(&a.Total, 1/a.Seconds)
 		for _, u := range a.Usages {
-			if !bytes.HasPrefix(u.Key, []byte(q.Prefix)) {
+			if !q.includes(&u) {
 				continue
 			}
 			for m := range u.Amounts {
@@ -117,7 +78,13 @@ func newReport(activities []activity, q Query) Report {
 			if len(u.User) > 0 {
 				users.add(string(u.User), &u)
 			}
-			if len(u.Key) > 0 && !u.Range {
+			if u.Method != "" {
+				methods.add(u.Method, &u)
+			}
+			if u.Cause != "" {
+				causes.add(u.Cause, &u)
+			}
+			if len(u.Key) > 0 && !u.Range && (len(u.Samples) == 0 || slices.Max(u.Samples) >= minSamples) {
 				keys.add(string(u.Key), &u)
 			}
 			if len(u.Key) > 0 || u.Range {
@@ -128,13 +95,18 @@ func newReport(activities []activity, q Query) Report {
 	for i, prefix := range choosePrefixes(withKeys, q.Prefix, q.weight) {
 		prefixes.add(prefix, &withKeys[i])
 	}
-	keys.dropUnreliable()
+	if other := hosts[""]; other != nil {
+		other.last = true // each of the merged hosts is light, even if their sum is not
+	}
 	r := Report{
+		Time:     cmp.Or(q.At, time.Now()).UTC(),
 		Total:    newRates(total),
 		Prefixes: prefixes.rows(q, total, maxKeyBytes),
 		Users:    users.rows(q, total, maxNameBytes),
 		Hosts:    hosts.rows(q, total, maxNameBytes),
 		Keys:     keys.rows(q, total, maxKeyBytes),
+		Methods:  methods.rows(q, total, maxNameBytes),
+		Causes:   causes.rows(q, total, maxKeyBytes),
 	}
 	if q.History {
 		r.History = mergeHistories(activities)
@@ -144,9 +116,10 @@ func newReport(activities []activity, q Query) Report {
 
 // group holds the usages of one row, and their sums.
 type group struct {
-	name             string
-	usages           []*usage
-	amounts, samples amounts
+	name    string
+	usages  []*usage
+	amounts Amounts
+	last    bool // it is listed after the other groups
 }
 
 // groups holds the groups of one list, by name.
@@ -159,27 +132,18 @@ func (gs groups) add(name string, u *usage) {
 		gs[name] = g
 	}
 	g.usages = append(g.usages, u)
-	g.amounts.add(u.Amounts, 1)
-	g.samples.add(u.Samples, 1)
-}
-
-// dropUnreliable sets the amounts to zero that are estimated from fewer than minSamples requests.
-func (gs groups) dropUnreliable() {
-	for _, g := range gs {
-		for m, n := range g.samples {
-			if n < minSamples {
-				g.amounts[m] = 0
-			}
-		}
-	}
+	g.amounts.add(&u.Amounts, 1)
 }
 
 // rows returns the heaviest groups. It truncates their names to maxBytes.
-func (gs groups) rows(q Query, total amounts, maxBytes int) []Row {
+func (gs groups) rows(q Query, total Amounts, maxBytes int) []Row {
 	list := slices.DeleteFunc(slices.Collect(maps.Values(gs)), func(g *group) bool { return q.weight(g.amounts) == 0 })
 	slices.SortFunc(list, func(a, b *group) int {
 		return cmp.Or(cmp.Compare(q.weight(b.amounts), q.weight(a.amounts)), cmp.Compare(a.name, b.name))
 	})
+	if i := slices.IndexFunc(list, func(g *group) bool { return g.last }); i >= 0 {
+		list = slices.Concat(list[:i], list[i+1:], list[i:i+1])
+	}
 	rows := make([]Row, min(len(list), q.Limit))
 	for i := range rows {
 		g := list[i]
@@ -189,6 +153,7 @@ func (gs groups) rows(q Query, total amounts, maxBytes int) []Row {
 			Raw:       []byte(name),
 			Truncated: name != g.name,
 			Client:    escape(g.mainClient(q)),
+			Cause:     strings.ReplaceAll(escape(g.mainCause()), `\"`, `"`),
 			Share:     round(min(1, q.weight(g.amounts)/q.weight(total))),
 			Rates:     newRates(g.amounts),
 		}
@@ -214,6 +179,19 @@ func (g *group) mainClient(q Query) string {
 		}
 	}
 	return strings.Join(parts, "@")
+}
+
+// mainCause returns the commonest cause of the failures and refusals of g, or "".
+func (g *group) mainCause() (main string) {
+	counts := map[string]float64{}
+	for _, u := range g.usages {
+		if u.Cause != "" {
+			if counts[u.Cause] += u.Amounts[Failures] + u.Amounts[Refusals]; counts[u.Cause] > counts[main] {
+				main = u.Cause
+			}
+		}
+	}
+	return main
 }
 
 // escape returns s as it is written in a Go string.

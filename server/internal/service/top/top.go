@@ -1,8 +1,9 @@
-// Package top finds the prefixes, keys, users and hosts that cause the most load, for `muster top` and the console.
+// Package top keeps an account for each client: its calls, and what it holds. `muster top`, `muster why` and the console
+// read these accounts.
 //
-// The [Recorder] of each member keeps a random sample of the requests of the last seconds, and the totals of the last
-// minutes. Both have a fixed maximum size. The member that is asked for a [Report] collects them from all members,
-// and only then groups the requests. So a request costs little while nobody asks.
+// The [Recorder] of each member adds up the calls of the current two seconds in a table of a limited size, and keeps
+// the heaviest rows of each such step for five minutes. The member that is asked for a [Report] collects the rows from
+// all members, and only then groups them.
 package top
 
 import (
@@ -16,34 +17,55 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
 // Service returns the service that reports what the recorders of all members have seen. r is this member's recorder.
 func Service(m *service.Member, r *Recorder) service.Service {
-	respond := func(context.Context, cluster.NodeID, []byte) ([]byte, error) { return json.Marshal(r.activity()) }
 	get := func(ctx context.Context, req *http.Request) (any, error) {
 		q, err := parseQuery(req.URL.Query())
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
 		}
-		others, members := askOthers(ctx, m)
-		report := newReport(append(others, r.activity()), q)
+		p := q.period()
+		own := r.activity(p) // before the wait for a silent member, during which the next step may begin
+		others, members := askOthers(ctx, m, p)
+		report := newReport(append([]activity{own}, others...), q)
 		report.Members = members
 		return report, nil
 	}
 	return service.Service{
-		Requests: map[byte]muster.RequestHandler{service.TopRequest: respond},
+		Run:      r.run,
+		Requests: map[byte]muster.RequestHandler{service.TopRequest: r.respond},
 		Routes:   map[string]admin.Func{"GET /v1/top": get},
 	}
 }
 
+// respond returns the activity for which another member asks.
+func (r *Recorder) respond(_ context.Context, _ cluster.NodeID, request []byte) ([]byte, error) {
+	var p period
+	if len(request) > 0 {
+		if err := json.Unmarshal(request, &p); err != nil {
+			return nil, err
+		}
+	}
+	a := r.activity(p)
+	if len(request) == 0 { // release 0.4.0 lists only keys with enough samples
+		for i := range a.Usages {
+			a.Usages[i].Samples = slices.Repeat([]float64{minSamples}, int(Waited)+1)
+		}
+	}
+	return json.Marshal(a)
+}
+
 // askOthers returns the activity of the other members that respond, and a list of all members.
-func askOthers(ctx context.Context, m *service.Member) (activities []activity, members []Member) {
+func askOthers(ctx context.Context, m *service.Member, p period) (activities []activity, members []Member) {
 	st := m.Node.Status()
 	var others []cluster.NodeID
 	names := map[cluster.NodeID]string{}
@@ -53,7 +75,8 @@ func askOthers(ctx context.Context, m *service.Member) (activities []activity, m
 		}
 	}
 	members = []Member{{ID: st.Self.ID, Name: st.Self.Name}}
-	for resp := range m.AskEach(ctx, others, service.TopRequest) {
+	request, _ := json.Marshal(p) // it has only numbers
+	for resp := range m.AskEach(ctx, others, service.TopRequest, request...) {
 		member := Member{ID: resp.From, Name: names[resp.From]}
 		var a activity
 		switch _, failed := errors.AsType[*muster.AnswerError](resp.Err); {
@@ -63,6 +86,9 @@ func askOthers(ctx context.Context, m *service.Member) (activities []activity, m
 			member.Err = "did not respond"
 		case json.Unmarshal(resp.Body, &a) != nil, a.Seconds <= 0:
 			member.Err = "sent an invalid response"
+		case a.Period != p:
+			member.Err = "runs an earlier release, which keeps only totals"
+			activities = append(activities, activity{Seconds: a.Seconds, History: a.History})
 		default:
 			activities = append(activities, a)
 		}
@@ -77,10 +103,23 @@ const DefaultLimit = 10
 
 // Query says what a [Report] contains.
 type Query struct {
-	Prefix  string // restricts the lists to the requests for keys with this prefix
-	Sort    string // one of [Orders]
-	Limit   int    // the maximum number of rows in each list
-	History bool   // whether to fill in Report.History
+	Prefix     string // restricts the lists to the requests for keys with this prefix
+	Host, User string // if not empty, they restrict the lists too
+	Sort       string // one of [Orders]
+	Limit      int    // the maximum number of rows in each list
+	History    bool   // whether to fill in Report.History
+
+	// The report covers the last two to four seconds, unless one of these is set.
+	At   time.Time     // selects the step that contains this time
+	Last time.Duration // selects the steps of this duration up to At, or up to now
+}
+
+func (q Query) period() period {
+	p := period{Steps: int((q.Last + stepLength - 1) / stepLength)}
+	if !q.At.IsZero() {
+		p.Age, p.Steps = time.Since(q.At), max(1, p.Steps)
+	}
+	return p
 }
 
 // Check returns an error if q is invalid.
@@ -92,27 +131,48 @@ func (q Query) Check() error {
 		return errors.New("the limit must be a number greater than zero")
 	case len(q.Prefix) > maxKeyBytes:
 		return fmt.Errorf("the prefix must have at most %d bytes", maxKeyBytes)
+	case q.Last < 0, q.Last > historySteps*stepLength,
+		!q.At.IsZero() && (time.Since(q.At) < 0 || time.Since(q.At) > (historySteps+1)*stepLength):
+		return errors.New("members keep only the last five minutes")
 	}
 	return nil
 }
 
-func parseQuery(v url.Values) (Query, error) {
-	q := Query{Prefix: v.Get("prefix"), Sort: cmp.Or(v.Get("sort"), ByLoad), Limit: DefaultLimit}
+func parseQuery(v url.Values) (q Query, err error) {
+	q = Query{Prefix: v.Get("prefix"), Host: v.Get("host"), User: v.Get("user"), Sort: cmp.Or(v.Get("sort"), ByLoad), Limit: DefaultLimit}
 	q.History, _ = strconv.ParseBool(v.Get("history"))
 	if v.Has("limit") {
 		q.Limit, _ = strconv.Atoi(v.Get("limit")) // Check refuses 0
 	}
-	return q, q.Check()
+	if at := v.Get("at"); at != "" {
+		q.At, err = time.Parse(time.RFC3339, at)
+	}
+	if last := v.Get("last"); last != "" && err == nil {
+		q.Last, err = units.ParseDuration(last)
+	}
+	return q, cmp.Or(err, q.Check())
 }
 
 // Get asks a member for a report on the whole cluster.
 func Get(ctx context.Context, c *admin.Client, q Query) (Report, error) {
 	v := url.Values{"sort": {q.Sort}, "limit": {strconv.Itoa(q.Limit)}}
-	if q.Prefix != "" {
-		v.Set("prefix", q.Prefix)
+	for name, value := range map[string]string{"prefix": q.Prefix, "host": q.Host, "user": q.User} {
+		if value != "" {
+			v.Set(name, value)
+		}
+	}
+	if !q.At.IsZero() {
+		v.Set("at", q.At.Format(time.RFC3339))
+	}
+	if q.Last > 0 {
+		v.Set("last", q.Last.String())
 	}
 	if q.History {
 		v.Set("history", "1")
 	}
-	return admin.Get[Report](ctx, c, "/v1/top?"+v.Encode())
+	r, err := admin.Get[Report](ctx, c, "/v1/top?"+v.Encode())
+	if err == nil && r.Time.IsZero() && (q.Host+q.User != "" || q.period() != period{}) {
+		return Report{}, errors.New("this member runs an earlier release, which can't select a host or a time: ask another member")
+	}
+	return r, err
 }

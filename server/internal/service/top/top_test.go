@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -19,17 +18,23 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// withRecorder runs f in virtual time, with a recorder whose samples are the same in every run.
+// evenLeases is a store that has the leases with even IDs.
+type evenLeases struct{}
+
+func (evenLeases) HasLease(id int64) bool           { return id%2 == 0 }
+func (evenLeases) EachInFlight(func(Client, int64)) {}
+
+// withRecorder runs f in virtual time, with a running recorder.
 func withRecorder(t *testing.T, f func(*testing.T, *Recorder)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := NewRecorder()
-		r.random = rand.New(rand.NewPCG(1, 2))
+		r := NewRecorder(evenLeases{})
+		go r.run(t.Context())
 		f(t, r)
 	})
 }
 
-func put(host, format string, args ...any) *Request {
-	return &Request{Host: Host{Name: host}, Key: fmt.Appendf(nil, format, args...), Writes: 1, Bytes: 100, Start: time.Now()}
+func (r *Recorder) put(host, format string, args ...any) {
+	r.Record(&Entry{Client{Host: host}, Action{Key: fmt.Sprintf(format, args...)}, Amounts{Calls: 1, Writes: 1, Bytes: 100}}, 0)
 }
 
 // repeat calls f perSecond times in each of several seconds.
@@ -37,12 +42,13 @@ func repeat(seconds, perSecond int, f func(i int)) {
 	for i := range seconds * perSecond {
 		if f(i); (i+1)%perSecond == 0 {
 			time.Sleep(time.Second)
+			synctest.Wait()
 		}
 	}
 }
 
 func report(r *Recorder, sort, prefix string) Report {
-	return newReport([]activity{r.activity()}, Query{Prefix: prefix, Sort: sort, Limit: DefaultLimit, History: true})
+	return newReport([]activity{r.activity(period{})}, Query{Prefix: prefix, Sort: sort, Limit: DefaultLimit, History: true})
 }
 
 func checkNames(t *testing.T, rows []Row, want ...string) {
@@ -66,14 +72,14 @@ func checkNear(t *testing.T, what string, got, want float64) {
 func TestHotKeyStandsOutAmongDistinctKeys(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Recorder) {
 		repeat(3, 20_000, func(i int) {
-			r.Record(put(fmt.Sprint("host", i), "/jobs/%d/state", i))
+			r.put(fmt.Sprint("host", i), "/jobs/%d/state", i)
 			if i%4 == 0 {
-				r.Record(put("a", "/app/counters/x"))
+				r.put("a", "/app/counters/x")
 			}
 		})
 		got := report(r, ByLoad, "")
 		checkNames(t, got.Prefixes, "/jobs/", "/app/counters/")
-		checkNames(t, got.Keys, "/app/counters/x")
+		checkNames(t, got.Keys[:1], "/app/counters/x")
 		checkNames(t, got.Hosts[:1], "a")
 		checkNames(t, got.Users)
 		if sum := got.Prefixes[0].Writes + got.Prefixes[1].Writes; math.Round(sum) != got.Total.Writes {
@@ -89,28 +95,27 @@ func TestHotKeyStandsOutAmongDistinctKeys(t *testing.T) {
 
 func TestOneExpensiveRequestIsFoundInAFlood(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Recorder) {
-		expensive := map[string]*Request{
-			"bytes": {Bytes: 3e6}, "read-time": {ReadTime: time.Second}, "events": {WatchEvents: 1000}, "wait": {Waited: time.Second},
+		expensive := map[string]Amounts{
+			"bytes": {Bytes: 3e6}, "read-time": {ReadTime: 1e9}, "events": {WatchEvents: 1000}, "wait": {Waited: 1e9},
 		}
-		for order, req := range expensive {
-			req.User, req.Key = order, []byte(order)
-			r.Record(req)
+		for order, amounts := range expensive {
+			r.Record(&Entry{Client{User: order}, Action{Key: order}, amounts}, 0)
 		}
-		repeat(1, 20_000, func(i int) { r.Record(put("a", "k%d", i)) })
+		repeat(1, 20_000, func(i int) { r.put("a", "k%d", i) })
 		for order := range expensive {
 			got := report(r, order, "")
 			checkNames(t, got.Users, order)
-			checkNames(t, got.Keys, order)
+			checkNames(t, got.Keys[:1], order)
 		}
 	})
 }
 
 func TestLoadIsForgottenAfterFourSeconds(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Recorder) {
-		repeat(6, 1000, func(int) { r.Record(put("old", "a")) })
-		repeat(3, 10, func(int) { r.Record(put("new", "b")) })
+		repeat(6, 1000, func(int) { r.put("old", "a") })
+		repeat(3, 10, func(int) { r.put("new", "b") })
 		checkNames(t, report(r, ByLoad, "").Hosts, "new")
-		time.Sleep(windowSeconds * time.Second)
+		time.Sleep(2 * stepLength)
 		checkNames(t, report(r, ByLoad, "").Hosts)
 	})
 }
@@ -129,9 +134,9 @@ func TestPrefixes(t *testing.T) {
 		{"", "%d/a/b", ""},
 	} {
 		withRecorder(t, func(t *testing.T, r *Recorder) {
-			repeat(1, 100, func(i int) { r.Record(put("a", c.keys, i)) })
+			repeat(1, 100, func(i int) { r.put("a", c.keys, i) })
 			if c.base != "" {
-				r.Record(put("a", "elsewhere"))
+				r.put("a", "elsewhere")
 			}
 			checkNames(t, report(r, ByLoad, c.base).Prefixes, c.want)
 		})
@@ -140,9 +145,9 @@ func TestPrefixes(t *testing.T) {
 
 func TestSmallPrefixIsListedBesideAFlood(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Recorder) {
-		r.Record(&Request{Key: []byte("/registry/events/x"), Writes: 10_000})
-		r.Record(&Request{Key: []byte("/registry/leases/x"), Writes: 50})
-		repeat(1, 40, func(i int) { r.Record(put("a", "/registry/kind%d/x", i)) })
+		r.Record(&Entry{Action: Action{Key: "/registry/events/x"}, Amounts: Amounts{Writes: 10_000}}, 0)
+		r.Record(&Entry{Action: Action{Key: "/registry/leases/x"}, Amounts: Amounts{Writes: 100}}, 0)
+		repeat(1, 40, func(i int) { r.put("a", "/registry/kind%d/x", i) })
 		checkNames(t, report(r, ByLoad, "").Prefixes, "/registry/events/", "/registry/leases/", "/registry/")
 	})
 }
@@ -150,8 +155,8 @@ func TestSmallPrefixIsListedBesideAFlood(t *testing.T) {
 func TestNamesAreText(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Recorder) {
 		const name, want = "é\x1b[2J\xff\\xff\u202e\n", `é\x1b[2J\xff\\xff\u202e\n`
-		r.Record(&Request{User: name + "2", Host: Host{IP: netip.IPv6Loopback()}, Key: []byte(name), Bytes: 1})
-		if got := report(r, ByLoad, "").Keys[0]; got.Name != want || string(got.Raw) != name || got.Client != want+"2@::1" {
+		r.Record(&Entry{Client{name + "2", "::1"}, Action{Key: name, Cause: name}, Amounts{Failures: 1}}, 0)
+		if got := report(r, ByLoad, "").Keys[0]; got.Name != want || got.Cause != want || string(got.Raw) != name || got.Client != want+"2@::1" {
 			t.Errorf("got %+v", got)
 		}
 	})
@@ -159,23 +164,94 @@ func TestNamesAreText(t *testing.T) {
 
 func TestLargestActivityFitsAResponse(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Recorder) {
-		long, n := strings.Repeat("\xff", 1000), 0
-		for range windowSeconds {
-			time.Sleep(time.Second)
-			for _, req := range []Request{{Writes: 1}, {Reads: 1}, {Bytes: 1}, {ReadTime: 1}, {WatchEvents: 1}, {Waited: 1}} {
-				for range 2 * sampleSize {
-					n++
-					req.User, req.Host.Name, req.Key, req.Range = long, long, fmt.Append(nil, n, long), true
-					r.Record(&req)
-				}
+		long := strings.Repeat("\xff", 1000)
+		for i := range maxRows {
+			e := Entry{Client: Client{long, long}, Action: Action{long, long, fmt.Sprint(i, long), true}}
+			for m := range e.Amounts {
+				e.Amounts[m] = math.Pi
 			}
+			r.Record(&e, 0)
 		}
 		const historyBytes = 200 << 10
-		if b, err := json.Marshal(r.activity()); err != nil || len(b)+historyBytes > 4<<20 {
+		if b, err := r.respond(t.Context(), 0, nil); err != nil || len(b)+historyBytes > 4<<20 {
 			t.Errorf("%d bytes, error %v", len(b), err)
 		}
 		if got := report(r, ByLoad, "").Users[0]; !got.Truncated || len(got.Raw) != maxNameBytes {
 			t.Errorf("got %+v", got)
+		}
+	})
+}
+
+func TestTableIsBoundedAndLosesNothing(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for _, hosts := range []int{1, 20, 5000} {
+		var tab table
+		var total, sum Amounts
+		want := map[Client]float64{}
+		for range 10_000 {
+			e := Entry{Client: Client{Host: fmt.Sprint(random.IntN(hosts))}, Amounts: Amounts{Calls: 1}}
+			for range random.IntN(12) {
+				e.Key += string("/-ab1"[random.IntN(5)])
+			}
+			e.Amounts[random.IntN(int(Calls))] = float64(random.IntN(100))
+			total.add(&e.Amounts, 1)
+			want[e.Client]++
+			if tab.add(&e, 1); tab.rows > maxRows {
+				t.Fatalf("%d hosts: %d rows", hosts, tab.rows)
+			}
+		}
+		tab.shrink(rowsPerStep)
+		for _, e := range tab.entries() {
+			sum.add(&e.Amounts, 1)
+			want[e.Client] -= e.Amounts[Calls]
+		}
+		if n := len(tab.entries()); sum != total || n > rowsPerStep {
+			t.Errorf("%d hosts: %d rows add up to %v, want %v", hosts, n, sum, total)
+		}
+		for c, missing := range want {
+			if c.Host != "" && (missing < 0 || missing > 0 && hosts <= rowsPerStep/rowsPerClient) {
+				t.Errorf("%d hosts: host %s lacks %v calls", hosts, c.Host, missing)
+			}
+		}
+	}
+}
+
+func TestHoldings(t *testing.T) {
+	withRecorder(t, func(t *testing.T, r *Recorder) {
+		var held []*Holding
+		for i := range 5000 {
+			held = append(held, r.Hold(Client{Host: "a"}, Action{Key: fmt.Sprintf("/jobs/%d/state", i)}, Watches))
+			r.HoldLease(Client{Host: "b"}, int64(i%10))
+		}
+		time.Sleep(time.Second)
+		got := report(r, ByLoad, "")
+		checkNames(t, got.Prefixes, "/jobs/")
+		if got.Prefixes[0].Watches != 5000 || got.Hosts[1].Leases != 5 || r.held.n > 2*keysPerClient {
+			t.Errorf("%d holdings, hosts %+v", r.held.n, got.Hosts)
+		}
+		for _, h := range held {
+			h.Release()
+		}
+		checkNames(t, report(r, ByLoad, "").Hosts, "b")
+	})
+}
+
+func TestEarlierStepsKeepTheirHeaviestRows(t *testing.T) {
+	withRecorder(t, func(t *testing.T, r *Recorder) {
+		at := time.Now().Add(time.Second)
+		repeat(2, 1000, func(i int) {
+			r.put(fmt.Sprint("host", i), "/nodes/%d", i)
+			if i%5 == 0 {
+				r.put("a", "/app/x")
+			}
+		})
+		repeat(290, 1, func(int) { r.put("b", "k") })
+		for _, q := range []Query{{At: at}, {Last: 5 * time.Minute}} {
+			q.Sort, q.Limit = ByLoad, 1
+			got := newReport([]activity{r.activity(q.period())}, q)
+			checkNames(t, got.Hosts, "a")
+			checkNames(t, got.Keys, "/app/x")
+			checkNames(t, got.Prefixes, "/nodes/")
 		}
 	})
 }
@@ -187,11 +263,11 @@ func TestHistory(t *testing.T) {
 			if i%20 == 0 {
 				took = 200 * time.Millisecond
 			}
-			r.Record(&Request{Writes: 1, Start: time.Now().Add(-took)})
+			r.Record(&Entry{Amounts: Amounts{Writes: 1}}, took)
 		})
 		time.Sleep(stepLength)
-		points := mergeHistories([]activity{r.activity(), r.activity(), NewRecorder().activity()})
-		if len(points) != historySteps || points[0].Writes != 40 || points[0].Age != 298 || points[historySteps-1] != (Point{}) {
+		points := mergeHistories([]activity{r.activity(period{}), r.activity(period{}), NewRecorder(evenLeases{}).activity(period{})})
+		if len(points) != historySteps || points[0].Writes != 40 || points[0].Age != 298 || points[historySteps-1].Writes != 0 {
 			t.Fatalf("got %+v", points)
 		}
 		checkNear(t, "the median", points[0].WriteLatency.Median, 0.003)
@@ -219,12 +295,12 @@ func (c mixedCluster) Ask(ctx context.Context, to cluster.NodeID, _ []byte) ([]b
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	return json.Marshal(NewRecorder().activity())
+	return json.Marshal(NewRecorder(evenLeases{}).activity(period{}))
 }
 
 func TestMissingMembersAreNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		activities, got := askOthers(t.Context(), &service.Member{Node: mixedCluster{}, ElectionTimeout: time.Second})
+		activities, got := askOthers(t.Context(), &service.Member{Node: mixedCluster{}, ElectionTimeout: time.Second}, period{})
 		want := []Member{{3, "good", ""}, {2, "hung", "did not respond"}, {1, "old", "runs an earlier release, or is starting"}, {0, "self", ""}}
 		if len(activities) != 1 || !slices.Equal(got, want) {
 			t.Errorf("%d activities, members %v", len(activities), got)
@@ -233,42 +309,32 @@ func TestMissingMembersAreNamed(t *testing.T) {
 }
 
 func TestInvalidQueriesAreRefused(t *testing.T) {
-	for _, v := range []url.Values{{"sort": {"size"}}, {"limit": {"-1"}}, {"limit": {"x"}}, {"prefix": {strings.Repeat("x", 201)}}} {
+	for _, v := range []url.Values{
+		{"last": {"6m"}}, {"at": {"now"}}, {"at": {"2020-01-01T00:00:00Z"}},
+		{"sort": {"size"}}, {"limit": {"-1"}}, {"limit": {"x"}}, {"prefix": {strings.Repeat("x", 201)}},
+	} {
 		if _, err := parseQuery(v); err == nil {
 			t.Errorf("%v is accepted", v)
 		}
 	}
 }
 
-// BenchmarkRecord empties the samples as often as 20,000 requests per second would.
+// BenchmarkRecord uses distinct keys, and ends steps as often as 20,000 requests per second would.
 func BenchmarkRecord(b *testing.B) {
-	r, req := NewRecorder(), put("", "/registry/events/default/web-7d4b9c.17a2")
-	req.Host.IP = netip.MustParseAddr("10.0.12.34")
-	b.ReportAllocs()
-	for i := 0; b.Loop(); i++ {
-		if i%20_000 == 0 {
-			r.epoch = r.epoch.Add(-time.Second)
-		}
-		r.Record(req)
+	keys := make([]string, 40_000)
+	for i := range keys {
+		keys[i] = fmt.Sprint("/registry/events/default/web-7d4b9c.", i)
 	}
-}
-
-// BenchmarkReport measures the work of three busy members, with full samples and histories, for one report.
-func BenchmarkReport(b *testing.B) {
-	r := NewRecorder()
-	for i := range 300_000 {
-		if i%1000 == 0 {
-			r.epoch = r.epoch.Add(-time.Second)
-		}
-		r.Record(put("10.0.12.34", "/registry/events/default/web.%d", i))
-		r.Record(&Request{Key: fmt.Append(nil, "/registry/pods/default/web.", i), Reads: 1, Bytes: 1000})
-	}
-	for b.Loop() {
-		activities := []activity{r.activity(), {}, {}}
-		for i := range 2 {
-			encoded, _ := json.Marshal(r.activity())
-			json.Unmarshal(encoded, &activities[i+1])
-		}
-		newReport(activities, Query{Sort: ByLoad, Limit: DefaultLimit, History: true})
+	for _, hosts := range []int{1, 100, 5000} {
+		b.Run(fmt.Sprint("hosts=", hosts), func(b *testing.B) {
+			r := NewRecorder(evenLeases{})
+			for i := 0; b.Loop(); i = (i + 1) % len(keys) {
+				if i == 0 {
+					r.epoch = r.epoch.Add(-stepLength)
+					r.advance()
+				}
+				r.Record(&Entry{Client{Host: keys[i%hosts][28:]}, Action{Method: "Put", Key: keys[i]}, Amounts{Calls: 1, Writes: 1}}, 0)
+			}
+		})
 	}
 }

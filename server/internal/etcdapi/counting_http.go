@@ -1,0 +1,84 @@
+package etcdapi
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/server/internal/route"
+	"github.com/musterhq/muster/server/internal/service/top"
+)
+
+// CountHTTP calls next, and adds the request to the account of its client. A request that becomes a gRPC call counts
+// only as that call. r must come from [route.With].
+func (s *Server) CountHTTP(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+	req, asCall := route.RequestOf(r.Context()), s.HTTPContext(r)
+	c := &counted{Context: r.Context(), host: s.hostOf(asCall), method: cmp.Or(req.Pattern, "HTTP"), start: time.Now()}
+	resp := &statusWriter{ResponseWriter: w}
+	if next(resp, r.WithContext(c)); c.forwarded.Load() {
+		return
+	}
+	e := c.entry(req.User)
+	if e.User == "" && req.Permission <= route.ByRequest { // other requests must not keep a login token from expiring
+		e.User = s.User(asCall)
+	}
+	e.Amounts[top.Calls] = 1
+	if resp.status >= http.StatusBadRequest {
+		e.Cause = fmt.Sprintf("HTTP %d %s", resp.status, http.StatusText(resp.status))
+		switch resp.status {
+		case http.StatusUnauthorized, http.StatusForbidden, http.StatusRequestEntityTooLarge, http.StatusTooManyRequests:
+			e.Amounts[top.Refusals] = 1
+		default:
+			e.Amounts[top.Failures] = 1
+		}
+	} else if req.Pattern == "GET /metrics" || req.Pattern == "GET /v1/du" {
+		addDuration(&e, time.Since(c.start))
+	}
+	s.recorder.Record(&e, 0)
+}
+
+// statusWriter notes the status of an HTTP response.
+type statusWriter struct {
+	http.ResponseWriter
+	status int // 0: http.StatusOK
+}
+
+// Unwrap lets handlers flush the response, and take over the connection for a WebSocket.
+func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// WriteHeader implements http.ResponseWriter.
+func (w *statusWriter) WriteHeader(status int) {
+	w.status = status
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// CountingDialOptions returns the options for the connection on which handlers call their own server. With them, such
+// a call counts for the handler's client.
+func CountingDialOptions() []grpc.DialOption {
+	unary := func(ctx context.Context, method string, req, resp any,
+		conn *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption,
+	) error {
+		return next(forwardHost(ctx), method, req, resp, conn, opts...)
+	}
+	stream := func(ctx context.Context, desc *grpc.StreamDesc,
+		conn *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption,
+	) (grpc.ClientStream, error) {
+		return next(forwardHost(ctx), desc, conn, method, opts...)
+	}
+	return []grpc.DialOption{grpc.WithChainUnaryInterceptor(unary), grpc.WithChainStreamInterceptor(stream)}
+}
+
+// forwardHost adds the host of the client of ctx to the outgoing metadata.
+func forwardHost(ctx context.Context) context.Context {
+	c := countedOf(ctx)
+	if c.host == "" {
+		return ctx
+	}
+	c.forwarded.Store(true)
+	return metadata.AppendToOutgoingContext(ctx, hostKey, c.host)
+}

@@ -1,0 +1,53 @@
+package top
+
+import "fmt"
+
+// Excess describes a host that is past one of the limits at which `muster why` names it.
+type Excess struct {
+	Entry         // the host's largest row in the measure; its texts other than Host are only for root
+	What  string  // such as "holds 20000 streams"
+	By    Measure // the measure that is past its limit
+}
+
+// excessLimits apply to one host at one member. They only cause a warning.
+var excessLimits = []struct {
+	measure Measure
+	limit   float64
+	format  string
+}{
+	{Refusals, 10, "makes %.0f calls a second that are refused"},
+	{Failures, 100, "makes %.0f calls a second that fail"},
+	{Connections, 1000, "holds %.0f connections"},
+	{Streams, 2000, "holds %.0f streams"},
+	{Watches, 10_000, "holds %.0f watches"},
+	{Leases, 10_000, "holds %.0f leases"},
+	{Connects, 200, "opens %.0f connections a second"},
+	{Calls, 500, "makes %.0f calls a second that neither read nor write keys"},
+}
+
+// Excesses returns, for each limit, the host that was furthest past it in the last step. A host occurs at most once.
+func (r *Recorder) Excesses() (found []Excess) {
+	r.stepsMu.Lock()
+	entries := r.step(max(0, r.number-1)).entries
+	r.stepsMu.Unlock()
+	skipped := map[string]bool{"": true}
+	for _, l := range excessLimits {
+		sums, largest, worst := map[string]float64{}, map[string]Entry{}, ""
+		for _, e := range entries {
+			if skipped[e.Host] || l.measure == Calls && e.Amounts[Writes]+e.Amounts[Reads] > 0 {
+				continue
+			}
+			if sums[e.Host] += e.Amounts[l.measure] / stepLength.Seconds(); sums[e.Host] > sums[worst] {
+				worst = e.Host
+			}
+			if e.Amounts[l.measure] > largest[e.Host].Amounts[l.measure] {
+				largest[e.Host] = e
+			}
+		}
+		if sums[worst] >= l.limit {
+			skipped[worst] = true
+			found = append(found, Excess{largest[worst], fmt.Sprintf(l.format, sums[worst]), l.measure})
+		}
+	}
+	return found
+}

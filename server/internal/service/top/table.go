@@ -1,0 +1,229 @@
+package top
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"strings"
+)
+
+const (
+	// maxRows is the number of rows above which a table shrinks to half that size.
+	maxRows = 1024
+	// rowsPerClient is the least average number of rows that a table leaves to its clients when it shrinks.
+	rowsPerClient = 4
+	// Longer keys, causes and names are truncated. These limits keep an activity below the 4 MiB that a member can send.
+	maxKeyBytes  = 200
+	maxNameBytes = 64
+	// crowded is the number of rows that must have been merged into a prefix before it takes in new keys directly.
+	crowded = 64
+)
+
+// Client is the sender of a call.
+type Client struct {
+	User string // empty without authentication, and for connections
+	Host string // empty for clients that were merged
+}
+
+// parent returns the client into which c is merged when a table has too many.
+func (c Client) parent() Client {
+	if c.Host != "" {
+		return Client{User: c.User}
+	}
+	return Client{}
+}
+
+// Action says what a client has done, or what it holds. All fields are optional.
+type Action struct {
+	Method string // such as "Put" or "GET /health"
+	Cause  string // of a failure or a refusal
+	Key    string
+	Range  bool // Key is the common prefix of several keys, and may be empty
+}
+
+// SetKey sets a.Key and a.Range. It copies no more of a long key than is recorded.
+func (a *Action) SetKey(key []byte, isRange bool) {
+	a.Key, a.Range = string(key[:min(len(key), maxKeyBytes+1)]), isRange
+}
+
+// parent returns the less specific action into which a is merged when a table has too many rows.
+func (a Action) parent() Action {
+	switch {
+	case a.Key != "":
+		a.Key, a.Range = parentOf(a.Key), true
+	case a.Cause != "":
+		a.Cause = ""
+	default:
+		a = Action{}
+	}
+	return a
+}
+
+// Entry is something to add to the account of a client.
+type Entry struct {
+	Client
+	Action
+	Amounts Amounts
+}
+
+// truncate shortens the texts of e. It keeps one byte more than a report shows, so that the report can mark them.
+func (e *Entry) truncate() {
+	cut := func(s *string, n int) {
+		if len(*s) > n+1 {
+			*s = strings.Clone((*s)[:n+1])
+		}
+	}
+	cut(&e.User, maxNameBytes)
+	cut(&e.Host, maxNameBytes)
+	cut(&e.Method, maxNameBytes)
+	cut(&e.Cause, maxKeyBytes)
+	cut(&e.Key, maxKeyBytes)
+}
+
+// table holds the accounts of all clients for some period, in at most maxRows rows. The zero value is empty.
+//
+// A full table drops no amounts. It merges its lightest rows into less specific ones, such as a key into its prefix.
+// So a row never shows more than has happened, and a client's total is exact unless there are hundreds of clients.
+type table struct {
+	accounts map[Client]*account
+	rows     int
+}
+
+// account holds the rows of one client.
+type account struct {
+	total  Amounts
+	rows   map[Action]*row
+	shrunk bool
+}
+
+type row struct {
+	amounts Amounts
+	merged  int // the number of rows that were merged into this one
+}
+
+// getOrAdd returns the element of *m with the key k. It creates the map and the element if necessary.
+func getOrAdd[K comparable, V any](m *map[K]*V, k K) *V {
+	v := (*m)[k]
+	if v == nil {
+		if *m == nil {
+			*m = map[K]*V{}
+		}
+		v = new(V)
+		(*m)[k] = v
+	}
+	return v
+}
+
+// add adds the amounts of e, multiplied by factor.
+func (t *table) add(e *Entry, factor float64) {
+	a := getOrAdd(&t.accounts, e.Client)
+	a.total.add(&e.Amounts, factor)
+	r := a.rows[e.Action]
+	if r == nil {
+		r = a.crowdedPrefix(e)
+	}
+	if r == nil {
+		r = getOrAdd(&a.rows, e.Action)
+		t.rows++
+	}
+	r.amounts.add(&e.Amounts, factor)
+	if t.rows > maxRows {
+		t.shrink(maxRows / 2)
+	}
+}
+
+// crowdedPrefix returns the row into which a new row for e would probably soon be merged, or nil. This makes a flood of
+// distinct keys cheap. A heavy entry gets its own row, and so do a few at random, so that a hot key is still found.
+func (a *account) crowdedPrefix(e *Entry) *row {
+	if !a.shrunk || e.Amounts[Calls] > 1 || e.Amounts.share(&a.total) > 1.0/crowded || rand.N(crowded) == 0 {
+		return nil
+	}
+	for action := e.Action; action.Key != ""; {
+		action = action.parent()
+		if r := a.rows[action]; r != nil && r.merged >= crowded {
+			return r
+		}
+	}
+	return nil
+}
+
+// shrink reduces t to at most n rows. Heavier clients keep more rows.
+func (t *table) shrink(n int) {
+	if t.rows <= n {
+		return
+	}
+	total := t.total()
+	share := func(a *account) float64 { return a.total.share(&total) }
+	mergeLightest(t.accounts, n/rowsPerClient, share, Client.parent, func(to, from *account) {
+		to.total.add(&from.total, 1)
+		for action, r := range from.rows {
+			getOrAdd(&to.rows, action).amounts.add(&r.amounts, 1)
+		}
+	})
+	t.rows = 0
+	for i, c := range lightestFirst(t.accounts, share) {
+		a, heavier := c.value, len(t.accounts)-1-i
+		limit := (n - t.rows) / (2*heavier + 1)
+		share := func(r *row) float64 { return r.amounts.share(&a.total) }
+		mergeLightest(a.rows, limit, share, Action.parent, func(to, from *row) {
+			to.amounts.add(&from.amounts, 1)
+			to.merged += max(1, from.merged)
+			a.shrunk = true
+		})
+		t.rows += len(a.rows)
+	}
+}
+
+// mergeLightest merges the lightest elements of m into their parents until at most n are left. n must be at least 2.
+// All chains of parents must end at the same key.
+func mergeLightest[K comparable, V any](m map[K]*V, n int, weight func(*V) float64, parent func(K) K, merge func(to, from *V)) {
+	for len(m) > n {
+		// A quarter of the room is left for new parents. An element that has just become a parent is weighed again.
+		for _, e := range lightestFirst(m, weight)[:len(m)-n*3/4] {
+			if p := parent(e.key); p != e.key && weight(e.value) == e.weight {
+				delete(m, e.key)
+				merge(getOrAdd(&m, p), e.value)
+			}
+		}
+	}
+}
+
+// weighed is an element of a map, with its weight.
+type weighed[K, V any] struct {
+	key    K
+	value  V
+	weight float64
+}
+
+func lightestFirst[K comparable, V any](m map[K]V, weight func(V) float64) []weighed[K, V] {
+	list := make([]weighed[K, V], 0, len(m))
+	for k, v := range m {
+		list = append(list, weighed[K, V]{k, v, weight(v)})
+	}
+	slices.SortFunc(list, func(a, b weighed[K, V]) int { return cmp.Compare(a.weight, b.weight) })
+	return list
+}
+
+func (t *table) total() (sum Amounts) {
+	for _, a := range t.accounts {
+		sum.add(&a.total, 1)
+	}
+	return sum
+}
+
+func (t *table) addAll(entries []Entry, factor float64) {
+	for i := range entries {
+		t.add(&entries[i], factor)
+	}
+}
+
+// entries returns a copy of the rows.
+func (t *table) entries() []Entry {
+	list := make([]Entry, 0, t.rows)
+	for client, a := range t.accounts {
+		for action, r := range a.rows {
+			list = append(list, Entry{client, action, r.amounts})
+		}
+	}
+	return list
+}
