@@ -170,6 +170,7 @@ const allWritesRefused = ["migrating", "migration_aborted", "migration_differs",
 const someRefused = {
   disk_reserve: "Disk nearly full",
   prefix_quota_full: "Quota full",
+  store_filled: "Store nearly full",
   not_serving: "Member not ready",
   apply_slow: "Overloaded",
   descriptor_limit: "Connection limit",
