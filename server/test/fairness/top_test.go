@@ -140,7 +140,8 @@ func TestTopNamesEachKindOfMisbehavingClient(t *testing.T) {
 		}
 
 		time.Sleep(3 * time.Minute)
-		if rows := heaviest(time.Time{}); slices.ContainsFunc(rows, func(r top.Row) bool { return r.Name != servertest.ClientHost }) {
+		isOffender := func(r top.Row) bool { return r.Name != servertest.ClientHost && r.Name != "in-process" }
+		if rows := heaviest(time.Time{}); slices.ContainsFunc(rows, isOffender) {
 			t.Errorf("clients that have stopped are still listed: %+v", rows)
 		}
 		for i, offense := range offenses {

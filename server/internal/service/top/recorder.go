@@ -89,7 +89,7 @@ func (r *Recorder) advance() (now time.Duration) {
 	}
 	ended.addAll(r.heldNow(), stepLength.Seconds())
 	ended.shrink(rowsPerStep)
-	r.steps[r.number%historySteps] = step{r.number, ended.entries(), ended.total(), latency}
+	r.steps[r.number%historySteps] = step{r.number, ended.entries(), ended.total, latency}
 	r.number = number
 	return now
 }
@@ -152,7 +152,7 @@ func (r *Recorder) activity(p period) activity {
 			sum.addAll(r.step(n).entries, 1)
 		}
 	}
-	a.Total = sum.total()
+	a.Total = sum.total
 	for _, e := range sum.entries() {
 		a.Usages = append(a.Usages, usage{[]byte(e.User), []byte(e.Host), []byte(e.Key), e.Method, e.Cause, e.Range, e.Amounts, nil})
 	}

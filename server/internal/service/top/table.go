@@ -16,7 +16,9 @@ const (
 	maxKeyBytes  = 200
 	maxNameBytes = 64
 	// crowded is the number of rows that must have been merged into a prefix before it takes in new keys directly.
-	crowded = 64
+	crowded = 4
+	// One in admitOneIn light calls gets its own row even in a crowded table, so that a new hot key or client is found.
+	admitOneIn = 128
 )
 
 // Client is the sender of a call.
@@ -87,13 +89,15 @@ func (e *Entry) truncate() {
 type table struct {
 	accounts map[Client]*account
 	rows     int
+	total    Amounts
+	shrunk   bool
 }
 
 // account holds the rows of one client.
 type account struct {
 	total  Amounts
 	rows   map[Action]*row
-	shrunk bool
+	merged bool // other clients were merged into this one
 }
 
 type row struct {
@@ -115,12 +119,22 @@ func getOrAdd[K comparable, V any](m *map[K]*V, k K) *V {
 }
 
 // add adds the amounts of e, multiplied by factor.
+//
+// Once the table has been full, a light call goes directly to the row into which its own would soon be merged. That
+// makes a flood of distinct keys or clients cheap.
 func (t *table) add(e *Entry, factor float64) {
-	a := getOrAdd(&t.accounts, e.Client)
+	t.total.add(&e.Amounts, factor)
+	light := t.shrunk && e.Amounts[Calls] <= 1 && e.Amounts.share(&t.total) < 2.0/maxRows && rand.N(admitOneIn) > 0
+	a := t.accounts[e.Client]
+	if a == nil {
+		if a = t.accounts[e.Client.parent()]; a == nil || !a.merged || !light {
+			a = getOrAdd(&t.accounts, e.Client)
+		}
+	}
 	a.total.add(&e.Amounts, factor)
 	r := a.rows[e.Action]
-	if r == nil {
-		r = a.crowdedPrefix(e)
+	if r == nil && light {
+		r = a.crowdedPrefix(e.Action)
 	}
 	if r == nil {
 		r = getOrAdd(&a.rows, e.Action)
@@ -132,15 +146,12 @@ func (t *table) add(e *Entry, factor float64) {
 	}
 }
 
-// crowdedPrefix returns the row into which a new row for e would probably soon be merged, or nil. This makes a flood of
-// distinct keys cheap. A heavy entry gets its own row, and so do a few at random, so that a hot key is still found.
-func (a *account) crowdedPrefix(e *Entry) *row {
-	if !a.shrunk || e.Amounts[Calls] > 1 || e.Amounts.share(&a.total) > 1.0/crowded || rand.N(crowded) == 0 {
-		return nil
-	}
-	for action := e.Action; action.Key != ""; {
+// crowdedPrefix returns the row of a prefix of the action's key into which many rows were merged, or nil. A shorter
+// prefix needs more of them, because it says less about the key.
+func (a *account) crowdedPrefix(action Action) *row {
+	for needed := crowded; action.Key != ""; needed = min(2*needed, maxRows/4) {
 		action = action.parent()
-		if r := a.rows[action]; r != nil && r.merged >= crowded {
+		if r := a.rows[action]; r != nil && r.merged >= needed {
 			return r
 		}
 	}
@@ -152,15 +163,15 @@ func (t *table) shrink(n int) {
 	if t.rows <= n {
 		return
 	}
-	total := t.total()
-	share := func(a *account) float64 { return a.total.share(&total) }
+	share := func(a *account) float64 { return a.total.share(&t.total) }
 	mergeLightest(t.accounts, n/rowsPerClient, share, Client.parent, func(to, from *account) {
 		to.total.add(&from.total, 1)
+		to.merged = true
 		for action, r := range from.rows {
 			getOrAdd(&to.rows, action).amounts.add(&r.amounts, 1)
 		}
 	})
-	t.rows = 0
+	t.rows, t.shrunk = 0, true
 	for i, c := range lightestFirst(t.accounts, share) {
 		a, heavier := c.value, len(t.accounts)-1-i
 		limit := (n - t.rows) / (2*heavier + 1)
@@ -168,7 +179,6 @@ func (t *table) shrink(n int) {
 		mergeLightest(a.rows, limit, share, Action.parent, func(to, from *row) {
 			to.amounts.add(&from.amounts, 1)
 			to.merged += max(1, from.merged)
-			a.shrunk = true
 		})
 		t.rows += len(a.rows)
 	}
@@ -202,13 +212,6 @@ func lightestFirst[K comparable, V any](m map[K]V, weight func(V) float64) []wei
 	}
 	slices.SortFunc(list, func(a, b weighed[K, V]) int { return cmp.Compare(a.weight, b.weight) })
 	return list
-}
-
-func (t *table) total() (sum Amounts) {
-	for _, a := range t.accounts {
-		sum.add(&a.total, 1)
-	}
-	return sum
 }
 
 func (t *table) addAll(entries []Entry, factor float64) {
