@@ -80,7 +80,10 @@ func (c *counted) entry(user string) top.Entry {
 }
 
 // clientConn is implemented by the local address of each connection to the client port.
-type clientConn interface{ RemoteHost() string }
+type clientConn interface {
+	Remote() string
+	RemoteHost() string
+}
 
 // hostKey is the metadata key for the host on whose behalf this process calls its own server.
 const hostKey = "muster-host-bin"

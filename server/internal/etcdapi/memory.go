@@ -35,13 +35,17 @@ func (s *Server) relay(ctx context.Context) Relay {
 
 // client returns the client on whose behalf the call of ctx was made.
 func (s *Server) client(ctx context.Context) budget.Client {
+	p, ok := peer.FromContext(ctx)
+	if !ok || p.Addr == nil {
+		return budget.Client{}
+	}
+	if conn, ok := p.LocalAddr.(clientConn); ok { // a relay doesn't use the client port
+		return budget.NewClient(p.LocalAddr, conn.Remote())
+	}
 	if relay := s.relay(ctx); relay != nil {
 		return relay.Client()
 	}
-	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
-		return budget.NewClient(p.LocalAddr, p.Addr.String())
-	}
-	return budget.Client{}
+	return budget.NewClient(p.LocalAddr, p.Addr.String())
 }
 
 // Account opens an account of the memory budget for the request of ctx, which reads the keys

@@ -14,11 +14,11 @@ import (
 // returns them again. Only one goroutine at a time may read.
 type conn struct {
 	net.Conn
-	host     string // of the client
-	head     []byte // read already, and to be returned next
-	bytes    *ByteCounts
-	maxWrite int // bytes written at a time; 0: any number
-	observer atomic.Pointer[func(n int)]
+	addr, host string // of the client
+	head       []byte // read already, and to be returned next
+	bytes      *ByteCounts
+	maxWrite   int // bytes written at a time; 0: any number
+	observer   atomic.Pointer[func(n int)]
 
 	// dropAck makes Read drop the client's first HTTP/2 SETTINGS acknowledgement, which
 	// answers the SETTINGS frame of beginsWithGRPC. Package http did not send that frame, and
@@ -48,11 +48,14 @@ func (a localAddr) Network() string { return a.conn.Conn.LocalAddr().Network() }
 // String implements net.Addr.
 func (a localAddr) String() string { return a.conn.Conn.LocalAddr().String() }
 
+// Remote returns the client's address.
+func (a localAddr) Remote() string { return a.conn.addr }
+
 // RemoteHost returns the client's address without the port.
 func (a localAddr) RemoteHost() string { return a.conn.host }
 
 func hostOf(addr net.Addr) string {
-	if _, ok := addr.(*net.UnixAddr); ok || addr == nil {
+	if _, ok := addr.(*net.UnixAddr); ok {
 		return "unix socket"
 	}
 	if host, _, err := net.SplitHostPort(addr.String()); err == nil {

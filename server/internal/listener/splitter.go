@@ -131,7 +131,7 @@ func (s *Splitter) sniff(ctx context.Context, c net.Conn) {
 		c.Close()
 		closed(err)
 	default:
-		out.host = host
+		out.addr, out.host = c.RemoteAddr().String(), host
 		context.AfterFunc(out.closed, func() { closed(nil) })
 		to.add(out)
 	}
