@@ -47,8 +47,9 @@ type counted struct {
 
 	host, method string
 	start        time.Time
-	call         *call       // set when the handler of a unary call has run
-	forwarded    atomic.Bool // the handler has made a gRPC call to this server
+	call         *call         // set when the handler of a unary call has run
+	hashTime     time.Duration // spent on passwords
+	forwarded    atomic.Bool   // the handler has made a gRPC call to this server
 }
 
 type countedKey struct{}
@@ -119,6 +120,7 @@ func (s *Server) countUnary(ctx context.Context, req any, info *grpc.UnaryServer
 	}
 	e.Amounts[top.Calls] = 1
 	addError(&e, err)
+	e.Amounts[top.ReadTime] += float64(c.hashTime)
 	describe(&e, req, result, took)
 	s.recorder.Record(&e, took)
 	return resp, err

@@ -36,8 +36,11 @@ func (s *Server) CountHTTP(w http.ResponseWriter, r *http.Request, next http.Han
 		default:
 			e.Amounts[top.Failures] = 1
 		}
-	} else if req.Pattern == "GET /metrics" || req.Pattern == "GET /v1/du" {
+	} else if req.Costly {
 		addDuration(&e, time.Since(c.start))
+	}
+	if req.User != rootName { // otherwise `muster top --user root` would list its own host first
+		e.Amounts[top.ReadTime] = max(e.Amounts[top.ReadTime], float64(c.hashTime))
 	}
 	s.recorder.Record(&e, 0)
 }

@@ -29,12 +29,7 @@ func (s *Server) runHash(ctx context.Context, hash func()) error {
 	return s.passwords.Run(ctx, s.client(ctx), func() {
 		began := time.Now()
 		hash()
-		// Otherwise `muster top --user root` would name its own host.
-		if c := countedOf(ctx); c.method != "GET /v1/top" {
-			e := c.entry("")
-			addDuration(&e, time.Since(began))
-			s.recorder.Record(&e, 0)
-		}
+		countedOf(ctx).hashTime += time.Since(began)
 	})
 }
 

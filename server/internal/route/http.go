@@ -9,6 +9,8 @@ type Route struct {
 	OtherSites bool
 	// EndsCredentials is set if a request may revoke the credentials of its own connection.
 	EndsCredentials bool
+	// Costly is set if a request keeps a processor busy, so that `muster top` counts its duration.
+	Costly bool
 	// Via is the name of the protocol in the audit log. Default: http.
 	Via string
 
@@ -117,7 +119,7 @@ var Sections = []Section{
 			Doc: "none"},
 	}},
 	{"prefixes", []Route{
-		{Pattern: "GET /v1/du", Rule: rootReads, Command: "`du`",
+		{Pattern: "GET /v1/du", Rule: rootReads, Costly: true, Command: "`du`",
 			Doc: "the size of the keys with `?prefix=`, and of its largest `children`, up to `?limit=`"},
 		{Pattern: "GET /v1/quotas", Rule: Rule{User, Latest, Read, Keep}, Command: "`quota list`",
 			Doc: "the [`quotas`](prefix-quotas.md) of the caller's keys, with their limits and usage"},
@@ -174,7 +176,7 @@ var Sections = []Section{
 		{Pattern: "GET /readyz", Rule: public, OtherSites: true, Doc: "whether clients should use this member"},
 		{Pattern: "GET /readyz/{check}", Rule: public, OtherSites: true, Doc: "one of these checks"},
 		{Pattern: "GET /version", Rule: public, OtherSites: true, Doc: "the versions of muster and of etcd's API"},
-		{Pattern: "GET /metrics", Rule: overview, OtherSites: true, Doc: "[metrics](monitoring.md)"},
+		{Pattern: "GET /metrics", Rule: overview, Costly: true, OtherSites: true, Doc: "[metrics](monitoring.md)"},
 		{Pattern: "/v3/", Rule: Rule{AsRPC, AnyState, Forwarded, Keep}, OtherSites: true, Via: "json", Doc: "[etcd's API as JSON](http.md)"},
 		{Pattern: "/v3beta/", Rule: Rule{AsRPC, AnyState, Forwarded, Keep}, OtherSites: true, Via: "json", Doc: "the same, as in etcd 3.3"},
 		{Pattern: "/debug/pprof/", Rule: profiles, Doc: "Go's profiles, with `--enable-pprof`"},
