@@ -25,9 +25,19 @@ type Server struct {
 func New(conn grpc.ClientConnInterface, onBehalf func(context.Context) context.Context) *Server {
 	c := clientv3.NewCtxClient(context.Background())
 	c.KV = clientv3.NewKVFromKVClient(pb.NewKVClient(conn), c)
-	c.Lease = clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), c, time.Second)
+	c.Lease = withoutRenewals{clientv3.NewLeaseFromLeaseClient(pb.NewLeaseClient(conn), c, time.Second)}
 	c.Watcher = clientv3.NewWatchFromWatchClient(pb.NewWatchClient(conn), c)
 	return &Server{client: c, onBehalf: onBehalf}
+}
+
+// withoutRenewals keeps a session from opening a stream of renewals, which would stay open and belong to no client.
+type withoutRenewals struct{ clientv3.Lease }
+
+// KeepAlive implements clientv3.Lease.
+func (withoutRenewals) KeepAlive(context.Context, clientv3.LeaseID) (<-chan *clientv3.LeaseKeepAliveResponse, error) {
+	ended := make(chan *clientv3.LeaseKeepAliveResponse)
+	close(ended)
+	return ended, nil
 }
 
 // Register adds the services to a gRPC server.
@@ -63,9 +73,5 @@ func (s *Server) waitingSession(ctx context.Context, lease int64) (_ *concurrenc
 }
 
 func newSession(ctx context.Context, c *clientv3.Client, lease int64) (*concurrency.Session, error) {
-	session, err := concurrency.NewSession(c, concurrency.WithLease(clientv3.LeaseID(lease)), concurrency.WithContext(ctx))
-	if err == nil {
-		session.Orphan()
-	}
-	return session, err
+	return concurrency.NewSession(c, concurrency.WithLease(clientv3.LeaseID(lease)), concurrency.WithContext(ctx))
 }

@@ -125,7 +125,8 @@ func TestTopNamesEachKindOfMisbehavingClient(t *testing.T) {
 				offense.do(o, n+1)
 			}
 			time.Sleep(time.Until(timeOf(i).Add(2500 * time.Millisecond)))
-			if rows := heaviest(time.Time{}); rows[0].Name != offense.host {
+			isMember := func(r top.Row) bool { return r.Name == "in-process" }
+			if rows := heaviest(time.Time{}); rows[0].Name != offense.host || slices.ContainsFunc(rows, isMember) {
 				t.Errorf("%s: top lists %+v", offense.host, rows)
 			}
 			why, err := asked.Why(ctx)
