@@ -88,6 +88,9 @@ func recordedKey(key, end []byte) (_ []byte, isRange bool) {
 // addTxn adds the operations of a transaction to e. It counts the writes of both branches, because the log has to
 // store both, but only the reads that have run.
 func addTxn(e *top.Entry, t *pb.TxnRequest, result *pb.TxnResponse) {
+	for _, c := range t.GetCompare() {
+		e.Amounts[top.Bytes] += float64(len(c.GetValue()))
+	}
 	add := func(ops []*pb.RequestOp, ran bool) {
 		for i, op := range ops {
 			if ran && i < len(result.GetResponses()) {
@@ -129,6 +132,10 @@ func responseBytes(resp any) (n int) {
 	case *pb.TxnResponse:
 		for _, op := range r.GetResponses() {
 			n += responseBytes(resultOf(op))
+		}
+	case *pb.LeaseTimeToLiveResponse:
+		for _, key := range r.GetKeys() {
+			n += len(key)
 		}
 	case *pb.LeaseLeasesResponse:
 		return len(r.GetLeases()) * listedLeaseBytes

@@ -25,3 +25,11 @@ func TestOnlyTheBranchThatHasRunWritesHistory(t *testing.T) {
 		t.Errorf("got %+v, want %v", e, want)
 	}
 }
+
+func TestComparedValuesAndKeysOfLeasesCountAsBytes(t *testing.T) {
+	var e top.Entry
+	describe(&e, &pb.TxnRequest{Compare: []*pb.Compare{{TargetUnion: &pb.Compare_Value{Value: []byte("123")}}}}, nil, 0)
+	if n := responseBytes(&pb.LeaseTimeToLiveResponse{Keys: [][]byte{[]byte("ab")}}); n != 2 || e.Amounts[top.Bytes] != 3 {
+		t.Errorf("counted %d bytes of keys and %v of values, want 2 and 3", n, e.Amounts[top.Bytes])
+	}
+}
