@@ -105,13 +105,8 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 	}
 	defer done()
 	switch req.Permission {
-	case route.Root:
+	case route.Root, route.User:
 		if err = cmp.Or(s.checkKeyring(r), s.api.AdmitHTTP(r, req.State)); err != nil {
-			refuseNonRoot(w, r, err)
-			return
-		}
-	case route.User:
-		if req.Caller, err = s.api.AdmitUserHTTP(r); err != nil {
 			refuseNonRoot(w, r, err)
 			return
 		}

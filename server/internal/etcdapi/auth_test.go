@@ -444,3 +444,15 @@ func TestClientReportsAForbiddenWatchAndResumesTheOthers(t *testing.T) {
 		t.Errorf("the permitted watch has got %v, %v", resp.Events, resp.Err())
 	}
 }
+
+// A signed login token stays valid after a change of the password. Only its revision shows that it is outdated.
+func TestRouteForUsersRefusesAnOutdatedLogin(t *testing.T) {
+	r := newRig(t)
+	r.guard(t)
+	auth, req := r.api.cfg.Store.Auth(), route.With(new(http.Request), route.Of("GET /v1/quotas"))
+	for revision, want := range map[uint64]error{auth.Revision(): nil, 1: kv.ErrAuthOldRevision} {
+		if err := mayUseRoute(req, auth, kv.Caller{Name: "ann", Revision: revision}); !errors.Is(err, want) {
+			t.Errorf("revision %d: %v, want %v", revision, err, want)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package etcdapi
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -113,29 +114,11 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 
 // AdmitHTTP returns an error unless this member has the given state, and the sender of a plain HTTP request may act as
 // root. While authentication is enabled, the sender is identified by name and password (Basic), a login token, or the
-// client certificate. The errors are etcd's.
+// client certificate. The errors are etcd's. A route with the permission [route.User] admits any user.
 //
 // The caller must already have refused cross-origin requests, because browsers attach passwords and certificates
 // to those too. It must also have read the body, because the result is true only now.
 func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
-	return s.admitHTTP(r, required, (*kv.Auth).MayAdminister)
-}
-
-// AdmitUserHTTP is like [Server.AdmitHTTP] with [route.Latest], but admits any user. It returns the user's name, or ""
-// while authentication is disabled.
-func (s *Server) AdmitUserHTTP(r *http.Request) (name string, err error) {
-	err = s.admitHTTP(r, route.Latest, func(auth *kv.Auth, c kv.Caller) error {
-		if _, exists := auth.User(c.Name); !exists {
-			return auth.MayAdminister(c) // for its error
-		}
-		name = c.Name
-		return nil
-	})
-	return name, err
-}
-
-// admitHTTP identifies the sender of r. While authentication is enabled, it returns the result of check.
-func (s *Server) admitHTTP(r *http.Request, required route.State, check func(*kv.Auth, kv.Caller) error) error {
 	ctx := s.HTTPContext(r)
 	if required >= route.SinceJoinOrCertificate && s.hasRootCertificate(ctx) {
 		return nil
@@ -165,13 +148,24 @@ func (s *Server) admitHTTP(r *http.Request, required route.State, check func(*kv
 		if err := s.checkBasic(r, auth); err != nil {
 			return err
 		}
-		return check(auth, kv.Caller{Name: name, Revision: auth.Revision()})
+		return mayUseRoute(r, auth, kv.Caller{Name: name, Revision: auth.Revision()})
 	}
 	auth, c, err := s.access(ctx)
 	if err != nil {
 		return err
 	}
-	return check(auth, c)
+	return mayUseRoute(r, auth, c)
+}
+
+// mayUseRoute returns nil if c is root. On a route with the permission [route.User], it also accepts other users.
+func mayUseRoute(r *http.Request, auth *kv.Auth, c kv.Caller) error {
+	switch err := auth.MayAdminister(c); {
+	case !errors.Is(err, kv.ErrPermissionDenied), route.RequestOf(r.Context()).Permission != route.User:
+		return err
+	case errors.Is(auth.MayRead(c, []byte{0}, nil), kv.ErrAuthOldRevision): // the password may have changed since the login
+		return kv.ErrAuthOldRevision
+	}
+	return nil
 }
 
 // usersForPassword is like access for an HTTP request with the name and the password of a user.

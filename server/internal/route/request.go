@@ -15,8 +15,6 @@ type Request struct {
 	PasswordChecked bool
 	// User is the user whose password was accepted.
 	User string
-	// Caller is the user who was admitted to a route with the permission [User], by any kind of credentials.
-	Caller string
 	// ProofChecked is set when the proof of a cluster token in the request's header was checked.
 	ProofChecked bool
 	// TokenID is the ID of the cluster token whose proof was accepted.

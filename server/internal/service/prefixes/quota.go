@@ -20,7 +20,6 @@ import (
 	"github.com/musterhq/muster/internal/units"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/route"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -103,7 +102,8 @@ func permitted(auth *kv.Auth, name string) (readable, usable keyrange.Spans) {
 }
 
 func (h handler) listQuotas(_ context.Context, r *http.Request) (any, error) {
-	readable, usable := permitted(h.Store.Auth(), route.RequestOf(r.Context()).Caller)
+	caller, _ := admin.CallerOf(r.Context())
+	readable, usable := permitted(h.Store.Auth(), caller.User)
 	list := []Quota{}
 	for _, q := range h.Store.Quotas() {
 		keys := keyrange.Prefix([]byte(q.Prefix))
