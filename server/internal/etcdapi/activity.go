@@ -15,8 +15,8 @@ import (
 // This file adds the keys, operations and bytes of a request to its client's account. A request that it doesn't know
 // still counts as a call; see counting.go.
 
-// describe adds a request to e. resp may be nil.
-func describe(e *top.Entry, req, resp any, took time.Duration) {
+// addRequest adds a request to e. resp may be nil.
+func addRequest(e *top.Entry, req, resp any, took time.Duration) {
 	switch req := req.(type) {
 	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest:
 		addOperation(e, req, resp)

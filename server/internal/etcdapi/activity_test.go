@@ -20,7 +20,7 @@ func TestOnlyTheBranchThatHasRunWritesHistory(t *testing.T) {
 	}
 	resp := &pb.TxnResponse{Responses: []*pb.ResponseOp{{Response: &pb.ResponseOp_ResponsePut{ResponsePut: &pb.PutResponse{}}}}}
 	var e top.Entry
-	describe(&e, &pb.TxnRequest{Success: put("123456789"), Failure: put("12")}, resp, 0)
+	addRequest(&e, &pb.TxnRequest{Success: put("123456789"), Failure: put("12")}, resp, 0)
 	if want := (top.Amounts{top.Writes: 2, top.Bytes: 13, top.History: 3}); e.Amounts != want || e.Key != "k" {
 		t.Errorf("got %+v, want %v", e, want)
 	}
@@ -28,7 +28,7 @@ func TestOnlyTheBranchThatHasRunWritesHistory(t *testing.T) {
 
 func TestComparedValuesAndKeysOfLeasesCountAsBytes(t *testing.T) {
 	var e top.Entry
-	describe(&e, &pb.TxnRequest{Compare: []*pb.Compare{{TargetUnion: &pb.Compare_Value{Value: []byte("123")}}}}, nil, 0)
+	addRequest(&e, &pb.TxnRequest{Compare: []*pb.Compare{{TargetUnion: &pb.Compare_Value{Value: []byte("123")}}}}, nil, 0)
 	if n := responseBytes(&pb.LeaseTimeToLiveResponse{Keys: [][]byte{[]byte("ab")}}); n != 2 || e.Amounts[top.Bytes] != 3 {
 		t.Errorf("counted %d bytes of keys and %v of values, want 2 and 3", n, e.Amounts[top.Bytes])
 	}

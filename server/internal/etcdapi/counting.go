@@ -121,7 +121,7 @@ func (s *Server) countUnary(ctx context.Context, req any, info *grpc.UnaryServer
 	e.Amounts[top.Calls] = 1
 	addError(&e, err)
 	e.Amounts[top.ReadTime] += float64(c.hashTime)
-	describe(&e, req, result, took)
+	addRequest(&e, req, result, took)
 	s.recorder.Record(&e, took)
 	return resp, err
 }
@@ -164,7 +164,7 @@ func (s *Server) countStream(srv any, inner grpc.ServerStream, info *grpc.Stream
 		if c.Err() == nil { // otherwise the client has ended the stream
 			addError(e, err)
 		}
-		describe(e, stream.request, nil, time.Since(c.start))
+		addRequest(e, stream.request, nil, time.Since(c.start))
 	})
 	return err
 }
