@@ -116,7 +116,7 @@ export function newChart(title, format, base, onPoint, onSelect) {
      */
     function locate({ clientX, pointerType }) {
       const { right, width } = picture.getBoundingClientRect();
-      const reach = pointerType === "mouse" ? 5 : 24;
+      const reach = pointerType === "mouse" ? 1.5 : 24;
       const scores = ages.map((age, i) => {
         const distance = Math.abs(right - (width * age) / spanSeconds - clientX) / reach;
         const level = series.reduce((sum, s) => sum + (s.values[i] ?? 0), 0) / top;
