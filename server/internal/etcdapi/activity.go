@@ -25,8 +25,11 @@ func addRequest(e *top.Entry, req, resp any, took time.Duration) {
 			e.Amounts[top.Reads] = 1
 			e.SetKey(keyOf(req), false)
 		}
-	case *pb.LeaseGrantRequest, *pb.LeaseRevokeRequest, *pb.CompactionRequest:
+	case *pb.LeaseGrantRequest, *pb.LeaseRevokeRequest:
 		e.Amounts[top.Writes] = 1
+	case *pb.CompactionRequest:
+		e.Amounts[top.Writes] = 1
+		addDuration(e, took)
 	case *pb.LeaseTimeToLiveRequest, *pb.LeaseLeasesRequest:
 		e.Amounts[top.Reads] = 1
 	case *pb.HashRequest, *pb.HashKVRequest, *pb.DefragmentRequest, *pb.SnapshotRequest:

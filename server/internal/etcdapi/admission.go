@@ -100,6 +100,7 @@ func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode fu
 	}
 	size, err := s.readSize(stream)
 	if err != nil {
+		s.countUnread(ctx, size)
 		return nil, err
 	}
 	// The gateway has its requests in memory already, and one connection for all its clients.
@@ -141,7 +142,7 @@ func (s *Server) readSize(stream transportStream) (int64, error) {
 	size := int64(binary.BigEndian.Uint32(header[1:]))
 	switch {
 	case size > int64(s.MaxMessageBytes()):
-		return 0, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, s.MaxMessageBytes())
+		return size, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, s.MaxMessageBytes())
 	case header[0] != 0:
 		return 0, status.Error(codes.Internal, "grpc: compressed flag set with identity or empty encoding")
 	}

@@ -134,6 +134,14 @@ func (s *Server) countInvalid(ctx context.Context, method string, err error) {
 	s.recorder.Record(&e, 0)
 }
 
+// countUnread counts the size of a request that is too large to be read.
+func (s *Server) countUnread(ctx context.Context, bytes int64) {
+	method, _ := grpc.Method(ctx)
+	e := s.newCounted(ctx, method).entry("")
+	e.Amounts[top.Bytes] = float64(min(bytes, int64(s.MaxMessageBytes())))
+	s.recorder.Record(&e, 0)
+}
+
 // addError adds a failure or a refusal to e, unless err is nil.
 func addError(e *top.Entry, err error) {
 	if err == nil {

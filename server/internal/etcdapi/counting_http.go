@@ -28,7 +28,10 @@ func (s *Server) CountHTTP(w http.ResponseWriter, r *http.Request, next http.Han
 		e.User = s.User(asCall)
 	}
 	e.Amounts[top.Calls] = 1
-	if resp.status >= http.StatusBadRequest {
+	// The muster commands send root's password only when the member has asked for it.
+	challenge := resp.status == http.StatusUnauthorized && req.Permission == route.Root && r.Header.Get("Authorization") == ""
+	if resp.status >= http.StatusBadRequest && !challenge {
+		e.Amounts[top.Bytes] = float64(min(max(r.ContentLength, 0), int64(s.MaxMessageBytes())))
 		e.Cause = fmt.Sprintf("HTTP %d %s", resp.status, http.StatusText(resp.status))
 		switch resp.status {
 		case http.StatusUnauthorized, http.StatusForbidden, http.StatusRequestEntityTooLarge, http.StatusTooManyRequests:

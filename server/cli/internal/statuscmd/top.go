@@ -126,11 +126,13 @@ var topColumns = []topColumn{
 func fitColumns(total top.Amounts, order string, width int) (columns []topColumn, nameWidth int) {
 	const minNameWidth = 26
 	importance := func(c topColumn) float64 {
-		var only top.Amounts
-		if only[c.measure] = total[c.measure]; c.measure.String() == order {
+		switch {
+		case c.measure.String() == order:
 			return math.Inf(1)
+		case c.measure == top.Waited:
+			return total[top.Waited]
 		}
-		return only.Weight(top.ByLoad) + only[top.Waited]
+		return total[c.measure] * c.measure.Load()
 	}
 	shown := map[top.Measure]bool{}
 	mostImportantFirst := func(a, b topColumn) int { return cmp.Compare(importance(b), importance(a)) }
@@ -146,6 +148,15 @@ func fitColumns(total top.Amounts, order string, width int) (columns []topColumn
 func formatTop(r top.Report, q top.Query, width int) string {
 	var b strings.Builder
 	output.Printf(&b, "Per second in the whole cluster, sorted by %s; * is held, not per second\n", q.Sort)
+	if q.Last > 0 {
+		output.Printf(&b, "The figures are averages over the last %s\n", units.FormatDuration(q.Last))
+	}
+	if q.Host != "" && len(r.Hosts) == 0 {
+		output.Printf(&b, "The host %s has no such load; give its address as the list HOSTS shows it\n", q.Host)
+	}
+	if r.Time.IsZero() {
+		b.WriteString("This member runs an earlier release, which shows only reads, writes and events\n")
+	}
 	for _, m := range r.Members {
 		if m.Err != "" {
 			output.Printf(&b, "Not counted: %s %s\n", cmp.Or(m.Name, m.ID.String()), m.Err)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/server/cli/internal/process"
@@ -18,6 +19,7 @@ var defaultQuery = top.Query{Sort: top.ByLoad, Limit: top.DefaultLimit}
 func TestTopTable(t *testing.T) {
 	rates := top.Rates{Writes: 1200.4, Reads: 0.3, Bytes: 5 << 20, ReadTime: 0.02, Waited: 2.5, Streams: 900}
 	got := formatTop(top.Report{
+		Time:     time.Now(),
 		Members:  []top.Member{{Name: "n1"}, {Name: "n\x1b2", Err: "did not respond"}},
 		Total:    rates,
 		Prefixes: []top.Row{{Name: "a/", Client: "ann@h", Rates: rates}, {}},

@@ -46,7 +46,11 @@ func (r *Recorder) Excesses() (found []Excess) {
 		}
 		if sums[worst] >= l.limit {
 			skipped[worst] = true
-			found = append(found, Excess{largest[worst], fmt.Sprintf(l.format, sums[worst]), l.measure})
+			e := largest[worst]
+			if e.Amounts[l.measure]/stepLength.Seconds() <= sums[worst]/2 { // its key is one of many
+				e.Key = prefixOf(e.Key, prefixLevels)
+			}
+			found = append(found, Excess{e, fmt.Sprintf(l.format, sums[worst]), l.measure})
 		}
 	}
 	return found

@@ -58,6 +58,9 @@ var measures = [numMeasures]struct {
 // String returns the value of Query.Sort that sorts by m.
 func (m Measure) String() string { return measures[m].order }
 
+// Load returns the weight of one unit of m in the order ByLoad.
+func (m Measure) Load() float64 { return measures[m].load }
+
 // ByLoad is the default order of rows. It combines all measures except for waiting.
 const ByLoad = "load"
 
@@ -81,12 +84,21 @@ func (a *Amounts) add(b *Amounts, factor float64) {
 	}
 }
 
-// Weight returns the number by which a row with the amounts a is sorted in the given order.
-func (a *Amounts) Weight(order string) (sum float64) {
+// maxWeighedLeases is the number of leases above which only their memory adds to the load.
+const maxWeighedLeases = 1000
+
+// weight returns the number by which a row with the amounts a is sorted.
+func (q Query) weight(a Amounts) (sum float64) {
+	if q.Sort == ByLoad {
+		// Leases are cheap, and may outlive their client by hours. They must not hide the clients that are active.
+		if a[Leases] = min(a[Leases], maxWeighedLeases); a[Connections] == 0 {
+			a[Leases] = 0
+		}
+	}
 	for m := range numMeasures {
-		switch order {
+		switch q.Sort {
 		case ByLoad:
-			sum += a[m] * measures[m].load
+			sum += a[m] * m.Load()
 		case m.String():
 			return a[m]
 		}

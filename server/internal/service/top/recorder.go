@@ -2,6 +2,7 @@ package top
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -103,7 +104,7 @@ type period struct {
 
 // activity is what one member has recorded. Members send it to each other as JSON.
 type activity struct {
-	Period period // always zero from release 0.4.0
+	AllCalls bool // false from release 0.4.0, which counts only some calls, and ignores the period
 	// Seconds is the time that Total and Usages cover. What clients hold is multiplied by it, so that all amounts can
 	// be divided by it.
 	Seconds float64
@@ -112,6 +113,17 @@ type activity struct {
 	History []step // the completed steps, newest first
 
 	newest time.Time // the middle of History[0]
+}
+
+// gap says what a lacks for the period p, or returns "".
+func (a *activity) gap(p period) string {
+	switch has := time.Duration(len(a.History)) * stepLength; {
+	case !a.AllCalls:
+		return "runs an earlier release, which reports only its current reads, writes and events"
+	case len(a.History) < historySteps && has < p.Age+time.Duration(p.Steps-2)*stepLength:
+		return fmt.Sprintf("before its start %v ago", has)
+	}
+	return ""
 }
 
 // usage is an [Entry] as members send it to each other.
@@ -132,7 +144,7 @@ func (r *Recorder) activity(p period) activity {
 	r.stepsMu.Lock()
 	defer r.stepsMu.Unlock()
 	now := r.advance()
-	a := activity{Period: p, newest: time.Now().Add(-now%stepLength - stepLength/2).Round(time.Second)}
+	a := activity{AllCalls: true, newest: time.Now().Add(-now%stepLength - stepLength/2).Round(time.Second)}
 	for age := range min(r.number, historySteps) {
 		a.History = append(a.History, r.step(r.number-1-age))
 	}
@@ -146,7 +158,7 @@ func (r *Recorder) activity(p period) activity {
 		sum.addAll(r.previous, 1)
 		sum.addAll(current, 1)
 	} else {
-		a.Seconds = float64(p.Steps) * stepLength.Seconds()
+		a.Seconds = float64(max(1, min(p.Steps, r.number))) * stepLength.Seconds()
 		newest := min(int((now-p.Age)/stepLength), r.number-1)
 		for n := newest; now >= p.Age && n >= 0 && n > newest-min(p.Steps, historySteps); n-- {
 			sum.addAll(r.step(n).entries, 1)

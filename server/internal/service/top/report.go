@@ -30,7 +30,7 @@ type Report struct {
 type Member struct {
 	ID   cluster.NodeID `json:"id"`
 	Name string         `json:"name"`
-	Err  string         `json:"err,omitempty"` // why its requests are missing, such as "did not respond"
+	Err  string         `json:"err,omitempty"` // why some or all of its requests are missing, such as "did not respond"
 }
 
 // Row is the load of one prefix, user, host, key, method or cause.
@@ -50,9 +50,6 @@ type Row struct {
 	Share float64 `json:"share"`
 	Rates
 }
-
-// weight returns the number by which a row with the amounts a is sorted.
-func (q Query) weight(a Amounts) float64 { return a.Weight(q.Sort) }
 
 // includes reports whether the lists of a report count u.
 func (q Query) includes(u *usage) bool {

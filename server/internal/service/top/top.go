@@ -35,7 +35,7 @@ func Service(m *service.Member, r *Recorder) service.Service {
 		}
 		p := q.period()
 		own := r.activity(p) // before the wait for a silent member, during which the next step may begin
-		others, members := askOthers(ctx, m, p)
+		others, members := askOthers(ctx, m, p, own.gap(p))
 		report := newReport(append([]activity{own}, others...), q)
 		report.Members = members
 		return report, nil
@@ -65,7 +65,7 @@ func (r *Recorder) respond(_ context.Context, _ cluster.NodeID, request []byte) 
 }
 
 // askOthers returns the activity of the other members that respond, and a list of all members.
-func askOthers(ctx context.Context, m *service.Member, p period) (activities []activity, members []Member) {
+func askOthers(ctx context.Context, m *service.Member, p period, ownGap string) (activities []activity, members []Member) {
 	st := m.Node.Status()
 	var others []cluster.NodeID
 	names := map[cluster.NodeID]string{}
@@ -74,7 +74,7 @@ func askOthers(ctx context.Context, m *service.Member, p period) (activities []a
 			others, names[other.ID] = append(others, other.ID), other.Name
 		}
 	}
-	members = []Member{{ID: st.Self.ID, Name: st.Self.Name}}
+	members = []Member{{ID: st.Self.ID, Name: st.Self.Name, Err: ownGap}}
 	request, _ := json.Marshal(p) // it has only numbers
 	for resp := range m.AskEach(ctx, others, service.TopRequest, request...) {
 		member := Member{ID: resp.From, Name: names[resp.From]}
@@ -86,10 +86,10 @@ func askOthers(ctx context.Context, m *service.Member, p period) (activities []a
 			member.Err = "did not respond"
 		case json.Unmarshal(resp.Body, &a) != nil, a.Seconds <= 0:
 			member.Err = "sent an invalid response"
-		case a.Period != p:
-			member.Err = "runs an earlier release, which keeps only totals"
-			activities = append(activities, activity{Seconds: a.Seconds, History: a.History})
 		default:
+			if member.Err = a.gap(p); !a.AllCalls && p.Steps > 0 {
+				a = activity{Seconds: a.Seconds, History: a.History}
+			}
 			activities = append(activities, a)
 		}
 		members = append(members, member)

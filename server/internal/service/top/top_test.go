@@ -256,6 +256,39 @@ func TestEarlierStepsKeepTheirHeaviestRows(t *testing.T) {
 	})
 }
 
+func TestLeasesOfAnAbsentClientDoNotHideAnActiveOne(t *testing.T) {
+	withRecorder(t, func(t *testing.T, r *Recorder) {
+		for i := range int64(15_000) {
+			r.HoldLease(Client{Host: "gone"}, 2*i)
+		}
+		repeat(2, 50, func(int) { r.put("active", "k") })
+		checkNames(t, report(r, ByLoad, "").Hosts, "active", "gone")
+	})
+}
+
+func TestExcessNamesThePrefixOfManyKeys(t *testing.T) {
+	withRecorder(t, func(t *testing.T, r *Recorder) {
+		repeat(2, 20, func(i int) {
+			r.Record(&Entry{Client{Host: "a"}, Action{Key: fmt.Sprint("/jobs/queue/", i)}, Amounts{Refusals: 1}}, 0)
+		})
+		if got := r.Excesses(); len(got) != 1 || got[0].Key != "/jobs/queue/" {
+			t.Errorf("got %+v", got)
+		}
+	})
+}
+
+func TestGapsAreNamed(t *testing.T) {
+	withRecorder(t, func(t *testing.T, r *Recorder) {
+		time.Sleep(20 * time.Second)
+		a := r.activity(period{})
+		for p, want := range map[period]string{{}: "", {19 * time.Second, 1}: "", {time.Minute, 1}: "before its start 20s ago"} {
+			if got := a.gap(p); got != want || new(activity).gap(p) == "" {
+				t.Errorf("%v: got %q, want %q", p, got, want)
+			}
+		}
+	})
+}
+
 func TestHistory(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Recorder) {
 		repeat(400, 20, func(i int) {
@@ -300,7 +333,7 @@ func (c mixedCluster) Ask(ctx context.Context, to cluster.NodeID, _ []byte) ([]b
 
 func TestMissingMembersAreNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		activities, got := askOthers(t.Context(), &service.Member{Node: mixedCluster{}, ElectionTimeout: time.Second}, period{})
+		activities, got := askOthers(t.Context(), &service.Member{Node: mixedCluster{}, ElectionTimeout: time.Second}, period{}, "")
 		want := []Member{{3, "good", ""}, {2, "hung", "did not respond"}, {1, "old", "runs an earlier release, or is starting"}, {0, "self", ""}}
 		if len(activities) != 1 || !slices.Equal(got, want) {
 			t.Errorf("%d activities, members %v", len(activities), got)
