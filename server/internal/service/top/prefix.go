@@ -40,16 +40,21 @@ func prefixOf(key string, levels int) string {
 // parentOf returns a shorter prefix of key, which must not be empty. The prefix ends after punctuation, and before the
 // first digit of the key's last level, because an ID usually begins there.
 func parentOf(key string) string {
+	// Each parent costs a full table one more pass, so a key must have only a few.
+	const maxLevels, maxWords = 6, 2
+	if strings.Count(key[1:], "/") > maxLevels {
+		return prefixOf(key, maxLevels)
+	}
 	level := strings.LastIndexByte(key[:len(key)-1], '/') + 1
-	end := level
-	for i := level; i < len(key); i++ {
+	end, words := level, 0
+	for i := level; i < len(key) && words < maxWords; i++ {
 		switch c := key[i]; {
 		case '0' <= c && c <= '9' && end == level:
 			return key[:i]
 		case '0' <= c && c <= '9', i == len(key)-1:
 			return key[:end]
 		case c == ':', c == '|', c == '.', c == '-', c == '_':
-			end = i + 1
+			end, words = i+1, words+1
 		}
 	}
 	return key[:end]

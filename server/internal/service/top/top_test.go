@@ -216,6 +216,17 @@ func TestTableIsBoundedAndLosesNothing(t *testing.T) {
 	}
 }
 
+func TestKeysHaveFewParents(t *testing.T) {
+	for _, part := range []string{"/", "a/", "a-", "a-b-c-d/", "1", "a1/"} {
+		n := 0
+		for key := strings.Repeat(part, 100); key != ""; key = parentOf(key) {
+			if n++; n > 20 {
+				t.Fatalf("%q has too many parents", part)
+			}
+		}
+	}
+}
+
 func TestHoldings(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Recorder) {
 		var held []*Holding
