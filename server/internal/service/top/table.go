@@ -88,6 +88,7 @@ func (e *Entry) truncate() {
 // So a row never shows more than has happened, and a client's total is exact unless there are hundreds of clients.
 type table struct {
 	accounts map[Client]*account
+	last     lastFound[Client, account]
 	rows     int
 	total    Amounts
 	shrunk   bool
@@ -97,12 +98,32 @@ type table struct {
 type account struct {
 	total  Amounts
 	rows   map[Action]*row
+	last   lastFound[Action, row]
 	merged bool // other clients were merged into this one
 }
 
 type row struct {
 	amounts Amounts
 	merged  int // the number of rows that were merged into this one
+}
+
+// lastFound caches the last element that was found in a map. The next call is often of the same kind, and comparing
+// its key is cheaper than hashing it.
+type lastFound[K comparable, V any] struct {
+	key   K
+	value *V
+}
+
+// find returns m[k].
+func (l *lastFound[K, V]) find(m map[K]*V, k K) *V {
+	if l.value != nil && l.key == k {
+		return l.value
+	}
+	v := m[k]
+	if v != nil {
+		l.key, l.value = k, v
+	}
+	return v
 }
 
 // getOrAdd returns the element of *m with the key k. It creates the map and the element if necessary.
@@ -125,14 +146,14 @@ func getOrAdd[K comparable, V any](m *map[K]*V, k K) *V {
 func (t *table) add(e *Entry, factor float64) {
 	t.total.add(&e.Amounts, factor)
 	light := t.shrunk && e.Amounts[Calls] <= 1 && e.Amounts.share(&t.total) < 2.0/maxRows && rand.N(admitOneIn) > 0
-	a := t.accounts[e.Client]
+	a := t.last.find(t.accounts, e.Client)
 	if a == nil {
 		if a = t.accounts[e.Client.parent()]; a == nil || !a.merged || !light {
 			a = getOrAdd(&t.accounts, e.Client)
 		}
 	}
 	a.total.add(&e.Amounts, factor)
-	r := a.rows[e.Action]
+	r := a.last.find(a.rows, e.Action)
 	if r == nil && light {
 		r = a.crowdedPrefix(e.Action)
 	}
@@ -151,7 +172,7 @@ func (t *table) add(e *Entry, factor float64) {
 func (a *account) crowdedPrefix(action Action) *row {
 	for needed := crowded; action.Key != ""; needed = min(2*needed, maxRows/4) {
 		action = action.parent()
-		if r := a.rows[action]; r != nil && r.merged >= needed {
+		if r := a.last.find(a.rows, action); r != nil && r.merged >= needed {
 			return r
 		}
 	}
@@ -171,7 +192,7 @@ func (t *table) shrink(n int) {
 			getOrAdd(&to.rows, action).amounts.add(&r.amounts, 1)
 		}
 	})
-	t.rows, t.shrunk = 0, true
+	t.rows, t.shrunk, t.last.value = 0, true, nil
 	for i, c := range lightestFirst(t.accounts, share) {
 		a, heavier := c.value, len(t.accounts)-1-i
 		limit := (n - t.rows) / (2*heavier + 1)
@@ -180,6 +201,7 @@ func (t *table) shrink(n int) {
 			to.amounts.add(&from.amounts, 1)
 			to.merged += max(1, from.merged)
 		})
+		a.last.value = nil
 		t.rows += len(a.rows)
 	}
 }
