@@ -29,7 +29,7 @@ func TestConsoleKeepsItsUserLoggedIn(t *testing.T) {
 			t.Fatal(err)
 		}
 		ctx := address.WithHost(t.Context(), bubble.Network(t))
-		send, closeIdle := c.Forwarder(ctx)
+		send, closeIdle := c.Forwarder(ctx) //nolint:bodyclose // send is a function, not a response
 		defer closeIdle()
 		for _, pause := range []time.Duration{0, 6 * time.Minute} { // the login token expires
 			time.Sleep(pause)
