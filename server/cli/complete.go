@@ -97,7 +97,7 @@ func addCompletions(p *process.Process, cmd *cobra.Command) {
 	path := strings.TrimPrefix(cmd.CommandPath(), "muster ")
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		if values := cmp.Or(flagValues[path+" --"+f.Name], flagValues["--"+f.Name]); values != "" {
-			// This fails only for a flag that has its own function.
+			// This fails only if the flag already has a completion function.
 			_ = cmd.RegisterFlagCompletionFunc(f.Name, func(_ *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 				return complete(p, cmd, values, typed)
 			})

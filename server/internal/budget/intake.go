@@ -133,7 +133,7 @@ func (in *Intake) Waiting() fair.Waiting { return in.large.Waiting() }
 // LargeBytes returns the memory for large requests.
 func (in *Intake) LargeBytes() int64 { return in.largeBytes }
 
-// Each calls visit with the memory of each connection's requests, apart from that of [Inbound.Reserve].
+// Each calls visit with the memory of each connection's requests. It omits the memory reserved for large requests.
 func (in *Intake) Each(visit func(conn Conn, bytes int64)) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

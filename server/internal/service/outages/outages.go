@@ -1,7 +1,7 @@
 // Package outages records the failures that the node has no events for: a member that stops responding, restarts or
 // is paused, a lost quorum, and alarms.
 //
-// The records are kept in memory, apart from the node's events, so that routine events don't displace them. A member
+// The records are kept in memory, separately from the node's events, so that routine events don't displace them. A member
 // that starts copies the earlier records from the other members.
 package outages
 

@@ -12,7 +12,7 @@ const (
 	maxRows = 1024
 	// rowsPerClient is the least average number of rows that a table leaves to its clients when it shrinks.
 	rowsPerClient = 4
-	// Longer keys, causes and names are truncated. These limits keep an activity below the 4 MiB that a member can send.
+	// Longer keys, causes and names are truncated. That keeps a response to another member below its limit of 4 MiB.
 	maxKeyBytes  = 200
 	maxNameBytes = 64
 	// crowded is the number of rows that must have been merged into a prefix before it takes in new keys directly.
