@@ -317,7 +317,7 @@ chart-test: bin/etcd-v3.5.21 ## test the Helm chart against a Kubernetes control
 	$(DEPLOY_TEST) ./test/deploy/chart -etcd $(abspath $<)
 
 .PHONY: kubeadm-test
-kubeadm-test: bin/etcd-v3.5.21 ## follow docs/kubernetes.md with kubeadm, the kubelet and containerd (needs root)
+kubeadm-test: bin/etcd-v3.5.21 ## follow docs/from-etcd/kubernetes.md with kubeadm, the kubelet and containerd (needs root)
 	$(DEPLOY_TEST) $(call depth,,-timeout 1h) ./test/deploy/kubeadm
 
 .PHONY: controlplane-test

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// Authority manages the cluster tokens and the certificates of a cluster that has a [Config.Token]. docs/security.md
+// Authority manages the cluster tokens and the certificates of a cluster that has a [Config.Token]. docs/operate/security.md
 // has the threat model.
 //
 // The methods that take a context work on any member, need a quorum, and may be repeated. Their

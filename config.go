@@ -71,7 +71,7 @@ type Config struct {
 	// Single founds a cluster of one node, which other nodes can join. With an empty data
 	// directory, the node first waits for one second, unless its peer port is 0. If a cluster
 	// that has a member with this name and address connects in that time, the node joins it. The
-	// node waits longer while its advertised host name doesn't lead to it; see docs/formation.md.
+	// node waits longer while its advertised host name doesn't lead to it; see docs/operate/members/formation.md.
 	Single bool
 
 	// Token protects the cluster with certificates that it issues and renews itself. [NewToken]
@@ -127,7 +127,7 @@ type Config struct {
 	// Zone is the name of the failure domain in which the node runs.
 	Zone string
 	// Role says whether the node stores the data and may vote. A [cluster.Witness] lets two data nodes survive the
-	// failure of either; see docs/witness.md. Start doesn't use its state machine, which may be nil. A read replica
+	// failure of either; see docs/operate/members/witness.md. Start doesn't use its state machine, which may be nil. A read replica
 	// may later be restarted as a data node. Any other change of the role needs an empty DataDir.
 	// Default: [cluster.DataNode].
 	Role cluster.NodeRole

@@ -3,7 +3,7 @@
 //
 // If your state is a Go value, begin with [github.com/musterhq/muster/typed], which does the encoding,
 // locking and retrying. Otherwise implement a [statemachine.Memory] or a [statemachine.Machine], and
-// start a node in each process, with the same seeds. docs/library.md is the guide.
+// start a node in each process, with the same seeds. docs/library/README.md is the guide.
 //
 //	node, err := muster.Start(ctx, muster.Config{
 //		Name:       "a",

@@ -225,7 +225,7 @@ func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (c
 // Promote requests the promotion of the learner with the given ID or alias. It returns nil
 // if the member is now a voter. It also returns nil if the cluster already has enough
 // voters; the learner is then promoted when the policy needs another voter. Otherwise
-// Promote returns ErrRefused, as a *[RefusedError] with a code that docs/why.md explains.
+// Promote returns ErrRefused, as a *[RefusedError] with a code that docs/reference/why.md explains.
 // Codes such as catching_up, not_active and would_lose_quorum are temporary, not_learner
 // and unknown_member are not.
 //
@@ -253,7 +253,7 @@ func (n *Node) SetPolicy(ctx context.Context, settings map[string]string, why st
 
 // Plan returns the membership changes that the cluster would make next, with reasons. It
 // makes none of them. The argument suppose may contain assumptions such as "remove n3" or
-// "fail n1, fail n2"; docs/membership.md lists the forms. Errors: ErrNotLeader on any
+// "fail n1, fail n2"; docs/operate/members/membership.md lists the forms. Errors: ErrNotLeader on any
 // member but the leader, because only the leader knows the state of all members; ErrConfig
 // if suppose is invalid.
 func (n *Node) Plan(ctx context.Context, suppose string) (event.Forecast, error) {

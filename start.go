@@ -45,7 +45,7 @@ const Version = "0.5.0"
 //
 // Start repairs damaged files. If that needs other members, the repair continues after Start has
 // returned. Meanwhile the node behaves like one that has not joined yet, and [Node.Why] says what it
-// waits for. It may get a new ID. See docs/recovery.md.
+// waits for. It may get a new ID. See docs/operate/failures/recovery.md.
 //
 // Start opens the state machine, and Close closes it. After an error, everything is closed again.
 // If the machine refuses the stored snapshot, Start returns the machine's error and keeps the snapshot and the log.

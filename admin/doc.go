@@ -1,5 +1,5 @@
 // Package admin is the HTTP API for operators: the routes under /v1/ that `muster status`, `muster
-// why` and the other commands use. docs/api.md is the reference.
+// why` and the other commands use. docs/reference/api.md is the reference.
 //
 // A program that embeds muster serves the routes with [Attach]:
 //

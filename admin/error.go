@@ -25,7 +25,7 @@ type Error struct {
 	Outcome Outcome `json:"outcome"`
 }
 
-// The values of Error.Code. docs/api.md explains them.
+// The values of Error.Code. docs/reference/api.md explains them.
 const (
 	CodeDiskFull         = "disk_full"
 	CodeFailed           = "failed"

@@ -1,7 +1,7 @@
 package event
 
 // The values of [Reason.Code]. They don't change between releases, but a later release may add
-// codes. docs/why.md has the text and the advice for each of them.
+// codes. docs/reference/why.md has the text and the advice for each of them.
 const (
 	// Before there is a cluster.
 	CodeSeedUnreachable         = "seed_unreachable"

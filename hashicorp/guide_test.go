@@ -19,7 +19,7 @@ import (
 )
 
 func TestGuideCompilesAndMapsEveryCall(t *testing.T) {
-	guide, err := os.ReadFile("../docs/hashicorp-raft.md")
+	guide, err := os.ReadFile("../docs/library/hashicorp-raft.md")
 	check(t, err)
 	source, err := os.ReadFile("guide_test.go")
 	check(t, err)

@@ -15,7 +15,7 @@ import (
 
 // Audit configures the audit log: one line of JSON for each request that this member gets, which says who
 // did what, and with which result. It holds keys and names, but no values, passwords or tokens. Requests
-// never wait for the log; records that can't be written are counted. See docs/audit.md.
+// never wait for the log; records that can't be written are counted. See docs/operate/security/audit.md.
 type Audit struct {
 	// File is the file to which records are appended, or "-" for standard output. A new file gets
 	// the mode 0600. Start returns an error if the file can't be opened. Default: no audit log.

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// Backup configures the cluster's backups; see docs/backup.md. The settings belong to the cluster.
+// Backup configures the cluster's backups; see docs/operate/backup.md. The settings belong to the cluster.
 // When a member starts, it applies the fields that have changed since its last start, unless another member has
 // applied the same change. `muster backup set` therefore stays in effect for all other fields. Clearing a field
 // never ends encryption or shortens retention. The zero value changes nothing, and does not switch backups off.

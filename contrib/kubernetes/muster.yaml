@@ -1,4 +1,4 @@
-# A muster cluster of three members in the namespace "muster". See docs/helm.md.
+# A muster cluster of three members in the namespace "muster". See docs/operate/deployment/helm.md.
 # Generated from contrib/helm/muster by "make manifests".
 apiVersion: v1
 kind: Namespace

@@ -56,7 +56,7 @@ func countOpen(conns []*testConn) int {
 	return len(slices.DeleteFunc(slices.Clone(conns), func(c *testConn) bool { return c.closed.Load() }))
 }
 
-// TestShares checks the table in docs/sizing.md.
+// TestShares checks the table in docs/operate/deployment/sizing.md.
 func TestShares(t *testing.T) {
 	for limit, want := range map[int][3]int{256: {112, 96, 16}, 1024: {688, 602, 64}, 65536: {63440, 63184, 516}} {
 		p := newPool(limit)

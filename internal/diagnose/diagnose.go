@@ -2,7 +2,7 @@
 //
 // Each explanation is an [event.Reason]: a code, a text, and advice for the operator. The files
 // table_*.go define a function for each message, so the compiler checks its name and its
-// arguments. A test writes the lists in docs/why.md from those files.
+// arguments. A test writes the lists in docs/reference/why.md from those files.
 //
 // A way out names settings and commands through package wording. A text names none, because other nodes quote it.
 //

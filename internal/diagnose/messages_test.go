@@ -15,11 +15,11 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the lists of docs/why.md")
+var rewrite = flag.Bool("rewrite", false, "write the lists of docs/reference/why.md")
 
-const page = "../../docs/why.md"
+const page = "../../docs/reference/why.md"
 
-// sections maps each source file to its heading in docs/why.md.
+// sections maps each source file to its heading in docs/reference/why.md.
 var sections = map[string]string{
 	"table_founding.go":    "Before there is a cluster",
 	"table_joining.go":     "Joining",
@@ -56,7 +56,7 @@ func readMessages(t *testing.T) []messages.Message {
 	return all
 }
 
-// TestDocs: docs/why.md lists the reasons of this package.
+// TestDocs: docs/reference/why.md lists the reasons of this package.
 func TestDocs(t *testing.T) {
 	have, err := os.ReadFile(page)
 	if err != nil {

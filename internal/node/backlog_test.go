@@ -115,7 +115,7 @@ func (m *model) checkTimeInLog(t *testing.T, want time.Duration) {
 	}
 }
 
-// The times are those of docs/fairness.md, plus the syncs that each target allows.
+// The times are those of docs/operate/load/fairness.md, plus the syncs that each target allows.
 func TestTimeInTheLogFollowsTheLoad(t *testing.T) {
 	const ms = time.Millisecond
 	for name, tt := range map[string]struct {

@@ -274,7 +274,7 @@ func TestVariablesOfEtcdctl(t *testing.T) {
 	})
 }
 
-// The lines are those of docs/security.md, with passwords in place of the prompts.
+// The lines are those of docs/operate/security.md, with passwords in place of the prompts.
 func TestUsersAndRolesAsDocumented(t *testing.T) {
 	t.Parallel()
 	s := shell{t, servingAlone(t)}

@@ -137,7 +137,7 @@ func describeInterface(t *testing.T) []string {
 	for code := range exit.Meanings {
 		add("exit code %d", code)
 	}
-	reasons, err := os.ReadFile("../../docs/why.md") // test/repo keeps it complete
+	reasons, err := os.ReadFile("../../docs/reference/why.md") // test/repo keeps it complete
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ import (
 // free ports. Each command must succeed.
 func TestDocumentedCommands(t *testing.T) {
 	t.Parallel()
-	for _, page := range []string{"README.md", "docs/getting-started.md"} {
+	for _, page := range []string{"README.md", "docs/try/getting-started.md"} {
 		t.Run(filepath.Base(page), func(t *testing.T) {
 			t.Parallel()
 			text, err := os.ReadFile("../../" + page)

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// follow returns the page to which a reference such as docs/why.md#joining leads, and reports whether both
+// follow returns the page to which a reference such as docs/reference/why.md#joining leads, and reports whether both
 // the page and the heading exist.
 func follow(pages map[string]string, reference string) (string, bool) {
 	name, anchor, _ := strings.Cut(reference, "#")

@@ -29,7 +29,7 @@ config: {}
 #     existingSecret: ""  # your own Secret instead
 #     existingSecretPasswordKey: etcd-root-password
 #
-# These move a running release of Bitnami's chart to muster (docs/helm-migration.md):
+# These move a running release of Bitnami's chart to muster (docs/from-etcd/helm-migration.md):
 #
 # migration:
 #   step: follow      # and then switch

@@ -190,7 +190,7 @@ func (f *Formation) checkAccept(r wire.Accept) (code, why string) {
 // refuses.
 func (f *Formation) handleCommit(r wire.Commit) wire.CommitReply {
 	// A delayed Commit may be for a genesis record that this node has since replaced. Following it could give both
-	// records a majority of running founders; see rule R1 in docs/formation-protocol.md.
+	// records a majority of running founders; see rule R1 in docs/internals/formation-protocol.md.
 	if f.d.Stage != wire.Accepted || f.genesisUnreadable() || !bytes.Equal(r.Genesis, f.d.Genesis) {
 		return wire.CommitReply{Code: codeNotAccepted, Refused: "this node has not accepted that genesis"}
 	}

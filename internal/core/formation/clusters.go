@@ -44,7 +44,7 @@ func (f *Formation) provenGenesis() []byte {
 			return f.d.Genesis
 		case dead && p.namesSelf && !f.abandoned(p.genesis):
 			// This node accepted that genesis record before its current one. Going back is safe only because the
-			// current one can never be committed (rule R2 in docs/formation-protocol.md).
+			// current one can never be committed (rule R2 in docs/internals/formation-protocol.md).
 			return p.genesis
 		}
 	}

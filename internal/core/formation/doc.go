@@ -1,7 +1,7 @@
 // Package formation founds a cluster, or joins one, for a node that is not yet a
 // member. Founding means agreeing on a genesis record, which names the first members.
-// docs/formation.md describes its guarantees and limits, and
-// docs/formation-protocol.md the protocol.
+// docs/operate/members/formation.md describes its guarantees and limits, and
+// docs/internals/formation-protocol.md the protocol.
 //
 // The package is deterministic. Ticks, requests and responses go into a
 // [Formation], and [Effects] come out: state to save, and messages to send. Its

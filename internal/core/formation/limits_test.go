@@ -1,6 +1,6 @@
 package formation
 
-// These tests show the limits of the guarantees in docs/formation.md. If one
+// These tests show the limits of the guarantees in docs/operate/members/formation.md. If one
 // fails, a limit has changed, and that page must be updated.
 
 import (

@@ -1,5 +1,5 @@
 // Package messages reads the definitions of reasons and advice from the source of package
-// diagnose. Tests use it to write docs/why.md, and to check that each piece of advice is followed.
+// diagnose. Tests use it to write docs/reference/why.md, and to check that each piece of advice is followed.
 package messages
 
 import (

@@ -1,5 +1,5 @@
 // Package audit writes the audit log: one line of JSON for each request of a client, which says who did
-// what, and with which result. docs/audit.md describes the records.
+// what, and with which result. docs/operate/security/audit.md describes the records.
 //
 // A record gets only the fields that this package names one by one. So a value, a password or a token
 // can't reach the log, even from a method or a route that is added later. A token that a caller sends in the

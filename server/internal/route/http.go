@@ -14,11 +14,11 @@ type Route struct {
 	// Via is the name of the protocol in the audit log. Default: http.
 	Via string
 
-	Doc     string // for docs/api.md, in Markdown
+	Doc     string // for docs/reference/api.md, in Markdown
 	Command string // the commands that use the route, likewise
 }
 
-// Section is a group of routes that has one table in docs/api.md.
+// Section is a group of routes that has one table in docs/reference/api.md.
 type Section struct {
 	Name   string
 	Routes []Route
@@ -63,11 +63,11 @@ var Sections = []Section{
 		{Pattern: "GET /v1/disk", Rule: overview,
 			Doc: "this member's `DiskUsage`. With `?cluster=1`, a list for all members."},
 		{Pattern: "GET /v1/events", Rule: overview,
-			Doc: "the latest 512 events of this node and [recent failures](console.md#cluster) as `Recorded`, oldest first"},
+			Doc: "the latest 512 events of this node and [recent failures](../try/console.md#cluster) as `Recorded`, oldest first"},
 		{Pattern: "GET /v1/top", Rule: Rule{Root, SinceStart, Read, Keep}, Command: "`top`",
-			Doc: "the heaviest hosts, users, prefixes and keys; see [its parameters and fields](top.md#json)"},
+			Doc: "the heaviest hosts, users, prefixes and keys; see [its parameters and fields](../operate/load/top.md#json)"},
 		{Pattern: "GET /v1/plan", Rule: overview, Command: "`plan`",
-			Doc: "`event.Forecast`: the next membership changes. `?if=remove+n3` adds an [assumption](membership.md)."},
+			Doc: "`event.Forecast`: the next membership changes. `?if=remove+n3` adds an [assumption](../operate/members/membership.md)."},
 		{Pattern: "GET /v1/recover", Rule: overview, Command: "`recover quorum`",
 			Doc: "where this member's log ends, and whether it has a quorum"},
 		{Pattern: "GET /v1/policy", Rule: overview, Command: "`policy`",
@@ -87,7 +87,7 @@ var Sections = []Section{
 		{Pattern: "POST /v1/transfer", Command: "`transfer`",
 			Doc: "transfers leadership, to `?to=` or to the most up-to-date voter"},
 		{Pattern: "POST /v1/recover", Rule: Rule{Root, LocalOrNoCluster, Change, Keep}, Command: "`recover quorum`",
-			Doc: "[re-forms the cluster](recovery.md) from this member: its `id` and `generation`, `bump_revision`, `survivors`, " +
+			Doc: "[re-forms the cluster](../operate/failures/recovery.md) from this member: its `id` and `generation`, `bump_revision`, `survivors`, " +
 				"`voter_zones`; with `chosen` and `epoch`, it only accepts the choice of that survivor"},
 		{Pattern: "POST /v1/abandon-genesis", Rule: Rule{Root, LocalOrNoCluster, Change, Keep}, Command: "`abandon-genesis`",
 			Doc: "`?gone=n2,n3` gives up founding a cluster with these nodes"},
@@ -122,7 +122,7 @@ var Sections = []Section{
 		{Pattern: "GET /v1/du", Rule: rootReads, Costly: true, Command: "`du`",
 			Doc: "the size of the keys with `?prefix=`, and of its largest `children`, up to `?limit=`"},
 		{Pattern: "GET /v1/quotas", Rule: Rule{User, Latest, Read, Keep}, Command: "`quota list`",
-			Doc: "the [`quotas`](prefix-quotas.md) of the caller's keys, with their limits and usage"},
+			Doc: "the [`quotas`](../operate/load/prefix-quotas.md) of the caller's keys, with their limits and usage"},
 		{Pattern: "POST /v1/quotas", Command: "`quota set`",
 			Doc: "sets the limits `?keys=` and `?bytes=` of `?prefix=`. 0 removes a limit; an omitted limit stays. `?wait=0` responds before the keys are counted."},
 		{Pattern: "POST /v1/quotas/delete", Command: "`quota delete`",
@@ -170,17 +170,17 @@ var Sections = []Section{
 			Doc: "`revision`, at which etcd has caught up. This only records the move."},
 	}},
 	{"other", []Route{
-		{Pattern: "GET /health", Rule: public, OtherSites: true, Doc: "[health](monitoring.md), as in etcd"},
+		{Pattern: "GET /health", Rule: public, OtherSites: true, Doc: "[health](../operate/monitoring.md), as in etcd"},
 		{Pattern: "GET /livez", Rule: public, OtherSites: true, Doc: "whether the process works"},
 		{Pattern: "GET /livez/{check}", Rule: public, OtherSites: true, Doc: "one of these checks"},
 		{Pattern: "GET /readyz", Rule: public, OtherSites: true, Doc: "whether clients should use this member"},
 		{Pattern: "GET /readyz/{check}", Rule: public, OtherSites: true, Doc: "one of these checks"},
 		{Pattern: "GET /version", Rule: public, OtherSites: true, Doc: "the versions of muster and of etcd's API"},
-		{Pattern: "GET /metrics", Rule: overview, Costly: true, OtherSites: true, Doc: "[metrics](monitoring.md)"},
+		{Pattern: "GET /metrics", Rule: overview, Costly: true, OtherSites: true, Doc: "[metrics](../operate/monitoring.md)"},
 		{Pattern: "/v3/", Rule: Rule{AsRPC, AnyState, Forwarded, Keep}, OtherSites: true, Via: "json", Doc: "[etcd's API as JSON](http.md)"},
 		{Pattern: "/v3beta/", Rule: Rule{AsRPC, AnyState, Forwarded, Keep}, OtherSites: true, Via: "json", Doc: "the same, as in etcd 3.3"},
 		{Pattern: "/debug/pprof/", Rule: profiles, Doc: "Go's profiles, with `--enable-pprof`"},
-		{Pattern: "GET /console", Rule: Rule{Login, AnyState, Routine, Keep}, Doc: "the [console](console.md)"},
+		{Pattern: "GET /console", Rule: Rule{Login, AnyState, Routine, Keep}, Doc: "the [console](../try/console.md)"},
 		{Pattern: "GET /console/{$}", Rule: Rule{Login, AnyState, Routine, Keep}, Doc: "a redirect to the console"},
 		{Pattern: "GET /console/{file}", Rule: Rule{Login, AnyState, Routine, Keep}, Doc: "the console's files"},
 	}},

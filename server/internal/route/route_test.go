@@ -11,10 +11,10 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write the tables of docs/api.md")
+var update = flag.Bool("update", false, "write the tables of docs/reference/api.md")
 
 func TestDocumentationIsGenerated(t *testing.T) {
-	const file = "../../../docs/api.md"
+	const file = "../../../docs/reference/api.md"
 	have, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ func TestDocumentationIsGenerated(t *testing.T) {
 		begin := "<!-- routes: " + s.Name + " -->\n"
 		block := regexp.MustCompile("(?s)" + begin + ".*?<!-- end -->")
 		if !block.MatchString(want) {
-			t.Errorf("docs/api.md lacks the line %q", begin)
+			t.Errorf("docs/reference/api.md lacks the line %q", begin)
 		}
 		want = block.ReplaceAllLiteralString(want, begin+markdown(s)+"<!-- end -->")
 	}
@@ -36,7 +36,7 @@ func TestDocumentationIsGenerated(t *testing.T) {
 			t.Fatal(err)
 		}
 	} else if want != string(have) {
-		t.Error("docs/api.md is out of date: run `go test ./server/internal/route -update`")
+		t.Error("docs/reference/api.md is out of date: run `go test ./server/internal/route -update`")
 	}
 }
 

@@ -2,7 +2,7 @@
 // decide that, when the request gets into the audit log, and whether a member that can't serve sends it away.
 //
 // [Sections] is the table of HTTP routes, and [OfRPC] that of gRPC methods. All checks take their rules from
-// there, and docs/api.md is generated from the first. A route or a method that is in neither has the zero
+// there, and docs/reference/api.md is generated from the first. A route or a method that is in neither has the zero
 // [Rule], which has the strictest checks.
 package route
 

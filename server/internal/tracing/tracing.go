@@ -1,7 +1,7 @@
 // Package tracing sends OpenTelemetry traces of requests to a collector.
 //
 // Sampling, and the two outer spans of a request, are the same as in etcd. The spans
-// inside them show the request's way through the cluster; docs/tracing.md lists them.
+// inside them show the request's way through the cluster; docs/operate/load/tracing.md lists them.
 // Spans contain keys, but no values, passwords or tokens.
 package tracing
 

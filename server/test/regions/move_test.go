@@ -18,7 +18,7 @@ import (
 const (
 	syncTime = 4 * time.Millisecond
 	// maxPause is the longest time that a read or a write may take during a move, in round trips between the regions.
-	// docs/regions.md states it.
+	// docs/operate/members/regions.md states it.
 	maxPause = 5
 )
 

@@ -107,7 +107,7 @@ func gatewayMoves(t *testing.T, r *release) {
 	a.helm(auth) // the release remembers the move
 	r.settle(3, 3)
 
-	// The way back, as in docs/helm-migration.md. etcdutl does what Bitnami's startFromSnapshot does.
+	// The way back, as in docs/from-etcd/helm-migration.md. etcdutl does what Bitnami's startFromSnapshot does.
 	a.disconnect()
 	snapshot := filepath.Join(t.TempDir(), "back.db")
 	run(t, "", workDir+"/bin/muster", "snapshot", "save", snapshot, "--user=root:p", "--endpoint="+r.pods()["app-muster-0"].ip+":2379")

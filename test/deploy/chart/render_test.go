@@ -18,7 +18,7 @@ import (
 
 var update = flag.Bool("update", false, "write the generated files instead of comparing them")
 
-const manifestsHeader = `# A muster cluster of three members in the namespace "muster". See docs/helm.md.
+const manifestsHeader = `# A muster cluster of three members in the namespace "muster". See docs/operate/deployment/helm.md.
 # Generated from contrib/helm/muster by "make manifests".
 apiVersion: v1
 kind: Namespace

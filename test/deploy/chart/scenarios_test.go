@@ -164,11 +164,11 @@ func wipedPods(t *testing.T, r *release) {
 	r.settle(3, 3)
 	r.awaitRecord()
 
-	// If a majority of the volumes is lost, the recovery pod in docs/helm.md re-forms the cluster.
+	// If a majority of the volumes is lost, the recovery pod in docs/operate/deployment/helm.md re-forms the cluster.
 	r.scale(0)
 	r.settle(0, 0)
 	r.kubectl("delete pvc data-muster-0 data-muster-2")
-	_, recovery, _ := strings.Cut(read(t, root+"/docs/helm.md"), "```yaml\n# recover.yaml")
+	_, recovery, _ := strings.Cut(read(t, root+"/docs/operate/deployment/helm.md"), "```yaml\n# recover.yaml")
 	recovery, _, _ = strings.Cut(recovery, "```")
 	run(t, recovery, "kubectl", "-n", r.namespace, "create", "-f", "-")
 	r.kubectl("wait pod/recover --for=jsonpath={.status.phase}=Succeeded --timeout=3m")

@@ -98,7 +98,7 @@ func oneValueForTheToken(t *testing.T, r *release) {
 	r.change(3, 3, func() { r.wipe("muster-2") })
 }
 
-// moveToTheToken follows the steps of docs/helm.md, with a token of the operator's own.
+// moveToTheToken follows the steps of docs/operate/deployment/helm.md, with a token of the operator's own.
 func moveToTheToken(t *testing.T, r *release) {
 	r.helm("replicas=3")
 	r.settle(3, 3)

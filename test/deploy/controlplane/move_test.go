@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// The API server uses only the members of its own region, as docs/regions.md advises. No request is retried.
+// The API server uses only the members of its own region, as docs/operate/members/regions.md advises. No request is retried.
 // The pauses depend on the machine, so this test only logs them; server/test/regions limits them in virtual time.
 func TestAPIServerRunsThroughAMoveAndBack(t *testing.T) {
 	inRegions(t, func(r *regions) {

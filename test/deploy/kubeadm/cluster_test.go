@@ -34,7 +34,7 @@ var clusters atomic.Int32
 // newCluster boots size nodes.
 func newCluster(t *testing.T, size int) *cluster {
 	t.Parallel()
-	manual, err := os.ReadFile(root + "/docs/kubernetes.md")
+	manual, err := os.ReadFile(root + "/docs/from-etcd/kubernetes.md")
 	check(t, err)
 	id := clusters.Add(1)
 	c := &cluster{t: t, manual: string(manual), bridge: fmt.Sprint("br", id), subnet: fmt.Sprintf("10.0.%d.", id)}

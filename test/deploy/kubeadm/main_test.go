@@ -1,6 +1,6 @@
 //go:build deploy && linux
 
-// Package kubeadm follows docs/kubernetes.md, and runs the commands of that page.
+// Package kubeadm follows docs/from-etcd/kubernetes.md, and runs the commands of that page.
 //
 // kubeadm, the kubelet, containerd, runc, the control plane and etcd are the real programs. Only systemd and the load
 // balancer are simulated. The tests need root. Each node has namespaces and a root directory of its own, and no route

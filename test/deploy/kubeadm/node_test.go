@@ -130,6 +130,6 @@ func (c *cluster) block(text string) string {
 			return strings.ReplaceAll(match[2], "\n"+match[1], "\n")[1:]
 		}
 	}
-	c.t.Fatalf("docs/kubernetes.md has no code block with %q", text)
+	c.t.Fatalf("docs/from-etcd/kubernetes.md has no code block with %q", text)
 	return ""
 }

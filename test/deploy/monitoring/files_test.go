@@ -159,7 +159,7 @@ func TestEveryAlertHasTestCases(t *testing.T) {
 }
 
 func TestEveryAlertIsDocumented(t *testing.T) {
-	page := read(t, root+"docs/alerts.md")
+	page := read(t, root+"docs/reference/alerts.md")
 	for _, r := range load(t, alertsFile).rules {
 		for _, name := range []string{"summary", "description", "runbook"} {
 			if r.Annotations[name] == "" {
@@ -167,7 +167,7 @@ func TestEveryAlertIsDocumented(t *testing.T) {
 			}
 		}
 		if row := "| `" + r.Alert + "` | " + r.Labels["severity"] + " |"; !strings.Contains(page, row) {
-			t.Errorf("docs/alerts.md lacks the row %s", row)
+			t.Errorf("docs/reference/alerts.md lacks the row %s", row)
 		}
 	}
 }
@@ -178,11 +178,11 @@ var reasonCodes = regexp.MustCompile(`, code=~?"([^"]*)"`)
 // A series of muster_why exists only while its reason applies, so no query would notice a
 // misspelled code.
 func TestAlertsUseKnownReasons(t *testing.T) {
-	page := read(t, root+"docs/why.md")
+	page := read(t, root+"docs/reference/why.md")
 	for _, m := range reasonCodes.FindAllStringSubmatch(read(t, alertsFile), -1) {
 		for code := range strings.SplitSeq(m[1], "|") {
 			if !strings.Contains(page, "\n- `"+code+"`\n") {
-				t.Errorf("%s is not a code in docs/why.md", code)
+				t.Errorf("%s is not a code in docs/reference/why.md", code)
 			}
 		}
 	}

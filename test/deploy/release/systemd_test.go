@@ -10,7 +10,7 @@ import (
 
 const (
 	installDeb = "dpkg -i /dist/muster_" + version + "_" + runtime.GOARCH + ".deb"
-	// installArchive has the commands of docs/operate.md.
+	// installArchive has the commands of docs/operate/install.md.
 	installArchive = `tar -xf /dist/` + archiveName + `.tar.gz && cd ` + archiveName + `
 		install muster /usr/local/bin/
 		useradd --system --user-group --home-dir /var/lib/muster --shell /usr/sbin/nologin muster

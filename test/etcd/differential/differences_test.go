@@ -11,7 +11,7 @@ import (
 )
 
 // Difference is an intended difference between muster and etcd.
-// docs/etcd-compatibility.md lists the same differences with the same words.
+// docs/from-etcd/compatibility.md lists the same differences with the same words.
 type Difference struct {
 	Name   string
 	Reason string

@@ -9,10 +9,10 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// TestDifferencesAreDocumented checks that Differences and docs/etcd-compatibility.md list
+// TestDifferencesAreDocumented checks that Differences and docs/from-etcd/compatibility.md list
 // the same differences.
 func TestDifferencesAreDocumented(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(system.Root(), "docs/etcd-compatibility.md"))
+	text, err := os.ReadFile(filepath.Join(system.Root(), "docs/from-etcd/compatibility.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,11 +28,11 @@ func TestDifferencesAreDocumented(t *testing.T) {
 	for _, d := range Differences {
 		line := "- **" + d.Name + ".** " + d.Reason
 		if !documented[line] {
-			t.Errorf("docs/etcd-compatibility.md, section Differences, lacks the line\n%s", line)
+			t.Errorf("docs/from-etcd/compatibility.md, section Differences, lacks the line\n%s", line)
 		}
 		delete(documented, line)
 	}
 	for line := range documented {
-		t.Errorf("differences_test.go doesn't know what docs/etcd-compatibility.md lists: %s", line)
+		t.Errorf("differences_test.go doesn't know what docs/from-etcd/compatibility.md lists: %s", line)
 	}
 }

@@ -138,7 +138,7 @@ func (d *drill) downgrade(m *member) {
 // or stopped. The member is restarted in both cases, because it reads some files only then.
 func (d *drill) damage(m *member, patterns ...string) {
 	running, which, where := d.random.IntN(2) == 0, d.random.Float64(), d.random.Float64()
-	// A member gives up a disk that keeps failing; see docs/damage.md.
+	// A member gives up a disk that keeps failing; see docs/operate/failures/damage.md.
 	if n := len(m.damaged); n == 20 || n >= 5 && time.Since(m.damaged[n-5]) < 4*time.Minute {
 		d.t.Log("replacing the member first, because its disk has failed too often")
 		d.replace(m)

@@ -1,5 +1,5 @@
 # What the chart does with each value of Bitnami's etcd chart (versions 6 to 12), and with the
-# values that APISIX and Milvus keep beside them. See docs/helm-bitnami.md.
+# values that APISIX and Milvus keep beside them. See docs/from-etcd/helm-bitnami.md.
 #
 #   used                has the same meaning as in Bitnami's chart
 #   sets PATH           is another name for the value PATH of values.yaml
@@ -202,7 +202,7 @@ values:
       rules: ignored
 
   startFromSnapshot:
-    enabled: ["see docs/helm.md#lost-volumes for restoring a snapshot"]
+    enabled: ["see docs/operate/deployment/helm.md#lost-volumes for restoring a snapshot"]
     existingClaim: ignored
     snapshotFilename: ignored
   disasterRecovery: {enabled: [use backup.to], cronjob: ignored, pvc: ignored}

@@ -11,7 +11,7 @@
 {{- $etcd := include "muster.owners" (list . $m.etcd) }}
 {{- $own := include "muster.owners" (list . $m.name) }}
 {{- $etcdRuns := and (contains "etcd" $etcd) (lookup "apps/v1" "StatefulSet" .Release.Namespace $m.etcd) }}
-{{- $page := "See docs/helm-migration.md." }}
+{{- $page := "See docs/from-etcd/helm-migration.md." }}
 {{- $steps := "upgrade with migration.step=follow, and then with migration.step=switch." }}
 {{- /* An upgrade can fail after its hook has switched, and before it has changed the StatefulSet. */}}
 {{- $tried := and (eq $running "follow") (lookup "batch/v1" "Job" .Release.Namespace (print $m.name "-switch")) | default dict }}

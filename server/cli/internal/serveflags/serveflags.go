@@ -57,15 +57,15 @@ var groups = []struct {
 }{
 	{"This node", (*Flags).registerIdentity},
 	{"How it finds its cluster", (*Flags).registerForming},
-	{"TLS with a cluster token, the recommended way (docs/security.md)", (*Flags).registerToken},
+	{"TLS with a cluster token, the recommended way (docs/operate/security.md)", (*Flags).registerToken},
 	{"Connections between members", (*Flags).registerPeers},
 	{"Connections from clients", (*Flags).registerClients},
 	{"TLS for clients with your own certificates", (*Flags).registerTLS},
-	{"Authentication (docs/security.md)", (*Flags).registerAuth},
+	{"Authentication (docs/operate/security.md)", (*Flags).registerAuth},
 	{"Limits and history of keys", (*Flags).registerStore},
-	{"Backups (docs/backup.md)", (*Flags).registerBackup},
+	{"Backups (docs/operate/backup.md)", (*Flags).registerBackup},
 	{"Timing, snapshots and checks", (*Flags).registerTiming},
-	{"Traces (docs/monitoring.md)", (*Flags).registerTracing},
+	{"Traces (docs/operate/monitoring.md)", (*Flags).registerTracing},
 	{"Log and configuration", (*Flags).registerLog},
 }
 
@@ -86,7 +86,7 @@ func (f *Flags) registerIdentity(set *pflag.FlagSet) {
 	set.StringVar(&n.Cluster, "cluster", "muster", "name of the cluster; nodes of a cluster with another name are refused")
 	set.StringVar(&n.Zone, "zone", "", "failure domain of this node, such as its rack or data center")
 	set.StringVar(&f.role, "role", "data",
-		"data to store the data and vote; replica to store it and never vote; witness to vote without it (docs/witness.md); "+
+		"data to store the data and vote; replica to store it and never vote; witness to vote without it (docs/operate/members/witness.md); "+
 			"any role but data "+usage.EndsWayBack("0.4.0"))
 	set.BoolVar(&f.witness, "witness", false, "the same as --role witness: be the third vote for two members, and store no keys")
 	set.StringVar(&n.PinFile, "pin-file", "",
@@ -105,7 +105,7 @@ func (f *Flags) registerForming(set *pflag.FlagSet) {
 	set.StringSliceVar(&f.discover, "discover", nil, "how to find other nodes, with --expect or --join-only; one or more of:\n"+spec.Forms)
 	set.BoolVar(&n.JoinOnly, "join-only", false, "join a cluster that exists; never found one")
 	set.BoolVar(&f.StatefulSet, "statefulset", false,
-		"run as a pod of a Kubernetes StatefulSet, whose number of replicas decides who is a member (docs/helm.md)")
+		"run as a pod of a Kubernetes StatefulSet, whose number of replicas decides who is a member (docs/operate/deployment/helm.md)")
 	set.StringVar(&f.ZoneLabel, "zone-label", "",
 		"with --statefulset, the label of the Kubernetes node whose value is the default of --zone")
 	set.StringVar(&f.joinTokenFile, "join-token-file", "",
@@ -201,7 +201,7 @@ func (f *Flags) registerAuth(set *pflag.FlagSet) {
 		"cost of password hashes, from 4 to 31; each step doubles the time to check or guess a password")
 	set.StringVar(&f.server.Audit.File, "audit-log", "",
 		"file to which a line of JSON is appended for each request: who did what, and the result; "+
-			"- is standard output (docs/audit.md; default: none)")
+			"- is standard output (docs/operate/security/audit.md; default: none)")
 	set.BoolVar(&f.auditReads, "audit-reads", true, "with --audit-log, record reads too; refused reads are always recorded")
 }
 

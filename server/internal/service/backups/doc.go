@@ -1,4 +1,4 @@
-// Package backups is the service that backs a cluster up to a target. docs/backup.md describes it
+// Package backups is the service that backs a cluster up to a target. docs/operate/backup.md describes it
 // for operators.
 //
 // The settings and the progress are kept in one replicated value, the backup record, so every member can report

@@ -1,5 +1,5 @@
 // Package migration moves the data of a running etcd to muster with the same revisions,
-// and back. docs/migration.md describes the procedure.
+// and back. docs/from-etcd/migration.md describes the procedure.
 //
 // Every member runs a [Migrator], but only the leader connects to etcd (the source). The
 // leader proposes the data that it reads as Raft commands (steps). All progress is in the

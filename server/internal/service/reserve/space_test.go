@@ -12,7 +12,7 @@ func withStore(disk, store int64) space {
 	return s
 }
 
-// docs/disks.md has these figures.
+// docs/operate/failures/disks.md has these figures.
 func TestShareOfTheDiskThatAStoreMayUse(t *testing.T) {
 	for _, tc := range []struct{ disk, fits, tooLarge int64 }{
 		{200, 65, 75}, {1024, 430, 480}, {2048, 1200, 1300}, {4096, 2900, 3100}, {10240, 8200, 8600}, {1 << 20, 1_020_000, 1_040_000},

@@ -134,7 +134,7 @@ func (n *node) wipe() {
 }
 
 // stopSecondFounding keeps a node that founded the cluster alone, and then lost its disk, from founding a second
-// cluster. Such a node learns of the existing cluster only if a member dials it (see "Limits" in docs/formation.md).
+// cluster. Such a node learns of the existing cluster only if a member dials it (see "Limits" in docs/operate/members/formation.md).
 // If none has done so in time, stopSecondFounding restarts the node in join-only mode, as an operator would.
 func (p *process) stopSecondFounding() {
 	n, w := p.node, p.node.w

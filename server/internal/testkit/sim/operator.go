@@ -170,7 +170,7 @@ func (o *operators) mayWipe(n *node) bool {
 	if t.latestAt == 0 { // still founding, or just founded
 		return o.w.plan.founders > 2 && !slices.ContainsFunc(o.w.nodes, func(n *node) bool { return n.lives > 0 })
 	}
-	// If all seeds are blank, they may found a second cluster; see "Limits" in docs/formation.md.
+	// If all seeds are blank, they may found a second cluster; see "Limits" in docs/operate/members/formation.md.
 	seeds := o.w.nodes[:o.w.plan.founders]
 	knowsCluster := func(x *node) bool { return x != n && !t.clusterOf[x.inc].IsZero() }
 	if len(seeds) > 1 && slices.Contains(seeds, n) && !slices.ContainsFunc(seeds, knowsCluster) {

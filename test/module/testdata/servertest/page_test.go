@@ -1,4 +1,4 @@
-// Package page has the tests of docs/testing.md, which the script appends to this file.
+// Package page has the tests of docs/try/testing.md, which the script appends to this file.
 package page
 
 import (
