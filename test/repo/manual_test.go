@@ -18,8 +18,7 @@ func TestIndexListsEveryPage(t *testing.T) {
 		listed[filepath.Join("docs", m[1])] = true
 	}
 	for name, text := range all {
-		pointer := strings.Count(text, "\n") <= 5 && link.MatchString(text)
-		if within(filepath.ToSlash(name), "docs") && !listed[name] && !pointer {
+		if within(filepath.ToSlash(name), "docs") && !listed[name] && !moved.MatchString(text) {
 			t.Errorf("%s does not list %s", index, name)
 		}
 	}
