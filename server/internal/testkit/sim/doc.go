@@ -8,6 +8,11 @@
 // leases. Its files are not on the simulated disks. In the other runs it holds a few
 // registers.
 //
+// The simulator is below server/ because it runs the server's package lessor, which Go lets no other folder
+// import. The lessor renews leases without a quorum, and that is safe only with the timing of the core's
+// elections, so one simulation must run both. Outside server/, the simulator would have to export its clock,
+// processes and clients to a second package that simulates the leases.
+//
 // A [Run] founds a cluster. Clients and operators use the cluster while a [Script]
 // of faults is carried out. Then all faults end, and the cluster must recover
 // completely. The checker observes all members and checks the invariants after each
