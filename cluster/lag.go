@@ -57,7 +57,9 @@ func Zones(members []MemberStatus) (zones []ZoneStatus) {
 		}
 	}
 	for _, zone := range slices.Sorted(maps.Keys(least)) {
-		votes := slices.ContainsFunc(members, func(m MemberStatus) bool { return m.Zone == zone && m.Role == Voter && !m.IsWitness() })
+		votes := slices.ContainsFunc(members, func(m MemberStatus) bool {
+			return m.Zone == zone && m.Role == Voter && m.NodeRole.StoresData()
+		})
 		zones = append(zones, ZoneStatus{Zone: zone, Standby: !votes, Lag: *least[zone]})
 	}
 	return zones

@@ -108,8 +108,8 @@ func (m Member) Renewed(reported Member) Member {
 	if sameAddr(m.MovesTo, m.PeerAddr) {
 		m.MovesTo = ""
 	}
-	if m.NodeRole == ReadReplica && reported.NodeRole == DataNode {
-		m.NodeRole = DataNode
+	if m.NodeRole.MayBecome(reported.NodeRole) {
+		m.NodeRole = reported.NodeRole
 	}
 	return m
 }

@@ -3,10 +3,14 @@ package cluster
 import (
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // NodeRole says what a node stores, and whether it may vote. It is a setting of the node. In contrast, [Role] says
 // whether a member votes now, which the cluster decides.
+//
+// Ask a role what it can do, with methods such as [NodeRole.StoresData], rather than compare it with a constant: a
+// later release may add roles. A role that this release doesn't know counts as one that stores data and never votes.
 type NodeRole string
 
 const (
@@ -18,18 +22,83 @@ const (
 	Witness NodeRole = "witness"
 )
 
-// ParseNodeRole returns the role with the name "data", "replica" or "witness". An empty name stands for "data".
-func ParseNodeRole(name string) (NodeRole, error) {
-	switch r := NodeRole(name); r {
-	case "data":
-		return DataNode, nil
-	case DataNode, ReadReplica, Witness:
-		return r, nil
-	}
-	return DataNode, fmt.Errorf("%.100q: want data, replica or witness", name)
+// capabilities is a row of the table of roles.
+type capabilities struct {
+	role       NodeRole
+	storesData bool
+	mayVote    bool
+	feature    Feature
 }
 
-// String returns "data", "replica" or "witness".
+const featureNodeRoles Feature = "muster/node-roles"
+
+// nodeRoles is the table of roles. A new role needs a new feature, so that earlier releases stay out of its cluster.
+//
+// Access to the cluster's secrets is not a column: it depends on the token with which a member has joined. See
+// [Member.WitnessToken].
+var nodeRoles = [...]capabilities{
+	{role: DataNode, storesData: true, mayVote: true},
+	{role: ReadReplica, storesData: true, feature: featureNodeRoles},
+	{role: Witness, mayVote: true, feature: featureNodeRoles},
+}
+
+// unknownRole is the row for all other roles. No such node may start or join, but a tool can meet one in the status or
+// the data directory of a later release. The tool must neither count on the node's vote nor take its disk for empty.
+var unknownRole = capabilities{storesData: true, feature: featureNodeRoles}
+
+// row returns the capabilities of r. It runs for each Raft message, so it must not allocate.
+func (r NodeRole) row() *capabilities {
+	for i := range nodeRoles {
+		if nodeRoles[i].role == r {
+			return &nodeRoles[i]
+		}
+	}
+	return &unknownRole
+}
+
+// Known reports whether r is one of [NodeRoles].
+func (r NodeRole) Known() bool { return r.row() != &unknownRole }
+
+// StoresData reports whether a node with this role receives the commands, runs the state machine and serves clients.
+func (r NodeRole) StoresData() bool { return r.row().storesData }
+
+// MayVote reports whether the cluster may make a node with this role a voter.
+func (r NodeRole) MayVote() bool { return r.row().mayVote }
+
+// MayLead reports whether a node with this role may become the leader, which takes both the data and a vote.
+func (r NodeRole) MayLead() bool { return r.StoresData() && r.MayVote() }
+
+// MayBecome reports whether a member with this role may restart with the role next, and keep its data directory.
+// The only change allowed is that a member with data becomes a [DataNode].
+func (r NodeRole) MayBecome(next NodeRole) bool {
+	return r == next || next == DataNode && r.Known() && r.StoresData()
+}
+
+// Feature returns the feature that a cluster must require to have a member with this role, or "" if there is none.
+func (r NodeRole) Feature() Feature { return r.row().feature }
+
+// NodeRoles returns all roles that this release knows, beginning with the default.
+func NodeRoles() (all []NodeRole) {
+	for _, row := range nodeRoles {
+		all = append(all, row.role)
+	}
+	return all
+}
+
+// ParseNodeRole returns the role whose [NodeRole.String] is name. An empty name stands for "data".
+func ParseNodeRole(name string) (NodeRole, error) {
+	var names []string
+	for _, r := range NodeRoles() {
+		if name == r.String() || name == string(r) {
+			return r, nil
+		}
+		names = append(names, r.String())
+	}
+	last := len(names) - 1
+	return DataNode, fmt.Errorf("%.100q: want %s or %s", name, strings.Join(names[:last], ", "), names[last])
+}
+
+// String returns the name of the role, such as "data", "replica" or "witness".
 func (r NodeRole) String() string {
 	if r == DataNode {
 		return "data"
@@ -37,7 +106,7 @@ func (r NodeRole) String() string {
 	return string(r)
 }
 
-// IsWitness reports whether m stores no data.
+// IsWitness reports whether m has the role [Witness]. To find out whether m has the data, use [NodeRole.StoresData].
 func (m Member) IsWitness() bool { return m.NodeRole == Witness }
 
 // Degraded describes a cluster whose witness confirms writes in place of data members that are down or behind. Such
@@ -62,10 +131,11 @@ func (p Policy) IsRemote(m Member) bool { return m.Role == Learner && !p.VotesIn
 
 // WithoutWitnesses returns the status with only the members that store data. It doesn't modify s.
 func (s *Status) WithoutWitnesses() *Status {
-	if !slices.ContainsFunc(s.Members, MemberStatus.IsWitness) {
+	noData := func(m MemberStatus) bool { return !m.NodeRole.StoresData() }
+	if !slices.ContainsFunc(s.Members, noData) {
 		return s
 	}
 	out := *s
-	out.Members = slices.DeleteFunc(slices.Clone(s.Members), MemberStatus.IsWitness)
+	out.Members = slices.DeleteFunc(slices.Clone(s.Members), noData)
 	return &out
 }

@@ -1,0 +1,56 @@
+package cluster_test
+
+import (
+	"testing"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// Members of different releases must agree on what a released role can do.
+func TestCapabilitiesOfReleasedAndUnknownRoles(t *testing.T) {
+	type can struct {
+		known, store, vote, lead bool
+		feature                  cluster.Feature
+	}
+	const feature = "muster/node-roles"
+	for r, want := range map[cluster.NodeRole]can{
+		"":        {known: true, store: true, vote: true, lead: true},
+		"replica": {known: true, store: true, feature: feature},
+		"witness": {known: true, vote: true, feature: feature},
+		"unknown": {store: true, feature: feature},
+	} {
+		var got can
+		allocs := testing.AllocsPerRun(10, func() {
+			got = can{r.Known(), r.StoresData(), r.MayVote(), r.MayLead(), r.Feature()}
+		})
+		if got != want || allocs > 0 {
+			t.Errorf("%s: %+v with %v allocations, want %+v with none", r, got, allocs, want)
+		}
+	}
+}
+
+func TestOnlyAReadReplicaMayChangeItsRole(t *testing.T) {
+	roles := []cluster.NodeRole{cluster.DataNode, cluster.ReadReplica, cluster.Witness, "unknown"}
+	for _, from := range roles {
+		for _, to := range roles {
+			want := from == to || from == cluster.ReadReplica && to == cluster.DataNode
+			if got := from.MayBecome(to); got != want {
+				t.Errorf("%s may become %s: %v, want %v", from, to, got, want)
+			}
+		}
+	}
+}
+
+func TestEachRoleIsParsedFromItsName(t *testing.T) {
+	for _, want := range cluster.NodeRoles() {
+		for _, name := range []string{want.String(), string(want)} {
+			if got, err := cluster.ParseNodeRole(name); got != want || err != nil {
+				t.Errorf("%q: %v, %v", name, got, err)
+			}
+		}
+	}
+	const want = `"Witness": want data, replica or witness`
+	if _, err := cluster.ParseNodeRole("Witness"); err == nil || err.Error() != want {
+		t.Errorf("got %v, want %s", err, want)
+	}
+}
