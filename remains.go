@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/storage/salvage"
+	"github.com/musterhq/muster/internal/storage/reconstruct"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -40,7 +40,7 @@ type Remains struct {
 	Damage []error
 
 	dir  *datadir.Dir
-	read *salvage.Remains
+	read *reconstruct.Remains
 }
 
 // RemainingSnapshot is a snapshot in [Remains].
@@ -66,7 +66,7 @@ func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
 	if err != nil {
 		return nil, classify(err)
 	}
-	read, err := salvage.Read(d)
+	read, err := reconstruct.Read(d)
 	if err != nil {
 		return nil, classify(errors.Join(err, d.Close()))
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/storage/salvage"
+	"github.com/musterhq/muster/internal/storage/reconstruct"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/statemachine"
@@ -115,7 +115,7 @@ func (d *Disk) open() (err error) {
 		return err
 	}
 	stateErr := d.loadState()
-	if stateErr != nil && !salvage.IsDamage(stateErr) {
+	if stateErr != nil && !reconstruct.IsDamage(stateErr) {
 		return stateErr
 	}
 	if stateErr != nil && d.state.Stage != wire.InCluster {
@@ -133,7 +133,7 @@ func (d *Disk) open() (err error) {
 	case stateErr != nil:
 		err = d.require(needIdentity, datadir.PartState, stateErr)
 	default:
-		if err = d.openLog(); salvage.IsDamage(err) {
+		if err = d.openLog(); reconstruct.IsDamage(err) {
 			err = d.require(needIdentity, datadir.PartLog, err)
 		}
 	}
@@ -170,11 +170,11 @@ func (d *Disk) beginRejoin() error {
 // withAdvice adds advice for the operator to an error about damage that this node can't repair. path is the data
 // directory. Other errors are returned unchanged.
 func withAdvice(path string, err error) error {
-	if !salvage.IsDamage(err) {
+	if !reconstruct.IsDamage(err) {
 		return err
 	}
 	return wording.Errorf("%w; this node knows no other copy to repair it from: put the file back, or %s; "+
-		"if other members run, start this node with an empty data directory and {--join-only}", err, salvage.Advice(path))
+		"if other members run, start this node with an empty data directory and {--join-only}", err, reconstruct.Advice(path))
 }
 
 // loadState reads the member's state file into d.state. If the file is damaged or missing, it returns that error, and
@@ -186,7 +186,7 @@ func (d *Disk) loadState() error {
 	if err == nil && !found && (snap != nil || d.Snapshots.Unreadable() != nil) {
 		err = d.Dir.Verify(datadir.PartState) // the state is saved before the first snapshot
 	}
-	if salvage.IsDamage(err) && snap != nil && !snap.Membership.ID.IsZero() {
+	if reconstruct.IsDamage(err) && snap != nil && !snap.Membership.ID.IsZero() {
 		d.state = member.JoinedState(&snap.Membership, d.opt.Dir.Name)
 	}
 	return err
@@ -353,7 +353,7 @@ func (d *Disk) tryOpenMachine() error {
 // others connect.
 func (d *Disk) checkPeersFile() error {
 	cause := d.Dir.Verify(datadir.PartPeers)
-	if !salvage.IsDamage(cause) {
+	if !reconstruct.IsDamage(cause) {
 		return cause
 	}
 	if err := d.Repairs.Found(datadir.PartPeers, cause); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/storage/salvage"
+	"github.com/musterhq/muster/internal/storage/reconstruct"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -30,8 +30,8 @@ const maxOwnRepairs = 5
 // repairFromOwnFiles returns errRepaired if it has repaired the damaged part, and nil if the member's other files
 // don't suffice. alone reports whether those files show that there is no other member.
 func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, err error) {
-	r, err := salvage.Read(d.Dir)
-	if salvage.IsDamage(err) {
+	r, err := reconstruct.Read(d.Dir)
+	if reconstruct.IsDamage(err) {
 		return false, nil
 	}
 	if err != nil {
@@ -70,14 +70,14 @@ func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, e
 	case err == nil:
 		d.ownRepairs++
 		return r.Alone, errRepaired
-	case errors.Is(err, errNotEnough), salvage.IsDamage(err), errors.Is(err, statemachine.ErrDamaged):
+	case errors.Is(err, errNotEnough), reconstruct.IsDamage(err), errors.Is(err, statemachine.ErrDamaged):
 		return r.Alone, nil
 	}
 	return r.Alone, err
 }
 
 // rewriteIdentity rebuilds the identity file of a cluster's only member from its entry in the membership.
-func (d *Disk) rewriteIdentity(r *salvage.Remains, begin func() error) error {
+func (d *Disk) rewriteIdentity(r *reconstruct.Remains, begin func() error) error {
 	self, ok := r.Self()
 	if name := d.opt.Dir.Name; !ok || name != "" && name != self.Name {
 		return errNotEnough
@@ -99,7 +99,7 @@ func (d *Disk) rewriteIdentity(r *salvage.Remains, begin func() error) error {
 }
 
 // rewriteSnapshot restores the manifest of the newest snapshot from its copy, or else takes a new snapshot.
-func (d *Disk) rewriteSnapshot(r *salvage.Remains, begin func() error) error {
+func (d *Disk) rewriteSnapshot(r *reconstruct.Remains, begin func() error) error {
 	if len(r.Snapshots) > 0 && r.Snapshots[0].ManifestErr != nil && r.Snapshots[0].Snapshot != nil {
 		setAside := func(path string) error { return d.Repairs.SetFileAside(path, filepath.Base(path)) }
 		return inOrder(begin, func() error { return r.Snapshots[0].RestoreManifest(setAside) })
@@ -113,7 +113,7 @@ func (d *Disk) rewriteSnapshot(r *salvage.Remains, begin func() error) error {
 }
 
 // snapshotMachine replaces all snapshots by one of the state machine, as it was opened.
-func (d *Disk) snapshotMachine(r *salvage.Remains, begin func() error) (snapshot.Meta, error) {
+func (d *Disk) snapshotMachine(r *reconstruct.Remains, begin func() error) (snapshot.Meta, error) {
 	meta, exact, err := r.MetaAt(d.Opened)
 	if err != nil {
 		return meta, err
@@ -145,7 +145,7 @@ func (d *Disk) snapshotMachine(r *salvage.Remains, begin func() error) (snapshot
 }
 
 // rewriteLog replaces the log by its intact end, if the snapshot or the state machine has all entries before.
-func (d *Disk) rewriteLog(r *salvage.Remains, begin func() error) error {
+func (d *Disk) rewriteLog(r *reconstruct.Remains, begin func() error) error {
 	// A member with peers must not forget a vote, or an entry that it has acknowledged.
 	if r.OpenEnd || !r.Alone && (r.LostEnd || r.Log.StaleHard || r.Log.Torn) {
 		return errNotEnough

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
-	"github.com/musterhq/muster/internal/storage/salvage"
+	"github.com/musterhq/muster/internal/storage/reconstruct"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -34,7 +34,7 @@ func (d *Disk) snapshotDamage() error {
 // checkSnapshot replaces a damaged snapshot that the member needs, or requires one from a peer.
 func (d *Disk) checkSnapshot() error {
 	cause := d.snapshotDamage()
-	if !salvage.IsDamage(cause) {
+	if !reconstruct.IsDamage(cause) {
 		return cause
 	}
 	if d.Log.LastIndex() == 0 {

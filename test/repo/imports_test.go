@@ -54,8 +54,8 @@ var allowed = map[string]string{
 	"internal/testkit":     public + "internal",
 	"test":                 public + "internal/testkit",
 
-	"internal/storage/recovery": "cluster internal/core internal/network/wire internal/node/member internal/storage",
-	"internal/storage/salvage":  "cluster internal/core internal/network/wire internal/node/member internal/shell internal/storage internal/wording",
+	"internal/storage/recovery":    "cluster internal/core internal/network/wire internal/node/member internal/storage",
+	"internal/storage/reconstruct": "cluster internal/core internal/network/wire internal/node/member internal/shell internal/storage internal/wording",
 
 	// The store and the server use the library as other programs do.
 	"internal/kvshared": files,

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/storage/salvage"
+	"github.com/musterhq/muster/internal/storage/reconstruct"
 )
 
 // A damaged directory is not repaired here, because that may need the state machine. ForceNew only stores its
@@ -35,7 +35,7 @@ func openDamaged(path string, opt Options, cause error) (*stopped, error) {
 
 // readRemains fills p with what can be read of a damaged data directory.
 func (p *stopped) readRemains() error {
-	r, err := salvage.Read(p.dir)
+	r, err := reconstruct.Read(p.dir)
 	if err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func (p *stopped) readRemains() error {
 	// The entry that re-forms the cluster must follow the last entry that this member had. If that index is unknown,
 	// the state machine may already be beyond it.
 	if id.Incarnation.IsZero() || r.OpenEnd || !r.Exact || r.State.Stage == "" {
-		return fmt.Errorf("%w; take another member's directory, or %s", p.cause, salvage.Advice(p.dir.Path()))
+		return fmt.Errorf("%w; take another member's directory, or %s", p.cause, reconstruct.Advice(p.dir.Path()))
 	}
 	p.self = wire.Identity{Incarnation: id.Incarnation, NodeID: id.Incarnation.NodeID(), Name: id.Name}
 	hard := r.HardState()

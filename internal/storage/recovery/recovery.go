@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/storage/salvage"
+	"github.com/musterhq/muster/internal/storage/reconstruct"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -149,7 +149,7 @@ type stopped struct {
 
 func open(path string, opt Options) (*stopped, error) {
 	p, err := openIntact(path, opt)
-	if salvage.IsDamage(err) {
+	if reconstruct.IsDamage(err) {
 		return openDamaged(path, opt, err)
 	}
 	return p, err

@@ -9,7 +9,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/salvage"
+	"github.com/musterhq/muster/internal/storage/reconstruct"
 )
 
 var (
@@ -83,7 +83,7 @@ func Rejoin(path string, opt Options) (kept string, err error) {
 		return "", err
 	}
 	defer func() { err = errors.Join(err, dir.Close()) }()
-	r, err := salvage.Read(dir)
+	r, err := reconstruct.Read(dir)
 	if err != nil {
 		return "", err
 	}

@@ -1,4 +1,4 @@
-// Package salvage reads a data directory that may be damaged, and reconstructs the member's state from the intact
+// Package reconstruct reads a data directory that may be damaged, and reconstructs the member's state from the intact
 // files.
 //
 // Most facts are stored twice. An entry is in the log, and in the state machine or a snapshot. The membership
@@ -7,7 +7,7 @@
 //
 // The package changes no file. Package repair uses it to start a member, package recovery to re-form a cluster,
 // and muster.OpenRemains to save what is intact.
-package salvage
+package reconstruct
 
 import (
 	"cmp"

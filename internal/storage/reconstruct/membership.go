@@ -1,4 +1,4 @@
-package salvage
+package reconstruct
 
 import (
 	"go.etcd.io/raft/v3"
