@@ -1,9 +1,9 @@
-// Package salvage copies what is intact in a damaged database to a new one, and finds out what is missing.
+// Package intact copies what is intact in a damaged database to a new one, and finds out what is missing.
 //
 // Pebble fails a whole read at a damaged block, so the tables are merged here, block by block. The index of a table
 // gives the range of keys that a lost block had. The store's event log and its index of keys list the versions that
 // were in that range.
-package salvage
+package intact
 
 import (
 	"bytes"
