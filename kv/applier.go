@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/journaldb"
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/prefixquota"
 	"github.com/musterhq/muster/kv/internal/query"
-	"github.com/musterhq/muster/kv/internal/quota"
 	"github.com/musterhq/muster/kv/internal/recent"
 	"github.com/musterhq/muster/kv/internal/watch"
 	"github.com/musterhq/muster/statemachine"
@@ -76,7 +76,7 @@ func (a *applier) attach(d *engine.Database) error {
 	if a.journal, err = journaldb.NewWriter(d.DB); err != nil {
 		return err
 	}
-	a.quotas = quotas{growth: map[int]quota.Amount{}}
+	a.quotas = quotas{growth: map[int]prefixquota.Amount{}}
 	if a.quotas.List, err = readQuotas(d.DB); err != nil {
 		return err
 	}

@@ -4,7 +4,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/quota"
+	"github.com/musterhq/muster/kv/internal/prefixquota"
 )
 
 // putReply holds the response of a put and its header in one allocation.
@@ -57,7 +57,7 @@ func (a *applier) put(p put) (resp *pb.PutResponse, err error) {
 		m.Create, m.Version = prev.Create, prev.Version+1
 	}
 	a.moveAttachment(p.key, prev.Lease, lease)
-	a.quotas.noteChange(p.key, amountOf(p.key, &prev), quota.OfKey(p.key, len(value)))
+	a.quotas.noteChange(p.key, amountOf(p.key, &prev), prefixquota.OfKey(p.key, len(value)))
 	a.counters.puts.Add(1)
 	a.counters.putBytes.Add(uint64(len(p.key) + len(value)))
 	if err := a.write(p.key, value, m); err != nil {

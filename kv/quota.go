@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/quota"
+	"github.com/musterhq/muster/kv/internal/prefixquota"
 )
 
 // MaxQuotas is the number of prefixes that can have a quota. Each write compares its key with all of them.
@@ -54,7 +54,7 @@ func (s *Store) Quotas() (quotas []Quota) {
 // EncodeQuota encodes a command that sets the quota of a prefix, or deletes it if both limits are 0. The proposing
 // member must check the caller's permission. Releases before 0.4.0 can't apply the command.
 func EncodeQuota(prefix string, maxKeys, maxBytes int64) ([]byte, error) {
-	r := quota.Record{Quota: etcdsnap.Quota{Prefix: prefix, MaxKeys: maxKeys, MaxBytes: maxBytes}}
+	r := prefixquota.Record{Quota: etcdsnap.Quota{Prefix: prefix, MaxKeys: maxKeys, MaxBytes: maxBytes}}
 	switch {
 	case maxKeys < 0 || maxBytes < 0:
 		return nil, errors.New("a quota's limit can't be negative")
@@ -69,7 +69,7 @@ func (s *Store) NeedsQuotaCount() bool { return nextToCount(s.engine.State()) !=
 
 // nextToCount returns a quota whose keys must be counted, or nil. It returns nil during a migration, because each step
 // of the migration would reset the count.
-func nextToCount(st *engine.State) *quota.Record {
+func nextToCount(st *engine.State) *prefixquota.Record {
 	if len(st.Quotas) == 0 || st.Migration.ReadOnly() {
 		return nil
 	}
@@ -95,14 +95,14 @@ func (s *Store) CountQuota(ctx context.Context) (command []byte, err error) {
 		return nil, err
 	}
 	count := *r
-	count.Used = quota.Amount{Keys: u.Total.Keys, Bytes: u.Total.Bytes}.Minus(r.Used)
+	count.Used = prefixquota.Amount{Keys: u.Total.Keys, Bytes: u.Total.Bytes}.Minus(r.Used)
 	return count.Append([]byte{opQuotaCount}), nil
 }
 
-func readQuotas(db pebble.Reader) (list quota.List, err error) {
+func readQuotas(db pebble.Reader) (list prefixquota.List, err error) {
 	lower, upper := mvcc.QuotaBounds()
 	err = engine.Scan(db, lower, upper, func(key, value []byte) error {
-		r, ok := quota.Decode(value)
+		r, ok := prefixquota.Decode(value)
 		if !ok {
 			return fmt.Errorf("damaged store: can't decode the quota record %q", key)
 		}
@@ -114,19 +114,19 @@ func readQuotas(db pebble.Reader) (list quota.List, err error) {
 
 // quotas holds the quotas as the applier sees them.
 type quotas struct {
-	quota.List
-	published bool                 // readers share the list, so it must be copied before a change
-	growth    map[int]quota.Amount // the current command's change of each quota's usage, by index in List
+	prefixquota.List
+	published bool                       // readers share the list, so it must be copied before a change
+	growth    map[int]prefixquota.Amount // the current command's change of each quota's usage, by index in List
 }
 
 // publish returns the list, which other goroutines may then read.
-func (q *quotas) publish() quota.List {
+func (q *quotas) publish() prefixquota.List {
 	q.published = true
 	return q.List
 }
 
 // writable returns the list so that the applier may modify it. It first copies a published list.
-func (q *quotas) writable() quota.List {
+func (q *quotas) writable() prefixquota.List {
 	if q.published {
 		q.List, q.published = slices.Clone(q.List), false
 	}
@@ -134,7 +134,7 @@ func (q *quotas) writable() quota.List {
 }
 
 // storeQuota replaces the quota at index i. The current command must not be refused afterwards.
-func (a *applier) storeQuota(i int, r quota.Record) {
+func (a *applier) storeQuota(i int, r prefixquota.Record) {
 	a.quotas.writable()[i] = r
 	a.setUnversioned(mvcc.QuotaKey(r.Prefix), r.Append(nil))
 }
@@ -154,8 +154,8 @@ func (a *applier) setQuota(q etcdsnap.Quota) error {
 	case len(a.quotas.List) >= MaxQuotas:
 		return ErrTooManyQuotas
 	default:
-		a.quotas.List = slices.Insert(a.quotas.writable(), i, quota.Record{})
-		a.storeQuota(i, quota.Record{Quota: q, Uncounted: a.baseRevision})
+		a.quotas.List = slices.Insert(a.quotas.writable(), i, prefixquota.Record{})
+		a.storeQuota(i, prefixquota.Record{Quota: q, Uncounted: a.baseRevision})
 	}
 	a.entry.Quotas = []etcdsnap.Quota{q}
 	return nil
@@ -163,19 +163,19 @@ func (a *applier) setQuota(q etcdsnap.Quota) error {
 
 // addQuotaCount executes a command of [Store.CountQuota]. count.Used is the usage of the prefix at the revision
 // count.Uncounted. addQuotaCount ignores a duplicate, and a count for a quota that was set again at a later revision.
-func (a *applier) addQuotaCount(count *quota.Record) {
+func (a *applier) addQuotaCount(count *prefixquota.Record) {
 	i, found := a.quotas.Find(count.Prefix)
 	if !found {
 		return
 	}
 	if r := a.quotas.List[i]; r.Uncounted != 0 && r.Uncounted == count.Uncounted {
-		a.storeQuota(i, quota.Record{Quota: r.Quota, Used: r.Used.Plus(count.Used)})
+		a.storeQuota(i, prefixquota.Record{Quota: r.Quota, Used: r.Used.Plus(count.Used)})
 	}
 }
 
 // resetQuotaCounts marks all quotas as not counted. A migration calls it, because its writes bypass the quotas.
 func (a *applier) resetQuotaCounts() {
 	for i, r := range a.quotas.List {
-		a.storeQuota(i, quota.Record{Quota: r.Quota, Uncounted: a.baseRevision})
+		a.storeQuota(i, prefixquota.Record{Quota: r.Quota, Uncounted: a.baseRevision})
 	}
 }

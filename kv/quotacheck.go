@@ -13,7 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
-	"github.com/musterhq/muster/kv/internal/quota"
+	"github.com/musterhq/muster/kv/internal/prefixquota"
 )
 
 // A command can't be refused once it has written a partial batch. So its effect on the quotas is computed twice: in
@@ -30,7 +30,7 @@ func IsQuotaExceeded(err error) bool {
 
 // checkGrowth returns an error if a quota forbids the growth. The error differs from [ErrNoSpace], which tells etcd's
 // clients that the whole store is full.
-func checkGrowth(r *quota.Record, growth quota.Amount) error {
+func checkGrowth(r *prefixquota.Record, growth prefixquota.Amount) error {
 	limit, unit := r.Exceeded(growth)
 	if limit == 0 {
 		return nil
@@ -45,15 +45,15 @@ func checkGrowth(r *quota.Record, growth quota.Amount) error {
 }
 
 // amountOf returns what a key adds to the usage of a quota, given its newest version.
-func amountOf(key []byte, newest *mvcc.Change) quota.Amount {
+func amountOf(key []byte, newest *mvcc.Change) prefixquota.Amount {
 	if newest.Deleted() {
-		return quota.Amount{}
+		return prefixquota.Amount{}
 	}
-	return quota.OfKey(key, newest.ValueLen())
+	return prefixquota.OfKey(key, newest.ValueLen())
 }
 
 // currentAmount returns what a key adds to the usage of a quota now.
-func (a *applier) currentAmount(key []byte) (quota.Amount, error) {
+func (a *applier) currentAmount(key []byte) (prefixquota.Amount, error) {
 	newest, _, err := a.latest(key, false)
 	return amountOf(key, &newest), err
 }
@@ -69,7 +69,7 @@ func (a *applier) checkPutQuotas(p *put) error {
 	}
 	for i := 0; i < len(a.quotas.List) && err == nil; i++ {
 		if r := &a.quotas.List[i]; r.Covers(p.key) {
-			err = checkGrowth(r, quota.OfKey(p.key, len(p.value)).Minus(before))
+			err = checkGrowth(r, prefixquota.OfKey(p.key, len(p.value)).Minus(before))
 		}
 	}
 	return err
@@ -78,7 +78,7 @@ func (a *applier) checkPutQuotas(p *put) error {
 // putEffect is the effect of a whole transaction on a key that it puts.
 type putEffect struct {
 	key           []byte
-	before, after quota.Amount
+	before, after prefixquota.Amount
 }
 
 // checkTxnQuotas returns an error if a quota forbids the net effect of a transaction's operations.
@@ -92,7 +92,7 @@ func (a *applier) checkTxnQuotas(ops []*pb.RequestOp) error {
 	}
 	for i := range a.quotas.List {
 		r := &a.quotas.List[i]
-		var growth quota.Amount
+		var growth prefixquota.Amount
 		for _, p := range puts {
 			if r.Covers(p.key) {
 				growth = growth.Plus(p.after).Minus(p.before)
@@ -114,7 +114,7 @@ func (a *applier) putEffects(ops []*pb.RequestOp) (puts []putEffect, _ error) {
 		if d := op.GetRequestDeleteRange(); d != nil {
 			deleted := keyrange.Of(d.GetKey(), d.GetRangeEnd())
 			for i, _ := findPut(puts, deleted.From); i < len(puts) && deleted.Contains(puts[i].key); i++ {
-				puts[i].after = quota.Amount{}
+				puts[i].after = prefixquota.Amount{}
 			}
 		}
 		p := op.GetRequestPut()
@@ -129,7 +129,7 @@ func (a *applier) putEffects(ops []*pb.RequestOp) (puts []putEffect, _ error) {
 			}
 			puts = slices.Insert(puts, i, putEffect{key: p.GetKey(), before: before})
 		}
-		puts[i].after = quota.OfKey(p.GetKey(), len(p.GetValue()))
+		puts[i].after = prefixquota.OfKey(p.GetKey(), len(p.GetValue()))
 	}
 	return puts, nil
 }
@@ -140,7 +140,7 @@ func findPut(puts []putEffect, key []byte) (i int, found bool) {
 
 // checkGrowthAfterDeletes is like checkGrowth, but first subtracts from growth the keys that ops delete. It skips the
 // keys in puts, which growth already accounts for. It stops reading keys as soon as the growth is allowed.
-func (a *applier) checkGrowthAfterDeletes(r *quota.Record, growth quota.Amount, ops []*pb.RequestOp, puts []putEffect) error {
+func (a *applier) checkGrowthAfterDeletes(r *prefixquota.Record, growth prefixquota.Amount, ops []*pb.RequestOp, puts []putEffect) error {
 	var allowed bool
 	subtract := func(c *mvcc.Change) (more bool, _ error) {
 		if _, isPut := findPut(puts, c.Key); !isPut {
@@ -171,7 +171,7 @@ func deletedSpans(ops []*pb.RequestOp) keyrange.Spans {
 }
 
 // noteChange records that the current command has changed the amount of a key.
-func (q *quotas) noteChange(key []byte, before, after quota.Amount) {
+func (q *quotas) noteChange(key []byte, before, after prefixquota.Amount) {
 	for i := range q.List {
 		if q.List[i].Covers(key) {
 			q.growth[i] = q.growth[i].Plus(after).Minus(before)
@@ -186,7 +186,7 @@ func (a *applier) releaseQuotas(key []byte) error {
 		return nil
 	}
 	before, err := a.currentAmount(key)
-	a.quotas.noteChange(key, before, quota.Amount{})
+	a.quotas.noteChange(key, before, prefixquota.Amount{})
 	return err
 }
 
@@ -196,7 +196,7 @@ func (a *applier) updateQuotaUsage() {
 		return
 	}
 	for i, growth := range a.quotas.growth {
-		if r := a.quotas.List[i]; growth != (quota.Amount{}) {
+		if r := a.quotas.List[i]; growth != (prefixquota.Amount{}) {
 			r.Used = r.Used.Plus(growth)
 			a.storeQuota(i, r)
 		}

@@ -44,7 +44,7 @@ var formats = []format{
 		"earlier releases ignore it, and it is built again after they have written"},
 	{"journal of `kv`", "1", "0.3.0", "24e8b54", "kv/internal/journaldb", "format", "only after backups were set"},
 	{"journal commands, time stamps of commands", "1", "0.3.0", "24e8b54", "kv", "", ""},
-	{"commands and records of quotas", "1", "0.4.0", "99587708", "kv/internal/quota", "",
+	{"commands and records of quotas", "1", "0.4.0", "99587708", "kv/internal/prefixquota", "",
 		"also a part of journal entries, and the bucket `musterQuotas` of a snapshot file"},
 	{"snapshot", "1", "0.1.0", "2f86c49", "internal/storage/snapshot", "manifestVersion", ""},
 	{"snapshot file", "1", "0.1.0", "c6d9fb1", "internal/kvshared/snapshotv1", "version", "of `muster snapshot save --format native`"},

@@ -1,4 +1,4 @@
-// Package quota defines the record in which a store keeps the quota of a prefix.
+// Package prefixquota defines the record in which a store keeps the quota of a prefix.
 //
 // Counting the keys of a new quota can take seconds, so the applier doesn't do it. It starts the usage at zero, and
 // adds the effect of each later write. The leader meanwhile scans the prefix at any later revision. The scan's result
@@ -6,7 +6,7 @@
 //
 // Until that command is applied, the usage is too low, and may be negative. So the store may accept a write that
 // exceeds the quota, but never refuses a write that fits.
-package quota
+package prefixquota
 
 import (
 	"encoding/binary"
