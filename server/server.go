@@ -42,8 +42,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service/migration"
 	"github.com/musterhq/muster/server/internal/service/outages"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
-	"github.com/musterhq/muster/server/internal/service/quota"
 	"github.com/musterhq/muster/server/internal/service/reserve"
+	"github.com/musterhq/muster/server/internal/service/storequota"
 	"github.com/musterhq/muster/server/internal/service/tokenhash"
 	"github.com/musterhq/muster/server/internal/storehook"
 	"github.com/musterhq/muster/server/internal/tracing"
@@ -267,9 +267,9 @@ func newServer(
 	if s.authority != nil {
 		api.Credentials = revocations{s.authority, store}
 	}
-	var space *quota.Quota
+	var space *storequota.Quota
 	if cfg.Limits.QuotaBytes > 0 {
-		space = quota.New(cfg.Limits.QuotaBytes, store, store.JournalSpace())
+		space = storequota.New(cfg.Limits.QuotaBytes, store, store.JournalSpace())
 		api.Quota = space
 	}
 	if s.reserve != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service/lessor"
 	"github.com/musterhq/muster/server/internal/service/migration"
 	"github.com/musterhq/muster/server/internal/service/prefixes"
-	"github.com/musterhq/muster/server/internal/service/quota"
 	"github.com/musterhq/muster/server/internal/service/recovery"
+	"github.com/musterhq/muster/server/internal/service/storequota"
 	"github.com/musterhq/muster/server/internal/service/tokenhash"
 	"github.com/musterhq/muster/server/internal/service/top"
 )
@@ -21,7 +21,7 @@ import (
 // listServices returns the server's background services, such as lease expiry, compaction and backups. `muster why`
 // reports what they wait for in this order. leases and space are passed in because the etcd API uses them too; space
 // is nil without a quota.
-func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []service.Service {
+func (s *Server) listServices(leases *lessor.Keeper, space *storequota.Quota) []service.Service {
 	m, cfg := s.services, s.cfg
 	if cfg.isWitness() {
 		return s.witnessServices()

@@ -1,5 +1,5 @@
-// Package quota bounds the size of a member's store.
-package quota
+// Package storequota bounds the size of a member's store.
+package storequota
 
 import (
 	"context"
