@@ -140,7 +140,9 @@ func findPut(puts []putEffect, key []byte) (i int, found bool) {
 
 // checkGrowthAfterDeletes is like checkGrowth, but first subtracts from growth the keys that ops delete. It skips the
 // keys in puts, which growth already accounts for. It stops reading keys as soon as the growth is allowed.
-func (a *applier) checkGrowthAfterDeletes(r *prefixquota.Record, growth prefixquota.Amount, ops []*pb.RequestOp, puts []putEffect) error {
+func (a *applier) checkGrowthAfterDeletes(
+	r *prefixquota.Record, growth prefixquota.Amount, ops []*pb.RequestOp, puts []putEffect,
+) error {
 	var allowed bool
 	subtract := func(c *mvcc.Change) (more bool, _ error) {
 		if _, isPut := findPut(puts, c.Key); !isPut {

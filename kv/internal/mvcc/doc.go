@@ -13,7 +13,7 @@
 //	'l' + lease(8)                             a lease
 //	'm' + name                                 state of the store and of the journal, and alarms
 //	'n' + name                                 state of the index; not replicated
-//	'q' + prefix                               a quota and its usage, see package quota
+//	'q' + prefix                               a quota and its usage, see package prefixquota
 //	'u' + kind(1) + name                       users, roles and authentication settings
 //
 // # Versions

@@ -1,5 +1,5 @@
 // Package prefixes reports how much space the keys with a prefix take, and manages their quotas. The store
-// enforces these quotas. The quota of the whole store is in package quota.
+// enforces these quotas. The quota of the whole store is in package storequota.
 package prefixes
 
 import (
