@@ -31,7 +31,18 @@ type keys struct {
 	fetch  fetchFunc // nil if the credentials are static
 }
 
-// A keySource chooses among the providers of credentials.
+// A keySource chooses where the credentials for S3 come from. minio-go sends every request for them: to STS, to SSO
+// and to the metadata services. This package reads the profiles and picks the source, because as of minio-go 7.4:
+//
+//   - Chain drops the errors of its providers. A broken source silently leads to another identity, or to none.
+//   - FileAWSCredentials ignores a profile's role_arn, region and endpoint_url. It can't read UTF-16, and its error
+//     for a malformed line quotes the line, which may hold a secret.
+//   - FileAWSCredentials runs a credential_process without a timeout, splits quoted arguments at spaces, and refuses a
+//     command that has no arguments.
+//   - Credentials fails when an early renewal fails, although the old keys are still valid.
+//
+// Package config of aws-sdk-go-v2 has the whole chain, but would add 14 modules and 80,000 lines to the build. By
+// default it also runs a credential_process with sh, which muster's container image lacks.
 type keySource struct {
 	transport *http.Transport
 	region    string   // for STS
@@ -61,8 +72,8 @@ func (s *keySource) get(ctx context.Context) (keys, error) {
 	return k, nil
 }
 
-// find returns the first source of credentials, in the order of AWS's tools. It sends no request. Unlike
-// minio-go's chain, it reports a broken source, and uses a metadata address only if a setting asks for that.
+// find returns the first source of credentials, in the order of AWS's tools, or an error if that source is broken. It
+// sends no request, and chooses a metadata service only if a setting asks for that.
 func (s *keySource) find(ctx context.Context) (keys, profiles, error) {
 	if env("AWS_ACCESS_KEY_ID") != "" || env("AWS_SECRET_ACCESS_KEY") != "" {
 		k, err := staticKeys("the environment", env, strings.ToUpper)

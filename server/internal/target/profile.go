@@ -15,8 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// profiles holds the sections of ~/.aws/config and ~/.aws/credentials by name. minio-go reads neither the region,
-// the endpoint nor a role from these files, and its errors quote lines that may contain a secret.
+// profiles holds the sections of ~/.aws/config and ~/.aws/credentials by name.
 type profiles map[string]profile
 
 // A profile is a section of AWS's config and credentials files. The zero value is a missing section.

@@ -106,8 +106,7 @@ var (
 	argumentPattern = regexp.MustCompile(`("[^"]*"|'[^']*'|\S)+`)
 )
 
-// runProcess runs a credential_process. minio-go's version has no timeout, and accepts neither quotation marks
-// nor a command without arguments.
+// runProcess returns a fetchFunc that runs the command of a credential_process, without a shell.
 func runProcess(command string) fetchFunc {
 	args := argumentPattern.FindAllString(command, -1)
 	for i := range args {
