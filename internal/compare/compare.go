@@ -19,6 +19,18 @@
 //
 // The majority can itself be wrong, for example if a state machine is not deterministic. So a verdict never stops a
 // member or deletes its data. That is left to the operator.
+//
+// # When members are compared
+//
+// Three loops start comparisons. They share the rule above, but can't share a schedule:
+//
+//   - statehash.Hashes.Run compares a program's state machine, which can hash only its current state. So the leader
+//     must append a log entry, at which all members hash.
+//   - hashcheck.Monitor.Run compares the server's store, which can hash a past revision, and so needs no log entry.
+//     The members take turns, because the leader may run a release without this loop. The pause grows with the store.
+//   - hashcheck.Service runs etcd's corruption check, if the operator asks for it. It calls the Monitor's comparison,
+//     but at the operator's fixed interval, and even if the Monitor is off. It waits minutes for a slow member, and
+//     raises the alarm CORRUPT, which stops all writes.
 package compare
 
 import (
