@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/core/replica"
 )
 
 // beat describes a heartbeat or heartbeat response that withoutStaleBeats has kept.
@@ -55,7 +56,7 @@ func superseded(seen *[]beat, from cluster.NodeID, m *raftpb.Message) bool {
 	if typ != raftpb.MsgHeartbeat && typ != raftpb.MsgHeartbeatResp {
 		return false
 	}
-	context := len(m.GetContext()) > 0
+	context := replica.ConfirmsReads(m)
 	for i := range *seen {
 		s := &(*seen)[i]
 		if s.from != from || s.typ != typ || s.term != m.GetTerm() {

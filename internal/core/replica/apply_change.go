@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
@@ -37,17 +36,11 @@ func (r *Replica) applyEntry(e *raftpb.Entry) error {
 
 func (r *Replica) applyConf(e *raftpb.Entry) error {
 	r.dropEarlyJoiners()
-	cc := &raftpb.ConfChangeV2{}
-	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
-		return fmt.Errorf("entry %d: configuration change: %w", e.GetIndex(), err)
+	cc, c, err := decodeConfChange(e)
+	if err != nil {
+		return fmt.Errorf("entry %d: %w", e.GetIndex(), err)
 	}
-	// The entry that leaves a joint configuration has no context: the membership changed when that configuration was
-	// entered.
 	if !cc.LeaveJoint() {
-		c, err := wire.DecodeChange(cc.GetContext())
-		if err != nil {
-			return fmt.Errorf("entry %d: %w", e.GetIndex(), err)
-		}
 		if len(c.Steps) == 1 && c.Steps[0].Op == wire.OpReform {
 			// Re-forming skips the checks of applyChange. It must take effect whatever the membership is, because no
 			// quorum is left that could commit another change.

@@ -15,10 +15,10 @@ type applyProgress struct {
 	behind bool   // this round or the last one has taken at least the [StallLimit]
 }
 
-// markApplied sends the applied index as the Index of a heartbeat response, where raft doesn't use that field.
+// markApplied adds the applied index to m if m is a heartbeat response.
 func (r *Replica) markApplied(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeatResp && !r.cfg.Self.IsWitness() {
-		m.Index = new(r.applied)
+		encodeApplied(m, r.applied)
 	}
 }
 
@@ -27,13 +27,14 @@ func (r *Replica) noteApplied(p *peer, m *raftpb.Message) {
 	if m.GetType() != raftpb.MsgHeartbeatResp {
 		return
 	}
-	if m.GetIndex() == 0 { // the peer may have restarted with an earlier release
+	applied := decodeApplied(m)
+	if applied == 0 { // the peer may have restarted with an earlier release
 		p.apply = applyProgress{}
 		return
 	}
 	a := &p.apply
 	slow := a.index < a.goal && r.tick-a.began >= r.workers.log.limit
-	if a.index, a.behind = m.GetIndex(), a.behind || slow; a.index >= a.goal {
+	if a.index, a.behind = applied, a.behind || slow; a.index >= a.goal {
 		a.goal, a.began, a.behind = min(p.match, r.basic.GetCommit()), r.tick, slow
 	}
 }

@@ -272,7 +272,7 @@ func changeEntry(c wire.Change) *raftpb.Entry {
 		wire.OpPromote: raftpb.ConfChangeAddNode,
 		wire.OpRemove:  raftpb.ConfChangeRemoveNode,
 	}
-	cc := &raftpb.ConfChangeV2{Context: wire.EncodeChange(c)}
+	cc := &raftpb.ConfChangeV2{}
 	for _, s := range c.Steps {
 		if typ, ok := ops[s.Op]; ok {
 			cc.Changes = append(cc.Changes, confSingle(typ, uint64(s.Member.ID)))
@@ -282,19 +282,11 @@ func changeEntry(c wire.Change) *raftpb.Entry {
 	if len(cc.Changes) == 0 {
 		return &raftpb.Entry{Data: wire.EncodeUpdate(c)}
 	}
-	return confChangeEntry(cc)
+	return encodeConfChange(cc, c)
 }
 
 func confSingle(typ raftpb.ConfChangeType, id uint64) *raftpb.ConfChangeSingle {
 	return &raftpb.ConfChangeSingle{Type: typ.Enum(), NodeId: new(id)}
-}
-
-func confChangeEntry(cc *raftpb.ConfChangeV2) *raftpb.Entry {
-	typ, data, err := raftpb.MarshalConfChange(cc)
-	if err != nil {
-		panic(fmt.Sprintf("replica: encode change: %v", err)) // plain data: cannot fail
-	}
-	return &raftpb.Entry{Type: typ.Enum(), Data: data}
 }
 
 func (r *Replica) joint() bool { return len(r.conf.GetVotersOutgoing()) > 0 }

@@ -22,7 +22,7 @@ func (a *lastAck) received(m *raftpb.Message) {
 
 // repeats records a response of this member, and reports whether it only repeats the latest acknowledgement.
 func (a *lastAck) repeats(resp *raftpb.Message) bool {
-	if resp.GetType() != raftpb.MsgAppResp || resp.GetReject() {
+	if !isAck(resp) {
 		return false
 	}
 	previous := *a

@@ -29,7 +29,7 @@ type copies struct {
 // countCopy records an acknowledgement of entries, and returns the part of it that raft may get now. It returns other
 // messages unchanged.
 func (r *Replica) countCopy(m *raftpb.Message) *raftpb.Message {
-	if m.GetType() != raftpb.MsgAppResp || m.GetReject() || r.termStart == 0 || m.GetTerm() != r.basic.GetTerm() {
+	if !isAck(m) || r.termStart == 0 || m.GetTerm() != r.basic.GetTerm() {
 		return m
 	}
 	c, from := &r.copies, cluster.NodeID(m.GetFrom())
@@ -38,7 +38,7 @@ func (r *Replica) countCopy(m *raftpb.Message) *raftpb.Message {
 		return m
 	}
 	c.held[from] = c.limit
-	return &raftpb.Message{Type: m.Type, From: m.From, To: m.To, Term: m.Term, Index: new(c.limit)}
+	return partialAck(m, c.limit)
 }
 
 // releaseAcks passes the delayed acknowledgements to raft, as far as the entries have enough copies now.
@@ -51,10 +51,7 @@ func (r *Replica) releaseAcks() {
 	for _, id := range slices.Sorted(maps.Keys(c.held)) { // order-free: sorted
 		if c.held[id] < c.limit {
 			delete(c.held, id)
-			r.stepRaft(&raftpb.Message{
-				Type: raftpb.MsgAppResp.Enum(), From: new(uint64(id)), To: new(uint64(r.cfg.Self.ID)),
-				Term: new(r.basic.GetTerm()), Index: new(c.stored[id]),
-			})
+			r.stepRaft(delayedAck(header{from: uint64(id), to: uint64(r.cfg.Self.ID), term: r.basic.GetTerm()}, c.stored[id]))
 		}
 	}
 }

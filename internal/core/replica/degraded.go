@@ -200,46 +200,15 @@ func (r *Replica) setDegraded(now *cluster.Degraded) {
 // refusesWrites reports whether the policy forbids writes, because they would be on too few disks.
 func (r *Replica) refusesWrites() bool { return r.degraded.status != nil && r.degraded.status.Refused }
 
-// A leader tells its followers that the cluster is degraded in the RejectHint of appends and heartbeats, where raft
-// doesn't use that field. The value is the number of copies times hintCopies, plus the flags.
-const (
-	hintLacking = 1 << iota // the receiver may lack acknowledged writes
-	hintRefused
-	hintMayBreakPolicy // only from release 0.4.0, whose new leader may commit inherited entries on too few disks
-	hintCopies
-)
-
-// markDegraded adds to a leader's message whether the cluster is degraded.
-func (r *Replica) markDegraded(m *raftpb.Message) {
-	d := r.degraded.status
-	if d == nil || m.GetType() != raftpb.MsgApp && m.GetType() != raftpb.MsgHeartbeat {
-		return
-	}
-	hint := uint64(d.Copies) * hintCopies
-	if d.Lacks(cluster.NodeID(m.GetTo())) {
-		hint |= hintLacking
-	}
-	if d.Refused {
-		hint |= hintRefused
-	}
-	m.RejectHint = &hint
-}
-
 // noteDegraded records whether a leader's message says that the cluster is degraded. It must be called before raft gets
 // the message, whose commit index may complete a command of this member.
 func (r *Replica) noteDegraded(m *raftpb.Message) {
 	if m.GetType() != raftpb.MsgApp && m.GetType() != raftpb.MsgHeartbeat || m.GetTerm() < r.basic.GetTerm() {
 		return
 	}
-	var d *cluster.Degraded
-	if hint := m.GetRejectHint(); hint != 0 {
-		d = &cluster.Degraded{Copies: int(min(hint/hintCopies, math.MaxInt32)), Refused: hint&hintRefused != 0}
-		if hint&hintLacking != 0 {
-			d.Lacking = []cluster.NodeID{r.cfg.Self.ID}
-		}
-		if hint&hintMayBreakPolicy != 0 {
-			r.abandonInFlight(m.GetTerm())
-		}
+	d, mayBreakPolicy := decodeDegraded(m)
+	if mayBreakPolicy {
+		r.abandonInFlight(m.GetTerm())
 	}
 	r.setDegraded(d)
 }

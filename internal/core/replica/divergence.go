@@ -133,10 +133,10 @@ func (r *Replica) extendTerms(index, term uint64) {
 }
 
 // attachSummary adds the summary of this leader's log to each MsgSnap, and to each MsgApp until the receiver has
-// accepted one. Raft doesn't use the context of these messages, so earlier releases ignore it.
+// accepted one.
 func (r *Replica) attachSummary(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgSnap || m.GetType() == raftpb.MsgApp && !r.terms.matched[cluster.NodeID(m.GetTo())] {
-		m.Context = r.terms.own.Encode()
+		encodeLogSummary(m, r.terms.own)
 	}
 }
 
@@ -152,7 +152,7 @@ func (r *Replica) admitLog(m *raftpb.Message) bool {
 		// Each of these messages makes this member rely on the leader's log. A read index counts too: if the leader
 		// has lost committed writes, its indexes refer to another history than the one applied here.
 		return r.admitLeader(m)
-	case typ == raftpb.MsgAppResp && !m.GetReject() && r.termStart > 0 && m.GetTerm() == r.basic.GetTerm():
+	case isAck(m) && r.termStart > 0 && m.GetTerm() == r.basic.GetTerm():
 		return r.admitAck(m)
 	}
 	return true
@@ -163,7 +163,7 @@ func (r *Replica) admitLog(m *raftpb.Message) bool {
 func (r *Replica) admitLeader(m *raftpb.Message) bool {
 	t, last := &r.terms, r.terms.own.Last()
 	switch {
-	case len(m.GetContext()) > 0:
+	case hasLogSummary(m):
 	case m.GetType() == raftpb.MsgApp && m.GetLogTerm() == last.Term && m.GetIndex() >= max(last.First, t.own.Commit),
 		m.GetType() == raftpb.MsgReadIndexResp && m.GetTerm() == last.Term && m.GetIndex() >= last.First:
 		return true // the usual case, which needs no allocation
@@ -188,7 +188,7 @@ func (r *Replica) admitLeader(m *raftpb.Message) bool {
 // leaderLog returns what m shows of its sender's log. complete is false if m has no summary, so
 // that only the entries which m mentions are known.
 func leaderLog(m *raftpb.Message) (s wire.LogSummary, complete bool) {
-	if attached, err := wire.DecodeLogSummary(m.GetContext()); err == nil {
+	if attached, err := decodeLogSummary(m); err == nil {
 		return attached, true
 	}
 	add := func(index, term uint64) {
@@ -299,6 +299,5 @@ func (r *Replica) Halt() {
 		_ = r.raft.ForgetLeader() // never fails on a follower
 		return
 	}
-	// Raft has no method to step down, but does so for any message of a later term.
-	_ = r.raft.Step(&raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: new(now.ID), To: new(now.ID), Term: new(now.GetTerm() + 1)})
+	_ = r.raft.Step(stepDownMessage(now.ID, now.GetTerm())) // see stepRaft
 }

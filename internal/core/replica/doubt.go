@@ -45,16 +45,6 @@ type Doubt struct {
 	Damaged     bool
 }
 
-// voteMark says whether a voter's log may lack entries that the voter has acknowledged. It is the Context of a vote
-// message.
-type voteMark string
-
-const (
-	sureVote    voteMark = ""
-	tornVote    voteMark = "LogTorn"    // a crash may explain the end of the voter's log
-	damagedVote voteMark = "LogDamaged" // the end of the voter's log is known to be damaged
-)
-
 func (d Doubt) mark() voteMark {
 	switch {
 	case d == Doubt{}:
@@ -63,13 +53,6 @@ func (d Doubt) mark() voteMark {
 		return damagedVote
 	}
 	return tornVote
-}
-
-func markOf(m *raftpb.Message) voteMark {
-	if mark := voteMark(m.GetContext()); mark == tornVote || mark == damagedVote {
-		return mark
-	}
-	return sureVote
 }
 
 // doubts tracks which logs may lack acknowledged entries because their end was dropped: this member's log, and those
@@ -150,20 +133,7 @@ func (r *Replica) markVote(m *raftpb.Message) {
 	}
 	// The vote for itself is marked too. Otherwise this member and a follower that never got the dropped entry would
 	// be a quorum of three voters, and would overwrite the entry on the third.
-	m.Context = []byte(r.doubts.own.mark())
-	if typ == raftpb.MsgVoteResp && !self {
-		// A candidate of an earlier release ignores the mark, and would count the vote.
-		m.Reject = new(true)
-	}
-}
-
-// unwrapVote returns m as a granted vote if it comes from a voter whose log may lack acknowledged entries. Such a
-// voter sends its vote as a rejection with a mark. Other messages are returned unchanged.
-func unwrapVote(m *raftpb.Message) *raftpb.Message {
-	if m.GetType() != raftpb.MsgVoteResp || markOf(m) == sureVote {
-		return m
-	}
-	return &raftpb.Message{Type: m.Type, From: m.From, To: m.To, Term: m.Term, Context: m.Context}
+	encodeVoteMark(m, r.doubts.own.mark())
 }
 
 // stepRaft passes m to raft. If m is the vote of a member whose log may lack acknowledged entries, it is held back
@@ -208,7 +178,9 @@ func (r *Replica) noteLog(m *raftpb.Message) {
 	if d.logs == nil {
 		d.logs = map[cluster.NodeID]reportedLog{}
 	}
-	d.logs[from] = reportedLog{term: m.GetLogTerm(), index: m.GetIndex(), mark: markOf(m), voters: m.GetRejectHint(), tick: r.tick}
+	end := decodeLogEnd(m)
+	end.tick = r.tick
+	d.logs[from] = end
 }
 
 // ownLog returns the end of this member's log.
@@ -243,7 +215,7 @@ func (r *Replica) countGrant(m *raftpb.Message) {
 		}
 		return now.RaftState == raft.StateCandidate && m.GetTerm() == now.GetTerm()
 	}
-	if markOf(m) == sureVote {
+	if decodeVoteMark(m) == sureVote {
 		_ = r.raft.Step(m) // see stepRaft
 	}
 	if !current(m) {
@@ -261,7 +233,7 @@ func (r *Replica) countGrant(m *raftpb.Message) {
 		return
 	}
 	for _, id := range slices.Sorted(maps.Keys(d.grants)) { // order-free: sorted
-		if g := d.grants[id]; markOf(g) != sureVote {
+		if g := d.grants[id]; decodeVoteMark(g) != sureVote {
 			_ = r.raft.Step(g) // raft ignores a vote that it has counted before
 		}
 	}
@@ -273,7 +245,7 @@ func (r *Replica) mayCountDoubtful(voters []uint64) bool {
 	count := map[voteMark]int{}
 	for _, id := range voters {
 		if g := r.doubts.grants[id]; g != nil {
-			count[markOf(g)]++
+			count[decodeVoteMark(g)]++
 		}
 	}
 	quorum := len(voters)/2 + 1

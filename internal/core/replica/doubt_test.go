@@ -61,7 +61,7 @@ func TestDoubtfulVoteIsSentAsRejection(t *testing.T) {
 		r.noteVoteRequest(&raftpb.Message{Type: raftpb.MsgVote.Enum(), From: from, Term: term, LogTerm: &c.logTerm, Index: &c.index})
 		vote := &raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: to, To: from, Term: term}
 		r.markVote(vote)
-		if got := unwrapVote(vote); vote.GetReject() != c.doubtful || got.GetReject() || (markOf(got) != sureVote) != c.doubtful {
+		if got := unwrapVote(vote); vote.GetReject() != c.doubtful || got.GetReject() || (decodeVoteMark(got) != sureVote) != c.doubtful {
 			t.Errorf("candidate at term %d, index %d: sent %v, received %v", c.logTerm, c.index, vote, got)
 		}
 	}

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
 
@@ -30,10 +29,6 @@ const (
 	ballotTimeouts = 10 // number of election timeouts for which a ballot is shown
 )
 
-// campaignTransfer is the context of a vote request after a transfer of leadership. Raft
-// doesn't export it.
-var campaignTransfer = []byte("CampaignTransfer")
-
 // noteVoteMessage records an incoming vote request or response for diagnostics, before
 // raft handles it. A request is recorded as refused until noteVoteSent sees raft grant
 // the vote.
@@ -47,7 +42,7 @@ func (r *Replica) noteVoteMessage(m *raftpb.Message) {
 		switch vote := cluster.NodeID(now.GetVote()); { // the order of raft's rules
 		case b.Term < now.GetTerm():
 			b.Why = cluster.RefusedOldTerm
-		case r.hasLeader() && !bytes.Equal(m.GetContext(), campaignTransfer): // Raft thesis, section 4.2.3
+		case r.hasLeader() && !isTransferVote(m): // Raft thesis, section 4.2.3
 			b.Why = cluster.RefusedHearsLeader
 		case b.Term == now.GetTerm() && vote != 0 && vote != from:
 			b.Why = cluster.RefusedVoted
@@ -79,7 +74,7 @@ func (r *Replica) noteVoteSent(m *raftpb.Message) {
 
 // noteTransfer records the term of m, if m is a vote request after a transfer of leadership.
 func (r *Replica) noteTransfer(m *raftpb.Message) {
-	if m.GetType() == raftpb.MsgVote && bytes.Equal(m.GetContext(), campaignTransfer) {
+	if m.GetType() == raftpb.MsgVote && isTransferVote(m) {
 		r.election.transferTerm = m.GetTerm()
 	}
 }

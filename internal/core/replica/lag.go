@@ -1,8 +1,6 @@
 package replica
 
 import (
-	"bytes"
-	"encoding/binary"
 	"slices"
 	"time"
 
@@ -44,28 +42,17 @@ func (r *Replica) MeasureLag(now time.Duration) {
 	// This request bypasses the batching of reads. Otherwise reads on a distant member would queue behind it.
 	if r.canReadIndex() && (r.termStart > 0 || now >= r.lag.nextProbe) {
 		r.lag.nextProbe = now + followerProbeInterval
-		r.raft.ReadIndex(binary.BigEndian.AppendUint64(r.lagProbePrefix(), uint64(now)))
+		r.raft.ReadIndex(encodeLagProbe(r.cfg.Self.ID, r.cfg.FirstSeq, now))
 	}
 }
 
 // Completeness returns the last result of [Replica.MeasureLag], which is immutable, or nil.
 func (r *Replica) Completeness() *Completeness { return r.lag.members }
 
-// lagProbeLen is the length of the context of a request of MeasureLag: the prefix, and the time of the request.
-const lagProbeLen = 24
-
-// lagProbePrefix identifies this run of this member. The times of another run are from another clock.
-func (r *Replica) lagProbePrefix() []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(r.cfg.Self.ID)), r.cfg.FirstSeq)
-}
-
 // handleLagProbe handles the response to a request of MeasureLag, and ignores other responses.
 func (r *Replica) handleLagProbe(s raft.ReadState) {
-	if len(s.RequestCtx) != lagProbeLen || r.lag.members == nil {
-		return
-	}
-	if began, ok := bytes.CutPrefix(s.RequestCtx, r.lagProbePrefix()); ok {
-		r.lag.record(Complete{AsOf: time.Duration(binary.BigEndian.Uint64(began)), Index: s.Index})
+	if began, ok := decodeLagProbe(s.RequestCtx, r.cfg.Self.ID, r.cfg.FirstSeq); ok && r.lag.members != nil {
+		r.lag.record(Complete{AsOf: began, Index: s.Index})
 		r.updateCompleteness()
 	}
 }

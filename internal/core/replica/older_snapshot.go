@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/cluster"
 )
@@ -12,11 +11,6 @@ import (
 // A leader normally sends a snapshot that is newer than the last configuration change. It can't take one while its
 // state can't be saved. So that lost members can still be replaced, it then sends its older snapshot and the log after
 // it. A new member is not listed in that snapshot, and learns of its own addition from the log.
-
-// acceptsUnlisted is a flag with which a new member tells the leader that it accepts a snapshot taken before it was
-// added to the cluster. The flag is sent as the RejectHint of a heartbeat response, where raft doesn't use that field.
-// Earlier releases never set it, and wait for a newer snapshot.
-const acceptsUnlisted = 1
 
 // SetUnsavable records whether the state machine keeps refusing to write a snapshot.
 func (r *Replica) SetUnsavable(unsavable bool) { r.storage.unsavable = unsavable }
@@ -35,7 +29,7 @@ func (r *Replica) Unlisted() bool {
 func (r *Replica) markUnlisted(m *raftpb.Message) {
 	// The older snapshot may be the cluster's first, which is empty and would leave stale data in the state machine.
 	if m.GetType() == raftpb.MsgHeartbeatResp && !r.cfg.StaleMachine && r.Unlisted() {
-		m.RejectHint = new(uint64(acceptsUnlisted))
+		encodeAcceptsUnlisted(m)
 	}
 }
 
@@ -43,7 +37,7 @@ func (r *Replica) markUnlisted(m *raftpb.Message) {
 // cluster.
 func (r *Replica) noteUnlisted(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeatResp && r.termStart > 0 {
-		r.peers.catchUpOf(cluster.NodeID(m.GetFrom())).acceptsUnlisted = m.GetRejectHint() == acceptsUnlisted
+		r.peers.catchUpOf(cluster.NodeID(m.GetFrom())).acceptsUnlisted = decodeAcceptsUnlisted(m)
 	}
 }
 
@@ -60,16 +54,4 @@ func (r *Replica) sendSnapshot(m *raftpb.Message) {
 func listsReceiver(m *raftpb.Message) bool {
 	conf := m.GetSnapshot().GetMetadata().GetConfState()
 	return slices.Contains(slices.Concat(conf.GetVoters(), conf.GetVotersOutgoing(), conf.GetLearners()), m.GetTo())
-}
-
-// withReceiver adds the receiver of a MsgSnap to the snapshot's learners if it is not listed, because raft would ignore
-// the snapshot. That changes no quorum, and a committed entry after the snapshot adds the same learner.
-func withReceiver(m *raftpb.Message) *raftpb.Message {
-	if m.GetType() != raftpb.MsgSnap || m.GetSnapshot().GetMetadata().GetConfState() == nil || listsReceiver(m) {
-		return m
-	}
-	m = proto.CloneOf(m)
-	conf := m.GetSnapshot().GetMetadata().GetConfState()
-	conf.Learners = append(conf.Learners, m.GetTo())
-	return m
 }

@@ -10,7 +10,7 @@ import (
 func TestStaleMachineDeclinesAnOlderSnapshot(t *testing.T) {
 	for _, stale := range []bool{false, true} {
 		r, m := Replica{cfg: Config{StaleMachine: stale}}, &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum()}
-		if r.markUnlisted(m); (m.GetRejectHint() == acceptsUnlisted) == stale {
+		if r.markUnlisted(m); decodeAcceptsUnlisted(m) == stale {
 			t.Errorf("with StaleMachine %t: got the response %v", stale, m)
 		}
 	}

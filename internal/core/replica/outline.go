@@ -117,7 +117,7 @@ func (o *outline) entries(after, last uint64) []*raftpb.Entry {
 			out, term = append(out, control[0]), control[0].Term
 			control = control[1:]
 		} else {
-			out = append(out, &raftpb.Entry{Index: new(index), Term: term})
+			out = append(out, witnessEntry(index, term))
 		}
 	}
 	return out

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"encoding/binary"
 	"slices"
 
 	"go.etcd.io/raft/v3"
@@ -82,16 +81,10 @@ func (r *Replica) issueReads() {
 		q.first = q.next
 	}
 	q.resend, q.sent = false, r.tick
-	request := binary.BigEndian.AppendUint64(make([]byte, 0, readRequestLen), q.next)
 	// The term is read after all reads of the batch have begun. The leader relies on that in confirmRead.
-	r.raft.ReadIndex(binary.BigEndian.AppendUint64(request, r.raft.BasicStatus().GetTerm()))
+	r.raft.ReadIndex(encodeReadRequest(q.next, r.raft.BasicStatus().GetTerm()))
 	q.next++
 }
-
-// readRequestLen is the length of the context of a ReadIndex request: the number of the
-// request and the term of its sender. Release 0.1.0 sends only the number. Every leader
-// returns the context unchanged.
-const readRequestLen = 16
 
 // confirmRead responds to a follower's MsgReadIndex without a round of heartbeats, if
 // the follower and this leader form a quorum. It reports whether it has responded. The
@@ -106,19 +99,17 @@ func (r *Replica) confirmRead(m *raftpb.Message) bool {
 	if len(voters) > 3 || r.joint() || !slices.Contains(voters, m.GetFrom()) || !slices.Contains(voters, m.GetTo()) {
 		return false
 	}
-	if len(m.GetEntries()) != 1 || len(m.GetEntries()[0].GetData()) != readRequestLen {
+	_, senderTerm, ok := decodeReadRequest(readContext(m))
+	if !ok {
 		return false
 	}
-	senderTerm := binary.BigEndian.Uint64(m.GetEntries()[0].GetData()[8:])
 	now := r.raft.BasicStatus() // r.basic is updated only in Effects, and may be stale
 	// The election of a later leader needs the vote of the sender or of this member. If both are still in this term,
 	// no such leader had committed a write when the reads began.
 	if now.RaftState != raft.StateLeader || now.GetTerm() != r.basic.GetTerm() || senderTerm != now.GetTerm() {
 		return false
 	}
-	r.sends.raft(&raftpb.Message{
-		Type: raftpb.MsgReadIndexResp.Enum(), From: m.To, To: m.From, Term: now.Term, Index: now.Commit, Entries: m.GetEntries(),
-	})
+	r.sends.raft(readIndexResponse(m, now.HardState))
 	return true
 }
 
@@ -153,7 +144,7 @@ func (r *Replica) handleReadState(s raft.ReadState) {
 	q := &r.reads
 	// The response to an earlier batch has an index from before these reads began. Request numbers rise across
 	// restarts, so this also drops responses to an earlier process.
-	if len(s.RequestCtx) != readRequestLen || len(q.batch) == 0 || binary.BigEndian.Uint64(s.RequestCtx) < q.first {
+	if number, _, ok := decodeReadRequest(s.RequestCtx); !ok || len(q.batch) == 0 || number < q.first {
 		return // a second response for an earlier batch
 	}
 	q.batch = slices.DeleteFunc(q.batch, func(token uint64) bool {

@@ -85,7 +85,7 @@ func (r *Replica) ready(rd raft.Ready) {
 			r.markApplied(m)
 			r.noteVoteSent(m)
 			r.markVote(m)
-			r.markDegraded(m)
+			encodeDegraded(m, r.degraded.status)
 			r.describeLog(m)
 			// Raft attaches votes and acknowledgements to the write that they depend on. What is left may be sent at
 			// once, even a leader's entries that it has not stored itself (Raft thesis, section 10.2.1).

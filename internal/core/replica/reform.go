@@ -50,11 +50,10 @@ func (r *Reform) Entries() (entries []*raftpb.Entry) {
 		entries = append(entries, &raftpb.Entry{Index: new(r.Index - 1), Term: new(r.Term), Data: data})
 		c.Require = &wire.Requirement{Feature: wire.FeatureRecoveryCommand}
 	}
-	e := confChangeEntry(&raftpb.ConfChangeV2{
+	e := encodeConfChange(&raftpb.ConfChangeV2{
 		Transition: raftpb.ConfChangeTransitionJointExplicit.Enum(),
 		Changes:    []*raftpb.ConfChangeSingle{confSingle(raftpb.ConfChangeAddNode, uint64(r.Only.ID))},
-		Context:    wire.EncodeChange(c),
-	})
+	}, c)
 	e.Index, e.Term = new(r.Index), new(r.Term)
 	return append(entries, e)
 }
@@ -154,11 +153,10 @@ func AdmitUnapplied(m *cluster.Membership, log Log, lo, hi uint64) error {
 		}
 		lo += uint64(len(entries))
 		for _, e := range entries {
-			cc := &raftpb.ConfChangeV2{}
-			if !isConfChange(e) || proto.Unmarshal(e.GetData(), cc) != nil {
+			if !isConfChange(e) {
 				continue
 			}
-			c, _ := wire.DecodeChange(cc.GetContext()) // the entry that leaves a joint configuration has none
+			_, c, _ := decodeConfChange(e) // a corrupt entry is reported when it is applied
 			for _, s := range c.Steps {
 				if _, known := m.Member(s.Member.ID); s.Op == wire.OpAdd && !known {
 					m.Admit(s.Member)

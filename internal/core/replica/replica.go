@@ -111,26 +111,7 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 	r.peers.known, r.peers.catchUps = map[cluster.NodeID]*peer{}, map[cluster.NodeID]*catchUp{}
 	r.links = map[cluster.NodeID]link{}
 	r.workers = newWorkers(&r.cfg)
-	// ReadOnlyOption keeps its default, so reads are confirmed by a quorum and depend on no clock. Raft's forwarding
-	// is off because it would append a duplicated MsgProp twice; see HandleForward.
-	node, err := raft.NewRawNode(&raft.Config{
-		ID:                        uint64(cfg.Self.ID),
-		ElectionTick:              cfg.ElectionTicks,
-		HeartbeatTick:             cfg.HeartbeatTicks,
-		Storage:                   r.storage,
-		Applied:                   r.applied,
-		AsyncStorageWrites:        true,
-		MaxSizePerMsg:             1 << 20,
-		MaxCommittedSizePerReady:  16 << 20,
-		MaxUncommittedEntriesSize: 256 << 20,
-		MaxInflightMsgs:           512,
-		MaxInflightBytes:          16 << 20, // the event loop reads this much at once for a member that catches up
-		CheckQuorum:               true,
-		PreVote:                   true,
-		StepDownOnRemoval:         true,
-		DisableProposalForwarding: true,
-		Logger:                    cfg.Logger,
-	})
+	node, err := raft.NewRawNode(cfg.raftConfig(r.storage, r.applied))
 	if err != nil {
 		return nil, fmt.Errorf("start raft: %w", err)
 	}
@@ -144,6 +125,29 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 		return nil, fmt.Errorf("start raft: %w", err)
 	}
 	return r, nil
+}
+
+func (cfg *Config) raftConfig(s raft.Storage, applied uint64) *raft.Config {
+	// ReadOnlyOption keeps its default, so reads are confirmed by a quorum and depend on no clock. Raft's forwarding
+	// is off because it would append a duplicated MsgProp twice; see HandleForward.
+	return &raft.Config{
+		ID:                        uint64(cfg.Self.ID),
+		ElectionTick:              cfg.ElectionTicks,
+		HeartbeatTick:             cfg.HeartbeatTicks,
+		Storage:                   s,
+		Applied:                   applied,
+		AsyncStorageWrites:        true,
+		MaxSizePerMsg:             1 << 20,
+		MaxCommittedSizePerReady:  16 << 20,
+		MaxUncommittedEntriesSize: 256 << 20,
+		MaxInflightMsgs:           512,
+		MaxInflightBytes:          16 << 20, // the event loop reads this much at once for a member that catches up
+		CheckQuorum:               true,
+		PreVote:                   true,
+		StepDownOnRemoval:         true,
+		DisableProposalForwarding: true,
+		Logger:                    cfg.Logger,
+	}
 }
 
 // readUncommitted reads the stored entries above the commit index into r.confs and the outline.
@@ -227,7 +231,7 @@ func (r *Replica) Step(m *raftpb.Message) {
 	}
 	r.stepRaft(m)
 	r.retryRejection(m)
-	if m.GetType() == raftpb.MsgAppResp && !m.GetReject() {
+	if isAck(m) {
 		r.fillVacancy(cluster.NodeID(m.GetFrom()))
 		if r.degraded.status.Lacks(cluster.NodeID(m.GetFrom())) {
 			r.watchDataVoters()

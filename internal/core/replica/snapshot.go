@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"encoding/json"
 	"fmt"
 
 	"go.etcd.io/raft/v3"
@@ -10,26 +9,14 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// EncodeMembership returns the Data of a snapshot message.
-func EncodeMembership(m cluster.Membership) []byte {
-	b, err := json.Marshal(m)
-	if err != nil {
-		panic(fmt.Sprintf("replica: encode membership: %v", err)) // plain data: cannot fail
-	}
-	return b
-}
-
 // adopt takes the membership, the configuration and the applied index from a snapshot.
 func (r *Replica) adopt(s *raftpb.Snapshot) error {
 	meta := s.GetMetadata()
-	// Unmarshal keeps the fields that the JSON omits. Without this reset, parts of the old membership would survive
-	// on this member only.
-	r.membership = cluster.Membership{}
-	if meta.GetIndex() > 0 {
-		if err := json.Unmarshal(s.GetData(), &r.membership); err != nil {
-			return fmt.Errorf("membership in the snapshot at index %d: %w", meta.GetIndex(), err)
-		}
+	all, err := decodeMembership(s)
+	if err != nil {
+		return fmt.Errorf("membership in the snapshot at index %d: %w", meta.GetIndex(), err)
 	}
+	r.membership = all
 	r.noteWitnesses()
 	r.storage.newest, r.storage.wanted = s, false
 	r.storage.conf = meta.GetIndex()

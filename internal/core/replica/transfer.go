@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
@@ -70,7 +69,7 @@ func (r *Replica) repeatTransfer() {
 	// As in raft, the target must have the whole log first. Otherwise it could depose this leader and then lose the
 	// election.
 	if r.progress()[cluster.NodeID(s.LeadTransferee)].Match == r.last {
-		r.sends.raft(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(s.ID), To: new(s.LeadTransferee), Term: new(s.GetTerm())})
+		r.sends.raft(timeoutNowMessage(header{from: s.ID, to: s.LeadTransferee, term: s.GetTerm()}))
 	}
 }
 

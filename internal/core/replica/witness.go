@@ -86,24 +86,22 @@ func (r *Replica) describeLog(m *raftpb.Message) {
 	}
 	switch m.GetType() {
 	case raftpb.MsgPreVoteResp:
-		m.Index, m.LogTerm = new(r.last), new(r.witnesses.outline.term(r.last))
-		m.RejectHint = new(r.votersChecksum())
-		r.offerEntries(m)
+		encodeLogEnd(m, r.witnesses.outline.term(r.last), r.last, r.votersChecksum())
+		if m.GetReject() {
+			encodeOffer(m, r.ownBlankEnd())
+		}
 		fallthrough
 	case raftpb.MsgVoteResp, raftpb.MsgHeartbeatResp, raftpb.MsgAppResp:
-		m.Commit = new(r.basic.GetCommit())
+		encodeWitnessCommit(m, r.basic.GetCommit())
 	}
 }
 
-// votersChecksum returns a checksum of the voters' IDs, which are random. It returns 0 while the voters may be changing.
-func (r *Replica) votersChecksum() (sum uint64) {
+// votersChecksum returns a checksum of the voters' IDs. It returns 0 while the voters may be changing.
+func (r *Replica) votersChecksum() uint64 {
 	if len(r.confs) > 0 || len(r.conf.GetVotersOutgoing()) > 0 {
 		return 0
 	}
-	for _, id := range r.conf.GetVoters() {
-		sum += id
-	}
-	return sum
+	return encodeVoters(r.conf.GetVoters())
 }
 
 // whyWitnessAhead returns a reason if no leader is elected because a witness has confirmed entries that no running data

@@ -33,7 +33,7 @@ func (r *Replica) checkWitnessMessage(m *raftpb.Message, f *feed) *raftpb.Messag
 	term := now.GetTerm()
 	switch m.GetType() {
 	case raftpb.MsgReadIndex:
-		if len(m.GetEntries()) != 1 || len(m.GetEntries()[0].GetData()) != readRequestLen {
+		if _, _, ok := decodeReadRequest(readContext(m)); !ok {
 			return nil
 		}
 		m.Term = nil
@@ -41,7 +41,7 @@ func (r *Replica) checkWitnessMessage(m *raftpb.Message, f *feed) *raftpb.Messag
 	case raftpb.MsgPreVoteResp:
 		// A later term or an offer would abort an election that the members with data can hold by themselves.
 		if now.RaftState != raft.StatePreCandidate || r.hearsDataQuorum() || r.holdRejection(m, term) {
-			m.Entries = nil
+			encodeOffer(m, nil)
 			if m.GetReject() {
 				m.Term = new(min(m.GetTerm(), term))
 			}
@@ -56,9 +56,9 @@ func (r *Replica) checkWitnessMessage(m *raftpb.Message, f *feed) *raftpb.Messag
 	switch typ := m.GetType(); {
 	case m.GetTerm() == 0 && typ != raftpb.MsgPreVoteResp: // raft would take it for a message of the current term
 		return nil
-	case typ == raftpb.MsgHeartbeatResp && len(m.GetContext()) != 0 && len(m.GetContext()) != 8: // raft would panic
+	case typ == raftpb.MsgHeartbeatResp && !validHeartbeatContext(m):
 		return nil
-	case typ == raftpb.MsgAppResp && !m.GetReject() && m.GetIndex() > min(r.last, max(f.due, now.GetCommit())):
+	case isAck(m) && m.GetIndex() > min(r.last, max(f.due, now.GetCommit())):
 		// The witness was not given that entry. It would be committed on one disk while the cluster is not degraded.
 		return nil
 	}

@@ -7,7 +7,6 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/network/wire"
 )
 
 // A leader drops the appends and snapshots that raft has for a witness, and sends its own, which have no commands. They
@@ -92,8 +91,8 @@ func (r *Replica) noteForWitnesses(m *raftpb.Message) (consumed bool) {
 	if f == nil {
 		return false
 	}
-	if m.Commit != nil {
-		f.commit = m.GetCommit()
+	if commit, ok := decodeWitnessCommit(m); ok {
+		f.commit = commit
 	}
 	current := r.termStart > 0 && m.GetTerm() == r.basic.GetTerm()
 	switch typ := m.GetType(); {
@@ -163,7 +162,8 @@ func (r *Replica) sendDue(to cluster.Member, f *feed) {
 	if restart || f.match == f.sent {
 		f.waitFrom = r.tick
 	}
-	m := &raftpb.Message{From: new(uint64(r.cfg.Self.ID)), To: new(uint64(to.ID)), Term: new(r.basic.GetTerm())}
+	var m *raftpb.Message
+	h := header{from: uint64(r.cfg.Self.ID), to: uint64(to.ID), term: r.basic.GetTerm()}
 	// A witness whose disk hangs keeps all entries in memory. So measure its lag by what it has acknowledged.
 	stored := cmp.Or(f.match, f.sent)
 	f.snapshot = f.sent < o.after || stored+maxWitnessLag < r.applied
@@ -173,36 +173,17 @@ func (r *Replica) sendDue(to cluster.Member, f *feed) {
 			f.started = false // the log is still being replayed after a restart
 			return
 		}
-		m.Type, m.Snapshot = raftpb.MsgSnap.Enum(), snap
+		m = witnessSnapshot(h, snap)
 		f.sent, f.due = r.applied, max(f.due, r.applied)
 	} else {
 		last := min(max(f.due, f.sent), f.sent+maxWitnessLag)
-		m.Type, m.Index, m.LogTerm, m.Commit = raftpb.MsgApp.Enum(), new(f.sent), new(o.term(f.sent)), new(r.basic.GetCommit())
-		m.Entries, f.sent = o.entries(f.sent, last), last
+		m = appendMessage(h, o.term(f.sent), f.sent, o.entries(f.sent, last), r.basic.GetCommit())
+		f.sent = last
 	}
 	if to.WitnessToken != "" {
-		r.removeKeyring(m)
+		removeKeyring(m, r.membership)
 	}
 	r.attachSummary(m)
-	r.markDegraded(m)
+	encodeDegraded(m, r.degraded.status)
 	r.sends.raft(m)
-}
-
-// removeKeyring removes the cluster's tokens and authorities from an append or a snapshot that sendDue has made. Their
-// version stays, so the witness accepts and refuses the same changes as the other members.
-func (r *Replica) removeKeyring(m *raftpb.Message) {
-	if m.Snapshot != nil {
-		all := r.membership
-		all.Keyring = ""
-		m.Snapshot.Data = EncodeMembership(all)
-	}
-	for i, e := range m.Entries {
-		if e.GetType() != raftpb.EntryNormal || !isControl(e) {
-			continue
-		}
-		if c, err := wire.DecodeUpdate(e.GetData()); err == nil && c.Keyring != nil {
-			c.Keyring.Sealed = ""
-			m.Entries[i] = &raftpb.Entry{Index: e.Index, Term: e.Term, Data: wire.EncodeUpdate(c)}
-		}
-	}
 }

@@ -54,13 +54,6 @@ func (r *Replica) ownBlankEnd() []*raftpb.Entry {
 	return blankEnd(append([]*raftpb.Entry{{Index: new(base), Term: new(term)}}, entries...))
 }
 
-// offerEntries adds the blank end of this witness's log to m, a response to a pre-vote, if m is a rejection.
-func (r *Replica) offerEntries(m *raftpb.Message) {
-	if m.GetReject() {
-		m.Entries = r.ownBlankEnd()
-	}
-}
-
 // mayReplace reports whether an offer of the given witness may replace this member's entries above index. They may be
 // committed, and only the witness says that they are not. So one that is not trusted can't replace a write.
 func (r *Replica) mayReplace(index uint64, witness cluster.NodeID) bool {
@@ -73,10 +66,11 @@ func (r *Replica) mayReplace(index uint64, witness cluster.NodeID) bool {
 
 // takeOffer appends the entries that a witness offers in m, if this member lacks no others, and campaigns again.
 func (r *Replica) takeOffer(m *raftpb.Message) {
-	if m.GetType() != raftpb.MsgPreVoteResp || len(m.GetEntries()) < 2 || !r.IsWitness(cluster.NodeID(m.GetFrom())) {
+	offered := decodeOffer(m)
+	if offered == nil || !r.IsWitness(cluster.NodeID(m.GetFrom())) {
 		return
 	}
-	now, own, offer := r.raft.BasicStatus(), r.ownLog(), blankEnd(m.GetEntries())
+	now, own, offer := r.raft.BasicStatus(), r.ownLog(), blankEnd(offered)
 	end := offer[len(offer)-1]
 	writing := r.appends > 0 || r.installsSnapshot()
 	if now.RaftState != raft.StatePreCandidate || writing || end.GetTerm() > m.GetTerm() ||
@@ -91,10 +85,8 @@ func (r *Replica) takeOffer(m *raftpb.Message) {
 		// term, a leader may count on this member's entries, so none may be replaced.
 		replaces := now.GetTerm() <= end.GetTerm() && r.mayReplace(e.GetIndex(), cluster.NodeID(m.GetFrom()))
 		if e.GetIndex() >= now.GetCommit() && (replaces || e.GetIndex() == own.index) {
-			r.stepRaft(&raftpb.Message{
-				Type: raftpb.MsgApp.Enum(), From: m.From, To: m.To, Term: new(max(now.GetTerm(), m.GetTerm())),
-				Index: e.Index, LogTerm: e.Term, Entries: offer[i+1:],
-			})
+			h := header{from: m.GetFrom(), to: m.GetTo(), term: max(now.GetTerm(), m.GetTerm())}
+			r.stepRaft(appendMessage(h, e.GetTerm(), e.GetIndex(), offer[i+1:], 0))
 			_ = r.raft.ForgetLeader() // raft takes the sender for the leader; never fails on a follower
 			_ = r.raft.Campaign()     // after an error this member campaigns after the election timeout
 		}
