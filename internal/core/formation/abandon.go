@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Codes with which Abandon refuses. They are stable.
+// Error codes that Abandon returns in a *wire.Nack. They don't change between releases.
 const (
 	codeNothingAccepted = "nothing_accepted"
 	codeNoFounder       = "no_such_founder"
@@ -55,8 +55,8 @@ func (f *Formation) Abandon(gone []string) error {
 		return err
 	}
 	f.out.Events = append(f.out.Events, event.GenesisAbandoned{Cluster: f.acceptedID, Gone: nodeNames(named)})
-	// The ID is saved in the same write that drops the genesis record, so a founder that returns can't have it
-	// accepted again. Promised stays as it is: delayed requests with lower ballots must still be refused.
+	// Save the abandoned proposal's ID in the same write that drops the proposal, so that a returning founder can't get
+	// it accepted again. Keep the promised ballot: delayed requests with lower ballots must still be refused.
 	f.d.Abandoned = append(slices.Clone(f.d.Abandoned), f.acceptedID)
 	f.d.Stage, f.d.Accepted, f.d.Genesis, f.dirty = wire.Promised, wire.Ballot{}, nil, true
 	f.setAccepted()
@@ -126,8 +126,8 @@ func (f *Formation) checkGone(named []wire.Identity) error {
 		if sameIncarnation(x, f.cfg.Self) {
 			continue
 		}
-		// A founder that has not been probed yet is not silent. Without this wait, a node that has just started would
-		// believe any list of lost founders.
+		// Wait for the result of the first probe before treating a founder as unresponsive. Otherwise a node that has
+		// just started would accept any list of lost founders.
 		if p := f.find(x.PeerAddr); p != nil && p.unanswered() {
 			f.probeAll()
 			return nack(wire.CodeBeingAsked, "this node is still checking whether %s at %s responds; try again in a few seconds",
@@ -143,7 +143,7 @@ func (f *Formation) checkGone(named []wire.Identity) error {
 				"which may have founded that cluster; start this node with an empty data directory so that it joins",
 				x.Name, x.Incarnation, live.hello.ClusterID)
 		case !isNamed && live == nil:
-			// Any silent founder may be running the cluster. The operator must vouch for each of them.
+			// Any unresponsive founder may be running the cluster, so the operator must confirm that each is lost.
 			return nack(codeNotAllNamed, "%s (incarnation %s) doesn't respond either but was not named; start it, "+
 				"or name every founder that is gone for good", x.Name, x.Incarnation)
 		}

@@ -33,8 +33,8 @@ const (
 // is sent, because the caller writes [Effects.Save] before it sends anything.
 func (f *Formation) handlePrepare(h wire.Hello, r wire.Prepare) wire.Promise {
 	code, why := f.checkPrepare(h, r)
-	// The coordinator of the promised ballot relies on what this node has reported. A lower ballot must not get
-	// another genesis record accepted. An equal ballot is a repeated request.
+	// Refuse a ballot below the promised one, as in Paxos: the coordinator of the promised ballot relies on this node
+	// accepting no older proposal. An equal ballot is a retry.
 	if code == "" && r.Ballot.Compare(f.d.Promised) < 0 {
 		code, why = codeBallotLow, fmt.Sprintf("this node has already promised attempt %d", f.d.Promised.Counter)
 	}
@@ -46,11 +46,11 @@ func (f *Formation) handlePrepare(h wire.Hello, r wire.Prepare) wire.Promise {
 		if f.attempt != nil {
 			f.preempted++
 		}
-		// End this node's own attempt. It has a lower ballot, and handlePromise would accept its genesis record
-		// without looking at the promise just made.
+		// Cancel this node's own founding attempt, which has a lower ballot. Otherwise handlePromise would accept that
+		// attempt's proposal and break the promise just made.
 		f.attempt, f.idleTicks, f.otherAttempt = nil, 0, true
 	}
-	// The accepted genesis record may have founded a cluster already, and this node may be the last to know it.
+	// Report the accepted proposal: it may already have founded a cluster, and no other node may remember it.
 	return wire.Promise{Ballot: r.Ballot, Accepted: f.d.Accepted, Genesis: f.d.Genesis}
 }
 
@@ -76,7 +76,8 @@ func (f *Formation) checkPrepare(h wire.Hello, r wire.Prepare) (code, why string
 	sorted := slices.IsSortedFunc(r.Founders, func(a, b wire.Identity) int { return a.Incarnation.Compare(b.Incarnation) })
 	switch {
 	case r.To != self:
-		// A new disk knows nothing of what the old one has accepted, so it must not promise in the old one's place.
+		// The request is for another data directory. A node with a new disk doesn't know which proposals it accepted
+		// with the old disk, so it must refuse.
 		return codeWrongDisk, fmt.Sprintf("the node at this address has another data directory now (incarnation %s)", self)
 	case h.Cluster != f.cfg.Cluster:
 		return codeName, fmt.Sprintf("this node belongs to a cluster named %q", f.cfg.Cluster)
@@ -85,15 +86,14 @@ func (f *Formation) checkPrepare(h wire.Hello, r wire.Prepare) (code, why string
 	case r.Expect != f.cfg.Expect:
 		return codeExpect, f.describeFounding()
 	case f.cfg.Mode == Static && !sameSet(f.cfg.Seeds, r.Seeds):
-		// Equal seed lists make every attempt ask the same addresses, so each finds what an earlier one has left
-		// there.
+		// Require equal seed lists, so that every attempt asks the same nodes and finds the proposals accepted earlier.
 		return codeSeeds, f.describeFounding()
 	case !sorted, !slices.ContainsFunc(r.Founders, named), r.Ballot.Node != h.Self.Incarnation:
 		return codeMalformed, "the founders are not sorted, or this node or the coordinator is not among them"
 	case f.cfg.Mode == Dynamic:
 		return f.checkFounders(r.Founders)
 	case len(r.Founders) != len(f.cfg.Seeds):
-		// The quorum is every seed. A seed that is left out may be the only one that remembers a cluster.
+		// Every seed must be a founder, because an omitted seed may be the only node that remembers a cluster.
 		return codeSeeds, fmt.Sprintf("%d founders for %d seeds", len(r.Founders), len(f.cfg.Seeds))
 	}
 	return "", ""
@@ -150,8 +150,8 @@ func (f *Formation) recordAccept(b wire.Ballot, raw []byte) {
 	if f.d.Accepted == b && bytes.Equal(f.d.Genesis, raw) {
 		return
 	}
-	// Once the coordinator has the response, the cluster may exist. So the genesis record is saved first: after a
-	// crash, this node must not help to found another.
+	// Save the accepted proposal before responding. Once the coordinator has the response, the cluster may exist, and
+	// this node must not help to found a second one after a crash.
 	f.d.Stage, f.d.Accepted, f.d.Genesis, f.dirty = wire.Accepted, b, raw, true
 	f.setAccepted()
 	f.idleTicks = 0
@@ -167,7 +167,7 @@ func (f *Formation) checkAccept(r wire.Accept) (code, why string) {
 	case r.To != self:
 		return codeWrongDisk, fmt.Sprintf("the node at this address has another data directory now (incarnation %s)", self)
 	case r.Ballot.IsZero() || r.Ballot != f.d.Promised:
-		// A lower ballot would break this node's promise. A higher one was prepared without this node's report.
+		// Accept only the promised ballot. A lower one breaks the promise, and a higher one lacks this node's promise.
 		return codeBallotLow, fmt.Sprintf("this node has promised attempt %d, not this one", f.d.Promised.Counter)
 	}
 	g, err := wire.DecodeGenesis(r.Genesis)
@@ -179,7 +179,7 @@ func (f *Formation) checkAccept(r wire.Accept) (code, why string) {
 	case g.Protocol != wire.GenesisProtocol, !g.Has(self):
 		return codeMalformed, "the genesis has another version, or this node is not one of its founders"
 	case f.abandoned(r.Genesis):
-		// The operator has allowed another founding, on the condition that this genesis record is never completed.
+		// The operator has abandoned this proposal to allow a new one. Accepting it could result in two clusters.
 		return codeAbandoned, "an operator has abandoned this genesis on this node; abandon it on the coordinator as well"
 	}
 	return "", ""
@@ -189,8 +189,8 @@ func (f *Formation) checkAccept(r wire.Accept) (code, why string) {
 // proposal that this node has accepted, the node becomes a member. Otherwise it
 // refuses.
 func (f *Formation) handleCommit(r wire.Commit) wire.CommitReply {
-	// A delayed Commit may be for a genesis record that this node has since replaced. Following it could give both
-	// records a majority of running founders; see rule R1 in docs/internals/formation-protocol.md.
+	// Commit only the currently accepted proposal. A delayed Commit for an earlier one could give both proposals a
+	// majority of running founders; see rule R1 in docs/internals/formation-protocol.md.
 	if f.d.Stage != wire.Accepted || f.genesisUnreadable() || !bytes.Equal(r.Genesis, f.d.Genesis) {
 		return wire.CommitReply{Code: codeNotAccepted, Refused: "this node has not accepted that genesis"}
 	}

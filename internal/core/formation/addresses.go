@@ -12,11 +12,10 @@ import (
 // be incomplete, as when a file is read while it is being written.
 const unlistedTime = 3 * time.Second
 
-// SetDiscovered sets the addresses that all discovery providers list now. They may be
-// incomplete, outdated or wrong: the node only sends them a Probe, as it does
-// to seeds, and the responses decide what happens. An address is still probed when
-// a later call doesn't contain it, but its silence no longer delays the founding.
-// Static and Single ignore these addresses, because their founders are configured.
+// SetDiscovered sets the addresses that the discovery providers currently list. They may be incomplete, outdated or
+// wrong: the node only probes them, as it does seeds, and acts on the responses. An address that a later call omits is
+// still probed, but founding no longer waits for its response. The Static and Single modes ignore these addresses,
+// because their founders are configured.
 func (f *Formation) SetDiscovered(addrs []string) {
 	if f.done || f.cfg.Mode == Static || f.cfg.Mode == Single {
 		return
@@ -46,17 +45,17 @@ func (f *Formation) ticksIn(d time.Duration) int {
 // listed reports whether p's address is a seed, or discovery lists it.
 func (f *Formation) listed(p *peer) bool { return p.seed || f.ticks < p.listedUntil }
 
-// silent reports whether calls to p's address fail, so that a member of a cluster may be there. A timeout, a name that
-// doesn't resolve and a response in another protocol prove nothing.
+// silent reports whether calls to p fail in a way that leaves open whether p is a member of a cluster. Examples are a
+// timeout, a name that doesn't resolve and a response in another protocol.
 func (f *Formation) silent(p *peer) bool {
 	switch {
 	case p.live, p.self, p.unanswered(), p.addr == f.cfg.Self.PeerAddr, f.isAlias(p.addr):
 		return false
 	case p.refusal != nil:
-		// A refusal shows who is there, unless that node was too busy to look at this one. See recordRefusal.
+		// A refusal identifies the peer, unless the peer was too busy to examine the connection. See recordRefusal.
 		return p.refusal.From.NodeID == 0 && p.refusal.Code != wire.RefusedCluster
 	case p.closed:
-		// The node there has stopped. That is harmless only if it was seen without a cluster: a member may be restarting.
+		// The peer's process has stopped. Ignore it only if it was last seen in no cluster: a member may be restarting.
 		return p.hello.Stage != wire.Blank && p.hello.Stage != wire.Promised
 	}
 	return true
@@ -68,8 +67,8 @@ func (f *Formation) isAlias(addr string) bool {
 	return slices.Contains(f.cfg.Aliases, addr) || f.findPeer(has) != nil
 }
 
-// awaited reports whether p's address keeps this node from founding a cluster in Dynamic mode: it is silent, and
-// this node or a responding peer lists it. The peers count because their discovery may have found more.
+// awaited reports whether founding in Dynamic mode must wait for p: p doesn't respond, and its address is a seed or a
+// discovered address of this node or of a responding peer. A peer may have discovered more than this node.
 func (f *Formation) awaited(p *peer) bool {
 	listsIt := func(o *peer) bool { return o.live && slices.Contains(o.silent, p.addr) }
 	return f.silent(p) && (f.listed(p) || f.findPeer(listsIt) != nil)
@@ -101,7 +100,7 @@ func (f *Formation) makeRoom() bool {
 	oldest := -1
 	for i := range f.peers {
 		p := &f.peers[i]
-		// An address that has ever responded is kept: its Hello may be this node's only knowledge of a cluster.
+		// Keep any address that has ever responded: its handshake may be the only evidence that a cluster exists.
 		dead := !p.seed && !p.live && !p.hasHello && !p.probing && p.err != ""
 		if dead && (oldest < 0 || p.sinceChange > f.peers[oldest].sinceChange) {
 			oldest = i

@@ -90,8 +90,8 @@ func (f *Formation) startDelay(founders []founder) int {
 // seen.
 func (f *Formation) startAttempt(founders []founder) {
 	f.blocked = nil
-	// A ballot must never stand for two genesis records. The incarnation sets it apart from the ballots of other
-	// nodes, and the promise, which is saved before any Prepare is sent, from this node's ballots after a restart.
+	// Each ballot must be unique, so that it never carries two proposals. The data directory ID distinguishes it from
+	// other nodes' ballots. Saving it as a promise before sending any Prepare prevents its reuse after a restart.
 	b := wire.Ballot{Counter: f.highest + 1, Node: f.cfg.Self.Incarnation}
 	f.recordPromise(b)
 	f.idleTicks, f.otherAttempt = 0, false
@@ -110,10 +110,10 @@ func (f *Formation) resetWaits(q requestKind) {
 	}
 }
 
-// attemptOutdated reports whether the founders have changed since the current founding
-// attempt began. In Static mode the founders are fixed, and it checks only whether a node with
-// another data directory or role has responded at a founder's address. In other modes they are not
-// fixed until the Accept round, so before that round it selects them again and compares.
+// attemptOutdated reports whether the founders have changed since the current founding attempt began. Once the founders
+// are fixed, it checks only whether a node with another data directory or role has responded at a founder's address.
+// They are always fixed in Static mode, and otherwise from the Accept round on. Until then, it selects the founders
+// again and compares the two lists.
 func (f *Formation) attemptOutdated() bool {
 	if f.cfg.Mode != Static && f.attempt.genesis == nil {
 		now, _ := f.founders()
@@ -214,7 +214,7 @@ func (f *Formation) founderIndex(from cluster.Incarnation, b wire.Ballot, code s
 	if t == nil {
 		return -1
 	}
-	// Match by incarnation, not by address: a wiped node at a founder's address doesn't speak for that founder.
+	// Match by data directory ID, not by address: a wiped node at a founder's address is not that founder.
 	i := slices.IndexFunc(t.founders, func(x founder) bool { return x.id.Incarnation == from })
 	switch {
 	case i < 0:
@@ -224,7 +224,7 @@ func (f *Formation) founderIndex(from cluster.Incarnation, b wire.Ballot, code s
 		f.preempted++
 		return -1
 	case code != "" || b != t.ballot:
-		// A delayed promise for an earlier ballot doesn't show what the founder has accepted since.
+		// Ignore refusals, and delayed responses to an earlier ballot: the founder may have accepted a proposal since.
 		return -1
 	}
 	return i
@@ -258,13 +258,13 @@ func (f *Formation) chooseGenesis() ([]byte, bool) {
 			f.blocked = &blocked{founders: t.founders, reported: foundersOf(t.reported), genesis: blocking, abandoned: f.abandoned(raw)}
 			return nil, false
 		}
-		// The new genesis record lists the founders of all that it replaces. Otherwise several replacements, each of
-		// a minority, could together leave out a majority of the first one's founders.
+		// The new proposal lists the founders of every proposal that it supersedes. Otherwise a series of proposals,
+		// each replacing a minority of the founders, could leave out a majority of the original founders.
 		instead = slices.Concat(instead, old.Instead, [][]wire.Identity{old.Founders})
 	}
 	if old, err := wire.DecodeGenesis(t.highestGenesis); err == nil && slices.EqualFunc(old.Founders, t.founders, sameFounder) &&
 		!f.abandoned(t.highestGenesis) {
-		// Propose the same bytes: the cluster ID is their hash, and a Commit for them may be on its way.
+		// Reuse the accepted proposal byte for byte: the cluster ID is its hash, and a Commit for it may be in flight.
 		return t.highestGenesis, true
 	}
 	if len(t.founders) == 1 && f.cfg.Alone != nil {
@@ -303,15 +303,15 @@ func foundersOf(geneses [][]byte) (all []wire.Identity) {
 // together with a founder that seemed lost but had only moved.
 func (f *Formation) blockingFounders(old wire.Genesis) []wire.Identity {
 	for _, founders := range slices.Concat(old.Instead, [][]wire.Identity{old.Founders}) {
-		// A missing majority may be running as a cluster. A missing minority needs one of the present founders for a
-		// quorum, and that founder ignores the old genesis record once it has accepted the new one.
+		// If a majority of the old proposal's voters is missing, they may be running as a cluster. A minority can't: it
+		// needs a present founder for a quorum, and that founder ignores the old proposal after accepting the new one.
 		if voters := wire.FirstVoters(founders); len(missing(voters, f.attempt.founders)) >= len(voters)/2+1 {
 			return founders
 		}
 	}
 	if f.cfg.Mode == fromBackup {
-		// restoredFounders has checked that the missing founders were replaced. If none is
-		// missing, another restored node has appeared since.
+		// The old proposal may be discarded: restoredFounders has checked that its missing founders were replaced. If
+		// no founder is missing, the founders differ because another restored node has appeared.
 		return nil
 	}
 	gone := missing(old.Founders, f.attempt.founders)
@@ -322,8 +322,8 @@ func (f *Formation) blockingFounders(old wire.Genesis) []wire.Identity {
 	case len(gone) == 0,
 		f.cfg.Mode == Static && !sameSet(f.cfg.Seeds, old.Seeds),
 		f.cfg.Mode == Dynamic && slices.ContainsFunc(gone, elsewhere):
-		// Silence doesn't show that a founder is lost. A genesis record is replaced only if another disk responds in
-		// a founder's place.
+		// An unresponsive founder may still be alive. Discard the old proposal only if a node with another data
+		// directory responds in that founder's place.
 		return old.Founders
 	}
 	return nil

@@ -14,8 +14,7 @@ func (f *Formation) seesCluster() bool {
 	return f.findPeer(func(p *peer) bool { return p.inCluster(f.cfg.Cluster) }) != nil
 }
 
-// clusters returns the IDs of the clusters with this cluster name that respond
-// now, sorted.
+// clusters returns the sorted IDs of the clusters that have the configured name and a responding member.
 func (f *Formation) clusters() []cluster.ClusterID {
 	var ids []cluster.ClusterID
 	for p := range f.allPeers() {
@@ -27,9 +26,9 @@ func (f *Formation) clusters() []cluster.ClusterID {
 	return slices.Compact(ids)
 }
 
-// provenGenesis returns the encoded genesis record of an existing cluster that has this node as a founder, or nil. It
-// is either the genesis record that this node has accepted last or, if that one can no longer be committed, an
-// earlier one that a member reports.
+// provenGenesis returns the encoded [wire.Genesis] of an existing cluster that lists this node as a founder, or nil.
+// Usually that is the proposal that this node accepted last. If that proposal can no longer be committed, it may be an
+// earlier proposal, as reported by a member of the cluster.
 func (f *Formation) provenGenesis() []byte {
 	if f.d.Stage != wire.Accepted || f.genesisUnreadable() {
 		return nil
@@ -39,12 +38,12 @@ func (f *Formation) provenGenesis() []byte {
 		switch {
 		case !p.inCluster(f.cfg.Cluster):
 		case p.hello.ClusterID == f.acceptedID:
-			// The cluster ID is the hash of the genesis record, and a member exists only after all founders have
-			// accepted it. So this member's Hello is as good as a Commit.
+			// The peer is in the cluster whose ID is the hash of the accepted proposal. That cluster can exist only if
+			// all founders have accepted the proposal, so proceed as if a Commit had arrived.
 			return f.d.Genesis
 		case dead && p.namesSelf && !f.abandoned(p.genesis):
-			// This node accepted that genesis record before its current one. Going back is safe only because the
-			// current one can never be committed (rule R2 in docs/internals/formation-protocol.md).
+			// Return to the peer's proposal, which this node accepted before its current one. This is safe only because
+			// the current proposal can never be committed (rule R2 in docs/internals/formation-protocol.md).
 			return p.genesis
 		}
 	}
@@ -64,13 +63,13 @@ func (f *Formation) acceptedIsDead() bool {
 // disk knows nothing of that cluster. If it joined, it could vote twice in one
 // term (Raft thesis, section 3.8: votes must survive restarts).
 func (f *Formation) rolledBack() bool {
-	// handleJoinReply keeps a successful response only if it lists this node as a voter. A node is promoted only after
-	// it has stored entries. This disk has no entries, so it must have lost them.
+	// A stored successful join response means that the cluster lists this node as a voter; see handleJoinReply. A node
+	// becomes a voter only after storing entries. This disk has none, so it must have lost them.
 	if f.joinReply != nil && f.joinReply.Status == wire.JoinDone {
 		return true
 	}
-	// Every founder has saved its acceptance before the cluster started. A founder without it has an older copy of
-	// its disk, or has abandoned the genesis record.
+	// Every founder saves the accepted proposal before the cluster starts. If a cluster lists this node as a founder
+	// but no proposal is saved, the node runs on an older copy of its disk, or has abandoned the proposal.
 	return f.d.Stage != wire.Accepted && f.findPeer(func(p *peer) bool { return p.inCluster(f.cfg.Cluster) && p.namesSelf }) != nil
 }
 
@@ -88,11 +87,10 @@ func (f *Formation) joinTarget() (cluster.ClusterID, bool) {
 	case f.pinned(): // the pin tells which of several clusters is the right one
 		return f.Pinned(), slices.Contains(ids, f.cfg.Pin)
 	case len(ids) != 1:
-		// Nothing shows which of several clusters has the right data, so the operator must decide.
+		// If several clusters respond, this node can't tell which has the right data, so the operator must decide.
 		return cluster.ClusterID{}, false
 	case f.d.Stage == wire.Accepted && !f.acceptedIsDead():
-		// This node may be a voter of the cluster that it has agreed to found, and that cluster may need it for a
-		// quorum.
+		// Don't join another cluster: the one that this node has agreed to found may exist and need its vote.
 		return cluster.ClusterID{}, false
 	}
 	return ids[0], true

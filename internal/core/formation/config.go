@@ -14,13 +14,12 @@ const (
 	// Static founds a cluster together with the nodes at the seed addresses, or
 	// joins the cluster of one of them.
 	Static Mode = iota + 1
-	// Single founds a cluster of one node, unless a cluster expects this node.
+	// Single founds a cluster of one node, unless an existing cluster dials this node as one of its members.
 	Single
-	// JoinOnly never founds a cluster and never promises to. The node asks the
-	// members among its seeds to add it.
+	// JoinOnly never takes part in founding a cluster. The node asks the members at its seed addresses to add it.
 	JoinOnly
-	// Dynamic founds a cluster together with the expected number of nodes that
-	// it meets, or joins the cluster of one of them.
+	// Dynamic founds a cluster once Config.Expect nodes have discovered each other. If a discovered node is already in
+	// a cluster, this node joins that cluster instead.
 	Dynamic
 
 	// fromBackup is the mode of a node that was restored from a backup, unless it founds alone. See restored.go.
@@ -57,17 +56,17 @@ type Config struct {
 	// Expect is the number of founders for Dynamic, including this node; at
 	// least 2. The other modes ignore it.
 	Expect int
-	// Existing is set if a node in Static mode was told that its cluster exists. It is then a
-	// founder only if most founders were not told so. See Formation.joinsOnly.
+	// Existing is set if a node in Static mode was configured to join an existing cluster. The node still takes part in
+	// founding if most seeds were configured to found a new cluster. See Formation.joinsOnly.
 	Existing bool
 	// Pin is the ID of this node's former cluster, or zero. It comes from the pin file,
 	// which is kept outside the data directory. See pin.go.
 	Pin     cluster.ClusterID
 	PinPath string // path of the pin file, used in messages only
-	// Alone is the encoded genesis record that a restored node uses if it is the only
-	// founder, so that the cluster has the ID that the restore has reported. It may be nil.
+	// Alone is the encoded [wire.Genesis] that a node restored from a backup uses if it is the only founder. It gives
+	// the new cluster the ID that was reported when the backup was restored. It may be nil.
 	Alone []byte
-	// ListedByRestore is set if the restore has stored seeds, which apply unless the configuration has others.
+	// ListedByRestore is set if restoring a backup has stored seed addresses. Configured seeds override them.
 	ListedByRestore bool
 	// ListenTicks is how long a node in Single mode waits before it founds a cluster. It may
 	// have lost its disk, and the other members need that time to dial it again. Founders in
@@ -75,10 +74,10 @@ type Config struct {
 	ListenTicks int
 	// HasHostName is set if other nodes have to resolve a name to reach Self.PeerAddr.
 	HasHostName bool
-	// Aliases lists the addresses of this node's machine in the other IP version, with this node's port. A name with
-	// A and AAAA records lists them too, and no other node is there. Only Dynamic uses them.
+	// Aliases lists this node's own addresses in the other IP version (IPv4 or IPv6). DNS discovery returns them for a
+	// name with A and AAAA records, and they must not be mistaken for other nodes. Only Dynamic uses them.
 	Aliases []string
-	// Nonce is 16 random bytes that the caller draws at each start.
+	// Nonce is 16 random bytes, which the caller generates anew each time the node starts.
 	Nonce []byte
 	// Term is the value that this node proposes for [wire.Genesis.Term].
 	Term uint64
@@ -93,9 +92,8 @@ const (
 
 	defaultTickMillis = 100
 
-	// slowRetries is the number of retry intervals between two requests that
-	// are unlikely to get a better response: joins that were refused, and
-	// silent addresses that are not needed.
+	// slowRetries is the delay, in multiples of retryTicks, before a retry that is unlikely to succeed: a join request
+	// that was refused, or a probe of an unresponsive address that is not needed.
 	slowRetries = 10
 	// timeoutRetries is the number of retry intervals after which a call
 	// without a result counts as lost.

@@ -28,8 +28,8 @@ type Durable struct {
 	// Met lists the nodes restored from a backup that this node has been in contact with before it became a member.
 	// The slice is never modified.
 	Met []wire.Identity `json:"met_restored,omitempty"`
-	// Evidence lists the signs of an existing cluster that this node has seen before it became a member. They keep it
-	// from founding another; see evidence.go. The slice is never modified.
+	// Evidence lists the observations, made before this node became a member, that show that its cluster already
+	// exists. They keep it from founding another; see evidence.go. The slice is never modified.
 	Evidence []Evidence `json:"cluster_evidence,omitempty"`
 }
 

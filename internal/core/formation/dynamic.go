@@ -24,13 +24,12 @@ func (f *Formation) dynamicFounders() ([]founder, []problem) {
 	case accepted != nil:
 		return nil, []problem{{kind: whyAcceptedElsewhere, peer: accepted}}
 	case len(f.visible(eligible)) >= 2*f.cfg.Expect:
-		// Two disjoint groups of Expect nodes could each found a cluster. With fewer nodes, any two groups share a
-		// founder.
+		// Refuse to found with 2*Expect or more candidates: two disjoint groups could each found a cluster.
 		return nil, []problem{{kind: whyTooMany}}
 	case len(eligible)+1 < f.cfg.Expect:
 		return nil, append(f.unavailablePeers(), problem{kind: whyTooFew})
 	case f.findPeer(f.awaited) != nil:
-		// Enough founders don't show that there is no cluster. Its members may be at the silent addresses.
+		// Wait even though there are enough founders: the unresponsive addresses may belong to an existing cluster.
 		return nil, f.silentPeers()
 	}
 	picked := f.pickFounders(eligible)
@@ -52,7 +51,7 @@ func (f *Formation) conflictingPeers() []problem {
 		switch kind := f.problemWith(p); {
 		case p.self:
 		case p.unanswered():
-			// The first Probe is still in flight, and the node at this address may be a member of a cluster.
+			// Wait for the result of the first Probe, because the node at this address may be a member of a cluster.
 			problems = append(problems, problem{kind: whyFirstAnswer, peer: p})
 		case kind == whyExpectDiffers, kind == whyPeerPinned, kind == whyPeerHasEvidence:
 			problems = append(problems, problem{kind: kind, peer: p})
@@ -61,7 +60,7 @@ func (f *Formation) conflictingPeers() []problem {
 	return problems
 }
 
-// silentPeers returns a problem for each address that is [Formation.awaited].
+// silentPeers returns a problem for each unresponsive peer that founding must wait for; see [Formation.awaited].
 func (f *Formation) silentPeers() (problems []problem) {
 	for p := range f.allPeers() {
 		if f.awaited(p) {

@@ -5,14 +5,12 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Effects is what the caller of a [Formation] has to carry out.
+// Effects holds the work that the caller of a [Formation] must do, such as saving state and sending messages.
 type Effects struct {
-	// Save, if not nil, must be durable before anything else in these Effects
-	// is carried out and before a Hello shows the new stage. If it can't be
-	// saved, the node must stop.
+	// Save is the state to write to disk, or nil. It must be durable before the other effects are carried out, and
+	// before a handshake reports the new stage to a peer. If the write fails, the node must stop.
 	Save *Durable
-	// Calls must be made concurrently. Each ends in HandleResponse or
-	// HandleFailure.
+	// Calls holds requests to send concurrently. The caller passes each result to HandleResponse or HandleFailure.
 	Calls []Call
 	// Replies holds the responses to requests given to HandleRequest, in any
 	// order.

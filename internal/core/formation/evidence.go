@@ -18,19 +18,19 @@ import (
 // TLS handshake doesn't show whether the other side is a member, so that evidence is kept in
 // memory only.
 
-// Evidence is a sign that the node at an address is a member of a cluster.
+// Evidence records an observation that the node at an address is, or may be, a member of an existing cluster.
 type Evidence struct {
 	Addr string `json:"addr"`
 	Name string `json:"name,omitempty"` // of the member; "" if unknown
-	// Code and Reason say why the member has refused this node. Both are empty if its
-	// cluster expects this node.
+	// Code and Reason say why the member refused this node. Both are empty if the evidence is instead that the member
+	// dialled this node because its cluster lists this node's name and address.
 	Code   wire.RefusalCode `json:"code,omitempty"`
 	Reason string           `json:"reason,omitempty"`
 }
 
-// ExpectedBy handles a connection from the member with the Hello h, whose cluster lists a
-// member with this node's name at this node's address. This node then joins that cluster.
-// A restored node ignores the call, because it is meant to replace the cluster.
+// ExpectedBy handles a connection from a member whose cluster lists this node's name and address; h is the member's
+// handshake. This node then joins that cluster. A node restored from a backup ignores the call, because it is meant to
+// replace the cluster.
 func (f *Formation) ExpectedBy(h wire.Hello) {
 	if f.done || f.d.Backup != "" {
 		return
@@ -66,19 +66,19 @@ func (f *Formation) TokenRevoked(host string, r *wire.Refusal) {
 	f.proceed()
 }
 
-// recordRefusal records what a refusal by the node at addr shows about an existing cluster.
+// recordRefusal updates the evidence that a cluster exists after the node at addr has refused a connection.
 func (f *Formation) recordRefusal(addr string, r *wire.Refusal) {
 	e := Evidence{Addr: addr, Name: r.From.Name, Code: r.Code, Reason: r.Reason}
 	switch {
 	case r.Code == wire.RefusedCluster:
-		// The node there has another cluster name, so founding under this name duplicates nothing.
+		// The peer has a different cluster name, so it is no evidence that this node's cluster exists.
 		f.dropEvidence(addr)
 	case !r.Member.IsZero(), r.Revoked:
-		// Only a member refuses in this way. Nodes that it refuses must not found a second cluster with each other. A
-		// restored node doesn't save the evidence, because only emptying its directory would remove it again.
+		// Only a member sends such a refusal, so a cluster exists and the refused nodes must not found a second one. A
+		// restored node keeps the evidence in memory only: removing saved evidence would mean wiping the restored data.
 		f.addEvidence(e, f.d.Backup == "")
 	case r.Code.TLS():
-		// A failed handshake is weaker evidence than a member's refusal, and must not replace what was saved.
+		// A failed TLS handshake is weaker evidence of a cluster than a refusal, so it must not replace other evidence.
 		if f.evidenceAt(addr) == nil {
 			f.addEvidence(e, false)
 		}
@@ -87,8 +87,8 @@ func (f *Formation) recordRefusal(addr string, r *wire.Refusal) {
 	}
 }
 
-// addEvidence records e, a sign of an existing cluster, in place of earlier ones from its address. If save is set, e
-// outlasts a restart.
+// addEvidence records e as evidence that a cluster exists, replacing earlier evidence from the same address. If save is
+// set, e is written to disk.
 func (f *Formation) addEvidence(e Evidence, save bool) {
 	// Evidence of a cluster only prevents founding. It is not needed if this node never founds, or can't found
 	// without a promise from e.Addr.
@@ -99,18 +99,18 @@ func (f *Formation) addEvidence(e Evidence, save bool) {
 	if save {
 		list = &f.d.Evidence
 	}
-	// The text of a refusal may change with each attempt, which is no reason for a write.
+	// Compare only the address and code. A refusal's text may change on each retry, and must not cause a disk write.
 	known := slices.ContainsFunc(*list, func(o Evidence) bool { return o.Addr == e.Addr && o.Code == e.Code })
 	if known || len(*list) >= maxLearned {
 		return
 	}
 	f.dropEvidence(e.Addr)
 	*list = append(slices.Clip(*list), e)
-	// Without the write, a restart while the members are down would let this node found a second cluster.
+	// Save the evidence. Otherwise a restart while the members are down would let this node found a second cluster.
 	f.dirty = f.dirty || save
 }
 
-// dropEvidence forgets any sign that the node at addr is a member of a cluster.
+// dropEvidence forgets any evidence that the node at addr is a member of a cluster.
 func (f *Formation) dropEvidence(addr string) {
 	at := func(e Evidence) bool { return e.Addr == addr }
 	if slices.ContainsFunc(f.d.Evidence, at) {
@@ -121,7 +121,7 @@ func (f *Formation) dropEvidence(addr string) {
 	}
 }
 
-// evidenceAt returns the recorded sign that the node at addr is a member of a cluster, or nil.
+// evidenceAt returns the recorded evidence that the node at addr is a member of a cluster, or nil.
 func (f *Formation) evidenceAt(addr string) *Evidence {
 	for _, list := range [][]Evidence{f.d.Evidence, f.unsaved} {
 		if i := slices.IndexFunc(list, func(e Evidence) bool { return e.Addr == addr }); i >= 0 {
@@ -131,10 +131,10 @@ func (f *Formation) evidenceAt(addr string) *Evidence {
 	return nil
 }
 
-// hasEvidence reports whether this node has seen a sign that its cluster already exists; see [Evidence].
+// hasEvidence reports whether this node has any [Evidence] that its cluster already exists.
 func (f *Formation) hasEvidence() bool { return len(f.d.Evidence)+len(f.unsaved) > 0 }
 
-// explainEvidence returns a reason for each sign of an existing cluster that keeps this node from founding one.
+// explainEvidence describes each piece of evidence that a cluster exists, as a reason why this node founds none.
 func (f *Formation) explainEvidence() (reasons []event.Reason) {
 	for i, e := range slices.Concat(f.d.Evidence, f.unsaved) {
 		node := e.Addr
@@ -151,7 +151,7 @@ func (f *Formation) explainEvidence() (reasons []event.Reason) {
 			why = diagnose.ClusterMayExist(node, e.Reason)
 		}
 		reasons = append(reasons, diagnose.About(0, e.Addr, why))
-		// The refusal itself has the advice for its cause.
+		// Also explain the peer's refusal, because that explanation tells the operator how to fix the cause.
 		if p := f.find(e.Addr); p != nil && p.refusal != nil && !p.self {
 			reasons = append(reasons, f.explain(problem{kind: f.problemWith(p), peer: p}))
 		}

@@ -100,7 +100,7 @@ func (f *Formation) HandleResponse(addr string, h wire.Hello, r wire.Response) {
 	}
 	f.recordResponse(p, h)
 	f.recordRestored(h)
-	// Only a response ends the evidence of a cluster at this address. A member that is silent may just be down.
+	// Drop the evidence of a cluster only when the peer responds as a non-member. A silent member may just be down.
 	if !p.inCluster(f.cfg.Cluster) {
 		f.dropEvidence(addr)
 	}
@@ -200,8 +200,8 @@ func (f *Formation) handleFailure(addr string, refusal *wire.Refusal, err string
 // has a common protocol version and the same cluster name. The response is in
 // the next Effects, as a Reply with this ID.
 func (f *Formation) HandleRequest(id uint64, h wire.Hello, r wire.Request) {
-	// A restored sender is saved before the response is sent. It may found a cluster because of that response, and
-	// restored nodes that ask later must hear of it.
+	// If the sender was restored from a backup, save its identity before responding. The response may let it found a
+	// cluster, and other restored nodes that probe this node later must learn of the sender.
 	f.recordRestored(h)
 	f.out.Replies = append(f.out.Replies, Reply{ID: id, Response: f.respond(h, r)})
 	if f.done {
@@ -246,13 +246,13 @@ func (f *Formation) respond(h wire.Hello, r wire.Request) wire.Response {
 	return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: "this node is not in a cluster yet"}}
 }
 
-// proceed takes the next step that the current state allows.
+// proceed takes the next step toward founding or joining a cluster, if the current state allows one.
 func (f *Formation) proceed() {
 	if f.done {
 		return
 	}
-	// This comes before joining: a founder that has missed the Commit is already a voter, and the cluster may be
-	// unable to elect a leader without it.
+	// Before trying to join, check whether this node is a founder that has missed the Commit. It is then already a
+	// voter, and the cluster may be unable to elect a leader without it.
 	if raw := f.provenGenesis(); raw != nil {
 		f.becomeFounder(raw, nil)
 		return
@@ -262,8 +262,8 @@ func (f *Formation) proceed() {
 		return
 	}
 	id, joins := f.joinTarget()
-	// Founding comes last. The earlier cases mean that a cluster exists or may exist, so they also hold back an
-	// attempt that has already begun.
+	// Found a cluster only if no other case applies. The other cases mean that a cluster exists or may exist, so they
+	// also suspend a founding attempt that has already begun.
 	switch {
 	case joins:
 		f.attempt = nil
@@ -348,8 +348,8 @@ func (f *Formation) finish() {
 	f.out.Calls, f.out.Done = nil, true
 }
 
-// Stage returns the current stage of the node. Other nodes may see a new stage
-// only after Save of the Effects is durable.
+// Stage returns how far the node has come in founding or joining a cluster. The caller must not report a new stage to
+// other nodes before [Effects.Save] is durable.
 func (f *Formation) Stage() wire.Stage { return f.d.Stage }
 
 // Effects returns the effects collected since the last call.

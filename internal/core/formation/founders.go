@@ -23,7 +23,7 @@ const (
 	whyPeerPinned
 	whyNoData
 
-	// only with Dynamic
+	// These problems occur only in Dynamic mode.
 	whyExpectDiffers
 	whyTooMany
 	whyTooFew
@@ -36,7 +36,7 @@ const (
 	whyJoins
 	whyPeerHasEvidence
 
-	// only if a node was restored from a backup
+	// These problems occur only if a node was restored from a backup.
 	whyRestoreWaits
 	whyRestoreBlocked
 	whyRestoredMissing
@@ -135,10 +135,10 @@ func (f *Formation) problemWith(p *peer) problemKind {
 	return noProblem
 }
 
-// joinsOnly reports whether this node takes no part in a founding, because it was started to join a cluster.
+// joinsOnly reports whether this node takes no part in founding, because it was configured to join a cluster.
 //
-// In etcd, a majority of new members is a cluster, which the other listed nodes join. Here founding needs every seed,
-// so those nodes are founders too. Without that majority, their volumes may just not be mounted.
+// Such a node still takes part if most seeds were configured as new. In etcd those seeds would form the cluster alone,
+// but muster needs every seed. If most seeds are not new, a cluster may exist on volumes that aren't mounted.
 func (f *Formation) joinsOnly() bool {
 	return f.cfg.Mode == JoinOnly || f.cfg.Mode == Static && f.cfg.Existing && f.d.Stage != wire.Accepted && !f.mostSeedsAreNew()
 }

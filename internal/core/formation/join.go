@@ -26,9 +26,8 @@ func (f *Formation) askToJoin(id cluster.ClusterID) {
 	}})
 }
 
-// awaitsFirstResponse reports whether a configured address has been probed
-// without any result so far. The node there may be in another cluster, which
-// this node should know before it joins one.
+// awaitsFirstResponse reports whether the first probe of a configured address is still pending. That address may belong
+// to a second cluster, and this node should find out before it chooses a cluster to join.
 func (f *Formation) awaitsFirstResponse() bool {
 	return f.findPeer(func(p *peer) bool { return p.configured() && p.unanswered() }) != nil
 }
@@ -78,8 +77,8 @@ func (f *Formation) handleJoinReply(p *peer, r wire.JoinReply) {
 		if !ok {
 			return
 		}
-		// Only a learner may start with an empty log. If the cluster lists this identity as a voter, the disk has
-		// forgotten entries and votes. The response is then kept, and rolledBack keeps the node out.
+		// Only a learner may start with an empty log. If the cluster lists this node as a voter, the disk has lost
+		// entries and votes. The response then stays in f.joinReply, where rolledBack sees it and prevents joining.
 		if m.Role == cluster.Learner {
 			f.finishJoin(p.addr, id, r)
 			return

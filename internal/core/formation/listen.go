@@ -9,19 +9,19 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// A new node may be a member that has lost its disk, so it listens for the other members before it founds a cluster.
-// A node that founds alone has no address to ask, and depends on being dialled. If it advertises a host name, the
-// members can't dial it before that name leads to it. So it probes its own address, and listens until that works.
+// A new node may be a member that has lost its disk, so before founding a cluster it waits for other members to dial
+// it. A node in Single mode has no other way to find them. If it advertises a host name, they can't dial it until the
+// name resolves to it. So it probes its own address, and keeps waiting until a probe succeeds.
 
 const (
-	// maxNameWait limits the wait for a node's own name. Many single nodes advertise a name that never resolves.
+	// maxNameWait limits the wait for a node's own host name to resolve. For many single nodes, it never does.
 	maxNameWait = 15 * time.Second
-	// lateNameWait is how long a node still listens after its name has resolved late. The members may have cached the
-	// failure: Go keeps the hosts file for five seconds.
+	// lateNameWait is how much longer a node waits to be dialled if its host name did not resolve at first. The other
+	// members may have cached the failed lookup: Go caches the hosts file for five seconds.
 	lateNameWait = 7 * time.Second
 )
 
-// beginListening sets how long this node listens; see Config.ListenTicks.
+// beginListening sets how long this node waits for an existing cluster to dial it; see Config.ListenTicks.
 func (f *Formation) beginListening() {
 	f.listenUntil = f.cfg.ListenTicks
 	if f.cfg.Mode != Single {
@@ -32,10 +32,10 @@ func (f *Formation) beginListening() {
 	}
 }
 
-// isOwnName reports whether p is the entry with which a node that founds alone probes its own address.
+// isOwnName reports whether p stands for this node's own host name, which the node probes in Single mode.
 func (f *Formation) isOwnName(p *peer) bool { return f.cfg.Mode == Single && p.seed }
 
-// ownNameReached ends the probes of p, this node's own address, because it leads to this node.
+// ownNameReached stops probing p, this node's own advertised address, after a probe has reached this node.
 func (f *Formation) ownNameReached(p *peer) {
 	f.listenUntil = f.cfg.ListenTicks
 	if p.err != "" || f.ticks >= f.cfg.ListenTicks {
@@ -56,7 +56,7 @@ func (f *Formation) AboutToFound() bool {
 	return !f.done && f.cfg.Mode == Single && f.listens() && !f.hasEvidence() && !f.pinned()
 }
 
-// explainListening explains the wait of a node that is [Formation.AboutToFound].
+// explainListening explains that this node waits for an existing cluster to dial it before it founds one alone.
 func (f *Formation) explainListening() event.Reason {
 	if p := f.findPeer(f.isOwnName); p != nil && p.err != "" {
 		return diagnose.WaitingForOwnName(p.addr, p.err, f.duration(f.listenUntil-f.ticks))

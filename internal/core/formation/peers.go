@@ -112,7 +112,7 @@ func (f *Formation) learn(addr string) {
 
 func compareAddr(p peer, addr string) int { return strings.Compare(p.addr, addr) }
 
-// recordResponse updates p after a response with the Hello h.
+// recordResponse updates p after the peer has responded to a call. h is the peer's handshake message.
 func (f *Formation) recordResponse(p *peer, h wire.Hello) {
 	if !p.live {
 		p.sinceChange = 0
@@ -120,8 +120,8 @@ func (f *Formation) recordResponse(p *peer, h wire.Hello) {
 	if p.hello.Stage == wire.Accepted && h.Stage != wire.Accepted {
 		f.blocked = nil // the genesis that blocked the last attempt may have been given up
 	}
-	// The last Probe described another disk or cluster. nextMember must wait for a new one, which shows whether this
-	// node is a founder of that cluster.
+	// If the peer's disk or cluster has changed, its last probe result is stale. nextMember must wait for a new result,
+	// which shows whether this node is a founder of the peer's cluster.
 	if p.hello.ClusterID != h.ClusterID || p.hello.Self.Incarnation != h.Self.Incarnation {
 		p.probed, p.genesis, p.namesSelf, p.sees = false, nil, false, nil
 	}
@@ -175,7 +175,7 @@ func (f *Formation) probeAll() {
 	}
 }
 
-// needed reports whether the node at p's address may be needed as a founder, or to join.
+// needed reports whether this node may need peer p in order to found or join a cluster.
 func (f *Formation) needed(p *peer) bool {
 	return p.configured() || f.cfg.Mode == Dynamic || f.cfg.Mode == fromBackup || f.evidenceAt(p.addr) != nil
 }
@@ -212,8 +212,8 @@ func (f *Formation) ProbeReply() wire.ProbeReply {
 			r.Sees = append(r.Sees, p.hello.Self.Incarnation)
 		}
 		for p := range f.allPeers() {
-			// Only this node's own addresses are reported. Otherwise two nodes would keep each other waiting for an
-			// address that nobody lists any more.
+			// Report an unresponsive address only if this node's own seeds or discovery list it. If nodes passed on
+			// each other's reports, they would keep each other waiting for an address that nobody lists any more.
 			if f.listed(p) && (f.silent(p) || p.unanswered()) {
 				r.Silent = append(r.Silent, p.addr)
 			}

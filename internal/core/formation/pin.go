@@ -22,8 +22,8 @@ import (
 // writing its pin and before the Save, it still has the accepted genesis and
 // continues with it, regardless of the pin.
 
-// Pinned returns the ID of the cluster to which the pin file restricts this node, or
-// zero if the node is not restricted.
+// Pinned returns the ID of the only cluster that this node may join, or zero if there is no such restriction. The ID
+// comes from the pin file, which records the node's cluster outside the data directory.
 func (f *Formation) Pinned() cluster.ClusterID {
 	if f.pinned() {
 		return f.cfg.Pin

@@ -56,8 +56,8 @@ func (f *Formation) awaitedRestored() *wire.Identity {
 		return nil
 	}
 	for i, x := range f.d.Met {
-		// A restored node that has fallen silent may have founded its cluster. Only another node at its address ends
-		// the wait.
+		// Keep waiting for an unresponsive restored node, which may have founded its cluster, until another node
+		// responds at its address.
 		if f.isLive(x) || !f.accountedFor(x) {
 			return &f.d.Met[i]
 		}
@@ -86,7 +86,7 @@ func (f *Formation) restoredFounders() ([]founder, []problem) {
 	if len(problems) > 0 {
 		return nil, problems
 	}
-	// A restored node that any peer has met may have founded a cluster from the backup already.
+	// Check every restored node that any peer knows of, because it may already have founded a cluster from the backup.
 	for _, x := range distinct(known) {
 		if !f.accountedFor(x) {
 			problems = append(problems, problem{kind: whyRestoredMissing, missing: x})
@@ -139,8 +139,8 @@ func (f *Formation) checkRestoredFounders(proposed []wire.Identity) (code, why s
 	return "", ""
 }
 
-// backupOf returns the backup from which a cluster was founded, or "". Members that run an
-// earlier release don't report it, so one report is enough.
+// backupOf returns the ID of the backup from which a cluster was founded, or "". It relies on any one member that
+// reports the ID, because members that run an earlier release report none.
 func (f *Formation) backupOf(id cluster.ClusterID) string {
 	if p := f.findPeer(func(p *peer) bool { return p.hello.ClusterID == id && p.hello.Backup != "" }); p != nil {
 		return p.hello.Backup
@@ -160,7 +160,7 @@ func (f *Formation) memberOfOtherHistory() *peer {
 	})
 }
 
-// explainRestored explains that this node waits for the restored node x.
+// explainRestored explains that this node waits for x, a node restored from a backup, to found the cluster.
 func (f *Formation) explainRestored(x wire.Identity) event.Reason {
 	node := x.Name + " at " + x.PeerAddr
 	if f.isLive(x) {

@@ -72,7 +72,7 @@ func (f *Formation) anyPeerResponds() bool {
 	return false
 }
 
-// about returns r as a reason that concerns the node at p's address. If p is nil, it returns r.
+// about returns r with peer p set as the node that the reason refers to. If p is nil, it returns r unchanged.
 func (p *peer) about(r event.Reason) event.Reason {
 	if p != nil {
 		r.Addr = p.addr
@@ -83,7 +83,7 @@ func (p *peer) about(r event.Reason) event.Reason {
 	return r
 }
 
-// about returns r as a reason that concerns the founder x.
+// about returns r with founder x set as the node that the reason refers to.
 func (x founder) about(r event.Reason) event.Reason { return diagnose.About(x.id.NodeID, x.addr, r) }
 
 // explain returns the text that `muster why` shows for a problem that prevents founding.
@@ -114,7 +114,7 @@ func (f *Formation) explain(x problem) event.Reason {
 	return x.peer.about(f.explainPeer(x))
 }
 
-// explainPeer explains a problem with one peer.
+// explainPeer explains why one particular peer prevents this node from founding a cluster.
 func (f *Formation) explainPeer(x problem) event.Reason {
 	p, node := x.peer, x.peer.describe()
 	err, since := cmp.Or(p.err, "the first request has not finished"), f.duration(p.sinceChange)
@@ -187,7 +187,7 @@ func (f *Formation) explainCoFounder(x problem) event.Reason {
 	if f.isLive(x.missing) || x.peer != nil && x.peer.refusal != nil {
 		return diagnose.CoFounderMissingChanged(f.coFounders(), missing)
 	}
-	// Abandon refuses unless all founders that don't respond are named.
+	// List every unresponsive founder in the advice, because Abandon fails if one is omitted.
 	gone := nodeNames(slices.DeleteFunc(f.affectedFounders(), f.isLive))
 	return diagnose.CoFounderMissing(f.coFounders(), missing, f.abandonAdvice(gone))
 }
@@ -402,7 +402,7 @@ func (f *Formation) listVisible(eligible []*peer, visible int) string {
 	return diagnose.List(words)
 }
 
-// listNotVisible lists which eligible nodes don't see which others.
+// listNotVisible lists which of the possible founders can't reach each other, as text for messages.
 func (f *Formation) listNotVisible(eligible []*peer) string {
 	var parts []string
 	check := func(p *peer, name string, id wire.Identity) {
