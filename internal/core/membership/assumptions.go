@@ -77,7 +77,7 @@ func (x *simulation) changeSettings(all []assumption) error {
 	return nil
 }
 
-// assumedMembers returns the members, and a new one for each assumption that adds one.
+// assumedMembers returns the current members, plus the hypothetical members that the assumptions add.
 func (x *simulation) assumedMembers(all []assumption) (members []cluster.Member) {
 	for _, m := range x.Members {
 		members = append(members, m.Member)

@@ -53,7 +53,7 @@ func Forecast(s State, p cluster.Policy, tick cluster.Duration, suppose string) 
 	return f, nil
 }
 
-// simulation is a cluster to which the changes of a forecast are applied.
+// simulation is a copy of the cluster's state on which [Forecast] tries out membership changes.
 type simulation struct {
 	State
 	settings   cluster.Policy
@@ -190,7 +190,7 @@ func strength(s State) event.Strength {
 	v := newView(s, Policy{})
 	out := event.Strength{Voters: len(v.voters), Active: countActive(v.voters), Learners: len(v.learners)}
 	out.Quorum = majority(out.Voters)
-	// Only a member with all acknowledged writes can lead.
+	// To survive failures, the cluster needs a quorum and a voter with all acknowledged writes that can lead.
 	out.Survives = min(out.Active-out.Quorum, len(where(v.voters, isCurrentCopy))-1)
 	return out
 }

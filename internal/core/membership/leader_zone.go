@@ -12,8 +12,8 @@ import (
 // entries.
 const maxLeaderLag = 64
 
-// moveLeader transfers leadership to a voter in a more preferred zone, if one is ready. During a move, moveVotes
-// chooses the leader instead.
+// moveLeader transfers leadership to a voter in a more preferred zone, if one is ready. While votes are being moved
+// into Policy.VoterZones, moveVotes chooses the leader instead.
 func (v *view) moveLeader() (Change, Why) {
 	ready := where(v.votersInBetterZones(), func(m MemberState) bool { return v.leadershipBlocker(m) == "" })
 	if len(ready) == 0 || v.moving() {
@@ -23,7 +23,7 @@ func (v *view) moveLeader() (Change, Why) {
 	return Change{Lead: best.Member.ID}, Why{about(best, diagnose.LeaderZone(v.label(best), zoneText(best), zoneText(v.leader())))}
 }
 
-// bestLeader returns the member in the most preferred zone, and of several the one with the longest log.
+// bestLeader returns the member in the most preferred zone. Ties go to the member with the longest log.
 func (v *view) bestLeader(ms []MemberState) MemberState {
 	return slices.MinFunc(ms, func(a, b MemberState) int {
 		return cmp.Or(v.zoneRank(a)-v.zoneRank(b), cmp.Compare(b.Match, a.Match))

@@ -57,12 +57,10 @@ func (v *view) blocker() *event.Reason {
 	case v.Leader == 0:
 		return new(diagnose.NoLeaderMembership())
 	case v.Joint, v.Pending:
-		// Each rule counts the current voters. A change that is planned beside another could be safe alone, but not
-		// after it.
+		// Plan one change at a time. The rules count the current voters, which the pending change may alter.
 		return new(diagnose.ChangePending())
 	case countActive(v.voters) < majority(len(v.voters)):
-		// The change could not be committed now. It would stay in the log, and take effect when its reasons are
-		// outdated.
+		// Without a quorum a change can't be committed. It would stay in the log and might take effect when outdated.
 		return new(v.whyNoQuorum())
 	}
 	return nil
@@ -71,8 +69,8 @@ func (v *view) blocker() *event.Reason {
 // nextChange returns the first change that applies, in the order that the package
 // documentation gives, and the reasons for it.
 func (v *view) nextChange() (Change, Why) {
-	// The order keeps the planner from undoing its own changes. For example, an old disk is removed before votes move
-	// between zones, because its removal frees a learner that may be the better choice.
+	// The order of the rules keeps the planner from undoing its own changes. For example, a member that lost its disk
+	// is removed before votes move between zones, because its replacement may then be the best learner to promote.
 	for _, rule := range []func() (Change, Why){
 		v.removeReplaced, v.removeUnseen, v.moveVotes, v.demoteSurplus, v.promoteMissing, v.replaceVoters,
 		v.promoteLast, v.demoteDead, v.spreadZones, v.removeDead, v.moveLeader,

@@ -24,7 +24,7 @@ func PlanRemove(s State, p Policy, id cluster.NodeID, belowMinimum bool) (Change
 	if r != nil {
 		return Change{}, r
 	}
-	// A learner is part of no quorum, so the checks below are not needed.
+	// Removing a learner never affects the quorum, so it needs none of the checks for voters.
 	if m.Member.Role == cluster.Learner {
 		return Change{Remove: []cluster.NodeID{id}}, nil
 	}
@@ -50,7 +50,7 @@ func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 		ready = where(ready, hasData)
 	}
 	n := min(len(ready), max(0, want-len(kept)))
-	// Each promotion may raise the quorum. Promote fewer learners rather than depend on them for it.
+	// Each promotion may raise the quorum. Promote fewer learners if the quorum would depend on the new voters.
 	for n > 0 && !mayPromoteInRemoval(kept, n) {
 		n--
 	}
@@ -61,8 +61,8 @@ func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 		// Without a quorum among the remaining voters, no later change could repair the cluster.
 		return refuse(gone, diagnose.WouldLoseQuorumRemove(v.label(gone), countActive(kept), len(kept)))
 	case left == 1 && len(v.voters) == 2 && want > 1:
-		// A single voter is not given a second one, so the learner would be left without a
-		// vote, and writes would be acknowledged by one disk.
+		// Refuse to go from two voters to one while a learner remains. The planner doesn't add a second voter to a
+		// single one, so the learner would never vote, and writes would be acknowledged by one disk.
 		return refuse(gone, diagnose.LastVoterSecond(v.label(gone)))
 	case left < min(v.minVoters, len(v.voters)):
 		// A smaller quorum stores each write on fewer disks. Only the operator may allow that, with belowMinimum.

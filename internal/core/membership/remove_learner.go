@@ -5,8 +5,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// removeUnseen removes learners that have not responded since they were added, once
-// join-expiry has passed.
+// removeUnseen removes learners that have never responded, once Policy.LearnerExpiryTicks have passed.
 func (v *view) removeUnseen() (Change, Why) {
 	gone := where(v.learners, func(m MemberState) bool {
 		// Unseen is set only by the leader that added the learner, so a learner that has ever responded never expires
@@ -34,8 +33,8 @@ func (v *view) silentTooLong(m MemberState) bool {
 	return !m.Active && v.policy.RemoveTicks > 0 && m.SilentTicks >= v.policy.RemoveTicks
 }
 
-// lacksVoter reports whether a voter is silent, or writes need one more. A silent learner that returns may then be the
-// quickest replacement, and a removed one can't return.
+// lacksVoter reports whether a voter is unresponsive, or fewer than Policy.MinCopies voters store data. Unresponsive
+// learners are then kept, because one that comes back may be the quickest replacement.
 func (v *view) lacksVoter() bool {
 	return countActive(v.voters) < len(v.voters) || v.copiesAfter(Change{}) < v.policy.MinCopies
 }

@@ -12,8 +12,8 @@ import (
 // must set [MemberState.Stopping], so that the member isn't promoted again before it stops. The change is the first of
 // these that is safe:
 //
-//  1. A standby takes the member's place.
-//  2. The member becomes a learner, if the cluster has more voters than its size.
+//  1. A standby (a learner that is ready to vote) takes the member's place.
+//  2. The member becomes a learner, if the cluster has more voters than the operator has asked for.
 //  3. A standby takes the place of a silent voter, so that a quorum remains. The caller then plans again.
 //
 // The leader keeps its vote, unless it is the only voter. In that case it first promotes the standby, and then
@@ -21,8 +21,8 @@ import (
 //
 // [AwaitsStandby] reports whether the member should ask again after a refusal.
 func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
-	// A stopping member has little time, and a new leader doesn't know yet which learners are stable. A learner that
-	// has caught up is a better voter than a member that has stopped.
+	// Don't wait for learners to prove stable: the stopping member has little time, and a new leader hasn't observed
+	// them for long enough. A learner that has caught up is a better voter than a member that has stopped.
 	p.StabilityTicks = -1
 	v := newView(s, p)
 	m, r := v.findForChange(id)
@@ -37,7 +37,7 @@ func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason)
 		if c, ok := v.replaceByStandby(m); ok {
 			return c, nil
 		}
-		// The member keeps its vote unless the cluster is above its size, or a rolling restart would shrink the quorum.
+		// Demote without a replacement only if there are extra voters, or a rolling restart would shrink the quorum.
 		c := Change{Demote: []cluster.NodeID{id}}
 		if len(kept) >= max(v.size, minSize) && v.Paused == "" && keepsQuorum(kept, 0) && v.keepsCopies(c) {
 			return c, nil
@@ -60,8 +60,8 @@ func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason)
 	return refuse(m, diagnose.NoStandbyStop(v.label(m), name(m)))
 }
 
-// replaceByStandby returns the change in which a standby takes the place of the voter out, and whether there is a safe
-// one.
+// replaceByStandby returns a change that demotes the given voter and promotes a learner in its place. It returns false
+// if no such change is safe.
 func (v *view) replaceByStandby(out MemberState) (Change, bool) {
 	if !v.policy.inZones(out) && (v.Paused != "" || !v.destination().ready()) {
 		return Change{}, false // a rolling restart would carry out a move that has to wait
@@ -71,7 +71,7 @@ func (v *view) replaceByStandby(out MemberState) (Change, bool) {
 		c := swap{out, in}.change()
 		return v.copiesAfter(c) > 0 && v.keepsCopies(c)
 	})
-	// The new voter must not be needed for the quorum. If it failed, the return of the demoted member would not help.
+	// The remaining voters must form a quorum without the new one. If it failed, the demoted member could not help.
 	if len(ready) == 0 || !keepsQuorum(kept, 1) {
 		return Change{}, false
 	}
