@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// Port says where the credentials of a port come from, and whom the port accepts.
+// Port configures TLS for a peer or client port: the source of its credentials, and which certificates it accepts.
 type Port struct {
 	Source pki.Source // nil: Files is the source
 	Files  Files
@@ -25,10 +25,10 @@ type Port struct {
 
 	Clock clock.Clock // decides whether the certificate of the other side is valid
 
-	// Mutual requires diallers to show a certificate. The source must then have roots.
+	// Mutual requires clients to present a certificate. The port's credentials must then include root CAs.
 	Mutual bool
-	// Public requires the certificate of an acceptor to be valid for the host that was
-	// dialled. If the source has no roots, those of the operating system apply.
+	// Public requires a server's certificate to be valid for the host that was dialled. If the port's credentials
+	// include no root CAs, the operating system's are used.
 	Public bool
 
 	CommonNames []string // allowed common names; empty allows all
@@ -78,7 +78,7 @@ func (h *Handshake) validate() (err error) {
 	case len(own.Certificate) == 0 || !ok:
 		return errors.New("the source returned no certificate with a private key")
 	case h.Mutual && h.Roots == nil:
-		// Package tls would use the system's authorities, which sign for everybody.
+		// Without Roots, package tls would accept any certificate that one of the system's public CAs has signed.
 		return errors.New("the source returned no Roots to verify the other side with")
 	case slices.ContainsFunc(h.Revoked, func(r x509.RevocationListEntry) bool { return r.SerialNumber == nil }):
 		return errors.New("the source returned a revoked certificate without a serial number")
@@ -96,7 +96,7 @@ func (h *Handshake) validate() (err error) {
 
 // ServerConfig returns the configuration for accepting the connection.
 func (h *Handshake) ServerConfig(minVersion uint16) *tls.Config {
-	// A resumed session would not be checked against the current credentials.
+	// Disable session tickets, because a resumed session would not be checked against the current credentials.
 	c := &tls.Config{MinVersion: minVersion, Certificates: []tls.Certificate{h.Certificate}, SessionTicketsDisabled: true}
 	c.Time = h.Clock.Now
 	if h.Mutual {
@@ -105,29 +105,28 @@ func (h *Handshake) ServerConfig(minVersion uint16) *tls.Config {
 	return c
 }
 
-// ClientConfig returns the configuration for dialling host. Unless the port is Public, the
-// acceptor's certificate need not name the host, because members change their addresses.
-// Without roots, such a connection is only encrypted.
+// ClientConfig returns the TLS configuration for dialling host. Unless Port.Public is set, the server's certificate
+// need not name the host, because members change their addresses. If there are no root CAs either, the connection is
+// encrypted but the server is not verified.
 func (h *Handshake) ClientConfig(minVersion uint16, host string) *tls.Config {
 	c := &tls.Config{
 		MinVersion: minVersion,
 		ServerName: host,
-		// Without this function, package tls would not send a certificate of an authority that
-		// the acceptor doesn't know, and the acceptor could not explain the refusal.
+		// Always send the client certificate. By default, package tls omits a certificate whose CA the server doesn't
+		// list, and the server then can't explain why it refuses the connection.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &h.Certificate, nil },
 		InsecureSkipVerify:   true, //nolint:gosec // verifyServer verifies the certificate
 	}
-	// InsecureSkipVerify switches off every check, not only that of the host name. This puts the others back.
+	// InsecureSkipVerify disables every check, not only the host name check, so verify the certificate here.
 	if h.Roots != nil || h.Public {
 		c.VerifyConnection = func(s tls.ConnectionState) error { return h.verifyServer(s, host) }
 	}
 	return c
 }
 
-// verifyServer verifies the certificate of the acceptor. Package tls has made sure that
-// there is one.
+// verifyServer verifies the server's certificate. Package tls guarantees that the server has sent one.
 func (h *Handshake) verifyServer(s tls.ConnectionState, host string) error {
-	// The default usage is ServerAuth.
+	// KeyUsages is left empty, which means x509.ExtKeyUsageServerAuth.
 	opt := x509.VerifyOptions{Roots: h.Roots, Intermediates: x509.NewCertPool(), CurrentTime: h.Clock.Now()}
 	for _, cert := range s.PeerCertificates[1:] {
 		opt.Intermediates.AddCert(cert)

@@ -23,7 +23,7 @@ func (t *Transport) accept(l net.Listener) {
 			if t.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 				return
 			}
-			// The process may be out of file descriptors for a while.
+			// The process may be temporarily out of file descriptors. Try to free some, back off and retry.
 			pool.Relieve(err)
 			t.cfg.Logger.Warn("can't accept peer connections", "err", err)
 			pause = wait.Backoff(pause, 5*time.Millisecond, time.Second)
@@ -54,7 +54,8 @@ func (t *Transport) accept(l net.Listener) {
 	}
 }
 
-// serve handles an accepted connection, or a spare one that a witness has taken, until it ends.
+// serve handles an incoming connection until it ends. That includes a connection that this node dialled in advance for
+// a witness, once the witness starts to use it.
 func (t *Transport) serve(c *conn) {
 	defer c.slot.Release()
 	peer, err := t.greetDialler(c)
@@ -77,8 +78,7 @@ func (t *Transport) serve(c *conn) {
 			if p := t.peer(peer.Self.NodeID); p != nil {
 				wait.Notify(p.connectNow)
 			}
-			// This is reported before any message is passed on, so a follower never takes a leader for crashed that
-			// it hears.
+			// Report the connection before delivering messages, or a follower could think their sender crashed.
 			t.cfg.OnLink(peer.Self.NodeID, wire.PeerConnected)
 			err = t.serveMessages(c, peer)
 			if isTimeout(err) {
@@ -104,8 +104,8 @@ func (t *Transport) serve(c *conn) {
 	}
 }
 
-// greetDialler reads the Hello of the dialler and answers it, within HandshakeTimeout.
-// After an error the connection must be closed.
+// greetDialler performs the accepting side of the handshake: it reads the peer's [wire.Hello] and responds within
+// HandshakeTimeout. After an error the caller must close the connection.
 func (t *Transport) greetDialler(c *conn) (wire.Hello, error) {
 	if err := c.SetDeadline(time.Now().Add(t.cfg.HandshakeTimeout)); err != nil {
 		return wire.Hello{}, err
@@ -126,7 +126,7 @@ func (t *Transport) greetDialler(c *conn) (wire.Hello, error) {
 	}
 	own := t.cfg.Handler.Hello()
 	own.TLS = t.Move().Active()
-	// The certificate comes first. Handler.Check acts on the Hello, and waives the join token if peer.Issuer is set.
+	// Verify the certificate first: Handler.Check trusts the Hello, and skips the join token if peer.Issuer is set.
 	refusal := t.authenticate(c, &peer, peer.Purpose)
 	if refusal == nil {
 		refusal = t.check(c, peer)
@@ -151,8 +151,8 @@ func (t *Transport) check(c *conn, peer wire.Hello) *wire.Refusal {
 	switch peer.Purpose {
 	case wire.ForControl, wire.ForCallback:
 	case wire.ForMessages, wire.ForQuestions, wire.ForSnapshot, wire.ForFetch:
-		// SetPeers closes the connections of peers that are not in the set any more.
-		// It must find this one even if the set changes after Handler.Check.
+		// Record the peer's ID before calling Handler.Check, so that SetPeers finds and closes this connection even if
+		// it removes the peer right after the check.
 		t.mu.Lock()
 		c.from = peer.Self.NodeID
 		t.mu.Unlock()

@@ -26,7 +26,7 @@ var (
 // portCheckInterval is the minimum time between two checks whether an address is a client port.
 const portCheckInterval = 30 * time.Second
 
-// portChecks remembers which of the addresses that have not responded with a Hello are client ports.
+// portChecks caches, for each address at which the peer handshake has failed, whether it is a client port.
 type portChecks struct {
 	mu     sync.Mutex
 	byAddr map[string]*portCheck
@@ -37,10 +37,9 @@ type portCheck struct {
 	result error // nil unless the address is known to be a client port
 }
 
-// explainPort returns the error for a call to a seed at addr whose connection ended with err, which may
-// be nil. A client port doesn't respond to a Hello, so explainPort sends an HTTP request to identify the port.
-// If that takes more than an eighth of DialTimeout, only later calls get the result. The caller must have
-// called t.begin.
+// explainPort replaces err, the possibly nil result of connecting to the seed addr, with a clearer error if addr is a
+// client port rather than a peer port. It sends an HTTP request to find out. If that takes more than an eighth of
+// DialTimeout, only later calls get the result. The caller must have called t.begin.
 func (t *Transport) explainPort(ctx context.Context, addr string, err error) error {
 	p := &t.ports
 	p.mu.Lock()
@@ -97,13 +96,13 @@ func mayBeClientPort(err error) (possible, otherMode bool) {
 		errors.Is(err, context.DeadlineExceeded), false
 }
 
-// checkPort returns an error if addr is a client port. otherMode says that the other side was seen to use
-// plain text while this node uses TLS, or the reverse. Otherwise checkPort connects in this node's own
-// mode. The other side may be a slow muster node, which would report a connection in the other mode as an error.
+// checkPort returns an error if addr is a client port. It connects with TLS if this node uses TLS, and in plain text
+// otherwise, because a slow muster node at addr would report a mismatch as an error. otherMode reverses that choice; it
+// is set if the other side is known to differ from this node.
 func (t *Transport) checkPort(addr string, otherMode bool) error {
 	network, port := t.withoutTLS()
 	usesTLS := port != nil || t.cfg.Keyring != nil
-	// exchange runs talk on a new connection. If protocol is not empty, the connection uses TLS and offers it.
+	// exchange calls talk on a new connection. If protocol is not empty, it uses TLS and offers protocol through ALPN.
 	exchange := func(protocol string, talk func(net.Conn) bool) bool {
 		ctx, cancel := context.WithTimeout(t.ctx, t.cfg.DialTimeout)
 		defer cancel()
@@ -116,7 +115,7 @@ func (t *Transport) checkPort(addr string, otherMode bool) error {
 		if protocol == "" {
 			return talk(raw)
 		}
-		// Nothing secret is sent, and the response decides only the text of an error.
+		// Skip verification: nothing secret is sent, and the response only affects the text of an error.
 		return talk(tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}}))
 	}
 	if usesTLS == otherMode {

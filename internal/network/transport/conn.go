@@ -28,8 +28,7 @@ type conn struct {
 	outdated atomic.Bool // the connection is about to be closed
 }
 
-// traffic counts the bytes that are exchanged with a peer on all connections,
-// without greetings and without the overhead of TLS.
+// traffic counts the bytes exchanged with a peer on all connections, excluding handshakes and TLS overhead.
 type traffic struct{ sent, received atomic.Uint64 }
 
 // Read implements [net.Conn].

@@ -25,17 +25,17 @@ func (e *OwnRefusal) Error() string {
 // Unwrap returns the *[wire.Refusal].
 func (e *OwnRefusal) Unwrap() error { return e.Refusal }
 
-// ownHello is the context key under which [WithHello] stores the greeting to send on new connections.
+// ownHello is the context key under which [WithHello] stores the handshake message to send on new connections.
 type ownHello struct{}
 
-// WithHello returns a context for calls that send h instead of the result of Handler.Hello.
+// WithHello returns a context whose calls send h as their handshake message, instead of the result of Handler.Hello.
 func WithHello(ctx context.Context, h wire.Hello) context.Context {
 	return context.WithValue(ctx, ownHello{}, h)
 }
 
-// connect dials addr, exchanges Hellos within DialTimeout, and returns the connection
-// and the peer's Hello. The last argument is the ID of the node expected at addr, or 0
-// for any node. The Hello is also valid if the error is an [OwnRefusal].
+// connect dials addr, completes the handshake within DialTimeout, and returns the connection and the peer's handshake
+// message. The last argument is the ID of the node expected at addr, or 0 for any node. The returned message is also
+// valid if the error is an [OwnRefusal].
 func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpose, to cluster.NodeID) (*conn, wire.Hello, error) {
 	keyring, forced := t.cfg.Keyring, ctx.Value(tokenOnly{}) != nil
 	moving := keyring != nil && !keyring.Exclusive() && !forced
@@ -49,13 +49,13 @@ func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpo
 	if t.isWitness() {
 		err = attempt(t.dialCallback)
 	} else if keyring != nil && !moving {
-		// There is no fallback here. Otherwise whoever responds at the address could make this node use plain text.
+		// Don't fall back if dialling with the cluster token fails, or an impostor could force the use of plain text.
 		err = attempt(t.dialWithToken)
 	} else if err = t.connectWithoutToken(ctx, addr, attempt); err == nil {
 		t.Move().learn(addr, peer)
 	}
 	if isTLSRefusal(err) && moving {
-		// The cluster is moving to a cluster token, and the peer may already require it.
+		// Retry with the cluster token: the cluster is switching to it, and the peer may already require it.
 		if c2, peer2, err2 := t.connectWith(ctx, t.dialWithToken, addr, purpose, to); !errors.Is(err2, errNoToken) {
 			c, peer, err = c2, peer2, err2
 		}
@@ -69,7 +69,7 @@ func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpo
 // dialFunc opens a connection in one protocol: plain text, TLS, or TLS with the cluster token.
 type dialFunc func(ctx context.Context, addr string) (net.Conn, error)
 
-// connectWith opens a connection with dial, and exchanges Hellos within DialTimeout.
+// connectWith opens a connection with dial, and completes the handshake within DialTimeout.
 func (t *Transport) connectWith(ctx context.Context, dial dialFunc,
 	addr string, purpose wire.Purpose, to cluster.NodeID,
 ) (*conn, wire.Hello, error) {
@@ -99,7 +99,7 @@ func (t *Transport) connectWith(ctx context.Context, dial dialFunc,
 	return nil, peer, t.explain(ctx, short, addr, err)
 }
 
-// greetAcceptor sends this node's Hello and reads the answer.
+// greetAcceptor performs the dialling side of the handshake: it sends this node's [wire.Hello] and reads the peer's.
 func (t *Transport) greetAcceptor(ctx context.Context, c *conn, purpose wire.Purpose, to cluster.NodeID) (wire.Hello, error) {
 	own, ok := ctx.Value(ownHello{}).(wire.Hello)
 	if !ok {
@@ -115,8 +115,8 @@ func (t *Transport) greetAcceptor(ctx context.Context, c *conn, purpose wire.Pur
 	var peer wire.Hello
 	err := wire.WriteJSON(c, wire.KindHello, own)
 	if err == nil || isHangUp(err) {
-		// An acceptor that refuses this node's certificate says so before it closes the
-		// connection, and doesn't read the Hello.
+		// Read the response even if the write failed. A peer that rejects this node's certificate sends its reason and
+		// closes the connection without reading the Hello.
 		var answer error
 		if peer, answer = wire.ReadOpening(first); err == nil || errors.As(answer, new(*wire.Refusal)) {
 			err = answer
@@ -135,7 +135,7 @@ func (t *Transport) greetAcceptor(ctx context.Context, c *conn, purpose wire.Pur
 	if purpose == wire.ForCallback {
 		return peer, nil // the witness is checked when it takes the connection, so that it learns of a refusal
 	}
-	// Addresses are reused. Another node there must get neither the member's entries nor its snapshot.
+	// Check the peer's ID: another node may have reused the address, and must not get entries or snapshots.
 	if to != 0 && peer.Self.NodeID != to {
 		return peer, &OwnRefusal{&wire.Refusal{
 			Code:   wire.RefusedNotMe,
@@ -148,7 +148,7 @@ func (t *Transport) greetAcceptor(ctx context.Context, c *conn, purpose wire.Pur
 	} else {
 		t.secure.Delete(to)
 	}
-	// Both sides check: only this node may know that the peer was removed, or runs on an old copy of its disk.
+	// The dialling side checks too: only this node may know that the peer was removed, or runs on an old disk copy.
 	if r := t.cfg.Handler.Check(peer, false); r != nil {
 		return peer, &OwnRefusal{r}
 	}
@@ -241,8 +241,7 @@ func (t *Transport) Call(ctx context.Context, addr string, to cluster.NodeID, re
 	return resp, peer, nil
 }
 
-// OpenSnapshot opens a connection to a peer for package snapshot. The caller must
-// close it.
+// OpenSnapshot opens a connection for sending a snapshot to a peer. The caller must close it.
 func (t *Transport) OpenSnapshot(ctx context.Context, to cluster.NodeID) (net.Conn, error) {
 	ctx, end, err := t.begin(ctx)
 	if err != nil {

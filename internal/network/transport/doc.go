@@ -9,7 +9,7 @@
 //   - messages: frames of Raft messages from the dialler to the acceptor
 //     ([Transport.Send]). Each node dials each of its peers, so there are two such
 //     connections between two members.
-//   - questions: questions of the program that embeds muster, and their answers
+//   - questions: requests of the program that embeds muster, and their responses
 //     ([Transport.Ask]).
 //   - snapshot: a connection for package snapshot ([Transport.OpenSnapshot]).
 //   - callback: a spare connection to a witness, which the witness later uses for one of

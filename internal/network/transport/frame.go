@@ -15,7 +15,7 @@ const (
 	maxKeep     = 4 << 20 // bytes: larger buffers are not reused
 )
 
-// framer combines batches in frames of about target bytes.
+// framer packs batches of outgoing messages into frames of about framer.target bytes.
 type framer struct {
 	target   int // 0: frameTarget
 	buf      []byte

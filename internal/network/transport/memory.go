@@ -65,7 +65,7 @@ func (m *Memory) Block(from, to string) {
 	m.reachabilityChangedLocked()
 }
 
-// Unblock undoes Block. It resets connections that have lost bytes and would go on without them.
+// Unblock undoes Block. Connections that lost bytes while blocked are reset, so that no stream resumes with a gap.
 func (m *Memory) Unblock(from, to string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -82,7 +82,7 @@ func (m *Memory) Heal() {
 	m.reachabilityChangedLocked()
 }
 
-// Cut resets the connections between two hosts. New ones are possible.
+// Cut resets the open connections between two hosts. The hosts can still connect again.
 func (m *Memory) Cut(a, b string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -116,8 +116,8 @@ func (m *Memory) Up(host string) {
 	m.reachabilityChangedLocked()
 }
 
-// reachabilityChangedLocked wakes waiting dials. It resets connections that have
-// lost bytes and would now go on without them.
+// reachabilityChangedLocked wakes waiting dials. It resets each connection that has lost bytes and whose hosts can
+// reach each other again, so that no stream resumes with a gap.
 func (m *Memory) reachabilityChangedLocked() {
 	for l := range m.links {
 		if l.there.lost+l.back.lost > 0 && m.reachesLocked(l.from, l.to) && m.reachesLocked(l.to, l.from) {

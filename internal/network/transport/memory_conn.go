@@ -12,7 +12,7 @@ import (
 // other host is unreachable, writes succeed until the buffer is full.
 const memWindow = 256 << 10
 
-// memLink is one connection. The lock of the network guards it.
+// memLink is one connection of the in-memory network. It is guarded by Memory.mu.
 type memLink struct {
 	m           *Memory
 	from, to    string  // hosts
@@ -47,7 +47,7 @@ func (l *memLink) resetLocked() {
 	l.changedLocked()
 }
 
-// memConn is one end of a connection. The lock of the network guards its fields.
+// memConn is one end of an in-memory connection. Its fields are guarded by Memory.mu.
 type memConn struct {
 	link                        *memLink
 	local, remote               memAddr
@@ -76,8 +76,7 @@ func (c *memConn) setDeadline(deadline *time.Time, t time.Time) error {
 	return nil
 }
 
-// do calls step until it is done. In between it waits for a change of the
-// connection. It calls step with the lock of the network held.
+// do calls step, with Memory.mu held, until step reports done. Between calls it waits for the connection to change.
 func (c *memConn) do(op string, deadline *time.Time, step func() (done bool, err error)) error {
 	for {
 		c.link.m.mu.Lock()

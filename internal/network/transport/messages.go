@@ -28,8 +28,8 @@ func (p *peer) sendMessages(c *conn, addr string, protocol int) error {
 	}()
 	err := p.sendQueued(ctx, c, addr, protocol)
 	if half, ok := c.stream.(interface{ CloseWrite() error }); ok && errors.Is(err, errOutdated) && half.CloseWrite() == nil {
-		// The peer closes the connection when it has read all messages. So none is lost, and none
-		// is overtaken by those on the next connection.
+		// Wait for the peer to close the connection, which it does after reading all messages. That way no message is
+		// lost, or overtaken by messages on the next connection.
 		<-readEnded
 	}
 	end(err)
@@ -38,7 +38,7 @@ func (p *peer) sendMessages(c *conn, addr string, protocol int) error {
 	return context.Cause(ctx) // the first error
 }
 
-// readKeepAlives reads the frames with which the acceptor shows that it is alive.
+// readKeepAlives reads the keep-alive frames that the peer sends back on an outgoing connection.
 func (p *peer) readKeepAlives(c *conn) error {
 	in := frameReader{r: bufio.NewReaderSize(c, 512)}
 	for {
@@ -122,7 +122,7 @@ func (p *peer) flushQueue(out *framer) (sent bool, err error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// The batches are not queued again, because some may have arrived. Raft repeats what it still needs.
+	// Drop the batches after an error, because some may have arrived. Raft resends the messages that it still needs.
 	if err != nil {
 		p.queue.dropped += uint64(len(items))
 	}
@@ -150,7 +150,7 @@ func (t *Transport) serveMessages(c *conn, peer wire.Hello) error {
 			return fmt.Errorf("read messages: %w", err)
 		}
 		if in.r == small && len(payload)+small.Buffered() > idleReadBuffer/2 {
-			// The new reader first gets what small has buffered. Afterwards small passes large reads through.
+			// Wrap the small reader, so that its buffered bytes aren't lost. Once it is empty, large reads bypass it.
 			in.r = bufio.NewReaderSize(small, busyReadBuffer)
 		}
 		if len(payload) == 0 { // a keep-alive frame

@@ -13,18 +13,18 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Move is a member's state while its running cluster switches from plain text to TLS. Until that has ended, the
-// member accepts both on each of its listeners. It dials with TLS the nodes that have said in their Hello that they
-// have TLS, and all others in plain text. If a node refuses one way, the member tries the other.
+// Move is a member's state while its running cluster switches from plain text to TLS. During the switch, the member
+// accepts both on each listener. It uses TLS to dial nodes that have announced TLS support in a handshake, and plain
+// text to dial all others. If a node refuses one protocol, the member tries the other.
 //
-// A nil *Move is a move that has ended.
+// A nil *Move behaves like a finished switch.
 type Move struct {
 	ended   atomic.Bool
 	hasTLS  sync.Map // the addresses whose last Hello had wire.Hello.TLS set
 	onlyTLS sync.Map // the addresses that have refused plain text, and have accepted TLS since
 }
 
-// Active reports whether the member still uses plain text.
+// Active reports whether the switch to TLS is still in progress, so that the member also uses plain text.
 func (m *Move) Active() bool { return m != nil && !m.ended.Load() }
 
 // End makes the member refuse plain text from now on. [Transport.CloseOutdated] closes the open connections.
@@ -36,13 +36,13 @@ func (m *Move) RefusesPlain(addr string) bool {
 	return ok
 }
 
-// SecureAfter is like [Secure], but a [Transport] on the network also uses plain text until m has ended.
+// SecureAfter is like [Secure], but a [Transport] on the returned network also allows plain text until m.End is called.
 func SecureAfter(n Network, p certs.Port, m *Move) Network { return secureNetwork{n, p, m} }
 
 // tlsOnly is the key of the context value that [TLSOnly] sets.
 type tlsOnly struct{}
 
-// TLSOnly returns a context for calls that must use TLS, even while the cluster moves to it.
+// TLSOnly returns a context for calls that must use TLS, even while the cluster is still switching from plain text.
 func TLSOnly(ctx context.Context) context.Context { return context.WithValue(ctx, tlsOnly{}, true) }
 
 // Move returns the state of the switch from plain text to TLS, or nil if Config.Network doesn't come from
@@ -107,7 +107,8 @@ func isTLSRefusal(err error) bool {
 	return ok && r.Code.TLS()
 }
 
-// acceptStream sets c.stream to the protocol that the dialler speaks, if this node accepts it.
+// acceptStream detects whether an incoming connection uses TLS or plain text, and sets up c.stream accordingly if this
+// node accepts that protocol.
 func (t *Transport) acceptStream(c *conn) error {
 	raw := c.Conn
 	_, port := t.withoutTLS()
@@ -125,7 +126,7 @@ func (t *Transport) acceptStream(c *conn) error {
 			return err
 		}
 		raw = replayConn{raw, io.MultiReader(bytes.NewReader(head), raw)}
-		// The third byte of a plain Hello is 0: it belongs to the length.
+		// The third byte tells the protocols apart: in a plain-text Hello, it is a high byte of the length, and 0.
 		if isTLS := head[0] == 0x16 && head[1] == 3 && head[2] != 0; !isTLS && accepted {
 			c.stream = raw
 			return nil
@@ -141,8 +142,8 @@ func (t *Transport) acceptStream(c *conn) error {
 	return nil
 }
 
-// reportPlainHello passes the Hello on raw to Config.OnPlainHello. It returns a connection that begins with the same
-// bytes as raw did, so that the TLS handshake refuses the dialler as usual.
+// reportPlainHello reads a plain-text handshake message from raw and passes it to Config.OnPlainHello. It returns a
+// connection that replays the consumed bytes, so that the TLS handshake then refuses the peer as usual.
 func (t *Transport) reportPlainHello(raw net.Conn) net.Conn {
 	var read bytes.Buffer
 	var peer wire.Hello

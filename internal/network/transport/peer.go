@@ -13,11 +13,10 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// The pause between two attempts to connect doubles from firstPause to lastPause,
-// minus up to a quarter at random. While messages are queued, it is at most busyPause.
-// While nothing listens at the address, it is at most absentPause, so that a member that
-// has lost its disk is dialled before it founds a new cluster.
-// Config.RedialInterval applies instead just after a connection has broken.
+// The delay between connection attempts doubles from firstPause to lastPause, with up to 25% of jitter subtracted. It
+// is capped at busyPause while messages are queued. It is capped at absentPause while nothing listens at the address,
+// so that a member that restarts with an empty disk is dialled before it founds a new cluster. Just after a connection
+// has broken, Config.RedialInterval applies instead.
 const (
 	firstPause  = 100 * time.Millisecond
 	lastPause   = 2 * time.Second
@@ -104,7 +103,7 @@ func (p *peer) status() PeerStatus {
 	return s
 }
 
-// run keeps a connection until the peer is removed.
+// run maintains a connection to the peer and sends the queued messages, until the peer is removed.
 func (p *peer) run() {
 	cfg := &p.t.cfg
 	var backoff time.Duration
@@ -158,8 +157,7 @@ func (p *peer) setConnected(now time.Time, protocol int, release string) {
 	p.t.cfg.Logger.Debug("connected to peer", "peer", p.id.String(), "addr", p.address())
 }
 
-// setDisconnected stores the reason, drops messages that are too old, and informs
-// the Handler.
+// setDisconnected records err as the cause of the disconnect, drops expired messages, and notifies the Handler.
 func (p *peer) setDisconnected(addr string, err error) {
 	now := time.Now()
 	refusal, refused := errors.AsType[*wire.Refusal](err)

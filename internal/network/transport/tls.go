@@ -73,7 +73,7 @@ func (l secureListener) Accept() (net.Conn, error) {
 	return acceptTLS(raw, l.port), nil
 }
 
-// acceptTLS returns the acceptor's side of a TLS connection on raw.
+// acceptTLS returns the server side of a TLS connection on raw.
 func acceptTLS(raw net.Conn, port certs.Port) *tlsConn {
 	c := &tlsConn{raw: raw, inbound: true}
 	config := func(*tls.ClientHelloInfo) (_ *tls.Config, err error) {
@@ -86,7 +86,7 @@ func acceptTLS(raw net.Conn, port certs.Port) *tlsConn {
 	return c
 }
 
-// load returns the credentials for one connection, or a refusal.
+// load returns the TLS credentials for one connection. If they can't be loaded, it returns an *[OwnRefusal].
 func load(p certs.Port, usage x509.ExtKeyUsage) (*certs.Handshake, error) {
 	own, err := p.Load(usage)
 	switch {
@@ -125,7 +125,7 @@ func (c *tlsConn) Write(p []byte) (int, error) {
 	return n, c.explain(err)
 }
 
-// Close does not send a TLS close_notify.
+// Close closes the underlying connection without sending a TLS close_notify.
 func (c *tlsConn) Close() error { return c.raw.Close() }
 
 // explain converts a certificate error to a refusal that states the cause.

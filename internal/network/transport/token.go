@@ -18,28 +18,28 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// This file has the TLS handshake of nodes that have a cluster token; see package trust.
+// This file implements the TLS handshake of nodes that have a cluster token; see package trust.
 //
-// The two sides agree on an issuer by ALPN (RFC 7301). The dialler offers a protocol name for each
-// of its issuers, and one for each reason for a refusal. The acceptor picks one name. Then both
-// verify each other's certificate as usual, with that issuer as the only authority. With TLS 1.3
-// the acceptor's certificate comes first, so the dialler sends nothing of itself to a stranger.
+// The two sides use ALPN (RFC 7301) to agree on an issuer: a cluster token or a certificate authority that both have.
+// The client offers one protocol name for each of its issuers, and one for each possible reason for a refusal. The
+// server picks one name. Both then verify each other's certificate as usual, with that issuer as the only root. In TLS
+// 1.3 the server's certificate comes first, so the client doesn't reveal its identity to an unverified server.
 //
-// While a running cluster moves to a cluster token, its members also accept connections with their earlier settings
+// While a running cluster switches to a cluster token, its members also accept connections with their earlier settings
 // (plain text, or the operator's certificates), and try those settings first when they dial.
 const (
 	issuerProtocol  = "muster/issuer/"
 	refusalProtocol = "muster/refused/"
 
-	// The dialler also lists revoked tokens, under names that are never picked. A member that has lost its
-	// disk and still has such a token learns from that list that its cluster exists.
+	// revokedProtocol prefixes the IDs of revoked cluster tokens in the client's ALPN list. The server never picks
+	// them, but a wiped member that still has a revoked token learns from the list that its cluster exists.
 	revokedProtocol = "muster/revoked/"
 )
 
 // tokenOnly is the key of the context value that [TokenOnly] sets.
 type tokenOnly struct{}
 
-// TokenOnly returns a context for calls that must use the cluster token, even while the cluster moves to it.
+// TokenOnly returns a context for calls that must use the cluster token, even while the cluster is still adopting it.
 func TokenOnly(ctx context.Context) context.Context { return context.WithValue(ctx, tokenOnly{}, true) }
 
 // errNoToken is the reason for which a node with a cluster token refuses one without.
@@ -95,15 +95,14 @@ func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, e
 			if i := slices.IndexFunc(witnesses, func(x pki.TokenInfo) bool { return x.ID == id }); i >= 0 {
 				c.witness = &witnesses[i]
 			} else if verdict := keyring.Verdict(id); verdict != trust.Valid {
-				// This node offers its own token even if it is revoked. A peer that picks that token must not be
-				// trusted for it.
+				// This node offers its cluster token even if revoked, so refuse a peer that picks an invalid token.
 				return ownRefusal(wire.RefusedTLSToken, t.explainVerdict("the token "+id, verdict))
 			}
 			if c.own, err = t.issuerHandshake(id); err != nil {
 				return err
 			}
 			c.issuer = id
-			// The ID of an issuer is public. Only the certificate proves that the peer has the secret.
+			// Verify the certificate: a token's or CA's ID is public, and doesn't prove that the peer has the secret.
 			return c.own.ClientConfig(tls.VersionTLS13, "").VerifyConnection(s)
 		},
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.own.Certificate, nil },
@@ -134,7 +133,7 @@ func (t *Transport) tokenRefused(v trust.Verdict) error {
 	return &wire.Refusal{Code: wire.RefusedTLSToken, Reason: t.explainVerdict("this node's token", v), Revoked: v == trust.Revoked}
 }
 
-// explainVerdict returns why a cluster token is refused. The argument token is how the text refers to it.
+// explainVerdict returns a message that says why a cluster token is refused. token is its name in the message.
 func (t *Transport) explainVerdict(token string, v trust.Verdict) string {
 	switch v {
 	case trust.Expired:
@@ -147,8 +146,8 @@ func (t *Transport) explainVerdict(token string, v trust.Verdict) string {
 	return "one of the two nodes has a token of another cluster; this node's token has the ID " + t.cfg.Keyring.Own().ID()
 }
 
-// acceptWithToken performs the TLS handshake of a node that has a cluster token on raw, which is the connection below
-// c, and sets c.stream.
+// acceptWithToken performs the server side of a TLS handshake with the cluster token, and sets c.stream. raw is c's
+// underlying connection.
 func (t *Transport) acceptWithToken(c *conn, raw net.Conn) error {
 	keyring := t.cfg.Keyring
 	_, previous := t.withoutTLS()
@@ -156,7 +155,7 @@ func (t *Transport) acceptWithToken(c *conn, raw net.Conn) error {
 	var refusal error
 	revoked := false
 	configure := func(hello *tls.ClientHelloInfo) (config *tls.Config, err error) {
-		// The list is not authenticated, so it counts only while this node has no trust record of its own.
+		// The peer's list of revoked tokens is unauthenticated. Use it only until this node has the cluster's own list.
 		revoked = keyring.Version() == 0 && slices.Contains(hello.SupportedProtos, revokedProtocol+keyring.Own().ID())
 		var offered []string
 		for _, name := range hello.SupportedProtos {
@@ -233,9 +232,8 @@ func (c *tlsConn) explainToken(err error) error {
 	return nil
 }
 
-// authenticate sets peer.Issuer and peer.TLS. It returns a refusal if the peer's certificate was issued for
-// another identity than the one that its Hello states. So a removed member's certificate is
-// refused together with its identity.
+// authenticate sets peer.Issuer and peer.TLS. It returns a refusal if the peer's certificate was issued for a different
+// node than the handshake message claims. A removed member thus can't reuse its certificate under a new ID.
 func (t *Transport) authenticate(c *conn, peer *wire.Hello, purpose wire.Purpose) *wire.Refusal {
 	s, secure := c.stream.(*tlsConn)
 	peer.TLS = peer.TLS || secure
@@ -263,8 +261,8 @@ func (t *Transport) authenticate(c *conn, peer *wire.Hello, purpose wire.Purpose
 	return nil
 }
 
-// outdatedGrace is how long a connection stays open after this node has stopped accepting its credentials, or plain
-// text. Within that time the dialler opens a new connection, without losing a message.
+// outdatedGrace is how long a connection stays open after this node has stopped accepting its credentials or its lack
+// of TLS. That gives the peer time to reconnect without losing a message.
 const outdatedGrace = 2 * time.Second
 
 // CloseOutdated marks the connections that this node would refuse now, and closes them after outdatedGrace.
@@ -273,7 +271,7 @@ func (t *Transport) CloseOutdated() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	found := false
-	// TLS checks credentials only in the handshake. Without this, an open connection would outlast a revocation.
+	// Recheck each open connection. TLS checks credentials only in the handshake, and would miss a later revocation.
 	for c := range t.conns {
 		valid := keyring == nil || c.issuer == "" && !keyring.Exclusive() || keyring.Verdict(c.issuer) == trust.Valid ||
 			slices.ContainsFunc(t.witnesses, func(x pki.TokenInfo) bool { return x.ID == c.issuer })

@@ -30,18 +30,17 @@ type Handler interface {
 	// Hello returns the first message that this node sends on a connection. The transport sets Purpose and To.
 	Hello() wire.Hello
 
-	// Check returns a refusal, or nil to accept the connection. It is called before
-	// anything else is read. inbound is false if this node has dialled, and peer is the
-	// answer.
+	// Check inspects a peer's handshake message before anything else is read, and returns a refusal, or nil to accept
+	// the connection. inbound is true if the peer dialled, and false if this node did.
 	Check(peer wire.Hello, inbound bool) *wire.Refusal
 
 	// Control answers a request. ctx ends when the peer closes the connection, or when
 	// the transport is closed.
 	Control(ctx context.Context, peer wire.Hello, req wire.Request) wire.Response
 
-	// Messages is called with the content of each frame, in order for each connection. It
-	// must return soon, because the peer takes silence for a broken connection. An error
-	// ends the connection. The peer then dials again, and Check can tell it the reason.
+	// Messages is called with each batch received, in order for each connection. It must return quickly, or the peer
+	// will consider the connection broken. An error closes the connection. The peer then dials again, and Check can
+	// refuse it with a reason.
 	Messages(peer wire.Hello, b *wire.Batch) error
 
 	// Snapshot receives a snapshot on conn. The transport closes conn afterwards, and
@@ -73,28 +72,28 @@ type Config struct {
 	// TLS settings are ignored once [trust.Keyring.Exclusive] is true.
 	Keyring *trust.Keyring
 
-	// Descriptors limits the accepted connections that are not known to come from a peer; nil: the pool of the process.
+	// Descriptors limits the number of accepted connections that are not yet known to come from a peer. If it is nil,
+	// the process-wide pool of file descriptors is used.
 	Descriptors *descriptors.Pool
 
 	// PeerName, if not nil, returns the name of a member, for [wire.Hello.ToName].
 	PeerName func(cluster.NodeID) string
 
-	// RoundTrip, if not nil, is called with the time that a peer took to respond to this node's Hello. It must return
-	// at once.
+	// RoundTrip, if not nil, is called with the time that a peer took to respond to a handshake. It must not block.
 	RoundTrip func(to cluster.NodeID, took time.Duration)
 
-	// HTTP, if not nil, may answer an HTTP request. See muster.Config.PeerHTTP.
+	// HTTP, if not nil, handles HTTP requests on the peer port, and reports whether it has responded. See
+	// muster.Config.PeerHTTP.
 	HTTP func(request io.Reader, response io.Writer) bool
 
 	// OnTLSFailure, if not nil, is called if a connection fails because of TLS.
 	OnTLSFailure func(TLSFailure)
 
-	// OnPlainHello, if not nil, is called with a Hello that is refused because it came in plain text, while
-	// this node is in no cluster. Nothing in the Hello is authenticated.
+	// OnPlainHello, if not nil, is called when this node, which is in no cluster yet, refuses a handshake message
+	// because it arrived in plain text. Nothing in the message is authenticated.
 	OnPlainHello func(wire.Hello)
 
-	// OnLink, if not nil, is called for each event on the connections for messages. It
-	// must return at once.
+	// OnLink, if not nil, is called when a connection for Raft messages opens, closes or fails. It must not block.
 	OnLink func(peer cluster.NodeID, e wire.LinkEvent)
 
 	// After a connection for messages has broken, the peer is dialled every RedialInterval
@@ -229,8 +228,7 @@ func (t *Transport) SetPeers(peers map[cluster.NodeID]string) {
 		}
 		p.cancel()
 		delete(t.peers, id)
-		// A peer is checked when it connects. A removed member must dial again to be refused, and to learn of its
-		// removal.
+		// Close the removed peer's connections. It then dials again, and learns of its removal from the refusal.
 		for c := range t.conns {
 			if c.from == id {
 				removed = append(removed, c)

@@ -15,12 +15,12 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// A witness with a witness token never dials. Each member keeps one spare connection open to it
-// ([wire.ForCallback]). The witness takes that connection instead of dialling the member, and the member then serves it
-// like an accepted one, and opens the next.
+// A witness (a member that votes but stores no data) never dials if it authenticates with a witness token. Instead,
+// each member keeps one spare connection open to it ([wire.ForCallback]). When the witness needs a connection, it uses
+// the spare one. The member then serves it like an incoming connection, and opens a new spare.
 //
-// Such a witness is not trusted. So the transport passes on only those parts of its Hellos, refusals, responses and
-// batches that concern the witness itself.
+// Such a witness is not trusted. The transport therefore passes on only those parts of its handshakes, refusals,
+// responses and batches that concern the witness itself.
 
 const (
 	// maxCallbacks is the number of connections that a member serves for one witness at a time.
@@ -32,7 +32,8 @@ const (
 	maxWitnessText = 100
 )
 
-// callbackFrame ends the keep-alive frames on a spare connection. The witness's Hello follows.
+// callbackFrame tells a member that a witness starts to use the idle connection that the member has opened for it. The
+// witness's handshake message follows.
 var callbackFrame = wire.AppendFrame(nil, wire.KindMessages, []byte{1})
 
 // witnessTokens returns the tokens with which this node may dial a witness at addr.
@@ -42,8 +43,8 @@ func (t *Transport) witnessTokens(addr string) []pki.TokenInfo {
 	return slices.DeleteFunc(slices.Clone(t.witnesses), func(x pki.TokenInfo) bool { return !strings.EqualFold(x.Witness.Addr, addr) })
 }
 
-// SetWitnesses replaces the witness tokens that this node uses. The transport keeps a spare connection to the address
-// of each. It must be called after Start.
+// SetWitnesses replaces the tokens with which this node authenticates witnesses. These witnesses never dial, so the
+// transport keeps an idle connection open for each of them to use. SetWitnesses must be called after Start.
 func (t *Transport) SetWitnesses(tokens []pki.TokenInfo) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -57,14 +58,14 @@ func (t *Transport) SetWitnesses(tokens []pki.TokenInfo) {
 	}
 }
 
-// SpareError returns why this node has no spare connection to the witness at addr, or nil.
+// SpareError returns the error that keeps this node from opening a connection for the witness at addr to use, or nil.
 func (t *Transport) SpareError(addr string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.spares[addr]
 }
 
-// needsSpare reports whether a witness token has the address addr. If not, keepSpare must return.
+// needsSpare reports whether any witness token still names the address addr. If none does, keepSpare must return.
 func (t *Transport) needsSpare(addr string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -75,7 +76,8 @@ func (t *Transport) needsSpare(addr string) bool {
 	return needed
 }
 
-// keepSpare keeps a spare connection to the witness at addr, and serves each one that the witness takes.
+// keepSpare keeps an idle connection open to the witness at addr, which never dials. Whenever the witness starts to use
+// that connection, keepSpare serves it and opens another.
 func (t *Transport) keepSpare(addr string) {
 	serving := make(chan struct{}, maxCallbacks)
 	for pause := time.Duration(0); wait.Sleep(t.ctx, pause) == nil && t.needsSpare(addr); {
@@ -100,7 +102,7 @@ func (t *Transport) keepSpare(addr string) {
 	}
 }
 
-// awaitCallback waits until the witness takes the spare connection c. It returns false if c breaks or falls silent.
+// awaitCallback waits until the witness starts to use the idle connection c. It returns false if c breaks or times out.
 func (t *Transport) awaitCallback(c *conn) bool {
 	in := frameReader{r: c}
 	for {
@@ -119,12 +121,13 @@ func witnessOf(c *conn) *pki.TokenInfo {
 	return nil
 }
 
-// witnessHello returns the Hello h of a witness, with the description from its token. It leaves out each field that
-// could end or halt a member, such as a later generation or another log. own is this node's Hello.
+// witnessHello sanitizes h, the handshake message of an untrusted witness. It takes the name, address and zone from the
+// witness's token, and drops every field that could make a member stop, such as a claim that the cluster was re-formed
+// or that the logs differ. own is this node's handshake message.
 func witnessHello(h, own wire.Hello, token *pki.TokenInfo) wire.Hello {
 	w := token.Witness
 	cut := func(s string) string { return strings.Clone(s[:min(len(s), maxWitnessText)]) }
-	// Members store the witness's boot ID and send it to each joining node, in a response of limited size.
+	// Truncate the boot IDs: members store them and send them to joining nodes, in a response of limited size.
 	for i, boot := range h.Boots {
 		h.Boots[i] = cut(boot)
 	}
@@ -140,8 +143,8 @@ func witnessHello(h, own wire.Hello, token *pki.TokenInfo) wire.Hello {
 	}
 }
 
-// witnessRefusal returns a witness's refusal r without its effects: a member ends for good if it is told that it was
-// removed.
+// witnessRefusal replaces the code of an untrusted witness's refusal with a harmless one, unless the code is temporary.
+// Otherwise the witness could stop a member permanently by claiming that the member was removed.
 func witnessRefusal(r *wire.Refusal) *wire.Refusal {
 	out := &wire.Refusal{Code: wire.RefusedWitness, Reason: fmt.Sprintf("the witness says %.300q", r.Reason)}
 	if r.Code.Temporary() {
@@ -150,7 +153,7 @@ func witnessRefusal(r *wire.Refusal) *wire.Refusal {
 	return out
 }
 
-// witnessResponse returns the parts of a witness's response that a member may use.
+// witnessResponse returns only those fields of an untrusted witness's response that are safe for a member to use.
 func witnessResponse(r wire.Response) wire.Response {
 	if r.Probe != nil {
 		r.Probe = &wire.ProbeReply{}
@@ -158,14 +161,14 @@ func witnessResponse(r wire.Response) wire.Response {
 	return wire.Response{Probe: r.Probe, Require: r.Require, Reach: r.Reach, Nack: r.Nack}
 }
 
-// spareOf returns the channel on which holdSpare offers the spare connection of the member at addr.
+// spareOf returns the channel on which holdSpare passes dialCallback the idle connection from the member at addr.
 func (t *Transport) spareOf(addr string) chan net.Conn {
 	spare, _ := t.offered.LoadOrStore(strings.ToLower(addr), make(chan net.Conn))
 	return spare.(chan net.Conn)
 }
 
-// holdSpare keeps a member's spare connection c open until this witness needs it. It returns nil if dialCallback has
-// taken it over.
+// holdSpare runs on a witness, and keeps c, a connection that a member has opened for the witness to use, alive until
+// it is needed. It returns nil if dialCallback has taken over the connection.
 func (t *Transport) holdSpare(c *conn, peer wire.Hello) error {
 	spare := t.spareOf(peer.Self.PeerAddr)
 	select {
@@ -190,7 +193,7 @@ func (t *Transport) holdSpare(c *conn, peer wire.Hello) error {
 	}
 }
 
-// dialCallback is the dialFunc of a witness. It takes the spare connection of the member at addr.
+// dialCallback is the dialFunc of a witness. It returns the idle connection that the member at addr has opened for it.
 func (t *Transport) dialCallback(ctx context.Context, addr string) (net.Conn, error) {
 	select {
 	case c := <-t.spareOf(addr):

@@ -78,7 +78,7 @@ func nobodyListens(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errNoGreeting) || isHangUp(err)
 }
 
-// protocol returns the name of a well-known protocol, or "".
+// protocol returns the name of the well-known protocol, such as "HTTP", that the first bytes belong to, or "".
 func (f *firstBytes) protocol() string {
 	head := f.head[:f.n]
 	for _, prefix := range []string{"GET ", "POST ", "HEAD ", "PUT ", "OPTIONS ", "HTTP/"} {
@@ -108,7 +108,7 @@ func (f *firstBytes) answer(c net.Conn) {
 		fmt.Fprintf(c, "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s",
 			len(text), text)
 	case protocol == "TLS":
-		// This is not valid in TLS, so the other side can tell that this node uses plain text.
+		// Send a plain-text refusal. It is not a valid TLS record, so the peer can tell that this node has no TLS.
 		_ = wire.WriteOpening(c, wire.Hello{}, &wire.Refusal{Code: wire.RefusedTLSExpected, Reason: "this node speaks plain text"})
 	default:
 		return

@@ -18,7 +18,7 @@ import (
 
 // This file has the list of client certificates, and their renewal and revocation.
 
-// serial is the serial number of a client certificate. Release 0.3.0 has drawn all of it at random.
+// serial is the serial number of a client certificate. In certificates from release 0.3.0, all its bytes are random.
 type serial []byte
 
 const serialBytes = 20
@@ -26,7 +26,7 @@ const serialBytes = 20
 // family is the prefix of a serial number that a client certificate shares with all its renewals.
 type family [12]byte
 
-// serialOf returns the serial number n in its full length, or nil if the cluster can't have issued it.
+// serialOf returns the serial number n padded to serialBytes, or nil if the cluster can't have issued such a number.
 func serialOf(n *big.Int) serial {
 	if n == nil || n.Sign() <= 0 || n.BitLen() >= 8*serialBytes || n.BitLen() <= 8*(serialBytes-len(family{})) {
 		return nil
@@ -106,8 +106,8 @@ func (r *Record) dropExpired(now time.Time) {
 		if c.Revoked == 0 || c.Expires == 0 {
 			return c.expired(now)
 		}
-		// The list may have missed a renewal, but none was made after the revocation. The entry is kept
-		// for another day, because the clock of a member may be behind by that much.
+		// Keep a revoked certificate's entry for one lifetime after the revocation, in case an earlier renewal was not
+		// recorded. Add a day, because a member's clock may be that far behind.
 		return now.Add(-nodeBackdating).Unix() > max(c.Revoked, c.Issued)+c.Expires-c.Issued
 	})
 }
@@ -122,8 +122,8 @@ func (r *Record) certificate(s serial) *certificate {
 	return nil
 }
 
-// The trust record lists at most maxCertificates client certificates, whose texts have at most maxTextBytes in JSON.
-// So the encrypted record stays below 4 MiB, which is half of what a message between members can hold.
+// The trust record lists at most maxCertificates client certificates, whose string fields total at most maxTextBytes in
+// JSON. That keeps the encrypted record below 4 MiB, half the size limit of a message between members.
 const (
 	maxCertificates = 10_000
 	maxTextBytes    = 1 << 20
@@ -144,8 +144,9 @@ func (r *Record) checkRoom() error {
 		"`muster cert renew` adds none, and `muster cert revoke --all` ends them all", len(r.Certificates))
 }
 
-// Issue signs a client certificate on the given terms, and lists it in the trust record. It returns the certificate
-// and its chain in PEM. The certificate ends at latest, unless that is zero or the terms have an earlier end.
+// Issue signs a client certificate as specified by t, and lists it in the trust record. It returns the certificate and
+// its chain in PEM. The argument latest, if not zero, is a deadline beyond which neither the certificate nor a renewal
+// is valid. An earlier deadline in t takes precedence.
 func (r *Record) Issue(key crypto.PublicKey, t pki.Terms, origin pki.Origin, latest, now time.Time) ([]byte, error) {
 	if err := r.checkRoom(); err != nil {
 		return nil, err
@@ -161,11 +162,11 @@ func (r *Record) Issue(key crypto.PublicKey, t pki.Terms, origin pki.Origin, lat
 	return chain, err
 }
 
-// Renew signs a new client certificate with the user, the key and the lifetime of leaf, and returns it with its chain
-// in PEM. It is not valid after the end of leaf. Revoking either certificate revokes both.
+// Renew signs a new client certificate with the same user, key and lifetime as leaf, and returns it with its chain in
+// PEM. It expires no later than leaf's renewal deadline (see [EndOf]). Revoking either certificate revokes both.
 func (r *Record) Renew(leaf *x509.Certificate, now time.Time) ([]byte, error) {
-	// Check leaf against the trust record that is being edited, not the one of the handshake. The edit is committed
-	// only on top of this version, so no renewal can follow a revocation.
+	// Check leaf again, because the trust record may have changed since the TLS handshake. This edit commits only if
+	// the record doesn't change again, so a revoked certificate can never be renewed.
 	authorityID := r.signerOf(leaf)
 	switch {
 	case authorityID == "":
@@ -178,12 +179,12 @@ func (r *Record) Renew(leaf *x509.Certificate, now time.Time) ([]byte, error) {
 	old := entryOf(leaf, authorityID)
 	listed, next := r.certificate(old.Serial), old
 	if listed != nil {
-		// The renewal inherits the origin, so an anonymous caller can't escape RevokeAnonymous by renewing.
+		// Keep the record of who obtained the certificate, so that renewing it doesn't evade RevokeAnonymous.
 		next = *listed
 	} else if err := r.checkRoom(); err != nil {
 		return nil, err
 	}
-	// With the same prefix, revoking a stolen certificate also ends what the thief has renewed from it.
+	// Keep the serial number's prefix, so that revoking a stolen certificate also revokes the thief's renewals.
 	f := old.Serial.family()
 	next.Serial = newSerial(f[:])
 	next.Renewals++
@@ -232,7 +233,7 @@ var errForeign = errors.New("the certificate is not a client certificate of this
 
 // signerOf returns the ID of the authority that has signed the client certificate leaf, or "" if none has.
 func (r *Record) signerOf(leaf *x509.Certificate) string {
-	// An authority signs the certificates of the client port too. Those must not be renewed as a client's.
+	// Require the ClientAuth usage. The same CA signs server certificates, which must not be renewed as client ones.
 	if serialOf(leaf.SerialNumber) == nil || !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageClientAuth) {
 		return ""
 	}
@@ -260,13 +261,13 @@ func (r *Record) RevokeSerial(n *big.Int, unlisted bool, now time.Time) (info pk
 		return info, false, wording.Errorf("this is not the serial number of a client certificate; `muster cert list` shows them")
 	}
 	c := r.certificate(s)
-	// A mistyped number must not look like a success while the stolen certificate stays valid.
+	// Reject an unknown serial number. Otherwise a typo would report success and leave the certificate valid.
 	if c == nil && !unlisted {
 		return info, false, wording.Errorf("no listed certificate has this serial number: it is mistyped, has ended already, " +
 			"or was issued by release 0.3.0. In the last case, name the certificate's file, or add {revoke --unlisted}")
 	}
 	if c == nil {
-		// The expiry is unknown, so the entry stays until the newest authority is retired.
+		// The certificate's expiry is unknown, so keep its entry until the current certificate authority is retired.
 		r.Certificates = append(r.Certificates, certificate{Serial: s, Authority: r.NewestIssuer()})
 		c = &r.Certificates[len(r.Certificates)-1]
 	}
@@ -284,7 +285,7 @@ func (r *Record) Revoke(leaf *x509.Certificate, now time.Time) (info pki.Certifi
 		if authorityID == "" {
 			return info, false, errForeign
 		}
-		// There is no checkRoom here: a full list must not prevent a revocation.
+		// Skip checkRoom, so that a certificate can be revoked even if the list of certificates is full.
 		r.Certificates = append(r.Certificates, entryOf(leaf, authorityID))
 	}
 	return r.RevokeSerial(leaf.SerialNumber, false, now)
@@ -293,7 +294,7 @@ func (r *Record) Revoke(leaf *x509.Certificate, now time.Time) (info pki.Certifi
 // RevokeAll revokes all client certificates, including those that are not listed.
 func (r *Record) RevokeAll() bool {
 	changed := !r.OnlyListed || len(r.Certificates) > 0
-	// Marking each entry would miss the certificates that were never listed. So from now on an entry is required.
+	// Clear the list and accept only listed certificates from now on. That also revokes those that were never listed.
 	r.Certificates, r.OnlyListed = nil, true
 	return changed
 }
@@ -332,8 +333,8 @@ func (k *Keyring) Certificates() pki.Certificates {
 // Revoked reports whether a verified client certificate is revoked. certain is false if the certificate may just be
 // newer than this member's trust record. A valid certificate that the trust record lacks is added to it later.
 func (k *Keyring) Revoked(leaf *x509.Certificate) (revoked, certain bool) {
-	// The holder of a cluster token can sign any number of certificates with it, so they are not revoked one by one:
-	// they become invalid with the token; see Trusts.
+	// Certificates signed with a cluster token are not revoked individually, because the token's holder can sign any
+	// number of them. They become invalid when the token does; see Trusts.
 	if _, ok := tokenOfCertificate(leaf); ok {
 		return false, true
 	}
@@ -342,8 +343,7 @@ func (k *Keyring) Revoked(leaf *x509.Certificate) (revoked, certain bool) {
 		return entry.Revoked != 0, true
 	}
 	if c.record.revokesUnlisted(leaf.Subject.CommonName) {
-		// Refuse for now. The caller may catch up and ask again, in case another member has just issued the
-		// certificate.
+		// Another member may just have issued the certificate, so the caller may catch up with the log and check again.
 		return true, false
 	}
 	c.mu.Lock()

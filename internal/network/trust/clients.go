@@ -15,7 +15,7 @@ import (
 
 // This file has the certificates of clients and of the client port.
 
-// tokenDomain follows the ID of a cluster token in the server name that an administrator's client sends.
+// tokenDomain is appended to a cluster token's ID to form the TLS server name (SNI) that an administrator sends.
 const tokenDomain = ".token.muster.invalid"
 
 // ServerCredentials returns the credentials for one connection to the client port; see
@@ -25,7 +25,7 @@ func (k *Keyring) ServerCredentials(serverName string, hosts []string) (pki.Cred
 	if id, ok := strings.CutSuffix(serverName, tokenDomain); ok {
 		return k.tokenCredentials(c, id)
 	}
-	// The pool is empty rather than nil, because crypto/tls takes nil for the system's authorities.
+	// Use an empty pool, because crypto/tls treats a nil pool as the system's root CAs.
 	out := pki.Credentials{Roots: x509.NewCertPool()}
 	var err error
 	if len(c.authorities()) == 0 {
@@ -70,7 +70,7 @@ func (k *Keyring) tokenVerdict(c *keys, id string) Verdict {
 func (k *Keyring) tokenCredentials(c *keys, id string) (pki.Credentials, error) {
 	i := c.issuer(id)
 	if v := k.tokenVerdict(c, id); v != Valid {
-		// No client certificate passes the empty pool. The server's certificate only tells the client why.
+		// The empty pool rejects every client certificate. The server certificate only carries the reason, as its name.
 		cert, err := k.unsigned(c, string(v))
 		return pki.Credentials{Certificate: cert, Roots: x509.NewCertPool()}, err
 	}

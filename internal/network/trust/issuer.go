@@ -52,8 +52,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// A certificate authority of the cluster is valid at all times. If it could expire, a cluster that was switched off,
-// or whose clock was wrong when it was founded, would need an operator. Only retiring an authority ends it.
+// The cluster's certificate authorities never expire; they stay valid until they are retired. Otherwise a cluster that
+// was switched off for long, or whose clock was wrong when it was founded, would need manual repair.
 var (
 	startOfTime = time.Unix(0, 0).UTC()
 	endOfTime   = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC) // "no expiry" in RFC 5280, section 4.1.2.5
@@ -100,8 +100,7 @@ func (s signer) issue(template *x509.Certificate) (tls.Certificate, error) {
 // newKey returns a key on P-256, which browsers and all of etcd's clients support.
 func newKey() *ecdsa.PrivateKey { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
 
-// A certificate becomes valid before it is issued, because clocks differ. Nodes tolerate a clock
-// that was set to the wrong time zone.
+// Certificates are backdated to tolerate clock skew. For nodes, the margin covers a clock set to the wrong time zone.
 const (
 	nodeBackdating   = 24 * time.Hour
 	clientBackdating = time.Hour

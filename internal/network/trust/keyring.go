@@ -115,11 +115,11 @@ func (k *Keyring) Adopt(m *cluster.Membership, save func(Stored) error) error {
 }
 
 func (k *Keyring) replace(s Stored, save func(Stored) error) error {
-	// The lock is held until the save is done, so the file never ends up with the older of two versions.
+	// Hold the lock until save returns, so that an older trust record can't overwrite a newer one on disk.
 	k.adopting.Lock()
 	defer k.adopting.Unlock()
-	// A restarted member applies its log again. Going back to the older trust records there would undo revocations. A
-	// re-formed cluster may have lost the newest versions, so the generation is compared first.
+	// Ignore older trust records, which a restarted member sees as it replays its log: they would undo revocations.
+	// Compare Generation first, because a recovery from a lost quorum increments it and may lose the newest versions.
 	have := k.current.Load().stored
 	if s.Generation < have.Generation || s.Generation == have.Generation && s.Version <= have.Version {
 		return nil
@@ -148,8 +148,8 @@ func (k *Keyring) replace(s Stored, save func(Stored) error) error {
 	return save(s)
 }
 
-// With returns a new keyring with the node's token and another trust record. If that record can't be decrypted, the
-// new keyring accepts no certificate of an authority.
+// With returns a new keyring with this node's cluster token and the given encrypted trust record. If that record can't
+// be decrypted, the new keyring accepts no certificate that the cluster's CA has signed.
 func (k *Keyring) With(version uint64, sealed string) *Keyring {
 	other := NewKeyring(k.own, k.ttl)
 	other.Clock = k.Clock
@@ -173,14 +173,14 @@ func (k *Keyring) First() string {
 // sealed is "" if edit has reported no change.
 func (k *Keyring) Edit(edit func(*Record) (changed bool, err error)) (sealed string, version uint64, err error) {
 	c := k.current.Load()
-	// Handshakes read the current trust record without a lock, and must not see a change that may never be committed.
+	// Edit a copy: handshakes read the trust record without a lock, and must not see an uncommitted change.
 	r := new(*c.record)
 	r.Authorities, r.Tokens, r.Certificates = slices.Clone(r.Authorities), slices.Clone(r.Tokens), slices.Clone(r.Certificates)
 	r.dropExpired(k.Clock.Now())
 	if changed, err := edit(r); !changed || err != nil {
 		return "", 0, err
 	}
-	// The replica applies only the next version. Of two concurrent edits one is refused, so neither undoes the other.
+	// An update is applied only if it has the next version number, so the second of two concurrent edits is refused.
 	return r.seal(c.stored.Key, k.Clock.Now()), c.stored.Version + 1, nil
 }
 
@@ -296,8 +296,8 @@ func (k *Keyring) certificate(c *keys, issuerID, subject string, issue issueFunc
 	return cert, nil
 }
 
-// unsigned returns a certificate that nobody trusts, for a connection that the node can't serve.
-// name is its common name.
+// unsigned returns a certificate with the given common name, signed by a throwaway key that nobody trusts. The node
+// presents it on connections that it can't serve.
 func (k *Keyring) unsigned(c *keys, name string) (tls.Certificate, error) {
 	return k.certificate(c, "", name, func(now time.Time) (tls.Certificate, error) {
 		s := signer{authorityTemplate("muster has no authority for this connection"), newKey()}

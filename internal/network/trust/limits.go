@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// This file has the limits of a client certificate: an end that no renewal passes, and the lack of a user. Both are
-// part of the certificate's subject, so they hold even if the trust record has lost its entry.
+// This file implements two restrictions of a client certificate: a deadline that no renewal can extend, and having no
+// user. Both are encoded in the certificate's subject, so they apply even if the trust record has lost its entry.
 
 const (
 	endsPrefix = "ends " // precedes the end in an organizational unit
@@ -42,5 +42,5 @@ func EndOf(leaf *x509.Certificate) (end time.Time) {
 
 var errProxy = errors.New("the certificate of a proxy can't obtain certificates or cluster tokens")
 
-// HasLimited reports whether the trust record lists a client certificate with an end, or without a user.
+// HasLimited reports whether the trust record lists a client certificate that has a renewal deadline or no user.
 func (k *Keyring) HasLimited() bool { return k.current.Load().hasLimited }

@@ -57,8 +57,8 @@ func (k *Keyring) Choose(offered []string) (id string, v Verdict) {
 	return id, v
 }
 
-// NodeSource returns the source of credentials for connections on which both sides use the cluster token or
-// certificate authority with the given ID. The certificate names the identity self.
+// NodeSource returns the source of TLS credentials for peer connections that use the cluster token or certificate
+// authority with the given ID. The certificate's common name is self, the ID of this node's data directory.
 func (k *Keyring) NodeSource(id string, self cluster.Incarnation) pki.Source {
 	return func(x509.ExtKeyUsage) (pki.Credentials, error) {
 		c := k.current.Load()
@@ -70,12 +70,12 @@ func (k *Keyring) NodeSource(id string, self cluster.Incarnation) pki.Source {
 			return i.nodes.issue(leafTemplate(self.String(), now.Add(-nodeBackdating), now.Add(k.ttl),
 				x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth))
 		})
-		// Only the agreed issuer is a root. Otherwise a peer could name a valid issuer, and sign with an expired one.
+		// Trust only the negotiated token or CA. Otherwise a peer could name a valid one but sign with an expired one.
 		return pki.Credentials{Certificate: cert, Roots: i.nodes.pool()}, err
 	}
 }
 
-// RefusalSource returns the source of credentials for a connection that the node refuses.
+// RefusalSource returns untrusted TLS credentials, which serve only to tell a peer why its connection is refused.
 func (k *Keyring) RefusalSource() pki.Source {
 	return func(x509.ExtKeyUsage) (pki.Credentials, error) {
 		cert, err := k.unsigned(k.current.Load(), "this cluster requires a token")
@@ -83,7 +83,7 @@ func (k *Keyring) RefusalSource() pki.Source {
 	}
 }
 
-// Names reports whether the verified certificate of a node was issued for the identity.
+// Names reports whether cert, a node's verified certificate, was issued for the given data directory ID.
 func Names(cert *x509.Certificate, identity cluster.Incarnation) bool {
 	return cert.Subject.CommonName == identity.String()
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// This file records who has obtained a certificate or added a token, and ends what anonymous callers have got.
+// This file records who obtained each certificate or cluster token, and revokes those of anonymous callers.
 
 // tokenOfCertificate returns the ID of the cluster token that has signed a verified certificate; see
 // [Token.ClientConfig].
@@ -21,10 +21,10 @@ func tokenOfCertificate(leaf *x509.Certificate) (id string, ok bool) {
 	return strings.CutPrefix(leaf.Issuer.CommonName, "muster "+forAdministrators+" ")
 }
 
-// OriginOfCertificate returns the origin to record for a certificate or cluster token that a caller obtains by
-// showing the verified certificate leaf. It returns an error if leaf has expired or was revoked since the caller was
-// admitted. own is the ID of this member's cluster token. isRoot says that the caller was authenticated, and has the
-// role root.
+// OriginOfCertificate describes a caller who requests a new certificate or cluster token and has authenticated with the
+// certificate leaf. The result is stored with the new credential. It returns an error if leaf has expired or was
+// revoked in the meantime. own is the ID of this member's cluster token. isRoot is true if the caller was authenticated
+// and has the root role.
 func (r *Record) OriginOfCertificate(leaf *x509.Certificate, own string, isRoot bool, now time.Time) (pki.Origin, error) {
 	if id, ok := tokenOfCertificate(leaf); ok {
 		return r.OriginOfToken(id, own)
@@ -62,8 +62,8 @@ func (r *Record) originOfClient(leaf *x509.Certificate, now time.Time) (origin p
 	return origin, nil
 }
 
-// OriginOfToken returns the origin to record for a certificate or cluster token that a caller obtains by showing the
-// cluster token with the given ID; see [Record.OriginOfCertificate].
+// OriginOfToken is like [Record.OriginOfCertificate], for a caller who has authenticated with the cluster token that
+// has the given ID.
 func (r *Record) OriginOfToken(id, own string) (origin pki.Origin, err error) {
 	switch t := r.token(id); {
 	case t != nil && t.Revoked:
@@ -84,8 +84,8 @@ func OriginOfUser(name string) pki.Origin {
 	return pki.Origin{By: "user " + name[:min(len(name), maxName)]}
 }
 
-// anonymous returns the members and addresses at which anonymous callers have obtained the certificates and cluster
-// tokens that are not revoked.
+// anonymous returns each member and address through which an anonymous caller has obtained a certificate or cluster
+// token that is still unrevoked.
 func (r *Record) anonymous() (origins []pki.Origin) {
 	add := func(o pki.Origin, revoked bool) {
 		if o.By = ""; o.Anonymous() && !revoked && !slices.Contains(origins, o) {
@@ -107,8 +107,8 @@ func (k *Keyring) HasAnonymous(closed func(member, address string) bool) bool {
 	return slices.ContainsFunc(k.current.Load().anonymous, func(o pki.Origin) bool { return closed(o.Member, o.Address) })
 }
 
-// RevokeAnonymous revokes the certificates and cluster tokens that an anonymous caller has obtained, directly or
-// through each other, at an address for which closed returns true. It returns their serial numbers and IDs.
+// RevokeAnonymous revokes the certificates and cluster tokens that anonymous callers obtained at an address for which
+// closed returns true, and all credentials obtained with them in turn. It returns their serial numbers and IDs.
 func (r *Record) RevokeAnonymous(closed func(member, address string) bool, now time.Time) (certificates, tokens []string) {
 	for i := range r.Certificates {
 		if c := &r.Certificates[i]; c.Revoked == 0 && c.Origin.Anonymous() && closed(c.Origin.Member, c.Origin.Address) {
@@ -125,8 +125,7 @@ func (r *Record) RevokeAnonymous(closed func(member, address string) bool, now t
 	return certificates, tokens
 }
 
-// Prove returns a text that shows that the sender of request has the cluster token t. The text reveals only the ID of
-// t.
+// Prove returns t's ID and an HMAC of request, which prove that the sender has the cluster token without revealing it.
 func (t Token) Prove(request []byte) string {
 	mac := hmac.New(sha256.New, t.secret.derive("requests"))
 	mac.Write(request)
@@ -138,14 +137,14 @@ func (t Token) Prove(request []byte) string {
 func (k *Keyring) Proven(request []byte, proof string) (id string) {
 	id, _, _ = strings.Cut(proof, ".")
 	c, t := k.current.Load(), k.own
-	// A correct proof is not enough. The keyring still has the secrets of expired tokens, and of its own revoked one.
+	// The token must also be valid: the keyring keeps the secrets of expired tokens, and of its own even if revoked.
 	if k.tokenVerdict(c, id) != Valid {
 		return ""
 	}
 	if known := c.record.token(id); known != nil {
 		t = tokenOf(known.Secret)
 	}
-	// The comparison takes constant time, so that its duration doesn't reveal the right proof.
+	// Compare in constant time, so that timing doesn't reveal the correct HMAC.
 	if !hmac.Equal([]byte(t.Prove(request)), []byte(proof)) {
 		return ""
 	}

@@ -75,14 +75,14 @@ func (k *Keyring) RunQueue(ctx context.Context, commit func(Edit) error) {
 			}
 			return changed, nil
 		})
-		// Callers continue only after the commit, so nobody gets a certificate that the cluster has not listed.
+		// Send the results only after the commit, so that nobody gets a certificate that the cluster has not recorded.
 		for i, q := range batch {
 			if q.ctx.Err() == nil {
 				q.done <- Result{refusals[i], err}
 			}
 		}
-		// The pause lets the changes of other members and revocations through, which would otherwise be
-		// overtaken again and again. It grows with the time that a change takes.
+		// Pause so that revocations and other members' changes to the trust record aren't starved by this queue. The
+		// pause grows with the time that the last commit took.
 		if wait.Sleep(ctx, min(2*time.Since(start), maxPause)) != nil {
 			return
 		}

@@ -29,12 +29,12 @@ type Record struct {
 	// Certificates has an entry for it.
 	OnlyListed bool `json:"only_listed,omitempty"`
 
-	// Release 0.4.0 does the same with the following fields, and with certificate.HadUser and pki.Origin.Via.
+	// Release 0.4.0 ignores and drops the following fields, as well as certificate.HadUser and pki.Origin.Via.
 
-	// Traced is set if each origin has its Via; see [Record.trace].
+	// Traced is set once [pki.Origin.Via] is filled in for all certificates and tokens; see [Record.trace].
 	Traced bool `json:"traced,omitempty"`
-	// Deleted names the users who were deleted while Certificates was incomplete. Their unlisted certificates are
-	// revoked.
+	// Deleted names the users who were deleted at a time when Certificates may not have listed every certificate. Any
+	// certificate of these users that is not listed counts as revoked.
 	Deleted []string `json:"deleted,omitempty"`
 	// Exposed lists the IDs of the authorities and cluster tokens whose secrets a witness has received. Only a witness
 	// that joined with a cluster token receives secrets.
@@ -48,7 +48,7 @@ type authority struct {
 	Cert   []byte `json:"cert"`            // of Key, in DER
 	Cross  []byte `json:"cross,omitempty"` // of Key too, but signed by the previous authority
 
-	// Listed is set if the trust record has listed client certificates since the authority was created.
+	// Listed is set if the trust record has listed every client certificate that this authority has issued.
 	Listed bool `json:"listed,omitempty"`
 }
 
@@ -129,8 +129,8 @@ func (r *Record) token(id string) *knownToken {
 // The following methods edit a trust record. Each reports whether it has changed the record, and changes nothing when
 // it is repeated.
 
-// AddToken makes the cluster token t valid. If t was added before by a caller with weaker credentials, t gets the new
-// origin, so that [Record.RevokeAnonymous] and [Record.Review] spare it.
+// AddToken makes the cluster token t valid; origin says who added it. If a caller with weaker credentials added t
+// earlier, origin replaces that caller's, so that [Record.RevokeAnonymous] and [Record.Review] don't revoke t.
 func (r *Record) AddToken(t Token, origin pki.Origin, now time.Time) (bool, error) {
 	if err := t.CheckExpiry(now); err != nil {
 		return false, err
@@ -186,7 +186,7 @@ func (r *Record) RevokeToken(id string) (bool, error) {
 // Rotate adds a new certificate authority, which signs from now on. The previous authority signs the new one, so that
 // clients that know only the previous one still accept the cluster.
 func (r *Record) Rotate() (bool, error) {
-	// A repeated request must not push out the previous authority, which may be the only one that some members have.
+	// Do nothing during a rotation. A retry must not drop the previous CA, which may be the only one some members have.
 	if len(r.Authorities) > 1 {
 		return false, nil
 	}
@@ -202,15 +202,15 @@ func (r *Record) Rotate() (bool, error) {
 	return true, nil
 }
 
-// Retire ends the replacement of the certificate authority. It drops the previous authority, and the client
-// certificates that the newest one has not renewed.
+// Retire completes the rotation of the certificate authority. It drops the previous authority, and the client
+// certificates that have not been renewed under the new one.
 func (r *Record) Retire() bool {
 	changed := len(r.Authorities) > 1
 	r.Authorities = r.Authorities[:1]
 	r.Authorities[0].Cross = nil
 	newest := r.NewestIssuer()
 	r.Certificates = slices.DeleteFunc(r.Certificates, func(c certificate) bool {
-		// If release 0.3.0 has dropped the list, a revoked certificate may have a renewal that its entry doesn't show.
+		// Keep revoked entries if release 0.3.0 has dropped the list: the new CA may have signed unrecorded renewals.
 		return c.Authority != newest && (c.Revoked == 0 || r.Authorities[0].Listed)
 	})
 	return changed
@@ -255,14 +255,14 @@ var errLocked = errors.New("neither this node's token nor its data directory has
 // errRevoked means that a node can't decrypt the trust record because its cluster token was revoked.
 var errRevoked = fmt.Errorf("%w: the token was revoked", errLocked)
 
-// openRecord decrypts a trust record that [Record.seal] has encrypted. If key doesn't fit, it gets the right key with
-// the cluster token t. It also returns the key that it has used.
+// openRecord decrypts a trust record that [Record.seal] has encrypted. If decrypting with key fails, it recovers the
+// correct key with the cluster token t. It also returns the key that it used.
 func openRecord(sealed string, key secret, t Token) (*Record, secret, error) {
 	var s sealedRecord
 	if err := json.Unmarshal([]byte(sealed), &s); err != nil {
 		return nil, nil, err
 	}
-	// The stored key comes first, so a member keeps working after the token with which it joined has ended.
+	// Try the stored key first, so that a member keeps working after its cluster token has expired or was revoked.
 	plain, err := key.decrypt(s.Record)
 	if err != nil {
 		if key, err = t.secret.decrypt(s.Keys[t.ID()]); err == nil {

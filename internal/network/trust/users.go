@@ -11,17 +11,17 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// This file ends credentials together with the rights of the users on which they depend. A certificate depends on its
-// own user, once that user exists. A certificate or cluster token that was obtained while authentication was disabled
-// depends on the users in [pki.Origin.Via], until they turn out to have the role root.
+// This file revokes credentials when a user on whom they depend is deleted or lacks the root role. A certificate
+// depends on the user that it names, once that user exists. A certificate or cluster token that was obtained while
+// authentication was disabled depends on the users in [pki.Origin.Via], until they are found to have the root role.
 
-// Users is an alias for the packages that may not import pki.
+// Users is an alias of [pki.Users], for packages that are not allowed to import pki.
 type Users = pki.Users
 
 // root is the name of the administrator, and of the role that may obtain credentials.
 const root = "root"
 
-// nobody stands in [pki.Origin.Via] for a user who will never have the role root.
+// nobody is a placeholder user name in [pki.Origin.Via]. It never has the root role.
 const nobody = "*"
 
 // through returns o with a user added to o.Via. The user is "" for a certificate without a common name.
@@ -36,14 +36,15 @@ func through(o pki.Origin, user string) pki.Origin {
 	return o
 }
 
-// unauthorized reports whether authentication is enabled, and would have refused a caller from whom o stems.
+// unauthorized reports whether authentication is enabled, and o shows that a credential was obtained anonymously or
+// through a user without the root role.
 func unauthorized(o pki.Origin, users pki.Users) bool {
 	lacksRoot := func(user string) bool { return !users.HasRole(user, root) }
 	return users.Enabled() && (o.Anonymous() || slices.ContainsFunc(o.Users(), lacksRoot))
 }
 
-// Unauthorized reports whether [Record.Review] would revoke a verified certificate, or the cluster token that has
-// signed it, because of its origin.
+// Unauthorized reports whether [Record.Review] would revoke a verified certificate, or the cluster token that signed
+// it, because it was obtained anonymously or through a user without the root role.
 func (k *Keyring) Unauthorized(leaf *x509.Certificate, users pki.Users) bool {
 	c := k.current.Load()
 	if id, ok := tokenOfCertificate(leaf); ok {
@@ -54,14 +55,15 @@ func (k *Keyring) Unauthorized(leaf *x509.Certificate, users pki.Users) bool {
 	return entry != nil && unauthorized(entry.Origin, users)
 }
 
-// Review revokes the certificates and cluster tokens that have lost a user on which they depend, and returns their
-// serial numbers and IDs. It also notes which users exist. users must be at least as new as the trust record.
+// Review revokes the certificates of deleted users and, if authentication is enabled, the certificates and cluster
+// tokens that were obtained without the root role. It returns their serial numbers and IDs. It also records which
+// certificates' users exist. users must be at least as recent as the trust record.
 func (r *Record) Review(users pki.Users, now time.Time) (revoked []string, changed bool) {
 	if !r.Traced {
 		r.trace(users)
 		r.Traced, changed = true, true
 	}
-	// A user who had the role root may lose it later. What that user has obtained then stays valid.
+	// confirm clears o.Via after the check, so that a credential stays valid if those users later lose the root role.
 	confirm := func(o *pki.Origin) {
 		if users.Enabled() && o.Via != "" {
 			o.Via, changed = "", true
@@ -94,11 +96,12 @@ func (r *Record) Review(users pki.Users, now time.Time) (revoked []string, chang
 	return revoked, changed || len(revoked) > 0
 }
 
-// trace derives Origin.Via from Origin.By, because release 0.4.0 neither sets nor keeps it.
+// trace fills in each credential's Origin.Via, the users through whom it was obtained, by following the chain of
+// Origin.By. Release 0.4.0 neither sets nor preserves Via.
 //
-// If authentication is enabled already, nobody knows whether it was when a credential was obtained. A user without the
-// role root may then be a former administrator, whose clients must keep working. So trace considers only credentials
-// that act as root, and doesn't follow "user NAME", which usually stands for a password.
+// If authentication is already enabled, it may also have been enabled when a credential was obtained. A user without
+// the root role may then be a former administrator, whose clients must keep working. In that case trace considers only
+// credentials that act as root, and ignores a By of "user NAME", which usually means a password login.
 func (r *Record) trace(users pki.Users) {
 	follow := func(o pki.Origin) pki.Origin {
 		by := o.By

@@ -82,7 +82,8 @@ func (r *Record) rootSecrets(now time.Time) (ids []string) {
 	return ids
 }
 
-// MarkExposed sets r.Exposed to all authorities and valid cluster tokens. It reports whether that added an ID.
+// MarkExposed records that a witness has received the secrets of all certificate authorities and valid cluster tokens.
+// It reports whether that added an ID to r.Exposed.
 func (r *Record) MarkExposed(now time.Time) (changed bool) {
 	ids := r.rootSecrets(now)
 	changed = slices.ContainsFunc(ids, func(id string) bool { return !slices.Contains(r.Exposed, id) })
@@ -90,8 +91,8 @@ func (r *Record) MarkExposed(now time.Time) (changed bool) {
 	return changed
 }
 
-// Exposed returns the IDs in [Record.Exposed] that are still valid. all reports whether they include every authority
-// and every valid cluster token.
+// Exposed returns the IDs of the certificate authorities and valid cluster tokens whose secrets a witness has received.
+// all reports whether that applies to every authority and valid token.
 func (k *Keyring) Exposed() (ids []string, all bool) {
 	r := k.current.Load().record
 	valid := r.rootSecrets(k.Clock.Now())

@@ -128,7 +128,7 @@ func (out *Batch) add(tag byte, item []byte) error {
 		}
 		f := Forward{Term: binary.LittleEndian.Uint64(item)}
 		oneGroup := true
-		// The commands outlive this call, and the transport reuses the buffer for the next frame.
+		// Copy the commands: they outlive this call, and the transport reuses the buffer for the next frame.
 		own := append([]byte{byte(EntryCommands)}, item[8:]...)
 		if err := ReadCommands(own, func(id RequestID, cmd []byte) {
 			if len(f.Cmds) == 0 {
@@ -139,8 +139,7 @@ func (out *Batch) add(tag byte, item []byte) error {
 		}); err != nil {
 			return fmt.Errorf("%w: forward: %w", ErrCorruptBatch, err)
 		}
-		// A Forward keeps only the first ID. Other IDs would be renumbered, and a result would go to the wrong
-		// caller.
+		// A Forward stores only the first request ID, so with a gap in the IDs, results would go to the wrong callers.
 		if len(f.Cmds) == 0 || !oneGroup {
 			return fmt.Errorf("%w: forwarded commands must have consecutive numbers", ErrCorruptBatch)
 		}

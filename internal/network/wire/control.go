@@ -64,7 +64,8 @@ type StateHash struct {
 
 // Probe asks a node which other nodes it knows.
 type Probe struct {
-	// Successor is set if the sender has learned that the cluster was re-formed. It needs FeatureVoterZones.
+	// Successor is set if the sender has learned that the cluster was re-formed after a lost quorum, and describes the
+	// re-formed cluster. It requires FeatureVoterZones.
 	Successor *Successor `json:"successor,omitempty"`
 
 	Stopping bool `json:"stopping,omitempty"` // the sender is a member that is about to stop; releases before 0.5.0 ignore it
@@ -180,11 +181,11 @@ type JoinReply struct {
 	Leader     cluster.NodeID      `json:"leader,omitempty"`
 	Membership *cluster.Membership `json:"membership,omitempty"` // JoinDone: all members, the leader too
 
-	// Met identifies each member's latest process start, as far as the leader knows. It
-	// lets the new node detect a member that restarts from an old copy of its disk.
+	// Met holds the most recent process of each member that the leader knows of. It lets the new node detect a member
+	// that restarts from an old copy of its disk.
 	Met map[cluster.NodeID]Run `json:"met,omitempty"`
-	// RestoreSeeds are the seeds with which a restored cluster was founded. The new node admits
-	// them too when it leads.
+	// RestoreSeeds are the seed addresses with which a cluster was founded from a backup. If the new node becomes the
+	// leader, it also lets the nodes at these addresses join.
 	RestoreSeeds []string `json:"restore_seeds,omitempty"`
 }
 
@@ -262,7 +263,7 @@ type ChangeReply struct {
 	Leader cluster.NodeID `json:"leader,omitempty"`
 }
 
-// Reach asks a member which other members it can reach, and what it waits for.
+// Reach asks a member which other members it can reach, and for the diagnostics that `muster why` shows.
 type Reach struct{}
 
 // ReachReply is the response to Reach. The field Why holds the reasons that

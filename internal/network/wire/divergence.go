@@ -32,8 +32,7 @@ func (d Divergence) Merge(logs ...MemberLog) (_ Divergence, changed bool) {
 		i, found := slices.BinarySearchFunc(d, x, func(a, b MemberLog) int { return cmp.Compare(a.ID, b.ID) })
 		switch {
 		case found && compareProgress(x.Log, d[i].Log) > 0:
-			// A summary is replaced only by a later one. So members reach the same result in whatever order they hear
-			// each other.
+			// Replace a log summary only with a newer one, so that the result doesn't depend on the order of merges.
 			d[i], changed = x, true
 		case !found && len(d) < maxMemberLogs:
 			d, changed = slices.Insert(d, i, x), true
@@ -42,8 +41,7 @@ func (d Divergence) Merge(logs ...MemberLog) (_ Divergence, changed bool) {
 	return d, changed
 }
 
-// compareProgress orders two summaries of one member's log. The newer summary is greater, and then the one with more
-// spans.
+// compareProgress orders two summaries of one member's log by commit index, last entry and number of terms.
 func compareProgress(a, b LogSummary) int {
 	return cmp.Or(cmp.Compare(a.Commit, b.Commit), compareEnds(a, b), cmp.Compare(len(a.Spans), len(b.Spans)))
 }
@@ -53,8 +51,9 @@ func compareEnds(a, b LogSummary) int {
 	return cmp.Or(cmp.Compare(a.Last().Term, b.Last().Term), cmp.Compare(a.Last().Last, b.Last().Last))
 }
 
-// Keep returns the log from which the cluster should continue: the most up-to-date log that has the
-// lost entries. If only a witness has them, Keep chooses among the other logs. d must not be empty.
+// Keep returns the log from which the cluster should continue: the most up-to-date log that still has the committed
+// entries that other members have lost. If only a witness, which stores no commands, has them, Keep chooses among the
+// other logs. d must not be empty.
 func (d Divergence) Keep() MemberLog {
 	best := d.WithLostEntries()
 	if withData := slices.DeleteFunc(slices.Clone(d), func(x MemberLog) bool { return x.Witness }); best.Witness && len(withData) > 0 {
@@ -63,15 +62,14 @@ func (d Divergence) Keep() MemberLog {
 	return best
 }
 
-// WithLostEntries returns the most up-to-date log that has the lost entries. It is that of a witness only if no other log has
-// them. d must not be empty.
+// WithLostEntries returns the most up-to-date log that still has the committed entries that other members have lost. It
+// returns a witness's log only if no other log has them. d must not be empty.
 func (d Divergence) WithLostEntries() MemberLog {
-	// The last term can't decide alone. Members that have lost entries elect a new leader, and so look more up to
-	// date.
+	// Don't just pick the highest term: members that have lost entries elect a new leader, and so look more up to date.
 	best := d.original()
 	committed := best.Log.Committed()
 	for _, x := range d {
-		// The last committed entry implies all earlier ones (Raft thesis, section 3.5).
+		// A log that has the last committed entry also has all earlier ones (Raft thesis, section 3.5).
 		have, want := x.Log.Through(committed.Commit).Last(), committed.Last()
 		better := !x.Witness && (best.Witness || compareEnds(x.Log, best.Log) > 0)
 		if have.Last == want.Last && have.Term == want.Term && committed.DiffersAt(x.Log) == 0 && better {
@@ -82,8 +80,7 @@ func (d Divergence) WithLostEntries() MemberLog {
 	return best
 }
 
-// original returns the log that was not affected by the loss of entries, or of several such logs the one that has
-// committed the most.
+// original returns a log that has lost no committed entries. If there are several, the highest commit index wins.
 func (d Divergence) original() MemberLog {
 	candidates := slices.DeleteFunc(slices.Clone(d), func(x MemberLog) bool { return len(d.lacking(x)) == 0 })
 	if len(candidates) == 0 {
@@ -98,7 +95,7 @@ func (d Divergence) original() MemberLog {
 	return best
 }
 
-// lacking returns the logs that have other entries in place of those that x has committed.
+// lacking returns the logs that conflict with x's committed entries.
 func (d Divergence) lacking(x MemberLog) Divergence {
 	committed := x.Log.Committed()
 	return slices.DeleteFunc(slices.Clone(d), func(o MemberLog) bool { return committed.DiffersAt(o.Log) == 0 })

@@ -34,15 +34,14 @@ var ErrCorruptEntry = errors.New("corrupt entry")
 //
 // The commands of a group have consecutive request numbers.
 
-// HashPoint is the data of an entry at which all members hash their state. It is a commands entry
-// without groups, so earlier releases apply it as an entry without commands.
+// HashPoint is the data of a Raft entry that makes all members hash their state machines. It is encoded as an empty
+// list of commands, so earlier releases apply it as a no-op.
 const HashPoint = string(rune(EntryCommands))
 
 // HasCommands reports whether the data of a normal entry contains commands.
 func HasCommands(data []byte) bool { return len(data) > 1 && EntryKind(data[0]) == EntryCommands }
 
-// CommandOverhead is the maximum number of bytes that the encoding adds to a command that is
-// alone in its group.
+// CommandOverhead is the maximum number of bytes that [AppendGroup] adds when it encodes a single command.
 const CommandOverhead = 16 + 2*binary.MaxVarintLen32
 
 // AppendGroupHead appends the header of a group: commands from one member with consecutive
@@ -109,7 +108,7 @@ func EncodeUpdate(c Change) []byte {
 	return append([]byte{byte(EntryUpdate)}, b...)
 }
 
-// EncodeChange returns the context of a ConfChangeV2.
+// EncodeChange encodes c for the Context field of a raftpb.ConfChangeV2.
 func EncodeChange(c Change) []byte { return EncodeUpdate(c)[1:] }
 
 // DecodeChange decodes the result of [EncodeChange].

@@ -16,30 +16,31 @@ const FeatureToken cluster.Feature = "muster/token"
 // FeatureRevocation means that members refuse the client certificates that the cluster has revoked.
 const FeatureRevocation cluster.Feature = "muster/certificate-revocation"
 
-// FeatureCertificateLimits means that members enforce the end of a client certificate, and give a certificate without
-// a user no rights of root.
+// FeatureCertificateLimits means that members enforce a client certificate's renewal deadline, and don't grant root
+// access to a certificate that names no user.
 const FeatureCertificateLimits cluster.Feature = "muster/certificate-limits"
 
-// FeatureTypedFormat is format 2 of package typed, which has the same constant. It is a feature of the library,
-// because programs that call typed.New write their Config themselves.
+// FeatureTypedFormat means that members can read format 2 of package typed, which defines the same constant. The
+// library always announces it, because a program that calls typed.New writes its own Config and might omit it.
 const FeatureTypedFormat cluster.Feature = "muster/typed-format-2"
 
 // FeatureNodeRoles means that members understand witnesses and read replicas, and the setting "min-copies" of the
 // membership policy.
 const FeatureNodeRoles cluster.Feature = "muster/node-roles"
 
-// FeatureRecoveryCommand means that the state machine understands the command that was added to the log when the
-// cluster was re-formed. That of muster's server raises the revision.
+// FeatureRecoveryCommand means that the state machine understands the command that is appended to the log when a
+// cluster is re-formed after a lost quorum. In muster's server, that command raises the revision.
 const FeatureRecoveryCommand cluster.Feature = "muster/recovery-command"
 
-// FeatureWitnessToken means that members know witness tokens, and give their holders no secret and no other right.
+// FeatureWitnessToken means that members understand witness tokens, whose holders may only act as a witness and receive
+// none of the cluster's secrets.
 const FeatureWitnessToken cluster.Feature = "muster/witness-token"
 
 // FeatureVoterZones means that members understand the setting "voter-zones" of the membership policy.
 const FeatureVoterZones cluster.Feature = "muster/voter-zones"
 
-// SettingFeatures holds the feature that a setting of the membership policy needs, if any. An earlier release would
-// refuse such a setting while this one applies it, and the memberships would differ.
+// SettingFeatures maps a setting of the membership policy to the feature that all members must support before it is
+// set. Otherwise members on an earlier release would reject the setting while the others applied it.
 var SettingFeatures = map[string]cluster.Feature{
 	"join": FeatureJoinPolicy, "min-copies": FeatureNodeRoles, "voter-zones": FeatureVoterZones,
 }
@@ -60,8 +61,8 @@ func Describe(f cluster.Feature) string {
 	return fmt.Sprintf("the feature %q", f)
 }
 
-// FeaturesProtocol is the first protocol version with required features. A member that
-// requires a feature speaks no lower version, so that earlier releases refuse it.
+// FeaturesProtocol is the first protocol version in which a cluster can require features. Once a feature is required, a
+// member stops offering lower versions, so that earlier releases can't connect to it.
 const FeaturesProtocol = 3
 
 // Require asks a member to record a required feature in its data directory.

@@ -69,8 +69,7 @@ func ReadFrame(r io.Reader, buf *[]byte, limit int) (Kind, []byte, error) {
 		return 0, nil, err
 	}
 	n := binary.LittleEndian.Uint32(head[:])
-	// The checksum can be verified only after the read, so any four bytes could otherwise make this node allocate 4
-	// GiB.
+	// Check the length before allocating. The checksum can be verified only later, and garbage could claim 4 GiB.
 	if n < 1 || uint64(n) > uint64(limit)+1 {
 		return 0, nil, fmt.Errorf("%w: length %d", ErrCorruptFrame, n)
 	}
@@ -130,8 +129,7 @@ func WriteOpening(w io.Writer, h Hello, refusal *Refusal) error {
 	return WriteJSON(w, KindOpening, opening{Hello: &h})
 }
 
-// ReadOpening reads the answer of the acceptor. A refusal is returned as an error of type
-// *[Refusal].
+// ReadOpening reads the peer's response to this node's [Hello]. A refusal is returned as an error of type *[Refusal].
 func ReadOpening(r io.Reader) (Hello, error) {
 	var o opening
 	if err := ReadJSON(r, KindOpening, &o); err != nil {

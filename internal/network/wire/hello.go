@@ -23,11 +23,12 @@ const (
 	// it as malformed.
 	ForFetch Purpose = "fetch"
 
-	// ForCallback marks a connection that a witness later uses as if it had dialled. It needs FeatureWitnessToken.
+	// ForCallback marks a connection that a member opens in advance for a witness that never dials. The witness later
+	// uses it as its own outgoing connection. It requires FeatureWitnessToken.
 	ForCallback Purpose = "callback"
 )
 
-// RepairProtocol is the first protocol version whose members repair their own damage.
+// RepairProtocol is the first protocol version in which members automatically repair damaged data directories.
 const RepairProtocol = 3
 
 // Stage is how far a node has got in founding or joining a cluster. A node stores a new
@@ -66,7 +67,8 @@ type Duplicate struct {
 	Cluster cluster.ClusterID `json:"cluster_id"` // the ID of the first cluster
 }
 
-// Successor describes a re-formed cluster to a member of an earlier generation. The fields are those of [Hello].
+// Successor describes a cluster that was re-formed after a lost quorum, for a member that still belongs to the old
+// cluster. The fields have the same meaning as in [Hello].
 type Successor struct {
 	Generation uint64          `json:"generation"`
 	ReformedBy cluster.NodeID  `json:"reformed_by"`
@@ -92,12 +94,12 @@ type Hello struct {
 	// 0 means the same as Protocol.
 	MaxProtocol int `json:"protocol_max,omitempty"`
 
-	// Existing is set with Seeds if the sender was told that its cluster exists. Earlier releases ignore it.
+	// Existing is set if the sender has Seeds but was started to join an existing cluster. Earlier releases ignore it.
 	Existing bool `json:"existing,omitempty"`
 
-	// ToName is the name of the member with the ID To. Earlier releases don't send it.
+	// ToName is the name of the member that the sender expects to reach. Earlier releases don't send it.
 	ToName string `json:"to_name,omitempty"`
-	// ToSecure is set if the member with the ID To had TLS or a cluster token when the sender last reached it.
+	// ToSecure is set if the member being dialled used TLS or a cluster token when the sender last reached it.
 	ToSecure  bool `json:"to_secure,omitempty"`
 	HasLeader bool `json:"has_leader,omitempty"` // the sender knows a leader of its cluster
 	// Age is the time since the sender's data directory was created, in milliseconds. It is 0 if unknown.
@@ -119,13 +121,14 @@ type Hello struct {
 
 	Log      LogSummary `json:"log,omitzero"`       // of a member; earlier releases don't send it
 	Diverged Divergence `json:"diverged,omitempty"` // set if the sender has halted, because the members' logs differ
-	// Duplicate is set if the sender has halted, because its cluster is a duplicate. Earlier releases ignore it.
+	// Duplicate is set if the sender has halted because a wiped member founded the sender's cluster while the original
+	// cluster still existed. Earlier releases ignore it.
 	Duplicate *Duplicate `json:"duplicate,omitempty"`
 
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"` // see State in package member
 
-	// TLS says that the sender has TLS for its peers. An acceptor sets it while it also accepts plain text.
-	// On a connection with TLS, the transport of the receiver sets it.
+	// TLS is set if the sender supports TLS on peer connections. A node that still accepts plain text as well sets it
+	// in its response. On a TLS connection, the receiver's transport sets it.
 	TLS bool `json:"tls,omitempty"`
 
 	// Issuer is the ID of the cluster token or certificate authority that has signed the sender's certificate, or ""
@@ -136,9 +139,8 @@ type Hello struct {
 	Younger bool `json:"-"`
 }
 
-// Run returns the identifier of the sender's current run, the time from its start
-// until it stops. Members compare runs to detect a disk that was copied or restored
-// from a backup.
+// Run returns the identifier of the sender's current process, which changes with each restart. Members compare these
+// identifiers to detect a disk that was copied or restored from a backup.
 func (h *Hello) Run() Run {
 	r := Run{Epoch: h.Epoch}
 	if len(h.Boots) > 0 {
@@ -155,8 +157,8 @@ func (h *Hello) Follows(r Run) bool {
 		return false
 	}
 	back := h.Epoch - r.Epoch
-	// A Hello lists only the latest starts. A sender that has restarted more often since r can't be checked. It is
-	// accepted, because a healthy member may restart that often while the receiver is down.
+	// h.Boots lists only the most recent boot IDs. If r is older than all of them, accept the sender unchecked, because
+	// a healthy member may restart that often while the receiver is down.
 	return back >= uint64(len(h.Boots)) || h.Boots[back] == r.Boot
 }
 

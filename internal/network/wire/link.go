@@ -1,8 +1,8 @@
 package wire
 
-// LinkEvent is an event on the connections for messages between this node and a peer. The
-// peer's connection is the one that the peer has dialled. The transport reports these
-// events, and a follower uses them to recognise that its leader has crashed.
+// LinkEvent is a change in the state of the two connections that carry Raft messages between this node and a peer. The
+// Peer events concern the incoming connection, and the Dial events the outgoing one. A follower uses them to detect
+// that its leader has crashed.
 type LinkEvent int
 
 const (
@@ -13,8 +13,8 @@ const (
 	PeerHungUp
 	// PeerTimedOut means that the peer's connection has ended because it was silent.
 	PeerTimedOut
-	// DialRefused means that no process listens at the peer's address: a new connection was
-	// refused, or was closed before the greeting, as a proxy does whose target is down.
+	// DialRefused means that no process listens at the peer's address. A new connection was either refused, or closed
+	// before the handshake, which is what a proxy does when its backend is down.
 	DialRefused
 	// DialAnswered means that the peer has accepted a new connection.
 	DialAnswered

@@ -28,7 +28,7 @@ const MaxSpans = 128
 // IsZero reports whether s describes no entries.
 func (s LogSummary) IsZero() bool { return len(s.Spans) == 0 }
 
-// Last returns the span with the last entry, or the zero span.
+// Last returns the range of entries in the log's last term, or the zero TermSpan if s is empty.
 func (s LogSummary) Last() TermSpan {
 	if s.IsZero() {
 		return TermSpan{}
@@ -52,7 +52,7 @@ func (s LogSummary) Through(index uint64) LogSummary {
 // Committed returns a copy of s without the entries that are not known to be committed.
 func (s LogSummary) Committed() LogSummary { return s.Through(s.Commit) }
 
-// Extend adds a span whose indexes and term are not below those in s. It modifies s.Spans in place.
+// Extend appends the entries x, whose indexes and term must not be lower than those in s. It modifies s.Spans in place.
 func (s *LogSummary) Extend(x TermSpan) {
 	if n := len(s.Spans); n > 0 && s.Spans[n-1].Term == x.Term {
 		s.Spans[n-1].Last = x.Last
@@ -89,8 +89,8 @@ func (s LogSummary) DiffersAt(o LogSummary) uint64 {
 // Contradicts reports whether the two logs can't belong to one cluster in which no disk has lost
 // data: they have different committed entries, or entries from two leaders of one term.
 func (s LogSummary) Contradicts(o LogSummary) bool {
-	// Uncommitted entries may differ after any change of the leader. Two leaders of one term never exist in Raft, so
-	// that counts even for uncommitted entries.
+	// Compare only committed entries, because uncommitted ones may differ after any leader change. But Raft never has
+	// two leaders in one term, so that is a contradiction even among uncommitted entries.
 	return s.secondLeaderAt(o) > 0 || s.Committed().DiffersAt(o.Committed()) > 0
 }
 
@@ -153,8 +153,7 @@ func DecodeLogSummary(b []byte) (LogSummary, error) {
 	s := LogSummary{Commit: numbers[0]}
 	for n := range slices.Chunk(numbers[1:], 4) {
 		x, before := TermSpan{First: n[0], Last: n[1], Term: n[2], Leader: n[3]}, s.Last()
-		// The comparisons rely on ascending spans. Others could show a difference that doesn't exist, and halt the
-		// cluster.
+		// Reject spans that are out of order. Comparing them could report a false conflict and halt the cluster.
 		if x.First <= before.Last || x.Last < x.First || x.Term <= before.Term {
 			return LogSummary{}, errLogSummary
 		}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// MaxQuestion is the size limit of a question and of an answer, in bytes.
+// MaxQuestion is the size limit, in bytes, of an application's request to another member and of its response.
 const MaxQuestion = 4 << 20
 
 // Question is an application-defined request from one member to another. Each question
@@ -19,7 +19,7 @@ type Question struct {
 	Body   []byte
 }
 
-// Answer is the answer to a [Question].
+// Answer is the response to a [Question].
 //
 //	+-----------------+--------------+------+
 //	| number (8, LE)  | verdict (1)  | body |
@@ -32,7 +32,7 @@ type Answer struct {
 	Body    []byte // the answer, or an error text if Verdict is not Answered
 }
 
-// Verdict is the result of a [Question]. Values of newer versions are treated like Failed.
+// Verdict is the status of the response to a [Question]. Unknown values from newer releases are treated as Failed.
 type Verdict byte
 
 const (
@@ -42,18 +42,17 @@ const (
 	Busy     Verdict = 3 // the same, because it has too many questions
 )
 
-// AppendQuestion appends the frame of a question.
+// AppendQuestion appends a frame that holds q, an application's request to another member.
 func AppendQuestion(dst []byte, q Question) []byte {
 	return AppendFrame(dst, KindQuestion, append(binary.LittleEndian.AppendUint64(make([]byte, 0, 8+len(q.Body)), q.Number), q.Body...))
 }
 
-// AppendGivenUp appends a frame which says that the answer to a question is not needed any
-// more.
+// AppendGivenUp appends a frame that cancels the [Question] with the given number.
 func AppendGivenUp(dst []byte, number uint64) []byte {
 	return AppendFrame(dst, KindGivenUp, binary.LittleEndian.AppendUint64(nil, number))
 }
 
-// AppendAnswer appends the frame of an answer.
+// AppendAnswer appends a frame that holds a, the response to a [Question].
 func AppendAnswer(dst []byte, a Answer) []byte {
 	payload := binary.LittleEndian.AppendUint64(make([]byte, 0, 9+len(a.Body)), a.Number)
 	return AppendFrame(dst, KindAnswer, append(append(payload, byte(a.Verdict)), a.Body...))
