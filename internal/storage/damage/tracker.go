@@ -35,7 +35,7 @@ const (
 	keepTime = 7 * day
 )
 
-// limits lists how many repairs are made within a period. No period exceeds a day.
+// limits lists the maximum number of automatic repairs within a period. No period exceeds a day.
 var limits = []struct {
 	repairs int
 	within  time.Duration
@@ -53,8 +53,8 @@ type Repair struct {
 	// OwnsAside is set once the folder "damaged" was emptied for this repair, so that it holds no files of an earlier
 	// one.
 	OwnsAside bool `json:"owns_aside,omitempty"`
-	// Rejoin is set if nothing is damaged: the member only uses the steps of a repair to join a re-formed cluster. That
-	// is neither counted nor reported as a repair.
+	// Rejoin is set if nothing is damaged, and the member only uses the repair procedure to rejoin a cluster that was
+	// re-formed after a lost quorum. That is neither counted nor reported as a repair.
 	Rejoin bool `json:"rejoin,omitempty"`
 	// NewSegment is the number of a log segment that replaces all earlier ones, once it exists.
 	NewSegment uint32 `json:"new_segment,omitempty"`
@@ -79,13 +79,13 @@ type Record struct {
 	Last     event.DamageRepaired `json:"last,omitzero"`
 	LastTime time.Time            `json:"last_time,omitzero"`
 
-	// Segment is the number of a log segment that has existed. If the newest segment is lost,
-	// the remaining ones form a valid log, and only this number shows the loss.
+	// Segment is the number of the newest log segment known to have existed. If that file is lost, the remaining
+	// segments still form a valid log, so only this number reveals the loss.
 	Segment uint32 `json:"segment,omitempty"`
 	// Stop describes the end of the log at a clean shutdown. It is set until the log is opened again; see
 	// [Record.StopAfter].
 	Stop *Stop `json:"stop,omitempty"`
-	// Membership is a copy of the membership at some applied index. Otherwise only the snapshot has one.
+	// Membership is a spare copy of the membership at some applied index, in case the snapshot is damaged.
 	Membership *snapshot.Meta `json:"membership,omitempty"`
 	// MachineDamaged is set if the state machine was found damaged, and nothing could replace it.
 	MachineDamaged bool `json:"machine_damaged,omitempty"`
@@ -190,8 +190,8 @@ func (t *Tracker) Repaired() (e event.DamageRepaired, err error) {
 	return e, err
 }
 
-// Abandon forgets a repair that is impossible, so that the next start judges the files anew. An
-// operator may have put them back by then.
+// Abandon cancels a repair that is impossible, so that the node examines its files afresh when it next starts. An
+// operator may have restored them by then.
 func (t *Tracker) Abandon() error {
 	return t.Update(func(r *Record) {
 		// Remember a damaged state machine. It may open without an error, and the next start would serve from it.
@@ -201,11 +201,10 @@ func (t *Tracker) Abandon() error {
 	})
 }
 
-// SetAside moves parts of the directory out of the way for the pending repair. It first deletes
-// the files that an earlier, finished repair has set aside, so that they take bounded space.
+// SetAside moves parts of the data directory to the folder "damaged" for the pending repair. It first deletes the files
+// that an earlier, finished repair has moved there, to limit their disk usage.
 func (t *Tracker) SetAside(parts ...datadir.Part) error {
-	// The mark is saved before anything is moved. A repair that continues after a crash must not delete its own
-	// files.
+	// Save OwnsAside before moving anything, so that a repair resumed after a crash doesn't delete what it has moved.
 	if !t.Record().Repair.OwnsAside {
 		if err := t.dir.FS().RemoveAll(t.dir.AsidePath()); err != nil {
 			return err
@@ -222,7 +221,7 @@ func (t *Tracker) SetAside(parts ...datadir.Part) error {
 	return nil
 }
 
-// SetFileAside is like SetAside for the file at path, which gets the given name; see [datadir.Dir.SetFileAside].
+// SetFileAside moves the file at path to the folder "damaged", under the given name. See [Tracker.SetAside].
 func (t *Tracker) SetFileAside(path, name string) error {
 	if err := t.SetAside(); err != nil {
 		return err
@@ -230,18 +229,17 @@ func (t *Tracker) SetFileAside(path, name string) error {
 	return t.dir.SetFileAside(path, name)
 }
 
-// ExpireAside deletes the files that a finished repair has set aside, if they are old or the disk
-// is almost full.
+// ExpireAside deletes the damaged files that a finished repair has kept, if they are old or the disk is almost full.
 func (t *Tracker) ExpireAside(diskLow bool) error {
 	r := t.Record()
-	// Until the repair has finished, these files may be the only copy of some data, however full the disk is.
+	// Keep the damaged files during a repair, even on a full disk: they may be the only copy of some data.
 	if r.Repair != (Repair{}) || r.LastTime.IsZero() || !diskLow && time.Since(r.LastTime) < keepTime {
 		return nil
 	}
 	return t.dir.FS().RemoveAll(t.dir.AsidePath())
 }
 
-// Why returns a reason if a repair is pending or has finished lately.
+// Why describes a pending or recently finished repair for `muster why`. It returns nil if there is none.
 func (t *Tracker) Why() []event.Reason {
 	r := t.Record()
 	switch age := time.Since(r.LastTime); {

@@ -52,7 +52,7 @@ func removeUnused(fs fsys.FS, path string, created bool) {
 	}
 }
 
-// assemble creates the content in a subdirectory and then moves it into path.
+// assemble builds the new data directory in a staging subdirectory of path, and then moves its content into path.
 func assemble(fs fsys.FS, path string, opt Options, fill func(*Dir) error) error {
 	if err := checkVacant(fs, path); err != nil { // again, because the lock is held only now
 		return err
@@ -67,7 +67,7 @@ func assemble(fs fsys.FS, path string, opt Options, fill func(*Dir) error) error
 	if err := fs.MkdirAll(within, 0o700); err != nil {
 		return fmt.Errorf("create a subdirectory in the data directory: %w", err)
 	}
-	// The subdirectory marks the data directory as incomplete, so it must be durable before any file is moved up.
+	// The staging subdirectory marks the data directory as incomplete, so sync it before moving files out of it.
 	if err := fsys.SyncDir(fs, path); err != nil {
 		return err
 	}
@@ -114,8 +114,7 @@ func moveUp(fs fsys.FS, path string) error {
 // identity file and the lock file.
 var assembled = []string{stateFile, peersFile, logDir, snapshotDir, machineDir}
 
-// checkVacant returns ErrOccupied if a directory has a file with a name that a node uses, unless
-// an interrupted Assemble has left that file.
+// checkVacant returns ErrOccupied if path contains any of a node's files, except leftovers of an interrupted Assemble.
 func checkVacant(fs fsys.FS, path string) error {
 	names, err := fs.List(path)
 	if err != nil {

@@ -69,8 +69,7 @@ func Open(path string, opt Options) (*Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Check before the lock file is created. The result may change until the lock is held,
-	// so d.load checks again.
+	// Validate the directory before creating a lock file in it. d.load checks again once the lock is held.
 	if ours, err := hasIdentity(fs, path); err != nil {
 		return nil, err
 	} else if ours {
@@ -131,7 +130,7 @@ func (d *Dir) load(opt Options) error {
 	case opt.Offline:
 		err = fmt.Errorf("%s is %w: it has no files of a node", d.path, ErrForeign)
 	default:
-		// If a crash lost the path to the directory, a node that has promised or voted would come back as a new one.
+		// Sync the parent directories. If a crash lost this directory, a node that has voted would come back as new.
 		r, err = newIdentityRecord(Identity{Name: opt.Name}), fsys.SyncAncestors(d.fs, d.path)
 	}
 	// The incremented start counter must be durable before the node sends anything. Otherwise the next start could get
@@ -215,7 +214,8 @@ func (d *Dir) SaveHashes(v any) error { return d.saveOptional(hashesFile, v) }
 // LoadLag is like LoadState, but reads the file that SaveLag writes.
 func (d *Dir) LoadLag(v any) (bool, error) { return d.loadDocument(lagFile, v) }
 
-// SaveLag is like SaveHashes, but writes the file with the time up to which the node has all writes.
+// SaveLag durably replaces the file that records the time up to which this node has received all writes. The file is
+// optional, so errors are handled as in [Dir.SaveHashes].
 func (d *Dir) SaveLag(v any) error { return d.saveOptional(lagFile, v) }
 
 func (d *Dir) saveOptional(name string, v any) error {
@@ -258,8 +258,7 @@ func (d *Dir) saveDocument(name string, room *diskio.Room, v any) error {
 		fs = fsys.Private(fs)
 	}
 	if err := replace(fs, room, d.path, name, b); err != nil {
-		// Either version may be on disk now, and a later sync could succeed without storing it. So the failure is
-		// final.
+		// Fail permanently: the old or the new file may be on disk now, and a later sync could falsely report success.
 		err = fmt.Errorf("%w: store %s: %w", ErrFailed, name, err)
 		d.mu.Lock()
 		defer d.mu.Unlock()

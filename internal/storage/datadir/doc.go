@@ -21,8 +21,8 @@
 //     missing beside them, or damaged, then Open returns an error.
 //   - The identity is written first. So after a crash during the first Open, the directory
 //     still counts as new.
-//   - Each Open increments the epoch and adds a random value, durably. So two runs of a
-//     node can be told apart, and a node from its restored backup.
+//   - Each Open durably increments a start counter and records a random ID. That lets
+//     peers tell a restarted node from one that runs on an old copy of its disk.
 //   - Files are written under another name, synced and renamed, and then the directory is
 //     synced. After a crash, a file has either the old or the new content.
 //

@@ -62,7 +62,7 @@ func decode(path string, b []byte, v any) error {
 	if d.CRC32C != sum(d.Format, d.Body) {
 		return bad("its checksum does not match")
 	}
-	// This error is not ErrDamaged, or a repair would replace an intact file of a newer release.
+	// Don't report a newer format as ErrDamaged, or a repair would replace an intact file of a newer release.
 	if d.Format > maxFormat {
 		return fmt.Errorf("%s has format %d, written by a newer muster; this build reads %d", path, d.Format, maxFormat)
 	}
@@ -81,14 +81,14 @@ func decode(path string, b []byte, v any) error {
 func replace(fs fsys.FS, room *diskio.Room, dir, name string, b []byte) error {
 	path := filepath.Join(dir, name)
 	tmp := path + tmpSuffix
-	// The content is synced before the rename, or a crash could leave the name on an empty file.
+	// Sync the content before the rename, or a crash could leave an empty file under the final name.
 	if err := write(fs, room, tmp, b); err != nil {
 		return err
 	}
 	if err := room.Retry(func() error { return fs.Rename(tmp, path) }); err != nil {
 		return err
 	}
-	// Until the directory is synced, a crash can bring back the old file, and so undo a promise that was sent.
+	// Sync the directory, or a crash could bring back the old file after peers have been told of the new state.
 	return fsys.SyncDir(fs, dir)
 }
 

@@ -52,14 +52,14 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 	case isStaging(fs, filepath.Join(path, assemblyDir)):
 		return false, interrupted(path, "created it")
 	}
-	// A new identity would inherit the state, the log and the vote of the old one.
+	// Refuse a node's files without an identity file: a new ID would inherit the old node's state, log and vote.
 	for _, name := range ownFiles {
 		if slices.Contains(names, name) {
 			return false, damaged(filepath.Join(path, identityFile),
 				fmt.Sprintf("the file is missing, although %q exists (if that is not muster's, rename it: muster needs the name)", name))
 		}
 	}
-	// A new node would serve an empty store in place of etcd's data.
+	// Refuse an etcd data directory, where a new node would serve an empty store instead of etcd's data.
 	if _, err := fs.Stat(filepath.Join(path, "member", "snap", "db")); err == nil {
 		return false, fmt.Errorf("%s is %w: it holds etcd's data; import it with `muster restore`, or choose another directory",
 			path, ErrForeign)
@@ -72,8 +72,8 @@ func interrupted(path, action string) error {
 		path, ErrAssembling, action)
 }
 
-// isStaging reports whether path is a directory that has only files of a node. A directory with
-// other files is not muster's, although it has the name of a staging directory.
+// isStaging reports whether path is a staging directory of Assemble or Retire, which contains only a node's files. A
+// directory with any other file is not muster's, whatever its name.
 func isStaging(fs fsys.FS, path string) bool {
 	if info, err := fs.Stat(path); err != nil || !info.IsDir() {
 		return false

@@ -15,7 +15,7 @@ import (
 // Part is a file or a subdirectory of a data directory.
 type Part string
 
-// The parts that hold the data of a member.
+// These are the files and subdirectories that hold a member's data.
 const (
 	PartIdentity Part = identityFile
 	PartState    Part = stateFile
@@ -104,14 +104,14 @@ func (d *Dir) SaveRepairs(v any) error { return d.saveDocument(repairsFile, d.ro
 // RepairsPath returns the path of the file that SaveRepairs writes.
 func (d *Dir) RepairsPath() string { return filepath.Join(d.path, repairsFile) }
 
-// AsidePath returns the directory into which SetAside moves damaged parts.
+// AsidePath returns the directory into which SetAside moves damaged files and subdirectories.
 func (d *Dir) AsidePath() string { return filepath.Join(d.path, asideDir) }
 
 // StagingPath returns the directory in which a replacement for all snapshots is prepared.
 func (d *Dir) StagingPath() string { return filepath.Join(d.path, stagingDir) }
 
-// SetAside durably moves a damaged file or subdirectory into the folder "damaged", if it exists. If that folder
-// already has one of the same name, the earlier one is kept, because the later one stems from an interrupted repair.
+// SetAside durably moves the file or subdirectory p into the folder "damaged". It does nothing if p is missing. If the
+// folder already has an entry of that name, p is deleted instead, because it is left over from an interrupted repair.
 func (d *Dir) SetAside(p Part) error {
 	from, to := filepath.Join(d.path, string(p)), filepath.Join(d.AsidePath(), string(p))
 	trash := filepath.Join(d.AsidePath(), "trash") // a rename removes a whole directory atomically

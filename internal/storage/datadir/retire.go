@@ -57,8 +57,8 @@ func (d *Dir) MoveData(path string) error {
 	return errors.Join(err, d.fs.MkdirAll(d.SnapshotPath(), 0o700)) // LastStart recognises the node by it
 }
 
-// LastStart reports whether path has a node, and when that node was last started or created. It
-// reads no file and needs no lock, so it also works if the node runs or is damaged.
+// LastStart reports whether path is a node's data directory, and when that node was last started or created. It reads
+// no file and takes no lock, so it also works if the node is running or its files are damaged.
 func LastStart(fs fsys.FS, path string) (t time.Time, hasNode bool, err error) {
 	identity, err := fs.Stat(filepath.Join(path, identityFile))
 	if err == nil {
@@ -67,8 +67,8 @@ func LastStart(fs fsys.FS, path string) (t time.Time, hasNode bool, err error) {
 	if !errors.Is(err, os.ErrNotExist) {
 		return t, false, err
 	}
-	// A node that has lost its identity file can be repaired. It is recognised by two of its files,
-	// because an unrelated file may have the name of one.
+	// A directory without an identity file still counts, because it can be repaired. Require both the state file and
+	// the snapshot directory, because an unrelated file may have one of those names.
 	state, stateErr := fs.Stat(filepath.Join(path, stateFile))
 	_, snapshotErr := fs.Stat(filepath.Join(path, snapshotDir))
 	if stateErr != nil || snapshotErr != nil || isStaging(fs, filepath.Join(path, assemblyDir)) {
@@ -77,8 +77,7 @@ func LastStart(fs fsys.FS, path string) (t time.Time, hasNode bool, err error) {
 	return state.ModTime(), true, nil
 }
 
-// retire collects the files in a staging directory, which keeps nodes from starting until it is
-// renamed.
+// retire moves the node's files into a staging directory, which it then renames to name. No node starts in between.
 func retire(fs fsys.FS, path, name string) error {
 	names, err := fs.List(path)
 	if err != nil {
@@ -99,7 +98,7 @@ func retire(fs fsys.FS, path, name string) error {
 			return err
 		}
 	}
-	// The rename below lets nodes start here again. No file of the old node may return after that.
+	// Sync the moves first. After the rename below a new node may start here, so no old file may reappear in a crash.
 	if err := errors.Join(fsys.SyncDir(fs, staging), fsys.SyncDir(fs, path)); err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func (r *Room) Begin() {
 	r.begun = true
 }
 
-// Active reports whether writers would wait: after Begin and before Close.
+// Active reports whether writers wait when the disk is full, which they do after Begin and before Close.
 func (r *Room) Active() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -55,8 +55,7 @@ func (r *Room) Close() {
 // repeat, and must not repeat a failed sync.
 func (r *Room) Retry(write func() error) error { return r.retry(write, false) }
 
-// RetryPastClose is Retry for a write that must not fail: after Close, it still
-// waits until there is room.
+// RetryPastClose is like Retry, for a write that must not fail: it keeps waiting for disk space even after Close.
 func (r *Room) RetryPastClose(write func() error) error { return r.retry(write, true) }
 
 func (r *Room) retry(write func() error, pastClose bool) error {

@@ -1,5 +1,5 @@
-// Package filekind recognizes the files and directories that muster writes. A reader that is given the wrong kind
-// uses it to say what the input is, and what reads it.
+// Package filekind recognizes the files and directories that muster writes. A command that is given the wrong kind of
+// input uses it to tell the user what the input is, and which command reads it.
 //
 // The package looks only at names and first bytes, so it doesn't know whether the input is intact.
 package filekind
@@ -43,7 +43,7 @@ const (
 	printsTyped   = "; if the program uses package typed, `muster snapshot print PATH` shows the state"
 )
 
-// kinds describes each kind. In reader, PATH stands for the path of the input.
+// kinds describes each Kind. The field reader names the command that reads it, with PATH in place of the input's path.
 var kinds = [...]struct {
 	name, reader string
 	offset       int      // of the magic bytes
@@ -134,7 +134,7 @@ func (k Kind) Describe(path string) string {
 	return kinds[k].name + "; " + strings.ReplaceAll(kinds[k].reader, "PATH", shell.Quote(cmp.Or(path, "FILE")))
 }
 
-// Error says that the input of a reader is of another kind. Its text replaces that of the reader's own error.
+// Error reports that an input is the wrong kind of file or directory. Its text replaces that of the wrapped error.
 type Error struct {
 	Input       string // a path, or words such as "the input"
 	Description string // see [Kind.Describe]

@@ -94,8 +94,8 @@ func describePath(fs fsys.FS, path string, kind Kind) string {
 	return kind.Describe(path)
 }
 
-// Explain returns err, the error of a reader that wants one of the given kinds at path. If path has another known
-// kind, the result is an [*Error] that wraps err.
+// Explain improves err, an error from reading path as one of the wanted kinds. If path is of another known kind, it
+// returns an [*Error] that says so and wraps err. Otherwise it returns err.
 func Explain(err error, fs fsys.FS, path string, wanted ...Kind) error {
 	if err == nil || path == "" || errors.Is(err, os.ErrPermission) {
 		return err
@@ -111,7 +111,7 @@ func Explain(err error, fs fsys.FS, path string, wanted ...Kind) error {
 // The result is "" if r has one of the wanted kinds.
 func DescribeInput(fs fsys.FS, r io.Reader, head []byte, wanted ...Kind) string {
 	kind, path := Of(head), ""
-	// If the kinds differ, r began in the middle of the file.
+	// Use the file's path only if the file is of the same kind as head. Otherwise r started in the middle of the file.
 	if f, ok := r.(interface{ Name() string }); ok && f.Name() != os.Stdin.Name() && ofFile(fs, f.Name()) == kind {
 		kind, path = OfPath(fs, f.Name()), f.Name()
 	}

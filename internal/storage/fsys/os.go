@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/descriptors"
 )
 
-// OS is the real file system. While a member runs, it waits if the process has no file descriptor left.
+// OS is the real file system. While a member is running, opening a file waits if the process is out of descriptors.
 var OS FS = osFS{}
 
 // ErrLocked is returned by [FS.Lock] if the file is locked, by this or another process.

@@ -17,7 +17,7 @@ func (l *Log) Append(bs []Batch) error {
 	if err := l.failure(); err != nil {
 		return err
 	}
-	// Check before writing. A record that doesn't fit the log would be durable, and make every later Open fail.
+	// Validate the batches first. An invalid log record would be durable, and would make every later Open fail.
 	size, sync, err := l.check(bs)
 	if err != nil {
 		return err
@@ -45,15 +45,14 @@ func (l *Log) Append(bs []Batch) error {
 	if size > 0 {
 		l.publish(bs)
 		reset := slices.ContainsFunc(bs, func(b Batch) bool { return b.Reset != nil })
-		// The old segments may go only if the reset is synced. Otherwise a crash would leave a log that still needs
-		// them.
+		// Delete old segments only once the Batch.Reset is synced. Otherwise the log would need them after a crash.
 		if reset && l.w.synced == l.w.off {
 			_ = l.removeBefore(l.x.firstNeeded(l.w.seg.number)) // the next Open removes what is left
 		}
 	}
-	// Update the summary file, which has a second copy of the term and the vote, after the log is synced, so that it
-	// never describes a log record that a crash can lose. Update it before returning, so that a vote is stored twice
-	// before it is sent.
+	// The summary file holds a second copy of the term and vote. Update it after syncing the log, so that it never
+	// describes a log record that a crash could lose. Update it before returning, so that a vote is stored twice before
+	// it is sent.
 	if sync {
 		return l.updateSummary(false)
 	}
@@ -101,7 +100,7 @@ func (l *Log) check(bs []Batch) (size int64, sync bool, err error) {
 	return size, sync, nil
 }
 
-// encode builds the record in l.buf and the locations of its entries in l.pending.
+// encode encodes the batches as one log record in l.buf, and stores the disk locations of their entries in l.pending.
 func (l *Log) encode(bs []Batch) {
 	l.buf, l.pending = beginRecord(l.buf[:0]), l.pending[:0]
 	for i := range bs {

@@ -49,9 +49,8 @@ func (l *Log) Compact(through uint64) error {
 	return l.removeBefore(needed)
 }
 
-// removeBefore deletes the segments with number < needed. A synced record must already
-// mark them as obsolete, so that recovery ignores a deleted file that reappears after a
-// crash.
+// removeBefore deletes the segments with number < needed. The compaction or reset that makes them obsolete must already
+// be synced, so that recovery ignores a deleted file that reappears after a crash.
 func (l *Log) removeBefore(needed uint32) error {
 	l.mu.Lock()
 	n := 0

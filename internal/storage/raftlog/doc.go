@@ -9,9 +9,9 @@
 //     a crash the record is there completely or not at all.
 //   - Synced bytes are never written again. Recovery doesn't change existing
 //     segments: it starts a new one.
-//   - A segment gets its name once its first record is synced. So if the first
+//   - A segment is renamed into place once its first record is synced. So if the first
 //     record can't be read, the segment is damaged, and not just incomplete.
-//   - Before a new segment gets its name, the one before it is synced. The new
+//   - Before a new segment is renamed into place, the one before it is synced. The new
 //     segment states the length of the one before it.
 //   - After a failed write or sync, the Log accepts nothing more ([ErrFailed]).
 //     Linux may mark the pages of a failed fsync as clean, so a second fsync proves

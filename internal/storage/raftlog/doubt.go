@@ -2,7 +2,7 @@ package raftlog
 
 import "math"
 
-// Doubt says that the log may lack entries at its end that were synced, and so may have been
+// Doubt describes entries that may be missing from the end of the log although they were synced, and so may have been
 // acknowledged. The zero value means that the log is complete.
 type Doubt struct {
 	// Term and Index bound what may have been lost: before the loss, the log was at most as up to date as a log that
@@ -12,7 +12,7 @@ type Doubt struct {
 	Damaged bool
 }
 
-// within reports whether a log that ends in the entry m is at least as up to date as the damaged log can have been.
+// within reports whether a log that ends in entry m is at least as up to date as any entry that may have been lost.
 func (d Doubt) within(m Mark) bool { return m.Term > d.Term || m.Term == d.Term && m.Index >= d.Index }
 
 // merge combines two possible losses at the end of the log, d and e, into one [Doubt] that covers both.
@@ -24,21 +24,21 @@ func (d Doubt) merge(e Doubt) Doubt {
 	return d
 }
 
-// Doubt returns which entries the log may have lost at its end. The result stays the same across restarts, until the
-// synced log is as up to date as it can have been before the loss, or until [Log.EndDoubt] is called.
+// Doubt describes the entries that may have been lost from the end of the log. The result persists across restarts,
+// until the synced log is at least as up to date as any such entry, or until [Log.EndDoubt] is called.
 func (l *Log) Doubt() Doubt {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.doubt
 }
 
-// EndDoubt durably records that the log lacks no entry that was acknowledged. Only the goroutine that
-// appends may call it.
+// EndDoubt durably records that the log holds every acknowledged entry, which clears [Log.Doubt]. Only the goroutine
+// that appends may call it.
 func (l *Log) EndDoubt() error {
 	if err := l.failure(); err != nil {
 		return err
 	}
-	// The entries that make the log complete must be durable before the summary file says that it is.
+	// Sync the entries first, so that they are durable before the summary file declares the log complete.
 	if err := l.sync(); err != nil {
 		return err
 	}
@@ -52,8 +52,8 @@ func (l *Log) clearDoubt() {
 	l.doubt = Doubt{}
 }
 
-// endDoubtIfCovered marks the log as complete if it is again as up to date as it can have been before it lost its
-// end. All records must be synced.
+// endDoubtIfCovered marks the log as complete once it is at least as up to date as any entry that may have been lost
+// from its end. All log records must be synced.
 func (l *Log) endDoubtIfCovered() {
 	if l.doubt != (Doubt{}) && l.doubt.within(l.x.end()) {
 		l.clearDoubt()
@@ -74,20 +74,20 @@ func (l *Log) recoverDoubt(s *scanner) error {
 	if err != nil {
 		return err
 	}
-	// Remember a loss that an earlier start has found. That start has dropped the bad record, so the segments look
-	// complete now.
+	// Carry over any loss of entries that an earlier Open has recorded. That Open dropped the bad log record, so the
+	// segments look complete now.
 	l.summary.saved, l.doubt = sum, sum.doubt
 	missing := sum.seq >= s.seq // the first missing record was synced
 	l.torn = l.torn || missing || l.doubt != Doubt{}
 	if !missing && t.empty {
 		return nil
 	}
-	// The lost record may have held a vote that was sent. Without it, this member could vote twice in that term.
+	// Restore the vote from the summary file. If it was in the lost log record, this member could otherwise vote twice.
 	l.x.hard = sum.restoreVote(l.x.hard)
 	// The summary file stores each term before an entry is acknowledged in it, so no lost entry has a later term.
 	d := Doubt{Term: max(l.x.hard.GetTerm(), l.x.end().Term), Index: math.MaxUint64, Damaged: missing || t.damaged}
-	// A damaged log record whose checksum matches after one byte is corrected shows which entries it held. That gives
-	// the exact former end of the log only if no other record is lost.
+	// If correcting one byte made the damaged log record's checksum match, its entries are known. If no other record is
+	// lost, they show exactly where the log ended.
 	if t.known && sum.seq <= s.seq {
 		if t.last == (Mark{}) {
 			return nil // the only lost record had no entries

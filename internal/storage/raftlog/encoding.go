@@ -77,8 +77,7 @@ func parseHeader(b []byte, segment uint32, offset int64) (header, bool) {
 		sum: le.Uint32(b[4:]), length: le.Uint32(b[8:]), segment: le.Uint32(b[12:]),
 		seq: le.Uint64(b[16:]), offset: int64(le.Uint64(b[24:])), synced: int64(le.Uint64(b[32:])),
 	}
-	// A header must state its own position. Otherwise a user's value that contains a copy of a log could pass for
-	// one.
+	// Check the position stored in the header, so that a copy of a log record in a user's value isn't taken for one.
 	ok := h.segment == segment && h.offset == offset && h.length%8 == 0 && h.synced >= 0 && h.synced <= offset &&
 		le.Uint32(b) == checksum(b[4:recordHead])
 	return h, ok

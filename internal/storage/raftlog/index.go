@@ -27,10 +27,9 @@ type index struct {
 	locs []location // locs[i] is that of entry mark.Index+1+i
 	hard *raftpb.HardState
 
-	// missing is used during recovery only. If it is set, the log begins after
-	// *missing, but the entries from there up to mark were in segments that have
-	// been removed. Later records must compact these entries; otherwise the log is
-	// damaged. mark.Term is unknown meanwhile.
+	// missing is set during recovery if the log begins after the entry *missing, but the segments with the entries up
+	// to mark.Index have been deleted. A later log record must show that these entries were compacted; otherwise the
+	// log is damaged. mark.Term is unknown while missing is set.
 	missing *Mark
 }
 
@@ -99,8 +98,8 @@ func (x *index) compact(m Mark) error {
 	return nil
 }
 
-// begin adjusts the index to b, the first item of a segment. b states which entries the
-// log had when the segment was created.
+// begin updates the index from b, the metadata at the start of a segment, which states the range of entries that the
+// log held when the segment was created.
 func (x *index) begin(b begin) error {
 	if b.last < b.mark.Index {
 		return fmt.Errorf("the segment's header has the invalid index range (%d, %d]", b.mark.Index, b.last)

@@ -54,8 +54,8 @@ type Options struct {
 	// an error like any other.
 	Room *diskio.Room
 
-	// Accept, if not nil, is called by Open with the last index of an existing log, before
-	// Open changes a segment. Its error ends Open.
+	// Accept, if not nil, lets the caller reject an existing log. Open calls it with the log's last index before
+	// changing any segment, and fails if it returns an error.
 	Accept func(last uint64) error
 
 	// ReadOnly leaves the files as they are, including an incomplete record at the end. Append then
@@ -78,8 +78,8 @@ func (o Options) withDefaults() Options {
 	}
 	o.SegmentBytes = min(o.SegmentBytes, 1<<30)
 	if o.CacheBytes <= 0 {
-		// Enough for the applier and for followers that are some hundred
-		// milliseconds behind. Older entries are read from the page cache.
+		// The default covers the state machine and followers that lag by a few hundred milliseconds. Older entries are
+		// read from the page cache.
 		o.CacheBytes = 2 << 20
 	}
 	if o.ReadOnly {

@@ -86,7 +86,7 @@ func (l *Log) listSegments() ([]uint32, error) {
 		switch {
 		case incomplete && l.opt.ReadOnly:
 		case ok && incomplete:
-			// A segment is used only after its rename, so nothing in this file was acknowledged from it.
+			// Delete a temporary segment file. Appends begin only after its rename, so no acknowledged data is lost.
 			if err := l.removeFile(name); err != nil {
 				return nil, err
 			}
@@ -124,8 +124,8 @@ func (l *Log) openChain(numbers []uint32) ([]link, error) {
 			return nil, seg.corrupt(seg.size.Load(), "the next segment expects this one to have %d bytes", limit)
 		}
 		chain = append(chain, k)
-		// Follow the links, not the file names. A deleted segment may reappear after a crash, with entries that were
-		// replaced.
+		// Follow each segment's reference to its predecessor rather than the order of file names. A deleted segment may
+		// reappear after a crash, with entries that were since overwritten.
 		n, limit = k.begin.prev, k.begin.prevLen
 		if _, found := slices.BinarySearch(numbers, n); !found {
 			slices.Reverse(chain)
@@ -207,7 +207,7 @@ func (l *Log) replay(k link, window []byte) (scanner, error) {
 // checkEnd returns an error if records are missing after the place where the
 // scanner stopped.
 func (k link) checkEnd(s *scanner) error {
-	// This segment was synced up to the limit before the next one was created, so no crash explains a bad record.
+	// An older segment was synced up to k.limit before the next was created, so a bad record in it is corruption.
 	if k.limit >= 0 {
 		if s.off != k.limit {
 			return k.seg.corrupt(s.off, "bad record before the segment's end at byte %d", k.limit)
@@ -285,7 +285,7 @@ func (l *Log) continueAfter(newest link, s scanner, numbers []uint32) error {
 	if err := l.writeSummary(false); err != nil {
 		return err
 	}
-	// The old segments go last, when the new one holds the hard state and the copied entries durably.
+	// Delete old segments last, once the hard state and the copied entries are durable in the new segment.
 	return l.removeUnneeded(b.prev, numbers)
 }
 

@@ -28,7 +28,7 @@ type Remains struct {
 	mark    Mark   // the last one that was read
 }
 
-// slot is an entry that [ReadRemains] has found.
+// slot holds the location and condition of an entry that [ReadRemains] has found in a damaged log.
 type slot struct {
 	location
 	index     uint64
@@ -47,8 +47,8 @@ const (
 	Intact
 )
 
-// ReadRemains reads the log in dir, and continues after each damaged place. It changes no file. The caller must
-// close the result. A missing directory is a log of which nothing is left.
+// ReadRemains reads as much as possible of the log in dir, skipping damaged regions. It changes no file. The caller
+// must close the result. A missing directory is treated as a log that is entirely lost.
 func ReadRemains(fs fsys.FS, dir string) (*Remains, error) {
 	r := &Remains{log: Log{dir: dir, opt: Options{FS: fs, ReadOnly: true}}}
 	if err := r.read(); err != nil {
@@ -66,7 +66,7 @@ func (r *Remains) Close() {
 	r.log.segments = nil
 }
 
-// Doubt returns what earlier starts have dropped from the end of the log; see [Log.Doubt].
+// Doubt describes the entries that earlier calls of Open may have dropped from the end of the log; see [Log.Doubt].
 func (r *Remains) Doubt() Doubt { return r.summary.doubt }
 
 // search returns the position of the first entry in r.slots whose index is at least i, and whether its index is i.
@@ -80,8 +80,8 @@ func (r *Remains) DropMaybeReplaced() {
 	r.slots = slices.DeleteFunc(r.slots, func(s slot) bool { return s.maybeReplaced })
 }
 
-// Reach returns the highest index i for which all entries in (after, i] are at least as readable as c says. It
-// returns after if the next entry is not.
+// Reach returns the highest index i such that every entry in (after, i] is in condition c or better. If there is no
+// such entry, i equals after.
 func (r *Remains) Reach(after uint64, c Condition) uint64 {
 	at, _ := r.search(after + 1)
 	for ; at < len(r.slots) && r.slots[at].index == after+1 && r.slots[at].condition >= c; at++ {

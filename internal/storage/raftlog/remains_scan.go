@@ -31,7 +31,7 @@ func (r *Remains) read() error {
 			err = r.readSegment(k)
 		}
 	}
-	// The summary file has each term and vote, unless an earlier release has run since it was written.
+	// Take the latest term and vote from the summary file. It is stale only if an earlier release has run since.
 	if r.Hard = r.summary.restoreVote(r.Hard); r.summary.term >= max(r.Hard.GetTerm(), r.Term(r.Last), 1) {
 		r.StaleHard = false
 	}
@@ -77,7 +77,7 @@ func isCorrupt(err error) bool {
 	return corrupt
 }
 
-// readSegment reads all that is left of a segment.
+// readSegment adds the readable entries of a possibly damaged segment to r.
 func (r *Remains) readSegment(k link) error {
 	s := scanner{seg: k.seg, limit: k.seg.size.Load(), off: fileHeader}
 	if k.limit >= 0 {
@@ -107,8 +107,7 @@ func (r *Remains) readSegment(k link) error {
 		if end < s.limit || k.limit >= 0 || k.seg.number == r.Segment {
 			r.Damage = cmp.Or(r.Damage, k.seg.corrupt(s.off, "the record is damaged or missing"))
 		}
-		// Bytes that can't be identified may have held entries or a vote. Assume both, until a later record settles
-		// it.
+		// Unidentifiable bytes may have held entries or a vote. Assume so until a later log record shows otherwise.
 		if whole := r.readDamaged(&s, end); !whole || end == s.limit && end != k.limit {
 			r.OpenEnd, r.StaleHard = true, true
 		}
@@ -220,9 +219,10 @@ func (r *Remains) readDamaged(s *scanner, end int64) (whole bool) {
 	return true
 }
 
-// conditionOf returns how much can be trusted of b, the encoded entry after r.Last, whose checksum doesn't match.
+// conditionOf returns Lost or DataLost for b, the encoding of entry r.Last+1, which has failed its checksum.
 func (r *Remains) conditionOf(b []byte) Condition {
-	// An entry without data normally begins a term, so its term may be what was damaged.
+	// Require a normal entry of the previous entry's term, with data. An empty entry usually begins a new term, so its
+	// term field may be the damaged part.
 	if raftpb.EntryType(b[1]) != raftpb.EntryNormal || le.Uint64(b[8:]) != r.Term(r.Last) || len(b) == entryHead {
 		return Lost
 	}

@@ -10,10 +10,10 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// Rewrite durably replaces the log by one that begins after mark, and has the entries up to last, which must be
-// intact. The new log is one segment with the given number, which must be above r.Segment. The segment gets its name
-// when it is complete, so a crash leaves either the old log or the new one. The next Open deletes the older segments;
-// see [SegmentsBefore].
+// Rewrite durably replaces the log with one that holds the entries in (mark.Index, last], which must be intact. The new
+// log is one segment with the given number, which must be above r.Segment. The segment is renamed into place when it is
+// complete, so a crash leaves either the old log or the new one. The next Open deletes the older segments; see
+// [SegmentsBefore].
 func (r *Remains) Rewrite(number uint32, mark Mark, last uint64, hard *raftpb.HardState) error {
 	if r.Reach(mark.Index, Intact) < last || number <= r.Segment {
 		return fmt.Errorf("rewrite raft log: entries %d to %d can't be copied to segment %d", mark.Index+1, last, number)
@@ -23,15 +23,14 @@ func (r *Remains) Rewrite(number uint32, mark Mark, last uint64, hard *raftpb.Ha
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrFailed, err)
 	}
-	// The sequence numbers continue above the summary file's, or the next Open would conclude that records are
-	// missing.
+	// Number the records from above the summary file's sequence number, or the next Open would think some are missing.
 	h := header{segment: number, seq: r.summary.seq + 1, offset: fileHeader}
 	write := func(b []byte) error {
 		_, err := f.Write(b)
 		return err
 	}
 	writeRecord := func(record []byte) error {
-		// This is not true yet, but it is by the time the file gets its name.
+		// Mark all earlier bytes as synced. They will be, before the file is renamed into place.
 		h.synced = h.offset
 		record = sealRecord(record, 0, h)
 		h.seq, h.offset = h.seq+1, h.offset+int64(len(record))

@@ -67,11 +67,11 @@ func (s *segment) corrupt(off int64, format string, args ...any) error {
 // good for small records only. Writing 1 MiB of zeros would take several milliseconds.
 const aheadBytes = 128 << 10
 
-// largeRecord is the mean size of records from which no zeros are written ahead. Writing each byte twice then costs
-// more than storing the file's size with each sync.
+// largeRecord is the average log record size at which the log stops preallocating space with zeros. Writing each byte
+// twice then costs more than updating the file's size with each sync.
 const largeRecord = 32 << 10
 
-// maxZeros is the most zeros that any release writes ahead.
+// maxZeros is the largest number of zero bytes that any release preallocates after a segment's last record.
 const maxZeros = 1 << 20
 
 // zeros is never modified, so it takes no physical memory.
@@ -93,7 +93,7 @@ type writer struct {
 // it reaches the end of the file. An error makes the log fail.
 func (l *Log) writeRecord() error {
 	w := &l.w
-	// The header states what was synced before this write. Recovery tells damage from a torn write by that offset.
+	// Store the synced offset in the record's header. Recovery uses it to tell corruption from a torn write.
 	l.buf = sealRecord(l.buf, 0, header{segment: w.seg.number, seq: w.seq, offset: w.off, synced: w.synced})
 	// A write that failed on a full disk can be repeated, because it was never
 	// synced: the next write replaces whatever part of it reached the file.
@@ -181,7 +181,7 @@ func (l *Log) writeLastMark() error {
 
 // rotate starts a new segment. An error makes the log fail.
 func (l *Log) rotate() error {
-	// The new segment states this one's length, and recovery takes anything less for damage. So sync first.
+	// Sync first: the new segment records the current one's length, and recovery treats a shorter file as corrupt.
 	if err := l.sync(); err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (l *Log) startSegment(number uint32, seq uint64, b begin, entries []*raftpb
 		locs[i] = locate(e, number, int64(len(l.buf)))
 		l.buf = appendEntry(l.buf, e)
 	}
-	// The file gets its name only after this record was synced.
+	// The file header counts as synced, because the file is renamed into place only after a sync.
 	l.buf = sealRecord(l.buf, fileHeader, header{segment: number, seq: seq, offset: fileHeader, synced: fileHeader})
 	end := int64(len(l.buf))
 	path := filepath.Join(l.dir, segmentName(number))
@@ -225,8 +225,8 @@ func (l *Log) startSegment(number uint32, seq uint64, b begin, entries []*raftpb
 	return nil
 }
 
-// createFile creates a file with the given content. The file gets its name once
-// the content is synced, and its name is durable on return.
+// createFile atomically creates a file with the given content, by syncing a temporary file and renaming it. The file
+// and its directory entry are durable on return.
 func (l *Log) createFile(path string, content []byte) (f fsys.File, err error) {
 	fs, tmp := l.opt.FS, path+tmpSuffix
 	err = l.opt.Room.Retry(func() (err error) {
@@ -246,7 +246,7 @@ func (l *Log) createFile(path string, content []byte) (f fsys.File, err error) {
 	if err == nil {
 		err = l.opt.Room.Retry(func() error { return fs.Rename(tmp, path) })
 	}
-	// Records are acknowledged after a sync of the file alone. Without a durable name, a crash could lose them all.
+	// Sync the directory now. Appends sync only the file, so a crash could otherwise lose the whole file.
 	if err == nil {
 		err = fsys.SyncDir(fs, l.dir)
 	}

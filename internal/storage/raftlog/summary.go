@@ -29,7 +29,7 @@ type summary struct {
 	doubt      Doubt
 }
 
-// encode writes s to b, which has summarySize bytes. Of two copies, the one with the higher count is newer.
+// encode writes s to b, which has summarySize bytes. count numbers the write, to identify the file's newer copy.
 func (s summary) encode(b []byte, count uint64) {
 	clear(b)
 	le.PutUint32(b[4:], summaryVersion)
@@ -105,8 +105,8 @@ func (l *Log) readSummary() (newest summary, err error) {
 	return newest, nil
 }
 
-// createSummary durably replaces the summary file. It must precede the new segment with which Open
-// discards the end of the log: afterwards only the summary shows that entries may be missing.
+// createSummary durably replaces the summary file. Open must call it before it starts a new segment and so discards an
+// incomplete end of the log: afterwards only the summary file shows that entries may be missing.
 func (l *Log) createSummary() error {
 	// Keep the saved term and vote. Those that Open has read from the segments may not be durable until the new
 	// segment exists.

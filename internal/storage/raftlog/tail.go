@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// A crash during a write leaves zeros in place of some sectors of a record, or of their ends. Damage
-// can leave the same, so zeros prove nothing: they may even hide later records. But a crash leaves no
-// other wrong bytes. This file looks for such bytes.
+// This file tells corruption from a torn write at the end of the log. A torn write leaves zeros in place of some
+// sectors of a log record, or of the ends of sectors, but no other wrong bytes. So any other wrong byte proves
+// corruption. Zeros prove nothing: corruption can leave them too, and they may even hide later records.
 
 // sectorSize is the smallest unit in which a disk writes.
 const sectorSize = 512
@@ -23,14 +23,14 @@ type tail struct {
 // examineTail examines the bytes after the last valid record, at which s has stopped.
 func (s *scanner) examineTail() (tail, error) {
 	end, err := s.endOfData()
-	// Nothing is written after the record of a clean Close, so bytes after it were never acknowledged.
+	// A clean Close writes the segment's final record, so any bytes after that record were never acknowledged.
 	if err != nil || end == s.off || s.closed {
 		return tail{empty: true}, err
 	}
 	if s.limit-s.off <= recordHead {
 		return tail{}, nil
 	}
-	// The byte after the header is the type of an item, so it is zero only if the write ended before it.
+	// Also read the first payload byte. It is a type code, so it is zero only if the write ended before it.
 	b, err := s.bytes(s.off, recordHead+1)
 	if err != nil {
 		return tail{}, err
@@ -92,8 +92,8 @@ func (p span) sectorEnd(i int) int {
 	return min(len(p.b), i+sectorSize-int((p.off+int64(i))%sectorSize))
 }
 
-// cut reports whether an incomplete write may have changed p.b[from:to]: whether one of those bytes
-// is zero, and so is the rest of its sector.
+// cut reports whether a torn write may have affected p.b[from:to], that is, whether a run of zeros extends from one of
+// those bytes to the end of its sector.
 func (p span) cut(from, to int) bool {
 	for i := from; i < to; i = p.sectorEnd(i) {
 		end := p.sectorEnd(i)
@@ -107,7 +107,7 @@ func (p span) cut(from, to int) bool {
 // allZero reports whether b, which is not longer than a sector, has only zeros.
 func allZero(b []byte) bool { return bytes.Equal(b, zeros[:len(b)]) }
 
-// hasDamagedEntry reports whether the payload p has an invalid entry that no incomplete write explains.
+// hasDamagedEntry reports whether the log record payload p has an invalid entry that a torn write can't have caused.
 func (p span) hasDamagedEntry() bool {
 	for at := 0; at < len(p.b); {
 		it, size, err := parseItem(p.b[at:])
@@ -134,8 +134,8 @@ func correctHeader(p span, segment uint32) (header, int) {
 	return header{}, -1
 }
 
-// correct changes one byte of the payload p so that its checksum is sum, and reports whether that was
-// possible. It changes nothing that an incomplete write explains.
+// correct tries to change one byte of the log record payload p so that its checksum equals sum, and reports whether it
+// succeeded. It doesn't change a byte that a torn write may have zeroed.
 func (p span) correct(sum uint32) bool {
 	for i := 0; i < len(p.b); i = p.sectorEnd(i) {
 		if allZero(p.b[i:p.sectorEnd(i)]) {
@@ -159,8 +159,8 @@ func (p span) correct(sum uint32) bool {
 	return false
 }
 
-// lastEntry returns the entry with which a log ends after the record with the given payload, or zero if
-// the record has neither entries nor a reset. It returns false if the payload is invalid.
+// lastEntry returns the log's last index and term after the log record with the given payload is applied, or zero if
+// that record holds neither entries nor a Batch.Reset. It returns false if the payload is invalid.
 func lastEntry(payload []byte) (last Mark, ok bool) {
 	err := eachItem(payload, func(it item) error {
 		switch it.kind {

@@ -13,7 +13,7 @@ import (
 // Any goroutine may call Verify.
 func (l *Log) Verify(pace func(n int) error) error {
 	for _, seg := range l.liveSegments() {
-		// A compaction may have deleted the segment meanwhile.
+		// Ignore the error if a compaction has deleted the segment in the meantime.
 		if err := l.verifySegment(seg, pace); err != nil && slices.Contains(l.liveSegments(), seg) {
 			return err
 		}
@@ -27,9 +27,9 @@ func (l *Log) liveSegments() []*segment {
 	return slices.Clone(l.segments)
 }
 
-// verifySegment opens the file again by its name, as the next Open of the log would.
+// verifySegment checks the records of a segment. It reopens the file by name, as the next Open of the log would.
 func (l *Log) verifySegment(live *segment, pace func(n int) error) error {
-	// Read the end first. Records before it are completely written, so a concurrent append doesn't look like damage.
+	// Load the end offset first and stop there, so that a concurrent append doesn't look like corruption.
 	end := live.end.Load()
 	seg, err := l.openSegment(live.number)
 	if diskio.IsLost(err) {

@@ -2,7 +2,7 @@
 // files.
 //
 // Most facts are stored twice. An entry is in the log, and in the state machine or a snapshot. The membership
-// is in the snapshot's manifest and its copy, and in the record of the last stop. The identity and the state
+// is in the snapshot's manifest and its copy, and in a copy saved at shutdown. The identity and the state
 // of a member follow from the membership.
 //
 // The package changes no file. Package repair uses it to start a member, package recovery to re-form a cluster,
@@ -28,12 +28,12 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// Remains is what can be read of a data directory.
+// Remains holds everything that can still be read from a possibly damaged data directory.
 type Remains struct {
 	Log       *raftlog.Remains
 	Snapshots []snapshot.Remains // newest first
 
-	// State is the member's state. If StateErr is set, it is derived from the membership, or zero.
+	// State is the content of the state file. If StateErr is set, State is derived from the membership, or is zero.
 	State    member.State
 	StateErr error
 
@@ -45,7 +45,7 @@ type Remains struct {
 	// was saved at a clean shutdown.
 	LostEnd bool
 
-	// Membership is the newest one that can be read. If Exact is set, it is the one at Last.
+	// Membership is the newest membership that can be read. If Exact is set, it is the membership at index Last.
 	Membership cluster.Membership
 	Joint      bool // the log ends in a joint configuration
 	Exact      bool
@@ -113,7 +113,8 @@ func (r *Remains) findEnd() {
 		r.LostEnd = r.LostEnd || log.Last < r.stop.LastIndex || log.Segment < r.stop.Segment
 		r.Last, r.OpenEnd = r.stop.LastIndex, false
 	}
-	// A crash may have come between the receipt of a snapshot and the reset of the log.
+	// Prefer a snapshot that is ahead of the log or conflicts with it: the node may have crashed after receiving the
+	// snapshot and before resetting the log.
 	if len(r.Snapshots) > 0 && r.Snapshots[0].Snapshot != nil {
 		s := r.Snapshots[0].Snapshot
 		at, next := log.Term(s.Index), log.Term(s.Index+1)
@@ -123,8 +124,8 @@ func (r *Remains) findEnd() {
 	}
 }
 
-// findMembers works out the membership, and whether this member is the only one. It derives a lost state file from
-// that.
+// findMembers determines the membership, and whether this member is alone in it. If the state file is lost, it derives
+// r.State from the membership.
 func (r *Remains) findMembers() error {
 	var metErr error
 	if r.met, metErr = member.MetPeers(r.dir); metErr != nil && !IsDamage(metErr) {
@@ -135,7 +136,7 @@ func (r *Remains) findMembers() error {
 	}
 	r.Alone = len(r.Membership.Members) == 1
 	if hint := r.State.Hint; r.Alone && hint != nil {
-		// The log of a new member may end before its own addition. The only member is then another one.
+		// A new member's log may end before the entry that adds it, so the single member listed may be another node.
 		only := r.Membership.Members[0].ID
 		_, listed := hint.Member(only)
 		r.Alone = listed && !slices.Contains(r.met, only)
@@ -147,8 +148,7 @@ func (r *Remains) findMembers() error {
 			r.Alone = r.Alone && removed
 		}
 	}
-	// Another leader may have overwritten entries in an unreadable part of the log. The membership must not rest on
-	// them.
+	// Recompute the membership without entries that a later leader may have overwritten in an unreadable region.
 	if !r.Alone {
 		r.Log.DropMaybeReplaced()
 		if err := r.replayAll(); err != nil {
@@ -156,19 +156,19 @@ func (r *Remains) findMembers() error {
 		}
 	}
 	r.Alone = r.Alone || r.Reforming()
-	// Derive a lost state from the membership, but not for a restored node that has never run. That node still has to
-	// found its cluster with the others, which only its state recorded.
+	// Rebuild a lost state file from the membership, unless the node was restored from a backup and has never run. Such
+	// a node must still found its cluster with other nodes, and only the state file recorded that.
 	if r.StateErr != nil && r.Exact && r.HardState().GetTerm() > member.GenesisTerm {
 		self, _ := r.Self()
 		r.State = member.JoinedState(new(r.Membership.Clone()), self.Name)
-		// The lost file may have required approval of new nodes, so assume the stricter setting.
+		// The lost state file may have required approval of new nodes, so assume the stricter setting.
 		r.State.Begun, r.State.ApprovalByDefault = true, true
 	}
 	return nil
 }
 
-// Reforming reports whether an operator has re-formed the cluster around this member, and the log lacks the
-// entry for that. The member's next start writes it.
+// Reforming reports whether an operator has forced a new cluster from this member, but the log entry for that change is
+// not written yet. The member writes it when it next starts.
 func (r *Remains) Reforming() bool { return r.State.Reform != nil && r.State.Reform.Kept() == r.Last }
 
 // IsMember reports whether the directory is known to be that of a member.
@@ -220,8 +220,8 @@ func (r *Remains) Self() (self cluster.Member, ok bool) {
 	return self, candidates == 1
 }
 
-// Starts returns an upper bound for the number of times that the member has started. Request IDs contain that
-// number. If a later run reused an ID, the caller would get the result of the old command.
+// Starts returns an upper bound on the number of times that the member has started. Request IDs contain that number, so
+// it must not repeat: a caller whose request reused an ID would get the result of an old command.
 func (r *Remains) Starts(self cluster.NodeID) (uint64, error) {
 	starts := uint64(max(r.Log.Segment, r.record.Segment)) // each start begins a segment
 	for i := r.Log.NextIntact(0); i != 0; {

@@ -15,12 +15,12 @@ import (
 	"github.com/musterhq/muster/internal/storage/reconstruct"
 )
 
-// A damaged directory is not repaired here, because that may need the state machine. ForceNew only stores its
-// decision. The member's next start repairs the damage as an only member does, and then writes the log entry that
-// re-forms the cluster.
+// This package doesn't repair a damaged directory, because that may need the state machine. ForceNew only records that
+// the cluster is to be re-formed. When the member next starts, it repairs the damage from its own files, and then
+// writes the log entry that re-forms the cluster.
 
-// openDamaged opens a directory for which openIntact has failed with the error cause. It returns cause with advice,
-// unless the intact files say who the member is, where its log ends, and who the other members are.
+// openDamaged opens a data directory after openIntact has failed with cause. The intact files must show the member's
+// identity, the end of its log and the membership. Otherwise it returns cause, with advice for the operator.
 func openDamaged(path string, opt Options, cause error) (*stopped, error) {
 	dir, err := datadir.OpenDamaged(path, opt.FS)
 	if err != nil {
@@ -61,7 +61,7 @@ func (p *stopped) readRemains() error {
 	if len(r.Snapshots) > 0 {
 		h.SnapshotIndex = r.Snapshots[0].Index
 	}
-	// The last entry may be damaged. An earlier one has at most its term, so the member isn't ranked too high.
+	// If the last entry is damaged, use an earlier entry's term, which never overstates how up to date the log is.
 	for i := r.Last; h.LastTerm == 0 && i > h.SnapshotIndex; i-- {
 		h.LastTerm = r.Log.Term(i)
 	}

@@ -19,8 +19,7 @@ const blockSize = 256 << 10
 // buffer returns a buffer of n bytes, but at least 1 and at most blockSize.
 func buffer(n int64) []byte { return make([]byte, max(1, min(n, blockSize))) }
 
-// disk adds the operations of this package to a file system. Its errors wrap
-// ErrStorage, ErrNoSpace or ErrDamaged.
+// disk wraps a file system with helpers for snapshots. Their errors wrap ErrStorage, ErrNoSpace or ErrDamaged.
 type disk struct {
 	fs fsys.FS
 }

@@ -87,8 +87,8 @@ func (d *Draft) commit(meta Meta) (*Snapshot, error) {
 	if err := m.check(); err != nil {
 		return nil, err
 	}
-	// The state machine verifies the files after their checksums were computed, so these describe intact files. It
-	// does so before the snapshot becomes visible, after which the previous snapshot and its log are deleted.
+	// Have the state machine verify the files after computing their checksums, so that the checksums describe intact
+	// files. Do so before publishing the snapshot, which allows the previous snapshot and old entries to be deleted.
 	if err := s.checkFiles(d.Dir(), meta.Index, fresh, FullSpeed); err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func (d *Draft) file(name string, previous *Snapshot) (f File, reused bool, err 
 	size, sum, err := disk.checksum(full, maxTotal, true)
 	f.Size, f.CRC32C = size, sum.Sum32()
 	if err == nil && linked && (f.Size != old.Size || f.CRC32C != old.CRC32C) {
-		// The files of a snapshot never change. A new checksum would hide the damage.
+		// A file shared with the previous snapshot has changed, so it is damaged. A new checksum would hide that.
 		err = changed(filepath.Join(previous.Dir(), name), old, f.Size, f.CRC32C)
 	}
 	return f, false, err

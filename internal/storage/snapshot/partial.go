@@ -124,8 +124,7 @@ func (s *Store) keepPartial(cause error) error {
 	if s.partial == nil {
 		return cause
 	}
-	// After a failed sync, the page cache may show bytes that the disk lacks, so even matching checksums prove
-	// nothing.
+	// Discard the received data. After a failed sync, even matching checksums don't prove that it is on disk.
 	if errors.Is(cause, ErrStorage) || errors.Is(cause, ErrNoSpace) || errors.Is(cause, ErrStale) {
 		return errors.Join(cause, s.removePartial())
 	}
@@ -143,7 +142,7 @@ func (p *partial) resume() error {
 		if info, err := p.disk.fs.Stat(p.name()); err != nil || info.Size() < f.Size {
 			break
 		}
-		// The earlier process may not have synced the file.
+		// Sync the file while checking it, because it may not have been synced before the restart.
 		_, sum, err := p.disk.checksum(p.name(), f.Size+1, true)
 		if err != nil {
 			return err
@@ -219,7 +218,7 @@ func (p *partial) finishFile() error {
 	}
 	p.offset = 0
 	p.sum.Reset()
-	// The checksums of the frames cover only the network. This one also finds damage on the sender's disk.
+	// Check the whole file's checksum. Frame checksums cover only the network, not damage on the sender's disk.
 	if sum != f.CRC32C {
 		return fmt.Errorf("%w: file %q arrived with checksum %08x, not %08x", ErrDamaged, f.Path, sum, f.CRC32C)
 	}
@@ -305,7 +304,7 @@ func (s *Store) completePartial(p *partial, pace Pace) (*Snapshot, error) {
 		}
 		f.Modified = info.ModTime().UnixNano()
 	}
-	// The sender may have computed its checksums from files that were already damaged.
+	// Let the state machine verify the files: they may have been damaged before the sender computed the checksums.
 	if err := s.checkFiles(data, m.Meta.Index, m.Files, pace); err != nil {
 		if errors.Is(err, ErrDamaged) {
 			err = errors.Join(err, s.removePartial())

@@ -44,7 +44,7 @@ func (s *Store) Receive(ctx context.Context, conn net.Conn, progress func(snap M
 		}
 		return nil, message, fmt.Errorf("receive snapshot: %w", err)
 	}
-	// Only now is the snapshot verified and durable. The leader then goes on with the entries after it.
+	// Confirm only now that the snapshot is verified and durable, because the leader then resumes sending entries.
 	_ = r.send(packet{Done: true}) // if it is lost, the sender tries again
 	return snap, message, nil
 }
@@ -109,7 +109,7 @@ func (r *receiver) receiveOffer() (manifest, []byte, error) {
 	return p.Offer.portable(), bytes.Clone(message), p.Offer.check()
 }
 
-// receiveFiles receives what is missing and completes the snapshot.
+// receiveFiles receives the file data that p still lacks, and adds the finished snapshot to the store.
 func (r *receiver) receiveFiles(p *partial) (*Snapshot, error) {
 	meta, total := p.offer.Meta, totalSize(p.offer.Files)
 	if err := r.store.checkSpace(total - p.have()); err != nil {

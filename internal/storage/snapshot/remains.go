@@ -48,7 +48,7 @@ func ReadRemains(dir string, fs fsys.FS) ([]Remains, error) {
 	return all, nil
 }
 
-// Verify returns [ErrDamaged] unless a manifest is left, and all files match it.
+// Verify returns [ErrDamaged] unless the manifest or its copy is readable, and all files match it.
 func (r Remains) Verify(pace Pace) error {
 	if r.Snapshot == nil {
 		return r.ManifestErr

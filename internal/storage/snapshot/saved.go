@@ -83,7 +83,7 @@ func ReadSaved(r io.Reader) (*Saved, error) {
 	if err := readPart(r, encoded[manifestHead:], "its list of files"); err != nil {
 		return nil, err
 	}
-	// The errors of decodeManifest are not wrapped, because they stand for a fault of the store.
+	// Don't wrap the errors of decodeManifest: callers would take them for damage in the node's own snapshot store.
 	m, err := decodeManifest(encoded)
 	switch {
 	case errors.Is(err, ErrDamaged):
@@ -145,7 +145,7 @@ func (b *Saved) Extract(fs fsys.FS, dir string) error {
 			return err
 		}
 	}
-	// If two snapshot files were written to one file, the first is probably not the one that is wanted.
+	// Reject trailing data. If two snapshots were written to one file, the first is probably not the one wanted.
 	switch rest, err := io.ReadAll(io.LimitReader(b.r, 1)); {
 	case len(rest) > 0:
 		return fmt.Errorf("%w: the input continues after the end of the backup", ErrBadBackup)

@@ -234,7 +234,7 @@ func (s *Store) publish(dir string, m manifest, checked bool) (*Snapshot, error)
 	if err := s.disk.rename(dir, snap.dir); err != nil {
 		return nil, err
 	}
-	// Nobody sees the snapshot before its name is durable. The caller goes on to drop the log that it replaces.
+	// Make the rename durable before listing the snapshot, because the caller then drops the entries that it covers.
 	if err := s.disk.syncDir(s.dir); err != nil {
 		return nil, err
 	}

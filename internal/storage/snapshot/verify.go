@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 )
 
-// Pace is called before n bytes are read for a verification. It may sleep, and it ends the
-// verification by returning an error.
+// Pace throttles the verification of a snapshot. It is called before n bytes are read, and may sleep, or return an
+// error to stop the verification.
 type Pace = func(n int) error
 
 // FullSpeed is a [Pace] that never waits.
@@ -19,9 +19,9 @@ func FullSpeed(int) error { return nil }
 // Until returns a [Pace] that never waits, and that ends the verification when ctx ends.
 func Until(ctx context.Context) Pace { return func(int) error { return ctx.Err() } }
 
-// Check verifies the files that a state machine has written to dir, by the state machine's own
-// checksums. It finds damage that is older than the manifest, and then returns [ErrDamaged].
-// Only the content of the listed files has to be read.
+// Check verifies the files that a state machine has written to dir, using the state machine's own checksums. It thus
+// detects damage that occurred before the manifest's checksums were computed, and returns [ErrDamaged] for it. It needs
+// to read only the listed files.
 type Check func(dir string, index uint64, files []string, pace Pace) error
 
 // checkFiles lets the state machine verify the files of a snapshot, if the store has a [Check].
@@ -70,7 +70,7 @@ func (s *Store) CheckOnce(snap *Snapshot, pace Pace) error {
 func (s *Snapshot) verifyFiles(pace Pace) error {
 	buf := buffer(s.Size() + 1)
 	for _, f := range s.Files {
-		// The wait comes before the file is opened, so that it doesn't keep a deleted file on disk.
+		// Call pace, which may sleep, before opening the file, so that an open handle doesn't pin a deleted file.
 		if err := pace(int(min(f.Size, 1<<30))); err != nil {
 			return err
 		}
@@ -81,7 +81,7 @@ func (s *Snapshot) verifyFiles(pace Pace) error {
 	return nil
 }
 
-// discardUntil discards what is written to it until the Pace ends the verification.
+// discardUntil is an io.Writer that discards its input, and fails once the [Pace] function returns an error.
 type discardUntil Pace
 
 func (pace discardUntil) Write(p []byte) (int, error) { return len(p), pace(0) }
