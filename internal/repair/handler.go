@@ -26,11 +26,11 @@ func (h *handler) Hello() wire.Hello {
 	return hello
 }
 
-// Check implements transport.Handler. This node sends requests only to members of its own cluster,
-// and not to those that a re-formed cluster has left behind.
+// Check implements transport.Handler. This node sends requests only to members of its own cluster, and not to members
+// that were excluded when the cluster was re-formed after a lost quorum.
 func (h *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
-	// Note what the peer wants, and then check it like any request. A member that dials the old identity would
-	// otherwise be refused before this node has learned its address.
+	// Remember whether the peer wants to reach this node as a member, and then check it like any control connection.
+	// Otherwise a peer that dials this node's old ID would be refused before this node had learned the peer's address.
 	forMember := inbound && (peer.To != 0 || peer.Purpose != wire.ForControl)
 	peer.To, peer.Purpose = 0, wire.ForControl
 	if refusal := h.view.Load().CheckPeer(peer, inbound); refusal != nil {
@@ -46,11 +46,10 @@ func (h *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 		r.uncovered.Store(true)
 		return &wire.Refusal{Code: wire.RefusedUnknown, Reason: "its cluster was re-formed without this node's log"}
 	case forMember:
-		// A damaged disk must take no part in Raft. A new identity proves a quorum only if the old one had no share
-		// in it.
+		// Keep the damaged disk out of Raft: adding the node's new ID must prove that a quorum works without that disk.
 		return &wire.Refusal{Code: wire.RefusedRepairing, Reason: busyRepairing}
 	case !inbound && !ours:
-		// Data from another cluster, or from before a re-forming, would replace this member's with another history.
+		// Don't repair from another cluster, or from a member excluded by a re-forming: its data has another history.
 		return &wire.Refusal{Code: wire.RefusedUnknown, Reason: "it is not a working member of this node's cluster"}
 	}
 	return nil

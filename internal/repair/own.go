@@ -23,8 +23,8 @@ var (
 	errNotEnough = errors.New("the intact files don't suffice")
 )
 
-// maxOwnRepairs limits how many damaged parts one start repairs without other members. There are five such parts:
-// identity, state, log, manifest and snapshot.
+// maxOwnRepairs limits how many parts of the data directory one call of Open repairs without other members. There are
+// five such parts: identity, state, log, manifest and snapshot.
 const maxOwnRepairs = 5
 
 // repairFromOwnFiles returns errRepaired if it has repaired the damaged part, and nil if the member's other files
@@ -54,8 +54,8 @@ func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, e
 	case part == datadir.PartLog:
 		err = d.rewriteLog(r, begin)
 	case !r.Alone:
-		// The other members can send a snapshot. And only they can tell whether a disk without an identity or
-		// a state is an old copy, or belongs to a removed member.
+		// If there are other members, leave the repair to them. They can send a snapshot, and only they can tell
+		// whether a disk without its identity or state file is an old copy, or belongs to a removed member.
 		err = errNotEnough
 	case part == datadir.PartSnapshot:
 		err = d.rewriteSnapshot(r, begin)
@@ -104,7 +104,7 @@ func (d *Disk) rewriteSnapshot(r *reconstruct.Remains, begin func() error) error
 		setAside := func(path string) error { return d.Repairs.SetFileAside(path, filepath.Base(path)) }
 		return inOrder(begin, func() error { return r.Snapshots[0].RestoreManifest(setAside) })
 	}
-	// The log must continue the new snapshot, or the entries between them would never be applied.
+	// There must be no gap between the new snapshot and the log, or the missing entries would never be applied.
 	if d.Opened+1 < d.Log.FirstIndex() {
 		return errNotEnough
 	}
@@ -112,13 +112,13 @@ func (d *Disk) rewriteSnapshot(r *reconstruct.Remains, begin func() error) error
 	return err
 }
 
-// snapshotMachine replaces all snapshots by one of the state machine, as it was opened.
+// snapshotMachine replaces all snapshots with a new snapshot of the state machine, at the index at which it was opened.
 func (d *Disk) snapshotMachine(r *reconstruct.Remains, begin func() error) (snapshot.Meta, error) {
 	meta, exact, err := r.MetaAt(d.Opened)
 	if err != nil {
 		return meta, err
 	}
-	// A snapshot with a guessed term or membership could give this member another quorum than its peers have.
+	// The snapshot needs the exact term and membership. With a guess, this member could disagree about the quorum.
 	if d.Machine == nil || !exact {
 		return meta, errNotEnough
 	}
@@ -139,12 +139,12 @@ func (d *Disk) snapshotMachine(r *reconstruct.Remains, begin func() error) (snap
 		return meta, err
 	}
 	return meta, inOrder(begin,
-		// The membership may stem from the snapshot that is about to be set aside.
+		// Save the membership first, because its only source may be the snapshot that is about to be replaced.
 		func() error { return d.Repairs.Update(func(r *damage.Record) { r.Membership = &meta }) },
 		func() error { return d.replaceSnapshots(event.RepairRebuilt) })
 }
 
-// rewriteLog replaces the log by its intact end, if the snapshot or the state machine has all entries before.
+// rewriteLog replaces the log with its intact suffix, if a snapshot or the state machine covers all earlier entries.
 func (d *Disk) rewriteLog(r *reconstruct.Remains, begin func() error) error {
 	// A member with peers must not forget a vote, or an entry that it has acknowledged.
 	if r.OpenEnd || !r.Alone && (r.LostEnd || r.Log.StaleHard || r.Log.Torn) {
@@ -154,7 +154,7 @@ func (d *Disk) rewriteLog(r *reconstruct.Remains, begin func() error) error {
 	if d.machineErr != nil && !errors.Is(d.machineErr, statemachine.ErrDamaged) {
 		return d.machineErr
 	}
-	// Only entries that the base contains may be dropped. Every later one must be intact, up to the end of the log.
+	// continues reports whether all entries after index are intact, so that a snapshot at index can replace the rest.
 	continues := func(index uint64) bool { return r.Log.Reach(index, raftlog.Intact) >= r.Last }
 	var base snapshot.Meta
 	var err error
@@ -171,7 +171,7 @@ func (d *Disk) rewriteLog(r *reconstruct.Remains, begin func() error) error {
 	if err != nil {
 		return err
 	}
-	// After a lost segment, the new one must not reuse its number: the file may be put back.
+	// Don't reuse the number of a lost log segment, because an operator may put that file back.
 	number := max(r.Log.Segment, d.Repairs.Record().Segment) + 1
 	// Store the number of the new log segment in the repair record before creating the segment. Otherwise, after a
 	// crash, raftlog.Open would delete the old segments before setOldLogAside could save them.

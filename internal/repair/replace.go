@@ -24,29 +24,28 @@ func (d *Disk) snapshotDamage() error {
 	case snap == nil || snap.Index+1 < d.Log.FirstIndex():
 		return fmt.Errorf("%w: the newest snapshot in %s is gone", member.ErrCorrupt, d.Dir.SnapshotPath())
 	case d.Opened < snap.Index:
-		// The state machine is about to be restored. The snapshot was verified when it was
-		// written, which may be long ago.
+		// The state machine is about to be restored from this snapshot. Verify it again: its last check may be old.
 		return d.Snapshots.Verify(snap, snapshot.FullSpeed)
 	}
 	return nil // if its files are damaged, the running member takes a new snapshot
 }
 
-// checkSnapshot replaces a damaged snapshot that the member needs, or requires one from a peer.
+// checkSnapshot rebuilds the member's snapshot if it is needed and damaged, or records that a peer must supply one.
 func (d *Disk) checkSnapshot() error {
 	cause := d.snapshotDamage()
 	if !reconstruct.IsDamage(cause) {
 		return cause
 	}
 	if d.Log.LastIndex() == 0 {
-		// The first snapshot of a new member was not installed yet.
+		// The log is empty: this member is new and never installed its first snapshot. It must rejoin under a new ID.
 		return d.require(needIdentity, datadir.PartSnapshot, cause)
 	}
-	// The empty first snapshot is a valid base only for a log that was never compacted. Only founders have the
-	// genesis record from which it is built.
+	// The cluster's initial, empty snapshot can replace the damaged one only if the log was never compacted, and only a
+	// founding member can recreate it. Otherwise another snapshot is needed.
 	if !d.state.Founded || d.Log.FirstIndex() != member.GenesisIndex+1 {
 		return d.require(needSnapshot, datadir.PartSnapshot, cause)
 	}
-	// The log holds every entry since the cluster was founded.
+	// The log holds every entry since the cluster was founded, so recreate the initial, empty snapshot.
 	if err := d.Repairs.Found(datadir.PartSnapshot, cause); err != nil {
 		return err
 	}
@@ -62,15 +61,15 @@ func (d *Disk) checkSnapshot() error {
 
 // openStaging returns an empty store for the snapshot that replaceSnapshots installs.
 func (d *Disk) openStaging() (*snapshot.Store, error) {
-	// An interrupted repair may have left a snapshot here that doesn't fit the log any more.
+	// Clear the staging directory: an interrupted repair may have left a snapshot that no longer matches the log.
 	if err := d.Dir.FS().RemoveAll(d.Dir.StagingPath()); err != nil {
 		return nil, err
 	}
 	return d.openSnapshots(d.Dir.StagingPath())
 }
 
-// replaceSnapshots sets all snapshots aside, and puts the staged one in their place. After a crash
-// between the two steps, the next start finds no snapshot and repeats the repair.
+// replaceSnapshots moves all snapshots to the folder "damaged", and installs the one from the staging directory. After
+// a crash between the two steps, the restarted node finds no snapshot and repeats the repair.
 func (d *Disk) replaceSnapshots(method event.RepairMethod) error {
 	return inOrder(
 		func() error { return d.Repairs.Update(func(r *damage.Record) { r.Repair.Method = method }) },
@@ -86,21 +85,21 @@ func (d *Disk) reopenSnapshots() (err error) {
 	return err
 }
 
-// replaceIdentity turns the directory into that of a new member, which the cluster has just added.
+// replaceIdentity converts the data directory to that of a new member, which the cluster has just added.
 //
-// The old identity is removed first and the new one is written last, so that no identity ever
-// meets the other's log. A start in between finds no identity, and joins once more.
+// The old identity file is removed first and the new one is written last, so that neither is ever paired with the
+// other's log. A node that restarts in between finds no identity file, and joins again.
 //
-// The state machine is open, so its files stay until the leader's snapshot replaces them. If the
-// node restarts before that, DiscardMachine keeps it from using them.
+// The state machine is open, so its files stay until the leader's snapshot replaces them. If the node restarts before
+// that, DiscardMachine keeps it from using them.
 func (d *Disk) replaceIdentity(id datadir.Identity, joined *wire.JoinReply) error {
 	if d.Log != nil {
 		_ = d.Log.Close() // its content is given up
 	}
-	// Stale makes the new member wait for a snapshot with data. The cluster's empty first one would leave the old
-	// state in place, and the log would be applied on top of it.
+	// If the state machine has old data, make the new member wait for a snapshot that replaces it. The cluster's
+	// initial, empty snapshot would leave the old data in place, and the log would be applied on top of it.
 	d.Stale = d.Stale || d.Opened > 0
-	// This setting is not in the membership. If it were lost, this member could admit unapproved nodes as a leader.
+	// Preserve ApprovalByDefault, which isn't replicated. Without it, this member could admit unapproved nodes.
 	approval := d.state.ApprovalByDefault
 	d.Identity, d.Log, d.Opened, d.state = id, nil, 0, member.JoinedState(joined.Membership, id.Name)
 	d.state.ApprovalByDefault = approval
@@ -109,12 +108,12 @@ func (d *Disk) replaceIdentity(id datadir.Identity, joined *wire.JoinReply) erro
 	}
 	return inOrder(
 		update(func(r *damage.Repair) { r.Method, r.DiscardMachine, r.LogIncomplete = event.RepairRejoined, true, true }),
-		// A directory without an identity is recognised by its state, so the state must be intact
-		// by then. Meanwhile LogIncomplete keeps the old identity from running.
+		// Save the state file first: once the identity file is gone, it shows that the directory is muster's. Meanwhile
+		// LogIncomplete keeps the node from running under its old ID.
 		func() error { return member.SaveJoined(d.Dir, d.state, joined.Met) },
 		func() error { return d.Repairs.SetAside(datadir.PartIdentity, datadir.PartLog, datadir.PartSnapshot) },
 		func() error { return d.Dir.FS().RemoveAll(d.Dir.StagingPath()) },
-		// The old log is gone by now. If the mark were cleared earlier, a crash could let the old identity run on it.
+		// Clear LogIncomplete only after the old log is gone, or the node could run on that log after a crash.
 		update(func(r *damage.Repair) { r.LogIncomplete = false }),
 		d.openLog,
 		d.reopenSnapshots,
