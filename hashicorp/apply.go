@@ -30,7 +30,8 @@ func Apply(ctx context.Context, node *muster.Node, data []byte) (Result, error) 
 // ApplyLog is like [Apply], and also passes log.Extensions to the FSM. It ignores all fields but Data and Extensions.
 func ApplyLog(ctx context.Context, node *muster.Node, log raft.Log) (Result, error) {
 	if log.AppendedAt = node.CommandTime(ctx); log.AppendedAt.IsZero() {
-		// There is no earlier command, and no quorum that confirms the clock.
+		// The time is unknown while no earlier command exists and no quorum has confirmed this node's clock. Wait until
+		// the node is ready, and ask again.
 		if err := node.Ready(ctx); err != nil {
 			return Result{}, err
 		}
@@ -49,18 +50,18 @@ func ApplyLog(ctx context.Context, node *muster.Node, log raft.Log) (Result, err
 
 var errOtherMachine = fmt.Errorf("%w: the state machine of the node is not a hashicorp.Machine", muster.ErrUnknownOutcome)
 
-// commandMagic begins the commands of Encode. Its last byte is the version of their format.
+// commandMagic is the prefix of every command that Encode returns. Its last byte is the format version.
 const commandMagic = "\xffmusthc1"
 
-// Encode returns the command for a [Machine] that carries the Data, Extensions and AppendedAt of log. It is for
-// mustertest.TestMachine and Node.Commit. Take the time from Node.CommandTime, except in tests.
+// Encode encodes the Data, Extensions and AppendedAt of log as a command for a [Machine], to be passed to
+// mustertest.TestMachine or Node.Commit. Except in tests, set AppendedAt from Node.CommandTime.
 func Encode(log raft.Log) []byte {
 	b := append(make([]byte, 0, len(log.Data)+len(log.Extensions)+40), commandMagic...)
 	return store.AppendLog(b, &raft.Log{Data: log.Data, Extensions: log.Extensions, AppendedAt: log.AppendedAt})
 }
 
-// decode reverses Encode. If Encode has not made the command, the whole command is the data. The result shares no
-// memory with command, because an FSM may keep it.
+// decode reverses Encode. A command that did not come from Encode is returned whole, as log.Data. The result shares no
+// memory with command, because an FSM may keep the result.
 func decode(command []byte) (log *raft.Log, encoded bool) {
 	log = new(raft.Log)
 	body, ok := bytes.CutPrefix(command, []byte(commandMagic))

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// A checkpoint is the file of statemachine.InMemory, which has a checksum. It contains checkpointMagic, a header in
-// big-endian order, and the FSM's snapshot. In a checkpoint of Import, the log entries after that snapshot follow, each
-// preceded by its size in 8 bytes. So Import needs no FSM, and writes the same bytes on every node.
+// checkpointMagic begins the content of a checkpoint, a snapshot file that statemachine.InMemory writes and checksums.
+// A big-endian header and the FSM's snapshot follow. Import also appends the log entries after that snapshot, each
+// preceded by its size in 8 bytes. That way Import needs no FSM, and writes the same bytes on every node.
 const checkpointMagic = "musthcs1"
 
 type header struct {
@@ -28,7 +28,8 @@ const (
 	noSnapshot   = -2 // the log entries apply to an empty FSM
 )
 
-// writeCheckpoint writes a checkpoint for muster's index through to dir. body writes what follows the header.
+// writeCheckpoint writes a snapshot file to dir, which consists of h and the output of body. The parameter through is
+// the snapshot's index in muster's log.
 func writeCheckpoint(ctx context.Context, dir string, through uint64, h header, body func(io.Writer) error) error {
 	file := statemachine.InMemory(&stream{save: func(w io.Writer) error {
 		b, _ := binary.Append([]byte(checkpointMagic), binary.BigEndian, h) // the size of h is fixed
@@ -55,7 +56,7 @@ func writeLog(w io.Writer, log *raft.Log) error {
 	return err
 }
 
-// checkpoint is a checkpoint that is being read.
+// checkpoint is a snapshot file of a [Machine] that is open for reading.
 type checkpoint struct {
 	header
 	snapshot io.Reader // nil if there is none
@@ -82,7 +83,8 @@ func readCheckpoint(dir string, through uint64, use func(checkpoint) error) erro
 	}}).Restore(dir, through)
 }
 
-// nextLogs returns up to n further log entries, and none at the end. It skips what the FSM has not read of the snapshot.
+// nextLogs returns up to n more of the log entries that follow the FSM's snapshot in the file, or none at the end of
+// the file. It first skips any unread part of the snapshot.
 func (c checkpoint) nextLogs(n int) (logs []*raft.Log, err error) {
 	if c.SnapshotSize == onlySnapshot {
 		return nil, nil
@@ -113,7 +115,7 @@ func (c checkpoint) nextLogs(n int) (logs []*raft.Log, err error) {
 	return logs, nil
 }
 
-// stream is a statemachine.Memory that only writes or reads one checkpoint.
+// stream is a stateless statemachine.Memory, used to write or read one snapshot file through callbacks.
 type stream struct {
 	save func(io.Writer) error
 	load func(io.Reader) error

@@ -150,8 +150,8 @@ func checkNoFiles(dir string) error {
 	})
 }
 
-// BackupFile saves a snapshot of [muster.Node.Backup] at path, for an export. It replaces an earlier file only with a
-// complete one, which is durable when BackupFile returns.
+// BackupFile calls [muster.Node.Backup] and saves the snapshot at path, as input for [Export]. It replaces an existing
+// file atomically. The new file is durable when BackupFile returns.
 func BackupFile(ctx context.Context, node *muster.Node, path string) error {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".tmp-")
 	if err != nil {

@@ -34,7 +34,7 @@ type history struct {
 
 func findHistory(ctx context.Context, members []*member, allowMinority bool) (*history, error) {
 	h := &history{members: members}
-	// The order of the sources must not matter, so that all nodes import the same bytes.
+	// Sort the members, so that all nodes import the same bytes whatever the order of ImportOptions.Sources.
 	slices.SortFunc(members, func(a, b *member) int { return cmp.Or(b.last.compare(a.last), cmp.Compare(a.id, b.id)) })
 	for _, m := range members {
 		h.snapshots = append(h.snapshots, m.snapshots...)
@@ -81,7 +81,7 @@ func (h *history) checkAgreement(ctx context.Context) error {
 			} else if err != nil {
 				return err
 			}
-			// The members may have bootstrapped with their servers in different orders.
+			// Don't compare the bootstrap configurations, because each member may list the servers in another order.
 			equal := index == 1 && a.Type == raft.LogConfiguration ||
 				a.Type == b.Type && bytes.Equal(a.Data, b.Data) && bytes.Equal(a.Extensions, b.Extensions)
 			if a.Term == b.Term && !equal || a.Term != b.Term && matched && index > h.snapshotIndex() {
@@ -153,11 +153,12 @@ func (h *history) voters() (voters []*member, quorum int, err error) {
 	return voters, all/2 + 1, nil
 }
 
-// dropUncommitted moves h.end back past the entries that a majority lacks. It keeps the entries up to the index
-// configured, because other voters may have committed those.
+// dropUncommitted drops the entries that a majority of the voters lack from the end of the history. It stops at
+// configured, the index of the latest configuration, because an earlier set of voters may have committed the entries up
+// to there.
 //
-// That half of an even number of voters lack an entry proves nothing: a leader may have committed it under a
-// configuration with one voter less, which was overwritten later.
+// An entry that exactly half of the voters lack is kept: a leader may have committed it under a configuration that had
+// one voter fewer and was later overwritten.
 func (h *history) dropUncommitted(ctx context.Context, voters []*member, quorum int, configured uint64) error {
 	for h.end.index > max(configured, h.snapshotIndex()) {
 		lacking := 0
@@ -219,7 +220,7 @@ func (h *history) avoidEmptyBase(ctx context.Context) {
 		"index %d are missing", h.base.ID, h.base.Index))
 }
 
-// findLog sets h.from to a member that has all entries from after to h.end.
+// findLog sets h.from to a member whose log has all entries in the range (after, h.end].
 func (h *history) findLog(ctx context.Context, after entryID) error {
 	var errs []error
 	for _, m := range h.members {
@@ -239,7 +240,8 @@ func (h *history) checkLog(ctx context.Context, m *member, at entryID) error {
 		if err != nil {
 			return err
 		}
-		// Below a snapshot that the member has received, its log may still have the entries of a deposed leader.
+		// Reject entries that conflict with a snapshot. A member that has received a snapshot may still have entries of
+		// a deposed leader at or before the snapshot's index.
 		conflicts := func(s snapshot) bool { return s.Index == log.Index && s.Term != log.Term }
 		if log.Term < at.term || slices.ContainsFunc(h.snapshots, conflicts) {
 			return fmt.Errorf("member %q: entry %d was not committed", m.id, log.Index)

@@ -63,13 +63,13 @@ func (opt ExportOptions) check() error {
 	if opt.LogStore == nil || opt.StableStore == nil || opt.SnapshotStore == nil {
 		return fmt.Errorf("%w: ExportOptions needs all three stores", muster.ErrConfig)
 	}
-	// hashicorp/raft exports its check of a configuration only as a part of the bootstrap.
+	// Validate the configuration by bootstrapping a scratch store, since hashicorp/raft exports no other check.
 	cfg, scratch := raft.DefaultConfig(), raft.NewInmemStore()
 	cfg.LocalID = "export"
 	if err := raft.BootstrapCluster(cfg, scratch, scratch, raft.NewInmemSnapshotStore(), nil, opt.Configuration); err != nil {
 		return fmt.Errorf("%w: %w", muster.ErrConfig, err)
 	}
-	// The stable store is left out, because an interrupted export has written a term to it.
+	// Check that the stores are unused. Skip the stable store, where an interrupted export may have written a term.
 	used, err := raft.HasExistingState(opt.LogStore, raft.NewInmemStore(), opt.SnapshotStore)
 	if used {
 		return fmt.Errorf("the stores are not empty: %w", raft.ErrCantBootstrap)
@@ -81,8 +81,8 @@ func (opt ExportOptions) write(ctx context.Context, c checkpoint) error {
 	if c.SnapshotSize != onlySnapshot {
 		return errors.New("the backup has only the imported data; start the old cluster on its own directories")
 	}
-	// hashicorp/raft doesn't take its term from a snapshot. It would begin at 1, and then take its new snapshots for
-	// older than this one. So the term is written first.
+	// Write the term before the snapshot. hashicorp/raft doesn't read its term from a snapshot, so it would start at
+	// term 1, and then consider its new snapshots older than the exported snapshot.
 	index, term := max(c.At.Index, 1), max(c.At.Term, 1)
 	if err := opt.StableStore.SetUint64([]byte(store.TermKey), term); err != nil {
 		return err

@@ -16,10 +16,10 @@ import (
 
 // Errors of [Import]. Compare them with errors.Is.
 var (
-	// ErrInUse means that a process still has a source open.
+	// ErrInUse means that a process still has the files of a [Source] open.
 	ErrInUse = store.ErrInUse
 
-	// ErrNoMajority means that the intact sources are not a majority of the voters.
+	// ErrNoMajority means that ImportOptions.Sources lacks intact data from a majority of the old cluster's voters.
 	ErrNoMajority = errors.New("the data of a majority of the voters is needed")
 )
 
@@ -31,7 +31,8 @@ type ImportOptions struct {
 	// Sources are the members of the stopped cluster: all of them if possible, and at least a majority of the voters.
 	Sources []Source
 
-	// AllowMinority accepts fewer sources, like raft.RecoverCluster. Acknowledged writes that they lack are lost.
+	// AllowMinority permits an import from a minority of the voters, like raft.RecoverCluster. Acknowledged writes that
+	// are missing from all of the Sources are lost.
 	AllowMinority bool
 }
 
@@ -93,7 +94,8 @@ func Import(ctx context.Context, dir string, opt ImportOptions) (_ Imported, err
 	out.Index, out.Dropped = h.end.index, h.members[0].last.index-h.end.index
 	out.Configuration, out.Damage = h.configuration, h.damage
 
-	// The replicated time starts anew. hashicorp/raft doesn't check its times, and one that is years ahead would stay.
+	// Don't import the time of the last entry. hashicorp/raft doesn't validate timestamps, and muster's replicated time
+	// never goes back, so a timestamp that is years ahead could not be corrected.
 	head := header{At: position{Index: out.Index, Term: out.Term}, SnapshotSize: h.baseSize}
 	through := max(out.Index, 2)
 	restore := muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster}
@@ -106,7 +108,7 @@ func Import(ctx context.Context, dir string, opt ImportOptions) (_ Imported, err
 	return out, nil
 }
 
-// write writes the snapshot and the entries that an FSM gets, and counts them in out.
+// write writes the imported snapshot and the log entries for the FSM to w, and records statistics in out.
 func (h *history) write(ctx context.Context, w io.Writer, out *Imported) error {
 	if h.base != nil {
 		size, err := h.base.copyTo(ctx, w)

@@ -28,8 +28,9 @@ type Options struct {
 	// still applied again. The first start after Import or muster.RestoreFrom always restores the snapshot.
 	NoSnapshotRestoreOnStart bool
 
-	// AllowEmptySnapshots is for an FSM whose empty state is a snapshot of zero bytes. By default, an FSM that has
-	// applied commands but never written a byte is taken for one without snapshots, and the node keeps its whole log.
+	// AllowEmptySnapshots accepts snapshots of zero bytes, for an FSM that encodes its empty state that way. By
+	// default, if an FSM has applied commands but all its snapshots were empty, the node assumes that snapshots are not
+	// implemented, and keeps its whole log.
 	AllowEmptySnapshots bool
 }
 
@@ -218,13 +219,14 @@ func (m *Machine) Restore(dir string, through uint64) error {
 
 // noteCheckpoint records that the snapshot in dir was written or restored.
 func (m *Machine) noteCheckpoint(dir string, through uint64, h header) {
-	// A stub has no checkpoint of its own after the first command, because it would have been refused.
+	// Note whether the FSM really implements Persist. Any snapshot taken after the first command proves that it does,
+	// because Checkpoint would have rejected the empty output of a stub.
 	m.persists = m.persists || h.SnapshotSize > 0 || h.SnapshotSize == onlySnapshot && h.At.Index > 0
 	m.setKnown(through)
 	m.linkLast(dir, h)
 }
 
-// knownFile holds muster's index of the last snapshot that the FSM has written or restored.
+// knownFile names the file that stores the index, in muster's log, of the FSM's last written or restored snapshot.
 const knownFile = "known-snapshot"
 
 func (m *Machine) isKnown(index uint64) bool {

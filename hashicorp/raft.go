@@ -14,12 +14,13 @@ import (
 	"github.com/musterhq/muster"
 )
 
-// Raft has the calls of raft.Raft that depend on leadership. As there, Apply, ApplyLog, Barrier and VerifyLeader work
-// only on the leader. They block instead of returning a future. Any goroutine may call them, except that of the FSM.
+// Raft provides the methods of raft.Raft that depend on leadership. As in hashicorp/raft, Apply, ApplyLog, Barrier and
+// VerifyLeader work only on the leader. They block instead of returning a future. Any goroutine may call them, except
+// that of the FSM.
 //
 // They return the errors of hashicorp/raft unwrapped, so comparisons with == keep working:
 //
-//   - raft.ErrNotLeader: this member doesn't lead, or no longer in the term that the call is limited to.
+//   - raft.ErrNotLeader: this member is not the leader, or the term to which ctx limits the call has ended.
 //   - raft.ErrEnqueueTimeout: the deadline of ctx has passed, or too many commands are waiting.
 //   - raft.ErrRaftShutdown: the node has stopped.
 //   - raft.ErrLeadershipLost: the term, ctx or the node has ended while the command was in the log.
@@ -41,11 +42,11 @@ type term struct {
 }
 
 const (
-	// outcomeWait is how long calls wait after the end of their term. A deposed leader that reaches its successor
-	// learns the outcome of its commands in that time.
+	// outcomeWait is how long pending calls keep waiting after this member has lost the leadership. In that time, the
+	// member may learn from the new leader whether its commands were committed.
 	outcomeWait = time.Second
 
-	// pollInterval is the pause between checks for progress that a node doesn't signal.
+	// pollInterval is the interval at which to poll the node for changes that have no notification.
 	pollInterval = 2 * time.Millisecond
 )
 
@@ -79,7 +80,8 @@ func (r *Raft) notify(leads bool) {
 // earlier terms, and false when it no longer leads. As in hashicorp/raft, a new value replaces an unread one.
 func (r *Raft) LeaderCh() <-chan bool { return r.leaderCh }
 
-// State returns this member's role. A leader that is cut off notices that late; see [Raft.VerifyLeader].
+// State returns this member's role. A partitioned leader still reports raft.Leader for a while; see
+// [Raft.VerifyLeader].
 func (r *Raft) State() raft.RaftState {
 	switch _, err := r.leads(); {
 	case err == nil:
@@ -132,7 +134,7 @@ func (r *Raft) VerifyLeader(ctx context.Context) error {
 	return err
 }
 
-// barrierKey is the context key for the term of a call of Barrier.
+// barrierKey is the context key under which Barrier stores the current Raft term.
 type barrierKey struct{ node *muster.Node }
 
 // Barrier is like [Raft.VerifyLeader], but also waits for all earlier calls of [Raft.Apply], and for commands in the
@@ -154,8 +156,8 @@ func (r *Raft) Barrier(ctx context.Context) (context.Context, error) {
 				return ctx.Err()
 			}
 		}
-		// A command whose caller has given up may be in the log. ReadIndex doesn't wait for it until it is committed.
-		// After Alive, the node has either appended or discarded each such command.
+		// Also wait for commands whose callers have given up, which ReadIndex ignores until they are committed. Once
+		// Alive returns, the node has either appended them to its log or discarded them.
 		if err := r.node.Alive(ctx); err != nil {
 			return err
 		}
@@ -178,7 +180,7 @@ func (r *Raft) confirm(ctx context.Context, t *term) error {
 	if _, err := r.node.ReadIndex(ctx); err != nil {
 		return err
 	}
-	// ReadIndex also succeeds through another leader, but then this member has left the term.
+	// Check that this member still leads in the same term, because ReadIndex also succeeds on a follower.
 	if number, _ := r.leads(); number != t.number {
 		return muster.ErrNotLeader
 	}
@@ -198,7 +200,8 @@ func (r *Raft) leads() (uint64, error) {
 	return 0, muster.ErrNotLeader
 }
 
-// awaitTerm returns the term for a call. On a new leader, it waits until Node.Lead has begun that term.
+// awaitTerm returns the leadership term in which a call is to run. On a new leader, it waits until Node.Lead has
+// started its callback for that term.
 func (r *Raft) awaitTerm(ctx context.Context) (*term, error) {
 	want, _ := r.leads()
 	if t, ok := ctx.Value(barrierKey{r.node}).(*term); ok {

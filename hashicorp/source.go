@@ -22,7 +22,8 @@ type Source struct {
 	// member had stopped. It must also contain the file of raft-boltdb or the directory of raft-wal, under any name.
 	Dir string
 
-	// LogPath is that file or directory if it is somewhere else, or if Dir contains several logs.
+	// LogPath is the raft-boltdb file or the raft-wal directory. Set it if the log is outside Dir, or if Dir contains
+	// several logs.
 	LogPath string
 
 	// LogStore and SnapshotStore are used in place of the files, for stores of other kinds. Import only reads them,
@@ -100,7 +101,8 @@ func (m *member) load(snapshots store.Snapshots) error {
 		if err := m.Log.GetLog(index, &log); err != nil {
 			return fmt.Errorf("entry %d: %w", index, err)
 		}
-		// A member that receives a snapshot keeps its old log, which may be longer but of an earlier term.
+		// Use the more up-to-date of the snapshot and the last log entry. A member that receives a snapshot keeps its
+		// old log, which may be longer but of an earlier term.
 		m.last = slices.MaxFunc([]entryID{m.last, {log.Term, index}}, entryID.compare)
 	}
 	if m.last.index == 0 {

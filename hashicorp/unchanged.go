@@ -37,7 +37,7 @@ func (m *Machine) linkLast(dir string, h header) {
 	m.last = &h
 }
 
-// unchanged is a captured state that equals the last checkpoint.
+// unchanged is a statemachine.Captured that copies the previous snapshot, because the FSM has not changed since.
 type unchanged struct {
 	machine *Machine
 	through uint64

@@ -49,7 +49,8 @@ func (base FileSnapshots) List() (list []*raft.SnapshotMeta, err error) {
 	return list, err
 }
 
-// readSnapshotMeta reads the metadata of the snapshot in dir. With an error, it returns what the name of dir says.
+// readSnapshotMeta reads the metadata of the snapshot in dir. On error, it still returns the term and index from the
+// directory's name.
 func readSnapshotMeta(dir string) (snapshotMeta, error) {
 	var named, stored snapshotMeta
 	named.ID = dir

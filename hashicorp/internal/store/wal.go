@@ -39,7 +39,7 @@ var walMetaBucket, walStableBucket = []byte("wal-meta"), []byte("stable")
 // walLog is the [Log] of raft-wal.
 type walLog []*segment
 
-// segment is one file of a walLog. The exported fields come from the database.
+// segment is one file of a walLog. The exported fields are decoded from raft-wal's metadata database.
 type segment struct {
 	ID, Codec          uint64
 	BaseIndex          uint64    // of the first entry in the file
@@ -53,7 +53,7 @@ type segment struct {
 // span is the place of an entry in its segment.
 type span struct{ offset, size uint32 }
 
-// openWAL returns the log of raft-wal whose segments the database of tx lists.
+// openWAL opens a raft-wal log. tx reads the metadata database that lists the log's segments.
 func (s *Stores) openWAL(tx *bbolt.Tx) (Log, error) {
 	meta, stable := tx.Bucket(walMetaBucket), tx.Bucket(walStableBucket)
 	if meta == nil || stable == nil {
@@ -100,8 +100,8 @@ func (s *Stores) openSegment(seg *segment, path string) (err error) {
 	return nil
 }
 
-// scan finds the entries of all writes up to the first that is incomplete or damaged, and reports whether there is
-// such a write.
+// scan locates the log entries in the segment. It stops at the first incomplete or damaged write, and reports whether
+// it found one.
 func (seg *segment) scan() (torn bool, err error) {
 	r := bufio.NewReaderSize(seg.file, 256<<10)
 	if magic, _ := r.Peek(8); len(magic) < 8 || binary.LittleEndian.Uint64(magic) != walMagic {
@@ -140,7 +140,7 @@ func (seg *segment) scan() (torn bool, err error) {
 	return false, err
 }
 
-// hasData reports whether r has any byte but zero, with which raft-wal fills a new segment.
+// hasData reports whether r contains a non-zero byte. raft-wal fills a new segment with zeros.
 func hasData(r io.Reader) (bool, error) {
 	buf, zeros := make([]byte, 256<<10), make([]byte, 256<<10)
 	for {
