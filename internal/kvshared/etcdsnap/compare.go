@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// FirstDifferent returns the index of the first of the key changes that the snapshot file does not have at the same
-// position with the same content, or -1 if it has them all.
+// FirstDifferent returns the index of the first element of changes that is missing from the snapshot file or differs
+// from the file's change at the same revision and sub-revision. It returns -1 if all match.
 func (f *File) FirstDifferent(changes []Change) (index int, err error) {
 	err = f.view(func(tx *bolt.Tx) error {
 		bucket, stored := tx.Bucket([]byte(keyBucket)), &mvccpb.KeyValue{}

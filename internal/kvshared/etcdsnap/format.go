@@ -47,7 +47,7 @@ type State struct {
 // real corruption, so it is skipped when snapshots are read or written.
 const MigrationAlarm = 0x6d7573746572
 
-// Lease is a lease. Its times are in seconds.
+// Lease is an etcd lease as stored in a snapshot. Its times are in seconds.
 type Lease struct {
 	ID        int64 `json:"id"`
 	TTL       int64 `json:"ttl"`
@@ -131,7 +131,7 @@ const (
 	deleteMark  = 't'
 )
 
-// append appends p in the encoding of the bucket "key".
+// append appends p to dst, encoded as a key of etcd's bbolt bucket "key".
 func (p Position) append(dst []byte) []byte {
 	dst = append(binary.BigEndian.AppendUint64(dst, uint64(p.Revision)), '_')
 	return binary.BigEndian.AppendUint64(dst, uint64(p.Sub))

@@ -39,8 +39,8 @@ func Detect(start []byte) bool {
 	return len(start) >= pageHeaderLen+4 && binary.NativeEndian.Uint32(start[pageHeaderLen:]) == boltMagic
 }
 
-// MinSize returns the size that a database which begins with start has at least, in bytes. It returns 0
-// unless start contains a valid meta page; see internal/common/meta.go in bbolt.
+// MinSize returns a lower bound for the size in bytes of a bbolt database, given its first bytes. It returns 0 unless
+// start contains a valid meta page; see internal/common/meta.go in bbolt.
 func MinSize(start []byte) int64 {
 	const pageSizeAt, pagesAt, checksumAt = pageHeaderLen + 8, pageHeaderLen + 40, pageHeaderLen + 56
 	if !Detect(start) || len(start) < checksumAt+8 {

@@ -28,8 +28,8 @@ func (q Quota) encodeLimits() []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(q.MaxKeys)), uint64(q.MaxBytes))
 }
 
-// readQuotas reads the quotas, unless etcd or etcdutl has written to the file. etcd keeps their bucket without
-// enforcing them, so they could refuse writes that etcd's log has acknowledged.
+// readQuotas reads the prefix quotas, unless etcd or etcdutl has written to the file. etcd preserves the quotas' bucket
+// but doesn't enforce them, so restoring them could reject writes that etcd has acknowledged.
 func (f *File) readQuotas(tx *bolt.Tx) error {
 	if f.ByMuster = get(tx, metaBucket, appliedIndexKey) == nil; !f.ByMuster {
 		return nil

@@ -40,8 +40,8 @@ type File struct {
 	path string
 }
 
-// Open reads the state of a snapshot, or of the database of a stopped etcd. It does not
-// check the SHA-256; package snapshot does. The file is on the file system of ctx.
+// Open reads the [State] from a snapshot file, or from the database of a stopped etcd. It does not check the SHA-256;
+// package snapshot does. path refers to the file system that ctx carries.
 func Open(ctx context.Context, path string) (*File, error) {
 	fs := fsys.FromContext(ctx)
 	info, err := fs.Stat(path)
@@ -188,8 +188,8 @@ func (f *File) Changes(after Position, maxBytes int) (changes []Change, err erro
 	return changes, err
 }
 
-// changeOverhead is the approximate size of a change besides its key and value, in bytes. It must never change,
-// because the log index of a restored node depends on where [File.Scan] stops.
+// changeOverhead is the approximate size in bytes of a [Change] without its key and value. It must never change: it
+// determines how [File.Scan] divides a file into batches, on which the log index of a restored node depends.
 const changeOverhead = 64
 
 // Scan is like [File.Changes], but copies nothing, so visit must not keep the change. valueAt is the offset of the

@@ -13,7 +13,8 @@ import (
 // bbolt maps its file into memory, so it needs a file of the operating system. If a database is on
 // another file system, as in tests, bbolt therefore works on a copy in a real temporary directory.
 
-// readReal calls read with the path of a real file that has the content of the file at path.
+// readReal calls read with a path in the operating system's file system. If fs is another file system, that is the path
+// of a temporary copy of the file.
 func readReal(fs fsys.FS, path string, read func(path string) error) (err error) {
 	if fs == fsys.OS {
 		return read(path)
@@ -30,7 +31,7 @@ func readReal(fs fsys.FS, path string, read func(path string) error) (err error)
 	return read(realPath)
 }
 
-// copyToReal copies the file at path in fs to a new real file.
+// copyToReal copies the file at path in fs to realPath in the operating system's file system.
 func copyToReal(fs fsys.FS, path, realPath string) error {
 	src, err := fs.Open(path)
 	if err != nil {

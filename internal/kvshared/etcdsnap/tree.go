@@ -84,7 +84,7 @@ type element struct {
 
 func (e element) size() int { return elementLen + len(e.key) + e.valueLen }
 
-// level holds the elements of a page that is not written yet.
+// level holds the elements of the page that is being filled at one level of the B+tree.
 type level struct {
 	elements []element
 	size     int
@@ -158,7 +158,7 @@ func (t *tree) flush(depth int) {
 		t.levels = append(t.levels, level{size: pageHeaderLen})
 	}
 	if l := &t.levels[parent]; len(l.elements) > minElements && !l.fits(e) {
-		// bbolt needs two elements in each branch page, and e may be the last. So move one more to the next page.
+		// Move the last element to the next page: bbolt needs two in each branch page, and e may be the final one.
 		moved := l.elements[len(l.elements)-1]
 		l.elements, l.size = l.elements[:len(l.elements)-1], l.size-moved.size()
 		t.flush(parent)

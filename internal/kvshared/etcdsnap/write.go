@@ -109,8 +109,8 @@ func (st State) putRecords(t *tree, records Records) error {
 	if err := records(put); err != nil || st.Revision <= last {
 		return err
 	}
-	// etcd takes its revision from the last change. A bumped revision has no
-	// change, so delete the empty key, which no client can see.
+	// etcd derives its revision from the last change, but a restore may have raised the revision without one. Add a
+	// delete of the empty key, which no client can see, at the current revision.
 	return put(Record{Position: Position{Revision: st.Revision}, Deleted: true})
 }
 

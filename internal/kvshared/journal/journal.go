@@ -17,8 +17,8 @@ import (
 // Position identifies the state of a store after an entry of the backup journal.
 type Position struct {
 	Seq uint64 `json:"seq"` // rises by one with each entry
-	// Sum is a checksum of the timestamps and revisions of all entries so far. If a cluster was copied and
-	// the copies have applied different commands since, their sums differ.
+	// Sum is a checksum of the timestamps and revisions of all backup journal entries so far. If a cluster was copied
+	// and the copies have applied different commands since, their sums differ.
 	Sum uint64 `json:"sum,string"`
 }
 
@@ -31,8 +31,8 @@ func (p Position) Next(stamp, revision int64) Position {
 	return Position{Seq: p.Seq + 1, Sum: sum ^ sum>>32}
 }
 
-// Entry describes what one command has changed. An entry without any change represents a
-// compaction at revision 0, which only raises the compacted revision from -1 to 0.
+// Entry is a backup journal entry, which describes the changes made by one command. An entry without changes represents
+// a compaction at revision 0, which only raises the compacted revision from -1 to 0.
 type Entry struct {
 	Position
 	Stamp     int64 // Unix time in nanoseconds at which a member proposed the command; 0: unknown
@@ -62,7 +62,8 @@ type AuthChange struct {
 type State struct {
 	On         bool
 	Start, End Position // the journal has the entries after Start, up to End
-	// StartRevision is the revision of the store at Start. The store does not purge the history after it.
+	// StartRevision is the store's revision at the start of the backup journal. Later history stays on disk, even if it
+	// is compacted.
 	StartRevision int64
 	Bytes         int64 // sum of Entry.Bytes and of the sizes of the entries themselves
 	OwnBytes      int64 // sum of the sizes of the entries themselves
@@ -71,86 +72,86 @@ type State struct {
 	Record  []byte // state of the backup service; the store reads it only through Encrypts
 }
 
-// Holds reports whether the backup journal keeps the store from purging history before the revision compacted.
+// Holds reports whether backups still need history below the given compacted revision, so that it must stay on disk.
 func (s *State) Holds(compacted int64) bool { return s.On && s.StartRevision < compacted }
 
-// Encrypts reports whether the settings in s.Record rule out backups in plain text, or can't be read.
+// Encrypts reports whether the backup settings in s.Record require encryption. Unreadable settings count as true.
 func (s *State) Encrypts() bool {
 	var r struct{ Settings map[string]any }
 	return len(s.Record) > 0 && (json.Unmarshal(s.Record, &r) != nil || r.Settings["encrypt_to"] != nil)
 }
 
-// Command changes the [State]. It is applied regardless of alarms, permissions and migrations.
+// Command changes the [State] of the backup journal. It is applied regardless of alarms, permissions and migrations.
 type Command struct {
 	Version uint64 `json:"version"` // must equal State.Version, or the command is refused with ErrStale
 	Record  []byte `json:"record"`
-	// On is the new State.On. Switching the journal on or off empties it, and moves it to the position
-	// End.Next(Seed, revision). No entry has that position, so a restore sees a gap there. A step of a
-	// migration that changes data empties the journal in the same way.
+	// On enables or disables the backup journal. Switching it on or off empties the journal, and moves it to the
+	// position End.Next(Seed, revision). No entry has that position, so a restore detects that changes are missing. A
+	// migration from etcd empties the journal in the same way whenever it changes data.
 	On   bool  `json:"on"`
 	Seed int64 `json:"seed,omitempty"`
-	// Trim removes the journal entries up to this Seq. A value beyond State.End removes all entries.
+	// Trim removes the backup journal entries up to this sequence number. A value beyond State.End removes them all.
 	Trim uint64 `json:"trim,omitempty"`
 }
 
-// ErrStale refuses a [Command] because another was applied since its Version was read.
+// ErrStale is returned for a [Command] whose Version is out of date, because another Command was applied first.
 var ErrStale = errors.New("the state of backups has changed meanwhile")
 
 // Store is the part of a store that backups use.
 type Store interface {
-	// State returns the current state. It is never nil, and is cheap enough to call for each write.
+	// State returns the state of the backup journal. It is never nil, and is cheap enough to call for each write.
 	State() *State
 	// Encode encodes c as a command of the store.
 	Encode(c Command) ([]byte, error)
-	// Stamp returns command with the given Unix time in nanoseconds added, or command itself while the
-	// journal is off.
+	// Stamp adds the timestamp now, in Unix nanoseconds, to an encoded command. While backups are off, it returns the
+	// command unchanged.
 	Stamp(command []byte, now int64) []byte
 	// View calls read with a view of the store that later commands don't change. The context passed to
 	// read also ends when the store begins to close or is replaced by a snapshot; closing waits for read.
 	View(ctx context.Context, read func(context.Context, View) error) error
-	// ViewForScan is like View, for a caller that reads all versions. It takes longer to open the view,
-	// but the scan does not fill the store's cache.
+	// ViewForScan is like View, for a caller that reads all versions of all keys. Opening the view takes longer, but
+	// the scan does not fill the store's cache.
 	ViewForScan(ctx context.Context, read func(context.Context, View) error) error
 }
 
 // Space measures a store's data separately from the compacted history that is kept only for backups.
 type Space interface {
-	// WasEverOn reports whether the store's files may contain history that was kept for backups.
+	// WasEverOn reports whether backups were ever configured, in which case the store's files may contain history kept
+	// for them.
 	WasEverOn() bool
-	// MeasureContent returns the bytes that the store would use without compacted history and without the journal.
-	// From then on, kv.Store.Size leaves out what was compacted before the call. It may read the whole store.
+	// MeasureContent returns the store's size in bytes without compacted history and the backup journal. Afterwards,
+	// kv.Store.Size excludes the history that was compacted before the call. MeasureContent may read the whole store.
 	MeasureContent(ctx context.Context) (int64, error)
-	// Held returns about how many bytes on disk are compacted history that the journal holds, as of the last call of
+	// Held estimates the bytes of compacted history that stay on disk only for backups, as of the last call of
 	// MeasureContent.
 	Held() int64
 }
 
-// View is a store at one moment. The functions that its methods call must not keep or modify their arguments.
+// View is a read-only view of a store at one moment. Callbacks must not keep or modify their arguments.
 type View interface {
-	// Journal returns the state of the journal.
+	// Journal returns the state of the backup journal.
 	Journal() *State
 	// State returns the revisions, leases, users, roles and quotas. It has no alarms.
 	State() (etcdsnap.State, error)
-	// Versions visits all versions that are not compacted, sorted by key, the newest of a key first.
-	// It returns their hash, which equals that of kv.Store.HashKV. progress may be nil.
+	// Versions visits all key versions that are not compacted, sorted by key and then from newest to oldest. It returns
+	// their hash, which equals that of kv.Store.HashKV. progress may be nil.
 	Versions(ctx context.Context, visit func(etcdsnap.Change) error, progress func(percent int)) (hash uint32, err error)
-	// Entries visits the entries with after < Seq <= through, which must be in the journal. If change is
-	// not nil, it is called after each entry with the entry's changes of keys, in order. After such a
-	// call, the store caches up to 48 MiB of new changes until they are trimmed, so the next call need not
-	// read them from disk.
+	// Entries calls entry for each backup journal entry with after < Seq <= through; all of them must exist. If change
+	// is not nil, it is called after each entry for the entry's key changes, in order. The store then starts to cache
+	// up to 48 MiB of new changes, until their entries are trimmed, so that the next call need not read the disk.
 	Entries(ctx context.Context, after, through uint64, entry func(*Entry) error, change func(etcdsnap.Change) error) error
 }
 
-// Loader builds a store from a backup; see kv.Load. Its methods keep no references to their arguments.
-// If no store can have produced the input, a method or kv.Load returns an [etcdsnap.ErrDamaged].
-// The caller may skip a key by leaving out all its versions and changes. It must pass every entry.
+// Loader builds a store from a backup; see kv.Load. Its methods keep no references to their arguments. If the input is
+// inconsistent, a method or kv.Load returns an [etcdsnap.ErrDamaged]. The caller may skip a key by leaving out all its
+// versions and changes, but must pass every backup journal entry.
 type Loader interface {
-	// Begin comes first. It sets the state that View.State has returned.
+	// Begin must be called first. It sets the revisions, leases, users, roles and quotas, as returned by View.State.
 	Begin(etcdsnap.State) error
-	// Version adds a version, in the order of View.Versions. All versions come before the first entry.
+	// Version adds one version of a key. Call it in the order of View.Versions, before the first call of Entry.
 	Version(etcdsnap.Change) error
-	// Entry applies an entry. Its changes of keys follow.
+	// Entry applies a backup journal entry. The caller then passes the entry's key changes to Change.
 	Entry(*Entry) error
-	// Change applies a change of the last entry.
+	// Change applies a put or delete that belongs to the preceding call of Entry.
 	Change(etcdsnap.Change) error
 }

@@ -33,7 +33,7 @@ const (
 	Aborted   Phase = "aborted"
 )
 
-// Record is the state of a migration.
+// Record is the replicated state of a migration from etcd.
 type Record struct {
 	Control
 	Seq      uint64            `json:"seq"`      // number of changes of Control
@@ -59,19 +59,19 @@ type Control struct {
 	Stopped bool    `json:"stopped,omitempty"` // the migration may have stopped the writes of the source
 	Failure string  `json:"failure,omitempty"` // why the last attempt to finish failed; see also Difference
 
-	// The following fields may be set only if the cluster requires the feature "migration".
+	// The following fields may be set only once the cluster has enabled the feature "migration" on all members.
 
-	// Deadline is the time, in Unix milliseconds, at which the phase Finishing lapses. In the
-	// phase Finished, it is when the leader stops checking etcd; 0: it has stopped.
+	// Deadline is a Unix time in milliseconds. In the phase Finishing, the attempt to finish the migration times out
+	// then. In the phase Finished, the leader keeps checking etcd until then; 0 means that the checks have ended.
 	Deadline int64   `json:"deadline,omitempty"`
 	Alarmed  bool    `json:"alarmed,omitempty"`  // this attempt to finish has begun to raise etcd's alarm
 	Final    Summary `json:"final,omitzero"`     // of both sides at the switch
 	Returned int64   `json:"returned,omitempty"` // revision at which the data was moved back to etcd
 }
 
-// Difference returns how etcd and muster were found to differ, or "". A difference aborts
-// an unfinished migration for good. It is stored in Failure, so that it can be recorded
-// during an upgrade, and so that a leader of an earlier release stops following too.
+// Difference describes the mismatch that was found between etcd's and muster's data, or returns "". A mismatch
+// permanently aborts an unfinished migration. It is stored in the older field Failure, so that it can be recorded
+// during an upgrade, and so that a leader of an earlier release also stops copying from etcd.
 func (c Control) Difference() string {
 	if c.Phase == Aborted || c.Phase == Finished {
 		return c.Failure
@@ -109,8 +109,8 @@ type Credentials struct {
 	User     string `json:"user,omitempty"`
 	Password string `json:"password,omitempty"`
 
-	// In a [Record], these fields take the place of the others if those have secrets. They may be
-	// set only if the cluster requires the feature "migration-encrypted-credentials".
+	// If the credentials contain secrets, a [Record] stores only the following fields. They may be set only once the
+	// cluster has enabled the feature "migration-encrypted-credentials" on all members.
 
 	Encrypted string `json:"encrypted,omitempty"` // the other fields as JSON, in AES-GCM and base64
 	KeyID     string `json:"key_id,omitempty"`    // names the key, which the members keep outside the log
@@ -122,10 +122,10 @@ func (c Credentials) HasSecrets() bool {
 	return c.Password != "" || c.Key != "" || strings.Contains(c.CA+c.Cert, "PRIVATE KEY")
 }
 
-// Authenticates reports whether c may identify a user, whether or not it is encrypted.
+// Authenticates reports whether c has a user name, a client certificate, or encrypted fields that may hold either.
 func (c Credentials) Authenticates() bool { return c.User != "" || c.Cert != "" || c.Encrypted != "" }
 
-// Switch holds the options for the end of a migration.
+// Switch holds the options for the cutover from etcd to muster that ends a migration.
 type Switch struct {
 	StopWrites bool          `json:"stop_writes"`    // stop the source's writes, instead of waiting for their end
 	Quiet      time.Duration `json:"quiet_ns"`       // writes have ended if there was none for this long
@@ -173,8 +173,8 @@ func (s *Step) Append(dst []byte) ([]byte, error) {
 
 var errInvalid = errors.New("invalid step of a migration")
 
-// DecodeAuth returns the field Auth of an encoded step, without decoding its changes. It returns nil if the step has
-// no users, or if its JSON is invalid.
+// DecodeAuth returns the users and roles of an encoded migration [Step], without decoding its key changes. It returns
+// nil if Step.Auth is not set, or if the JSON is invalid.
 func DecodeAuth(b []byte) *etcdsnap.Auth {
 	var s Step
 	if header, _ := protowire.ConsumeBytes(b); json.Unmarshal(header, &s) != nil {

@@ -8,7 +8,7 @@ import (
 
 type key struct{}
 
-// Allow returns a context that lets the scan sleep for up to the given time in total.
+// Allow returns a context that lets a store throttle a hash computation, by sleeping for up to total in all.
 func Allow(ctx context.Context, total time.Duration) context.Context {
 	return context.WithValue(ctx, key{}, total)
 }

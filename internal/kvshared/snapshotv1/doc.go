@@ -16,7 +16,6 @@
 //	| SHA-256 of all that is before it, 32                                  |
 //	+-----------------------------------------------------------------------+
 //
-// The checksum at the end, and that what it covers is a multiple of 512 bytes, are
-// as in etcd's snapshots: etcd's client takes no file for one without them. The
-// checksums of the files say where the damage is.
+// The padding and the final SHA-256 are as in etcd's snapshots, because etcd's client rejects a snapshot without them.
+// The checksums of the individual files show where any damage is.
 package snapshotv1

@@ -53,7 +53,7 @@ func read(r io.Reader, consume func(File) error) (Header, error) {
 
 func readFile(in io.Reader, f File, out io.Writer, buf []byte) error {
 	sum := crc32.New(castagnoli)
-	// The checksum comes first, because a vfs.File may change the buffer that it writes.
+	// Feed the checksum before the file, because a vfs.File may change the buffer that it writes.
 	if n, err := io.CopyBuffer(io.MultiWriter(sum, out), io.LimitReader(in, f.Size), buf); err != nil || n < f.Size {
 		return cut(cmp.Or(err, io.EOF), "in "+f.Path)
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// For returns the file system that Pebble must use for a store on fs. That is the result of fs's method Pebble, which
-// file systems in memory have, and otherwise the file system of the operating system.
+// For returns the Pebble file system that corresponds to fs. An in-memory fs provides it through a Pebble method. For
+// any other fs, the result is the operating system's file system.
 func For(fs fsys.FS) vfs.FS {
 	if memory, ok := fs.(interface{ Pebble() vfs.FS }); ok {
 		return paired{memory.Pebble(), fs}
@@ -16,8 +16,8 @@ func For(fs fsys.FS) vfs.FS {
 	return vfs.Default
 }
 
-// Files is the inverse of [For]: it returns the file system in memory from which store was made. For any other store
-// it returns [fsys.OS] and false.
+// Files is the inverse of [For]: it returns the in-memory file system behind a Pebble file system. If there is none, it
+// returns [fsys.OS] and false.
 func Files(store vfs.FS) (fs fsys.FS, ok bool) {
 	if p, ok := store.(paired); ok {
 		return p.files, true
