@@ -65,7 +65,7 @@ func (a *applier) runAlarm(r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	return resp, a.setAlarms(next)
 }
 
-// alarmsAfter returns the alarms that are raised after the request r. It doesn't change raised.
+// alarmsAfter returns the list of active alarms that results from applying r. It does not modify its arguments.
 func alarmsAfter(raised []*pb.AlarmMember, r *pb.AlarmRequest) []*pb.AlarmMember {
 	alarm := &pb.AlarmMember{MemberID: r.GetMemberID(), Alarm: r.GetAlarm()}
 	at, isRaised := slices.BinarySearchFunc(raised, alarm, byKindAndMember)

@@ -84,7 +84,7 @@ func (a *applier) attach(d *engine.Database) error {
 	st.Journal, st.Quotas = a.journal.State(), a.quotas.publish()
 	st.Auth, st.Migration, a.cached.migration = a.cached.auth, migration, migration
 	d.State.Store(&st)
-	// A migration stores versions above the current revision.
+	// Find the newest stored revision. A migration from etcd stores key versions above the current revision.
 	newest := max(st.Current, migration.Last.Revision)
 	d.Summary = mvcc.NewSummary(newest, cmp.Or(a.summaryLimits, mvcc.DefaultSummaryLimits()))
 	d.Hot.Reset(newest)
@@ -305,8 +305,8 @@ func (a *applier) compact(r *pb.CompactionRequest) (*pb.CompactionResponse, erro
 	return &pb.CompactionResponse{Header: a.header()}, nil
 }
 
-// bump raises the revision, and marks all history as compacted. It does nothing while a migration copies the revisions
-// of etcd: the store then reuses none, because it gets the lost ones again.
+// bump raises the revision so that revisions lost in a recovery are not reused, and marks all history as compacted. It
+// does nothing during a migration from etcd, which copies the lost revisions again.
 func (a *applier) bump(by int64) error {
 	if by <= 0 {
 		return ErrBadCommand

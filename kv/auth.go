@@ -36,7 +36,7 @@ type Caller = auth.Caller
 // that calls Apply. Tokens are not part of the replicated state: a member does not know the tokens that were issued
 // before it started or restored a snapshot. The implementation decides when a token expires.
 type Tokens interface {
-	// Grant stores that a request with this token is sent by this user.
+	// Grant records that the login token identifies user.
 	Grant(token, user string)
 	// Forget invalidates the tokens of a user, who was deleted or has a new
 	// password.
@@ -144,7 +144,7 @@ func loggedOutBy(req proto.Message) (user string, ok bool) {
 	return "", false
 }
 
-// setAuth makes next the current users and roles, and writes the changed records.
+// setAuth replaces the users and roles with next, and writes the changed ones to the database.
 func (a *applier) setAuth(next *Auth, changed []auth.Write) {
 	for _, r := range changed {
 		a.unversioned.set(string(r.Key), r.Value)

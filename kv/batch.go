@@ -104,7 +104,7 @@ func (a *applier) commit(st *engine.State) error {
 	a.cacheUnshipped()
 	a.database.Publish(st)
 	a.cached.leases.publish()
-	// Watches are told last, so that a client that gets an event can read its revision.
+	// Notify the watches last, so that a client that receives an event can read at the event's revision.
 	a.hub.Publish(a.pending.Changes, a.partialBatches == 0 && !a.spansCalls, st.Current)
 	return nil
 }
@@ -123,7 +123,8 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	b := a.DB.NewBatchWithSize(size)
 	defer b.Close()
 	d := a.database
-	// The index must not change its phase before the batch is applied, or the batch would lack entries.
+	// Keep a build of the keys-only index from starting before the batch is applied, or the batch would lack index
+	// entries.
 	d.LockWrites()
 	defer d.UnlockWrites()
 	d.NoteChanges(changes)
@@ -143,7 +144,8 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 		}
 	}
 	written := int64(b.Len()) // Pebble empties a large batch when it applies it
-	// Pebble flushes a large batch at once. Bytes that were added after that flush would never be subtracted.
+	// Count the bytes as unflushed before applying the batch. Pebble flushes a large batch at once, and bytes counted
+	// after that flush would never be subtracted.
 	d.Unflushed.Add(written)
 	d.NoteWrite(written)
 	started := time.Now()

@@ -97,8 +97,9 @@ func EncodeTxn(r *pb.TxnRequest) ([]byte, error) { return AppendTxn(nil, r) }
 // EncodeCompaction encodes a compaction as a command.
 func EncodeCompaction(r *pb.CompactionRequest) ([]byte, error) { return AppendCompaction(nil, r) }
 
-// EncodeBump encodes a command that adds by to the revision, and marks all history as compacted, as [FoundingOptions]
-// can. Nothing refuses it, so it is meant only for muster.RecoverOptions.Command. It returns nil if by is 0.
+// EncodeBump encodes a command that raises the revision by the given amount and marks all history as compacted, like
+// the option in [FoundingOptions]. The command bypasses permissions and alarms, so use it only for
+// muster.RecoverOptions.Command. EncodeBump returns nil if by is 0.
 func EncodeBump(by int64) ([]byte, error) {
 	if by < 0 || by > maxBumpedRevision/2 {
 		return nil, fmt.Errorf("can't bump the revision by %d: want a number from 0 to %d", by, maxBumpedRevision/2)

@@ -44,9 +44,9 @@
 //
 // # Backups
 //
-// While the server's backups are on, the store keeps a journal with a small entry for each command
-// that changed something; see [Store.Journal]. Keys and values are read from the history, so the purge
-// stops at the start of the journal. [Load] builds a store from such a backup.
+// While the server's backups are on, the store keeps a journal with a small entry for each command that changed
+// something; see [Store.Journal]. Keys and values are read from the history, so compacted history stays on disk until
+// it is backed up. [Load] builds a store from such a backup.
 //
 // # Invariants
 //

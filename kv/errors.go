@@ -81,9 +81,8 @@ var (
 	// command changed nothing on any member.
 	ErrBadCommand = errors.New("kv: invalid command: encode commands with kv.EncodePut and similar functions")
 
-	// ErrLeaseTerm is the reply to a lease command of a former leader, or to a
-	// checkpoint that was applied after a newer one of the same leader. The command
-	// changed nothing.
+	// ErrLeaseTerm rejects a lease command from a former leader, or a lease checkpoint that arrives after a newer
+	// checkpoint from the same leader. The command changed nothing.
 	ErrLeaseTerm = errors.New("kv: lease command of a former leader, or older than the last checkpoint")
 
 	// ErrClosed is returned if the store has not been opened or is closed.

@@ -85,8 +85,8 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export
 	return s.startExport(ctx, versions)
 }
 
-// startExport starts the goroutine that writes an export, and waits until the size is known. Closing the export also
-// closes versions.
+// startExport starts the goroutine that writes an export, and waits until the export's size is known. Closing the
+// export also calls versions.Close.
 func (s *Store) startExport(ctx context.Context, versions *reorder.Versions) (*Export, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	r, w := io.Pipe()

@@ -124,8 +124,8 @@ func (s *Store) hash(ctx context.Context, f func(*engine.Database, *pebble.Snaps
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	// Pebble can't free deleted key versions while the snapshot for f is open. Holding this handle postpones the
-	// deletion of compacted versions until f returns. Reclaim waits for that deletion, and so can free their space.
+	// Hold a database handle, which postpones the deletion of compacted key versions until f returns. Pebble can't free
+	// their space while f's snapshot is open, and Reclaim expects to free it as soon as they are deleted.
 	h, err := s.engine.Acquire()
 	if err != nil {
 		return err
@@ -165,9 +165,9 @@ const (
 	withEvents history = true  // also the deletes and overwritten puts that a watch receives
 )
 
-// eachVersion visits the key versions up to revision rev that remain once the compacted history is purged, until visit
-// fails. It skips the others, so the result is the same on all members, however far their purges have got. db must be a
-// snapshot, or the caller must hold a handle that keeps these versions from being purged.
+// eachVersion visits the key versions up to revision rev, until visit fails. It skips compacted versions that are still
+// on disk, so the result is the same on all members. db must be a Pebble snapshot, or the caller must hold an
+// engine.Handle, so that no version is deleted during the scan.
 func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h history, visit func(mvcc.Change) error) error {
 	return scanVersions(ctx, db, rev, compacted, func(c mvcc.Change, isReadable bool) error {
 		if isReadable || h == withEvents {
@@ -229,8 +229,8 @@ func scanVersionsBetween(
 // that existed when it was opened, so a slow reader could otherwise double the size of the store.
 const iteratorBytes = 8 << 20
 
-// hashVersions writes to h the key versions that can be read at revision rev or before. r is a view of d. The scan
-// pauses only if ctx is from [pauses.Allow].
+// hashVersions writes to h the key versions that can be read at revision rev or before. r is a view of d. The scan is
+// throttled only if ctx comes from [pauses.Allow].
 func hashVersions(ctx context.Context, h hash.Hash32, d *engine.Database, r pebble.Reader, rev, compacted int64) error {
 	pace := d.PaceScan(pauses.Allowed(ctx))
 	versions := newVersionHash(h, rev, compacted)

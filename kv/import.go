@@ -22,8 +22,8 @@ func Import(ctx context.Context, file, dir string, progress func(percent int)) e
 	return importWith(ctx, file, dir, false, progress)
 }
 
-// ImportCompacted is like [Import], but compacts the store at its last revision. It needs no room for history, so it
-// notices a lack of space only while it writes.
+// ImportCompacted is like [Import], but compacts the store at its last revision. The result may be much smaller than
+// the file, so the free disk space is not checked in advance.
 func ImportCompacted(ctx context.Context, file, dir string, progress func(percent int)) error {
 	return importWith(ctx, file, dir, true, progress)
 }

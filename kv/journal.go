@@ -60,7 +60,7 @@ func (storeJournal) Encode(c journal.Command) ([]byte, error) {
 // stampLen is the number of bytes that a timestamp adds to a command.
 const stampLen = 1 + 8
 
-// Stamp implements [journal.Store]. The timestamp comes before the caller that [EncodeAs] adds.
+// Stamp implements [journal.Store]. In the encoded command, the timestamp precedes the user that [EncodeAs] adds.
 func (j storeJournal) Stamp(command []byte, now int64) []byte {
 	if !j.State().On {
 		return command
@@ -99,21 +99,22 @@ func (a *applier) endEntry() error {
 	return a.journal.Add(&e.Entry)
 }
 
-// journalLease notes that the current command has granted a lease or changed its remaining time.
+// journalLease records a granted lease, or its new remaining time, in the current command's backup journal entry.
 func (a *applier) journalLease(l Lease) {
 	if a.journal.On {
 		a.entry.Leases = append(a.entry.Leases, etcdsnap.Lease(l))
 	}
 }
 
-// journalRevoked notes that the current command has revoked a lease.
+// journalRevoked records a revoked lease in the current command's backup journal entry.
 func (a *applier) journalRevoked(id int64) {
 	if a.journal.On {
 		a.entry.Revoked = append(a.entry.Revoked, id)
 	}
 }
 
-// journalAuth notes that the current command has changed users, roles or authentication. next is the new state.
+// journalAuth records changes of users, roles or auth settings in the current command's backup journal entry. next is
+// the new state.
 func (a *applier) journalAuth(next *Auth, changed []auth.Write) {
 	if !a.journal.On || len(changed) == 0 {
 		return

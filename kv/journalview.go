@@ -75,7 +75,7 @@ func (v *journalView) State() (etcdsnap.State, error) {
 	return st, err
 }
 
-// progressBytes is the size of the key versions between two reports of progress.
+// progressBytes is how many bytes of key versions a backup reads between two progress reports.
 const progressBytes = 4 << 20
 
 // Versions implements [journal.View].

@@ -162,9 +162,8 @@ func (s *Store) CountLeaseKeys(id int64, limit int) (n int, err error) {
 	return n, err
 }
 
-// leaseTermKey is the key of a record with two numbers of 8 bytes each: the term of
-// the last leader that took over the leases, and the number of its last checkpoint.
-// Lease commands of earlier leaders, and earlier checkpoints, are refused.
+// leaseTermKey returns the Pebble key that stores the Raft term and the sequence number of the last lease checkpoint,
+// in 8 bytes each. Lease commands from leaders of earlier terms, and earlier checkpoints, are refused.
 func leaseTermKey() []byte { return mvcc.MetaKey("lease-term") }
 
 func encodeLease(l Lease) []byte { return mvcc.EncodeLease(l.TTL, l.Remaining) }
@@ -256,8 +255,8 @@ func (l *leases) addChangedKey(id int64, attachment string) {
 	l.changedKeys[id] = append(l.changedKeys[id], attachment)
 }
 
-// changedKeysOf returns the Pebble keys that addChangedKey has recorded for a lease,
-// sorted and without duplicates.
+// changedKeysOf returns the Pebble keys of the lease's key attachments that the current Apply call has added or
+// removed, sorted and without duplicates.
 func (l *leases) changedKeysOf(id int64) []string {
 	keys := l.changedKeys[id]
 	if len(keys) == 0 {

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/kv/internal/load"
 )
 
-// minFree is the free space, in bytes, below which a store is not written from a backup.
+// minFree is the free disk space, in bytes, below which restoring a store from a backup fails.
 const minFree = 32 << 20
 
 // Load writes a snapshot of a store to the empty directory dir, for [PrepareFounding], [EditSnapshot] and
@@ -43,7 +43,7 @@ func withoutHistory(fill func(journal.Loader) error) func(journal.Loader) error 
 	}
 }
 
-// loadWith is [Load] with the limits in scratch.
+// loadWith is like [Load], but takes the size of temporary files and the minimum free space from scratch's fields.
 func loadWith(ctx context.Context, dir string, scratch bulk.Scratch, fill func(journal.Loader) error) (err error) {
 	fs := fsys.FromContext(ctx)
 	if err := fs.MkdirAll(dir, 0o755); err != nil {

@@ -24,10 +24,9 @@ import (
 	"github.com/musterhq/muster/kv/internal/query"
 )
 
-// During a migration, the store copies the history of an etcd and refuses the writes of
-// clients. A snapshot or a large revision takes many commands. Their versions are stored
-// above the current revision, where readers skip them as they skip partial batches, until
-// a command raises the revision.
+// During a migration, the store copies the history of an etcd cluster and refuses the writes of clients. Copying a
+// snapshot or a large revision takes many commands. They store their key versions above the current revision, where
+// readers ignore them, until a final command raises the revision.
 
 // EncodeMigration encodes a step of a migration as a command.
 //
@@ -118,7 +117,7 @@ func (a *applier) fits(step *migrationstate.Step) bool {
 	case step.Seq != r.Seq:
 		return false
 	case r.Phase == migrationstate.Finished && step.Control != nil && step.Control.Phase == migrationstate.Finished:
-		// The data now belongs to the clients, so only the record may change.
+		// The migration has finished and clients may write, so accept only commands that change nothing but Control.
 		return reflect.DeepEqual(step, &migrationstate.Step{Seq: step.Seq, Control: step.Control})
 	case !r.ReadOnly() && (step.Control == nil || step.Control.Phase != migrationstate.Following || a.baseRevision > 1):
 		return false
@@ -198,7 +197,7 @@ func (a *applier) importChanges(changes []etcdsnap.Change) error {
 		a.pending.Imported = true
 		a.countKey(exists, c.Version != 0)
 		a.moveAttachment(c.Key, previous.Lease, c.Lease)
-		// The size of the changes is bounded, so they don't count towards a partial batch.
+		// Don't count these changes towards the size limit of a Pebble batch: the size of the command bounds them.
 		a.pending.Changes = append(a.pending.Changes, mvcc.Change{
 			Key: c.Key, Value: c.Value, Revision: mvcc.Revision{Main: c.ModRevision, Sub: c.Sub},
 			Meta: mvcc.Meta{Create: c.CreateRevision, Version: c.Version, Lease: c.Lease},

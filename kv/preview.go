@@ -39,8 +39,8 @@ type preview struct {
 	logins        previewList // a separate list, because there may be many logins, and a token needs only one of them
 	serial        uint64      // the serial of the last command; only Preview uses this field
 
-	// The last results of AuthOutlook: for the whole log, and for a part of it. They are cached because each lease
-	// renewal needs them.
+	// wholeAuth and partialAuth cache the last results of Store.AuthOutlook, which predicts the users and roles after
+	// all unapplied commands or after some of them. Each lease renewal needs such a prediction.
 	wholeAuth, partialAuth atomic.Pointer[cachedAuthOutlook]
 }
 
@@ -53,7 +53,7 @@ type previewList struct {
 	missing gap
 }
 
-// gap is a range of log indexes in which a previewList may lack commands. The zero gap is empty.
+// gap is a range of Raft log indexes whose unapplied commands may be missing from a previewList. The zero gap is empty.
 type gap struct{ first, last uint64 }
 
 // overlaps reports whether g contains an index that is greater than applied and at most through.
@@ -138,7 +138,7 @@ func (p *previewList) commands() ([]previewed, gap) {
 	return p.list, p.missing
 }
 
-// dropFrom drops the commands from an index on, which are no longer in the log.
+// dropFrom forgets the commands at or after index, because they were removed from the Raft log.
 func (p *previewList) dropFrom(index uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -152,7 +152,7 @@ func (p *previewList) dropFrom(index uint64) {
 	}
 }
 
-// dropThrough drops the commands up to an index, which are applied.
+// dropThrough forgets the commands up to and including index, because they have been applied.
 func (p *previewList) dropThrough(index uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -202,7 +202,8 @@ func (s *Store) LeaseOutlook(id int64, committed uint64) LeaseOutlook {
 	order := l.published
 	l.mu.RUnlock()
 
-	// Alarms refuse grants and revocations, and a user other than root may lack the permission to revoke.
+	// Track alarms and users too, because they can make a lease command fail: alarms block grants and revocations, and
+	// a user other than root may lack the permission to revoke.
 	alarms, users, usersChange := s.Alarms(), s.Auth(), false
 	var firstChange uint64 // the index of the first command about the lease
 	for _, c := range commands {
@@ -268,11 +269,11 @@ type AuthOutlook struct {
 	Changes bool   // users or roles differ from that state, or Certain is false
 	Certain bool   // false if only applying the log can show the outcome
 
-	// Common permits only what is permitted at Applied, and after each of the later commands. So it is safe to use
-	// without knowing which of them are committed. It has the revision of the users at Applied.
+	// Common holds only the permissions that exist in the applied state and also after each unapplied command. So it is
+	// safe to use without knowing which of those commands will be committed. It has the applied state's auth revision.
 	Common *Auth
-	// Partial is true if Common could not take every command after Applied into account, for example because a snapshot
-	// is not installed yet. Common may then permit a request that one of those commands forbids.
+	// Partial is true if the field Common does not reflect every unapplied command, for example because a snapshot is
+	// not installed yet. Common may then permit a request that one of those commands forbids.
 	Partial bool
 
 	before *Auth       // the users at Applied
@@ -299,7 +300,8 @@ func (o AuthOutlook) Login(token string) (user string, ok bool) {
 		if outdated || c.serial < max(o.allLoggedOut, o.loggedOut[name]) {
 			continue
 		}
-		// No later command affects whether this user can log in, so the login has the same result in o.Auth.
+		// Replay the login against the predicted users. That gives the same result as at the login's own position in
+		// the log, because no later command affects whether this user can log in.
 		_, _, resp, err := o.Auth.Apply(c.request, c.index, nil)
 		if err == nil && resp.(*pb.AuthenticateResponse).GetToken() == token {
 			return name, true
@@ -308,19 +310,18 @@ func (o AuthOutlook) Login(token string) (user string, ok bool) {
 	return "", false
 }
 
-// LogsOut reports whether an unapplied command in the log invalidates the login tokens that the user had at the index
-// Applied.
+// LogsOut reports whether an unapplied command in the log invalidates the user's existing login tokens.
 func (o AuthOutlook) LogsOut(user string) bool { return o.allLoggedOut != 0 || o.loggedOut[user] != 0 }
 
-// Affects reports whether unapplied commands in the log, after the index in the field Applied, may take a login
-// token, a password or a permission from the user. The name "" stands for a caller without a user. If the field
-// Certain is false, Affects considers only the commands whose effect could be predicted.
+// Affects reports whether an unapplied command in the log may revoke a login token, password or permission of the user.
+// The name "" stands for an anonymous caller. If o.Certain is false, Affects considers only the commands whose effect
+// could be predicted.
 func (o AuthOutlook) Affects(user string) bool {
 	return o.Auth.Enabled() && (o.LogsOut(user) || !auth.SameUser(o.before, o.Auth, user))
 }
 
-// cachedAuthOutlook caches the users and roles that are predicted from an applied state and the log up to a command. It
-// leaves out logins.
+// cachedAuthOutlook is a cached prediction of the users and roles, without logins. It is valid for one applied state
+// and one sequence of unapplied commands.
 type cachedAuthOutlook struct {
 	AuthOutlook
 	state *engine.State
@@ -330,7 +331,7 @@ type cachedAuthOutlook struct {
 // AuthOutlook predicts the users, roles and login tokens after the unapplied commands in the log up to the index
 // through. If the store has applied that index, the result is its current state.
 func (s *Store) AuthOutlook(through uint64) AuthOutlook {
-	// Read the logins first. Every change that precedes one of them is then in the list of changes.
+	// Read the unapplied logins before the unapplied changes of users, so that no change preceding a login is missed.
 	logins, missingLogins := s.preview.logins.commands()
 	changes, missingChanges := s.preview.users.commands()
 	st := s.engine.State()
@@ -362,8 +363,8 @@ func (s *Store) AuthOutlook(through uint64) AuthOutlook {
 	return o
 }
 
-// predictAuth returns the users and roles that result from applying commands to st. It must decide as applier.execute
-// does. No alarm refuses a command about users.
+// predictAuth returns the users and roles that result from applying commands to st. It must accept and reject the same
+// commands as applier.execute. It can ignore alarms, which never block changes of users.
 func predictAuth(st *engine.State, commands []previewed) AuthOutlook {
 	o := AuthOutlook{Auth: st.Auth, Applied: st.Applied, Certain: true, Common: st.Auth, before: st.Auth}
 	o.loggedOut = map[string]uint64{}
@@ -390,7 +391,8 @@ func predictAuth(st *engine.State, commands []previewed) AuthOutlook {
 		if next.Revision() != o.Auth.Revision() {
 			o.revisions = append(o.revisions, c.serial)
 		}
-		// A login is refused before authentication is enabled, and before its user is added.
+		// Record which earlier logins are invalid. That includes those from before authentication was enabled or their
+		// user was added, because they were refused.
 		if next.Enabled() != o.Auth.Enabled() {
 			o.allLoggedOut = c.serial
 		} else if add, ok := c.request.(*pb.AuthUserAddRequest); ok {

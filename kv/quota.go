@@ -31,8 +31,8 @@ type Quota struct {
 	MaxKeys, MaxBytes int64 // 0: no limit
 	Keys, Bytes       int64 // in use
 
-	// Counting is set until the command of [Store.CountQuota] is applied. Meanwhile Keys and Bytes are only the growth
-	// since the quota was set or restored.
+	// Counting is true until the keys that already had the prefix have been counted; see [Store.CountQuota]. Until
+	// then, Keys and Bytes are only the growth since the quota was set or restored.
 	Counting bool
 }
 
@@ -64,7 +64,8 @@ func EncodeQuota(prefix string, maxKeys, maxBytes int64) ([]byte, error) {
 	return r.Append([]byte{opQuota}), nil
 }
 
-// NeedsQuotaCount reports whether a quota waits for [Store.CountQuota]. It is cheap enough to call after each write.
+// NeedsQuotaCount reports whether the existing keys of a quota still have to be counted with [Store.CountQuota]. It is
+// cheap enough to call after each write.
 func (s *Store) NeedsQuotaCount() bool { return nextToCount(s.engine.State()) != nil }
 
 // nextToCount returns a quota whose keys must be counted, or nil. It returns nil during a migration, because each step
@@ -119,13 +120,13 @@ type quotas struct {
 	growth    map[int]prefixquota.Amount // the current command's change of each quota's usage, by index in List
 }
 
-// publish returns the list, which other goroutines may then read.
+// publish returns the list of quotas for other goroutines to read. Later changes are made to a copy.
 func (q *quotas) publish() prefixquota.List {
 	q.published = true
 	return q.List
 }
 
-// writable returns the list so that the applier may modify it. It first copies a published list.
+// writable returns the list of quotas for modification. If readers share the list, it is copied first.
 func (q *quotas) writable() prefixquota.List {
 	if q.published {
 		q.List, q.published = slices.Clone(q.List), false
@@ -133,7 +134,7 @@ func (q *quotas) writable() prefixquota.List {
 	return q.List
 }
 
-// storeQuota replaces the quota at index i. The current command must not be refused afterwards.
+// storeQuota replaces the quota at index i. This can't be rolled back, so the current command must not fail afterwards.
 func (a *applier) storeQuota(i int, r prefixquota.Record) {
 	a.quotas.writable()[i] = r
 	a.setUnversioned(mvcc.QuotaKey(r.Prefix), r.Append(nil))

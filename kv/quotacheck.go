@@ -16,8 +16,9 @@ import (
 	"github.com/musterhq/muster/kv/internal/prefixquota"
 )
 
-// A command can't be refused once it has written a partial batch. So its effect on the quotas is computed twice: in
-// advance, to check it, and key by key while it is executed, to update the usage.
+// A large command writes its changes in several Pebble batches, and can't be refused after the first. So a command's
+// effect on the quotas is computed twice: in advance, to check it, and key by key during execution, to update the
+// usage.
 
 // IsQuotaExceeded reports whether a write was refused because of a [Quota]. It also recognizes the error after gRPC
 // has carried it to a client.
@@ -172,7 +173,7 @@ func deletedSpans(ops []*pb.RequestOp) keyrange.Spans {
 	return keyrange.Spans{}.With(spans...)
 }
 
-// noteChange records that the current command has changed the amount of a key.
+// noteChange records that the current command has changed a key's quota usage from before to after.
 func (q *quotas) noteChange(key []byte, before, after prefixquota.Amount) {
 	for i := range q.List {
 		if q.List[i].Covers(key) {

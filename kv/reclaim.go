@@ -53,14 +53,15 @@ func (s *Store) Reclaim(ctx context.Context) error {
 	}
 }
 
-// reclaimLive is Reclaim for the database that is in use. It returns context.Canceled if a snapshot replaces that
-// database: its files are deleted only when it is released, and its rewrite may never fit beside the new database.
+// reclaimLive does the work of Reclaim on the current database. It gives up with context.Canceled if a snapshot
+// replaces that database, because the old files can't be deleted while it runs, and the disk may lack room for
+// rewriting them beside the new database.
 func (s *Store) reclaimLive(ctx context.Context) error {
 	if err := s.Purged(ctx); err != nil {
 		return err
 	}
-	// If one of Pebble's compactions has failed on a full disk, this one would have to wait until that one is
-	// retried.
+	// Retry failed Pebble compactions quickly until this call returns. Otherwise the manual compaction below could wait
+	// a long time behind one that has failed on a full disk.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	return s.engine.Use(func(d *engine.Database) error {

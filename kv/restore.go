@@ -58,9 +58,9 @@ func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, 
 	return index, err
 }
 
-// EditSnapshot calls edit with a store that is open on dir, which [Import] has written. edit may read
-// and apply commands at indexes above applied, but must not close the store. On return the changes
-// are durable, and the applied index is the lowest possible, however many commands there were.
+// EditSnapshot opens the snapshot in dir, which [Import] has written, and calls edit with the store. edit may read, and
+// apply commands at indexes above applied, but must not close the store. On return the changes are durable, and the
+// applied index is reset to the lowest index that a non-empty snapshot can have.
 func EditSnapshot(fs vfs.FS, dir string, edit func(s *Store, applied uint64) error) error {
 	s := newTemporaryWriter(fs)
 	return s.engine.WithSnapshot(dir, func(d *engine.Database) error {
@@ -126,7 +126,7 @@ func (s *Store) prepareFounding(d *engine.Database, opt FoundingOptions) (uint64
 	return st.Applied, s.engine.Prune(context.Background(), d, st.Compacted, engine.TableBytes)
 }
 
-// maxBumpedRevision leaves half of all revisions for future writes.
+// maxBumpedRevision is the limit up to which a restore may raise the revision. It leaves half the range for writes.
 const maxBumpedRevision int64 = math.MaxInt64 / 2
 
 // firstIndex is the lowest applied index of a snapshot with content. Index 1 is the

@@ -77,13 +77,12 @@ func (c *opCounters) addTxn(b branch) {
 	}
 }
 
-// Used returns the size of the store's content in bytes: tables in use, and data
-// that is not flushed yet. Quotas are based on it. Unlike the disk space, it does
-// not include files that wait for deletion. After a compaction it falls as the
-// engine rewrites its tables; [Store.Reclaim] makes that happen at once. Used
-// returns 0 while the store is not open.
+// Used returns the size of the store's content in bytes: tables in use, and data that is not flushed yet. Quotas are
+// based on it. Unlike the disk space, it does not include files that wait for deletion. After a compaction it falls as
+// the engine rewrites its tables; [Store.Reclaim] makes that happen at once. Used returns 0 while the store is not
+// open.
 //
-// The server measures how much compacted history its backups hold. That is not included either.
+// Compacted history that is kept only for backups is not included either, once the server has measured it.
 func (s *Store) Used() int64 {
 	_, used := s.Size()
 	return used
@@ -132,7 +131,8 @@ func (s *Store) sizes() (total, used, held int64) {
 	return total, used, held
 }
 
-// measure calls f with the current database and its metrics, unless the store is not open. It may call f again.
+// measure calls f with the current database and its metrics, unless the store is not open. If a flush finishes
+// meanwhile, it calls f again with new metrics.
 func (s *Store) measure(f func(*engine.Database, *pebble.Metrics)) {
 	if h, err := s.engine.Acquire(); err == nil {
 		defer h.Release()

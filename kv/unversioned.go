@@ -85,7 +85,7 @@ func (u *unversioned) accept() {
 	u.undo = u.undo[:0]
 }
 
-// reset ends an Apply call.
+// reset discards the buffered changes and closes the iterator, at the end of an Apply call.
 func (u *unversioned) reset() {
 	if u.stored != nil {
 		_ = u.stored.Close() // scanStored has returned any error

@@ -28,7 +28,7 @@ func (u *Usage) add(v Usage) {
 	u.HistoryBytes += v.HistoryBytes
 }
 
-// PrefixUsage is the size of the keys with a prefix, divided among the children of that prefix.
+// PrefixUsage is the size of the keys with a prefix, broken down by their next path element; see [ChildUsage].
 type PrefixUsage struct {
 	Revision int64
 	Total    Usage
@@ -96,8 +96,8 @@ func scanUsage(ctx context.Context, d *engine.Database, st *engine.State, prefix
 	return t.PrefixUsage, nil
 }
 
-// usageTally computes a PrefixUsage from key versions. The keys must be in order, and the newest version of each
-// must come first. So only one child is counted at a time.
+// usageTally computes a PrefixUsage from key versions, which must be sorted by key and then from newest to oldest. That
+// order lets it count one sub-prefix (child) at a time.
 type usageTally struct {
 	PrefixUsage
 	prefixLen, limit int
@@ -122,7 +122,7 @@ func (t *usageTally) addVersion(c *mvcc.Change) {
 	t.key = append(t.key[:0], c.Key...)
 }
 
-// endChild adds the child that has been counted to the result.
+// endChild adds the usage of the sub-prefix or key that was just counted to the result.
 func (t *usageTally) endChild() {
 	child := t.child
 	if child.Usage == (Usage{}) {

@@ -26,8 +26,8 @@ const WatchEventBytes = watch.EventBytes
 //	Resume(ids []int64)
 //	Close()
 //
-// PollWithin is like Poll, but ends the batch before the revision for whose memory fits returns
-// false. If that is the first, the batch has Needs set, and its watches pause until Resume.
+// PollWithin is like Poll, but calls fits with the batch's size as it grows, and ends the batch before the first
+// revision that doesn't fit. If no revision fits, the batch has Needs set, and its watches pause until Resume.
 type Watches = watch.Group
 
 // WatchSpec selects the events that a watch receives. It has these fields:
@@ -45,13 +45,14 @@ type WatchSpec = watch.Spec
 //	Revision  int64           // for the header of a response
 //	Partial   bool            // the last revision continues in the next batch
 //	Compacted int64           // if not 0, the watch was canceled: it needs history below this revision
-//	Needs     int             // if not 0, the bytes that PollWithin was refused
+//	Needs     int             // if not 0, the bytes that PollWithin needs for the next revision
 type WatchBatch = watch.Batch
 
-// WatchStats has the int fields Groups, Watches, and Behind: the watches with undelivered events.
+// WatchStats counts watch groups, watches, and watches with undelivered events, in the int fields Groups, Watches and
+// Behind.
 type WatchStats = watch.Stats
 
-// NewWatches returns an empty group. The caller must close it.
+// NewWatches returns an empty group of watches. The caller must close it.
 func (s *Store) NewWatches() *Watches { return s.hub.NewGroup() }
 
 // WatchStats returns the current numbers of watches and of their groups. It visits every

@@ -27,7 +27,7 @@ var ErrNoPasswordUser = status.Error(codes.Unknown, "auth: authentication failed
 // or the auth settings.
 type Write struct{ Key, Value []byte } // Value is nil if the record was deleted
 
-// Names returns the names of the users and roles that the records store or delete.
+// Names returns the names of the users and roles that the given writes store or delete.
 func Names(records []Write) (users, roles []string) {
 	for _, r := range records {
 		switch kind, name := mvcc.SplitAuthKey(r.Key); kind {

@@ -93,7 +93,7 @@ func (s *Sorter) writeRun() error {
 			_, _ = w.Write(b)
 		}
 	}
-	// Without a sync, gigabytes of unwritten pages could delay the syncs of a Raft log on the same disk.
+	// Sync the temporary file, because gigabytes of dirty pages could delay the syncs of a Raft log on the same disk.
 	if err := errors.Join(w.Flush(), s.file.Sync()); err != nil {
 		return err
 	}
@@ -105,7 +105,8 @@ func (s *Sorter) writeRun() error {
 	return nil
 }
 
-// Flush writes the last run, if the sorter has a file. [Sorter.Each] then needs no more disk space.
+// Flush writes the buffered pairs to the sorter's temporary file, if it has one. [Sorter.Each] then needs no more disk
+// space.
 func (s *Sorter) Flush() error {
 	if s.file == nil || len(s.records) == 0 {
 		return nil

@@ -28,7 +28,7 @@ type Scratch struct {
 // process if it can't write its manifest, and a running member may share the disk.
 func (s Scratch) checkSpace() error { return fsys.CheckSpace(s.FS, s.Dir, s.MinFree) }
 
-// Tables writes sorted key-value pairs to tables, and adds these to a database.
+// Tables writes sorted key-value pairs to SSTables, and ingests the tables into a Pebble database.
 type Tables struct {
 	scratch Scratch
 	name    string
@@ -49,8 +49,8 @@ func NewTables(s Scratch, name string, db *pebble.DB, options sstable.WriterOpti
 
 // Set adds a key-value pair. The keys must ascend until the next call of Ingest.
 func (t *Tables) Set(key, value []byte) error {
-	// A table ends where one of the previous set starts, and at the end of a keyspace. Otherwise a
-	// small table could overlap the whole database, and one compaction would rewrite all of it.
+	// Start a new SSTable at each table boundary of the previous Ingest, and when the key's first byte changes.
+	// Otherwise a small table could overlap the whole database, and one compaction would rewrite all of it.
 	cut := false
 	for len(t.cuts) > 0 && bytes.Compare(t.cuts[0], key) <= 0 {
 		cut, t.cuts = true, t.cuts[1:]

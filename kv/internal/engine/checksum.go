@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/internal/storage/diskio"
 )
 
-// When a checksum doesn't match, Pebble flips each of the block's first 327,680 bits, and hashes the whole
-// block each time, only to add the position to its error. That takes 20 s for each megabyte of the block, and
-// no option turns it off. So the engine checks each block before Pebble gets it.
+// castagnoli is the CRC table with which the engine verifies each block before Pebble gets it. On a mismatch, Pebble
+// would flip each of the block's first 327,680 bits and rehash the block each time, only to name the bad bit in its
+// error. That takes 20 s for each megabyte of the block, and no option turns it off.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 

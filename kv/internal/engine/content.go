@@ -49,7 +49,7 @@ func (e *Engine) MeasureContent(ctx context.Context, d *Database) (int64, error)
 		d.ContentBound(d.DB.Metrics())-last.bytes <= last.bytes/1000 {
 		return last.bytes, nil
 	}
-	// Without a flush, ContentBound would count the memtables twice.
+	// Flush first, or ContentBound would count the data in the memtables twice.
 	if err := e.Flush(d); err != nil && !diskio.IsFull(err) {
 		return 0, err
 	}

@@ -78,8 +78,8 @@ type copier struct {
 	next      uint64 // the first unused file number
 }
 
-// copiedTable describes a table of the checkpoint. Filtering replaces its size and bounds by those of the new table.
-// Size is then 0 if no record was left.
+// copiedTable describes an SSTable that [Engine.CleanCopy] copies. If the table is rewritten to leave out records, the
+// size and bounds become those of the new table. Size is then 0 if no record was left.
 type copiedTable struct {
 	pebble.SSTableInfo
 	level   int
@@ -96,16 +96,17 @@ func (c *copier) target(t *copiedTable) string {
 	return c.e.FS.PathJoin(c.to, fmt.Sprintf("%06d%s", t.number, tableSuffix))
 }
 
-// isVersioned reports whether a Pebble key belongs to a key version or to an entry of the keys-only index. Entries of
-// an incomplete index don't count.
+// isVersioned reports whether a Pebble key holds a version of a client's key, or its entry in the keys-only index.
+// Index entries count only if that index is completely built.
 func (c *copier) isVersioned(key []byte) bool {
 	versions, _ := mvcc.VersionBounds()
 	index, _ := mvcc.IndexBounds()
 	return bytes.HasPrefix(key, versions) || c.index.Complete() && bytes.HasPrefix(key, index)
 }
 
-// plan lists the tables, and decides which must be filtered. It finds the compacted versions that are not purged yet
-// by scanning the database. Purged versions may still be in a table's file, and plan finds them by their tombstones.
+// plan lists the SSTables to copy, and marks those that must be rewritten to leave out records. It scans the database
+// for compacted key versions that are not deleted yet. Deleted versions may still be in a table's file, and are found
+// through their tombstones.
 func (c *copier) plan() error {
 	levels, err := c.db.SSTables(pebble.WithProperties())
 	if err != nil {
@@ -136,8 +137,8 @@ func (c *copier) plan() error {
 	})
 }
 
-// marker returns a function that takes a Pebble key, and sets the field filter of each table whose bounds include that
-// key. The function must be called with ascending keys.
+// marker returns a function that marks for rewriting each SSTable whose bounds include a given Pebble key. The function
+// must be called with ascending keys.
 func (c *copier) marker() func(key []byte) {
 	var next []byte // keys before this one can only be in marked tables
 	return func(key []byte) {
@@ -155,8 +156,8 @@ func (c *copier) marker() func(key []byte) {
 	}
 }
 
-// markDeleted marks the tables that overlap t's range deletions, or its tombstones of compacted versions. The copy
-// leaves these deletions out, so it must also leave out the versions that they have deleted.
+// markDeleted marks for rewriting the SSTables that overlap t's range deletions or its tombstones of compacted key
+// versions. The copy omits these deletions, so it must also omit the deleted versions.
 func (c *copier) markDeleted(t *copiedTable) error {
 	if c.compacted > 0 {
 		mark := c.marker()
@@ -199,7 +200,7 @@ func isSet(key pebble.InternalKey) bool {
 	return key.Kind() == pebble.InternalKeyKindSet || key.Kind() == pebble.InternalKeyKindSetWithDelete
 }
 
-// scan visits the versions and index entries in the file of t, and Pebble's tombstones for them.
+// scan visits the key versions and keys-only index entries in the SSTable t, including Pebble's tombstones for them.
 func (c *copier) scan(t *copiedTable, visit func(pebble.InternalKey, pebble.LazyValue) error) (err error) {
 	file, err := c.e.OpenTable(c.source(t))
 	if err != nil {
@@ -233,7 +234,7 @@ func (c *copier) scan(t *copiedTable, visit func(pebble.InternalKey, pebble.Lazy
 	return nil
 }
 
-// copyTables writes all tables of the copy, and leaves their descriptions in c.tables.
+// copyTables hard-links or rewrites all SSTables into the target directory, and lists the results in c.tables.
 func (c *copier) copyTables(progress func(percent int)) error {
 	var need int64
 	for _, t := range c.tables {
@@ -270,7 +271,8 @@ func (c *copier) copyTables(progress func(percent int)) error {
 	return err
 }
 
-// filter writes the copy of t. Dropping a tombstone is safe, because plan has marked all tables that it applies to.
+// filter rewrites the SSTable t without the records that [Engine.CleanCopy] omits. Dropping a tombstone is safe,
+// because every table that may hold the deleted record is rewritten too.
 func (c *copier) filter(t *copiedTable) (err error) {
 	view, err := c.db.NewIter(nil)
 	if err != nil {
@@ -298,7 +300,8 @@ func (c *copier) filter(t *copiedTable) (err error) {
 	return cmp.Or(err, view.Close(), out.finish())
 }
 
-// writeOthers writes the records that are neither versions nor index entries to new tables of the last level.
+// writeOthers copies leases, users and the other records that are neither key versions nor index entries to new
+// SSTables in Pebble's lowest level.
 func (c *copier) writeOthers() (tables []*copiedTable, err error) {
 	const lastLevel = 6
 	out := tableCopy{table: &copiedTable{}}
@@ -319,7 +322,7 @@ func (c *copier) writeOthers() (tables []*copiedTable, err error) {
 	return tables, cmp.Or(err, out.finish())
 }
 
-// tableCopy writes a table of the copy. It creates the file for the first record.
+// tableCopy writes one SSTable for [Engine.CleanCopy]. It creates the file when the first record is added.
 type tableCopy struct {
 	c     *copier
 	table *copiedTable

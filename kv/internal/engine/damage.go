@@ -18,7 +18,7 @@ func IsDamage(err error) bool {
 	return errors.Is(err, statemachine.ErrDamaged) || pebble.IsCorruptionError(err)
 }
 
-// Damaged returns a channel that receives the error with which damage has stopped the engine.
+// Damaged returns a channel that receives an error if the engine stops because of a damaged file.
 func (e *Engine) Damaged() <-chan error { return e.damaged }
 
 // damageIn returns a [statemachine.ErrDamaged] for the given file or directory. It keeps the

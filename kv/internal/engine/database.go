@@ -47,12 +47,12 @@ type Database struct {
 // replaced d. Calling stop cancels that.
 func (d *Database) AfterRetired(f func()) (stop func() bool) { return context.AfterFunc(d.current, f) }
 
-// LockWrites must be called before a batch is applied or a flush is started, while the database is in use. Whether a
-// batch needs entries for the keys-only index depends on how far that index is built. The lock keeps this from
-// changing between encoding a batch and applying it.
+// LockWrites acquires the lock that must be held to apply a batch or start a flush while the database is in use. It
+// keeps the build of the keys-only index from advancing between encoding a batch and applying it, because the state of
+// that build decides whether the batch needs index entries.
 //
-// The lock is a channel for the sake of tests with package synctest. Its holder may wait for the
-// disk, and a goroutine that waits for a mutex meanwhile, also for Pebble's, would stop the clock.
+// The lock is a channel, for tests that use package synctest. Its holder may wait for the disk, and a goroutine that
+// blocked on a mutex meanwhile, including Pebble's, would keep the fake clock from advancing.
 func (d *Database) LockWrites() { d.writing <- struct{}{} }
 
 // UnlockWrites undoes LockWrites.
@@ -114,7 +114,7 @@ func (e *Engine) Flush(d *Database) error {
 	return e.FlushPaced(d)
 }
 
-// FlushPaced is like Flush, but the flush gives way to writes, and so takes longer.
+// FlushPaced is like Flush, but is throttled while commands are being applied, and so takes longer.
 func (e *Engine) FlushPaced(d *Database) error {
 	if err := e.Failure(); err != nil {
 		return err

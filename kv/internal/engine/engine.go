@@ -175,8 +175,8 @@ func (e *Engine) Live() *Database {
 	return e.live
 }
 
-// Use calls f with the current database, and keeps it open meanwhile. A purge does not wait for
-// f, so f must not read the versions of keys.
+// Use calls f with the current database, and keeps it open meanwhile. f must not read key versions, because compacted
+// history may be deleted while f runs.
 func (e *Engine) Use(f func(*Database) error) error {
 	h, err := e.Acquire()
 	if err != nil {
@@ -193,10 +193,10 @@ type Handle struct {
 	epoch *sync.WaitGroup // nil after DoneOpening
 }
 
-// Acquire returns the current database. The caller must release it. Until the caller
-// calls DoneOpening or Release, later compactions delete nothing from disk.
+// Acquire returns a handle for the current database, which the caller must release. History that is compacted after the
+// call stays on disk until the caller calls DoneOpening or Release.
 //
-// Acquire fails once the engine has met damage, so that no later read or health check succeeds.
+// Acquire fails once the engine has found a damaged file, so that no later read or health check succeeds.
 func (e *Engine) Acquire() (Handle, error) {
 	if err := e.Failure(); errors.Is(err, statemachine.ErrDamaged) {
 		return Handle{}, err
@@ -239,10 +239,9 @@ func (e *Engine) setLive(d *Database) *Database {
 	return old
 }
 
-// nextEpoch returns the wait group of the readers that acquired d since the previous call, and
-// starts a new group for later readers. A reader first looks up the compacted revision and then
-// opens iterators as it needs them. So a purge must wait for the returned group, or it could
-// delete versions that these readers are about to read. Later readers already see the compaction.
+// nextEpoch returns the wait group of the readers that acquired d since the previous call, and starts a new group. The
+// caller must wait for the returned group before it deletes compacted history: these readers may have checked the
+// compacted revision before the compaction, but not opened their iterators yet. Later readers see the compaction.
 func (e *Engine) nextEpoch(d *Database) *sync.WaitGroup {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -10,16 +10,16 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// Index is the state of a database's index: a copy of all versions without their values, in
-// which keys are counted, listed and compared. See package mvcc for the encoding.
+// Index is the state of a database's keys-only index: a copy of all key versions without their values, used to count,
+// list and compare keys. See package mvcc for the encoding.
 //
-// The index makes each write more expensive, and is of no use if all values are small. So it is
-// built, in the background, when the store has its first large value. Until it is complete,
-// readers use the versions. Each member decides by itself, and responses don't depend on it.
+// The index makes each write more expensive, and is of no use if all values are small. So it is built, in the
+// background, when the store gets its first large value. Until it is complete, readers use the full key versions. Each
+// member decides by itself whether to build the index, and responses don't depend on it.
 //
-// Releases without an index ignore it, and so they can open the database and receive its
-// snapshots. To detect their writes, each batch also stores a copy of the state record beside
-// the index. If the two differ when the database is opened, the index is built again.
+// Releases that predate the index ignore it, so they can open the database and receive its snapshots. To detect their
+// writes, each batch also stores a copy of the [State] beside the index. If the copy is out of date when the database
+// is opened, the index is rebuilt.
 type Index struct {
 	Phase atomic.Int32 // changed only with Database.LockWrites
 }
@@ -35,7 +35,7 @@ const (
 	indexBuilding = 5 // new versions get index entries, and older ones may lack them
 )
 
-// LargeValue is the length from which a value costs much more to scan than its key.
+// LargeValue is the size in bytes at which a value counts as large: scanning it costs much more than scanning its key.
 const LargeValue = 512
 
 var indexStateKey = mvcc.IndexStateKey()
@@ -47,13 +47,13 @@ func (x *Index) Complete() bool { return x.Phase.Load() == IndexComplete }
 // version of a key does the same to its index entry.
 func (x *Index) Maintained() bool { return x.Complete() || x.Phase.Load() == indexBuilding }
 
-// spanPolicy implements [pebble.SpanPolicyFunc]. It ends a table where the keys-only index ends, so that no block of
-// the index has a large value in it.
+// spanPolicy implements [pebble.SpanPolicyFunc]. It splits SSTables at the end of the keys-only index, so that no index
+// block contains a large value.
 //
-// It also ends a table where the versions end. Each flush has the state record, which comes after them. A table with
-// both would overlap all others, and would be rewritten again and again even if keys are written in ascending order.
-// After a purge of compacted history, tables are not split there. The overlap then makes Pebble merge them sooner,
-// which frees the space of the deleted versions.
+// It also splits them between the key versions and the stored [State], which is part of every flush. A table with both
+// would overlap all others, and be rewritten repeatedly even if keys are written in ascending order. This split is
+// skipped just after compacted history was deleted: the overlap then makes Pebble compact the tables sooner, which
+// frees the space.
 func (d *Database) spanPolicy(start []byte) (policy pebble.SpanPolicy, end []byte, err error) {
 	if !d.Index.Maintained() {
 		return pebble.SpanPolicy{}, nil, nil

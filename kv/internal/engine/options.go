@@ -59,7 +59,7 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 	}
 	for i := range o.Levels {
 		o.Levels[i].BlockSize = 16 << 10
-		// MinLZ, or Snappy on arm64. All releases read both. Without cgo, zstd makes reads much slower.
+		// Compress with MinLZ, or Snappy on arm64. All releases read both. Without cgo, zstd makes reads much slower.
 		o.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.FastestCompression }
 		o.Levels[i].IndexBlockSize = 64 << 10
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
@@ -81,10 +81,9 @@ func (e *Engine) TableOptions(d *Database) sstable.WriterOptions {
 	return o.MakeWriterOptions(0, d.DB.TableFormat())
 }
 
-// engineFormat is the format of the engine's files. It does not follow the engine's
-// version: snapshots are also sent to members of other releases, and the previous
-// release can't open a store in a newer format. Raise it one release after the
-// release that can read the new format.
+// engineFormat is the format of Pebble's files. It is pinned, and not raised when Pebble is upgraded, because snapshots
+// are also sent to members of the previous muster release, which can't open a newer format. Raise it only once the
+// previous release can read the new format.
 const engineFormat = pebble.FormatValueSeparation
 
 // backgroundError is called when background work of the engine has failed: a flush,

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// All members apply the same commands, so they flush, merge and purge at the same moments. With few cores, requests
-// would wait behind that work on every member. So it is done in short slices with pauses in between, unless nothing is
-// written, a caller waits for the work, or the work falls behind.
+// These constants throttle flushes, Pebble compactions and the deletion of compacted history. All members do that work
+// at the same moments, so with few cores it would delay requests on all of them. It therefore runs in short time slices
+// with pauses in between, unless the store is idle, a caller waits for the work, or the work falls behind.
 
 const (
 	workSlice  = 300 * time.Microsecond
@@ -30,7 +30,7 @@ type load struct {
 	flushing  atomic.Int32 // number of callers that wait for a flush
 
 	memTableBytes int64
-	// The bytes that were written since filledAt. They are guarded by Database.LockWrites.
+	// filled is the number of bytes written since the time filledAt. Both are guarded by Database.LockWrites.
 	filled, filledAt int64
 }
 
@@ -58,18 +58,18 @@ func (d *Database) Hurry() (done func()) {
 	return func() { d.load.hurried.Add(-1) }
 }
 
-// pacer divides one kind of background work into slices. Any goroutine may use it.
+// pacer throttles one kind of background work, by pausing it between short time slices. Any goroutine may use it.
 type pacer struct{ sliceStart atomic.Int64 }
 
-// pace is called often during the work. At the end of a slice, it sleeps ratio times as long as the slice took. It
-// returns the length of the pause.
+// pace throttles background work, which must call it often. Once the work has run for at least workSlice, pace may
+// sleep ratio times as long as the work ran. It returns the length of the pause.
 func (p *pacer) pace(l *load, ratio int64) (pause time.Duration) {
 	now := l.now()
 	worked := time.Duration(now - p.sliceStart.Load())
 	if worked < workSlice {
 		return 0
 	}
-	// After a longer time, this call is the first of a new job.
+	// Don't pause if maxPause or more has passed: a new job is starting, and the elapsed time was not spent on work.
 	if worked < maxPause && ratio > 0 && l.comesFirst() && now >= l.burstEnd.Load() {
 		pause = min(worked*time.Duration(ratio), maxPause)
 		p.sliceStart.Store(now + int64(pause))
@@ -79,11 +79,11 @@ func (p *pacer) pace(l *load, ratio int64) (pause time.Duration) {
 	return pause
 }
 
-// resume begins a new slice.
+// resume starts a new time slice of background work, from which the next pause is computed.
 func (p *pacer) resume(l *load) { p.sliceStart.Store(l.now()) }
 
-// paceReads returns a function that calls limit, and paces the verification of a snapshot. Both are called before n
-// bytes are read.
+// paceReads returns a function that throttles the verification of a snapshot, and must be called before each read of n
+// bytes. The function pauses while the database is busy, and then calls limit(n).
 func (d *Database) paceReads(limit func(n int) error) func(n int) error {
 	var p pacer
 	var read int64
@@ -116,14 +116,14 @@ func (d *Database) PaceScan(total time.Duration) func(n int) {
 	}
 }
 
-// paceFlush paces a flush, until the next memtable is half full. It reports whether it has paused.
+// paceFlush throttles a memtable flush, unless the next memtable is already half full. It reports whether it paused.
 func (d *Database) paceFlush() bool {
 	l := &d.load
 	return l.flushing.Load() == 0 && d.Unflushed.Load() < l.memTableBytes*3/2 && d.flushPacer.pace(l, pauseRatio) > 0
 }
 
-// paceMerge paces a merge, and reports whether it has paused. The pauses get shorter with each flush during a round of
-// merges.
+// paceMerge throttles a Pebble compaction, and reports whether it paused. Each flush since the pending compactions
+// began shortens the pauses, so that compactions keep up.
 func (d *Database) paceMerge() bool {
 	return d.mergePacer.pace(&d.load, pauseRatio-(d.load.flushes.Load()-d.scheduler.roundStart.Load())) > 0
 }

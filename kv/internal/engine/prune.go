@@ -10,11 +10,11 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// Prune durably rewrites d without the history before the revision compacted. It replaces one table of about
-// tableBytes at a time, so it needs little free space. d must be flushed and have no journal, and nobody else may use
-// it. After an error, d must be discarded.
+// Prune durably rewrites d without the history before the given compacted revision. It replaces one SSTable of about
+// tableBytes at a time, so it needs little free space. d must be flushed, must have no backup journal, and must not be
+// in use. After an error, d must be discarded.
 //
-// Without Options.NoMerging, a concurrent merge may leave a file of which only a part is in use.
+// Unless Options.NoMerging is set, a concurrent Pebble compaction may leave a file that is only partly in use.
 func (e *Engine) Prune(ctx context.Context, d *Database, compacted int64, tableBytes int) (err error) {
 	for from := []byte{0}; from != nil; {
 		if from, err = e.prunePart(ctx, d, compacted, from, tableBytes); err != nil {
@@ -24,8 +24,8 @@ func (e *Engine) Prune(ctx context.Context, d *Database, compacted int64, tableB
 	return nil
 }
 
-// prunePart rewrites the part of d that begins at the Pebble key from without its compacted history, and returns the
-// start of the next part, or nil.
+// prunePart removes the compacted history from one key range of d, starting at the Pebble key from. It returns the
+// start of the next range, or nil at the end of the database.
 func (e *Engine) prunePart(ctx context.Context, d *Database, compacted int64, from []byte, limit int) ([]byte, error) {
 	path := e.Path(TempPrefix + "pruned")
 	table, err := CreateTable(e.FS, path, e.TableOptions(d))

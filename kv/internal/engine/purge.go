@@ -10,23 +10,20 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// purger deletes compacted history in the background while its database is in use:
-// versions that were superseded at or before the compacted revision, and the
-// tombstones and event log records before it.
+// purger deletes compacted history from a database in the background: key versions that were superseded at or before
+// the compacted revision, and earlier tombstones and records of the event log (the list of changed keys by revision).
 //
-// Each member purges by itself. Reads, commands and hashes return the same
-// results no matter how far the purge has got. Its progress is not stored: the
-// event log starts where the purge has stopped.
+// Each member purges by itself. Reads, commands and hashes return the same results however far the purge has got. Its
+// progress need not be stored, because the remaining event log starts where the purge has stopped.
 //
-// Two rules make this safe. A purge starts only after the readers that began before
-// the compaction have finished opening iterators (see Engine.nextEpoch). And older versions of a
-// key are deleted before or together with newer ones, so that after a crash, when
-// only some of the deletes are on disk, no outdated version is the newest one left.
+// Two rules make this safe. A purge starts only after the readers that began before the compaction have finished
+// opening iterators (see Engine.nextEpoch). And older versions of a key are never deleted after newer ones, so that a
+// crash in the middle can't leave an outdated version as the newest.
 //
-// While the journal is on, the purge stops at its start; see State.purgeLimit.
+// History that is not backed up yet is kept; see State.purgeLimit.
 //
-// The purger works in small batches with pauses in between, so that writes of the
-// applier don't queue behind it. Between purges it builds the index, if that is needed.
+// The purger works in small batches with pauses in between, so that commands don't queue behind it. Between purges it
+// builds the keys-only index, if that is needed.
 type purger struct {
 	e           *Engine
 	database    *Database
@@ -156,8 +153,8 @@ func (p *purger) sleep(d time.Duration) error {
 	}
 }
 
-// idleWorkRatio is how many times longer the deletion of compacted history works than it pauses, while no commands
-// are applied. The pauses leave room for reads.
+// idleWorkRatio is the ratio of working time to pauses when compacted history is deleted from a store that gets no
+// writes. The pauses leave room for reads.
 const idleWorkRatio = 4
 
 const (
@@ -174,7 +171,8 @@ func (p *purger) engineBusy() bool {
 	m := p.database.DB.Metrics()
 	readAmp := busyReadAmp
 	if p.e.compactionLacksSpace() {
-		// Its output may fit only without the history that the purge deletes, so each would wait for the other.
+		// Keep deleting history while a Pebble compaction lacks disk space. The compaction's output may fit only
+		// without that history, so waiting for the compaction could deadlock.
 		readAmp = maxReadAmp
 	}
 	return m.MemTable.Size >= busyMemTables*uint64(p.e.MemTableBytes) || m.ReadAmp() >= readAmp

@@ -13,15 +13,13 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// purge deletes the history that a compaction at the given revision has made unreadable.
-// It keeps the same versions as etcd: the newest version of each key at or before that
-// revision, if the key exists then; all later versions; and everything written by the
-// compacted revision itself, including tombstones, for watches that start there.
+// purge deletes the history that a compaction at the given revision has made unreadable. It keeps the same versions as
+// etcd: the newest version of each key at or before that revision, if the key exists then; all later versions; and
+// everything written by the compacted revision itself, including tombstones, for watches that start there.
 //
-// The event log lists the versions that may be deleted. It is processed in windows.
-// The log records of a window are deleted in the same batch as the last of its
-// versions, so a member that restarts continues with the window that it had
-// reached.
+// purge finds the candidates in the event log, the list of changed keys by revision, which it reads in parts (see
+// purgeWindow). Each part is deleted in the same batch as the last of its key versions, so a restarted member resumes
+// at the part that it had reached.
 func (p *purger) purge(compacted int64) error {
 	p.pacer.resume(&p.database.load)
 	for from := mvcc.AppendEventKey(nil, mvcc.Revision{}); from != nil; {
@@ -37,8 +35,8 @@ func (p *purger) purge(compacted int64) error {
 	return nil
 }
 
-// purgeWindow is a run of consecutive event log records whose compacted key versions are
-// deleted together. Processing the log in such parts bounds memory use.
+// purgeWindow is a part of the event log (the list of changed keys by revision) whose compacted key versions are
+// deleted together. Processing the event log in parts bounds memory use.
 type purgeWindow struct {
 	p         *purger
 	compacted int64
@@ -101,7 +99,7 @@ func (w *purgeWindow) read(from []byte) error {
 	})
 }
 
-// pace paces the purge, unless the next compaction has been applied already.
+// pace throttles the deletion of compacted history, unless a later compaction is already waiting.
 func (w *purgeWindow) pace() {
 	if d := w.p.database; d.State.Load().purgeLimit() == w.compacted {
 		w.started = w.started.Add(w.p.pacer.pace(&d.load, pauseRatio))
@@ -183,13 +181,12 @@ func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeK
 	return nil
 }
 
-// findEarlier returns the versions of a key before the given revision that must be deleted,
-// oldest first. w.key must hold the key's prefix. The search may read a block from disk, so the
-// caller skips it if that revision created the key: only a tombstone can precede a creation,
-// and tombstones are deleted separately.
+// findEarlier returns the versions of a key before the given revision that must be deleted, oldest first. w.key must
+// hold the key's prefix. The search may read a block from disk, so the caller skips it if that revision created the
+// key: only a tombstone can precede a creation, and tombstones are deleted separately.
 //
-// There is usually one such version. The index can have more, if a release without an index
-// has finished a purge. They must go too, or one of them would become the newest.
+// There is usually one such version. The keys-only index can list more, if an older release has deleted history without
+// updating the index. Those entries must be deleted too, or one of them would become the key's newest.
 func (w *purgeWindow) findEarlier(it *pebble.Iterator, first mvcc.Revision) (earlier []mvcc.Revision, err error) {
 	w.key = mvcc.AppendSuffix(w.key, first)
 	if w.p.database.Index.Complete() {

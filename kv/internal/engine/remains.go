@@ -54,8 +54,8 @@ func listTables(path string, opt *pebble.Options) ([]pebble.SSTableInfo, error) 
 	return slices.Concat(levels...), errors.Join(err, db.Close())
 }
 
-// allTablesFS is a file system whose directories seem to have a table with each plausible number. Pebble refuses
-// to list the tables of a database if the name of one is not in the directory.
+// allTablesFS is a file system that adds all plausible SSTable names to its directory listings. It lets Pebble read the
+// manifest of a database with missing table files, which Pebble would otherwise refuse to open.
 type allTablesFS struct{ vfs.FS }
 
 // List implements vfs.FS.
@@ -78,7 +78,7 @@ func (fs allTablesFS) List(dir string) ([]string, error) {
 // TableName returns the name of the file of a table.
 func TableName(t pebble.SSTableInfo) string { return t.BackingSSTNum.String() + tableSuffix }
 
-// VerifyStopped verifies the database at path, and returns its state.
+// VerifyStopped checks the files of the closed database at path for damage, and returns its [State].
 func (e *Engine) VerifyStopped(path string, pace func(n int) error) (*State, error) {
 	tables, err := e.ListTables(path)
 	for _, t := range tables {

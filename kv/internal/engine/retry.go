@@ -17,7 +17,8 @@ import (
 const (
 	// defaultRetryDelay is the time after a failure until a flush or a compaction is tried again.
 	defaultRetryDelay = 5 * time.Second
-	// shortRetryDelay is the delay if a caller may be waiting: for a read, or for a stopped engine to close.
+	// shortRetryDelay replaces defaultRetryDelay if a caller may be waiting for a read, or for a stopped engine to
+	// close.
 	shortRetryDelay = 100 * time.Millisecond
 )
 
@@ -51,15 +52,15 @@ func (e *Engine) RetryNow() { e.lastJobFailure.Store(nil) }
 func (e *Engine) RetryOften(ctx context.Context, d *Database) {
 	var flushed int64 // the revision up to which the deletes of the purge are in tables
 	for e.RetryNow(); wait.Sleep(ctx, shortRetryDelay) == nil && e.Live() == d; e.RetryNow() {
-		// A compaction drops purged history only if the deletes are among its inputs. While puts wait for space,
-		// nothing else would flush them.
+		// Flush the tombstones of deleted history, because a Pebble compaction frees the space only if they are among
+		// its inputs. While puts wait for disk space, nothing else would trigger a flush.
 		if limit := d.State.Load().purgeLimit(); limit > flushed && e.compactionLacksSpace() && e.Purged(ctx) == nil {
 			flushed = limit
 		}
 	}
 }
 
-// compactionLacksSpace reports whether a compaction has failed on a full disk, and waits for its next attempt.
+// compactionLacksSpace reports whether a Pebble compaction has failed on a full disk and is waiting to be retried.
 func (e *Engine) compactionLacksSpace() bool {
 	last := e.lastJobFailure.Load()
 	return last != nil && diskio.IsFull(last.err) && time.Since(last.at) < e.RetryDelay
@@ -85,8 +86,8 @@ func (e *Engine) readTable(read func() error) error {
 		return read()
 	}
 	var err error
-	// If Pebble has found damage in data that was read without an error, the retry's read would succeed too, and
-	// would not be delayed. So fail the read with the error that has stopped the engine.
+	// If Pebble itself has found corrupt data, fail the read with the error that stopped the engine. Otherwise the read
+	// would succeed again, and Pebble would retry its job without any delay.
 	if last := e.lastJobFailure.Load(); last != nil && !isSystemError(last.err) {
 		err = e.Failure()
 	}

@@ -33,24 +33,24 @@ type scheduler struct {
 	roundStart atomic.Int64 // number of flushes when the current round began
 }
 
-// Merges are postponed within these limits.
+// Pebble compactions are postponed only until one of these limits is reached.
 const (
 	postponeDepth    = 32     // overlapping tables in level 0
 	postponeSearches = 50_000 // at that depth, they cost about as much as a round of merges
 	postponeTime     = 5 * time.Minute
 
-	// A larger merge needs more space and more descriptors.
+	// A postponed compaction is larger, so postponing requires this much free space and this many file descriptors.
 	postponeFreeBytes  = 4 << 30
 	postponeOpenTables = 8 * postponeDepth
 )
 
-// ScanSearches is the cost of starting a scan, in searches for one key. A scan can't use the tables' bloom filters.
+// ScanSearches is the cost of starting a range scan, as a number of point lookups. A scan can't use bloom filters.
 const ScanSearches = 64
 
-// NoteSearches records that the tables are searched for n keys.
+// NoteSearches counts n key lookups in the SSTables. Many lookups cause postponed Pebble compactions to start.
 func (d *Database) NoteSearches(n int) { d.scheduler.searches.Add(int64(n)) }
 
-// Merging reports whether tables are being merged, or wait for it.
+// Merging reports whether a Pebble compaction is running or pending.
 func (d *Database) Merging() bool {
 	return d.scheduler.waiting.Load() || d.scheduler.running.Load() > 0
 }
@@ -61,13 +61,14 @@ func newScheduler(e *Engine, d *Database) *scheduler {
 
 func (s *scheduler) notify() { wait.Notify(s.wake) }
 
-// expedite lets merges start at once, until the current memtable has been flushed and is due to be merged.
+// expedite stops postponing Pebble compactions for the next few flushes, long enough for the data in the current
+// memtable to become due for compaction.
 func (s *scheduler) expedite() {
 	s.eagerUntil.Store(s.d.load.flushes.Load() + mergeDepth + 1)
 	s.notify()
 }
 
-// expedited reports whether the last call of expedite is still in effect.
+// expedited reports whether Pebble compactions must start without delay, because of a recent call of expedite.
 func (s *scheduler) expedited() bool { return s.d.load.flushes.Load() < s.eagerUntil.Load() }
 
 func (s *scheduler) run(db pebble.DBForCompaction) {
@@ -111,7 +112,7 @@ func (s *scheduler) sleep(timer <-chan time.Time) bool {
 	return true
 }
 
-// mayPostpone reports whether the next round of merges may wait for more flushes.
+// mayPostpone reports whether the pending Pebble compactions may wait until more memtables have been flushed.
 func (s *scheduler) mayPostpone() bool {
 	if !s.d.load.comesFirst() || s.expedited() || s.searches.Load() >= postponeSearches ||
 		descriptors.Process.Tables() < postponeOpenTables {
@@ -121,7 +122,7 @@ func (s *scheduler) mayPostpone() bool {
 	return err == nil && u.AvailBytes >= postponeFreeBytes && s.d.DB.Metrics().Levels[0].Sublevels < postponeDepth
 }
 
-// startMerges starts as many of the waiting merges as Pebble allows at a time.
+// startMerges starts pending Pebble compactions, up to Pebble's concurrency limit.
 func (s *scheduler) startMerges(db pebble.DBForCompaction) {
 	for s.waiting.Load() && int(s.running.Load()) < db.GetAllowedWithoutPermission() {
 		s.running.Add(1)
@@ -134,11 +135,11 @@ func (s *scheduler) startMerges(db pebble.DBForCompaction) {
 	}
 }
 
-// offer lets Pebble start one merge, and reports whether it did.
+// offer lets Pebble start one compaction, and reports whether it did.
 //
-// Pebble keeps the merge that it had picked when it called TrySchedule. If that merge belongs to a call of DB.Compact
-// that has been canceled or has failed since, Pebble 2.1 panics. By then it has only forgotten the merge, and it
-// releases its locks, so the offer can be repeated. Only the text identifies this panic.
+// Pebble remembers the compaction that it picked when it called TrySchedule. If that belongs to a call of DB.Compact
+// that has since been canceled or has failed, Pebble 2.1 panics. Recovering and trying again is safe, because Pebble
+// has only dropped the compaction, and releases its locks. The panic can be recognized only by its text.
 func (s *scheduler) offer(db pebble.DBForCompaction) (started bool) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -177,8 +178,8 @@ func (s *scheduler) Started() {}
 // MeasureCPU implements pebble.CompactionGrantHandle.
 func (s *scheduler) MeasureCPU(pebble.CompactionGoroutineKind) {}
 
-// CumulativeStats implements pebble.CompactionGrantHandle. Pebble also calls it while a merge collects older
-// versions in memory, and writes nothing.
+// CumulativeStats implements pebble.CompactionGrantHandle. It throttles the compaction. Pebble calls it even while the
+// compaction only buffers older key versions in memory and writes nothing.
 func (s *scheduler) CumulativeStats(stats pebble.CompactionGrantHandleStats) {
 	if stats.CumWriteBytes > smallJob {
 		s.d.paceMerge()

@@ -27,7 +27,8 @@ func (e *Engine) Checkpoint(dir string) error {
 	})
 }
 
-// VerifiedCheckpoint writes what d has flushed to the new snapshot dir, verifies it, and returns its state.
+// VerifiedCheckpoint writes a snapshot of d's flushed data to the new directory dir, verifies it, and returns its
+// state.
 func (e *Engine) VerifiedCheckpoint(d *Database, dir string) (st *State, err error) {
 	defer func() {
 		if IsDamage(err) {
@@ -87,8 +88,8 @@ func (e *Engine) snapshotState(db string) (*State, error) {
 	return st, errors.Join(err, snapshot.Close())
 }
 
-// WithSnapshot opens a new engine on the database of the snapshot in dir, calls use, and closes
-// the engine. It purges nothing. A missing snapshot is an error.
+// WithSnapshot opens the unused engine e on the snapshot in dir, calls use, and closes the database. It deletes no
+// compacted history. A missing snapshot is an error.
 func (e *Engine) WithSnapshot(dir string, use func(*Database) error) error {
 	if _, err := e.FS.Stat(e.FS.PathJoin(dir, SnapshotDB)); err != nil {
 		return fmt.Errorf("kv: no snapshot of a store in %s: %w", dir, err)
@@ -133,7 +134,7 @@ func (e *Engine) Restore(dir string, through uint64, attach func(*Database) erro
 	if err != nil {
 		return err
 	}
-	// CURRENT changes only now that the new database is durable, so a crash leaves one whole state.
+	// Update the file CURRENT only after the new database is durable, so that a crash leaves a complete database.
 	if err := e.writeCurrent(name); err != nil {
 		// It is unknown which of the two databases CURRENT names: keep both, so
 		// that the next Open can find out.

@@ -29,7 +29,7 @@ type State struct {
 
 	Unfinished bool // the database contains partial batches of an unfinished Apply call, with revisions above current
 
-	// These fields are not encoded, and are set only in published states.
+	// These fields are not part of the encoding. They are set only in the in-memory State that readers see.
 	Auth      *auth.State
 	Migration *migrationstate.Record
 	Journal   journal.State
@@ -37,9 +37,9 @@ type State struct {
 	KeyGrowth int64 // keys created minus keys deleted since the database was opened
 }
 
-// purgeLimit returns the revision before which history may be deleted. While the backup journal is on, backups still
-// need the history after its start, even if that is compacted. The limit never decreases, because a journal starts at
-// the current revision.
+// purgeLimit returns the revision before which history may be deleted from disk. That is the compacted revision, unless
+// backups have yet to copy earlier changes. The limit never decreases, because the backup journal starts at the current
+// revision when it is switched on.
 func (s *State) purgeLimit() int64 {
 	if s.Journal.On {
 		return min(s.Compacted, s.Journal.StartRevision)
@@ -49,12 +49,11 @@ func (s *State) purgeLimit() int64 {
 
 const (
 	stateFormat = 2
-	// oldFormat has no leases, users or alarms, and older event log records. It can
-	// be read; the next commit changes it to stateFormat.
+	// oldFormat marks a store without leases, users or alarms, whose event log has an older encoding. Such a store can
+	// be read; the next commit upgrades it to stateFormat.
 	oldFormat = 1
-	// unfinishedFormat is stateFormat in a database that contains partial batches
-	// of an unfinished Apply call. Releases that can't remove them must not open
-	// it.
+	// unfinishedFormat replaces stateFormat while the database holds only a part of an Apply call's changes. It keeps
+	// releases that can't remove such changes from opening the database.
 	unfinishedFormat = 3
 	// StateLen is the length of an encoded state.
 	StateLen = 1 + 3*8
@@ -172,7 +171,7 @@ func (d *Database) RemoveAfter(current int64) error {
 	if err != nil {
 		return err
 	}
-	// Keep what earlier, finished calls have stored for a migration.
+	// Keep the key versions that earlier, completed Apply calls have stored for a migration from etcd.
 	from := migration.Last.Next(max(migration.Last.Revision, current+1))
 	b := d.DB.NewBatch()
 	defer closeQuietly(b)
@@ -193,8 +192,8 @@ func (d *Database) RemoveAfter(current int64) error {
 				return false, err
 			}
 		}
-		// Delete the log record in the same batch as the last of its versions, so
-		// that no version is left without a record.
+		// Delete the event log record in the same batch as the last key version that it lists. After a crash, the
+		// remaining versions can be found only through their records.
 		if err := b.Delete(it.Key(), nil); err != nil {
 			return false, err
 		}

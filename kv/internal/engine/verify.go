@@ -26,7 +26,7 @@ func isTable(name string) bool { return strings.HasSuffix(name, tableSuffix) }
 // cache. It holds no reference to the database while it reads tables, so it delays neither
 // Restore nor the deletion of compacted tables.
 func (e *Engine) Verify(pace func(n int) error) error {
-	// The engine may replace its manifest during the check, so an error must show twice.
+	// Report an error only if a second check fails too, because Pebble may replace its manifest during a check.
 	if e.Use(e.verifyLiveMetadata) != nil {
 		if err := e.Use(e.verifyLiveMetadata); err != nil {
 			return err
@@ -123,10 +123,9 @@ func readFile(disk vfs.FS, name string) ([]byte, error) {
 	return io.ReadAll(f)
 }
 
-// verifyManifest returns an error if a record of a manifest, other than the last one, is
-// invalid. Each record is synced before the next one is written, so a crash or a concurrent write
-// explains only an invalid last record. Without that record, the database is in an earlier state,
-// from which the log is applied again, or it lacks a table.
+// verifyManifest returns an error if any record of a Pebble manifest but the last is invalid. Each record is synced
+// before the next is written, so a crash or a concurrent write can affect only the last. Ignoring that record is safe:
+// either the database is in an earlier state, from which the Raft log is replayed, or a table is found missing.
 func verifyManifest(b []byte) error {
 	r, end := record.NewReader(bytes.NewReader(b), 0), 0
 	for skipRecord(r) {
@@ -223,7 +222,7 @@ func (e *Engine) verifyTable(path string, pace func(n int) error) error {
 	return nil
 }
 
-// Table is a table that is read without a database. Only one goroutine may use it.
+// Table is an SSTable file that is read directly, without opening its database. Only one goroutine may use it.
 type Table struct {
 	*sstable.Reader
 	file objstorage.Readable

@@ -108,8 +108,8 @@ func (s *salvager) flush() error {
 	return cmp.Or(s.to.DB.Apply(s.batch, pebble.NoSync), s.engine.Flush(s.to))
 }
 
-// finish finds out which keys the salvaged store lacks, and writes its state record. newest is the highest revision of
-// a version.
+// finish determines which data the salvaged store lacks, and writes the store's applied index and revisions. newest is
+// the highest revision of any salvaged key version.
 func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 	st, err := engine.ReadState(s.to.DB, nil)
 	if err != nil {
@@ -140,8 +140,8 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 	loss.Users = s.lostIn(mvcc.AuthKey(0, ""), mvcc.AuthKey(0xff, ""))
 	if stale || s.history || len(loss.Ranges) > 0 { // a watch must not skip a change without an error
 		st.Compacted, loss.HistoryBefore = st.Current, st.Current
-		// Delete the events. Otherwise the purge would find the event of a lost version, and delete the older version
-		// that the key has kept in its place.
+		// Delete the event log. Otherwise the cleanup of compacted history would find the event of a lost key version,
+		// and delete the older version that now takes its place.
 		lower, upper := mvcc.EventBounds(mvcc.Revision{})
 		if err := s.to.DB.DeleteRange(lower, upper, pebble.NoSync); err != nil {
 			return loss, err

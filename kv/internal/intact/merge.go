@@ -40,8 +40,8 @@ func (s *salvager) findTables(path string) ([]*cursor, error) {
 			names = slices.Delete(names, i, i+1)
 		}
 	}
-	// Tables that the manifest doesn't list are normally obsolete. But if the end of the manifest is lost, they may
-	// have replaced tables that it does list.
+	// If the manifest is damaged or a listed table is missing, also read the unlisted tables. They are normally
+	// obsolete, but if the end of the manifest is lost, they may have replaced listed tables.
 	for _, name := range names {
 		if !complete && strings.HasSuffix(name, ".sst") {
 			tables = append(tables, &cursor{path: disk.PathJoin(path, name), bounds: everything, lose: s.lose})

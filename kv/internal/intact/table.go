@@ -26,7 +26,7 @@ func (s span) contains(key []byte) bool {
 	return bytes.Compare(s.from, key) <= 0 && bytes.Compare(key, s.to) <= 0
 }
 
-// deletion is a range deletion of the keys in [from, to) whose sequence numbers are lower.
+// deletion is a Pebble range deletion. It deletes the records in [from, to) with a sequence number below seq.
 type deletion struct {
 	from, to []byte
 	seq      pebble.SeqNum
@@ -62,7 +62,8 @@ func (c *cursor) open(e *engine.Engine) (ok bool, err error) {
 	return c.seek(nil)
 }
 
-// loseIfDamage records the loss of s and returns nil, unless err has another cause than damage.
+// loseIfDamage records the key range s as lost and returns nil if err indicates a damaged file. Otherwise it returns
+// err.
 func (c *cursor) loseIfDamage(s span, err error) error {
 	if err = engine.ReadError(c.path, err); !engine.IsDamage(err) {
 		return err
@@ -157,7 +158,8 @@ func (c *cursor) next() (ok bool, err error) {
 	return true, nil
 }
 
-// skipDamage continues after the iterator has stopped at a damaged block, or at the end.
+// skipDamage is called when the table's iterator has stopped. If a damaged block was the cause, skipDamage moves to the
+// next readable record. It returns false if there is none.
 func (c *cursor) skipDamage() (ok bool, err error) {
 	err = c.iter.Error()
 	if err != nil && len(c.damaged) > 0 {

@@ -14,9 +14,9 @@ import (
 
 // Changes reads the changes of keys in the order of their revisions, in bounded memory.
 //
-// Revisions that are not cached are read from disk. The event log has their order, but the versions are
-// stored by key. So Changes takes a batch of events from the log, the window, and reads their versions
-// in the order of the keys. Each of Pebble's blocks is then loaded once per window.
+// Revisions that are not cached are read from disk. There, the event log lists the changed keys by revision, but the
+// values are stored by key. So Changes takes a batch of events (a window) from the event log, and reads their values in
+// key order. Each Pebble block is then loaded once per batch.
 type Changes struct {
 	Limits WindowLimits
 
@@ -66,8 +66,8 @@ func (r *Changes) Close() error {
 	return log.Close()
 }
 
-// Visit visits the changes of a revision, until visit fails. Each call after the first must be for
-// the next revision. The history must not be purged. visit must not keep its argument.
+// Visit calls visit for each key change of a revision, until visit fails. Successive calls must be for consecutive
+// revisions, whose history must still be on disk. visit must not keep its argument.
 func (r *Changes) Visit(revision int64, visit func(mvcc.Change) error) error {
 	cached, ok := r.cached.SkipTo(revision)
 	if cached == revision {
@@ -119,7 +119,7 @@ func (r *Changes) readEvents() (err error) {
 		if r.log, err = r.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper}); err != nil {
 			return err
 		}
-		// The first change may be in the middle of a record.
+		// Seek to the event log record that contains revision r.first, which may begin at an earlier revision.
 		if !r.log.SeekLT(mvcc.AppendEventKey(nil, mvcc.Revision{Main: r.first, Sub: 1})) && r.log.Error() == nil {
 			r.log.First()
 		}

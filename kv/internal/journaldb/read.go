@@ -46,7 +46,7 @@ func Read(db pebble.Reader) (j StoredState, err error) {
 	return j, err
 }
 
-// State returns the journal's state in the form that backups use.
+// State converts the stored state of the backup journal to a [journal.State].
 func (j *StoredState) State() journal.State {
 	return journal.State{
 		On:            j.On,
@@ -60,15 +60,14 @@ func (j *StoredState) State() journal.State {
 	}
 }
 
-// Entries visits the stored journal entries with after < Seq <= through, until visit fails. visit also gets the
-// revision of the store before the entry. It must not keep the entry.
+// Entries visits the backup journal entries with after < Seq <= through, until visit fails. visit also gets the store's
+// revision before each entry, and must not keep the entry.
 func Entries(db pebble.Reader, after, through uint64, visit func(e *journal.Entry, before int64) error) error {
 	_, err := walk(db, after, through, visit)
 	return err
 }
 
-// walk visits the entries of the backup journal as [Entries] does. It also returns a [Mark] with the journal's
-// running totals up to the entry whose sequence number is through.
+// walk is like [Entries], but also returns the backup journal's position and byte counts after the last visited entry.
 func walk(db pebble.Reader, after, through uint64, visit func(*journal.Entry, int64) error) (Mark, error) {
 	if after >= through {
 		return Mark{}, nil
@@ -88,7 +87,7 @@ func walk(db pebble.Reader, after, through uint64, visit func(*journal.Entry, in
 	return w.at, err
 }
 
-// walker visits a range of journal entries, which may span several Pebble records.
+// walker visits a range of backup journal entries, which may span several Pebble records.
 type walker struct {
 	after, through uint64 // the entries that are left to visit
 	visit          func(*journal.Entry, int64) error
@@ -96,7 +95,7 @@ type walker struct {
 	entry          journal.Entry
 }
 
-// read visits the journal entries in the next Pebble record.
+// read decodes one Pebble record, and visits those of its backup journal entries that are in the walker's range.
 func (w *walker) read(record []byte) error {
 	d := newDecoder(record)
 	if w.at = d.mark(); d.failed || w.at.Seq > w.after {
@@ -122,8 +121,8 @@ func (w *walker) damaged() error {
 	return fmt.Errorf("damaged store: entry %d of the journal is missing or invalid", w.after+1)
 }
 
-// Reset deletes the backup journal and its state. If record is not empty, it becomes the record of the backup service.
-// The caller must flush the database.
+// Reset deletes the backup journal and its state. A non-empty record is stored as the new backup settings and progress
+// (journal.State.Record). The caller must flush the database.
 func Reset(db *pebble.DB, record string) (err error) {
 	if _, ok, err := engine.Get(db, stateKey); err != nil || !ok && record == "" {
 		return err

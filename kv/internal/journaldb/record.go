@@ -1,8 +1,9 @@
-// Package journaldb stores the journal of a store in Pebble; see package journal.
+// Package journaldb stores the backup journal, the list of changes that are not backed up yet, in Pebble; see package
+// journal.
 //
-// The entries of one Apply call form one record, whose key has the Seq of the last entry. Members
-// divide the log into Apply calls differently, so their records differ, but their entries don't.
-// A record is a format byte, the [Mark] before its first entry, and the entries:
+// The entries of one Apply call form one record, whose key has the Seq of the last entry. Members divide the log into
+// Apply calls differently, so their records differ, but their entries don't. A record is a format byte, the journal's
+// position ([Mark]) before its first entry, and the entries:
 //
 //	+-----------+-----------+-----------------------+-------+------------------------------+
 //	| flags (1) | stamp (8) | increase of revision  | bytes | the parts that flags selects |
@@ -23,10 +24,10 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/journal"
 )
 
-// format is the format version: the first byte of each journal record, and of the journal's state.
+// format is the version of the backup journal's encoding. It is the first byte of each record and of the stored state.
 const format = 1
 
-// These flags say which parts a journal entry has. The parts are stored in this order.
+// These flags say which optional parts a backup journal entry has. The parts are stored in this order.
 const (
 	hasCompacted = 1 << iota
 	hasLeases    // the granted leases, then the revoked ones
@@ -44,7 +45,7 @@ type Mark struct {
 	bytes, ownBytes int64 // see journal.State
 }
 
-// advance moves m past a journal entry whose encoding has the given size.
+// advance updates m's position and byte counts to include the backup journal entry e, whose encoding has size bytes.
 func (m *Mark) advance(e *journal.Entry, size int) {
 	m.Position, m.Revision = m.Next(e.Stamp, e.Revision), e.Revision
 	m.bytes += e.Bytes + int64(size)
@@ -123,7 +124,7 @@ func appendMessages[M proto.Message](b []byte, list []M) ([]byte, error) {
 	return b, nil
 }
 
-// decoder reads a journal record or the journal's state. After an error it returns zero values.
+// decoder decodes the stored entries or state of the backup journal. After an error it returns zero values.
 type decoder struct {
 	rest   []byte
 	failed bool
@@ -177,7 +178,7 @@ func (d *decoder) message(m proto.Message) {
 	}
 }
 
-// decodeList reads a length and that many elements. A wrong length allocates no memory in advance.
+// decodeList reads a length and that many elements. It doesn't preallocate, because the length may be corrupt.
 func decodeList[T any](d *decoder, element func() T) (list []T) {
 	for n := d.uint(); n > 0 && !d.failed; n-- {
 		list = append(list, element())

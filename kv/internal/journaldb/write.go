@@ -89,7 +89,7 @@ func (w *Writer) trim(seq uint64) (err error) {
 	return err
 }
 
-// Write adds the journal's changes since the last call to b, which the caller must apply.
+// Write adds the backup journal's changes since the last call to b, which the caller must apply.
 func (w *Writer) Write(b *pebble.Batch) error {
 	old := w.stored
 	if w.version == old.version && w.End == old.End {

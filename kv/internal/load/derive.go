@@ -11,15 +11,15 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// scan is one pass over all key versions, in the order of the database. It checks them, and derives their events, their
-// index entries, and the records that attach keys to leases.
+// scan is one pass over all key versions of a store that is being restored, in database order. It validates them, and
+// derives the watch events, the keys-only index, and the records that attach keys to leases.
 type scan struct {
 	*Loader
 	checkOnly bool        // derive nothing, because more versions will follow
 	last      mvcc.Change // the previous version, without its value; it has no key at first
 }
 
-// addStored adds all key versions in the database, and ends the scan. It returns the size of those that are compacted.
+// addStored scans all key versions in the database, and calls s.end. It returns the size of the compacted versions.
 func (s *scan) addStored() (obsolete int64, err error) {
 	var reader mvcc.Reader
 	lower, upper := mvcc.VersionBounds()
@@ -44,7 +44,7 @@ func (l *Loader) isObsolete(c, previous *mvcc.Change) bool {
 	return c.Main < l.compacted() && (c.Deleted() || previous.Main <= l.compacted() && bytes.Equal(c.Key, previous.Key))
 }
 
-// add adds the next key version.
+// add validates the next key version of the scan, and derives its event, index entry and lease attachment.
 func (s *scan) add(c *mvcc.Change) (err error) {
 	if bytes.Equal(c.Key, s.last.Key) {
 		err = s.addEvent(&s.last, c)
@@ -62,15 +62,15 @@ func (s *scan) add(c *mvcc.Change) (err error) {
 	return err
 }
 
-// end must be called after the last key version.
+// end completes the scan by processing the event of the last key version.
 func (s *scan) end() error {
 	s.scanned = !s.checkOnly
 	return s.addEvent(&s.last, nil)
 }
 
-// addEvent checks a key version, and derives a key-value pair from which the event log, the list of changed
-// keys by revision, is rebuilt. older is the previous version of the same key, or nil. The value of that pair is the
-// kind of the event, followed by the user key. The event log starts at the compacted revision.
+// addEvent checks that the key version c can follow older, the key's previous version or nil. Unless c is before the
+// compacted revision, it then adds c's event to s.derived, from which the event log (the list of changed keys by
+// revision) is rebuilt. An event is encoded as its kind followed by the user key.
 func (s *scan) addEvent(c, older *mvcc.Change) error {
 	if c.Key == nil {
 		return nil

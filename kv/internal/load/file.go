@@ -12,10 +12,11 @@ import (
 )
 
 const (
-	// batchBytes is the size of the batches in which a file is read. Each batch raises the applied index by one.
+	// batchBytes is the size of the batches in which an etcd snapshot file is read. Each batch raises the applied index
+	// of the restored store by one.
 	batchBytes = 1 << 20
-	// maxSortedValue is the length of the longest value that is sorted with its key. Longer values stay in the file until
-	// their table is written, so that they are copied only once and need no temporary space.
+	// maxSortedValue is the size up to which a value passes through the sorter together with its key. Longer values are
+	// read from the etcd snapshot file when their SSTable is written, which saves a copy and temporary space.
 	maxSortedValue = 128
 )
 

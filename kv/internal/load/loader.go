@@ -4,7 +4,7 @@
 // A backup takes three steps, and each writes one set of tables:
 //
 //  1. The versions of the full backup arrive sorted, and are written as they come.
-//  2. The changes of the entries are sorted by key.
+//  2. The key changes made after the full backup are sorted by key.
 //  3. One scan of all versions checks them, and derives the event log, the keys of leases and the keys-only index.
 //
 // Compacted history is removed after the scan. If there are many changes, step 2 and the removal also run in between,
@@ -76,7 +76,7 @@ func (l *Loader) Close() {
 	_ = cmp.Or(l.tables.Close(), l.index.Close(), l.sorter.Close(), l.derived.Close())
 }
 
-// step calls f, unless an earlier step has failed or Begin was not called.
+// step calls f and remembers its error, unless the loader has already failed or Begin was not called.
 func (l *Loader) step(f func() error) error {
 	if l.err = cmp.Or(l.err, l.ctx.Err()); l.err == nil && l.begin.Current == 0 {
 		l.err = etcdsnap.Damaged("it does not begin with the state of the store")
@@ -237,7 +237,7 @@ func (l *Loader) merge(s *scan) error {
 	return l.engine.Prune(l.ctx, l.database, l.compacted(), l.sorter.Scratch.FileBytes)
 }
 
-// Finish completes the database, except for its record of the revisions: the caller writes the returned state.
+// Finish writes the remaining data to the database. It returns the store's revisions, which the caller must store.
 func (l *Loader) Finish() (engine.State, error) {
 	err := l.step(func() error {
 		if !l.scanned {

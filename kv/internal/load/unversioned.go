@@ -96,7 +96,8 @@ func update[M userOrRole](all map[string]M, changed []M, deleted []string) error
 	return nil
 }
 
-// write passes all records to set, sorted by key. revision is that of the store.
+// write encodes the leases, alarms, quotas, users and roles, and passes them to set in the order of their Pebble keys.
+// revision is the store's current revision.
 func (u *unversioned) write(revision int64, set func(key, value []byte) error) error {
 	for _, id := range slices.SortedFunc(maps.Keys(u.leases), func(a, b int64) int { return cmp.Compare(uint64(a), uint64(b)) }) {
 		if err := set(mvcc.LeaseKey(id), mvcc.EncodeLease(u.leases[id].TTL, u.leases[id].Remaining)); err != nil {

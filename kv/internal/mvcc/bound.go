@@ -2,8 +2,8 @@ package mvcc
 
 import "bytes"
 
-// UserKeyAt returns the user key that is encoded in a Pebble key of the keyspace of versions. The Pebble key may be
-// cut short, as the separators in the index of a table are.
+// UserKeyAt extracts the user key from the Pebble key of a key version. The Pebble key may be truncated, like the
+// separators in an SSTable's index.
 func UserKeyAt(key []byte) []byte {
 	escaped, _, _ := bytes.Cut(key[1:], []byte{terminator})
 	user, _ := appendUnescaped([]byte{}, escaped)

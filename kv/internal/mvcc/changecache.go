@@ -6,11 +6,11 @@ import (
 	"sync"
 )
 
-// ChangeCache keeps the latest changes in memory, in order, until backups have uploaded them. On disk they are
-// scattered among the older versions, where reading them costs many times more.
+// ChangeCache keeps the latest key changes in memory, in order, until backups have uploaded them. On disk they are
+// scattered among older versions, and are many times more expensive to read.
 //
-// The cache is empty unless this member is the one that ships changes. It may lack any revision, but
-// has each revision completely or not at all. The zero value is ready, and any goroutine may use it.
+// The cache is empty unless this member uploads the backups. It may lack any revision, but has each revision completely
+// or not at all. The zero value is ready, and any goroutine may use it.
 type ChangeCache struct {
 	mu     sync.Mutex
 	read   int64 // the last revision that a reader has asked for; 0: keep no changes
@@ -94,8 +94,8 @@ func (c *ChangeCache) Shipped(revision int64) {
 	c.blocks = slices.Delete(c.blocks, 0, n)
 }
 
-// Read returns the cached changes for a reader of revisions up to last, and makes the cache keep
-// further changes.
+// Read returns the cached key changes to a backup that reads up to the revision last. It also enables the cache, so
+// that later changes are kept.
 func (c *ChangeCache) Read(last int64) CachedChanges {
 	c.mu.Lock()
 	defer c.mu.Unlock()

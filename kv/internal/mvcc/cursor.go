@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 )
 
-// Cursor iterates over the keys of a span that exist at a revision. It reads the span in parts, one for each segment of
-// the reader's [Summary], and skips the ranges whose keys the summary already knows. It also adds what it finds to the
-// summary.
+// Cursor iterates over the keys of a span that exist at a revision. It reads one subrange at a time, and uses the
+// [Summary], a cache of the results of earlier scans, to avoid reading some of them. It also adds its own results to
+// that cache.
 type Cursor struct {
 	Change       // valid after Next has returned true, until the next call
 	Err    error // why Next or Skip stopped early
@@ -146,7 +146,8 @@ func (c *Cursor) step(counting bool) bool {
 		c.skipKey()
 	}
 	if c.Err = c.it.Error(); c.Err == nil && c.records() {
-		// A list ends at an arbitrary key, but a count is likely to be repeated.
+		// Cache the result if the caller counts keys or most keys are deleted. A count is likely to be repeated for the
+		// same range, whereas a listing ends at an arbitrary key.
 		if c.tallyPurged(); counting || c.r.Summary.limits.sparse(&c.found) {
 			c.r.Summary.record(&c.found, c.part.To, c.main)
 		}
@@ -154,7 +155,8 @@ func (c *Cursor) step(counting bool) bool {
 	return false
 }
 
-// WorkPerYield is the number of versions, and of KiB in their values, after which a scan yields.
+// WorkPerYield is how much work a scan does before it lets other requests run. Each key version and each KiB of values
+// counts as one unit.
 const WorkPerYield = 256
 
 // yield lets the reads of other clients run. It returns false if the context of the scan has ended.
@@ -200,8 +202,8 @@ func (c *Cursor) startTally(from []byte) {
 	}
 }
 
-// tallyKey counts the key at the iterator's position. Before that, it caches the range counted so far in the
-// [Summary], for later scans, if the range has many keys, or if this key ends a run of deleted ones.
+// tallyKey counts the key at the iterator's position. If the range counted so far is large, or mostly deleted, tallyKey
+// first caches that range's count in the [Summary] and starts a new range.
 func (c *Cursor) tallyKey(exists bool) {
 	if !c.records() {
 		return

@@ -48,7 +48,7 @@
 //
 // # Changes for backups
 //
-// A [ChangeCache] keeps the latest changes in memory on the member that ships them.
+// A [ChangeCache] keeps the latest changes in memory on the member that uploads the backups.
 //
 // # Counts and deleted keys
 //

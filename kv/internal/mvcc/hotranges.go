@@ -20,7 +20,7 @@ type HotRanges struct {
 	slow    int        // slow scans since a range was last loaded
 }
 
-// hotRange is a range of keys with their newest versions.
+// hotRange is a frequently read key range, with the newest version of each key cached in memory.
 type hotRange struct {
 	span     keyrange.Span
 	since    int64     // versions is right at this revision and at all later ones
@@ -39,15 +39,15 @@ const (
 	slowSeeks = 3         // seeks past older versions that make a scan slow
 )
 
-// Reset drops all ranges. The database must have no version above rev.
+// Reset empties the cache of key ranges. The database must have no key version above revision rev.
 func (h *HotRanges) Reset(rev int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.ranges, h.written = nil, rev
 }
 
-// Apply must be called with all changes that are written to the database, in order, before readers may read at their
-// revisions.
+// Apply updates the cached key ranges. It must be called with all changes that are written to the database, in order,
+// before their revisions become visible to readers.
 func (h *HotRanges) Apply(changes []Change) {
 	if len(changes) == 0 {
 		return
@@ -91,8 +91,8 @@ func (c *Change) clone() *Change {
 	return &Change{Key: bytes.Clone(c.Key), Value: bytes.Clone(c.Value), Revision: c.Revision, Meta: c.Meta}
 }
 
-// Find returns the first keys of s as of revision rev, if they are in memory, and the rest of s, which may be empty.
-// The caller must not modify the versions.
+// Find returns the cached keys at the start of s as of revision rev, if any, and the possibly empty rest of s, which
+// must be read from the database. The caller must not modify the returned changes.
 func (h *HotRanges) Find(s keyrange.Span, rev int64) (first []*Change, rest keyrange.Span) {
 	if s.Empty() {
 		return nil, s
@@ -116,8 +116,8 @@ func (h *HotRanges) Find(s keyrange.Span, rev int64) (first []*Change, rest keyr
 	return nil, s
 }
 
-// NoteScan is called after r has scanned all of s as of revision rev, and has found keys that take size bytes with
-// their values. It may scan s again, to keep it in memory.
+// NoteScan is called after r has scanned all of s at revision rev, with the number of keys found and their total size,
+// including values. If the range is small and the scan was slow, NoteScan may read it again to cache it.
 func (h *HotRanges) NoteScan(ctx context.Context, r *Reader, s keyrange.Span, rev int64, keys, size int) error {
 	if r.cursor.seeks < slowSeeks || keys > hotKeys || size > hotBytes || s.To == nil || !h.wantsRange(rev) {
 		return nil
@@ -135,7 +135,7 @@ func (h *HotRanges) NoteScan(ctx context.Context, r *Reader, s keyrange.Span, re
 	return c.Err
 }
 
-// wantsRange counts a slow scan as of revision rev, and reports whether its range should be loaded.
+// wantsRange counts a slow scan at revision rev, and reports whether the scanned key range should be cached.
 func (h *HotRanges) wantsRange(rev int64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -81,8 +81,9 @@ func ToVersionKey(key []byte) []byte {
 	return key
 }
 
-// appendBounds appends the Pebble key bounds of the versions of s in a keyspace. An escaped user
-// key sorts before all its versions, and after those of lower keys. s must not be a single key.
+// appendBounds appends the Pebble key bounds for all versions of the keys in s. space is the first byte of the Pebble
+// keys. An escaped user key can serve as a bound, because it sorts before its own versions and after those of lower
+// keys. s must not be a single key.
 func appendBounds(lower, upper []byte, space byte, s keyrange.Span) ([]byte, []byte) {
 	lower = appendEscaped(append(lower, space), s.From)
 	if s.To == nil {

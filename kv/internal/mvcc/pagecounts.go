@@ -40,9 +40,9 @@ func (p *PageCounts) find(s keyrange.Span, rev int64) int {
 	return best
 }
 
-// Count returns the number of keys in s at revision rev, and calls scan for the part that it must
-// count. It also remembers the count for the next page, which starts at or just after the key
-// last. That key follows n others in s.
+// Count returns the number of keys in s at revision rev, calling scan to count any part that is not cached. It also
+// caches the count for the next page. last is the last key of the current page, and n the number of keys in s before
+// it.
 func (p *PageCounts) Count(s keyrange.Span, rev int64, last []byte, n int64, scan func(keyrange.Span) (int64, error)) (int64, error) {
 	var known pageCount
 	p.mu.Lock()
@@ -66,7 +66,8 @@ func (p *PageCounts) Count(s keyrange.Span, rev int64, last []byte, n int64, sca
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// A count that lies further back may belong to a slower client of the same list.
+	// Overwrite the cached count only if it is from the preceding page. A slower client that lists the same range may
+	// still need a count from an earlier page.
 	if at < 0 || known.count-count > 1 {
 		at, p.next = p.next, (p.next+1)%len(p.lists)
 	}

@@ -13,14 +13,14 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/etcdsnap"
 )
 
-// IsBefore reports whether key is the Pebble key of a version or an index entry from before a revision.
+// IsBefore reports whether a Pebble key belongs to a key version or index entry older than the given revision.
 func IsBefore(key []byte, revision int64) bool {
 	r, ok := revisionOf(key)
 	return ok && r.Main < revision
 }
 
-// IsRetained reports whether [VisitRetained] would visit a version or an index entry. It overwrites key. The caller
-// must check the iterator's error.
+// IsRetained reports whether the key version or index entry with the given Pebble key exists, and survives a compaction
+// at the given revision. It overwrites key. The caller must check the iterator's error.
 func IsRetained(it *pebble.Iterator, key []byte, compacted int64) bool {
 	want, ok := revisionOf(key)
 	if !ok || want.Main >= compacted {

@@ -125,8 +125,8 @@ func (r *Reader) spaceFor(d Detail) byte {
 	return keySpace
 }
 
-// Bounds returns the Pebble key bounds of the versions of s, or of their index entries if d allows that. s must not be
-// a single key.
+// Bounds returns the Pebble key bounds for scanning s. They are in the keys-only index if d is KeysOnly and that index
+// is complete. s must not be a single key.
 func (r *Reader) Bounds(s keyrange.Span, d Detail) (lower, upper []byte) {
 	return appendBounds(nil, nil, r.spaceFor(d), s)
 }
@@ -166,8 +166,8 @@ func (r *Reader) Previous(c *Change) (*mvccpb.KeyValue, error) {
 		}
 		return prev.KeyValue(), nil
 	}
-	// Pebble's Get stops at the level that has the version. An iterator would read a block of each level that has
-	// any version of the key.
+	// Use Pebble's Get, which stops at the level that has this exact key version. An iterator would read a block from
+	// each level that has any version of the key.
 	r.seek = AppendSuffix(AppendPrefix(r.seek[:0], c.Key), c.Replaced)
 	stored, closer, err := r.DB.Get(r.seek)
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -188,7 +188,7 @@ func (r *Reader) Previous(c *Change) (*mvccpb.KeyValue, error) {
 	return prev.KeyValue(), nil
 }
 
-// LoadValue reads the value of a key version that the reader's cursor has returned without it.
+// LoadValue fills in c.Value if c came from a keys-only scan that left it out.
 func (r *Reader) LoadValue(c *Change) error {
 	if c.omitted == 0 {
 		return nil

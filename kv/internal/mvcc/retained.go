@@ -7,12 +7,12 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// VisitRetained visits the records of all keyspaces that remain when the history before the revision compacted is
-// purged. It leaves out the entries of the backup journal. visit must not keep its arguments.
+// VisitRetained visits the Pebble records that survive a compaction at the given revision, except those of the backup
+// journal. visit must not keep its arguments.
 //
-// One call visits a part of the database. The part begins at the Pebble key from, and ends with its keyspace or after
-// about limit bytes. next is the start of the next part, or nil. It has no suffix, so the versions of a key are
-// always in one part.
+// One call visits a part of the database. The part begins at the Pebble key from, and ends after about limit bytes or
+// where the first byte of the keys changes. next is the start of the next part, or nil. All versions of a key are
+// always in the same part.
 func VisitRetained(
 	db pebble.Reader, compacted int64, from []byte, limit int, visit func(key, value []byte) error,
 ) (next []byte, err error) {

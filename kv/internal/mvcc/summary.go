@@ -9,13 +9,12 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
 )
 
-// Summary remembers what scans have found out about ranges of keys, so that later scans
-// need not read them again. It divides all keys into segments. Of a segment it may know
-// how many keys exist, which makes counting cheap. Of a segment in which nearly all keys
-// are deleted it also lists the remaining ones, so that a scan can skip the others.
+// Summary caches the results of scans, so that later scans need not read the same keys again. It divides the key space
+// into ranges called segments. For each segment it may store the number of keys, which makes counting cheap. If nearly
+// all keys of a segment are deleted, it also lists the remaining keys, so that a scan can seek straight to them.
 //
-// Cursors add knowledge, and the writer keeps it up to date with [Summary.Apply]. A Summary
-// is only a cache: it starts empty, and its memory is bounded. Any goroutine may use it.
+// Cursors fill the cache, and the writer keeps it up to date with [Summary.Apply]. A Summary starts empty, and its
+// memory is bounded. Any goroutine may use it.
 type Summary struct {
 	limits SummaryLimits
 
@@ -26,7 +25,7 @@ type Summary struct {
 	untidy   int       // approximate bytes of segments and listed keys that tidy could remove
 }
 
-// SummaryLimits tune a [Summary]. Tests lower them.
+// SummaryLimits are the limits of a [Summary], the cache of key counts. Tests lower them.
 type SummaryLimits struct {
 	Bytes   int // memory above which segments are merged
 	Segment int // a scan ends a segment after this many keys, including deleted ones
@@ -42,7 +41,7 @@ func DefaultSummaryLimits() SummaryLimits {
 	return SummaryLimits{Bytes: 2 << 20, Segment: 256, Least: 32, Listed: 64, Sparse: 16}
 }
 
-// segment is a range of keys about which a [Summary] caches facts. Its byte slices are immutable.
+// segment is a key range for which a [Summary] may cache the number or list of keys. Its byte slices are immutable.
 type segment struct {
 	from    []byte
 	since   int64    // no key was created or deleted after this revision
@@ -88,8 +87,8 @@ func (s *Summary) Reset(rev int64) {
 	s.segments, s.bytes, s.untidy = []segment{{since: rev, count: uncounted}}, 0, 0
 }
 
-// settleRevisions is for how many revisions a deleted key stays in the list of keys that a [Summary] has cached for a
-// range. A reader that has just looked up the current revision can then still use the list.
+// settleRevisions is the number of revisions for which a deleted key stays in the key lists that a [Summary] caches.
+// This keeps the lists usable for readers that are slightly behind the current revision.
 const settleRevisions = 32
 
 // Apply updates the cached key counts and key lists. It must be called with all changes that are written to the
@@ -128,7 +127,7 @@ func (s *Summary) find(key []byte) int {
 	return i
 }
 
-// end returns the exclusive end of segment i, or nil for the last segment.
+// end returns the exclusive end of the key range s.segments[i], or nil for the last range.
 func (s *Summary) end(i int) []byte {
 	if i+1 == len(s.segments) {
 		return nil
@@ -200,9 +199,9 @@ func (s *Summary) halve(i int) {
 	s.bytes += entryBytes
 }
 
-// next returns the first part of span that a cursor at revision rev has to read: a single key from a cached list of
-// keys, or a range that lies within one of the ranges in s.segments. Before that part, it skips up to limit existing
-// keys if it can count them without reading. ok is false if nothing is left to read.
+// next returns the first part of span that a cursor at revision rev must read from the database: a single key, or a
+// range within one element of s.segments. It first skips up to limit keys, as far as the cache can count them. ok is
+// false if nothing is left to read.
 func (s *Summary) next(span keyrange.Span, rev, limit int64) (part keyrange.Span, skipped int64, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -253,7 +252,7 @@ type tally struct {
 	keys    []byte // the first existing keys, each after its length as a uvarint
 }
 
-// list returns a copy of t.keys as a list.
+// list decodes the keys that a cursor has collected in t into a keyList that is valid from revision floor on.
 func (t *tally) list(floor int64) *keyList {
 	l := &keyList{floor: floor}
 	for rest := t.keys; len(rest) > 0; {
@@ -286,8 +285,8 @@ func (s *Summary) record(t *tally, end []byte, rev int64) {
 	case old.since > rev && old.count != uncounted:
 		return
 	}
-	// If keys were created or deleted after rev, the count is outdated. The range still
-	// becomes a segment, so that writes elsewhere don't spoil the next scan too.
+	// Cache the count only if no key was created or deleted after rev. Split off the range either way, so that writes
+	// outside it don't invalidate the next scan's count too.
 	found := segment{from: bytes.Clone(t.from), since: old.since, count: uncounted, deleted: t.deleted}
 	if old.since <= rev {
 		found.count = t.count
@@ -342,7 +341,7 @@ func (s *Summary) tidyIfNeeded() {
 		}
 	}
 	s.mergeNeighbors(s.mergeLists)
-	// Large segments are merged last, because they would take the longest to scan again.
+	// Merge small key ranges first, because large ones would take the longest to scan again.
 	for most := int64(s.limits.Segment); tooLarge && s.bytes > s.limits.Bytes/2 && len(s.segments) > 1; most *= 2 {
 		s.mergeNeighbors(func(a, b *segment) bool {
 			if a.count+a.deleted+b.count+b.deleted > most {
@@ -369,9 +368,9 @@ func (l *keyList) dropDeleted(rev int64) {
 	})
 }
 
-// mergeLists appends the cached keys of the range b to those of its neighbor a, and reports whether it did. Each list
-// is valid from some revision on, and the merged list only from the later of the two. So the lists are not merged if
-// that would take a usable list away from readers at a recent revision.
+// mergeLists appends the cached key list of the range b to that of its neighbor a, and reports whether it did. The
+// merged list is valid only for revisions at which both lists are valid. So the lists stay separate if merging would
+// make one of them unusable for readers at a recent revision.
 func (s *Summary) mergeLists(a, b *segment) bool {
 	if a.list == nil || b.list == nil || len(a.list.keys)+len(b.list.keys) > s.limits.Listed/2 {
 		return false
@@ -384,8 +383,8 @@ func (s *Summary) mergeLists(a, b *segment) bool {
 	return true
 }
 
-// mergeNeighbors merges each segment b into its predecessor a if merge returns true. In that
-// case merge must also have set a.list for the merged segment.
+// mergeNeighbors merges each cached key range b into its predecessor a if merge returns true. In that case merge must
+// also have set a.list, the key list of the merged range.
 func (s *Summary) mergeNeighbors(merge func(a, b *segment) bool) {
 	kept := s.segments[:1]
 	for i := 1; i < len(s.segments); i++ {

@@ -83,8 +83,7 @@ func QuotaKey(prefix string) []byte { return append([]byte{quotaSpace}, prefix..
 // QuotaBounds returns the bounds of the keys of all quotas.
 func QuotaBounds() (lower, upper []byte) { return []byte{quotaSpace}, []byte{quotaSpace + 1} }
 
-// UnversionedSpaces returns the keyspaces of the replicated records that have no revisions,
-// in order.
+// UnversionedSpaces returns, in order, the first bytes of the Pebble keys of all replicated data without revisions.
 func UnversionedSpaces() []byte {
 	return []byte{attachSpace, leaseSpace, metaSpace, quotaSpace, authSpace}
 }
@@ -92,10 +91,11 @@ func UnversionedSpaces() []byte {
 // AuthSpace returns the first byte of the records of users and roles.
 func AuthSpace() []byte { return []byte{authSpace} }
 
-// ComparedSpaces returns the keyspaces that members compare besides the keys: leases, quotas, users and roles.
+// ComparedSpaces returns the first bytes of the Pebble keys of leases, quotas, users and roles. Members compare hashes
+// of these records to detect divergence.
 func ComparedSpaces() []byte { return []byte{leaseSpace, quotaSpace, authSpace} }
 
-// AppendJournalKey appends the key of the journal record whose last entry has the given number.
+// AppendJournalKey appends the Pebble key of the backup journal record whose last entry has sequence number seq.
 func AppendJournalKey(dst []byte, seq uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(dst, journalSpace), seq)
 }

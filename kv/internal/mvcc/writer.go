@@ -27,8 +27,7 @@ type Writer struct {
 func (w *Writer) Write(b *pebble.Batch, changes []Change) error {
 	err := w.events(b, changes)
 	w.MissedDelete = false
-	// Pebble searches the memtable from the place of the previous key, so sorted keys are
-	// inserted faster.
+	// Sort the changes by key. Pebble searches the memtable from the previous key, so sorted keys are inserted faster.
 	w.order = w.order[:0]
 	for i := range changes {
 		w.order = append(w.order, int32(i))

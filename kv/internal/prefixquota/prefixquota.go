@@ -20,7 +20,7 @@ import (
 // between two amounts.
 type Amount struct{ Keys, Bytes int64 }
 
-// OfKey returns the amount of one key with a value of the given length.
+// OfKey returns how much of a quota one key uses, given the length of its value.
 func OfKey(key []byte, valueLen int) Amount { return Amount{1, int64(len(key) + valueLen)} }
 
 // Plus returns a + b.
@@ -33,8 +33,8 @@ func (a Amount) Minus(b Amount) Amount { return Amount{a.Keys - b.Keys, a.Bytes 
 type Record struct {
 	etcdsnap.Quota
 	Used Amount
-	// Uncounted is the revision at which Used started at zero. It is 0 once Used also includes the keys that existed
-	// at that revision.
+	// Uncounted is the revision at which the quota was set, as long as Used lacks the keys that existed then. It is 0
+	// once those keys have been counted.
 	Uncounted int64
 }
 
@@ -83,10 +83,10 @@ func Decode(b []byte) (r Record, ok bool) {
 	return r, r.Valid()
 }
 
-// List holds records, sorted by prefix.
+// List holds quotas and their usage, sorted by prefix.
 type List []Record
 
-// Find returns the index at which l has the record of a prefix, or would have it.
+// Find returns the index of the quota for prefix, or the index at which to insert it, and whether it was found.
 func (l List) Find(prefix string) (i int, found bool) {
 	return slices.BinarySearchFunc(l, prefix, func(r Record, prefix string) int { return strings.Compare(r.Prefix, prefix) })
 }
@@ -101,7 +101,7 @@ func (l List) Covers(key []byte) bool {
 	return false
 }
 
-// FirstUncounted returns the first record whose existing keys have not been counted yet, or nil.
+// FirstUncounted returns the first quota whose usage still lacks the keys that existed when it was set, or nil.
 func (l List) FirstUncounted() *Record {
 	for i := range l {
 		if l[i].Uncounted != 0 {

@@ -39,7 +39,7 @@ func (p *Pending) Reset() {
 	p.Arena.reset()
 }
 
-// MaxKeptChanges bounds the memory that is reused by the next Apply call.
+// MaxKeptChanges is the largest capacity, in changes, of a buffer that is kept for reuse by the next Apply call.
 const MaxKeptChanges = 64 << 10
 
 // unsafeString returns b as a string without copying it. b must not be modified
@@ -88,8 +88,8 @@ func (p *Pending) VersionAt(key []byte, rev int64) *mvcc.Change {
 	return nil
 }
 
-// countChange returns by how much the pending changes up to revision rev raise the number of keys in s. It takes
-// Version 1 for the creation of a key, so it must not be used for changes imported from another store.
+// countChange returns the net number of keys that the pending changes up to revision rev add to s. It assumes that
+// Version 1 means a new key, which does not hold for changes imported from another store.
 func (p *Pending) countChange(s keyrange.Span, rev int64) (n int64) {
 	for _, first := range p.keysIn(s) {
 		oldest := &p.Changes[first]
@@ -198,8 +198,8 @@ func (s *sortedIndexes) sort(compare func(a, b int32) int) {
 	s.sorted = len(s.indexes)
 }
 
-// truncate removes all indexes >= n. Indexes are added in ascending order, so it removes a sorted
-// one only together with all unsorted ones.
+// truncate removes all indexes >= n. The sorted prefix stays sorted: indexes are added in ascending order, so if any is
+// removed from that prefix, the whole unsorted rest is removed too.
 func (s *sortedIndexes) truncate(n int32) {
 	s.indexes = slices.DeleteFunc(s.indexes, func(i int32) bool { return i >= n })
 	s.sorted = min(s.sorted, len(s.indexes))

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// ErrTooLarge is documented as kv.ErrAnswerTooLarge.
+// ErrTooLarge means that a response would exceed the size of a gRPC message. It is exported as kv.ErrAnswerTooLarge.
 var ErrTooLarge = status.Error(codes.ResourceExhausted, "muster: the requested keys and values exceed 2 GiB, "+
 	"which is too much for one response: set a limit, split the range, or use RangeStream")
 
@@ -88,8 +88,8 @@ func (v *View) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse
 func (v *View) collect(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
 	r := c.req
 	most := fetchLimit(r)
-	// Skipped keys and the key after the last one should not cost their values. But reading all
-	// values in one scan is faster than looking each one up.
+	// With filters or a small limit, scan only the keys and look up values as needed, to avoid reading values that are
+	// not returned. Otherwise reading all values in the scan is faster.
 	detail := mvcc.Detail(needsValues(r) && (s.Single || !filters(r) && (most == 0 || most > fewKeys)))
 	if v.Memory.Exceeded() {
 		detail = mvcc.KeysOnly
@@ -188,7 +188,7 @@ func (c *collector) size(found *mvcc.Change) int {
 	return keyrange.KeyBytes + len(found.Key)
 }
 
-// add keeps a key that a scan of v has found, unless the request has run out of memory.
+// add adds a key from a scan of v to the response, unless the request has exceeded its memory limit.
 func (c *collector) add(v *View, found *mvcc.Change) error {
 	if c.budget != nil {
 		if *c.budget -= int64(len(found.Key) + found.ValueLen()); *c.budget < 0 {

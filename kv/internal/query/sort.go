@@ -43,8 +43,8 @@ func sortKVs(kvs []*mvccpb.KeyValue, r *pb.RangeRequest) {
 	}
 }
 
-// selectsByRank reports whether r asks for the first keys in an order that doesn't depend on
-// their values, such as the oldest key of a lock.
+// selectsByRank reports whether r must sort its whole range, by something other than the values, and then apply a
+// limit. An example is a request for the oldest key under a lock's prefix.
 func selectsByRank(r *pb.RangeRequest) bool {
 	return r.GetLimit() > 0 && sortsAll(r) && r.GetSortTarget() != pb.RangeRequest_VALUE
 }
@@ -55,8 +55,8 @@ type rankedKey struct {
 	position int64 // how many keys of the range come before this one
 }
 
-// collectTop is like collect, for a request for which selectsByRank is true. It first chooses the
-// keys by their position in the range, and then reads only those.
+// collectTop is like collect, for a request with a limit that sorts by key, version or revision. It first determines
+// the positions of the wanted keys in the range, and then reads only those keys.
 func (v *View) collectTop(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
 	r := c.req
 	if r.GetSortTarget() == pb.RangeRequest_KEY && !filters(r) {
@@ -66,8 +66,7 @@ func (v *View) collectTop(ctx context.Context, s keyrange.Span, rev int64, c *co
 	if err != nil || v.Memory.Exceeded() {
 		return 0, false, err
 	}
-	// A heap would need less memory. But which of several equal keys comes first depends on all
-	// the others.
+	// Sort all keys. A heap would need less memory, but would not order equal keys as etcd's unstable sort does.
 	sortLikeEtcd(top, r, func(a, b rankedKey) int { return cmp.Compare(a.rank, b.rank) })
 	if more = int64(len(top)) > r.GetLimit(); more {
 		top = top[:r.GetLimit()]

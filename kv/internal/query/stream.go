@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// stream is a running [Stream].
+// stream holds the state of one call of [Stream], which sends a range response in several messages.
 type stream struct {
 	engine *engine.Engine
 	ctx    context.Context
@@ -32,7 +32,8 @@ type stream struct {
 	more    bool  // there are more keys than the limit
 }
 
-// Stream is kv.Store.RangeStream for a range of several keys in their order.
+// Stream sends the response to r in parts of about chunk bytes; see kv.Store.RangeStream. r must ask for a range, not a
+// single key, in ascending key order.
 func Stream(ctx context.Context, e *engine.Engine, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) (err error) {
 	v, err := Open(e)
 	if err != nil {

@@ -26,8 +26,8 @@ type View struct {
 	ReplyBytesLeft int64         // bytes of keys and values that still fit into the reply
 	Memory         Allowance
 
-	// Newest returns the fields Revision and Meta of a key's newest version, and whether the key exists. It is
-	// faster than Lookup. It is nil for readers.
+	// Newest returns the fields Revision and Meta of a key's newest version, and whether the key exists. It is faster
+	// than Lookup, but is set only in the view with which commands are applied.
 	Newest func(key []byte) (mvcc.Change, bool, error)
 }
 

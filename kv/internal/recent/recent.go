@@ -26,7 +26,7 @@ import (
 // Entry is the metadata of a key's newest version. Its Version is 0 if the key is deleted.
 type Entry struct {
 	mvcc.Meta
-	// The revision is not an mvcc.Revision, whose padding would make each entry 8 bytes larger.
+	// main and sub are the revision. The padding of an mvcc.Revision would make each entry 8 bytes larger.
 	main          int64
 	sub, valueLen uint32
 }
@@ -50,8 +50,8 @@ type Cache struct {
 	Overflowed bool // there were more than Limit: don't use the cache until it is created anew
 }
 
-// New returns an empty cache for a database in which the given index is applied and durable.
-// It evicts keys only after the newer ones take keepBytes.
+// New returns an empty cache for a database in which the given index is applied and durable. The cache evicts keys only
+// once more recently written keys occupy keepBytes.
 func New(applied uint64, keepBytes int) Cache {
 	return Cache{
 		young: newTable(applied), old: newTable(applied), seed: maphash.MakeSeed(),

@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// packedKeys sorts entries without a file. It divides the revisions into parts that are small enough to be sorted
-// one at a time. A scan fills as many consecutive parts as fit into memory.
+// packedKeys sorts key versions by revision in memory, without a temporary file. It divides the revisions into ranges
+// (parts) that are small enough to be sorted one at a time. Each scan of the store loads as many consecutive parts as
+// fit into memory.
 type packedKeys struct {
 	limit int // for all parts, in bytes
 	scan  func(visit func(entry) error) error
@@ -22,8 +23,8 @@ type packedKeys struct {
 	from, to int // parts[from:to] are filled
 }
 
-// part holds the entries from one revision up to the next part, in the order of their keys. An entry takes 10 to 30
-// bytes, because it shares most of its key with the previous one.
+// part holds the key versions of one range of revisions, without values, in key order. The keys are prefix-compressed,
+// so each version takes 10 to 30 bytes.
 type part struct {
 	first   mvcc.Revision
 	data    []byte
@@ -40,14 +41,15 @@ func compare(a, b mvcc.Revision) int {
 	return cmp.Or(cmp.Compare(a.Main, b.Main), cmp.Compare(a.Sub, b.Sub))
 }
 
-// sample collects the revisions from which divide chooses. It must be called with each key version.
+// sample adds c's revision to a random sample, from which the boundaries of the revision ranges are later chosen. It
+// must be called for every key version.
 func (p *packedKeys) sample(c *mvcc.Change) {
 	if p.random.Uint64()%uint64(p.limit/partsPerLimit/samplesPerPart) < uint64(len(c.Key)+unpackedBytes) {
 		p.samples = append(p.samples, c.Revision)
 	}
 }
 
-// divide chooses the first revision of each part.
+// divide uses the sampled revisions to split all revisions into ranges that need about the same memory.
 func (p *packedKeys) divide() {
 	slices.SortFunc(p.samples, compare)
 	p.parts = []part{{}}
@@ -56,7 +58,7 @@ func (p *packedKeys) divide() {
 	}
 }
 
-// each visits the entries in the order of their revisions.
+// each visits the key versions in the order of their revisions.
 func (p *packedKeys) each(visit func(entry) error) error {
 	var entries []entry
 	var keys []byte
@@ -77,7 +79,8 @@ func (p *packedKeys) each(visit func(entry) error) error {
 	return nil
 }
 
-// fill scans the store once. It fills parts[from], and as many of the following parts as fit into memory.
+// fill scans the store once, and loads the key versions of the revision range p.parts[from], and of as many following
+// ranges as fit into memory.
 func (p *packedKeys) fill(from int) error {
 	for i := range p.parts {
 		p.parts[i].data, p.parts[i].lastKey = nil, nil
@@ -97,7 +100,7 @@ func (p *packedKeys) fill(from int) error {
 	})
 }
 
-// add appends an entry, and returns its packed size.
+// add appends a key version to p, with its key prefix-compressed, and returns the number of bytes added.
 func (p *part) add(e entry) int {
 	before, shared := len(p.data), 0
 	for shared < min(len(e.data), len(p.lastKey)) && e.data[shared] == p.lastKey[shared] {
@@ -111,7 +114,7 @@ func (p *part) add(e entry) int {
 	return len(p.data) - before
 }
 
-// unpack appends the part's entries to entries, and the bytes of their keys to keys.
+// unpack decodes the key versions in p and appends them to entries. The bytes of their keys are appended to keys.
 func (p *part) unpack(entries []entry, keys []byte) ([]entry, []byte) {
 	data := p.data
 	next := func() uint64 {

@@ -1,7 +1,8 @@
 // Package reorder lists the key versions of a store in the order of their revisions, as etcd's format needs them. The
 // store has them in the order of their keys, and its event log begins only at the compacted revision.
 //
-// The package scans the store twice, and uses at most a third of the free disk space. It takes the first way that fits:
+// The package scans the store twice, and uses at most a third of the free disk space. It uses the first of these
+// methods for which there is room:
 //
 //  1. It sorts keys and values in a file.
 //  2. It sorts the keys in a file, and looks up each value.
@@ -51,7 +52,7 @@ type entry struct {
 	data []byte // that record, or only the user key
 }
 
-// entryOverhead is the approximate size of an entry in a file, besides its key and value.
+// entryOverhead is the approximate size of a key version in the temporary sort file, besides its key and value.
 const entryOverhead = 32
 
 // Sort sorts the key versions of db that scan visits. Each call of scan must visit the same versions.
@@ -78,12 +79,13 @@ func (v *Versions) Sort(db pebble.Reader, scan func(visit func(mvcc.Change) erro
 	return err
 }
 
-// sortInFile fills the sorter with entries of about size bytes. It returns ENOSPC if they don't fit.
+// sortInFile sorts the key versions, about size bytes in total, in a temporary file. It returns ENOSPC if the disk has
+// too little free space.
 func (v *Versions) sortInFile(detail mvcc.Detail, size int64) error {
 	if v.detail, v.sorter.Scratch = detail, v.Scratch; v.Scratch.Dir == "" {
 		return syscall.ENOSPC
 	}
-	// The snapshot may be saved to the same disk, and its pages may be half empty.
+	// Require three times the size: the snapshot may be saved to the same disk, and its pages may be half empty.
 	if err := fsys.CheckSpace(v.Scratch.FS, v.Scratch.Dir, 3*size); err != nil {
 		return err
 	}
@@ -102,7 +104,7 @@ func (v *Versions) sortInFile(detail mvcc.Detail, size int64) error {
 	return nil
 }
 
-// scanEntries visits the entries in the order of their keys.
+// scanEntries scans the store in key order, and passes each key version to visit in the form in which it is sorted.
 func (v *Versions) scanEntries(visit func(entry) error) error {
 	var record []byte
 	return v.scan(func(c mvcc.Change) (err error) {
@@ -120,14 +122,15 @@ func (v *Versions) scanEntries(visit func(entry) error) error {
 	})
 }
 
-// advance reports the progress from time to time. Each key version counts once in a scan, and once when it is listed.
+// advance counts one processed key version, and occasionally calls v.Progress. Each version is counted twice: when it
+// is scanned, and when it is listed in sorted order.
 func (v *Versions) advance() {
 	if v.visited++; v.Progress != nil && v.visited <= 2*v.count && (v.visited%256 == 1 || v.visited == 2*v.count) {
 		v.Progress(int(50 * v.visited / v.count))
 	}
 }
 
-// Copied reports whether Sort has copied the values. If not, Records reads the database.
+// Copied reports whether Sort has copied the values along with the keys. If not, Records reads them from the database.
 func (v *Versions) Copied() bool { return v.detail == mvcc.WithValues }
 
 // Records lists the sorted key versions. With [mvcc.KeysOnly], the records have no Data.
@@ -153,7 +156,7 @@ func (v *Versions) Records(ctx context.Context, detail mvcc.Detail) etcdsnap.Rec
 	}
 }
 
-// each visits the entries in the order of their revisions.
+// each visits the key versions in the order of their revisions.
 func (v *Versions) each(ctx context.Context, visit func(entry) error) error {
 	if v.packed != nil {
 		return v.packed.each(visit)
@@ -183,7 +186,8 @@ type lookup struct {
 	buf    []byte
 }
 
-// record returns etcd's record for an entry that has only its key. The result is valid until the next call.
+// record looks up the value of the key version e, and returns it as an encoded etcd KeyValue. The result is valid until
+// the next call.
 func (l *lookup) record(e entry) (_ []byte, err error) {
 	if l.reads++; l.reads%1024 == 1 { // an iterator keeps all tables on the disk that existed when it was opened
 		if err := l.close(); err != nil {

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// chunk is a part of the event log, read from disk. Watches that read the same part
-// share it. The log is then read and decoded once, the events of a span are found
-// by an index, and a version that several watches need is looked up once.
+// chunk is a part of the event log (the list of changed keys by revision), read from disk and shared by the watches
+// that need it. That way the part is read and decoded once, the events of a key range are found through an index, and
+// each value is looked up once.
 type chunk struct {
 	from, next mvcc.Revision           // it contains all events with from <= revision < next
 	events     []chunkEvent            // ordered by revision
@@ -113,9 +113,8 @@ func (cs *chunkCache) get(at mvcc.Revision, w *watcher, read func() (*chunk, err
 	return r.chunk, nil
 }
 
-// find returns the entry that contains the given revision. On a cache miss, it adds an
-// entry that starts at that revision and returns mustRead == true: the caller must then
-// read the chunk.
+// find returns the cache entry for the part of the event log that contains the given revision. On a miss, it adds an
+// empty entry that starts at that revision and sets mustRead: the caller must then fill the entry from disk.
 func (cs *chunkCache) find(at mvcc.Revision) (r *chunkEntry, mustRead bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -165,7 +164,7 @@ func readChunk(db *pebble.DB, from mvcc.Revision, current int64, limits *Limits)
 	lower, upper := mvcc.EventBounds(mvcc.Revision{})
 	err := mvcc.VisitEntries(db, lower, upper, func(it *pebble.Iterator) (bool, error) {
 		if first {
-			// The record that contains from may start at an earlier revision.
+			// Seek to the event log record that contains the first wanted revision. The record may start earlier.
 			first = false
 			if it.SeekLT(mvcc.AppendEventKey(nil, mvcc.Revision{Main: from.Main, Sub: from.Sub + 1})) || it.First() {
 				return true, nil

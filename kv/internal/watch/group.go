@@ -87,13 +87,13 @@ type watcher struct {
 // dueRevision is a revision with undelivered events for one watch.
 type dueRevision struct {
 	main int64
-	// The positions of the watch's first and last event in the revision's commit. Without them, each watch would have to
-	// search all events of the revision.
+	// first and last are the positions of the watch's first and last event in commit.events, the changes of one Apply
+	// call. They save each watch from searching all events of the revision.
 	first, last int32
 	events      int32 // how many events of the revision the watch selects
 }
 
-// NewGroup returns an empty group. The caller must close it.
+// NewGroup returns an empty group of watches. The caller must close it.
 func (h *Hub) NewGroup() *Group {
 	g := &Group{hub: h, wake: make(chan struct{}, 1), byID: map[int64]*watcher{}}
 	h.mu.Lock()
@@ -195,12 +195,12 @@ func (g *Group) Poll() (batch *Batch, more bool, err error) {
 	return g.PollWithin(func(int) bool { return true })
 }
 
-// PollWithin is like Poll, but calls fits with the memory that the batch needs, in bytes,
-// as the batch grows. When fits returns false, the batch ends before the revision that did
-// not fit. If that is its first revision, the batch has Needs instead of events; the revision
-// may turn out to need even more. The watches of such a batch pause until [Group.Resume] is
-// called, while the others go on. But if the batch is Partial, nothing pauses, and the next
-// call tries the rest of the divided revision again.
+// PollWithin is like Poll, but limits memory. As the batch grows, it calls fits with the batch's size in bytes. If fits
+// returns false, the batch ends before the current revision.
+//
+// If not even one revision fits, the batch has no events, and Batch.Needs is a lower bound for the bytes needed. The
+// batch's watches then pause until [Group.Resume], while other watches continue. The exception is a revision that is
+// partly delivered (Batch.Partial): nothing pauses, and the next call retries the rest of that revision.
 func (g *Group) PollWithin(fits func(bytes int) bool) (batch *Batch, more bool, err error) {
 	h := g.hub
 	ws, t := append(g.polled[:0], g.partial.w), g.partial.task()
@@ -224,7 +224,7 @@ func (g *Group) PollWithin(fits func(bytes int) bool) (batch *Batch, more bool, 
 		return nil, false, err
 	}
 	if g.readAhead = 0; r.refused > 0 {
-		// Many events of the log would be read for each small batch, and dropped unused.
+		// Memory limits the batches, so read less of the event log next time, or most events would be read in vain.
 		g.readAhead = 2*r.scanned + 1
 		return batch, g.cutShort(ws, &r), nil
 	}

@@ -79,8 +79,7 @@ func (h *Hub) readHistory(w *watcher, t task, fits func(bytes int) bool) (result
 		err = d.read(db.State.Load())
 		r = d.result
 	}
-	// Check this after reading: history that was compacted meanwhile may have been
-	// purged before it was read.
+	// Check for a compaction after reading, because a concurrent one may have deleted history before it was read.
 	if c := db.State.Load().Compacted; t.from < c {
 		return result{compacted: c, through: t.from - 1}, nil
 	}
@@ -210,8 +209,8 @@ func (r *historyReader) addChunk(c *chunk, from mvcc.Revision) (more bool, err e
 	return r.endOfChunk(c, n), nil
 }
 
-// endOfChunk is called when a watch is done with c, a part of the event log. It adds the events from index n on to
-// the count that limits the work of one search, and reports whether the search should go on with the next part.
+// endOfChunk is called when a watch has finished with c, a part of the event log. It counts the skipped events, from
+// index n on, as scanned, and reports whether the search should continue with the next part.
 func (r *historyReader) endOfChunk(c *chunk, n int) (more bool) {
 	r.scanned += len(c.events) - n
 	// End the result only at a revision boundary, and only after it covers at least one
@@ -277,9 +276,8 @@ func (r *historyReader) loadVersion(e *mvcc.Event) (*event, error) {
 		return nil, err
 	}
 	if !ok || c.Revision != e.Revision {
-		// A missing version means damage. A purge keeps the revision of the
-		// compaction itself, and waits for readers that started before the
-		// compaction.
+		// A missing key version means damage. A compaction can't be the cause: it keeps the compacted revision itself,
+		// and deletes nothing while earlier readers are active.
 		return nil, fmt.Errorf("damaged store: the event log lists a put of key %q at revision %d, but the version is missing",
 			e.Key, e.Main)
 	}
@@ -311,9 +309,8 @@ func (h *Hub) withPrevious(r *result, fits func(bytes int) bool, emit func(*mvcc
 				h.previousBytes.Add(int64(excess))
 			}
 		}
-		// Check this after reading, because history that was compacted meanwhile
-		// may have been purged. The check is also needed for cached versions that
-		// were compacted since they were read.
+		// Omit PrevKv if its revision is compacted. Check after reading, because a concurrent compaction may have
+		// deleted the previous version, and check cached versions too, which may have been compacted since.
 		if e.Main-1 < db.State.Load().Compacted {
 			emit(e.message())
 		} else {

@@ -28,8 +28,8 @@ type Hub struct {
 	history chunkCache    // recently read parts of the event log
 	queued  chan struct{} // has a value if queue is not empty and the goroutine must dispatch it
 
-	// previousBytes is the memory of large previous values that events in the tail have cached since the last dispatch.
-	// It is counted as part of the next commit, which outlives these events.
+	// previousBytes is the size of the large PrevKv values that buffered events have cached since the last dispatch. It
+	// is charged to the changes of the next Apply call, which stay in the buffer longer than those events.
 	previousBytes atomic.Int64
 
 	deliveredEvents atomic.Uint64
@@ -154,8 +154,8 @@ func (h *Hub) tailLimit() int {
 	return h.Limits.Tail * min(1+h.ready/watchesPerStep, maxSteps)
 }
 
-// addDue records that w has an undelivered event at the revision of e, unless w filters
-// e out. position is the index of e in its commit.
+// addDue records that w has an undelivered event at the revision of e, unless w filters e out. position is the index of
+// e among the changes of its Apply call.
 func (h *Hub) addDue(w *watcher, e *event, position int32) {
 	if w.behind || e.Main < w.next || e.Deleted() && w.NoDelete || !e.Deleted() && w.NoPut {
 		return
@@ -271,7 +271,7 @@ func (h *Hub) Stats() Stats {
 	return st
 }
 
-// Events returns how many events were delivered to watches, and how many are in their lists of due revisions.
+// Events returns how many events were delivered to watches, and how many wait in memory for delivery.
 func (h *Hub) Events() (delivered, pending uint64) {
 	h.mu.Lock()
 	defer h.unlock()

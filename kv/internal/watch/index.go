@@ -68,7 +68,7 @@ func (x *index) remove(w *watcher) {
 	}
 }
 
-// forKey calls visit for every set whose span contains key.
+// forKey calls visit for every set of watches whose key range contains key.
 func (x *index) forKey(key []byte, visit func(*watchSet)) {
 	if set := x.single[string(key)]; set != nil {
 		visit(set)

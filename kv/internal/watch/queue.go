@@ -36,7 +36,7 @@ func (q *commitQueue) put(changes []mvcc.Change, all bool, current int64, limit 
 	return true
 }
 
-// only returns the queued commit if there is exactly one and none was dropped, and nil otherwise.
+// only returns the queued changes if they are from exactly one Apply call and none were dropped, and nil otherwise.
 func (q *commitQueue) only() *commit {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// commit holds the changes of one Apply call, in order. It is immutable once it is in the tail.
+// commit holds the changes of one Apply call, in order. It is immutable once it has been dispatched to the watches.
 type commit struct {
 	events []event // not empty; only complete revisions
 	bytes  int     // approximate memory use

@@ -140,7 +140,7 @@ func (h *Hub) delivered(g *Group, ws []*watcher, through int64) (more bool) {
 	return len(g.ready) > 0
 }
 
-// setReady records whether w waits for its group's reader.
+// setReady records whether the watch w is queued for its group's Poll, and updates the count of such watches.
 func (h *Hub) setReady(w *watcher, ready bool) {
 	switch {
 	case ready && !w.ready:
