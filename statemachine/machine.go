@@ -9,9 +9,10 @@ package statemachine
 
 import "errors"
 
-// ErrUnsavable means that the present state can't be written, but a later one may be. If Checkpoint
-// or Save returns an error that wraps it, the node does not stop. It keeps its log, reports the error
-// in Why, and tries again after a second. Further attempts take about a twentieth of the time at most. If Hash does, the member skips that comparison of the states.
+// ErrUnsavable means that the current state can't be written, but a later state may be. If Checkpoint or Save returns
+// an error that wraps it, the node does not stop. It keeps its log, reports the error in Node.Why, and retries after a
+// second. Later retries are spaced so that they use at most about 5% of the time. If Hash returns such an error, the
+// member skips that round of comparing its state with the other members.
 var ErrUnsavable = errors.New("the state can't be saved")
 
 // Entry is one committed command.
@@ -72,9 +73,9 @@ type Machine interface {
 	// Close releases the machine's files and other resources.
 	Close() error
 
-	// Durable comes from [Base], and a node never calls it. A machine may implement
-	// it to have package mustertest check its syncs. It then returns the index up to
-	// which the state would survive a power failure; 0 is always valid.
+	// Durable returns the index up to which the state would survive a power failure; 0 is always valid. A node never
+	// calls it, so most machines inherit it from [Base]. Implement it to let package mustertest check the machine's
+	// syncs.
 	Durable() (uint64, error)
 }
 

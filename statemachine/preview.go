@@ -12,10 +12,10 @@ type Previewer interface {
 	// not block, and must not retain entries after it returns.
 	Preview(first uint64, entries []Entry)
 
-	// PreviewGap is called if the previewed commands from the index first to the index last may be incomplete or wrong,
-	// because this member has received a snapshot or can't read its log. The machine can predict nothing across the
-	// gap until it has applied or restored the index last. A later call of Preview replaces the log from some index on,
-	// and so removes that part of the gap.
+	// PreviewGap is called if the commands that Preview has reported for the indexes first to last may be incomplete or
+	// wrong, because this member has received a snapshot or can't read its log. The machine can't predict the effect of
+	// these entries until it has applied or restored index last. A later call of Preview replaces the log from some
+	// index on, and so closes that part of the gap.
 	//
 	// PreviewGap is called from the same goroutine as Preview, and must not block.
 	PreviewGap(first, last uint64)

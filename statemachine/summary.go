@@ -16,14 +16,16 @@ type Summary struct {
 	Sum uint64 `json:"sum"`
 	// Method identifies how Sum was computed. Sums with different methods are not compared.
 	Method string `json:"method,omitzero"`
-	// Compatible is true if the machine computed Sum in the same way before it was a Summarizer.
+	// Compatible is true if Sum is comparable with the hashes that the machine returned before it implemented
+	// [Summarizer].
 	Compatible bool `json:"compatible,omitzero"`
-	// Parts are compared with those from before a restart, if Method or the application version has changed.
+	// Parts are the hashes of the state's parts, such as its fields. If Method or the application version has changed
+	// across a restart, the member compares Parts with their saved values to check its replay of the log.
 	Parts []HashPart `json:"parts,omitzero"`
 }
 
-// HashPart is the hash of one part of a state, such as a field. It is compared with the earlier part that has the
-// same Name and Method, and so are its own Parts. The case of a name is ignored.
+// HashPart is the hash of one part of a state, such as a field. When a member replays its log, it compares each part,
+// recursively, with the part of the same Name and Method that it saved before the restart. Names are case-insensitive.
 type HashPart struct {
 	Name   string     `json:"name"`
 	Method string     `json:"method,omitzero"`
@@ -34,14 +36,15 @@ type HashPart struct {
 	Unknown bool `json:"unknown,omitzero"`
 	// Versioned is true if another application version may compute Sum differently under the same Method.
 	Versioned bool `json:"versioned,omitzero"`
-	// NewPartsEmpty is true if replaying old commands must leave new parts empty. A new part is an element of Parts
-	// whose name is not in the earlier summary.
+	// NewPartsEmpty is true if the elements of Parts that an upgrade has added, such as new struct fields, must still
+	// be empty after old commands are replayed. An element is new if its name is not in the summary saved earlier.
 	NewPartsEmpty bool `json:"-"`
 }
 
 // Checker is implemented by a [Machine] or a [Memory] that can find faults in the definition of its state.
 type Checker interface {
-	// Check returns an error if snapshots of the state can't be verified. The node still starts, and Node.Why reports
-	// the error. Package mustertest fails on the error. Both log the warnings. The result must not change.
+	// Check returns an error if snapshots of the state can't be verified. A node starts anyway and reports the error in
+	// Node.Why, but tests of package mustertest fail. Warnings are only logged. Check must always return the same
+	// result.
 	Check() (warnings []string, err error)
 }

@@ -18,7 +18,7 @@ var ErrDamaged = errors.New("damaged state")
 // an error that wraps [ErrDamaged] if they find damage. Before reading n bytes they call
 // pace(n), which may sleep. If pace returns an error, they return that error.
 type Verifier interface {
-	// Verify reads the files of the current state.
+	// Verify checks the files of the current state for damage.
 	Verify(pace func(n int) error) error
 
 	// VerifyCheckpoint checks that Restore(dir, through) would find a complete checkpoint. It
