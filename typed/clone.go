@@ -24,9 +24,11 @@ type cloneCheck struct {
 }
 
 const (
-	// cloneSample is the number of elements that are compared between a clone and the state before the clone is hashed.
+	// cloneSample is how many elements of the state are compared with its clone, as a spot check before hashing the
+	// clone.
 	cloneSample = 5000
-	// quickSave is the longest time for a save that is done without knowing whether the node needs it.
+	// quickSave is the longest time that Capture spends encoding the state in case the node wants a snapshot. It
+	// applies only if the state's Clone method is faulty.
 	quickSave = 100 * time.Millisecond
 )
 
@@ -39,13 +41,15 @@ func (m cloningMachine[S, C, R]) Capture() statemachine.Saver {
 	return c
 }
 
-// Summarize implements statemachine.Summarizer. A hash replaces no data, so only a sample of the clone is checked.
+// Summarize implements statemachine.Summarizer by hashing a clone of the state. It only spot-checks the clone, because
+// a wrong hash, unlike a wrong snapshot, loses no data.
 func (m cloningMachine[S, C, R]) Summarize() func() (statemachine.Summary, error) {
 	c := m.capture()
 	if c.err != nil || exact.Sample(m.contents.state, cloneSample) != exact.Sample(c.contents.state, cloneSample) {
 		return m.machine.Summarize()
 	} else if m.clones.failed {
-		// Other members, and this one after a restart, may not know of the fault, and would hash their clones.
+		// Clone is known to be faulty, so return no hash. Other members, or this one after a restart, may still hash
+		// their faulty clones, and would not match a hash of the real state.
 		return func() (statemachine.Summary, error) { return statemachine.Summary{}, unsavable(errFaultyClone) }
 	}
 	return func() (statemachine.Summary, error) { return m.summarize(&c.contents, unlimited) }
@@ -90,9 +94,10 @@ func (m cloningMachine[S, C, R]) isTrueClone(clone *S) bool {
 	return err == nil
 }
 
-// saveNow encodes the state into a buffer, and returns a function that writes the buffer. It is used if the state's
-// Clone method is faulty. Behind a wrapper without Summarize, most captures are only hashed, so saveNow skips the
-// encoding if that was slow last time. The returned function then fails, and makes the next call encode the state.
+// saveNow encodes the state into a buffer, and returns a function that writes the buffer. It is the fallback for a
+// faulty Clone method. If a wrapper hides the machine's Summarize method, the node calls Capture mostly to hash the
+// state, so saveNow skips the encoding if it was slow last time. The returned function then fails, and makes the next
+// call of saveNow encode the state.
 func (m cloningMachine[S, C, R]) saveNow() func(io.Writer) error {
 	check := &m.clones
 	if check.took > quickSave && !check.wanted.Load() {

@@ -32,11 +32,11 @@ func newContents[S, R any]() contents[S, R] {
 	return c
 }
 
-// unsavable returns the error for a state that can't be encoded, after which the node goes on without the snapshot or
-// the hash. Any other error would stop all members, and again at every start, because they have the same state.
+// unsavable wraps an encoding error in statemachine.ErrUnsavable, so that the node skips the snapshot or hash and keeps
+// running. Any other error would stop all members, and again at every start, because they have the same state.
 func unsavable(err error) error { return fmt.Errorf("%w: %w", statemachine.ErrUnsavable, err) }
 
-// rebuild lets a state build its derived fields.
+// rebuild calls the state's Rebuild method, if the state has fields tagged `typed:"derived"` to recompute.
 func (c coder) rebuild(state any) (err error) {
 	defer exact.Recover(&err)
 	if s, ok := state.(interface{ Rebuild() }); ok && c.Derived != "" {

@@ -18,7 +18,7 @@ import (
 const (
 	// maxSlots limits the concurrent calls of Submit on one replica. Further calls wait.
 	maxSlots = 1 << 16
-	// maxSessions is the number of sessions that are remembered.
+	// maxSessions is the number of submitting replicas whose last commands are remembered, to detect retries.
 	maxSessions = 64
 )
 
@@ -41,8 +41,9 @@ type sessionTable[R any] struct {
 	forgotten uint64 // highest sequence number in a session that was removed
 }
 
-// last returns the number and outcome of the last command that a replica has submitted in a slot, so that a retry can
-// be recognised. A slot serves one call of Submit at a time; see session. The number is 0 if there was no command.
+// last returns the number and outcome of the last command in the given slot of session id, so that a retry can be
+// recognized. Each Replica has one session, with a slot for each concurrent call of Submit. The number is 0 if there
+// was no command.
 func (t *sessionTable[R]) last(id uint64, slot int) slotRecord[R] {
 	if s := t.byID[id]; s != nil && slot < len(s.slots) {
 		return s.slots[slot]
@@ -183,8 +184,8 @@ func (t *keyTable) removeOldest() {
 func (t *keyTable) dropOutcome() {
 	size := len(t.outcomes[0])
 	t.outcomes, t.bytes, t.dropped = t.outcomes[1:], t.bytes-size, t.dropped+size
-	// The array still refers to the dropped outcomes. They can't be cleared, because a snapshot
-	// may be reading them.
+	// Copy the slice from time to time, so that dropped results can be garbage collected. Its old elements can't be
+	// cleared in place, because a snapshot may be reading them.
 	if t.dropped > t.bytes/2+1<<20 {
 		t.outcomes, t.dropped = slices.Clone(t.outcomes), 0
 	}

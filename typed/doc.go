@@ -43,9 +43,9 @@
 //	typed:"derived"  don't store it; the state's Rebuild method builds it, in the empty state and after each load
 //	typed:"-"        don't store it; it may be lost, as a cache may. `json:"-"` alone does that with a warning.
 //
-// A snapshot replaces the log only if it decodes to an equal state. Otherwise the member keeps its log, and Why of the
-// node names the field. Unexported fields must come back identical, unless their type, or one that holds it, has one of
-// these methods. Trees and lists need that proof; without it, package mustertest fails.
+// A snapshot replaces the log only if it decodes to an equal state. Otherwise the member keeps its log, and Node.Why
+// names the field. Unexported fields must come back identical, unless their type, or one that holds it, has one of
+// these methods. Trees and lists need such a method; without one, package mustertest fails.
 //
 //	func (x *T) Equal(*T) bool
 //	func (x *T) Hash() (uint64, error)

@@ -20,8 +20,8 @@ type Codec interface {
 	Unmarshal(data []byte, v any) error
 }
 
-// coder encodes the values of one type for format 1 of commands and snapshots: with the program's own encoding, or as
-// JSON.
+// coder encodes the values of one type with the program's own encoding, or as JSON. The older format (1) of commands
+// and snapshots always uses these encodings.
 type coder struct {
 	codec Codec // nil: JSON
 
@@ -37,7 +37,7 @@ func newCoder(t reflect.Type, codec Codec) (coder, error) {
 	marshals, unmarshals := exact.Implements[encoding.BinaryMarshaler](t), exact.Implements[encoding.BinaryUnmarshaler](t)
 	switch {
 	case marshals && unmarshals && !exact.EmbedsTime(t):
-		// Methods that are promoted from an embedded field ignore the other fields.
+		// Prefer package exact if MarshalBinary may be promoted from an embedded field, and so ignore the other fields.
 		c.codec, c.exact = binaryCodec{}, c.plain && exact.Embedded(t, exact.Implements[encoding.BinaryMarshaler]) >= 0
 	case codec != nil:
 	case marshals != unmarshals:
@@ -50,7 +50,7 @@ func newCoder(t reflect.Type, codec Codec) (coder, error) {
 	return c, c.BadTag
 }
 
-// binaryCodec uses the methods of the value.
+// binaryCodec is a Codec that calls the value's MarshalBinary and UnmarshalBinary methods.
 type binaryCodec struct{}
 
 func (binaryCodec) Marshal(v any) ([]byte, error) {
@@ -89,7 +89,7 @@ func (c coder) decode(data []byte, v any, s exact.Strictness) (err error) {
 // encodeWithoutLoss encodes v, and returns an error unless the result decodes to a value that has all the data of v.
 func encodeWithoutLoss[T any](c coder, v *T) ([]byte, error) {
 	data, err := c.encode(v)
-	// json.Marshal writes \ufffd for each byte of invalid UTF-8.
+	// Skip the round trip if nothing can have been lost. json.Marshal replaces invalid UTF-8 with \ufffd.
 	if err != nil || !c.Fallible && !bytes.Contains(data, []byte(`\ufffd`)) {
 		return data, err
 	}
@@ -113,7 +113,7 @@ var strictDecoders = sync.Pool{New: func() any {
 	return d
 }}
 
-// maxPooled is the size of the largest input after which a strictDecoder and its buffer are kept.
+// maxPooled is the input size in bytes above which a strictDecoder is not returned to the pool, to free its buffer.
 const maxPooled = 64 << 10
 
 // decodeKnownFields decodes data into v, and reports whether data is one valid JSON value

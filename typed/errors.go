@@ -8,16 +8,17 @@ import (
 
 // Errors of this package. Compare them with errors.Is.
 var (
-	// ErrRejected means that the apply function returned an error for the command. The error
-	// that [Replica.Submit] returns has the text of that error, and wraps it.
+	// ErrRejected means that the apply function returned an error for the command. The error that [Replica.Submit]
+	// returns has the text of that error, and wraps it.
 	//
-	// A command that is repeated with its key, or whose outcome reaches the member in a snapshot, gets a copy of
-	// that error. errors.Is matches any error with the text of that error or of one that it wraps. errors.As finds
-	// these errors too, up to 16 KiB each, unless they have a field that can't be encoded, such as an interface.
+	// If a command is retried with its idempotency key, or its outcome reaches the member in a snapshot, the caller
+	// gets a decoded copy of the error. errors.Is then compares the text of the target with that of each error in the
+	// original chain. errors.As also finds the errors in the chain, except those that exceed 16 KiB or have a field
+	// that can't be encoded, such as an interface.
 	ErrRejected = errors.New("command rejected")
 
-	// ErrUnknownCommand is for the apply function to return, before it changes the state, for a
-	// command that it doesn't know. The command is rejected. Only if a member with a later application version has
+	// ErrUnknownCommand is the error that the apply function should return, before it changes the state, for a command
+	// that it doesn't know. The command is then rejected. But if a member with a later application version has
 	// submitted and applied the command, this member stops, because their states would differ.
 	ErrUnknownCommand = errors.New("unknown command")
 

@@ -13,9 +13,10 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// Feature is the cluster feature for this package's lossless binary encoding, which muster 0.3.0 lacks. A new cluster
-// requires it before its first command. A cluster from 0.3.0 goes on with JSON, so that it can go back, until JSON
-// would change a value. To give such a cluster the faster encoding earlier, pass Feature to [muster.Node.Require].
+// Feature is the cluster feature that enables this package's lossless binary encoding, which muster 0.3.0 lacks. A new
+// cluster enables it before its first command. A cluster created by 0.3.0 keeps using JSON, so that it can be
+// downgraded, until it meets a value that JSON can't preserve. To switch such a cluster to the faster encoding earlier,
+// pass Feature to [muster.Node.Require].
 const Feature cluster.Feature = "muster/typed-format-2"
 
 // formatChoice decides whether commands and snapshots use format 1 (JSON) or format 2 (package exact).
@@ -29,9 +30,9 @@ type formatChoice struct {
 	tried     chan struct{} // closed after the first attempt of requireSoon
 }
 
-// isRequired reports whether the cluster requires Feature, or has voter zones. That setting shuts out all releases
-// without Feature, so commands need not wait for another region to confirm it. isRequired is too slow to be called for
-// each command.
+// isRequired reports whether all members must support the binary encoding: either the cluster requires [Feature], or
+// its policy sets VoterZones, which only releases with Feature support. The second check spares commands from waiting
+// for another region to confirm Feature. isRequired is too slow to be called for each command.
 func (f *formatChoice) isRequired() bool {
 	if node := f.node.Load(); node != nil && !f.required.Load() {
 		if st := node.Status(); st.Features.Has(Feature) || len(st.Policy.VoterZones) > 0 {
@@ -54,12 +55,13 @@ func (f *formatChoice) require(ctx context.Context) error {
 
 const (
 	requireInterval = 5 * time.Second // between two attempts to require Feature
-	// firstCommandDelay is how long the first command of a cluster waits for Feature. A member may be down.
+	// firstCommandDelay limits how long a cluster's first command waits for the binary encoding ([Feature]) to be
+	// enabled, which can't happen while a member is down.
 	firstCommandDelay = 500 * time.Millisecond
 )
 
-// requireSoon requires Feature in the background, as soon as all members are up and support it. It does nothing
-// before the replica has a node.
+// requireSoon starts a goroutine that enables the binary encoding ([Feature]) for the cluster, as soon as all members
+// are up and support it. It does nothing until the replica's node is set.
 func (f *formatChoice) requireSoon() {
 	node := f.node.Load()
 	if node == nil {

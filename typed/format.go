@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/typed/internal/exact"
 )
 
-// The versions of the formats of commands and snapshots. Format 2 replaces JSON by package exact, and needs
+// These are the format versions of commands and snapshots. Format 2 replaces JSON by package exact, and needs
 // [Feature]. An entry in the log has these fields:
 //
 //	CRC-32C of the rest (4 bytes), format, kind, program, version, time (8 bytes), retryAfter,
@@ -18,15 +18,16 @@ import (
 //	kindKey:     key (16 bytes), digest (8 bytes), window, maxKeys
 //	the encoded command, or a report
 //
-// Numbers with a stated size are big-endian, and the others are uvarints. Later formats must
-// begin with the checksum and the format too. A command in a later format stops the member, and other
-// bytes that were passed to Node.Propose must not. The checksum tells the two apart.
+// Numbers with a stated size are big-endian, and the others are uvarints. Later formats must begin with the checksum
+// and the format too. The checksum distinguishes a command in a later format, which must stop the member, from
+// arbitrary bytes passed to Node.Propose, which must not.
 const (
 	format1 = 1
 	format2 = 2
 )
 
-// The kinds of entries. muster 0.3.0 knows the first two, and skips the others in format 1.
+// These are the kinds of log entries that this package writes. muster 0.3.0 knows only the first two. It ignores the
+// other kinds if they are encoded in format1.
 const (
 	kindSession   = 1
 	kindKey       = 2
@@ -36,9 +37,9 @@ const (
 	kindDismiss   = 6
 )
 
-// awaitsReportFlag encodes envelope.awaitsReport in a log entry. It is set in the byte that holds the entry's kind,
-// and a zero byte is added after that byte. The flag is the continuation bit of a uvarint, so muster 0.3.0, which
-// doesn't know the flag, reads the two bytes as the same kind.
+// awaitsReportFlag marks a command whose submitter publishes the outcome in the log, for older members, before it
+// returns the result. The flag is the top bit of the entry's kind byte, which is then followed by a zero byte. muster
+// 0.3.0 doesn't know the flag, and reads the two bytes as a uvarint with the unchanged kind.
 const awaitsReportFlag = 0x80
 
 // envelope is a command with the data that the members need to apply it exactly once.

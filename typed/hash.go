@@ -9,7 +9,8 @@ import (
 	"github.com/musterhq/muster/typed/internal/exact"
 )
 
-// The numbers of elements that are hashed, with and without a Clone method.
+// These limit how many map and slice elements of the state are hashed: unlimited applies if the state has a Clone
+// method, and pauseBudget if it has none, since hashing then blocks commands.
 const unlimited, pauseBudget = exact.Unlimited, exact.PauseBudget
 
 // resultHashes holds hashes of the results of commands, and of which commands were rejected. A replay must give the
@@ -32,8 +33,9 @@ func (h *resultHashes) clone() resultHashes {
 	return resultHashes{h.after, h.values.Clone(), h.rejections}
 }
 
-// addReplayStart records that a replay may start from a snapshot of c. The node may fail to store that snapshot, so
-// two earlier ones are kept.
+// addReplayStart saves the hashes of the command results as of a snapshot of c, so that a later replay of the log from
+// that snapshot can be checked. The node may fail to store the snapshot, so the hashes for the two previous snapshots
+// are kept too.
 func (p *program[S, C, R]) addReplayStart(c *contents[S, R]) {
 	if all := *p.replayStarts.Load(); all[len(all)-1].after != c.seq {
 		p.replayStarts.Store(new(append(slices.Clone(all[max(0, len(all)-2):]), c.results.clone())))
@@ -58,7 +60,8 @@ func (m *machine[S, C, R]) Summarize() func() (statemachine.Summary, error) {
 	return func() (statemachine.Summary, error) { return s, err }
 }
 
-// summarize returns the hashes of c. Those of the results can be compared even after a migration of the state.
+// summarize returns the hashes of the replicated state c and of recent command results. The hashes of the results
+// remain comparable even after a [Migration] has converted the state.
 func (p *program[S, C, R]) summarize(c *contents[S, R], budget int) (statemachine.Summary, error) {
 	s, err := p.hashState(c.state, budget)
 	if failedBefore := p.hashFails.Swap(err != nil); err != nil {
@@ -84,7 +87,8 @@ func (p *program[S, C, R]) summarize(c *contents[S, R], budget int) (statemachin
 	return s, nil
 }
 
-// hashState hashes the application's state. If that has no Hash method, about budget of its elements are hashed at most.
+// hashState hashes the application's state. Unless the state has its own Hash method, the hash covers at most about
+// budget elements of its maps and slices.
 func (p *program[S, C, R]) hashState(state *S, budget int) (statemachine.Summary, error) {
 	if p.hashes {
 		sum, err := exact.CallHash(state)

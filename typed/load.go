@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/typed/internal/exact"
 )
 
-// load decodes a snapshot. It returns an error if this program has no place for a part of the data.
+// load decodes a snapshot. It returns an error if the snapshot has data that this program's types can't hold.
 func (p *program[S, C, R]) load(from io.Reader) (contents[S, R], error) {
 	c := newContents[S, R]()
 	state, err := c.read(from, p.opt.MaxResultBytes)
@@ -41,7 +41,8 @@ type encodedState struct {
 	inventory *exact.Inventory // only in format 2
 }
 
-// read sets all of c but the application's state from a snapshot, and returns that state undecoded.
+// read decodes a snapshot's metadata and duplicate-detection tables into c, and returns the application's state
+// undecoded.
 func (c *contents[S, R]) read(from io.Reader, maxResultBytes int) (s encodedState, err error) {
 	in := new(exact.NewInput(nil, from))
 	magic, head := string(in.Take(len(snapshotMagic))), in
@@ -103,8 +104,8 @@ func (p *program[S, C, R]) decodeState(encoded encodedState, state *S) error {
 	if _, ownMethods := p.states.codec.(binaryCodec); err != nil || p.states.codec == nil || ownMethods || encoded.inventory != nil {
 		return err
 	}
-	// A snapshot of format 1 doesn't list the fields that held data, so only the size can show that Options.Codec has
-	// ignored a field. The size varies a little for equal states, for example with the order of a map.
+	// Encode the state again and compare the sizes, to detect fields that Options.Codec has ignored; the older snapshot
+	// format has no list of fields to check. Allow some slack, since the size may vary with the order of a map.
 	again, err := p.states.encode(state)
 	if was := len(encoded.data); err == nil && len(again) < was-was/10-64 {
 		return fmt.Errorf("the codec has ignored a part of the state: %d bytes were saved, and %d are left", was, len(again))

@@ -90,7 +90,7 @@ func (m *machine[S, C, R]) applyEntry(e *envelope) (statemachine.Result, error) 
 	m.command = zero
 	undecoded := m.decodeCommand(e, &m.command)
 	if undecoded != nil && e.program <= m.opt.AppVersion {
-		// Skipping the command would make the states differ: the member that has submitted it applies it.
+		// Stop this member. Skipping the command would make the states differ, because its submitter applies it.
 		return nil, m.notUnderstood("a command", e.program, undecoded)
 	}
 	m.mu.Lock()
@@ -121,10 +121,10 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 	} else if e.number < last.number {
 		return outcome[R]{err: errForgotten} // a late retry: the Submit of this command has already returned
 	}
-	// The command is in neither of the tables that detect duplicates (sessions and idempotency keys), so it is new,
-	// with one exception. If it is a retry, and the tables have dropped a command that was applied since the first
-	// attempt, the dropped command may be this one. A first attempt needs no such check. It can't come after its
-	// retry, because a member's proposals keep their order in the log.
+	// The command is not a known duplicate. But if it is a retry, and the duplicate-detection tables have evicted a
+	// command that was applied since its first attempt, that may have been this command, so don't apply it. A first
+	// attempt needs no such check: it can't follow its own retry, because a member's proposals keep their order in the
+	// log.
 	if e.retryAfter != 0 && e.retryAfter <= forgotten {
 		return outcome[R]{err: errForgotten}
 	}
@@ -139,7 +139,7 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 		o = outcome[R]{seq: c.seq, stored: rejected.store(), err: rejected}
 		m.noteRejection(e, rejected)
 	} else if !m.flatResults {
-		// The result may refer to the state, which the next command changes.
+		// Encode the result now, because it may point into the state, which the next command changes.
 		o = outcome[R]{seq: c.seq, stored: m.stored(o)}
 	}
 	m.returned = value

@@ -25,7 +25,7 @@ const (
 	storedExact     = 3 // followed by the result from package exact; not in snapshots of format 1
 )
 
-// stored returns o as bytes. They are empty if the result can't be encoded.
+// stored encodes a command's result or error, to be kept for retries. It returns nil if the result can't be encoded.
 func (p *program[S, C, R]) stored(o outcome[R]) (data []byte) {
 	if !o.isValue {
 		return o.stored

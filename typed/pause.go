@@ -15,9 +15,10 @@ import (
 	"github.com/musterhq/muster/typed/internal/exact"
 )
 
-// A machine pauses at a disputed command; see report.go. The answer comes later in the log, so the machine can't
-// block. It holds the following commands in memory instead. Meanwhile it gives no result, linearizable read,
-// snapshot or hash, because its state may be wrong.
+// errPaused is returned for snapshots and hashes while the machine waits to learn whether a command that failed here
+// also failed in a later application version; see report.go. The answer comes later in the log, so Apply can't block,
+// and queues the following commands in memory instead. Results and linearizable reads are delayed meanwhile, because
+// the state may be wrong.
 
 var errPaused = unsavable(errors.New("this member waits to learn whether a later version of the program has applied a command"))
 
@@ -33,15 +34,15 @@ type dispute struct {
 	lastHeld *heldEntry   // at the time of the first query
 }
 
-// pause holds back the log entries after a command from a later application version that has failed on this member; see
-// dispute.
+// pause holds the log entries that are queued while this member waits to learn whether a command that failed here also
+// failed in a later application version; see dispute.
 type pause struct {
 	held    []*heldEntry // the first is the disputed command, which has its result
 	answers []report     // the reports and dismissals; they may be about held commands
 }
 
-// heldEntry is a log entry whose result is delayed until a newer member reports the outcome of a failed command; see
-// dispute.
+// heldEntry is a log entry whose result is delayed until this member learns whether a command that failed here also
+// failed in a later application version; see dispute.
 type heldEntry struct {
 	envelope envelope
 	done     chan struct{} // closed when the next two fields are final
@@ -67,8 +68,8 @@ func (h *heldEntry) isDone() bool {
 
 func (m *machine[S, C, R]) isPaused() bool { return m.disputed.Load() != nil }
 
-// isDisputed reports whether the machine has paused at the command to wait for a newer member's outcome. Any goroutine
-// may call it.
+// isDisputed reports whether the command seq has failed here, and the machine is waiting to learn whether it also
+// failed in a later application version. Any goroutine may call it.
 func (m *machine[S, C, R]) isDisputed(seq uint64) bool {
 	d := m.disputed.Load()
 	return d != nil && d.failure.seq == seq
@@ -82,8 +83,8 @@ const failureBudget = 1000
 // application version. The hashes are then needed only if a member is downgraded.
 const failureHashRate = 200
 
-// noteRejection records that the last command was rejected. If a later application version may have accepted it, the
-// machine pauses; see dispute.
+// noteRejection records that the last command was rejected. If members with a later application version may have
+// accepted it, the machine stops applying commands until it knows; see dispute.
 func (m *machine[S, C, R]) noteRejection(e *envelope, r *rejection) {
 	f := failure{seq: m.contents.seq, cause: r.cause}
 	disputed := e.program > m.opt.AppVersion && r.cause != causeError
@@ -114,8 +115,8 @@ func (m *machine[S, C, R]) hold(e envelope, result statemachine.Result) *heldEnt
 var errDismissed = errors.New("this member has applied a command that older members have rejected while it was unreachable; " +
 	"run the older program on it, or empty its data directory; give such commands a MinVersion")
 
-// applyReport applies a log entry by which members of different application versions agree on a failed command; see
-// report. An error means that the member must stop.
+// applyReport applies a log entry that states, asks or decides whether a command failed on members with another
+// application version; see report. An error means that this member must stop.
 func (m *machine[S, C, R]) applyReport(e *envelope) error {
 	x := decodeReport(e)
 	known := x.first <= m.contents.seq && !m.isDisputed(x.first)

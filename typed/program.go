@@ -79,7 +79,7 @@ func checkMethod(t reflect.Type, name string, called bool, want string) error {
 	return nil
 }
 
-// versioned is a command that needs an application version.
+// versioned is implemented by commands that need a minimum application version.
 type versioned interface{ MinVersion() int }
 
 // minVersion returns the application version that a command needs.

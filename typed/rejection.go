@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/typed/internal/exact"
 )
 
-// rejection is an error of the apply function.
+// rejection is an error that the apply function has returned, in a form that can be stored for retries.
 type rejection struct {
 	err    error    // nil if the rejection was decoded from a stored outcome
 	cause  uint64   // see failure
@@ -17,8 +17,8 @@ type rejection struct {
 	values []string // those errors that can be encoded, each after its valuePrefix
 }
 
-// valuePrefix returns the prefix that tells the encoded value of an error of type t from the error texts that are
-// stored with it. muster 0.3.0 doesn't know the prefix, and reads the value as the text of another wrapped error.
+// valuePrefix returns the prefix that marks a stored string as an encoded error value of type t, as opposed to an
+// error's text. muster 0.3.0 doesn't know the prefix, and reads the value as the text of another wrapped error.
 func valuePrefix(t reflect.Type) string { return "\x00value " + t.String() + "\x00" }
 
 // maxTexts limits the number of wrapped errors that a rejection records.
@@ -50,7 +50,7 @@ func (r *rejection) record(err error) {
 	}
 }
 
-// maxValueBytes is the size of the largest error whose value is stored.
+// maxValueBytes limits the encoded size of an error that is stored for errors.As. Larger errors keep only their text.
 const maxValueBytes = 16 << 10
 
 func (r *rejection) recordValue(err error) {

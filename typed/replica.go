@@ -49,11 +49,11 @@ type Options struct {
 	// arrive earlier. A clock that jumps forward once or twice, by any amount, doesn't shorten it.
 	// Default 24 hours.
 	KeyWindow time.Duration
-	// MaxKeys is the maximum number of remembered keys. Each takes about 150 bytes of memory,
-	// whatever its length, and the size of its result. Default 100,000.
+	// MaxKeys is the maximum number of remembered idempotency keys. Each takes about 150 bytes of memory, whatever its
+	// length, plus the size of its result. Default 100,000.
 	MaxKeys int
-	// MaxResultBytes limits the total size of the results that are remembered with keys. Above the
-	// limit the oldest results are dropped, but not their keys; see [ErrResultLost]. Default 64 MiB.
+	// MaxResultBytes limits the total size of the results that are remembered for idempotency keys. Above the limit the
+	// oldest results are dropped, but not their keys; see [ErrResultLost]. Default 64 MiB.
 	MaxResultBytes int
 
 	// AppVersion must equal muster.Config.AppVersion. [Start] sets it.

@@ -23,9 +23,9 @@ import (
 //
 // The first report or dismissal in the log counts, so all members decide alike, also after a restart.
 
-// report is a log entry by which members of different application versions agree on failed commands. A report lists the
-// commands that failed on its sender. A query asks for a report of one command, and a dismissal rejects that command if
-// nobody reports.
+// report is a log entry by which members with different application versions agree on whether commands have failed.
+// There are three kinds: kindReport lists the commands that failed on the sender, kindQuery asks for the outcome of one
+// command, and kindDismiss declares that command rejected because no member has responded.
 type report struct {
 	kind        uint64
 	first, last uint64 // sequence numbers
@@ -46,8 +46,9 @@ const (
 	causePanic   = 2
 )
 
-// agrees reports whether two versions of a program have the same state after failing on a command. Neither an error nor
-// a panic undoes a change, so if the causes differ, the hashes of the states must be equal.
+// agrees reports whether two versions of a program can be assumed to have the same state after both failed on a
+// command: either the causes or the hashes of the states are equal. Failing is not enough, because neither an error nor
+// a panic undoes changes to the state.
 func (f failure) agrees(other failure) bool {
 	return f.seq == other.seq && (f.cause == other.cause || f.state == other.state && f.state != 0)
 }
@@ -83,8 +84,8 @@ const (
 	maxQueries    = 10 // that are committed before a member gives up
 )
 
-// sendReports proposes the log entries by which this member and those of other application versions agree on failed
-// commands; see report. It returns when the node has stopped.
+// sendReports proposes the log entries that tell or ask members with other application versions whether a command has
+// failed; see report. It returns when the node has stopped.
 func (m *machine[S, C, R]) sendReports(node *muster.Node) {
 	ctx := context.Background()
 	for err := error(nil); err == nil; {
@@ -102,7 +103,8 @@ func (m *machine[S, C, R]) sendReports(node *muster.Node) {
 				return
 			}
 		case m.reports.dismissed.Swap(false):
-			// After an upgrade this member might accept the dismissed command, so it must not apply it again.
+			// Take a snapshot, so that a later version's command that was rejected here is never replayed. After an
+			// upgrade, this member might accept it.
 			if err := node.TakeSnapshot(ctx); err != nil && !errors.Is(err, muster.ErrStopped) {
 				m.opt.Logger.Warn("no snapshot could be taken after a command of a later version was rejected", "error", err)
 			}
@@ -125,14 +127,14 @@ func (m *machine[S, C, R]) query(ctx context.Context, node *muster.Node, d *disp
 		}
 		return
 	}
-	// The submitting member may have had more commands in flight when it failed. Those that were in the log at the
-	// first query are rejected at once if they fail here too, without waiting again for a response.
+	// No member has responded, so propose to reject the command. Its submitter may have crashed with more commands in
+	// flight. If those fail here too, and were in the log at the first query, reject them without waiting again.
 	for last := d.lastHeld; d != nil && d.awaitsReport && !last.isDone() && propose(kindDismiss); {
 		d = m.disputed.Load()
 	}
 }
 
-// proposeOnce proposes an entry that may be applied any number of times, and waits for a limited time.
+// proposeOnce makes one attempt, with a timeout, to propose an entry. The entry must be safe to apply repeatedly.
 func proposeOnce(ctx context.Context, node *muster.Node, e *envelope) error {
 	_, _, err := new(slot).attempt(ctx, node, e.encode(), firstTimeout)
 	return err
@@ -144,8 +146,9 @@ type versionCheck struct {
 	lowest   atomic.Int64 // at the last check that has reached all members
 }
 
-// mayHaveOlder reports whether the last check found that a member may run an older application version, and begins the
-// next check if it is due. An outdated result costs time or makes an older member stop, but loses nothing.
+// mayHaveOlder reports whether a member may run an application version below own, according to the last background
+// check, and starts a new check if one is due. A stale result may slow commands down or stop an older member, but loses
+// no data.
 func (v *versionCheck) mayHaveOlder(node *muster.Node, own int) bool {
 	if !v.checking.Load() && !v.checking.Swap(true) {
 		go func() {

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/typed/internal/exact"
 )
 
-// The formats of a snapshot, in the notation of a command's format:
+// A snapshot has one of two formats. Numbers with a stated size are big-endian, and the others are uvarints:
 //
 //	format 1: snapshotMagic, format, head, the state from its coder
 //	format 2: snapshotMagic, format, length up to the state, head, unreported (see reports.save), and one of
@@ -25,7 +25,7 @@ import (
 //	      sessions: forgotten, count, and for each: ID, lastSeq, count, and for each slot: number, outcome
 //	      keys: forgotten, elapsed, lastTime, count, and for each: key (16 bytes), digest (8 bytes), seq, added, outcome
 //
-// Each outcome, each path and unreported begin with their length. So does the state in format 1.
+// The fields outcome and unreported, each path, and the state in format 1 are preceded by their length.
 const (
 	snapshotMagic = "musttyped"
 	stateExact    = 1
@@ -126,7 +126,7 @@ func (p *program[S, C, R]) appendHead(b []byte, c *contents[S, R], convert func(
 	return b
 }
 
-// encodeState encodes the state with its coder, and verifies the result.
+// encodeState encodes the state as JSON or with the program's own encoding, and verifies that it decodes unchanged.
 func (p *program[S, C, R]) encodeState(state *S, rules exact.Rules) (data []byte, decoded *S, err error) {
 	decoded = newState[S]()
 	data, err = p.states.encode(state)
@@ -135,7 +135,7 @@ func (p *program[S, C, R]) encodeState(state *S, rules exact.Rules) (data []byte
 	}
 	if err != nil {
 		if p.states.codec == nil {
-			// The errors of package json have no path. The rules for commands refuse the same values.
+			// Errors of package json don't name the field. MarshalCommand rejects the same values, and does name it.
 			_, withPath := exact.MarshalCommand(state)
 			err = cmp.Or(withPath, err)
 		}
@@ -165,7 +165,7 @@ func (p *program[S, C, R]) streamState(out io.Writer, state *S, rules exact.Rule
 	return p.compareStates(state, decoded, rules)
 }
 
-// compareStates completes decoded as Load would, and returns an error unless it is proven to equal state.
+// compareStates rebuilds the derived fields of decoded as Load would, and returns an error unless it then equals state.
 func (p *program[S, C, R]) compareStates(state, decoded *S, rules exact.Rules) error {
 	err := p.states.rebuild(decoded)
 	if err == nil {

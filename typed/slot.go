@@ -22,8 +22,8 @@ type slot struct {
 	cancel          atomic.Value
 }
 
-// takeSlot reserves a slot, which numbers the commands of one call of Submit at a time so that retries are
-// recognised. It prefers the free slot that was used last, so that few slots are in use.
+// takeSlot reserves a slot for one call of Submit. A slot numbers its commands, so that retries can be recognized.
+// takeSlot prefers the most recently freed slot, so that few slots are in use.
 func (r *Replica[S, C, R]) takeSlot(ctx context.Context) (s *slot, err error) {
 	err = retry(ctx, func() error {
 		r.mu.Lock()
@@ -55,7 +55,7 @@ func (s *slot) attempt(ctx context.Context, node *muster.Node, cmd []byte, timeo
 		return result, false, err
 	}
 	s.parent = nil // the next attempt must not reuse the ended context
-	// The timeout has ended the attempt, so the error must not match context.Canceled.
+	// The attempt's own timeout has canceled the context, not the caller, so remove context.Canceled from the error.
 	for _, known := range nodeErrors {
 		if errors.Is(err, known) {
 			return nil, isTemporary(known), known

@@ -63,7 +63,8 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 	}
 	result, err := m.result(o)
 	if e.awaitsReport || e.program > e.version && (errors.Is(err, ErrUnknownCommand) || errors.Is(err, ErrPanicked)) {
-		// If the report gets lost, older members reject the command. So only an accepted command has an unknown outcome.
+		// Wait until the log tells members with an older application version the command's outcome. If it never does,
+		// they reject the command, so a failed wait makes the outcome unknown only if the command was accepted here.
 		if reportErr := m.reports.await(ctx, r.Node(), o.seq); reportErr != nil && !errors.Is(err, ErrRejected) {
 			return zero, unknownOutcome(ctx, reportErr)
 		}
@@ -82,7 +83,8 @@ func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, co
 	if e.kind == kindKey {
 		e.digest = m.digest(command, e.command)
 	}
-	// retryAfter is derived from the local state. If that state lagged far behind, every retry would be refused.
+	// Catch up before the first command. Retries are checked against this member's applied sequence number, and would
+	// all be refused as too old if the member lagged far behind.
 	if !r.caughtUp.Load() {
 		if err := r.catchUp(ctx); err != nil {
 			return err
@@ -122,7 +124,8 @@ func (r *Replica[S, C, R]) require(ctx context.Context, needed int) (int, error)
 	return needed, nil
 }
 
-// notProposed returns the error for a command whose preparation has failed with err.
+// notProposed returns the error for a command that was never proposed, because an earlier step failed with err. The
+// result doesn't match muster.ErrUnknownOutcome.
 func notProposed(ctx context.Context, err error) error {
 	if errors.Is(err, muster.ErrUnknownOutcome) {
 		return withContext(ctx, errors.New(err.Error())) // only the outcome of the preparation is unknown
@@ -136,10 +139,10 @@ func unknownOutcome(ctx context.Context, err error) error {
 	return withContext(ctx, fmt.Errorf("%w: %s", muster.ErrUnknownOutcome, err.Error()))
 }
 
-// propose proposes e repeatedly, until this member has applied e or another command with the same key.
+// propose proposes e repeatedly, until this member has applied e or another command with the same idempotency key.
 func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (outcome[R], error) {
-	// next is the lowest sequence number that the command can get: it has not been proposed yet, and the
-	// check below returns if its key is known.
+	// next is the lowest sequence number that the command can get: it has not been proposed yet, and the check below
+	// returns early if a command with its idempotency key was already applied.
 	next := r.machine.applied.Load() + 1
 	if e.kind == kindKey {
 		if o, ok := r.machine.findKey(e); ok && !r.machine.isDisputed(o.seq) {
@@ -167,8 +170,8 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (o
 		if timedOut && errors.Is(err, muster.ErrUnknownOutcome) {
 			timeout = wait.Backoff(timeout, firstTimeout, maxTimeout)
 		}
-		// A node that can reach a leader returns ErrNotLeader again and again only for a context
-		// from Node.Lead whose term is over. That context may be detached, and never end.
+		// Give up after repeated ErrNotLeader while a leader is reachable. That happens only if ctx comes from
+		// Node.Lead and its term is over. Such a context may have been detached from its cancellation, and never end.
 		if !timedOut && errors.Is(err, muster.ErrNotLeader) && reachesLeader(ctx, node) {
 			refusals++
 		} else {

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// ResetTime sets [Info.Time] back to the present, if it is more than a minute ahead. That happens if most clocks
-// were wrong, or with muster 0.3.0, which trusted each clock. Why of the node reports it. Correct the clocks first.
-// The times that the apply function has stored in the state don't change.
+// ResetTime sets [Info.Time] back to the present, if it is more than a minute ahead. That happens if most clocks were
+// wrong, or with muster 0.3.0, which trusted each clock. [muster.Node.Why] reports this condition. Correct the clocks
+// first. The times that the apply function has stored in the state don't change.
 //
-// ResetTime makes the cluster require [Feature], and returns [muster.ErrRefused] if a member prevents that. After
-// any error it may be called again.
+// ResetTime makes the cluster require [Feature], and returns [muster.ErrRefused] if a member prevents that. After any
+// error it may be called again.
 func (r *Replica[S, C, R]) ResetTime(ctx context.Context) error {
 	pause := retryPause{last: maxPause}
 	for {
@@ -33,7 +33,7 @@ func (r *Replica[S, C, R]) ResetTime(ctx context.Context) error {
 
 func isAhead(replicated, now int64) bool { return replicated-int64(time.Minute) > now }
 
-// resetTime applies an entry of kindResetTime.
+// resetTime applies a log entry from [Replica.ResetTime]: it sets the replicated time back to now if it is far ahead.
 func (m *machine[S, C, R]) resetTime(now int64) {
 	if c := &m.contents; isAhead(c.time, now) { // not if another member has reset the time meanwhile
 		c.time, c.keys.lastTime = now, now

@@ -33,9 +33,9 @@ type reports struct {
 	unreported []uint64                 // the commands that older members may still dismiss, in ascending order
 }
 
-// save encodes for a snapshot the commands whose outcomes are not yet reported to older members: their count, their
-// sequence numbers, and the failures since the first. Without them, a member that has loaded the snapshot would not
-// notice if older members, for lack of a report, reject a command that it has accepted.
+// save encodes, for a snapshot, the commands whose outcomes are not yet published to members with an older application
+// version: their count, their sequence numbers, and all failures since the first of them. A member that loads the
+// snapshot needs them to notice if the older members reject a command that it has accepted.
 func (r *reports) save() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -46,7 +46,8 @@ func (r *reports) save() []byte {
 	return appendFailures(b, r.between(r.unreported[0], math.MaxUint64))
 }
 
-// load is called when a snapshot has replaced the commands up to seq. saved is the result of save.
+// load restores the command outcomes that are not yet published to older members, from a snapshot taken at sequence
+// number seq. saved is the result of save.
 func (r *reports) load(seq uint64, saved []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -86,7 +87,8 @@ func (r *reports) addFailure(f failure) {
 	}
 }
 
-// finish wakes the callers that wait until the outcomes of a range of commands are reported. The caller holds mu.
+// finish marks the commands from first to last as no longer needing their outcomes published to older members, and
+// wakes the callers that wait for that. The caller holds mu.
 func (r *reports) finish(first, last uint64) {
 	r.unreported = slices.DeleteFunc(r.unreported, func(seq uint64) bool { return first <= seq && seq <= last })
 	for seq, done := range r.wanted {
@@ -138,9 +140,9 @@ func (r *reports) want(seq uint64) <-chan struct{} {
 
 var errNoReport = errors.New("a snapshot has replaced the command before older members had learned its outcome")
 
-// await waits until the log has a report of a command's outcome for older members; see want. It returns errNoReport
-// if the member forgets the command meanwhile, because a snapshot of an older member may have replaced the log entry
-// by which older members rejected the command.
+// await waits until a log entry tells members with an older application version the outcome of the command seq. It
+// returns errNoReport if this member forgets the outcome meanwhile, as when it loads a snapshot: the snapshot may come
+// from an older member that has rejected the command.
 func (r *reports) await(ctx context.Context, node *muster.Node, seq uint64) error {
 	done := r.want(seq)
 	if done == nil {

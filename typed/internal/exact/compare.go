@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 )
 
-// Level says which differences between a value and its copy count; each level counts more than the one before.
+// Level is the strictness with which a value is compared with its copy. Each level is stricter than the one before.
 type Level int
 
 const (
@@ -20,14 +20,14 @@ const (
 	// marshaling method is assumed to empty its fields on purpose.
 	NoLoss Level = iota
 
-	// Equivalent counts all differences but these, which few encodings avoid: a slice that is nil instead of empty
-	// or the reverse, a nil map that has become empty, and the sign of zero. See proof.go for private memory.
+	// Equivalent reports every difference except three that few encodings preserve: a nil versus an empty slice, a nil
+	// map that has become empty, and the sign of zero. See proof.go for how unexported fields are compared.
 	Equivalent
 
 	// Same is like Equivalent, but tells -0 from 0, and nil from empty in exported fields.
 	Same
 
-	// identical is like Same, but calls no Equal or Hash method of the program, and ignores functions.
+	// identical is like Same, but doesn't call the application's Equal or Hash methods, and ignores function values.
 	identical
 )
 
@@ -38,9 +38,9 @@ type Rules struct {
 	ExportedOnly bool   // ignore unexported fields and shared memory, and call no Equal or Hash method of the program
 }
 
-// Compare returns a nil error only if two values of one type are proven to be equal. Otherwise the error has the
-// path of the difference. private reports whether the difference is in private memory (see proof.go), in which case
-// the two values may still hold the same data.
+// Compare returns nil only if it can show that two values of the same type are equal. Otherwise the error has the path
+// of the difference. private reports whether the difference is in a type's internals, such as unexported fields (see
+// proof.go), in which case the values may still hold the same data.
 func (r Rules) Compare(original, copied any) (private bool, err error) {
 	t, a := root(original)
 	b := reflect.ValueOf(copied).Elem()
@@ -79,8 +79,9 @@ var (
 	errZone    = errors.New("the copy has another time zone; store times in UTC")
 )
 
-// A comparer compares an original and its copy. The first pass compares values, and collects the references. A
-// second one is needed to find the path of a reference that no longer shares memory, or to search private memory.
+// A comparer compares a value with its copy. The first pass compares the data, and records the pointers, slices and
+// maps. A second pass runs if needed, to find the field that no longer shares memory with another in the copy, or to
+// check such sharing within unexported fields.
 type comparer struct {
 	Rules
 	walk
@@ -94,7 +95,7 @@ type comparer struct {
 	private bool // the difference is in private memory
 }
 
-// place describes the position of a value within the one that is compared.
+// place holds the properties of the enclosing fields and types that affect how a nested value is compared.
 type place struct {
 	decodes bool // the nearest outer type with methods has only one that decodes
 	covered bool // an outer type brings the proof for private memory
@@ -147,7 +148,8 @@ func (c *comparer) float(x, y float64) error {
 	return c.errIf(cmp.Compare(x, y) != 0 || c.Level >= Same && x == 0 && math.Signbit(x) != math.Signbit(y), errChanged)
 }
 
-// reference compares two pointers, slices or maps without their contents, and reports whether to compare those.
+// reference compares the nilness, length and aliasing of two pointers, slices or maps, and reports whether their
+// contents must be compared too.
 func (c *comparer) reference(t *typeInfo, a, b reflect.Value) (enter bool, err error) {
 	switch {
 	case t.kind == reflect.Pointer && (a.IsNil() || b.IsNil()):

@@ -17,12 +17,12 @@ type Strictness int
 const (
 	// IgnoreUnknown ignores all unknown fields.
 	IgnoreUnknown Strictness = iota
-	// TrustMethods ignores empty fields, and whatever an UnmarshalJSON method ignores.
+	// TrustMethods ignores unknown fields that are empty, and any field that a type's UnmarshalJSON method ignores.
 	TrustMethods
-	// IgnoreEmpty ignores only empty fields. JSON doesn't show whether an object with empty values is an empty
-	// struct or a map with entries, such as a set. It counts as a struct if its keys could be names of fields.
+	// IgnoreEmpty ignores unknown fields only if they are empty. A JSON object whose values are all empty could be an
+	// empty struct, or a non-empty map such as a set. It counts as an empty struct if its keys look like field names.
 	IgnoreEmpty
-	// Strict is like IgnoreEmpty, but every JSON object or array that has an element counts as data.
+	// Strict is like IgnoreEmpty, but a JSON object or array counts as empty only if it has no elements at all.
 	Strict
 )
 
@@ -261,8 +261,8 @@ func setFloat(v reflect.Value, f float64) error {
 	return setInteger(v, uint64(f), false)
 }
 
-// maxSpare is by how many bytes the unused capacity of all slices may exceed their content. Slices that were cut from one
-// buffer each have the rest of it as their capacity, so there must be a limit.
+// maxSpare limits the memory spent on restoring slice capacities: the unused capacity of all decoded slices may exceed
+// their content by this many bytes. Otherwise slices cut from one buffer would each allocate the rest of that buffer.
 const maxSpare = 64 << 20
 
 // capacity returns the capacity for a slice of type t with n elements.
@@ -358,7 +358,7 @@ func (d *decoder) fields(t *typeInfo, v reflect.Value) error {
 			f, rest = rest[0], rest[1:]
 		} else {
 			f, rest = t.fieldNamed(string(name)), t.encoded
-			// A name that differs in case must not overwrite a field that has its data already.
+			// Treat the name as unknown if it matches no field, or differs in case from a field that is already set.
 			if name := string(name); f == nil || f.name != name && !isEmpty(f.of(v)) {
 				if hasData, err := d.skip(d.tag()); err != nil || hasData && d.strictness != IgnoreUnknown {
 					return inField(name, cmp.Or(err, ErrUnknownField))
@@ -381,7 +381,7 @@ func (d *decoder) field(f *field, parent reflect.Value) error {
 	return nil
 }
 
-// skipDerived reads the next value if it is derivedMark, and reports whether it was.
+// skipDerived skips the next value and returns true if it is the placeholder for a field tagged `typed:"derived"`.
 func (d *decoder) skipDerived() bool {
 	return d.has(len(derivedMark)) && string(d.data[:len(derivedMark)]) == derivedMark && d.Take(len(derivedMark)) != nil
 }

@@ -1,17 +1,18 @@
-// Package exact encodes Go values so that they decode to the same values, and compares and hashes them.
-// One description of a type (types.go) and one walk over its values (walk.go) decide what a value consists of.
+// Package exact encodes Go values so that they decode to the same values, and compares and hashes them. All three
+// operations share one description of a type (types.go) and one traversal (walk.go), so they agree on what a value
+// consists of.
 //
-// The encoding follows package json where programs rely on that: fields have their JSON names, types may gain
-// fields, and the methods with which a type encodes itself are called. Unlike JSON it keeps the difference between
-// nil and empty, all bytes of strings, all floats, time zones, capacities, and shared memory. If a type's methods
-// don't give a value back, that value is encoded by its fields instead. Decoding refuses data that has no place in
-// the target.
+// The encoding follows package json where programs rely on that: fields have their JSON names, types may gain fields,
+// and a type's own marshaling methods are called. Unlike JSON it keeps the difference between nil and empty, all bytes
+// of strings, all floats, time zones, capacities, and shared memory. A value that doesn't survive a round trip through
+// its marshaling methods is encoded by its fields instead. Decoding fails if the target type has no field for some of
+// the data.
 //
 // All functions take pointers to the values.
 package exact
 
-// An encoded value begins with one of these tags. Lengths and other numbers are uvarints, unless stated
-// otherwise. "Bytes" are a length and that many bytes. The values are in users' logs and snapshots.
+// An encoded value begins with one of these tags. Lengths and other numbers are uvarints, unless stated otherwise.
+// "Bytes" are a length and that many bytes. The tags are stored in logs and snapshots: never change one.
 const (
 	tagNil      = iota // a nil pointer, slice or map
 	tagFalse           // no content
@@ -42,8 +43,9 @@ const (
 	tagSpare     // the unused capacity of a slice, and the slice
 )
 
-// derivedMark is written to a snapshot in place of a derived field. A program that lacks the field skips the mark. A
-// program that stores the field can't rebuild it, and refuses the snapshot; muster 0.4.0 does so too.
+// derivedMark is the placeholder that a snapshot stores for a field tagged `typed:"derived"`, which is recomputed after
+// loading. A program without the field skips the placeholder. A program that has the field without that tag can't
+// recompute it, and refuses the snapshot; muster 0.4.0 does so too.
 const derivedMark = string(rune(tagEmpty)) + string(rune(tagReference)) + "\x00"
 
 // maxDepth limits the nesting of values, so that a long linked list gives an error instead of a stack overflow.

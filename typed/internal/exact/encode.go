@@ -18,8 +18,8 @@ import (
 // ErrInvalidUTF8 is the error for a command with a string that JSON would change.
 var ErrInvalidUTF8 = errors.New("a string is not valid UTF-8; use []byte for binary data")
 
-// Encode writes the value to w. shared is the result of [FindShared] for the value. A part of the value that has
-// unexported fields is only as exact as its methods, so the caller should decode and compare the result.
+// Encode writes the value to w. shared is the result of [FindShared] for the value. Types with unexported fields are
+// encoded by their own marshaling methods, which may lose data, so the caller should decode and compare the result.
 func Encode(w io.Writer, value any, shared Shared) error {
 	e := encoder{w: w, shared: shared, numbers: map[span]uint64{rootSpan(value): 0}}
 	if err := e.value(root(value)); err != nil {
@@ -29,7 +29,8 @@ func Encode(w io.Writer, value any, shared Shared) error {
 	return e.err
 }
 
-// Append is like [Encode], but appends to b. It keeps shared memory only in types that can have cycles.
+// Append is like [Encode], but appends to b. It preserves aliasing between pointers, slices and maps only in types that
+// can have cycles.
 func Append(b []byte, value any) (_ []byte, err error) {
 	e := encoder{buf: b}
 	t, v := root(value)
@@ -43,16 +44,17 @@ func Append(b []byte, value any) (_ []byte, err error) {
 	return e.buf, err
 }
 
-// AppendSmall is like [Append], but keeps no shared memory, and gives up when b has grown beyond limit.
+// AppendSmall is like [Append], but doesn't preserve aliasing, and returns false once b exceeds limit bytes.
 func AppendSmall(b []byte, value any, limit int) (_ []byte, ok bool) {
 	e := encoder{buf: b, limit: limit}
 	err := e.value(root(value))
 	return e.buf, err == nil && len(e.buf) <= limit
 }
 
-// MarshalCommand is like [Append], but keeps the rules that JSON has set for commands. It refuses invalid UTF-8,
-// floats that are not finite, and values that their own methods refuse. These methods may change a value, as long
-// as they lose nothing; see [NoLoss]. Times keep only their offset, which means the same on all machines.
+// MarshalCommand is like [Append], but has the same restrictions as the earlier JSON encoding of commands. It rejects
+// invalid UTF-8, NaN, infinities, and values whose own marshaling methods fail. These methods may change a value, as
+// long as they lose no data; see [NoLoss]. Of a time zone only the offset is kept, which means the same on all
+// machines.
 func MarshalCommand(value any) ([]byte, error) {
 	buffer := commandBuffers.Get().(*[4 << 10]byte)
 	defer commandBuffers.Put(buffer)
@@ -187,7 +189,7 @@ func (e *encoder) part(r *region, t *typeInfo, v reflect.Value) error {
 // plain encodes v by reflection, without calling the marshaling methods of its type.
 func (e *encoder) plain(t *typeInfo, v reflect.Value) error {
 	if t.kind == reflect.Slice && e.w != nil && v.Cap() > v.Len() {
-		// The capacity decides whether an append moves the elements away from the pointers to them.
+		// Store the capacity too: it decides whether a later append reallocates, detaching pointers to the elements.
 		e.number(tagSpare, uint64(v.Cap()-v.Len()))
 	}
 	switch {
@@ -239,7 +241,7 @@ func (e *encoder) fields(t *typeInfo, v reflect.Value) error {
 	e.buf = append(e.buf, tagStruct)
 	for _, f := range t.encoded {
 		value := f.of(v)
-		// Only commands omit fields. The maps of a state are not nil before decoding, and IsZero is true for -0.
+		// Honor omitempty only in commands. In a state, an omitted nil map would decode as empty, and -0 as 0.
 		if f.dropped && (!f.derived || e.w == nil) || e.command && f.omittable && value.IsZero() {
 			continue
 		}

@@ -9,21 +9,21 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// FieldHashes holds one hash for each field of a type, at any depth. The hash for Jobs[].Owner covers the owners of
-// all jobs, so it can be compared after the other fields have changed. The zero value is empty.
+// FieldHashes holds a separate hash for each field of a type, at any depth. For example, the hash for Jobs[].Owner
+// covers the owners of all jobs, and stays comparable when an upgrade changes other fields. The zero value is empty.
 type FieldHashes struct {
 	sum     uint64
 	partial bool          // values were left out
 	inner   []FieldHashes // for the declared fields of a struct, or one for all elements
 }
 
-// isLeaf reports whether FieldHashes has one hash for the whole of a value.
+// isLeaf reports whether [FieldHashes] keeps a single hash for a value of type t, instead of hashes of its parts.
 func (t *typeInfo) isLeaf() bool {
 	return t.hashing != byParts || t.cyclic || t.elem == nil && t.kind != reflect.Struct ||
 		t.kind == reflect.Slice && t.elem.kind == reflect.Uint8
 }
 
-// enter returns the scope for the field i of t, or for its elements.
+// enter returns the hashing settings for field i of the struct t, or for the elements of the container t.
 func (s scope) enter(t *typeInfo, i int) scope {
 	s.covered = s.covered || t.proves
 	if s.fields != nil {
@@ -35,7 +35,7 @@ func (s scope) enter(t *typeInfo, i int) scope {
 	return s
 }
 
-// Add adds the result of the command with the number seq. The order of its slices doesn't count.
+// Add adds the result of the command with sequence number seq to the hashes. The order of slice elements is ignored.
 func (f *FieldHashes) Add(seq uint64, result any) {
 	switch n := result.(type) { // the most common results need no walk
 	case *int:
@@ -57,7 +57,7 @@ func (f *FieldHashes) add(position, hash uint64) {
 // Clone returns a copy that Add doesn't change.
 func (f FieldHashes) Clone() FieldHashes { return f.Since(FieldHashes{}) }
 
-// Since returns the hashes of the results that were added since earlier, an older clone of f, was made.
+// Since returns the hashes of only those command results that were added to f after the clone earlier was made.
 func (f FieldHashes) Since(earlier FieldHashes) FieldHashes {
 	f.sum, f.inner = f.sum-earlier.sum, slices.Clone(f.inner)
 	for i := range f.inner {
@@ -66,8 +66,9 @@ func (f FieldHashes) Since(earlier FieldHashes) FieldHashes {
 	return f
 }
 
-// Part returns the hashes with the names and types of their fields. stored is true if this package encodes the value
-// for snapshots. A field that an earlier type lacks is then empty after decoding, unless a method fills it.
+// Part converts the hashes to a statemachine.HashPart, labeled with the field names of typ. stored must be true if this
+// package encodes the value in snapshots. A field added by an upgrade is then expected to be empty after decoding,
+// unless an unmarshaling method may fill it.
 func (f FieldHashes) Part(name string, typ reflect.Type, stored bool) statemachine.HashPart {
 	return f.part(name, infoOf(typ), stored)
 }
@@ -89,7 +90,7 @@ func (f FieldHashes) part(name string, t *typeInfo, stored bool) statemachine.Ha
 	return p
 }
 
-// at returns inner[i], which is empty if no value has had that part.
+// at returns the hashes for the i-th field, or for the elements. They are empty if no such value has been hashed.
 func (f FieldHashes) at(i int) FieldHashes {
 	if f.inner == nil {
 		return FieldHashes{}
@@ -102,7 +103,7 @@ func (t *typeInfo) callsHash() bool {
 	return t.contains(always, func(p *typeInfo) bool { return p.hashing == byHash && !p.known })
 }
 
-// addFields adds a part for each field of the struct t. As in a snapshot, the case of a name doesn't matter.
+// addFields appends the hash of each field of the struct t to p.Parts. As in a snapshot, names are case-insensitive.
 func (f FieldHashes) addFields(p *statemachine.HashPart, t *typeInfo) {
 	for i, x := range slices.Concat(t.declared, t.omitted) {
 		name := x.jsonName()

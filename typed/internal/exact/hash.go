@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// Unlimited is the budget with which the whole value is hashed.
+	// Unlimited, passed as the budget of [Hash], removes the limit on the number of elements that are hashed.
 	Unlimited = math.MaxInt
 	// PauseBudget limits the number of elements that are hashed when hashing blocks the apply function.
 	PauseBudget = 100_000
-	// bytesPerElement is the number of bytes of a string that count as one element.
+	// bytesPerElement is how many bytes of a string count as one element towards the limit on hashed elements.
 	bytesPerElement = 256
 	// shallowDepth is the depth from which a hasher looks for cycles.
 	shallowDepth = 24
@@ -32,7 +32,7 @@ func Mix(a, b uint64) uint64 {
 	return x ^ x>>31
 }
 
-// HashBytes returns 0 if b is empty. It uses two CRCs, because processors compute them quickly.
+// HashBytes returns a hash of b, or 0 if b is empty. It combines two CRCs, because processors compute them quickly.
 func HashBytes(b []byte) uint64 {
 	if len(b) == 0 {
 		return 0
@@ -40,7 +40,7 @@ func HashBytes(b []byte) uint64 {
 	return Mix(uint64(len(b)), uint64(crc32.Checksum(b, castagnoli))<<32|uint64(crc32.ChecksumIEEE(b)))
 }
 
-// hashString is FNV-1a for a short string, which it doesn't copy.
+// hashString returns a hash of s. It uses FNV-1a for a short string, to avoid a copy, and HashBytes otherwise.
 func hashString(s string) uint64 {
 	if len(s) == 0 || len(s) > 64 {
 		return HashBytes([]byte(s))
@@ -68,7 +68,7 @@ type hasher struct {
 	outer map[reflect.Value]bool  // the values below shallowDepth that are being hashed
 }
 
-// scope describes the position of a value within the one that is hashed.
+// scope holds the settings for hashing a nested value, which it inherits from the enclosing values.
 type scope struct {
 	budget   int          // the number of elements of maps and slices that may be visited
 	private  bool         // private memory is hashed: it identifies a key, or is all that a command has
@@ -99,7 +99,7 @@ func Hash(state any, budget int) (sum uint64, fields FieldHashes, partial bool, 
 }
 
 // Sample is like [Hash], but calls no Hash method, so that it is always quick. It returns 0 after an error, or if all
-// data of the state may be in private memory.
+// data of the state may be in fields that it doesn't hash, such as unexported ones.
 func Sample(state any, budget int) uint64 {
 	h := hasher{sample: true, shallow: true}
 	if sum, err := h.root(state, scope{budget: budget}); err == nil && (sum != 0 || infoOf(reflect.TypeOf(state)).visible) {
@@ -177,7 +177,7 @@ func (h *hasher) sum(t *typeInfo, v reflect.Value, s scope, hash func(part) uint
 	return sum
 }
 
-// cut records that a value, or a part of it, is left out.
+// cut records that the hash is partial, because a limit on size or depth has excluded some of a value.
 func (h *hasher) cut(s scope) {
 	if h.cuts++; s.fields != nil {
 		s.fields.partial = true
@@ -291,7 +291,8 @@ func (h *hasher) elements(t *typeInfo, v reflect.Value, s scope) uint64 {
 	})
 }
 
-// byMethods hashes a value with the methods of its type. It returns false if the parts must be hashed instead.
+// byMethods hashes a value with its type's Hash or marshaling method. It returns false if the caller must hash the
+// value's fields or elements instead.
 func (h *hasher) byMethods(t *typeInfo, v reflect.Value) (sum uint64, ok bool) {
 	var err error
 	switch {
@@ -311,8 +312,8 @@ func (h *hasher) byMethods(t *typeInfo, v reflect.Value) (sum uint64, ok bool) {
 	return sum, true
 }
 
-// encoded hashes a part of a command by its own encoding. It returns false if the value can't be encoded, or if its
-// encoding is only that of an embedded field.
+// encoded hashes a value within a command through the output of its marshaling method. It returns false if that method
+// fails, or if the output covers only an embedded field.
 func (h *hasher) encoded(t *typeInfo, v reflect.Value) (sum uint64, ok bool) {
 	encode := func(v reflect.Value) (_ []byte, err error) {
 		defer Recover(&err)

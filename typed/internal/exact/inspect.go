@@ -27,7 +27,7 @@ type Report struct {
 	NewHash    bool     // muster 0.4.0 may have another hash for the same value
 }
 
-// Inspect returns the report for a type.
+// Inspect checks whether values of a type can be encoded, verified and hashed.
 func Inspect(typ reflect.Type) Report {
 	root := infoOf(typ)
 	r, noted := Report{Shape: root.shape(), CallsHash: root.callsHash()}, map[*field]bool{}
@@ -74,7 +74,8 @@ func (r *Report) noteOmitted(f *field, path string) {
 	}
 }
 
-// findUnproven sets Unproven and Unhashed.
+// findUnproven sets r.Unproven if some fields can't be compared without an Equal or Hash method, and lists in
+// r.Unhashed the types whose unexported fields are not hashed.
 func (r *Report) findUnproven(root *typeInfo) {
 	var paths []string
 	root.eachType(root.typ.String(), func(t *typeInfo, f *field, path string) bool {
@@ -97,8 +98,8 @@ func (r *Report) findUnproven(root *typeInfo) {
 	})
 }
 
-// eachType calls visit for t, and for each field, key and element that t is built from. It looks into a type once, if
-// visit returns true.
+// eachType calls visit for t, and recursively for the types of its fields, keys and elements. It descends into a type
+// only if visit returns true, and at most once.
 func (t *typeInfo) eachType(path string, visit func(t *typeInfo, f *field, path string) bool) {
 	entered := map[*typeInfo]bool{}
 	var step func(t *typeInfo, f *field, path string)
@@ -135,7 +136,7 @@ func (t *typeInfo) refusal() string {
 	return ""
 }
 
-// nameConflict is like refusal, for the names under which the fields of t are stored.
+// nameConflict returns why the fields of t can't be stored under their JSON names, such as a duplicate name, or "".
 func (t *typeInfo) nameConflict() string {
 	for _, f := range t.encoded {
 		if name := "." + t.typ.FieldByIndex(f.index).Name; strings.HasSuffix(f.name, "'") && !f.dropped {
@@ -147,7 +148,7 @@ func (t *typeInfo) nameConflict() string {
 	return ""
 }
 
-// hasOwnTags reports whether this package may keep other fields of t than package json does.
+// hasOwnTags reports whether this package and package json may encode different fields of t, as with `typed` tags.
 func (t *typeInfo) hasOwnTags() bool {
 	return slices.ContainsFunc(t.declared, func(f *field) bool { return f.tag.Get("typed") != "" }) ||
 		slices.ContainsFunc(t.omitted, func(f *field) bool { return f.tag.Get("json") != "-" })
@@ -159,7 +160,7 @@ func (t *typeInfo) isBeyondJSON() bool {
 	if t.key == nil {
 		return t.marshals || t.hasOwnTags() || t.zero().CanComplex()
 	}
-	// In a map, package json calls no method with a pointer receiver.
+	// For the keys and values of a map, package json ignores marshaling methods with a pointer receiver.
 	text, key := reflect.TypeFor[encoding.TextMarshaler](), t.key.zero()
 	byValue := func(p *typeInfo) bool {
 		return p.typ.Implements(text) || p.typ.Implements(reflect.TypeFor[json.Marshaler]())
@@ -169,8 +170,8 @@ func (t *typeInfo) isBeyondJSON() bool {
 	return t.marshals || !isKey || t.reaches(inPlace, func(p *typeInfo) bool { return p.marshals && p != t.key })
 }
 
-// Embedded returns the index of an embedded field of t whose type matches. It returns -1 if there is none, or if t
-// is not a struct with further fields.
+// Embedded returns the index of the first embedded field of t whose type satisfies match. It returns -1 if there is
+// none, or if t is not a struct with at least two fields.
 func Embedded(t reflect.Type, match func(reflect.Type) bool) int {
 	for i := 0; t.Kind() == reflect.Struct && t.NumField() > 1 && i < t.NumField(); i++ {
 		if f := t.Field(i); f.Anonymous && (match(f.Type) || isPointer(f.Type) && match(f.Type.Elem())) {

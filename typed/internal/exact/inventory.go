@@ -45,7 +45,7 @@ func TakeInventory(value any) (Inventory, error) {
 	return inventory, err
 }
 
-// innermost follows the element types of t to the first that has none.
+// innermost returns the base type of t, with all pointers, slices, arrays and maps removed.
 func (t *typeInfo) innermost() *typeInfo {
 	for outer := []*typeInfo{}; t.elem != nil && !slices.Contains(outer, t); t = t.elem {
 		outer = append(outer, t)

@@ -93,7 +93,8 @@ func (c jsonCheck) member(t *typeInfo, keys map[any]bool) error {
 	return inMap(c.value(t.elem))
 }
 
-// jsonField is like fieldNamed, but also looks into the embedded types that only package json inlines.
+// jsonField returns the field into which package json decodes the given name, or nil. Unlike fieldNamed, it also
+// searches embedded types, such as pointers, whose fields package json promotes and this package doesn't.
 func (t *typeInfo) jsonField(name string, outer []*typeInfo) *field {
 	found := t.fieldNamed(name)
 	for _, f := range t.encoded {
@@ -109,8 +110,8 @@ func (t *typeInfo) jsonField(name string, outer []*typeInfo) *field {
 	return found
 }
 
-// unknown reads a JSON value for which the destination type has no field. It returns the error lost unless the value is
-// empty.
+// unknown reads a JSON value for which the destination type has no field. Unless the value is empty, it returns the
+// given error.
 func (c jsonCheck) unknown(lost error) error {
 	var raw json.RawMessage
 	if err := c.Decode(&raw); err != nil || !c.hasData(parseJSON(raw)) {
@@ -174,7 +175,7 @@ func parseJSON(data []byte) (document any) {
 	return document
 }
 
-// isRounded reports whether a float of the given size is written as another number than the one that it was read from.
+// isRounded reports whether the decimal number changes when it is stored in a float of the given size and printed.
 func isRounded(number string, bits int) bool {
 	exact, err := strconv.ParseFloat(number, 64)
 	if err != nil {
@@ -203,8 +204,8 @@ func (f missingField) without(document any, name string) []byte {
 	return data
 }
 
-// findMissing adds the fields of before that are not empty, and that after lacks. t is the type of the documents
-// if it is known, and otherwise nil.
+// findMissing compares two parsed JSON documents, before and after, and adds to missing each non-empty field that only
+// the first has. t is the Go type of the documents, or nil if it is unknown.
 func (c jsonCheck) findMissing(missing map[string]missingField, t *typeInfo, path string, before, after any) {
 	t = t.target()
 	switch before := before.(type) {

@@ -14,14 +14,15 @@ import (
 var ErrUnshared = errors.New("the copy no longer shares this memory with another field; " +
 	"store a clone or a key, or tag an index `typed:\"derived\"`")
 
-// link pairs a range of memory in the original with its copy, which begins at start+distance.
+// link maps a range of memory in a value to the same range in the value's copy, which begins at start+distance.
 type link struct {
 	span
 	distance uintptr
 	order    int
 }
 
-// links checks that a copy shares memory as its original does. In each array, 0 is the original and 1 the copy.
+// links checks that pointers, slices and maps that share memory in a value also share it in the value's copy. In each
+// array, index 0 is for the original and index 1 for the copy.
 type links struct {
 	compared [2][]link
 	scanned  [2]map[span]int // the private references, each with the number of the last scan that has met it
@@ -32,14 +33,15 @@ func (l *links) add(s span, copied uintptr) {
 	l.compared[0] = append(l.compared[0], link{s, copied - s.start, len(l.compared[0])})
 }
 
-// sort must be called after the last add. It reports whether all references that overlap in the original overlap in
-// the same way in the copy.
+// sort sorts and merges the recorded memory ranges, after the last call of add. It reports whether all ranges that
+// overlap in the original value overlap in the same way in its copy.
 func (l *links) sort() (ok bool) {
 	l.compared[0], ok = merge(l.compared[0])
 	return ok
 }
 
-// merge sorts links, joins those that overlap, and reports whether these have the same distance.
+// merge sorts memory ranges and joins those that overlap. It reports whether overlapping ranges always have the same
+// offset to their copies, which means that the copies overlap in the same way.
 func merge(all []link) (merged []link, ok bool) {
 	slices.SortFunc(all, func(a, b link) int { return cmp.Or(byStart(a.span, b.span), a.order-b.order) })
 	merged, ok = all[:1], true
@@ -53,7 +55,7 @@ func merge(all []link) (merged []link, ok bool) {
 	return merged, ok
 }
 
-// find returns the compared memory that overlaps s, or nil.
+// find returns the recorded memory range that overlaps s, or nil. side is 0 for the original value, and 1 for its copy.
 func (l *links) find(side int, s span) *link {
 	all := l.compared[side]
 	if i := sort.Search(len(all), func(i int) bool { return all[i].end > s.start }); i < len(all) && all[i].start < s.end {
@@ -62,28 +64,29 @@ func (l *links) find(side int, s span) *link {
 	return nil
 }
 
-// keeps reports whether the copy of s is where the other references to that memory expect it.
+// keeps reports whether aliasing is preserved for the memory s: whether its copy, at the address copied, is the same
+// copy that the other references to s point to.
 func (l *links) keeps(s span, copied uintptr) bool {
 	x := l.find(0, s)
 	return x == nil || x.distance == copied-s.start
 }
 
-// isRecord reports whether t is a map or a pointer that a program may have put into a container. Otherwise only the
-// container's own code can use the memory, as with the nodes of a tree or the digits of a decimal.
+// isRecord reports whether t is a map or pointer type that may be application data stored in a container, and so may be
+// shared with other fields. It is false for a container's internals, such as tree nodes or the digits of a decimal.
 func (t *typeInfo) isRecord() bool {
 	return t.kind == reflect.Map || t.kind == reflect.Pointer && (!t.elem.known && !t.elem.recursive && !t.elem.isBytes ||
 		slices.ContainsFunc(t.elem.declared, func(f *field) bool { return !f.hidden }))
 }
 
-// census counts the references of one type in a private field.
+// census counts the pointers, slices or maps of one type within an unexported field, by whether they share memory.
 type census struct {
 	own      int // memory that no other field has referred to
 	outside  int // memory that another field refers to
 	repeated int // further references to either
 }
 
-// comparePrivate returns ErrUnshared if the private field b has its own copies of records that a shares. The two may
-// be trees of different shapes, so their references are counted instead of paired.
+// comparePrivate returns ErrUnshared if the unexported field a refers to shared values, but its copy b has separate
+// copies of them. a and b may be trees of different shapes, so their references are counted, not matched one by one.
 func (l *links) comparePrivate(w *walk, t *typeInfo, a, b reflect.Value) error {
 	if l.scans++; l.scans == 1 {
 		for _, x := range l.compared[0] {

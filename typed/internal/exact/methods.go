@@ -60,7 +60,7 @@ func methodOf[T any](tag byte, marshal func(T) ([]byte, error), unmarshal func(T
 	}
 }
 
-// methodsOf returns the encodings of t. If package json would use one, that is the first.
+// methodsOf returns the pairs of marshaling methods that t has. A pair that package json would use comes first.
 func methodsOf(t reflect.Type) []*method {
 	var all []*method
 	if Implements[json.Marshaler](t) || Implements[json.Unmarshaler](t) ||
@@ -93,7 +93,7 @@ func (m *method) encode(v reflect.Value) (_ []byte, err error) {
 	return m.marshal(v.Addr().Interface())
 }
 
-// decode passes a copy of data to the method, because some methods keep their argument.
+// decode calls v's unmarshaling method with a copy of data, because some methods keep their argument.
 func (m *method) decode(v reflect.Value, data []byte) (err error) {
 	defer Recover(&err)
 	return m.unmarshal(v.Addr().Interface(), bytes.Clone(data))
@@ -193,7 +193,8 @@ func (d *decoder) withMethods(tag byte, t *typeInfo, v reflect.Value) error {
 	return d.throughJSON(tag, t, v)
 }
 
-// throughJSON converts a value to JSON and decodes that, so that types can change as they could with package json.
+// throughJSON converts the encoded value to JSON and unmarshals that into v. This lets a program change a field's type
+// between versions in the ways that package json allows.
 func (d *decoder) throughJSON(tag byte, t *typeInfo, v reflect.Value) error {
 	converter := jsonConverter{decoder: d, out: []byte{}}
 	if err := cmp.Or(converter.value(tag, t), d.err); err != nil {

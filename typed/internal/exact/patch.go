@@ -2,9 +2,9 @@ package exact
 
 import "reflect"
 
-// A struct with fields that are not encoded needs its own methods, which may build an index, for example. If these
-// methods change an exported field, the exported fields are written a second time, as a patch. The patch is applied
-// in place, so that pointers from the index stay valid.
+// A struct with unexported fields must be decoded by its own methods, which may build an index, for example. If a round
+// trip through these methods changes an exported field, the exported fields are encoded a second time, as a patch. The
+// decoder applies the patch in place, so that pointers to the fields, as from such an index, stay valid.
 
 // patchFor returns a second encoding of a value's exported fields, if a round trip through the value's own marshaling
 // methods changes them. The decoder uses this patch to correct the fields. It returns nil if no such patch is needed
@@ -24,8 +24,8 @@ func (d *decoder) patched(t *typeInfo, v reflect.Value) error {
 	if err := d.next(t, v); err != nil {
 		return err
 	}
-	// The patch corrects the fields that the type had when the value was encoded. Other fields keep what the
-	// unmarshaling method has set.
+	// Overwrite the exported fields with their separately stored values (see patchFor). Fields that were added to the
+	// type since keep the values that the unmarshaling method has set.
 	defer func(before bool) { d.patching = before }(d.patching)
 	d.patching = true
 	return d.plain(d.tag(), t, v)

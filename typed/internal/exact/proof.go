@@ -13,15 +13,16 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Private memory is what this package can read but not interpret: unexported fields, and the nodes that a type with
-// such fields exports. It may differ between equal values, as the shape of a tree does. There are two proofs that a
-// copy has the same data: an outer type has Equal or Hash, and these agree; or the private memory is identical.
+// In this package, "private memory" means the internals of a type: its unexported fields, and any tree or list nodes
+// that such a type exports. Equal values may differ there, for example in the shape of a tree. A copy therefore counts
+// as proven equal in two cases: the Equal or Hash method of an enclosing type says so, or the private memory is
+// identical.
 
 // choices tells the user how to fix a field whose snapshots can't be verified.
 const choices = "give the type that encodes it a Hash method, which returns another hash for other data, or at least an " +
 	"Equal method; or tag the field `typed:\"derived\"` and build it in Rebuild; or tag it `typed:\"-\"` if it may be lost"
 
-// proof says how the values of a type are compared and hashed.
+// proof holds the functions and settings with which values of a type are hashed, and shown to equal their copies.
 type proof struct {
 	equal func(a, b reflect.Value) bool
 	hash  func(reflect.Value) (uint64, error)
@@ -58,7 +59,7 @@ var knownProofs = map[reflect.Type]proof{
 	}},
 }
 
-// byString returns the proof for a type whose values are equal if format returns the same for them.
+// byString returns settings that hash and compare values of type T by the string that format returns for them.
 func byString[T any](format func(*T) string) proof {
 	zero, text := format(new(T)), func(v reflect.Value) string { return format(v.Addr().Interface().(*T)) }
 	return proof{known: true, hash: func(v reflect.Value) (uint64, error) { return hashString(text(v)) - hashString(zero), nil }}
@@ -104,7 +105,8 @@ func proofOf(t reflect.Type) proof {
 
 func (t *typeInfo) lacksProof() bool { return t.equal == nil && t.hash == nil }
 
-// findPrivate marks the private fields of t. Some trees export their root, although only their own code may rely on it.
+// findPrivate marks the fields of t that are implementation details, in which equal values may differ. Besides
+// unexported fields, these include exported internals such as the root node of some trees.
 func (t *typeInfo) findPrivate() {
 	ownsNodes := slices.ContainsFunc(t.declared, func(f *field) bool { return f.hidden }) || t.methods != nil && !t.lacksProof()
 	for _, f := range t.declared {
@@ -116,16 +118,16 @@ func (t *typeInfo) hasPrivate() bool {
 	return slices.ContainsFunc(t.declared, func(f *field) bool { return f.private })
 }
 
-// needsProof reports whether f needs an Equal or Hash method, because even a correct copy may have other private
-// memory. A tree is an example.
+// needsProof reports whether f can be compared only through an Equal or Hash method, because even a correct copy may
+// differ internally, as in the shape of a tree.
 func (f *field) needsProof() bool {
 	return f.private && f.lacksProof() && f.contains((*typeInfo).lacksProof, func(p *typeInfo) bool {
 		return p.cyclic || p.kind == reflect.Interface || p.isUnreadable()
 	})
 }
 
-// chooseProof decides whether the methods Equal and Hash of t count, and how t is hashed. On a plain record they
-// don't, because they may look only at its ID.
+// chooseProof decides whether the Equal and Hash methods of t are used, and how t is hashed. They are ignored for a
+// struct of plain exported data, because they may look only at its ID.
 func (t *typeInfo) chooseProof() {
 	t.visible = !t.contains(always, func(p *typeInfo) bool { return p.hasPrivate() || p.kind == reflect.Interface })
 	t.holdsRecords = t.contains(always, func(p *typeInfo) bool { return p.recursive || p.isRecord() })
@@ -151,7 +153,7 @@ func (t *typeInfo) chooseProof() {
 	}
 }
 
-// ownHash hashes a value of a type with byHash or byText.
+// ownHash hashes v with its Hash method or through its text encoding, as t.hashing selects.
 func (t *typeInfo) ownHash(v reflect.Value) (uint64, error) {
 	if t.hashing == byHash {
 		return t.hash(v)

@@ -53,7 +53,8 @@ func (c *jsonConverter) scalar(v any) error {
 	return nil
 }
 
-// substitute prints v in place of a value that JSON can't represent. If the JSON is to be decoded, it returns err.
+// substitute writes v in place of a value that JSON can't represent. If the JSON is meant for decoding and not for
+// display, it returns err instead.
 func (c *jsonConverter) substitute(err error, v any) error {
 	if c.w == nil {
 		return err
@@ -61,7 +62,7 @@ func (c *jsonConverter) substitute(err error, v any) error {
 	return c.scalar(v)
 }
 
-// after writes a prefix, and converts the next value.
+// after writes prefix, followed by the next encoded value as JSON.
 func (c *jsonConverter) after(prefix string, t *typeInfo) error {
 	c.write(prefix)
 	return c.value(c.tag(), t)

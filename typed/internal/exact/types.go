@@ -12,8 +12,8 @@ import (
 	"unsafe"
 )
 
-// Dropped marks a struct whose data the decoder discards: it is that struct's only field. Such a struct is never
-// encoded.
+// Dropped is a marker type. If it is the only field of a struct, that struct is never encoded, and the decoder discards
+// any data for it.
 type Dropped struct{}
 
 var (
@@ -26,8 +26,8 @@ func Implements[I any](t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
 }
 
-// WithUnexported returns a pointer through which the unexported fields of a struct are encoded and decoded too.
-// It returns nil if a part of the value would still be left out.
+// WithUnexported takes a pointer to a struct, and returns a pointer to the same memory whose type has only exported
+// fields, so that all fields are encoded and decoded. It returns nil if a nested part would still be left out.
 func WithUnexported(value any) any {
 	t, v := root(value)
 	if t.kind == reflect.Struct {
@@ -86,7 +86,7 @@ type field struct {
 	hashes    [2]uint64 // of name, and of the JSON name in lower case
 }
 
-// jsonName returns the name under which a declared or omitted field is stored.
+// jsonName returns the name under which the field is stored: the name in its json tag, or else its Go name.
 func (f *field) jsonName() string {
 	if name, _, _ := strings.Cut(f.tag.Get("json"), ","); name != "" && f.tag.Get("json") != "-" {
 		return name
@@ -193,7 +193,7 @@ func (g typeGraph) add(typ reflect.Type) *typeInfo {
 	return t
 }
 
-// addField decides whether a field belongs to the values of the struct t.
+// addField adds a field of the struct t to t.declared, or to t.omitted if it is a lock or a tag excludes it.
 func (g typeGraph) addField(t *typeInfo, from reflect.StructField) {
 	tag, isEmbedded := from.Tag.Get("typed"), from.Anonymous && from.Type.Kind() == reflect.Struct
 	name, options, _ := strings.Cut(from.Tag.Get("json"), ",")
@@ -227,7 +227,8 @@ func (t *typeInfo) findCycles() {
 	})
 }
 
-// chooseMethods keeps binary methods only if the type has others too, or if its fields can't be encoded.
+// chooseMethods makes the encoder ignore t's binary marshaling methods, unless t also has JSON or text methods, or
+// can't be encoded field by field.
 func (t *typeInfo) chooseMethods() {
 	withoutMethods := func(p *typeInfo) bool { return p.methods == nil }
 	if t.methods != nil && !t.hasJSONMethods() && !t.contains(withoutMethods, func(p *typeInfo) bool {
@@ -246,7 +247,7 @@ func (t *typeInfo) describeEncoding() {
 	t.references = t.contains(always, (*typeInfo).isReference)
 }
 
-// describeKey follows package json, which calls the methods of a map's key only if the type has UnmarshalText.
+// describeKey disables the marshaling methods of a map's key type if it lacks UnmarshalText, as package json does.
 func (t *typeInfo) describeKey() {
 	if t.key != nil && t.key.kind != reflect.Struct && t.key.complete && !Implements[encoding.TextUnmarshaler](t.key.typ) {
 		t.key = new(*t.key)
@@ -254,8 +255,8 @@ func (t *typeInfo) describeKey() {
 	}
 }
 
-// addEncoded adds the exported fields of from, which is t itself or is embedded in t at index. A field that a tag of
-// this package leaves out is added too, because it may be in earlier data.
+// addEncoded adds to t.encoded the exported fields of the struct from, which is t itself or is embedded in t at index.
+// Fields that a `typed` tag excludes are added too, because older data may contain them.
 func (t *typeInfo) addEncoded(from *typeInfo, index []int) {
 	for _, f := range slices.Concat(from.declared, from.omitted) {
 		switch index := slices.Concat(index, f.index); {
@@ -280,7 +281,8 @@ func (t *typeInfo) contains(enter, match func(*typeInfo) bool) bool {
 	return match(t) || t.reaches(enter, match)
 }
 
-// reaches is like contains, but tests t only if t is built from itself.
+// reaches reports whether any type nested in t satisfies match, skipping types for which enter returns false. Unlike
+// contains, it tests t itself only if t is recursive.
 func (t *typeInfo) reaches(enter, match func(*typeInfo) bool) bool {
 	seen := map[*typeInfo]bool{nil: true}
 	for todo := []*typeInfo{t}; len(todo) > 0; todo = todo[1:] {
@@ -305,7 +307,7 @@ func (t *typeInfo) isReference() bool {
 	return t.kind == reflect.Pointer || t.kind == reflect.Slice || t.kind == reflect.Map
 }
 
-// isUnreadable reports whether reflection can't show what the values of t refer to.
+// isUnreadable reports whether t is a function, channel or unsafe pointer, whose content reflection can't inspect.
 func (t *typeInfo) isUnreadable() bool {
 	return t.kind == reflect.Func || t.kind == reflect.Chan || t.kind == reflect.UnsafePointer
 }

@@ -77,9 +77,9 @@ func targetOf(v reflect.Value) reflect.Value {
 	return copied
 }
 
-// withLock calls f while it holds a mutex of the value. Other goroutines may use private memory: a reader may fill a
-// cache, and a B-tree shares its free list with its clones. The lock order of the program is unknown, so withLock
-// gives up after about a second instead of risking a deadlock.
+// withLock calls f while holding the given mutex field of a struct. Other goroutines may use the struct's unexported
+// fields: a reader may fill a cache, and a B-tree shares its free list with its clones. The application's lock order is
+// unknown, so withLock gives up after about a second instead of risking a deadlock.
 func (w *walk) withLock(mutex reflect.Value, f func() error) error {
 	if w.locked[mutex.UnsafeAddr()] {
 		return f()
