@@ -49,6 +49,7 @@ type entrySum struct {
 	term, sum uint64
 	by        uint64 // the entry was committed in this term or before (Leader Completeness, Raft thesis §3.6.3)
 	entry     *raftpb.Entry
+	appliedAt instant // when the first member applied the entry
 }
 
 // outcome is the result of a command.
@@ -134,7 +135,7 @@ func (t *checker) applying(p *process, j member.ApplyJob) {
 			w.fail("%s is to apply entry %d after %d", p, index, p.applied)
 		}
 		p.applied, e = index, t.withCommands(p, e)
-		s := entrySum{term: e.GetTerm(), sum: sumOf(e), by: max(t.term, e.GetTerm()), entry: e}
+		s := entrySum{term: e.GetTerm(), sum: sumOf(e), by: max(t.term, e.GetTerm()), entry: e, appliedAt: w.now}
 		switch have, ok := t.at(index); {
 		case ok && (have.term != s.term || have.sum != s.sum):
 			w.fail("%s applies another entry %d than was applied elsewhere", p, index)

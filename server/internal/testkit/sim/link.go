@@ -98,6 +98,7 @@ func (p *process) send(to cluster.NodeID, b *wire.Batch) {
 		if leads := x.GetType() == raftpb.MsgApp || x.GetType() == raftpb.MsgHeartbeat; leads && x.GetCommit() > p.progress.committed {
 			p.node.w.fail("%s tells %s that %d is committed, and shows that %d is", p, to, x.GetCommit(), p.progress.committed)
 		}
+		p.checkSent(x)
 		if p.node.w.checker.witnesses[to] {
 			p.node.w.checker.checkWitnessGets(p, x)
 		}

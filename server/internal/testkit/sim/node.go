@@ -259,10 +259,14 @@ func (p *process) tick() {
 	p.node.w.schedule(d, "tick", p, func() {
 		p.ticks++
 		p.m.Tick()
+		if p.node.w.plan.measuresLag {
+			p.checkLag()
+		}
 		p.m.Drive()
 		if p.alive() {
 			p.m.AfterTick()
 			p.checkHealthy()
+			p.checkHalted()
 			p.requireVoterZones()
 			p.stopSecondFounding()
 		}

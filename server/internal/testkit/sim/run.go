@@ -39,11 +39,16 @@ func Run(seed uint64, script Script) Result { return RunTo(nil, seed, script) }
 
 // RunTo is like Run and also writes the whole transcript, with every message, to
 // out.
-func RunTo(out io.Writer, seed uint64, script Script) (r Result) {
+func RunTo(out io.Writer, seed uint64, script Script) Result {
+	return runPlan(out, seed, newPlan(seed), script)
+}
+
+// runPlan is like RunTo, but takes the cluster's parameters instead of deriving them from the seed.
+func runPlan(out io.Writer, seed uint64, params plan, script Script) (r Result) {
 	global.Lock()
 	defer global.Unlock()
 	defer seedJitter(seed)()
-	w := newWorld(seed, newPlan(seed))
+	w := newWorld(seed, params)
 	w.transcript.out = out
 	defer func() {
 		if p := recover(); p != nil {

@@ -78,6 +78,7 @@ type plan struct {
 	keyspace      bool                       // the state machine is an etcd-compatible store
 	roles         [maxNodes]cluster.NodeRole // of the machines
 	defaultGrace  bool                       // the lessors use the times of real members; set only by scenarios
+	measuresLag   bool                       // members measure their replication lag; set only by scenarios
 }
 
 // keyspaces sets how often the etcd-compatible store is simulated: in one of this many
