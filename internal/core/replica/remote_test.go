@@ -19,3 +19,16 @@ func TestRemoteNewcomersDontKeepAVoterFromJoining(t *testing.T) {
 		t.Errorf("a node in the voter zones has to wait: %s", wait.Reason)
 	}
 }
+
+// During a move between regions, voters outside the voter zones still confirm reads, so they need every heartbeat.
+func TestVotersOutsideTheVoterZonesConfirmEachRead(t *testing.T) {
+	w := newWorld(t, 1, 3, 3)
+	leader := w.elect(1)
+	leader.rep.membership.Policy.VoterZones = []string{"east"}
+	for i := range 3 {
+		token := leader.read()
+		if w.settle(); leader.seen.reads[token] == 0 {
+			t.Fatalf("read %d waits for the next tick", i)
+		}
+	}
+}
