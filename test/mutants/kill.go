@@ -118,7 +118,7 @@ func (k killer) run(ctx context.Context, dir, overlay string, verbose bool) (by 
 	return clip(r.failed), nil
 }
 
-// tests is the result of go test -json.
+// tests summarizes the output of go test -json.
 type tests struct {
 	build    string // errors of the compiler
 	ran      int
@@ -181,7 +181,7 @@ func (k killer) simulate(ctx context.Context, dir, overlay string, verbose bool)
 	return clip(fmt.Sprintf("%s seeds: %s", failed[1], failed[2])), nil
 }
 
-// width is the width of the column for the failed test.
+// width is the width of the report's column that names the failed test.
 const width = 56
 
 func clip(s string) string { return s[:min(len(s), width)] }

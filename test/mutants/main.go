@@ -43,8 +43,8 @@ type options struct {
 	verbose   bool
 }
 
-// run prints a line for each mutant when it is done, and a summary at the end.
-// It returns an error if a mutant survived or could not be tried.
+// run tests the selected mutants, and prints a line for each and a summary. It returns an error if a mutant survived or
+// could not be tested.
 func run(ctx context.Context, opt options) error {
 	mutants, err := load("test/mutants/testdata")
 	if err != nil {

@@ -45,7 +45,7 @@ type killer struct {
 // expensive.
 var layers = []string{"unit", "explore", "crash", "scenario", "sim", "drill", "process"}
 
-// edit is one change of a file.
+// edit is one text replacement that a mutant makes in a source file.
 type edit struct {
 	file     string // path relative to the root of the module
 	old, new string
@@ -121,7 +121,7 @@ func parseKiller(value string) (killer, error) {
 	return k, nil
 }
 
-// parseEdits parses the part after "file:": a path and the edits of that file.
+// parseEdits parses the text after "file:" in a mutant's description: a path, and the edits of that source file.
 func (m *mutant) parseEdits(part string) error {
 	file, rest, _ := strings.Cut(part, "\n")
 	file = strings.TrimSpace(file)

@@ -1,4 +1,4 @@
-// Package simcmd implements cmd/mustersim. It is below the server because the simulator also runs the server's leases.
+// Package simcmd implements cmd/mustersim. It is below server/ so that it can import the simulator, package sim.
 package simcmd
 
 import (
@@ -202,7 +202,7 @@ func collect(cmd *exec.Cmd, out io.Reader, results chan<- sim.Result) error {
 	return nil
 }
 
-// explain shortens the script of a failed run and prints the details.
+// explain reduces a failed simulation to the faults that are needed to reproduce it, and prints the details.
 func (o options) explain(r sim.Result) error {
 	fmt.Printf("FAIL seed %d: %s\n", r.Seed, r.Failure)
 	r.Script = sim.NewScript(r.Seed)

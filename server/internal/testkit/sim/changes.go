@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Values of wire.Change.Why, which show who requested a change.
+// These values of wire.Change.Why show who has requested a membership change.
 const (
 	whyRoster     = "roster"
 	whyAsked      = "asked for"
@@ -68,7 +68,8 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 	if now < old {
 		w.checkFewerVoters(c, at, before, now)
 	}
-	// By itself, the leader makes an odd number of voters even only for min-copies, or before it removes a dead voter.
+	// An automatic change may turn an odd number of voters into an even number only to satisfy the setting min-copies,
+	// or as the step before the removal of a dead voter.
 	policy := before.Policy.Or(w.plan.policy)
 	forCopies, forRemoval := now > old && policy.MinCopies > 1, now < old && now >= 4 && policy.RemoveAfter != cluster.Never
 	forMove := old == 1 && votersOutside(before) == 1 // the only voter can hand over only to a second one
@@ -152,7 +153,8 @@ func (t *checker) checkPromotion(w *World, id cluster.NodeID, at uint64) {
 	}
 }
 
-// replacesOnlyVoter reports whether c is the second of the two changes with which the only voter passes its vote on.
+// replacesOnlyVoter reports whether the membership change c completes the replacement of a cluster's only voter. Such a
+// replacement first promotes the new voter, and then demotes the old voter.
 func (w *World) replacesOnlyVoter(c wire.Change, before *cluster.Membership) bool {
 	return c.Why == whyStops && len(before.Voters()) == 2 && slices.ContainsFunc(w.stops, func(s *stop) bool {
 		return s.wasOnlyVoter && s.p.self.NodeID == c.Steps[0].Member.ID
@@ -170,7 +172,7 @@ func (w *World) floorOf(m *cluster.Membership) int {
 	return cmp.Or(m.Policy.Or(w.plan.policy).Floor, min(w.sizeOf(m), w.targetOf(m)))
 }
 
-// targetOf returns how many voters there should be.
+// targetOf returns the number of voters that the cluster's policy aims for.
 func (w *World) targetOf(m *cluster.Membership) int {
 	return membership.Target(eligible(m), membership.Policy{TargetVoters: m.Policy.Or(w.plan.policy).TargetVoters})
 }
@@ -186,7 +188,7 @@ func eligible(m *cluster.Membership) int {
 	return heads[cluster.DataNode] + min(heads[cluster.Witness], 1)
 }
 
-// countChange counts the automatic changes by kind.
+// countChange updates the simulation's event counters for a membership change that the leader has made by itself.
 func (t *checker) countChange(p *process, c wire.Change, before *cluster.Membership) {
 	w := p.node.w
 	var in, out cluster.Member
@@ -214,7 +216,8 @@ func (t *checker) countChange(p *process, c wire.Change, before *cluster.Members
 	}
 }
 
-// countEdit counts changes of the policy and of a member's wanted role.
+// countEdit updates the simulation's event counters if c changes the cluster's policy, or the role that an operator
+// wants for a member.
 func (t *checker) countEdit(w *World, c wire.Change) {
 	paused, said := c.Policy["paused"]
 	switch {

@@ -20,7 +20,7 @@ type checker struct {
 	log            []entrySum                // committed entries, starting at index first
 	first          uint64                    // index of log[0]
 	model          state                     // state of the registers after the committed entries
-	keys           keyChecker                // the same for an etcd-compatible store
+	keys           keyChecker                // reference model of the etcd-compatible store
 	copies         map[entryID]copies
 	minCopies      minCopies
 	witnesses      map[cluster.NodeID]bool
@@ -36,7 +36,7 @@ type checker struct {
 	clusterOf      map[cluster.Incarnation]cluster.ClusterID // the cluster that the disk belongs to
 	real           cluster.ClusterID                         // the cluster that has had a leader
 	latest         cluster.Membership                        // membership at the highest applied index
-	latestAt       uint64                                    // that index
+	latestAt       uint64                                    // log index of the latest membership
 	term           uint64                                    // highest term that has had a leader
 	hadSingleVoter bool                                      // the cluster once had a single voter
 	lost           map[int]bool                              // operations that were lost when the cluster was re-formed
@@ -150,7 +150,7 @@ func (t *checker) applying(p *process, j member.ApplyJob) {
 	}
 }
 
-// commit adds the next committed entry and applies it to the model.
+// commit records the next committed entry, and applies it to the checker's reference state machine.
 func (t *checker) commit(w *World, e *raftpb.Entry, s entrySum) {
 	t.log = append(t.log, s)
 	index := e.GetIndex()
@@ -205,7 +205,7 @@ func (t *checker) progress(p *process, applied, committed uint64) {
 	}
 }
 
-// changed checks the status that a member publishes.
+// changed checks the invariants that depend on a member's published status, such as that each term has one leader.
 func (t *checker) changed(p *process, v *member.View) {
 	w, s := p.node.w, &v.Status
 	if p.node.isWitness() && (s.State == "leader" || s.State == "candidate") {
@@ -321,8 +321,8 @@ func (t *checker) identity(w *World, n *node, id wire.Identity) {
 	t.owners[id.Incarnation], t.witnesses[id.NodeID] = n, id.IsWitness()
 }
 
-// arrived checks a Raft message delivered to the process far. The message's destination,
-// cluster ID and generation must all match that process.
+// arrived checks that a Raft message was meant for far, the process that receives it. The destination, the cluster ID
+// and the generation (the number of recoveries from a lost quorum) must all match.
 func (t *checker) arrived(far *process, from wire.Identity, to cluster.NodeID, id cluster.ClusterID, generation uint64) {
 	w := far.node.w
 	switch mine := far.view.Status.ClusterID; {

@@ -14,16 +14,16 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// clients put, get and compare-and-set a few keys through any member. Each client
+// clients holds the simulated clients, which put, get and compare-and-set a few keys through any member. Each client
 // has one operation in flight at a time.
 type clients struct {
 	w       *World
 	ops     []*attempt // in the order in which they were sent
 	stopped bool
-	asked   bool // only send what a scenario asks for
+	asked   bool // clients send no random operations, only those of a test
 }
 
-// attempt is one operation and what its client knows about it.
+// attempt is one operation of a simulated client, with the outcome that the client has seen.
 type attempt struct {
 	w      *World
 	op     history.Op
@@ -84,7 +84,7 @@ func (c *clients) act(client int) {
 	default:
 		a.op.Kind = history.CAS
 		if v := c.w.checker.model.Values[a.op.Key]; c.w.rng.IntN(4) > 0 {
-			a.op.Old = v // likely to win
+			a.op.Old = v // so that the compare-and-set is likely to succeed
 		}
 	}
 	a.begin()

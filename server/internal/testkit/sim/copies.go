@@ -7,23 +7,24 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// A value can be read and watched as soon as one member applies it. So it counts as acknowledged from then on, whatever
-// its writer was told: no other entry may take its place, and it must be on min-copies disks.
+// This file checks the setting min-copies, the minimum number of disks that must store each write. Clients can read a
+// write as soon as one member applies it, so the write must have its copies by then, even if the writer has had no
+// response.
 
 var (
 	copiesEnforced = expect("a write was committed under min-copies")
 	siteStopped    = expect("all members were stopped, and one with data started with the witness")
 )
 
-// minCopies follows the setting min-copies through the logs.
+// minCopies tracks the log entries that change min-copies, the minimum number of disks that must store each write.
 type minCopies struct {
-	committed int             // at the end of the committed log; 0 if it is not set
-	requests  map[string]bool // of the committed changes of the setting
-	appended  map[entryID]int // the entries that set it, whether committed or not
+	committed int             // the setting's value at the end of the committed log; 0 if it is not set
+	requests  map[string]bool // request IDs of the committed changes of the setting
+	appended  map[entryID]int // the value in each entry that changes the setting, committed or not
 }
 
-// minCopiesIn returns the value that an entry gives min-copies, and the ID of the request. The value is 0 if it gives
-// none.
+// minCopiesIn returns the value to which the entry e sets the setting min-copies, and the ID of the request. The value
+// is 0 if e doesn't change the setting.
 func minCopiesIn(e *raftpb.Entry) (copies int, request string) {
 	c, _ := changeIn(e)
 	value, ok := c.Policy["min-copies"]
@@ -40,7 +41,8 @@ func (m *minCopies) appending(e *raftpb.Entry) {
 	}
 }
 
-// checkMinCopies checks an entry that p is the first to apply.
+// checkMinCopies checks that the commands in e are on as many disks as the setting min-copies requires. p is the first
+// member to apply e.
 func (t *checker) checkMinCopies(p *process, e *raftpb.Entry) {
 	w, m := p.node.w, &t.minCopies
 	if copies, request := minCopiesIn(e); copies > 0 && !m.requests[request] {
@@ -61,8 +63,8 @@ func (t *checker) checkMinCopies(p *process, e *raftpb.Entry) {
 	w.saw(copiesEnforced)
 }
 
-// stopSite stops all members in an orderly way, together or one after the other. It then starts only one member with
-// data, and the witness.
+// stopSite stops all members gracefully, together or one after the other. It then restarts only one member with data
+// and the witness, a voter without data.
 func (w *World) stopSite(f Fault) {
 	gap, at := []instant{0, 20 * millisecond, 600 * millisecond}[f.N%3], instant(0)
 	for i := range w.nodes {

@@ -20,7 +20,7 @@ func (s *scene) setMinCopies(at *node, copies int) {
 	})
 }
 
-// block cuts lost off, and leaves a write in the leader's log that can't get enough copies.
+// block isolates the node lost, and leaves a write in the leader's log that can't reach min-copies disks.
 func (s *scene) block(leader, lost *node) (write *attempt) {
 	s.t.Helper()
 	s.write(leader)
@@ -102,7 +102,7 @@ func TestBlockedWriteNeedsItsCopies(t *testing.T) {
 	}
 }
 
-// Whatever a client has seen must survive re-forming on the member that was cut off.
+// Every write that a client has read must survive if a new cluster is forced from the member that was cut off.
 func TestReformingLosesNothingThatWasRead(t *testing.T) {
 	eachPair(t, 3, func(s pair) {
 		s.setMinCopies(s.first, 2)

@@ -66,7 +66,7 @@ var (
 	_                    = expect("an operator heard refused")
 	_                    = expect("an operator heard applied")
 
-	// Events of etcd-compatible stores:
+	// These events occur only in simulations of the etcd-compatible store.
 	historyCompacted  = expect("history was compacted")
 	pastRead          = expect("a revision of the past was read")
 	watchMoved        = expect("a watch went on at another member")
@@ -101,7 +101,7 @@ func ExpectedEvents() []string {
 
 func triggered(at moment) string { return "a fault struck at the moment: " + string(at) }
 
-// countEvent updates the run's event counters, and fires the faults that wait for an event of a member.
+// countEvent counts the event e of process p, and injects any faults that are armed for such an event.
 func (w *World) countEvent(p *process, e event.Event) {
 	switch e := e.(type) {
 	case event.LeaderChanged:

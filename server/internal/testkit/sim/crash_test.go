@@ -9,9 +9,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
-// blow is a loss of power at the n-th operation of one disk from when it is
-// dealt. The others lose theirs in the same moment, or one after the other in
-// the seconds that follow, or not at all.
+// blow is a power failure that strikes one node after a given number of disk operations. The other nodes lose power
+// at the same moment, or one by one in the following seconds, or not at all.
 type blow struct {
 	n      int
 	others int                    // none, atOnce or inTurn
@@ -25,7 +24,7 @@ const (
 	inTurn
 )
 
-// deal has the power go on the node's disk.
+// deal arms the power failure b on the disk of n.
 func (s *scene) deal(b *blow, n *node) {
 	n.disk.cut, n.disk.mode, n.disk.seed = b.n, crashfs.Mode(b.n%crashfs.Modes), uint64(b.n)
 	n.disk.also = func() {
@@ -48,9 +47,8 @@ func (s *scene) deal(b *blow, n *node) {
 	}
 }
 
-// atEachOperation tells a story with the power going at the first operation of
-// a disk that the story chooses, then at the second, until there are none left:
-// on one disk alone, and on all. Each ends well.
+// atEachOperation runs a scenario once for each operation of a disk that the scenario chooses, and cuts the power at
+// that operation, either of that node or of all nodes. The cluster must recover each time.
 func atEachOperation(t *testing.T, enough int, story func(s *scene, b *blow)) {
 	for others := range inTurn + 1 {
 		step := 1
@@ -78,8 +76,8 @@ func atEachOperation(t *testing.T, enough int, story func(s *scene, b *blow)) {
 	}
 }
 
-// busy is a cluster of three with two more that stand by, and clients at work.
-// Nothing changes by itself until the policy says so.
+// busy sets up three voters, two learners and active clients, and returns the leader. The membership stays the same
+// until the test changes the policy.
 func (s *scene) busy() (l *node) {
 	s.formed()
 	s.policy(map[string]string{"paused": "by the story"})
@@ -94,7 +92,7 @@ func (s *scene) busy() (l *node) {
 	return s.leader().node
 }
 
-// m is the node's process if it is a member that has applied something.
+// m returns the node's process if the node is a member and has applied an entry, and nil otherwise.
 func (n *node) m() *process {
 	if n.up() && n.proc.m.InCluster() && n.proc.view.Status.Applied > 0 {
 		return n.proc
@@ -102,7 +100,7 @@ func (n *node) m() *process {
 	return nil
 }
 
-// policy has settings changed, and waits.
+// policy edits the cluster's policy, and waits for the result.
 func (s *scene) policy(edits map[string]string) {
 	s.t.Helper()
 	s.until("somebody can be asked", func() bool { l := s.leader(); return l != nil && l.node.member() != nil })
@@ -110,7 +108,7 @@ func (s *scene) policy(edits map[string]string) {
 	s.until("it is decided", func() bool { return s.ops.waiting() == 0 })
 }
 
-// other is a founder that doesn't lead.
+// other returns a founding node other than the leader l.
 func (s *scene) other(l *node) *node { return s.nodes[(slices.Index(s.nodes, l)+1)%3] }
 
 // TestPowerLossDuringConfChange: a member is added, two are promoted, two demoted and one

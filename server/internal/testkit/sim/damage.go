@@ -21,18 +21,18 @@ var (
 
 const logDir = dataDir + "/log"
 
-// tailDamage changes the newest segment of a log. records holds the offset of each record after the first
-// one, and then the end of the data. n is a random number.
+// tailDamage is a function that corrupts the newest segment of a Raft log. records holds the offsets of all records but
+// the first, followed by the offset at which the data ends. n is a random number.
 type tailDamage func(segment []byte, records []int, n uint64) []byte
 
-// flipBit flips a bit of the newest record.
+// flipBit flips a bit in the last record of a log segment.
 func flipBit(segment []byte, records []int, n uint64) []byte {
 	start, end := records[len(records)-2], records[len(records)-1]
 	segment[start+int(n/8%uint64(end-start))] ^= 1 << (n % 8)
 	return segment
 }
 
-// zeroRecords zeroes up to three records, except the beginning of the first of them.
+// zeroRecords zeroes up to three records at the end of a log segment. The first of these records keeps its first bytes.
 func zeroRecords(segment []byte, records []int, n uint64) []byte {
 	clear(segment[records[max(0, len(records)-2-int(n%3))]+16:])
 	return segment
@@ -65,7 +65,7 @@ func (w *World) damageAfter(index uint64, f Fault, until instant) {
 	for i, n := range w.nodes {
 		n.crash(crashfs.Mode(f.N%uint64(crashfs.Modes)), f.N+uint64(i))
 		m, ok := w.checker.latest.Member(n.inc.NodeID())
-		if w.plan.hasWitness() { // it may have confirmed an entry that only one voter has
+		if w.plan.hasWitness() { // the witness may have confirmed an entry that only one voter has
 			c, _ := w.checker.at(index)
 			ok = m.Role == cluster.Voter && slices.Contains(w.checker.copies[entryID{index, c.term}].disks, n)
 		}
@@ -73,7 +73,8 @@ func (w *World) damageAfter(index uint64, f Fault, until instant) {
 			holders = append(holders, n)
 		}
 	}
-	// A witness may have confirmed a later entry that is on only one disk.
+	// Don't damage what may be the only copy of a committed entry. If a witness, which stores no commands, has a later
+	// entry, that entry may be committed on a single disk.
 	if len(holders) < 2 || slices.ContainsFunc(w.nodes, func(n *node) bool { return n.isWitness() && lastIndex(n.fs) > index }) {
 		return
 	}
@@ -113,8 +114,8 @@ func lastIndex(fs *crashfs.FS) uint64 {
 	return log.LastIndex()
 }
 
-// damageTail damages the end of the log of a node that is down, and reports whether it has done so. It leaves
-// out damage after which the member would need a new identity, because the simulator doesn't run package repair.
+// damageTail corrupts the end of a stopped node's log, and reports whether it has done so. It skips damage so severe
+// that the node would have to rejoin under a new ID, because the simulator doesn't run package repair.
 func (n *node) damageTail(damage tailDamage, random uint64) bool {
 	fs := n.fs.Kill()
 	number, _ := raftlog.NewestSegment(fs, logDir) // without a segment, the read fails
@@ -149,10 +150,9 @@ func recordOffsets(segment []byte) (offsets []int) {
 	return append(offsets, end)
 }
 
-// resolveDoubts acts as an operator if a member is in doubt about its log, and an election would need a voter
-// that is gone or has another configuration. A real operator re-forms the cluster, and accepts a possible loss.
-// The simulator knows whether a log was damaged or only torn by a crash, so it ends the doubt only of a member
-// that has lost no acknowledged entry.
+// resolveDoubts unblocks an election that fails because a member's log may have lost its end, while another voter is
+// gone or has another configuration. A real operator would force a new cluster, and accept a possible loss. The
+// simulator knows which logs have lost no acknowledged entry, and marks only those logs as complete.
 func (w *World) resolveDoubts() {
 	if w.leader() != nil {
 		return
@@ -166,11 +166,11 @@ func (w *World) resolveDoubts() {
 		if err := p.log.EndDoubt(); err != nil {
 			w.fail("%s: end the doubt: %v", p, err)
 		}
-		p.node.kill() // the member reads the doubt when it starts
+		p.node.kill() // a member checks whether its log is complete when it starts
 	}
 }
 
-// allVotersAgree reports whether all voters run on their own disks, and know that they are the voters.
+// allVotersAgree reports whether all voters are running on their original disks, and agree on the set of voters.
 func (w *World) allVotersAgree() bool {
 	voters := w.checker.latest.Voters()
 	return !slices.ContainsFunc(voters, func(id cluster.NodeID) bool {

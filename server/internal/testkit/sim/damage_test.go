@@ -53,7 +53,8 @@ func startNodes(nodes ...*node) {
 	}
 }
 
-// waitsInDoubt checks that no leader is elected, and that each running member says why.
+// waitsInDoubt checks that no leader is elected, and that each running member reports a possibly incomplete log as
+// the reason.
 func (s *scene) waitsInDoubt(words string) {
 	s.t.Helper()
 	term := s.checker.term
@@ -146,7 +147,8 @@ func TestDamagedVoterElectsALeaderWithTheWrite(t *testing.T) {
 	}
 }
 
-// If the doubt lasted, the member's vote would be doubtful when its leader fails, however much later that is.
+// A member that has dropped the end of its log must regain its full vote once it has caught up. Otherwise its vote
+// would not count when the leader fails, however much later that is.
 func TestDoubtEndsUnderTheSameLeader(t *testing.T) {
 	s := newScene(t, 1, 3).formed()
 	leader, term := s.leader().node, s.checker.term

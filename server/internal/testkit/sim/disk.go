@@ -16,7 +16,7 @@ type diskFaults struct {
 	full    bool    // writes fail with ENOSPC
 	failing bool    // the next sync or write fails with EIO, later ones succeed
 	onSync  bool    // only a sync fails
-	cut     int     // the power fails at this operation from now; 0 means never
+	cut     int     // number of disk operations until the power fails; 0 means never
 	mode    crashfs.Mode
 	seed    uint64
 	also    func() // nil, or called when the power fails

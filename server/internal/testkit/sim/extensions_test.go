@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
-// An operator decides by the lag how many writes the promotion of a standby region may lose.
+// Operators use the replication lag to judge how many writes a failover to the standby region may lose.
 func TestLagIsNeverTooSmall(t *testing.T) {
 	checked := 0
 	for i := range depth.Pick[uint64](1, 6) {

@@ -44,7 +44,7 @@ func (x *network) rejects(from, to string) bool {
 	return x.rejectedUntil[[2]string{from, to}] > x.w.now
 }
 
-// restartProxy stops a proxy in front of the node's port for the time d.
+// restartProxy simulates the restart of a proxy in front of n: connections to n are reset, and refused for the time d.
 func (w *World) restartProxy(n *node, d instant) {
 	for _, o := range w.nodes {
 		if o != n {
@@ -79,7 +79,8 @@ func (w *World) restartLeadersProxy(f Fault) {
 	w.onLeader(func(n *node) { w.restartProxy(n, outage(f)) })
 }
 
-// restartAllProxies stops the proxies of all nodes. They return one after another.
+// restartAllProxies makes all nodes refuse connections, as if a proxy in front of each restarted. The nodes become
+// reachable again at slightly different times.
 func (w *World) restartAllProxies(f Fault) {
 	for _, n := range w.nodes {
 		w.restartProxy(n, outage(f)+w.jitter(100*millisecond))
@@ -105,7 +106,8 @@ func (w *World) restartLeader(f Fault) {
 	})
 }
 
-// peerLink is what a process has been told about its connections with a peer.
+// peerLink is the state of a process's connections with one peer, as the simulated network has reported it to the
+// process.
 type peerLink struct {
 	open    int    // connections that the peer has dialled
 	hungUp  bool   // the last of them was closed, and did not time out
@@ -133,13 +135,14 @@ func (p *process) tellLink(id cluster.NodeID, e wire.LinkEvent, d instant) {
 // leaderContact is the last append or heartbeat that a process has got from its leader.
 type leaderContact struct {
 	leader *process
-	epoch  uint64 // of that process
+	epoch  uint64 // number of starts of the leader's node
 	term   uint64
-	tick   int // of the receiver
+	tick   int // the receiver's tick when the message arrived
 	at     instant
 }
 
-// noteLeader records a batch that p has just handled, if it came from p's leader.
+// noteLeader records when p last heard from its leader, if the message batch b has an append or a heartbeat from that
+// leader.
 func (p *process) noteLeader(from *process, hello wire.Hello, b *wire.Batch) {
 	for _, m := range b.Raft {
 		leads := m.GetType() == raftpb.MsgApp || m.GetType() == raftpb.MsgHeartbeat
@@ -154,8 +157,8 @@ func (p *process) noteLeader(from *process, hello wire.Hello, b *wire.Batch) {
 // a quorum, measured on the fastest simulated clock.
 const minWait = instant(float64(lessor.DefaultMaxAge/time.Microsecond) * minSkew)
 
-// checkPreVotes checks that p was entitled to give up its leader, if it grants a pre-vote for a new term in the
-// message batch b.
+// checkPreVotes checks the pre-votes that p grants in the message batch b. Before its election timeout, p may grant one
+// only if its leader appears to have crashed.
 func (p *process) checkPreVotes(b *wire.Batch) {
 	for _, m := range b.Raft {
 		if m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject() && m.GetTerm() > p.contact.term {

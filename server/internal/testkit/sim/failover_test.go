@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service/lessor"
 )
 
-// eachCluster runs a test on clusters of three and of five voters, with a share of the seeds.
-// The test begins at a random time between two heartbeats.
+// eachCluster runs a test on clusters of three and of five voters, with up to the given number of random seeds. The
+// test begins at a random time between two heartbeats.
 func eachCluster(t *testing.T, seeds int, test func(s *scene, leader *node)) {
 	for _, voters := range []int{3, 5} {
 		for seed := range uint64(depth.Share(seeds)) {
@@ -78,7 +78,7 @@ func TestRestartedLeaderIsReplacedEarly(t *testing.T) {
 	})
 }
 
-// If messages take longer than a step, the followers' campaigns overlap.
+// On a slow network, the followers' early campaigns overlap although they take turns.
 func TestCrashedLeaderOnASlowNetwork(t *testing.T) {
 	eachCluster(t, 20, func(s *scene, leader *node) {
 		s.net.delay = 50 * millisecond
@@ -117,7 +117,7 @@ func TestSilentLeaderTakesTheFullTimeout(t *testing.T) {
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
 			eachCluster(t, 2, func(s *scene, leader *node) {
-				// The last heartbeat and the follower's next tick each take up to one tick off.
+				// The pause may be two ticks shorter, because the fault falls between heartbeats and between ticks.
 				if took := s.pauseAfter(leader, func() { fault(s, leader) }); took < election-2*heartbeatTime {
 					s.stop("the leader was replaced after %d ms", took/millisecond)
 				}
@@ -168,9 +168,9 @@ func TestFalseEvidenceDeposesNoLeader(t *testing.T) {
 	}
 }
 
-// A leader that all followers take for crashed is replaced while it still runs. Its lease
-// renewals must be kept by the new leader. With the real times it renews nothing once it is
-// replaced; with the longer times of the simulator it does, and the grace covers that.
+// A leader that appears to have crashed is replaced while it still runs, and the new leader must honor its lease
+// renewals. With the default timing, the old leader renews nothing once it is replaced. With the simulator's longer
+// times it does, and the extra time that the new leader gives each lease covers that.
 func TestLeaseOfALeaderThatSeemsCrashed(t *testing.T) {
 	const id, ttl = 7, 2
 	for seed := range uint64(depth.Share(8)) {

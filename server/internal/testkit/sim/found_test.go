@@ -7,10 +7,10 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 )
 
-// Stories that seeds told before these tests did; see docs/internals/robustness.md.
+// These tests reproduce bugs that random simulations have found.
 
-// A member is away while two others join and one of them comes to lead. When it
-// is back it is the last to hear of its leader, and has to answer it all the same.
+// A member is down while two nodes join, and one of them becomes the leader. When the member returns, it must respond
+// to a leader that is not yet in its membership.
 func TestAwayWhileTheLeaderJoined(t *testing.T) {
 	s := newScene(t, 20, 5).formed()
 	late, first := s.nodes[4], s.nodes[0]
@@ -32,8 +32,8 @@ func TestAwayWhileTheLeaderJoined(t *testing.T) {
 	s.end()
 }
 
-// Five machines found with whom they meet, as three, cut apart for a while; the
-// two that were not among the first three join.
+// Five machines that each expect three founders are partitioned for a while. Three of them create the cluster, and
+// the other two join it.
 func TestFoundWithWhomTheyMeet(t *testing.T) {
 	s := newScene(t, 30, 5)
 	s.plan.expect = 3
@@ -52,8 +52,8 @@ func TestFoundWithWhomTheyMeet(t *testing.T) {
 	s.end()
 }
 
-// A node is admitted, but the answer is lost, and the only address that it was
-// told is gone for good. The members that dial it are all it needs.
+// A node is added, but the response is lost, and the only address that it knows is gone for good. It must complete
+// its join through the members that dial it.
 func TestAdmittedAndItsSeedIsGone(t *testing.T) {
 	s := newScene(t, 21, 3).formed()
 	gone := s.leader().node
@@ -71,8 +71,7 @@ func TestAdmittedAndItsSeedIsGone(t *testing.T) {
 	s.end()
 }
 
-// deafWhenAdded starts a node that hears nothing from the moment on in which it
-// is admitted.
+// deafWhenAdded starts a node, and cuts it off as soon as the cluster has added it.
 func (s *scene) deafWhenAdded(n *node) {
 	n.start()
 	s.onMoment = func(at moment, _ *process) {
@@ -83,8 +82,7 @@ func (s *scene) deafWhenAdded(n *node) {
 	}
 }
 
-// A node is admitted and removed before it has heard of either. It is told, and
-// does not ask for ever.
+// A node is added and removed before it learns of either. It must learn of its removal, and stop asking to join.
 func TestRemovedBeforeItJoined(t *testing.T) {
 	s := newScene(t, 22, 3).formed()
 	n := s.add(formation.JoinOnly, s.hosts())
@@ -98,10 +96,9 @@ func TestRemovedBeforeItJoined(t *testing.T) {
 	s.end()
 }
 
-// Two of three members have moved, the third is gone for good, and one of them
-// knows of many addresses where nobody is, and of the other's. Its first Hello is
-// not believed, since it comes from elsewhere; the second is, and doesn't have to
-// wait until all other addresses were tried again.
+// Two of three members have new addresses, and the third is gone for good. One of the two knows the other's address
+// among many dead ones. Its first handshake is refused because its own address has changed, and it must retry without
+// first trying all the dead addresses again.
 func TestTwoMoveAmongManySeeds(t *testing.T) {
 	s := newScene(t, 23, 3).formed()
 	gone := s.nodes[1]

@@ -115,8 +115,8 @@ func (s *scene) terminate(machines []*node, gap instant) {
 	}
 }
 
-// awaitForecast returns how many voters may fail, once the leader knows which members respond. That is long before
-// dead-after.
+// awaitForecast returns how many voters may fail, once the leader knows which members respond. The leader knows that
+// long before it declares a silent member dead.
 func (s *scene) awaitForecast() (int, error) {
 	s.pass(2 * second)
 	f, err := s.leader().m.Forecast("")

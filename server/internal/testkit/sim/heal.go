@@ -17,7 +17,7 @@ const (
 	usualLeaderTime = 4 * election
 	maxLeaderTime   = 16 * election
 	settleTime      = 120 * second
-	maxLeaseTime    = 3*longestLease*second + maxLeaderTime // if nobody renews it
+	maxLeaseTime    = 3*longestLease*second + maxLeaderTime // until an unrenewed lease must have expired
 )
 
 // heal ends all faults and checks that the cluster recovers: it has a leader, no
@@ -190,7 +190,7 @@ func (p *process) known(l *process) bool {
 	return m.PeerAddr == p.self.PeerAddr && m.Zone == p.self.Zone && m.Name == p.self.Name
 }
 
-// String describes all nodes, for failures.
+// String describes the state of all nodes, for use in failure messages.
 func (w *World) String() string {
 	var b strings.Builder
 	for _, n := range w.nodes {
@@ -212,8 +212,8 @@ func (w *World) String() string {
 	return b.String()
 }
 
-// unfinished describes an automatic change that the leader l still has to make, or returns
-// "" if no change remains.
+// unfinished describes an automatic membership change or leadership transfer that the leader l has yet to make, or
+// returns "" if none remains.
 func (w *World) unfinished(l *process) string {
 	m := &l.view.Membership
 	if m.Policy.Paused != "" {
@@ -251,9 +251,9 @@ func (w *World) unfinished(l *process) string {
 	return cmp.Or(w.checkVoterCount(m), w.checkZones(l, m), w.checkLeaderZone(l, m), w.checkNoPlan(l))
 }
 
-// checkVoterCount returns "" if m has as many voters as the policy requires, and otherwise
-// describes the mismatch. Two voters always stay two, and a removal or a transfer to a standby
-// may leave any number up to target-voters.
+// checkVoterCount returns "" if m has as many voters as the policy requires, and otherwise describes the mismatch. A
+// cluster with two voters may keep both. After an operator has removed a member or transferred leadership to a learner,
+// any number up to the setting target-voters is allowed.
 func (w *World) checkVoterCount(m *cluster.Membership) string {
 	voters, want, floor := len(m.Voters()), w.targetOf(m), w.floorOf(m)
 	requested := slices.ContainsFunc(m.Members, func(x cluster.Member) bool { return x.Role == cluster.Voter && x.Wanted == cluster.Voter })

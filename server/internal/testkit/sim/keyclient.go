@@ -74,8 +74,8 @@ func (c *clients) requests(t *checker) []history.Request {
 				c.w.fail("%d: the member said %s, the log says %s", i, r, applied.answer)
 			}
 			r.Answer = applied.answer
-			// A write takes effect when it is committed. Requiring that is stricter, and keeps
-			// the search short if many writes were in flight together.
+			// Require the write to take effect at the time of its commit. That is stricter than linearizability, and
+			// keeps the search for a valid order short when many writes overlap.
 			if a.op.Fate == history.Unknown || applied.at <= r.Return {
 				r.Call, r.Return = applied.at, applied.at
 			}

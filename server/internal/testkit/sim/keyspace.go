@@ -16,13 +16,11 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// keyspace is package kv's store as a state machine of the simulation, with
-// watches, leases and snapshots.
+// keyspace adapts package kv's store, with its watches, leases and snapshots, as a state machine for the simulator.
 //
-// Pebble has goroutines, so what is on its disk at a power failure doesn't depend
-// on the seed alone. So Pebble's files are kept in memory without faults. The
-// simulated disk holds a small file that names one of the store's checkpoints. If
-// that file is lost or damaged, so is the checkpoint.
+// Pebble runs goroutines, so its files at a simulated power failure would not be reproducible. They are therefore kept
+// in memory, without faults. The simulated disk holds only a small file that names a checkpoint of the store. Losing or
+// damaging that file counts as losing or damaging the checkpoint.
 type keyspace struct {
 	marker  registers
 	files   *vfs.MemFS
@@ -68,8 +66,8 @@ func (k *keyspace) Open(dir string) (uint64, error) {
 	return s.Applied, k.load(s.Image, s.Applied)
 }
 
-// load replaces the store's data by checkpoint number image, counted from 1. The second
-// argument is the checkpoint's log index.
+// load replaces the store's data with a checkpoint. image is the checkpoint's number, counted from 1, and through is
+// its log index.
 func (k *keyspace) load(image int, through uint64) error {
 	img := k.marker.w.images[image-1]
 	k.linked++

@@ -84,7 +84,8 @@ func (t *leaseKeeper) step() {
 		t.p.command(takeOver, func(a *attempt) {
 			t.busy = false
 			if a.happened() {
-				// Not now: this is called within Apply, where the store must not be called.
+				// Take the leases over in a separate step: this callback runs inside Apply, which must not call the
+				// store.
 				t.p.node.w.schedule(0, "taken over", t.p, func() { t.l.TakeOver(term, t.k.store) })
 			}
 		})

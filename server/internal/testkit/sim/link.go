@@ -12,15 +12,14 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// link is a process's connection for messages to one peer. It connects by itself,
-// and again when the connection breaks.
+// link is the simulated connection on which a process sends messages to one peer. It reconnects automatically.
 type link struct {
 	x           *network
 	from        *process
 	to          cluster.NodeID
 	addr        string
 	far         *process   // nil if not connected
-	hello       wire.Hello // with which the connection was opened
+	hello       wire.Hello // the handshake message that has opened the connection
 	dialing     bool
 	dying       bool // the connection will break
 	gone        bool
@@ -39,7 +38,7 @@ type packet struct {
 	at        instant
 }
 
-// Limits of a link, modelled on those of package transport.
+// These queue limits and timeouts of a simulated connection follow those of package transport.
 const (
 	maxQueue    = 500
 	maxQueueAge = 10 * second
@@ -63,8 +62,8 @@ func (l *link) drop() {
 	l.gone, l.queue = true, nil
 }
 
-// end ends the connection, if there is one. The peer notices that after the packets in
-// flight, or only by its timeout if nothing reaches it.
+// end closes the current connection, if any. The peer notices after the packets in flight have arrived or, if it is
+// unreachable, after its idle timeout.
 func (l *link) end(e wire.LinkEvent) {
 	x, far := l.x, l.far
 	if far == nil {
@@ -84,7 +83,8 @@ func (p *process) Send(to cluster.NodeID, b *wire.Batch) {
 	p.send(to, b)
 }
 
-// send sends a batch of the member or of its log writer.
+// send checks a batch of messages against the invariants, and sends it to a peer. Both the member and its log writer
+// call send.
 func (p *process) send(to cluster.NodeID, b *wire.Batch) {
 	l := p.links[to]
 	if !p.alive() {
@@ -124,7 +124,7 @@ func (l *link) send(k packet) {
 	l.dial(l.x.transit())
 }
 
-// dial connects after d.
+// dial tries to connect to the peer after the delay d.
 func (l *link) dial(d instant) {
 	if l.dialing || l.gone || l.far != nil {
 		return
@@ -149,7 +149,7 @@ func (l *link) dial(d instant) {
 		for _, k := range queue {
 			l.transmit(k)
 		}
-		// The transport also reconnects in the other direction.
+		// Make the peer dial back at once, as the real transport does.
 		if back := far.links[l.from.self.NodeID]; back != nil && back.far == nil {
 			back.dial(0)
 		}
@@ -217,8 +217,7 @@ func (l *link) breakSoon(d instant) {
 	})
 }
 
-// disconnect reports to the member that the connection is broken, and dials again. The peer
-// is told e.
+// disconnect breaks the connection, reports the peer as unreachable, and dials again. The peer sees the event e.
 func (l *link) disconnect(e wire.LinkEvent) {
 	l.end(e)
 	l.reportUnreachable()
@@ -249,7 +248,8 @@ func (l *link) transmit(k packet) {
 	}
 }
 
-// traceBatch writes a batch to the transcript and passes its messages to onMessage.
+// traceBatch writes the Raft messages in b to the simulation's transcript, and passes them to the test hook
+// w.onMessage.
 func (w *World) traceBatch(from, to string, b *wire.Batch) {
 	for _, m := range b.Raft {
 		if w.onMessage != nil {

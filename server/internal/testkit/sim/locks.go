@@ -13,7 +13,7 @@ import (
 const (
 	lockKey         = "k/lock"
 	guardedKey      = "k/guarded"
-	firstLockClient = 100 // client number of the first of them
+	firstLockClient = 100 // client number of the first lock client
 	operatorClient  = 99
 	longestLease    = 6 // seconds
 )
@@ -23,7 +23,7 @@ const (
 type lockClient struct {
 	w         *World
 	client    int
-	lease     int64 // 0 if it has none
+	lease     int64 // the client's lease ID, or 0
 	ttl       int64
 	token     int64 // create revision of the lock; 0 if it doesn't hold the lock
 	renews    bool  // renews its lease

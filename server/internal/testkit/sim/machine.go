@@ -40,7 +40,7 @@ type registers struct {
 	wrote uint64 // applied index at the last write
 }
 
-// state is the content of a snapshot.
+// state is the data of the register state machine, as it is stored in a snapshot.
 type state struct {
 	Applied uint64            `json:"applied"`
 	Values  map[string]string `json:"values"`          // encoding/json sorts the keys
@@ -99,7 +99,7 @@ func (r *registers) carryOut(c command) bool {
 	return true
 }
 
-// write replaces a file by the current state.
+// write replaces the named file with the current values of the registers.
 func (r *registers) write(name string, sync bool) error {
 	b, err := json.Marshal(r.state)
 	if err != nil {

@@ -63,7 +63,8 @@ func (w *World) resolveNames() {
 	}
 }
 
-// hasRival reports whether another node has the name of n, and at least the given role.
+// hasRival reports whether another node has the same name as n, and has the given role or a higher one. A voter ranks
+// above a learner.
 func (w *World) hasRival(n *node, role cluster.Role) bool {
 	return slices.ContainsFunc(w.nodes, func(o *node) bool {
 		m, _ := w.checker.latest.Member(o.inc.NodeID())
@@ -71,8 +72,8 @@ func (w *World) hasRival(n *node, role cluster.Role) bool {
 	})
 }
 
-// checkAdmission checks an entry that p is about to append. A leader may add a node with the
-// name of a member at another address only if that member has been silent for dead-after.
+// checkAdmission checks an entry that p is about to append. If the entry adds a node whose name belongs to a member at
+// another address, that member must have been silent for the time in the setting dead-after.
 func (p *process) checkAdmission(e *raftpb.Entry) {
 	c, ok := changeIn(e)
 	if !ok || len(c.Steps) == 0 || c.Steps[0].Op != wire.OpAdd {
@@ -95,8 +96,8 @@ func (p *process) checkAdmission(e *raftpb.Entry) {
 	}
 }
 
-// checkRemoval checks the automatic removal of a member. If remove-after is never, the member's
-// disk must be known to be gone.
+// checkRemoval checks that the leader was allowed to remove a member automatically. If the setting remove-after is
+// "never", the leader may remove only a member whose disk is known to be gone.
 func (w *World) checkRemoval(id cluster.NodeID, at uint64, before *cluster.Membership) {
 	m, _ := before.Member(id)
 	wiped := slices.ContainsFunc(before.Members, func(o cluster.Member) bool {

@@ -57,7 +57,7 @@ func (x *network) repair() {
 	x.loss, x.twice, x.reorder, x.delay, x.streams = 0, 0, 0, 0, 0
 }
 
-// transit returns how long a packet takes.
+// transit returns a random network latency for one packet.
 func (x *network) transit() instant {
 	d := millisecond/5 + instant(x.rng.Int64N(int64(2*millisecond)))
 	if x.delay > 0 {
@@ -94,14 +94,14 @@ var (
 	errTimeout     = errors.New("no answer in time")
 )
 
-// ownRefusal is a refusal by the process that connects, not by its peer.
+// ownRefusal is the error of a handshake in which the dialling process has refused the peer.
 type ownRefusal struct{ r *wire.Refusal }
 
 func (e *ownRefusal) Error() string { return e.r.Error() }
 func (e *ownRefusal) Unwrap() error { return e.r }
 
-// greet simulates the handshake when p connects to addr: each side checks the other's
-// Hello. It returns the remote process and that process's Hello.
+// greet simulates the handshake when p connects to addr: each side checks the other's handshake message. It returns the
+// remote process and that process's handshake message.
 func (x *network) greet(p *process, addr string, to cluster.NodeID, purpose wire.Purpose) (*process, wire.Hello, error) {
 	far := x.at(p, addr)
 	if far == nil || far.view == nil || p.view == nil {
@@ -186,8 +186,8 @@ func (p *process) Call(addr string, to cluster.NodeID, req wire.Request, timeout
 	})
 }
 
-// serve delivers req from p to the process far, and passes the response to the callback
-// end. The parameter mine is p's Hello. If either message is lost, end is not called.
+// serve delivers req from p to the process far, and passes the response to the callback end. The parameter mine is p's
+// handshake message. If the request or the response is lost, end is not called.
 func (x *network) serve(p, far *process, mine wire.Hello, req wire.Request, end func(wire.Response, wire.Hello, error)) {
 	if x.chance(x.loss) {
 		return // the caller's timeout will end

@@ -37,7 +37,7 @@ type node struct {
 	gone   bool // its member was removed, so this disk can't be used any more
 
 	images  []image // old copies of its disk
-	stale   bool    // it runs on an old copy
+	stale   bool    // the node runs on an old copy of its disk
 	twin    *node   // the node whose disk it has a copy of; nil if the disk is its own
 	refused bool    // other members refused its disk as old, so it must not start again
 
@@ -48,7 +48,7 @@ type node struct {
 	givenUp        bool // the cluster was re-formed without its member
 	hasLostEntries bool // it has applied entries that the re-formed cluster lacks
 
-	skew        float64 // of its clock: 2 means that a tick takes twice the time
+	skew        float64 // clock skew: 2 means that a tick takes twice the time
 	pausedUntil instant
 	parked      []*turn // actions held back by the pause
 	disk        diskFaults
@@ -103,7 +103,7 @@ func (n *node) start() {
 	}
 }
 
-// kill ends the process. What it has written without a sync is kept.
+// kill ends the node's process as SIGKILL does. Unlike a power failure, it loses no unsynced writes.
 func (n *node) kill() {
 	if n.up() {
 		n.fs = n.fs.Kill()
@@ -119,7 +119,7 @@ func (n *node) crash(mode crashfs.Mode, seed uint64) {
 	}
 }
 
-// wipe kills the process and empties the disk. The next process is a new node.
+// wipe kills the node's process and empties its disk, so that the next process starts with a new node ID.
 func (n *node) wipe() {
 	n.kill()
 	n.fs = crashfs.New()
@@ -147,7 +147,7 @@ func (p *process) stopSecondFounding() {
 	n.start()
 }
 
-// process is one run of a member.
+// process is a simulated operating system process that runs a member, from its start until it exits or crashes.
 type process struct {
 	node        *node
 	boots       int

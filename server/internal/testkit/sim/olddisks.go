@@ -16,7 +16,7 @@ import (
 type image struct {
 	fs    *crashfs.FS
 	inc   cluster.Incarnation
-	epoch uint64 // the next start increments it
+	epoch uint64 // number of starts that the copied disk has recorded
 }
 
 // backup copies a node's disk as it would be now after a kill or a power failure.
@@ -45,7 +45,7 @@ func read(fs *crashfs.FS, name string, body any) {
 	}
 	doc := struct{ Body any }{body}
 	if err := json.Unmarshal(b, &doc); err != nil {
-		panic(err) // it is always written completely
+		panic(err) // the file is replaced atomically, so it is valid
 	}
 }
 
@@ -124,7 +124,7 @@ func (w *World) restoreBy(f Fault, until instant) {
 	n.start()
 }
 
-// clone starts a copy of a member's disk, as it was once, on another machine.
+// clone starts another machine from an earlier copy of a member's disk.
 func (w *World) clone(f Fault) {
 	n, img := w.oldDisk(f)
 	if n == nil || len(w.nodes) >= maxNodes {
@@ -137,8 +137,8 @@ func (w *World) clone(f Fault) {
 	c.start()
 }
 
-// move restarts a member with its disk at another address, and sometimes in another zone. Its
-// seeds are the current addresses, because the others may have moved too.
+// move restarts a member with its disk at another address, and sometimes in another zone. The member gets the current
+// addresses of all nodes as its seed list, because other members may have moved too.
 func (w *World) move(f Fault) {
 	n := w.node(f.A)
 	if _, ok := w.checker.latest.Member(n.inc.NodeID()); !ok || n.stale || n.twin != nil {

@@ -11,20 +11,20 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// operators change the membership through any member.
+// operators holds the simulated operators, who request membership changes through any member.
 type operators struct {
 	w        *World
 	requests []*request // in the order in which they were made
 }
 
-// request is a change that an operator has asked for.
+// request is a membership or policy change that a simulated operator has requested.
 type request struct {
 	o     *operators
 	p     *process // the member that is asked
 	what  string
 	c     wire.Change
 	until instant
-	sent  instant // of the last attempt
+	sent  instant // when the request was last sent
 	over  bool
 }
 
@@ -35,7 +35,7 @@ func (r *request) open() bool { return !r.over && r.p.alive() }
 // if the member that forwarded it has ended.
 func (r *request) mayBeQueued() bool { return !r.over && r.o.w.now < r.sent+5*second }
 
-// waiting returns the number of open requests.
+// waiting returns the number of operators' requests that still wait for a response.
 func (o *operators) waiting() (n int) {
 	for _, r := range o.requests {
 		if r.open() {
@@ -96,7 +96,7 @@ func (r *request) answer(x wire.ChangeReply) {
 		w.saw(floorRefused)
 	}
 	if x.Status == wire.ChangeApplied {
-		w.after(0, "look", func() { r.o.applied(r.p, r.c, x) }) // when the member also shows the result
+		w.after(0, "look", func() { r.o.applied(r.p, r.c, x) }) // after the member has published its new status
 	}
 }
 
@@ -170,7 +170,8 @@ func (o *operators) mayWipe(n *node) bool {
 	if t.latestAt == 0 { // still founding, or just founded
 		return o.w.plan.founders > 2 && !slices.ContainsFunc(o.w.nodes, func(n *node) bool { return n.lives > 0 })
 	}
-	// If all seeds are blank, they may found a second cluster; see "Limits" in docs/operate/members/formation.md.
+	// Keep the data of at least one founding node. If all had empty disks, they could create a second cluster; see
+	// "Limits" in docs/operate/members/formation.md.
 	seeds := o.w.nodes[:o.w.plan.founders]
 	knowsCluster := func(x *node) bool { return x != n && !t.clusterOf[x.inc].IsZero() }
 	if len(seeds) > 1 && slices.Contains(seeds, n) && !slices.ContainsFunc(seeds, knowsCluster) {
@@ -202,8 +203,7 @@ func (o *operators) mayWipe(n *node) bool {
 	return true
 }
 
-// settings are the changes that operators make to the policy. One of them is
-// invalid.
+// settings lists the edits that simulated operators make to the cluster's policy. One edit is invalid on purpose.
 var settings = []map[string]string{
 	{"target-voters": "1"},
 	{"target-voters": "3"}, {"target-voters": "3"},
@@ -220,7 +220,7 @@ var settings = []map[string]string{
 	{"target-voters": "3", "floor": "5"},
 }
 
-// setPolicy changes the policy.
+// setPolicy makes a simulated operator edit the cluster's policy.
 func (w *World) setPolicy(f Fault) {
 	w.ops.set(w.node(f.A).member(), settings[f.N%uint64(len(settings))])
 }
@@ -287,12 +287,14 @@ func (w *World) promote(f Fault) {
 	w.ops.promote(p, ms[held])
 }
 
-// promote asks for a member's promotion, by its alias if it has one.
+// promote asks p to promote the member m. If m was added with `member add`, the request uses the ID which that command
+// has returned.
 func (o *operators) promote(p *process, m cluster.Member) {
 	o.ask(p, "promote "+m.Name, wire.Change{Steps: []wire.Step{{Op: wire.OpVote, Member: cluster.Member{ID: m.KnownAs()}}}})
 }
 
-// isMember reports whether a node with this ID is a member or announced.
+// isMember reports whether id belongs to a member, or to a node that was added with `member add` and has not joined
+// yet.
 func (o *operators) isMember(id cluster.NodeID) bool {
 	t := &o.w.checker
 	_, known := t.latest.Known(id)
@@ -302,8 +304,8 @@ func (o *operators) isMember(id cluster.NodeID) bool {
 	return known || announced || wasMember && !removed
 }
 
-// checkAskedFor checks that a member which was announced as a learner is promoted
-// only on request.
+// checkAskedFor checks that a member that was added with `member add --learner` is promoted only at an operator's
+// request.
 func (t *checker) checkAskedFor(w *World, id cluster.NodeID, at uint64, before *cluster.Membership) {
 	m, _ := before.Member(id)
 	if m.Wanted != cluster.Learner {

@@ -18,7 +18,7 @@ type evidence struct {
 // maxStuckTicks is how long a voter may store nothing and still count as healthy.
 const maxStuckTicks = 3*electionTicks + 2
 
-// noteResponses records the responses in a batch that has arrived from a peer.
+// noteResponses records when a peer last responded to p's appends or heartbeats, given a message batch from that peer.
 func (p *process) noteResponses(from cluster.NodeID, b *wire.Batch) {
 	for _, m := range b.Raft {
 		if m.GetType() != raftpb.MsgAppResp && m.GetType() != raftpb.MsgHeartbeatResp || !p.m.InCluster() {
@@ -60,8 +60,8 @@ func (p *process) checkHealthy() {
 	}
 }
 
-// firewall blocks the connections to a node, or those from it. Connections in the other
-// direction carry packets both ways.
+// firewall blocks the connections that other nodes dial to n if inbound is true, and otherwise those that n dials. The
+// remaining connections still carry packets both ways.
 func (w *World) firewall(n *node, inbound bool) {
 	for _, o := range w.nodes {
 		switch {

@@ -31,10 +31,12 @@ var (
 	oldMemberStopped  = expect("regions: a member of the old region stopped with writes that only it had")
 )
 
-// oldRegionTime is how long the old region may go on after the link has returned.
+// oldRegionTime is how long the members of a replaced region may keep running once they can reach the region that has
+// taken over.
 const oldRegionTime = 8 * second
 
-// promoteStandby takes the voting region away from a healthy cluster, promotes the other one, and brings the first back.
+// promoteStandby simulates a failover between regions. The region with the voters fails, the standby region takes over,
+// and then the failed region returns.
 func (w *World) promoteStandby() {
 	region := otherRegion(w.votingRegion())
 	old, survivors := w.nodesIn(w.votingRegion()), w.nodesIn(region)
@@ -142,7 +144,7 @@ func (p *process) logEnd() cluster.LogEnd {
 	return cluster.LogEnd{Term: r.LastTerm, Index: r.Last}
 }
 
-// sharedWith returns the highest index up to which p has the committed entries.
+// sharedWith returns the highest index up to which p's log matches the committed log.
 func (t *checker) sharedWith(p *process) uint64 {
 	for index := min(t.committed(), p.log.LastIndex()); ; index-- {
 		committed, _ := t.at(index)
@@ -152,7 +154,8 @@ func (t *checker) sharedWith(p *process) uint64 {
 	}
 }
 
-// unpromoted returns "" if a region has taken over, and otherwise what is missing. before is the old membership.
+// unpromoted returns "" if the given standby region has taken over the cluster, and otherwise describes the missing
+// step. before is the membership before the failover.
 func (w *World) unpromoted(region string, before *cluster.Membership) string {
 	for _, n := range w.nodesIn(region) {
 		if _, same := before.Member(n.inc.NodeID()); !same && !n.isWitness() {
@@ -168,7 +171,8 @@ func (w *World) unpromoted(region string, before *cluster.Membership) string {
 	return w.led()
 }
 
-// bringBack repairs the link to the old region. The members that stop there join again with empty disks.
+// bringBack reconnects the nodes of a failed region after the standby region has taken over. Those that exit as a
+// result rejoin with empty disks.
 func (w *World) bringBack(old []*node) {
 	w.net.reconnect()
 	w.await(oldRegionTime, func() string {
@@ -190,14 +194,16 @@ func (w *World) bringBack(old []*node) {
 	}
 }
 
-// rejoin makes a node that was left behind a new member, in place of package repair.
+// rejoin makes a node join again as a new member, after a recovery from a lost quorum has excluded it. On a real node,
+// package repair does this.
 func (n *node) rejoin() {
 	n.hasLostEntries = n.hasLostEntries && !n.refused
 	n.wipe()
 	n.mode, n.seeds = formation.JoinOnly, n.w.hosts()
 }
 
-// fork forgets the entries above an index, the leaders and the memberships.
+// fork resets the checker after a forced recovery that has kept the log only up to the given index. The checker forgets
+// the later entries, and the leaders and memberships that it has seen.
 func (t *checker) fork(kept uint64) {
 	old := newChecker()
 	old.first, old.owners, old.clusterOf, old.real, old.removed, old.ever = t.first, t.owners, t.clusterOf, t.real, t.removed, t.ever
@@ -218,7 +224,7 @@ func (t *checker) fork(kept uint64) {
 	*t = old
 }
 
-// replay applies the commands of an entry to the model again.
+// replay applies the commands of a committed entry to the checker's reference state machine again.
 func (t *checker) replay(s entrySum) {
 	if !hasCommands(s.entry) {
 		return
@@ -226,12 +232,12 @@ func (t *checker) replay(s entrySum) {
 	err := wire.ReadCommands(s.entry.GetData(), func(_ wire.RequestID, cmd []byte) {
 		var c command
 		if err := json.Unmarshal(cmd, &c); err != nil {
-			panic(err) // it was read before
+			panic(err) // the same entry was decoded when it was committed
 		}
 		r := registers{state: t.model}
 		t.applied[c.Op] = outcome{index: s.entry.GetIndex(), won: r.carryOut(c)}
 	})
 	if err != nil {
-		panic(fmt.Sprintf("sim: %v", err)) // it was read before
+		panic(fmt.Sprintf("sim: %v", err)) // the same entry was decoded when it was committed
 	}
 }

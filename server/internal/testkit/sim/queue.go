@@ -5,7 +5,7 @@ import "container/heap"
 // instant is a virtual time, in microseconds since the start of the run.
 type instant int64
 
-// Durations, in the unit of instant.
+// These durations are in microseconds of virtual time.
 const (
 	millisecond instant = 1000
 	second              = 1000 * millisecond

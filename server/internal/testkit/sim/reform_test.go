@@ -86,7 +86,7 @@ func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 	}
 }
 
-// writes puts some values through whoever leads.
+// writes puts n values through the current leader.
 func (s *scene) writes(n int) {
 	s.t.Helper()
 	for range n {
@@ -96,7 +96,7 @@ func (s *scene) writes(n int) {
 	}
 }
 
-// survivor is the better of one that is behind and another that isn't leader.
+// survivor returns the node with the better log: behind, or another follower.
 func (s *scene) survivor(behind *node) *node {
 	l := s.leader()
 	for _, n := range s.nodes[:5] {

@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// This file has the clusters in two regions, and their invariants:
+// This file simulates clusters in two regions. The setting voter-zones lists the zones that may have voters, and
+// these invariants must hold:
 //
 //   - No change adds a vote outside voter-zones, or removes a member there for its silence.
 //   - Only an operator changes voter-zones.
@@ -32,15 +33,16 @@ var (
 	standbyOutlived = expect("regions: a standby was away for longer than remove-after")
 )
 
-// RegionSeeds is the lowest seed whose cluster has two regions. These runs have their own range, so that they don't
-// replace the runs that tests and mutants rely on.
+// RegionSeeds is the lowest random seed that simulates a cluster in two regions. Such seeds have their own range, so
+// that the lower seeds, on which tests and mutants rely, keep their meaning.
 const RegionSeeds = 1_000_000_000_000
 
-// regionRuns is the number of ordinary seeds after which [Seeds] adds one with two regions. That one takes as
-// long as five others.
+// regionRuns is the number of single-region simulations for each simulation with two regions; see [Seeds]. The latter
+// takes about five times as long.
 const regionRuns = 20
 
-// Seeds returns the seeds to run for the number n in a series: n itself, and sometimes also a seed with two regions.
+// Seeds returns the random seeds to simulate at step n of a range of seeds: n itself, and sometimes also a seed for a
+// cluster in two regions.
 func Seeds(n uint64) []uint64 {
 	if n < RegionSeeds && n%regionRuns == 0 {
 		return []uint64{n, RegionSeeds + n/regionRuns}
@@ -54,7 +56,7 @@ const (
 	regionSize = 3
 )
 
-// withRegions returns the plan p changed to two regions.
+// withRegions returns the simulation parameters p, changed to describe a cluster in two regions.
 func withRegions(seed uint64, p plan) plan {
 	r := rand.New(rand.NewPCG(seed, 6))
 	p.founders, p.zones = regionSize, []int{1, regionSize}[r.IntN(2)]
@@ -94,7 +96,8 @@ func otherRegion(region string) string {
 	return east
 }
 
-// votingRegion returns the region that voter-zones names, or "" if the setting is not stored.
+// votingRegion returns the region whose members may vote according to the setting voter-zones, or "" if the cluster has
+// not stored that setting.
 func (w *World) votingRegion() string {
 	return regionOf(strings.Join(w.checker.latest.Policy.VoterZones, ","))
 }
@@ -112,7 +115,8 @@ func (w *World) linkDelay(a, b *node) instant {
 	return w.plan.linkDelay
 }
 
-// requireVoterZones runs after each tick, and makes the cluster require the feature, as package node would.
+// requireVoterZones makes a leader enable the feature wire.FeatureVoterZones for its cluster, as package node does on a
+// real member. It runs after each tick.
 func (p *process) requireVoterZones() {
 	due := p.node.w.plan.hasRegions() && p.leads() && p.ticks%electionTicks == 0
 	if due && !p.view.Membership.Features.Has(wire.FeatureVoterZones) {
@@ -129,8 +133,8 @@ var regionKinds = []kind{
 	{"repair all", 14, (*World).repairAll},
 }
 
-// addRegionFaults replaces about half of a script with entries of regionKinds. A move needs almost all machines, so it
-// would seldom begin among the usual number of faults.
+// addRegionFaults replaces about half of the faults in s with entries of regionKinds. It replaces instead of adding,
+// because the votes move between regions only while almost all machines work.
 func addRegionFaults(seed uint64, s Script) {
 	var weighted []string
 	for _, k := range regionKinds {
@@ -144,7 +148,7 @@ func addRegionFaults(seed uint64, s Script) {
 	}
 }
 
-// moveVotes sets voter-zones to the region in which the leader is not.
+// moveVotes asks the cluster to move all votes out of the leader's region, by changing the setting voter-zones.
 func (w *World) moveVotes(f Fault) {
 	w.onLeader(func(n *node) { w.setVoterZones(w.node(f.A).member(), otherRegion(regionOf(n.zone))) })
 }
@@ -181,7 +185,8 @@ func (w *World) repairAll(f Fault) {
 	}
 }
 
-// interruptMove carries out the oldest pending interruption. It is called when a vote has moved.
+// interruptMove injects the oldest of the faults that wait for a move of the voters between regions. It is called each
+// time one vote has moved.
 func (w *World) interruptMove() {
 	if w.healing || len(w.interruptions) == 0 {
 		return
@@ -205,7 +210,7 @@ func (w *World) interruptMove() {
 	}
 }
 
-// votersOutside returns the number of voters that are outside voter-zones.
+// votersOutside returns the number of voters whose zone is not listed in the setting voter-zones.
 func votersOutside(m *cluster.Membership) (n int) {
 	for _, x := range m.Members {
 		if x.Role == cluster.Voter && !m.Policy.VotesIn(x.Zone) {
@@ -215,13 +220,15 @@ func votersOutside(m *cluster.Membership) (n int) {
 	return n
 }
 
-// isMoving reports whether there are voters both inside and outside voter-zones.
+// isMoving reports whether the votes are moving between regions: some voters are in the zones of the setting
+// voter-zones, and some are not.
 func isMoving(m *cluster.Membership) bool {
 	n := votersOutside(m)
 	return n > 0 && n < len(m.Voters())
 }
 
-// checkRegions checks one change of the membership against voter-zones. why is the change's wire.Change.Why.
+// checkRegions checks that a membership change respects the setting voter-zones, which lists the zones that may have
+// voters. why says who has requested the change.
 func (w *World) checkRegions(why string, at uint64, before, after *cluster.Membership) {
 	if old, now := before.Policy.VoterZones, after.Policy.VoterZones; !slices.Equal(old, now) {
 		if why != whyAsked && len(old) > 0 {
@@ -258,7 +265,7 @@ func (w *World) checkRegions(why string, at uint64, before, after *cluster.Membe
 	}
 }
 
-// addForMove acts as an operator whose voter zones have too few members for a move.
+// addForMove adds a machine, as an operator would, if the region that should get the votes has too few members.
 func (w *World) addForMove(m *cluster.Membership) {
 	p := m.Policy.Or(w.plan.policy)
 	data := m.Clone()
@@ -272,7 +279,8 @@ func (w *World) addForMove(m *cluster.Membership) {
 	}
 }
 
-// cutOffStandby cuts a healthy cluster's regions apart for longer than remove-after. Nothing may change in either.
+// cutOffStandby partitions a healthy cluster's two regions for longer than a silent member normally stays in the
+// cluster. It checks that the term and the log don't change.
 func (w *World) cutOffStandby() {
 	w.ops.set(w.leader(), map[string]string{"dead-after": "2s", "remove-after": "3s"})
 	w.await(settleTime, w.settled)

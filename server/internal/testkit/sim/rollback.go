@@ -44,7 +44,8 @@ type storedEntry struct {
 	sum uint64
 }
 
-// rollBack replaces some disks of a healthy cluster by older copies, while the other members are away.
+// rollBack replaces the disks of some members of a healthy cluster with older copies, while the other members are down
+// or unreachable.
 func (w *World) rollBack() {
 	w.logf("rollbacks begin")
 	w.rollbacks = &rollbacks{stored: map[storedEntry][]*node{}, held: map[*node]map[string]uint64{}, checked: map[*process]uint64{}}
@@ -188,7 +189,7 @@ func (p *process) keeps() *node {
 
 func (w *World) checkRollbackOutcome() {
 	var keep *node
-	w.runUntil(w.now + 8*election) // for the evidence to reach all members
+	w.runUntil(w.now + 8*election) // so that all members learn of conflicting logs
 	w.await(settleTime, func() string {
 		running := w.running()
 		i := slices.IndexFunc(running, func(p *process) bool { return p.keeps() != nil })
@@ -236,7 +237,8 @@ func (w *World) sameData() string {
 	return ""
 }
 
-// reformAround re-forms the cluster around the node that `muster why` advises to keep.
+// reformAround forces a new cluster from the data of the node keep, as `muster why` advises after the logs have
+// diverged. The other nodes rejoin with empty disks.
 func (w *World) reformAround(keep *node) {
 	w.logf("operator: the cluster is re-formed around %s", keep.host)
 	for _, n := range w.nodes {

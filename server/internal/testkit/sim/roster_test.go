@@ -32,8 +32,7 @@ func (s *scene) leaderSays(code string) bool {
 	return l != nil && slices.ContainsFunc(l.view.Why, func(r event.Reason) bool { return r.Code == code })
 }
 
-// A member that is cut off in part loses its vote, and the cluster then survives the
-// failure that the leader says it does.
+// A partly unreachable member loses its vote. The cluster must then survive as many failures as the leader claims.
 func TestPartlyReachableMemberDoesNotVote(t *testing.T) {
 	for _, role := range []string{"leader", "voter", "standby"} {
 		for _, fault := range []string{"inbound", "outbound", "appends"} {
@@ -103,7 +102,8 @@ func TestLeaderLeavesWithStandby(t *testing.T) {
 	s.end()
 }
 
-// A namesake is reported, gets in only after dead-after, and never costs the member its data.
+// A node that has a member's name is reported, and may join only once that member counts as dead. The member never
+// loses its data.
 func TestNamesakeWaitsForDeadAfter(t *testing.T) {
 	for _, role := range []string{"voter", "standby"} {
 		for _, deadAfter := range []cluster.Duration{cluster.Duration(30 * time.Second), cluster.Never} {

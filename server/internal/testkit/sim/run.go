@@ -10,7 +10,7 @@ import (
 	"sync"
 )
 
-// Result is the result of a run.
+// Result is the outcome of one simulation.
 type Result struct {
 	Seed       uint64
 	Script     Script // the script that was carried out
@@ -179,7 +179,7 @@ func Kept(seed uint64, script Script) string {
 	return strings.Join(out, ",")
 }
 
-// Keep returns the lines of a seed's script that have the given numbers.
+// Keep returns the faults with the given line numbers from the script that seed generates.
 func Keep(seed uint64, lines []int) (Script, error) {
 	whole := NewScript(seed)
 	var out Script

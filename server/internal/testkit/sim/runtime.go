@@ -86,8 +86,7 @@ func (p *process) written(jobs []member.AppendJob) {
 	}
 }
 
-// restore applies what is pending and then replaces the state machine's data by a
-// snapshot.
+// restore applies the pending entries, and then replaces the state machine's data with a snapshot.
 func (p *process) restore(img *snapshot.Snapshot) error {
 	p.applies = append(p.applies, member.ApplyJob{Restore: img, Restored: func() {}})
 	p.applied = img.Index
@@ -113,7 +112,7 @@ func (p *process) Apply(j member.ApplyJob) {
 	})
 }
 
-// applyAll applies the pending jobs.
+// applyAll runs all jobs that are queued for the state machine.
 func (p *process) applyAll() error {
 	jobs := p.applies
 	p.applies = nil
@@ -127,7 +126,7 @@ func (p *process) applyAll() error {
 		}
 		jobs = jobs[n:]
 		done = slices.Clone(done)
-		// Without jitter, so that the results keep their order.
+		// Deliver the results without a random delay, so that they stay in order.
 		p.input("applied", 0, func() {
 			for _, c := range done {
 				p.m.Completed(c)
@@ -211,7 +210,8 @@ func (p *process) Dropped(d replica.Dropped) {
 	}
 }
 
-// Unknown implements member.Watcher. After a snapshot, the client records the unknown outcome at its timeout.
+// Unknown implements member.Watcher. It ends a client's command with an unknown outcome if the cluster refuses writes.
+// Otherwise, as after a snapshot was installed, the client waits for its timeout.
 func (p *process) Unknown(seq uint64) {
 	if a, d := p.waiting[seq], p.m.Degraded(); a != nil && d != nil && d.Refused {
 		delete(p.waiting, seq)

@@ -7,11 +7,10 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 )
 
-// More scenarios that earlier systems got wrong; each has its name in
-// docs/internals/robustness.md.
+// This file has more scenarios that other systems have got wrong.
 
-// TestJoinerBootstrapsItself: a node that is told to join never founds, however long nobody
-// answers, and whoever else waits with it.
+// TestJoinerBootstrapsItself: a join-only node never creates a cluster, however long it gets no response, and even if
+// other nodes wait with it.
 func TestJoinerBootstrapsItself(t *testing.T) {
 	s := newScene(t, 30, 3)
 	for range 3 {
@@ -67,7 +66,7 @@ func TestLogCompactedNeedsSnapshot(t *testing.T) {
 	s.end()
 }
 
-// overtake writes through others until the log that the node lacks is gone.
+// overtake writes through other members until the entries that n lacks are compacted.
 func (s *scene) overtake(n *node) {
 	s.t.Helper()
 	at := s.checker.committed()
@@ -212,8 +211,8 @@ func TestReplaceDeadFlapping(t *testing.T) {
 	}
 }
 
-// A zone goes down. Its votes were as spread as they could be, so that the
-// others decide; it comes back, and nobody notices.
+// The voters are spread over the zones, so a quorum remains when one zone goes down. The zone's return must not
+// disturb the cluster.
 func TestZoneGoesDown(t *testing.T) {
 	for zone := range 3 {
 		t.Run("", func(t *testing.T) {

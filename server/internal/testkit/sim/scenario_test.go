@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/history"
 )
 
-// TestThreeNodeFormationTimesOut: three nodes form in any order of their starts, up to a
-// minute apart, and soon after the last.
+// TestThreeNodeFormationTimesOut: three nodes start in any order, up to a minute apart. They must form a cluster soon
+// after the last one starts.
 func TestThreeNodeFormationTimesOut(t *testing.T) {
 	for i, delays := range [][]instant{{0, 0, 0}, {0, 30, 60}, {60, 0, 30}, {30, 60, 0}, {59, 60, 0}, {1, 0, 60}} {
 		t.Run("", func(t *testing.T) {
@@ -136,7 +136,7 @@ func TestJointBothQuorumsPartitioned(t *testing.T) {
 				if l == nil || !l.view.Status.Joint {
 					return false
 				}
-				// The leader with the newcomers has the new majority and not the old one.
+				// The leader and the new members are a majority of the new configuration, but not of the old one.
 				for _, n := range s.nodes[:3] {
 					if n != l.node {
 						for _, o := range []*node{l.node, a, b} {

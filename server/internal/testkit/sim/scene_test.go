@@ -8,13 +8,13 @@ import (
 	"github.com/musterhq/muster/internal/testkit/history"
 )
 
-// scene is a world whose story a test tells.
+// scene is a simulated cluster that a test drives step by step, without a random script.
 type scene struct {
 	*World
 	t *testing.T
 }
 
-// newScene puts up founders, which are not started. Images are taken seldom.
+// newScene creates the founding nodes of a cluster, without starting them. They rarely take snapshots.
 func newScene(t *testing.T, seed uint64, founders int) *scene {
 	global.Lock()
 	restore := seedJitter(seed)
@@ -27,7 +27,7 @@ func newScene(t *testing.T, seed uint64, founders int) *scene {
 	return s
 }
 
-// formed starts everybody and waits for a cluster.
+// formed starts all nodes, and waits until they have formed a cluster.
 func (s *scene) formed() *scene {
 	s.t.Helper()
 	s.startAll()
@@ -35,7 +35,7 @@ func (s *scene) formed() *scene {
 	return s
 }
 
-// sceneTime bounds every wait of a scene.
+// sceneTime is the longest virtual time for which a test waits for a condition.
 const sceneTime = 60 * second
 
 // until lets time pass until the condition holds.
@@ -49,7 +49,7 @@ func (s *scene) until(what string, cond func() bool) {
 	}
 }
 
-// pass lets time pass, in which nothing may go wrong.
+// pass runs the simulation for the time d, and fails the test if an invariant is broken.
 func (s *scene) pass(d instant) {
 	s.t.Helper()
 	s.runUntil(s.now + d)
@@ -63,7 +63,7 @@ func (s *scene) stop(format string, args ...any) {
 	s.t.Fatalf(format+"\n%s\n%s\n%s", append(args, s.failure, strings.Join(s.transcript.end(), "\n"), s.World)...)
 }
 
-// end heals everything, and holds the story to all that must always be so.
+// end ends all faults, and checks that the cluster recovers and that the clients' histories are linearizable.
 func (s *scene) end() {
 	s.t.Helper()
 	s.heal()
@@ -75,13 +75,13 @@ func (s *scene) end() {
 	}
 }
 
-// role is the member's of the node's present disk, as of the truth.
+// role returns the role that the latest membership gives to the member on n's current disk.
 func (s *scene) role(n *node) cluster.Role {
 	m, _ := s.checker.latest.Member(n.inc.NodeID())
 	return m.Role
 }
 
-// write puts a value through any of the nodes that are up, and waits.
+// write puts a value through n, and waits until the write has succeeded.
 func (s *scene) write(n *node) {
 	s.t.Helper()
 	a := s.begin(n, history.Put)
@@ -99,13 +99,13 @@ func (s *scene) begin(n *node, kind history.Kind) *attempt {
 	return a
 }
 
-// join puts up one more machine that asks to be let in.
+// join starts another machine, which asks to join the cluster.
 func (s *scene) join() *node {
 	s.ops.join()
 	return s.nodes[len(s.nodes)-1]
 }
 
-// remove has an operator remove a member, through any other that is up.
+// remove asks the leader to remove a member, and waits until the removal is applied.
 func (s *scene) remove(id cluster.NodeID, name string) {
 	s.t.Helper()
 	s.until("somebody can be asked", func() bool { l := s.leader(); return l != nil && l.node.member() != nil })

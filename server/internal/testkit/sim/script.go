@@ -13,8 +13,7 @@ import (
 // depends only on the seed.
 type Script []Fault
 
-// Fault is one line of a script. Nodes are given as numbers, modulo the number of
-// nodes.
+// Fault is one fault or operator command in a [Script]. It names nodes by their indexes, modulo the number of nodes.
 type Fault struct {
 	At   instant
 	Kind string
@@ -102,7 +101,7 @@ var kinds = []kind{
 	{"namesake", 2, (*World).duplicateName},
 }
 
-// keyKinds lists further entries for runs with the etcd-compatible store.
+// keyKinds lists further faults and commands for simulations of the etcd-compatible store.
 var keyKinds = []kind{
 	{"compact", 14, (*World).compact},
 	{"isolate the leader", 8, func(w *World, _ Fault) { w.onLeader(w.isolate) }},
@@ -257,8 +256,8 @@ func (w *World) transfer(f Fault) {
 	w.ops.transfer(p, m.ID, m.Name)
 }
 
-// wipe empties a node's disk as soon as the cluster can survive that. The node
-// comes back as a new one, which replaces the old member.
+// wipe empties a node's disk as soon as the cluster can survive the loss. The node restarts with a new ID, and replaces
+// its old member.
 func (w *World) wipe(f Fault) {
 	w.wipeBy(f, w.now+5*second)
 }
@@ -298,8 +297,7 @@ func (w *World) zoneOf(n int) string {
 	return fmt.Sprintf("z%d", 1+n%w.plan.zones)
 }
 
-// zone returns the machines in the zone of the fault's node, or none if there are
-// no zones.
+// zone returns the machines in the same zone as the node that f names, or nil if the cluster has no zones.
 func (w *World) zone(f Fault) (struck []*node) {
 	for _, n := range w.nodes {
 		if n.zone != "" && n.zone == w.node(f.A).zone {

@@ -35,7 +35,8 @@ func TestWipedSingleFounderJoins(t *testing.T) {
 	}
 }
 
-// A wiped founder that was dialled once founds nothing, even if it restarts while it is cut off.
+// Once a member has dialled a wiped founder, that node must not create another cluster, even if it restarts while it
+// is cut off.
 func TestWipedSingleFounderRemembersItsCluster(t *testing.T) {
 	s := newScene(t, 50, 1).formed()
 	s.grow()

@@ -24,8 +24,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// TestSeeds runs a few worlds; `make sim` runs many. Replay a failing one with
-// the command that it prints.
+// TestSeeds runs a few random simulations; `make sim` runs many. A failure prints the command that reproduces it.
 func TestSeeds(t *testing.T) {
 	for i := range *seeds {
 		for _, seed := range Seeds(*first + uint64(i)) {
@@ -36,10 +35,8 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-// found are worlds that found a fault of muster's; each was seen to fail before
-// the fault was mended. As scripts are
-// drawn otherwise when this package changes, they may no longer meet it: the
-// mutants see to it that the faults themselves stay findable.
+// found lists the random seeds that have revealed bugs. A change to this package can give a seed other faults, so
+// test/mutants checks that the bugs themselves are still detected.
 var found = []uint64{4, 13, 31, 38, 90, 176, 638, 1239, 1370, 1624, 1724, 4518, 6016, RegionSeeds + 2, RegionSeeds + 11}
 
 func TestFound(t *testing.T) {
@@ -50,9 +47,8 @@ func TestFound(t *testing.T) {
 	}
 }
 
-// TestSameTranscript: without it, a seed is worth nothing. The same seeds run in
-// this process and in others, with other numbers of processors, another garbage
-// collector setting and, when this test runs under the race detector, without it.
+// TestSameTranscript checks that a random seed always gives the same run. It runs each seed in this process, and in
+// other processes with different GOMAXPROCS and GOGC and without the race detector.
 func TestSameTranscript(t *testing.T) {
 	const from = 100
 	n := depth.Pick[uint64](1, 8)
@@ -79,7 +75,8 @@ func TestSameTranscript(t *testing.T) {
 	}
 }
 
-// TestShrink: a script is shortened to what the failure needs, and can be named.
+// TestShrink checks that a failing script is reduced to the faults that cause the failure, and that their line
+// numbers select them again.
 func TestShrink(t *testing.T) {
 	const seed = 5
 	whole := NewScript(seed)

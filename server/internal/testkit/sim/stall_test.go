@@ -55,8 +55,8 @@ func TestFollowerDiskStalls(t *testing.T) {
 	s.end()
 }
 
-// TestAllDisksSlow: where every disk is as slow as one that stalls, there is nobody
-// better to lead: writes take long, and are done.
+// TestAllDisksSlow: if all disks are slow enough to count as stalled, no member would be a better leader. Writes are
+// slow, but must succeed.
 func TestAllDisksSlow(t *testing.T) {
 	for seed := range uint64(5) {
 		t.Run("", func(t *testing.T) {

@@ -4,7 +4,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// stop stops a member as SIGTERM does: the member passes its leadership and its vote on, within a time limit.
+// stop stops a member gracefully, as SIGTERM does. Within a time limit, the member first transfers its leadership and
+// lets a learner replace it as a voter.
 func (w *World) stop(f Fault) {
 	if p := w.node(f.A).member(); p != nil {
 		w.logf("operator: %s is told to stop", p.node.host)
@@ -27,22 +28,22 @@ func (w *World) stopTogether(f Fault) {
 	}
 }
 
-// stopTime is how long `muster serve` tries to hand over.
+// stopTime is how long a stopping member tries to transfer its leadership and its vote, as in `muster serve`.
 const stopTime = 5 * second
 
-// stop is a member that is stopping.
+// stop tracks the graceful shutdown of one member.
 type stop struct {
 	w    *World
 	p    *process
 	over bool
 
-	wasOnlyVoter bool // at one of its attempts to hand over
+	wasOnlyVoter bool // the member was the only voter at some time during its shutdown
 }
 
 // open reports whether the graceful stop is still in progress.
 func (s *stop) open() bool { return !s.over && s.p.alive() }
 
-// handOver calls the member's HandOver at each heartbeat, until nothing is left to do.
+// handOver makes a stopping member try to transfer its leadership and its vote, at each heartbeat until it is done.
 func (s *stop) handOver() {
 	if s.over {
 		return

@@ -9,8 +9,7 @@ import (
 	"slices"
 )
 
-// transcript records what happens: everything in a hash, and the last lines as
-// text.
+// transcript is the log of a simulation. It keeps a hash of all events, and the text of the last lines.
 type transcript struct {
 	sum  hash.Hash64
 	tail []string // a ring buffer
@@ -19,7 +18,7 @@ type transcript struct {
 	out  io.Writer // gets the whole transcript; may be nil
 }
 
-// tailLines is the number of lines kept as text.
+// tailLines is the number of lines at the end of a simulation's transcript that are kept for failure reports.
 const tailLines = 400
 
 func newTranscript() transcript { return transcript{sum: fnv.New64a()} }
@@ -51,14 +50,15 @@ func (w *World) logf(format string, args ...any) {
 	t.next = (t.next + 1) % tailLines
 }
 
-// trace writes a line only if the whole transcript is printed.
+// trace writes a detailed line to the transcript's output, if the caller of the simulation has asked for the full
+// transcript.
 func (w *World) trace(format string, args ...any) {
 	if out := w.transcript.out; out != nil {
 		fmt.Fprintf(out, "%8.3fs     %s\n", float64(w.now)/float64(second), fmt.Sprintf(format, args...))
 	}
 }
 
-// end returns the last lines, oldest first.
+// end returns the last lines of the transcript, oldest first.
 func (t *transcript) end() []string {
 	return slices.Concat(t.tail[t.next:], t.tail[:t.next])
 }

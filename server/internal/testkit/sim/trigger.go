@@ -2,13 +2,12 @@ package sim
 
 import "github.com/musterhq/muster/internal/testkit/crashfs"
 
-// moment is a point in a member's life at which a failure is most likely to reveal
-// a bug.
+// moment names a step of a member, such as writing a vote, at which a failure is especially likely to reveal a bug.
 type moment string
 
 const (
 	onJoint    moment = "joint"    // a leader shows a joint configuration
-	onPromise  moment = "promise"  // a founder has promised or accepted
+	onPromise  moment = "promise"  // a founding node has promised a ballot or accepted a proposal
 	onVote     moment = "vote"     // a vote is on disk and may have been sent
 	onSnapshot moment = "image"    // a snapshot was received
 	onAdded    moment = "added"    // a learner was added
@@ -37,8 +36,8 @@ func (w *World) addTrigger(f Fault) {
 	w.triggers = append(w.triggers, trigger{at, f.N / 16})
 }
 
-// reached records that p has reached the given point. If faults are armed for that point,
-// one of them strikes now or shortly afterwards.
+// reached records that p has reached a critical step, such as writing a vote. If faults are armed for that step, one of
+// them is injected now or shortly afterwards.
 func (w *World) reached(at moment, p *process) {
 	if w.onMoment != nil {
 		w.onMoment(at, p)

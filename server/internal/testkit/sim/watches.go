@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// watcher is a client with one watch. It moves from member to member and continues
-// where it was.
+// watcher is a simulated client with one watch. It switches between members, and resumes the watch at the next revision
+// each time.
 type watcher struct {
 	w        *World
 	key, end string // as in a range request

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 )
 
-// This file has the clusters with witnesses and read replicas, and their invariants:
+// This file simulates clusters with witnesses (voters without data) and read replicas, and checks these invariants:
 //
 //   - A witness never campaigns, and gets no command.
 //   - A witness gets no entry before a member with data has stored it.
@@ -29,9 +29,9 @@ var (
 // witnessRuns sets how often a cluster has a witness: in one of this many runs.
 const witnessRuns = 3
 
-// drawRoles returns the role of each machine. The third machine is a witness, so three founders are two data nodes and a
-// witness, and five are two in each of two zones and a witness in the third. Few machines that join later may vote
-// with data, because they would replace the witness.
+// drawRoles chooses the role of each machine from the seed. If the cluster has a witness (a voter without data), it is
+// the third machine, so that with three zones it has a zone to itself. Most machines that join later are witnesses or
+// read replicas, because an ordinary node would take the witness's vote.
 func drawRoles(seed uint64, founders int) (roles [maxNodes]cluster.NodeRole) {
 	r := rand.New(rand.NewPCG(seed, 5))
 	if r.IntN(witnessRuns) > 0 {
@@ -62,7 +62,8 @@ func (w *World) setMinCopies(f Fault) {
 	w.ops.set(w.node(f.A).member(), map[string]string{"min-copies": fmt.Sprint([]int{1, 1, 2, 2, 2, 3, 4}[f.N%7])})
 }
 
-// allowFewerCopies acts as an operator whose cluster has fewer voters with data than min-copies.
+// allowFewerCopies resets the setting min-copies, as an operator would, if the cluster refuses writes because it has
+// too few voters with data.
 func (w *World) allowFewerCopies() {
 	if l := w.leader(); l != nil && w.ops.waiting() == 0 {
 		if d := l.view.Status.Degraded; d != nil && d.Refused && len(d.Lacking) == 0 {
@@ -73,7 +74,8 @@ func (w *World) allowFewerCopies() {
 
 func (n *node) isWitness() bool { return n.role == cluster.Witness }
 
-// require implements member.Config.Require. All simulated nodes support the feature, so it doesn't ask them.
+// require implements member.Config.Require: it makes the feature f mandatory for all members. Unlike a real node, it
+// doesn't first ask whether they support f, because all simulated nodes do.
 func (p *process) require(f cluster.Feature, done func(error)) {
 	p.input("require", millisecond, func() {
 		r := wire.Requirement{Feature: f}
@@ -108,7 +110,7 @@ func hasCommands(e *raftpb.Entry) bool {
 // copies records on which disks an entry was stored.
 type copies struct {
 	entry *raftpb.Entry
-	disks []*node // of members with data
+	disks []*node // the members with data that have stored the entry
 }
 
 // stored records that entries are on the disk of p.
@@ -132,7 +134,8 @@ func (t *checker) reopened(p *process) {
 	}
 }
 
-// withCommands returns an entry of p's log as the members with data have it.
+// withCommands returns the full form of the entry e in p's log. If p is a witness, which stores entries without their
+// commands, that is the entry as the other members have stored it.
 func (t *checker) withCommands(p *process, e *raftpb.Entry) *raftpb.Entry {
 	if !p.node.isWitness() {
 		return e
@@ -147,7 +150,8 @@ func (t *checker) withCommands(p *process, e *raftpb.Entry) *raftpb.Entry {
 	return e
 }
 
-// checkWitnessGets checks a message that is sent to a witness.
+// checkWitnessGets checks that a message for a witness is no leadership transfer, has no commands, and has only entries
+// that a member with data has stored.
 func (t *checker) checkWitnessGets(from *process, m *raftpb.Message) {
 	w := from.node.w
 	if m.GetType() == raftpb.MsgTimeoutNow {
@@ -164,7 +168,8 @@ func (t *checker) checkWitnessGets(from *process, m *raftpb.Message) {
 	}
 }
 
-// checkCopies checks an entry that the leader p is the first to apply.
+// checkCopies checks that the leader p reports the cluster as degraded if it has committed e on fewer disks than a
+// quorum. p is the first member to apply e.
 func (t *checker) checkCopies(p *process, e *raftpb.Entry) {
 	w, s := p.node.w, &p.view.Status
 	if !w.plan.hasWitness() || !p.leads() || s.Joint || e.GetTerm() != s.Term || !hasCommands(e) || t.lastConfChange > s.Applied {
@@ -180,7 +185,7 @@ func (t *checker) checkCopies(p *process, e *raftpb.Entry) {
 	}
 }
 
-// mayVote reports whether the learner in may replace the voter out, given the roles of the nodes and the policy.
+// mayVote reports whether the nodes' roles and the cluster's policy allow a learner (in) to replace a voter (out).
 func (w *World) mayVote(m *cluster.Membership, in, out cluster.Member) bool {
 	if !m.Policy.VotesIn(in.Zone) {
 		return false

@@ -32,7 +32,8 @@ func newWitnessScene(t *testing.T, seed uint64, founders int) *scene {
 	return s
 }
 
-// eachPair runs a test with a share of the seeds.
+// eachPair runs a test on clusters of two members with data and a witness, with up to the given number of random
+// seeds.
 func eachPair(t *testing.T, seeds int, test func(s pair)) {
 	for seed := range uint64(depth.Share(seeds)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -58,7 +59,7 @@ func (s *scene) timed(n *node, kind history.Kind) instant {
 	return s.now - began
 }
 
-// reason returns the node's reason with the given code.
+// reason returns the diagnosis with the given code that `muster why` would show on n.
 func reason(n *node, code string) (r event.Reason, ok bool) {
 	i := slices.IndexFunc(n.proc.view.Why, func(r event.Reason) bool { return r.Code == code })
 	if i < 0 {
@@ -177,7 +178,7 @@ func TestMemberThatMissedWritesNeverLeads(t *testing.T) {
 	})
 }
 
-// The witness would otherwise hold an entry that no disk has, and refuse every candidate.
+// If the leader crashed before it stored an entry that the witness has, the witness would refuse every candidate.
 func TestWitnessGetsOnlyWhatTheLeaderHasStored(t *testing.T) {
 	eachPair(t, 5, func(s pair) {
 		s.second.kill()

@@ -58,7 +58,7 @@ type World struct {
 	counters   map[string]int
 	failure    string                                   // the first broken invariant
 	onMessage  func(from, to string, m *raftpb.Message) // nil, or called for each message that arrives
-	onMoment   func(at moment, p *process)              // nil, or called at each moment
+	onMoment   func(at moment, p *process)              // nil, or called at each critical step of a member
 	healing    bool
 	leaderTook instant
 }
@@ -68,7 +68,7 @@ type World struct {
 type plan struct {
 	founders      int
 	expect        int // for formation.Dynamic; set only by scenarios
-	voters        int // target
+	voters        int // target number of voters
 	snapshotBytes int64
 	trouble       instant // duration of the faults
 	clients       int
@@ -215,8 +215,8 @@ func key(seed uint64, what string, n uint64) [32]byte {
 	return sha256.Sum256(binary.LittleEndian.AppendUint64(b, n))
 }
 
-// patience limits the search for a linearization of the operations on one key. It is
-// long because simulations may run at a low priority on a busy machine.
+// patience is the time limit for checking that the operations on one key are linearizable. It is long because
+// simulations may run at a low priority on a busy machine.
 const patience = 3 * time.Minute
 
 // checkHistories fails the run if no order of the clients' operations explains the
