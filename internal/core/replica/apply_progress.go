@@ -17,7 +17,7 @@ type applyProgress struct {
 
 // markApplied adds the applied index to m if m is a heartbeat response.
 func (r *Replica) markApplied(m *raftpb.Message) {
-	if m.GetType() == raftpb.MsgHeartbeatResp && !r.cfg.Self.IsWitness() {
+	if m.GetType() == raftpb.MsgHeartbeatResp && r.cfg.Self.NodeRole.StoresData() {
 		encodeApplied(m, r.applied)
 	}
 }

@@ -71,7 +71,7 @@ func (r *Replica) KnowsMembership() bool {
 // node, so the node must repeat its request until it has applied its own addition.
 func (r *Replica) JoinEarly(c wire.Change) (_ cluster.Membership, ok bool) {
 	m, j := c.Steps[0].Member, &r.joiners
-	if !r.blocked() || m.IsWitness() || r.joint() { // raft can't add a learner to a joint configuration
+	if !r.blocked() || !m.NodeRole.StoresData() || r.joint() { // raft can't add a learner to a joint configuration
 		return cluster.Membership{}, false
 	}
 	whole, reply := r.complete(c)

@@ -39,10 +39,20 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		}
 		return "", ""
 	}
-	voters := map[cluster.NodeRole]int{}
+	var mayLead, withoutData, mayNotVote int // numbers of voters after the change
+	count := func(role cluster.NodeRole, n int) {
+		switch {
+		case role.MayLead():
+			mayLead += n
+		case role.MayVote():
+			withoutData += n
+		default:
+			mayNotVote += n
+		}
+	}
 	for _, mem := range m.Members {
 		if mem.Role == cluster.Voter {
-			voters[mem.NodeRole]++
+			count(mem.NodeRole, 1)
 		}
 	}
 	for i, s := range c.Steps {
@@ -60,15 +70,15 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		have, _ := m.Member(s.Member.ID)
 		switch {
 		case s.Op == wire.OpPromote:
-			voters[have.NodeRole]++
+			count(have.NodeRole, 1)
 		case have.Role == cluster.Voter && (s.Op == wire.OpDemote || s.Op == wire.OpRemove):
-			voters[have.NodeRole]--
+			count(have.NodeRole, -1)
 		}
 	}
 	switch {
-	case voters[cluster.DataNode] == 0: // nothing could be committed, not even a change that adds a voter
+	case mayLead == 0: // nothing could be committed, not even a change that adds a voter
 		return event.CodeInvalid, "the last voter can't be removed or demoted"
-	case voters[cluster.Witness] > 1, voters[cluster.ReadReplica] > 0:
+	case withoutData > 1, mayNotVote > 0:
 		return event.CodeInvalid, "at most one witness may vote, and no read replica"
 	}
 	return "", ""
@@ -127,7 +137,7 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 
 // knowsRole reports whether all members understand a node role.
 func knowsRole(m *cluster.Membership, role cluster.NodeRole) bool {
-	return role == cluster.DataNode || m.Features.Has(wire.FeatureNodeRoles) && (role == cluster.Witness || role == cluster.ReadReplica)
+	return role.Known() && (role.Feature() == "" || m.Features.Has(role.Feature()))
 }
 
 func checkAddrs(m *cluster.Membership, s wire.Step, isMember bool) (code, why string) {

@@ -141,7 +141,7 @@ func (r *Replica) copied(n int) uint64 {
 			if r.refusesWrites() {
 				counts = m.ID == r.cfg.Self.ID || r.peers.known[m.ID].active(r.tick, r.cfg.ElectionTicks)
 			}
-			if counts && !m.IsWitness() {
+			if counts && m.NodeRole.StoresData() {
 				stored = append(stored, r.copies.stored[m.ID])
 			}
 		}

@@ -53,7 +53,7 @@ func (r *Replica) watchDataVoters() {
 	var skipped, lacking []cluster.NodeID
 	voters := 0 // with data
 	for _, m := range r.membership.Members {
-		if m.IsWitness() || !r.isVoter(m.ID) {
+		if !m.NodeRole.StoresData() || !r.isVoter(m.ID) {
 			continue
 		}
 		if voters++; m.ID == r.cfg.Self.ID {
@@ -113,9 +113,9 @@ func (r *Replica) lostCopies() bool {
 		p := r.peers.known[o.ID]
 		if p == nil { // a new leader gives the learners of its predecessor time to respond
 			_, unseen := r.peers.silence(o.ID, r.tick)
-			return o.ID != r.cfg.Self.ID && !o.IsWitness() && !unseen && r.tick-r.peers.began <= uint64(r.cfg.ElectionTicks)
+			return o.ID != r.cfg.Self.ID && o.NodeRole.StoresData() && !unseen && r.tick-r.peers.began <= uint64(r.cfg.ElectionTicks)
 		}
-		return !o.IsWitness() && p.active(r.tick, r.cfg.ElectionTicks) && p.caughtUp
+		return o.NodeRole.StoresData() && p.active(r.tick, r.cfg.ElectionTicks) && p.caughtUp
 	})
 	larger := len(m.Removed) > 0 || len(r.witnesses.feeds) > 0 || r.cfg.Restored
 	return larger && !copied && r.effectivePolicy().TargetVoters != 1
@@ -240,7 +240,7 @@ func (r *Replica) witnessStandsIn() bool {
 }
 
 func (r *Replica) witnessVotes() bool {
-	return slices.ContainsFunc(r.membership.Members, func(m cluster.Member) bool { return m.IsWitness() && r.isVoter(m.ID) })
+	return slices.ContainsFunc(r.membership.Members, func(m cluster.Member) bool { return !m.NodeRole.StoresData() && r.isVoter(m.ID) })
 }
 
 // Degraded returns how the cluster is degraded, as far as this member knows, or nil.

@@ -285,7 +285,7 @@ func (r *Replica) whyDoubts() []event.Reason {
 		if l.mark != sureVote {
 			doubtful = append(doubtful, m.Name)
 		}
-		if !m.IsWitness() && cmp.Or(cmp.Compare(l.term, best.term), cmp.Compare(l.index, best.index), cmp.Compare(bestName, m.Name)) > 0 {
+		if m.NodeRole.StoresData() && cmp.Or(cmp.Compare(l.term, best.term), cmp.Compare(l.index, best.index), cmp.Compare(bestName, m.Name)) > 0 {
 			best, bestName = l, m.Name
 		}
 	}

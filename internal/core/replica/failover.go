@@ -205,7 +205,7 @@ func (r *Replica) successors() []cluster.NodeID {
 		m, _ := r.membership.Member(id)
 		return policy.ZoneRank(m.Zone)
 	}
-	ids := slices.DeleteFunc(r.membership.Voters(), func(id cluster.NodeID) bool { return id == r.failover.leader || r.IsWitness(id) })
+	ids := slices.DeleteFunc(r.electable(), func(id cluster.NodeID) bool { return id == r.failover.leader })
 	slices.SortFunc(ids, func(a, b cluster.NodeID) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b)) })
 	return ids
 }

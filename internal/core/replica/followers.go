@@ -27,7 +27,7 @@ func (r *Replica) Followers() (out []Follower) {
 	progress := r.progress()
 	for _, m := range r.membership.Members {
 		pr, ok := progress[m.ID]
-		if !ok || m.ID == r.cfg.Self.ID || m.IsWitness() {
+		if !ok || m.ID == r.cfg.Self.ID || !m.NodeRole.StoresData() {
 			continue
 		}
 		silence, _ := r.peers.silence(m.ID, r.tick)

@@ -33,7 +33,7 @@ type lag struct {
 // MeasureLag should be called after each Tick. It does nothing unless the policy has voter zones. now is the time since
 // the start, by a monotonic clock. Ticks would make the lag too small, because a paused process skips them.
 func (r *Replica) MeasureLag(now time.Duration) {
-	if len(r.membership.Policy.VoterZones) == 0 || r.cfg.Self.IsWitness() {
+	if len(r.membership.Policy.VoterZones) == 0 || !r.cfg.Self.NodeRole.StoresData() {
 		r.lag = lag{}
 		return
 	}
@@ -94,7 +94,7 @@ func (r *Replica) updateCompleteness() {
 		progress := r.progress()
 		for _, m := range r.membership.Members {
 			switch p := r.peers.known[m.ID]; {
-			case m.ID == r.cfg.Self.ID || m.IsWitness():
+			case m.ID == r.cfg.Self.ID || !m.NodeRole.StoresData():
 			case p != nil && r.tick-p.last <= uint64(r.cfg.HeartbeatTicks):
 				update(m.ID, progress[m.ID].Match)
 			default:

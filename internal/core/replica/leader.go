@@ -96,6 +96,14 @@ func (r *Replica) leads() bool {
 // terms.
 func (r *Replica) LeadsUpToDate() bool { return r.termStart > 0 && r.applied >= r.termStart }
 
+// electable returns the voters whose node role allows them to lead.
+func (r *Replica) electable() []cluster.NodeID {
+	return slices.DeleteFunc(r.membership.Voters(), func(id cluster.NodeID) bool {
+		m, _ := r.membership.Member(id)
+		return !m.NodeRole.MayLead()
+	})
+}
+
 // CampaignAtStart starts an election without waiting for the election timeout, if this member
 // is the only voter, or the first founder of a cluster with an empty log. There can be no
 // leader to disturb then.
@@ -108,7 +116,7 @@ func (r *Replica) CampaignAtStart() {
 // CampaignAsFounder starts an election if this member is the first voter with data. The caller knows that there is no
 // leader.
 func (r *Replica) CampaignAsFounder() {
-	voters := slices.DeleteFunc(r.membership.Voters(), r.IsWitness)
+	voters := r.electable()
 	// Halt stops only ticks and incoming messages. A halted sole voter needs neither to win, and would write to its
 	// log.
 	if len(voters) > 0 && voters[0] == r.cfg.Self.ID && !r.terms.halted && !r.joint() {

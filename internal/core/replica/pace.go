@@ -35,7 +35,7 @@ func (r *Replica) watchPace() {
 	var best, silent cluster.NodeID
 	for _, m := range r.membership.Members {
 		peer := r.peers.known[m.ID]
-		wanted := d.Lacks(m.ID) || m.Role == cluster.Learner && m.NodeRole == cluster.DataNode && !r.isRemote(m.ID)
+		wanted := d.Lacks(m.ID) || m.Role == cluster.Learner && m.NodeRole.MayLead() && !r.isRemote(m.ID)
 		switch {
 		case !wanted || peer == nil || peer.caughtUp || r.links[m.ID].down():
 		case r.hasSlowDisk(m.ID, log.BytesAfter):

@@ -67,7 +67,7 @@ func (p *peers) silence(id cluster.NodeID, tick uint64) (ticks int, unseen bool)
 // peerHeard records that the message m has arrived.
 func (r *Replica) peerHeard(m *raftpb.Message) {
 	from := cluster.NodeID(m.GetFrom())
-	if r.cfg.Self.IsWitness() {
+	if !r.cfg.Self.NodeRole.StoresData() {
 		r.noteAsWitness(m)
 	} else if from == cluster.NodeID(r.basic.Lead) {
 		r.leaderAt = r.tick

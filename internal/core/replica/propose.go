@@ -111,9 +111,10 @@ func (r *Replica) HandleForward(from cluster.NodeID, f wire.Forward) {
 	// Record the numbers even if the commands are rejected below. The follower then reports them as dropped, so a
 	// duplicate of this message must not be accepted later.
 	p.forwarded[from] = f.First.Seq + uint64(len(f.Cmds)) - 1
-	_, isMember := r.membership.Member(from)
+	sender, isMember := r.membership.Member(from)
 	switch {
-	case !isMember || r.IsWitness(from): // a command of a node that was never admitted could give it access to the data
+	case !isMember || !sender.NodeRole.StoresData():
+		// A command of a node that was never admitted could give it access to the data.
 		r.reject(f.First, len(f.Cmds), false)
 		return
 	case r.termStart == 0 || f.Term != r.basic.GetTerm():

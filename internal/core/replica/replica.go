@@ -171,7 +171,7 @@ func (r *Replica) Tick() {
 	}
 	// Without ticks raft never campaigns. A halted member must not, and an election whose votes are still being
 	// written must not be replaced by the next one.
-	if r.cfg.Self.IsWitness() {
+	if !r.cfg.Self.NodeRole.StoresData() {
 		r.watchLeaderAsWitness()
 	} else if !r.terms.halted && (r.basic.Lead != raft.None || !r.votesPending()) {
 		r.raft.Tick()

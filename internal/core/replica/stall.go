@@ -269,7 +269,7 @@ func (r *Replica) delaysCampaign() bool {
 // leading.
 func (r *Replica) refusesLeadership(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgTimeoutNow &&
-		(r.cfg.Self.IsWitness() || r.workers.log.stalled || r.workers.apply.hangs(r.tick) || r.InDoubt())
+		(!r.cfg.Self.NodeRole.StoresData() || r.workers.log.stalled || r.workers.apply.hangs(r.tick) || r.InDoubt())
 }
 
 // stall holds for how many ticks a peer's log writer and applier have been stalled.

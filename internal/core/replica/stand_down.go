@@ -84,5 +84,5 @@ func (r *Replica) MayStandDown() bool {
 	}
 	surplus := len(r.membership.Voters()) > membership.Size(&r.membership, r.policy())
 	standby := slices.ContainsFunc(r.conf.GetLearners(), func(id uint64) bool { return !r.isRemote(cluster.NodeID(id)) })
-	return r.cfg.Self.NodeRole != cluster.ReadReplica && !r.isRemote(r.cfg.Self.ID) && (standby || surplus || r.joint())
+	return r.cfg.Self.NodeRole.MayVote() && !r.isRemote(r.cfg.Self.ID) && (standby || surplus || r.joint())
 }

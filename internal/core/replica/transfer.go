@@ -27,9 +27,9 @@ func (r *Replica) Transfer(to cluster.NodeID) *event.Reason {
 	switch m, _ := r.membership.Member(to); {
 	case to == r.cfg.Self.ID:
 		return nil
-	case m.IsWitness():
+	case !m.NodeRole.StoresData():
 		return new(diagnose.About(to, "", diagnose.WitnessNeverLeads(m.Name)))
-	case m.NodeRole == cluster.ReadReplica:
+	case !m.NodeRole.MayVote():
 		return new(diagnose.About(to, "", diagnose.ReadReplica(m.Name, m.Name)))
 	case m.Role == cluster.Learner && !r.effectivePolicy().VotesIn(m.Zone):
 		_, why := membership.PlanLead(r.plannerState(), r.policy(), to)
@@ -91,7 +91,7 @@ func (r *Replica) transferring() bool {
 // was not the target of this term's last transfer, and has the longest log.
 func (r *Replica) nextLeader(ok func(membership.MemberState) bool) cluster.Member {
 	candidates := slices.DeleteFunc(r.clusterState().Members, func(m membership.MemberState) bool {
-		unfit := m.Member.Role != cluster.Voter || m.Member.IsWitness() || !m.Active || m.Stalled
+		unfit := m.Member.Role != cluster.Voter || !m.Member.NodeRole.MayLead() || !m.Active || m.Stalled
 		return unfit || m.Member.ID == r.cfg.Self.ID || !ok(m)
 	})
 	if len(candidates) == 0 {

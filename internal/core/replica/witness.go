@@ -33,14 +33,14 @@ type witnesses struct {
 	heldRejection *raftpb.Message // on a candidate; see holdRejection
 }
 
-// IsWitness reports whether id, which may be this member's ID, belongs to a witness. It is true once this member has
-// applied the entry that adds the witness, and stays true after the witness is removed.
+// IsWitness reports whether id, which may be this member's ID, belongs to a member that stores no data. It is true
+// once this member has applied the entry that adds the witness, and stays true after the witness is removed.
 func (r *Replica) IsWitness(id cluster.NodeID) bool { return r.witnesses.feeds[id] != nil }
 
 // noteWitnesses creates a feed for each new witness. It must be called when members are added.
 func (r *Replica) noteWitnesses() {
 	for _, m := range slices.Concat(r.membership.Members, r.membership.Leaving) {
-		if m.IsWitness() && !r.IsWitness(m.ID) {
+		if !m.NodeRole.StoresData() && !r.IsWitness(m.ID) {
 			r.witnesses.feeds[m.ID] = &feed{}
 		}
 	}
@@ -81,7 +81,7 @@ func (r *Replica) noteAsWitness(m *raftpb.Message) {
 // index tells a leader from where to send entries. From the last entry and the checksum of the voters, a
 // candidate learns why its pre-vote is rejected, and which writes it may lack.
 func (r *Replica) describeLog(m *raftpb.Message) {
-	if !r.cfg.Self.IsWitness() {
+	if r.cfg.Self.NodeRole.StoresData() {
 		return
 	}
 	switch m.GetType() {
@@ -107,7 +107,7 @@ func (r *Replica) votersChecksum() uint64 {
 // whyWitnessAhead returns a reason if no leader is elected because a witness has confirmed entries that no running data
 // member has. Only the running member with the most recent log returns it.
 func (r *Replica) whyWitnessAhead() []event.Reason {
-	if len(r.witnesses.feeds) == 0 || r.cfg.Self.IsWitness() || !r.longLeaderless() {
+	if len(r.witnesses.feeds) == 0 || !r.cfg.Self.NodeRole.StoresData() || !r.longLeaderless() {
 		return nil
 	}
 	own := r.ownLog()
@@ -118,9 +118,9 @@ func (r *Replica) whyWitnessAhead() []event.Reason {
 		l, ok := r.logOf(m.ID)
 		switch later := cmp.Or(cmp.Compare(l.term, own.term), cmp.Compare(l.index, own.index)) > 0; {
 		case m.Role != cluster.Voter:
-		case !ok && !m.IsWitness():
+		case !ok && m.NodeRole.StoresData():
 			silent = append(silent, m.Name)
-		case later && m.IsWitness():
+		case later && !m.NodeRole.StoresData():
 			witness, ahead = m, l
 		case later:
 			return nil
