@@ -93,7 +93,7 @@ func (r *Inspection) LacksWrites() bool { return (*recovery.Report)(r).LacksWrit
 // Compare returns a positive number if r is the better member to re-form the cluster around. It is the only place
 // where survivors are ranked. The first of these that differs decides:
 //
-//  1. A witness is worse than any other member.
+//  1. A member whose role stores no data is worse than any other.
 //  2. The higher generation is better.
 //  3. BestCopy is better, and LacksWrites is worse.
 //  4. The log that is more up to date is better (Raft thesis, section 3.6.1), even that of a learner or a damaged one.
@@ -109,7 +109,7 @@ func (r *Inspection) Compare(o *Inspection) int {
 		return -1
 	}
 	return cmp.Or(
-		prefer(func(x *Inspection) bool { return x.NodeRole != cluster.Witness }),
+		prefer(func(x *Inspection) bool { return x.NodeRole.StoresData() }),
 		cmp.Compare(r.Generation, o.Generation),
 		prefer(func(x *Inspection) bool { return x.BestCopy }),
 		prefer(func(x *Inspection) bool { return !x.LacksWrites() }),

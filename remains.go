@@ -70,7 +70,7 @@ func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
 	if err != nil {
 		return nil, classify(errors.Join(err, d.Close()))
 	}
-	if self, ok := read.Self(); ok && self.IsWitness() || read.State.NodeRole == cluster.Witness {
+	if self, ok := read.Self(); ok && !self.NodeRole.StoresData() || !read.State.NodeRole.StoresData() {
 		read.Close()
 		return nil, errors.Join(fmt.Errorf("%w: %s is the directory of a witness, which has no data", ErrData, dir), d.Close())
 	}

@@ -67,7 +67,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if err != nil {
 		return nil, err
 	}
-	if cfg.Role == cluster.Witness {
+	if !cfg.Role.StoresData() {
 		machine = member.WitnessMachine{}
 	}
 	s := &starting{cfg: cfg, machine: machine, fs: fs, room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
@@ -87,8 +87,9 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	return n, nil
 }
 
-// witnessLogBytes is the most log that a witness writes between two snapshots, and the size of its log files.
-const witnessLogBytes = 1 << 20
+// logBytesWithoutData is the most log that a member without data writes between two snapshots, and the size of its
+// log files.
+const logBytesWithoutData = 1 << 20
 
 // slowStart is the duration after which a start that has not finished is logged.
 const slowStart = 10 * time.Second
@@ -139,8 +140,8 @@ func (s *starting) warnOfDoubt() {
 
 func (s *starting) start() (*Node, error) {
 	cfg, limit := s.cfg, logLimit(s.cfg, s.fs)
-	if cfg.Role == cluster.Witness {
-		limit = min(limit, witnessLogBytes)
+	if !cfg.Role.StoresData() {
+		limit = min(limit, logBytesWithoutData)
 	}
 	s.cfg.SnapshotLogBytes = min(cfg.SnapshotLogBytes, limit)
 	var err error
@@ -222,8 +223,8 @@ func (s *starting) start() (*Node, error) {
 
 // accept returns an error if a node with this state must not start with the configuration.
 func (s *starting) accept(state *member.State) error {
-	if s.cfg.Role == cluster.ReadReplica && state.Reform != nil && state.NodeRole == cluster.DataNode {
-		s.cfg.Role = cluster.DataNode
+	if state.Reform != nil && s.cfg.Role != state.NodeRole && s.cfg.Role.MayBecome(state.NodeRole) {
+		s.cfg.Role = state.NodeRole
 		s.cfg.Logger.Warn(wording.Expand("{--role} is ignored: this member votes, because the cluster was re-formed from it"))
 	}
 	// This runs before the log and the state machine are opened, so a program that lacks a feature changes neither.

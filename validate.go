@@ -12,7 +12,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -224,14 +223,10 @@ func (c Config) checkSizes(fault func(string, ...any)) {
 }
 
 func (c Config) checkStartMode(fault func(string, ...any)) {
-	switch c.Role {
-	case cluster.DataNode:
-	case cluster.Witness, cluster.ReadReplica:
-		if c.Single {
-			fault("both {--single} and {--role} %s: such a node can't found a cluster alone; set {--seeds} instead", c.Role)
-		}
-	default:
-		fault("Config.Role %.100q: want cluster.DataNode, cluster.ReadReplica or cluster.Witness", c.Role)
+	if !c.Role.Known() {
+		fault("Config.Role %.100q: want one of cluster.NodeRoles, such as cluster.DataNode", c.Role)
+	} else if c.Single && !c.Role.MayLead() {
+		fault("both {--single} and {--role} %s: such a node can't found a cluster alone; set {--seeds} instead", c.Role)
 	}
 	if c.Single && len(c.Seeds) > 0 {
 		fault("both {--single} and {--seeds}: the first founds a cluster of one node, the second one of several; choose one")

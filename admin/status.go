@@ -154,7 +154,7 @@ func merge(st *cluster.Status, views []memberStatus, errs []error, waited time.D
 				line.Lag = &cluster.Lag{Seconds: math.Round((l.Seconds+waited.Seconds())*1000) / 1000, Unknown: l.Unknown}
 			}
 		}
-		if line.Lag == nil && len(leader.Policy.VoterZones) > 0 && !m.IsWitness() {
+		if line.Lag == nil && len(leader.Policy.VoterZones) > 0 && m.NodeRole.StoresData() {
 			line.Lag = &cluster.Lag{Unknown: true}
 		}
 		if !leader.Policy.VotesIn(m.Zone) && m.Role == cluster.Voter {
@@ -164,7 +164,7 @@ func merge(st *cluster.Status, views []memberStatus, errs []error, waited time.D
 		out.Members = append(out.Members, line)
 	}
 	out.Zones = cluster.Zones(lags)
-	withData := slices.DeleteFunc(slices.Clone(out.Members), func(m MemberLine) bool { return m.NodeRole == cluster.Witness })
+	withData := slices.DeleteFunc(slices.Clone(out.Members), func(m MemberLine) bool { return !m.NodeRole.StoresData() })
 	out.Protection.Clients = summarize(withData, func(p Protection) PortProtection { return p.Clients })
 	out.Protection.Peers = summarize(out.Members, func(p Protection) PortProtection { return p.Peers })
 	return out

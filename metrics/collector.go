@@ -128,7 +128,7 @@ func (s scrape) addMembers() {
 		s.add(peerConnected, flag(m.Connected), id, m.Name)
 		if s.leads() {
 			s.add(peerActive, flag(m.Active), id, m.Name)
-			if !m.IsWitness() { // it gets the entries late on purpose
+			if m.NodeRole.StoresData() { // a member without data gets the entries late on purpose
 				s.add(peerLag, float64(st.Committed-min(m.Match, st.Committed)), id, m.Name)
 			}
 			s.add(peerMatch, float64(m.Match), id, m.Name)

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -75,7 +74,7 @@ func (c *Cluster) guardMachine(m *Member, cfg muster.Config) (machine statemachi
 	version := fmt.Sprint(cfg.AppVersion, slices.Sorted(slices.Values(cfg.Features)))
 	_, hashes := m.Machine.(statemachine.Hasher)
 	switch memory := memoryType(m.Machine); {
-	case cfg.Role == cluster.Witness: // it doesn't use the machine
+	case !cfg.Role.StoresData(): // it doesn't use the machine
 		return m.Machine
 	case c.opt.State != nil:
 	case hashes:

@@ -77,7 +77,7 @@ var errNotOwnCertificate = status.Error(codes.Unauthenticated,
 // admit calls next if the sender of a request has the permission that its route needs. Otherwise it responds.
 func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	req := route.RequestOf(r.Context())
-	if s.refusesAsWitness(w, r, req.Rule) {
+	if s.refusesWithoutStore(w, r, req.Rule) {
 		return
 	}
 	restricted := req.Permission == route.Root || req.Permission == route.Certificate || req.Permission == route.User

@@ -91,7 +91,7 @@ func (s *Server) newGate() *gate.Gate {
 		Trusts: s.authority.Trusts, Revocations: revocations{s.authority, s.store}, Gateway: s.gateway, Clock: s.services.Clock,
 		Users: s.api, UsersAhead: etcdapi.UsersAhead{Server: s.api},
 	}
-	if s.cfg.isWitness() {
+	if !s.cfg.storesData() {
 		g.Users, g.UsersAhead = noUsers{}, noUsers{}
 	}
 	return g

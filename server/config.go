@@ -302,7 +302,7 @@ func (c Config) monitoredCertificates() map[string]string {
 
 // validate returns an error for settings that package muster doesn't check.
 func (c Config) validate() error {
-	if bits.UintSize == 32 && !c.isWitness() { // the store is not tested with 32 bits
+	if bits.UintSize == 32 && c.storesData() { // the store is not tested with 32 bits
 		return invalid("a 32-bit build of muster runs only a witness: a member with data needs a 64-bit system")
 	}
 	clients, _, err := c.endpoints()

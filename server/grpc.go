@@ -60,8 +60,8 @@ func (s *Server) newGRPC() *grpc.Server {
 		counting = append(counting, grpc.ChainUnaryInterceptor(s.countCustomCall))
 	}
 	admission := slices.Concat(s.gate.Options(), s.redirect.options(), s.api.Options())
-	if s.cfg.isWitness() {
-		admission = slices.Concat(s.witnessOptions(), s.gate.Options())
+	if !s.cfg.storesData() {
+		admission = slices.Concat(s.optionsWithoutStore(), s.gate.Options())
 	}
 	admission = slices.Insert(admission, 0, grpc.ChainUnaryInterceptor(etcdapi.Refuse))
 	checks := slices.Concat(s.audit.Around(admission), s.gate.ConfirmOptions())

@@ -88,11 +88,11 @@ func (s *Server) checkHealth(ctx context.Context, serializable bool, counts func
 }
 
 // tryRead reads one key, to find faults that [Server.obstacles] doesn't know of yet. Its error messages use etcd's
-// prefixes. A witness only checks that it follows a leader.
+// prefixes. A member without data only checks that it follows a leader.
 func (s *Server) tryRead(ctx context.Context, serializable bool) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
-	if s.cfg.isWitness() {
+	if !s.cfg.storesData() {
 		if serializable {
 			return nil
 		}

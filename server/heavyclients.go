@@ -183,7 +183,7 @@ func (s *Server) explain(r *http.Request, all bool) admin.WhyAnswer {
 
 // heavyClientsByMember returns the reasons about heavy clients of this member, or of all members that respond.
 func (s *Server) heavyClientsByMember(ctx context.Context, all bool) map[cluster.NodeID][]clientReason {
-	if s.cfg.isWitness() {
+	if !s.cfg.storesData() {
 		return nil // the reasons contain keys
 	}
 	st := s.services.Node.Status()

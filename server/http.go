@@ -149,8 +149,8 @@ func (s *Server) routes(metrics http.Handler) *http.ServeMux {
 	page.Register(mux)
 	mux.HandleFunc("GET /console/api/cluster", s.serveClusterView)
 	s.services.AddRoutes(s.admin)
-	if s.cfg.isWitness() {
-		mux.HandleFunc("/v1/", serveWitnessError) // the routes of the services that don't run
+	if !s.cfg.storesData() {
+		mux.HandleFunc("/v1/", serveNoStoreError) // the routes of the services that don't run
 	}
 	for _, pattern := range s.admin.Patterns() {
 		switch {

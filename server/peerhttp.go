@@ -70,7 +70,7 @@ func toPeerMembers(members []*pb.Member) []peerMember {
 	for i, m := range members {
 		out[i] = peerMember{m.ID, m.PeerURLs, m.IsLearner, m.Name, m.ClientURLs}
 		if m.Name != "" && len(m.ClientURLs) == 0 {
-			out[i].ClientURLs = []string{} // Patroni fails without the field, and a witness has no address
+			out[i].ClientURLs = []string{} // Patroni fails without the field, and not all roles have an address
 		}
 	}
 	return out

@@ -89,7 +89,7 @@ type Server struct {
 	budget    *budget.Budget
 	intake    *budget.Intake
 	reserve   *reserve.Reserve  // nil if the node has no disk or no store
-	largest   *prefixes.Largest // nil on a witness
+	largest   *prefixes.Largest // nil on a member without data
 	outages   *outages.Log
 	redirect  *redirect
 	nodeWhy   func() []event.Reason // without the reasons of the services
@@ -164,7 +164,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		migration.Feature, migration.EncryptionFeature, backups.Feature, backups.Feature2, prefixes.Feature,
 	}, nc.Features...)
 	nc.ClientAdvertise = advertised
-	if cfg.isWitness() {
+	if !cfg.storesData() {
 		nc.ClientAdvertise = "" // clients that read the member list would send their requests there
 	}
 	nc.Confidential = func() bool { return cfg.confidential(store) }
@@ -228,7 +228,7 @@ func newServer(
 		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(), Guard: cb.guard, Changes: &cb.changes,
 	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())
-	if n, ok := untraced.(reserve.Node); ok && !cfg.isWitness() {
+	if n, ok := untraced.(reserve.Node); ok && cfg.storesData() {
 		s.reserve = reserve.New(s.services, n)
 	}
 	s.redirect, s.nodeWhy = newRedirect(s), node.Why
@@ -261,8 +261,8 @@ func newServer(
 		Budget: s.budget, Intake: s.intake, Log: log, RangeWrites: cb.rangeWrites,
 		Relay: s.relay, Exempt: added.hasMethod,
 	}
-	if cfg.isWitness() {
-		api.Size = s.witnessSize
+	if !cfg.storesData() {
+		api.Size = s.logSize
 	}
 	if s.authority != nil {
 		api.Credentials = revocations{s.authority, store}

@@ -23,8 +23,8 @@ import (
 // is nil without a quota.
 func (s *Server) listServices(leases *lessor.Keeper, space *storequota.Quota) []service.Service {
 	m, cfg := s.services, s.cfg
-	if cfg.isWitness() {
-		return s.witnessServices()
+	if !cfg.storesData() {
+		return s.servicesWithoutStore()
 	}
 	s.largest = prefixes.NewLargest(m, cfg.Limits.QuotaBytes, s.reserve)
 	return []service.Service{

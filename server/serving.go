@@ -182,7 +182,7 @@ func (s *Server) isCaughtUp() bool {
 // keepConnections keeps the connections for requests to other zones open while the cluster has voter zones. Opening
 // one to a new leader in the other region takes up to three round trips, in which a client may give up a short lease.
 func (s *Server) keepConnections(ctx context.Context) {
-	for !s.cfg.isWitness() && wait.Tick(ctx, 2*time.Second) == nil {
+	for s.cfg.storesData() && wait.Tick(ctx, 2*time.Second) == nil {
 		st := s.services.Node.Status()
 		if len(st.Policy.VoterZones) == 0 {
 			continue

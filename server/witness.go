@@ -20,13 +20,13 @@ import (
 	"github.com/musterhq/muster/server/internal/service/recovery"
 )
 
-// The server of a witness never opens its store. It serves the status, the health and the metrics, and refuses all other
-// requests. The other members leave it out of everything that concerns keys.
+// A member whose role stores no data, such as a witness, never opens its store. It serves the status, the health and the
+// metrics, and refuses all other requests. The other members leave it out of everything that concerns keys.
 
-func (c *Config) isWitness() bool { return c.Node.Role == cluster.Witness }
+func (c *Config) storesData() bool { return c.Node.Role.StoresData() }
 
-// witnessServices is like [Server.listServices] for a witness.
-func (s *Server) witnessServices() []service.Service {
+// servicesWithoutStore is like [Server.listServices] for a member without data.
+func (s *Server) servicesWithoutStore() []service.Service {
 	return []service.Service{
 		recovery.Service(s.services, s.node, s.stopThen),
 		s.tracer.Service(),
@@ -38,31 +38,32 @@ func (s *Server) witnessServices() []service.Service {
 	}
 }
 
-// witnessSize returns the size of the log in place of that of the store.
-func (s *Server) witnessSize() (total, used int64) {
+// logSize returns the size of the log in place of that of the store.
+func (s *Server) logSize() (total, used int64) {
 	size := s.node.Status().LogBytes
 	return size, size
 }
 
-// dataNode is a node whose status lists only the members that store data. Services use it, so they send no keys to a
-// witness, and expect no work from it.
+// dataNode is a node whose status lists only the members that store data. Services use it, so they send no keys to
+// the other members, and expect no work from them.
 type dataNode struct{ member }
 
 // Status implements service.Node.
 func (n dataNode) Status() *cluster.Status { return n.member.Status().WithoutWitnesses() }
 
-// checkRequester returns an error if the sender of a request between members is a witness, and the response may
+// checkRequester returns an error if the sender of a request between members stores no data, and the response may
 // contain keys.
 func (s *Server) checkRequester(from cluster.NodeID, request []byte) error {
-	if m, _ := s.node.Status().Member(from); m.IsWitness() && (len(request) == 0 || request[0] != service.AdminRequest) {
-		return fmt.Errorf("%w: a witness may ask only for the status", muster.ErrRefused)
+	m, _ := s.node.Status().Member(from)
+	if !m.NodeRole.StoresData() && (len(request) == 0 || request[0] != service.AdminRequest) {
+		return fmt.Errorf("%w: a %s may ask only for the status", muster.ErrRefused, m.NodeRole)
 	}
 	return nil
 }
 
-// witnessOptions returns the interceptors that refuse the gRPC calls that a witness doesn't serve. etcd's Go client
+// optionsWithoutStore returns the interceptors that refuse the gRPC calls that need the store. etcd's Go client
 // repeats such a call at its next endpoint.
-func (s *Server) witnessOptions() []grpc.ServerOption {
+func (s *Server) optionsWithoutStore() []grpc.ServerOption {
 	serves := func(method string) bool {
 		return method == pb.Maintenance_Status_FullMethodName || strings.HasPrefix(method, "/grpc.") || s.custom.hasMethod(method)
 	}
@@ -81,21 +82,21 @@ func (s *Server) witnessOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
 }
 
-// refusesAsWitness responds to an HTTP request and returns true, if this member is a witness and the request needs the
-// store. That includes each request that only some users may send, because the users are in the store.
-func (s *Server) refusesAsWitness(w http.ResponseWriter, r *http.Request, rule route.Rule) bool {
+// refusesWithoutStore responds to an HTTP request and returns true, if the request needs the store and this member
+// has none. That includes each request that only some users may send, because the users are in the store.
+func (s *Server) refusesWithoutStore(w http.ResponseWriter, r *http.Request, rule route.Rule) bool {
 	switch {
-	case !s.cfg.isWitness(), rule.Permission == route.Anyone, rule.Permission == route.Public, rule.Permission == route.AsRPC:
+	case s.cfg.storesData(), rule.Permission == route.Anyone, rule.Permission == route.Public, rule.Permission == route.AsRPC:
 		return false
 	case rule.State == route.LocalOrNoCluster && s.node.Glance().ClusterID.IsZero():
 		return false
 	}
-	serveWitnessError(w, r)
+	serveNoStoreError(w, r)
 	return true
 }
 
-// serveWitnessError responds that the request must be sent to another member.
-func serveWitnessError(w http.ResponseWriter, r *http.Request) {
+// serveNoStoreError responds that the request must be sent to another member.
+func serveNoStoreError(w http.ResponseWriter, r *http.Request) {
 	message, code := muster.ErrWitness.Error()+"; ask another member", http.StatusMisdirectedRequest
 	if r.URL.Path == "/v1/leave" { // another member would remove itself
 		message, code = muster.ErrWitness.Error()+"; to remove it, run `muster remove NAME` on another member", http.StatusConflict
@@ -103,7 +104,8 @@ func serveWitnessError(w http.ResponseWriter, r *http.Request) {
 	admin.WriteJSON(w, code, admin.Error{Code: admin.CodeWitness, Message: message, Outcome: admin.DidNotHappen})
 }
 
-// noUsers implements gate.HTTPUsers for a witness. It admits each valid certificate of the cluster, and no password.
+// noUsers implements gate.HTTPUsers for a member without data. It admits each valid certificate of the cluster, and no
+// password.
 type noUsers struct{}
 
 func (noUsers) KnowsUsers() bool                         { return true }

@@ -41,7 +41,7 @@ type topical[C, R any] interface{ Topics(C, R) []string }
 
 func (r *Replica[S, C, R]) wait(ctx context.Context, topic string, done func(*S) bool) error {
 	node, err := r.waitForNode(ctx)
-	if err == nil && node.Status().Self.IsWitness() {
+	if err == nil && !node.Status().Self.NodeRole.StoresData() {
 		return muster.ErrWitness
 	}
 	for waiters := &r.machine.waiters; err == nil && ctx.Err() == nil; {

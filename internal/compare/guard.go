@@ -81,7 +81,7 @@ func (g *Guard) Run(ctx context.Context, node Node, electionTimeout time.Duratio
 // wrong members could pass leadership back and forth.
 func (g *Guard) successors(st *cluster.Status) (ids []cluster.NodeID) {
 	for _, m := range st.Members {
-		if m.Role == cluster.Voter && !m.IsWitness() && m.Active && m.DiskStalled == 0 && m.ApplyStalled == 0 {
+		if m.Role == cluster.Voter && m.NodeRole.MayLead() && m.Active && m.DiskStalled == 0 && m.ApplyStalled == 0 {
 			ids = append(ids, m.ID)
 		}
 	}

@@ -45,7 +45,7 @@ func whyNoLeader(s *State) []event.Reason {
 	default:
 		r = NoLeader(since, e.Term, up, voters, need)
 	}
-	if self.IsWitness() && refused < len(missing) { // it can neither lead nor be re-formed
+	if !self.NodeRole.StoresData() && refused < len(missing) { // it can neither lead nor be re-formed
 		r.WayOut = string(WitnessWaits())
 	}
 	r.Text += votesText(e, self.ID, s.name)

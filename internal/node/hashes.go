@@ -39,7 +39,7 @@ func (h hashedNode) ProposeHashPoint() { h.n.call(h.n.m.ProposeHashPoint) }
 func (h hashedNode) SendHash(own wire.StateHash) {
 	n := h.n
 	for _, p := range n.tr.Peers() {
-		if m, _ := n.live.View().Membership.Member(p.ID); m.IsWitness() {
+		if m, _ := n.live.View().Membership.Member(p.ID); !m.NodeRole.StoresData() {
 			continue
 		}
 		n.live.Go(func() {

@@ -39,7 +39,7 @@ func (l *lag) addTo(s *cluster.Status) {
 	}
 	for i := range s.Members {
 		m := &s.Members[i]
-		if c, ok := l.of(m.ID); ok || m.ID == s.Self.ID && !m.IsWitness() {
+		if c, ok := l.of(m.ID); ok || m.ID == s.Self.ID && m.NodeRole.StoresData() {
 			m.Lag = &cluster.Lag{Seconds: float64((time.Since(l.start) - c.AsOf).Milliseconds()) / 1000, Unknown: c.Index == 0}
 		}
 	}

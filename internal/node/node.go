@@ -235,7 +235,7 @@ func Start(cfg Config) (*Node, error) {
 	if cfg.Keyring != nil {
 		n.Keyring.Start()
 	}
-	if len(cfg.Policy.VoterZones) > 0 && !cfg.Self.Member(0).IsWitness() {
+	if len(cfg.Policy.VoterZones) > 0 && cfg.Self.NodeRole.StoresData() {
 		n.live.Go(n.requireVoterZones)
 	}
 	if cfg.RecordsPeerMode {
@@ -259,9 +259,9 @@ func (n *Node) Err() error {
 	return nil
 }
 
-// CheckHasData returns ErrWitness if this node is a witness.
+// CheckHasData returns ErrWitness if this node's role stores no data.
 func (n *Node) CheckHasData() error {
-	if n.cfg.Self.IsWitness() {
+	if !n.cfg.Self.NodeRole.StoresData() {
 		return outcome.ErrWitness
 	}
 	return nil

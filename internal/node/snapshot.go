@@ -107,7 +107,7 @@ func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) 
 		n.serveFetch(ctx, peer, conn)
 		return
 	}
-	if n.cfg.Self.IsWitness() {
+	if !n.cfg.Self.NodeRole.StoresData() {
 		return // its snapshots have no files, and arrive among the other messages
 	}
 	from := peer.Self.NodeID
@@ -204,7 +204,7 @@ func (n *Node) serveFetch(ctx context.Context, peer wire.Hello, conn net.Conn) {
 	err := snapshot.Serve(ctx, conn, func(index uint64) (*snapshot.Snapshot, error) {
 		// A snapshot holds all data, and nodes that were never admitted can connect too.
 		m, ok := n.live.View().Membership.Member(peer.Self.NodeID)
-		if !ok || m.Incarnation != peer.Self.Incarnation || m.IsWitness() {
+		if !ok || m.Incarnation != peer.Self.Incarnation || !m.NodeRole.StoresData() {
 			return nil, errors.New("only members with data may ask for a snapshot")
 		}
 		if err := cmp.Or(n.CheckHasData(), n.cfg.Guard.Check(n.cfg.Self.NodeID)); err != nil {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
@@ -381,7 +380,7 @@ func (d *Disk) require(n need, part datadir.Part, cause error) error {
 		return withAdvice(d.Dir.Path(), cause)
 	}
 	d.need, d.peers = n, peers
-	if d.state.NodeRole == cluster.Witness {
+	if !d.state.NodeRole.StoresData() {
 		d.need = needIdentity // the snapshots of the other members have data
 	}
 	return d.Repairs.Found(part, cause)

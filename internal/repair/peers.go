@@ -73,7 +73,7 @@ type remote struct {
 // earlier if the disk fails, or if the cluster refuses this member for good.
 func (d *Disk) FromPeers(ctx context.Context, cfg Peers) (err error) {
 	r := &remote{disk: d, cfg: cfg, clusterID: d.state.ClusterID, generation: max(d.state.Generation, d.state.Newer)}
-	r.hasNoData = cfg.Member.Self.IsWitness() || d.state.Emptied
+	r.hasNoData = !cfg.Member.Self.NodeRole.StoresData() || d.state.Emptied
 	stopped := member.StoppedView(cfg.Member, d.state)
 	// With the summary of this log in the Hello, a peer that has other committed entries refuses to send its
 	// snapshot.

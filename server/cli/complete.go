@@ -49,7 +49,7 @@ var flagValues = map[string]string{
 	"serve --log-level":            "debug info warn error",
 	"serve --log-outputs":          "stderr stdout <files>",
 	"serve --metrics":              "basic extensive",
-	"serve --role":                 "data replica witness",
+	"serve --role":                 "<node-roles>",
 	"serve --tls-max-version":      "TLS1.2 TLS1.3",
 	"serve --tls-min-version":      "TLS1.2 TLS1.3",
 	"snapshot convert --format":    "etcd native",
@@ -146,11 +146,16 @@ func complete(p *process.Process, cmd *cobra.Command, values, typed string) (wor
 
 // listValues returns the values that a word of [flagValues] stands for. It ignores errors, and asks for no password.
 func listValues(p *process.Process, cmd *cobra.Command, word string) (values []string) {
-	if word == "<ciphers>" {
+	switch {
+	case word == "<ciphers>":
 		for _, suite := range tls.CipherSuites() {
 			values = append(values, suite.Name)
 		}
-	} else if word[0] != '<' {
+	case word == "<node-roles>":
+		for _, role := range cluster.NodeRoles() {
+			values = append(values, role.String())
+		}
+	case word[0] != '<':
 		return []string{word}
 	}
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)

@@ -22,7 +22,8 @@
 //     impossible, and there one of the two new voters may fail.
 //     A learner that fills a vacancy is promoted as soon as it has caught up
 //     (vacancy.go).
-//   - At most one witness votes, and a read replica never does (witness.go).
+//   - At most one voter has no data, and a member votes only if its role allows it
+//     (witness.go).
 //   - It promotes only members in [Policy.VoterZones], except in place of a failed
 //     voter that is outside them too.
 //   - It never demotes the leader.
@@ -45,8 +46,8 @@
 //     is ready, a dead voter keeps its vote, unless the cluster is larger than
 //     its size. For [Policy.AllVote] or [Policy.MinCopies], a standby that
 //     replaces nobody is promoted before that demotion.
-//  5. Move votes from crowded zones to emptier ones, and from a witness to a
-//     learner with data (zones.go).
+//  5. Move votes from crowded zones to emptier ones, and from a voter without data
+//     to a learner with data (zones.go).
 //  6. Remove learners that have been silent for long, if all voters work
 //     (remove_learner.go).
 //  7. Move leadership to a preferred zone (leader_zone.go).
@@ -56,7 +57,7 @@
 // Each change makes one of these numbers smaller, and none before it larger: the
 // number of members; of voters above the target; of dead voters; of missing voters;
 // the sum over all zones of the square of the number of their voters; the number
-// of voting witnesses; the rank of the leader's zone.
+// of voters without data; the rank of the leader's zone.
 //
 // That holds once all voters are in the voter zones. They stay there, because no rule
 // adds a vote outside them. Until then, the numbers are those of: members;

@@ -76,7 +76,7 @@ func (v *view) substitutes(out MemberState) []MemberState {
 	if old := where(all, func(m MemberState) bool { return hasData(m) && !v.policy.inZones(m) }); len(old) > 0 {
 		return old // a failure should not start a move that has to wait
 	}
-	return withOneWitness(all)
+	return atMostOneWithoutData(all)
 }
 
 // candidates returns the learners that may be promoted in place of the voter out. A learner that is paired with a voter

@@ -52,8 +52,8 @@ func (v *view) bestReplacement(zones zoneVotes, used []MemberState) (best swap, 
 			continue
 		}
 		for _, in := range without(v.substitutes(out), used) {
-			if isWitness(in) && slices.ContainsFunc(used, isWitness) {
-				continue // the vote of a witness moves at most once in a change
+			if hasNoData(in) && slices.ContainsFunc(used, hasNoData) {
+				continue // a change moves the vote of a member without data at most once
 			}
 			s := swap{out, in}
 			gain := zones.gain(s) - zones.gain(best)

@@ -33,7 +33,7 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 		return Change{}, r
 	case m.Member.Role == cluster.Voter:
 		return refuse(m, diagnose.NotLearner(v.label(m)))
-	case m.Member.NodeRole == cluster.ReadReplica:
+	case !m.Member.NodeRole.MayVote():
 		return refuse(m, diagnose.ReadReplica(v.label(m), name(m)))
 	case !p.inZones(m) && wanted != cluster.Learner: // an announced learner needs the request to take part in a move
 		return refuse(m, v.whyOutside(m))
@@ -68,7 +68,7 @@ func PlanLead(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	switch {
 	case r != nil:
 		return Change{}, r
-	case isWitness(m):
+	case hasNoData(m):
 		return refuse(m, diagnose.WitnessNeverLeads(v.label(m)))
 	case m.Member.Role == cluster.Voter:
 		return refuse(m, diagnose.NotLearner(v.label(m)))

@@ -69,7 +69,7 @@ func CheckPolicy(members []cluster.Member, before, p cluster.Policy) error {
 	}
 	var data []MemberState
 	for _, m := range members {
-		if !m.IsWitness() && p.VotesIn(m.Zone) {
+		if m.NodeRole.StoresData() && p.VotesIn(m.Zone) {
 			data = append(data, MemberState{Member: m})
 		}
 	}

@@ -105,10 +105,11 @@ func (v *view) countLiving(ms []MemberState) int {
 
 // countMembers returns how many of the members vote or may vote. A node that is
 // listed with both its old and its new disk counts once. A member that an operator
-// keeps as a learner doesn't count, nor does a read replica or a second witness.
+// keeps as a learner doesn't count, nor does one whose role never votes, or a second
+// member without data.
 func countMembers(ms []MemberState) int {
-	return len(withOneWitness(where(ms, func(m MemberState) bool {
-		eligible := m.Member.Wanted != cluster.Learner && m.Member.NodeRole != cluster.ReadReplica
+	return len(atMostOneWithoutData(where(ms, func(m MemberState) bool {
+		eligible := m.Member.Wanted != cluster.Learner && m.Member.NodeRole.MayVote()
 		return m.Member.Role == cluster.Voter || !blockedByPair(ms, m, 0) && eligible
 	})))
 }
@@ -119,7 +120,7 @@ func (v *view) promotionBlocker(m MemberState) string {
 	switch {
 	case !m.Active:
 		return event.CodeNotActive
-	case m.Member.NodeRole == cluster.ReadReplica:
+	case !m.Member.NodeRole.MayVote():
 		return event.CodeReadReplica
 	case m.Stopping:
 		return event.CodeStopping

@@ -54,7 +54,7 @@ func (v *view) maxVoters() int {
 // founded with an even number does a voter become a standby. Two voters with data always stay two.
 // Once an operator has added or promoted a voter, an even number counts as intended.
 func (v *view) hasSurplus() bool {
-	if v.hasLoneWitness() {
+	if v.hasUselessVoter() {
 		return true
 	}
 	if len(v.voters) <= max(2, v.target) || v.policy.AllVote {
@@ -73,7 +73,7 @@ func (v *view) demoteSurplus() (Change, Why) {
 	left := max(v.target, v.minVoters+1-v.minVoters%2) // odd
 	var chosen []MemberState
 	if len(v.voters) > left && v.policy.MinCopies >= left && countActive(v.voters) == len(v.voters) {
-		chosen = where(v.voters, isWitness) // all remaining voters need the data
+		chosen = where(v.voters, hasNoData) // all remaining voters need the data
 	}
 	// Silent voters are demoted first, so the active ones, which are a majority now, remain one.
 	rest := without(v.voters, chosen)

@@ -49,7 +49,7 @@ type destination struct {
 
 func (v *view) destination() destination {
 	d := destination{members: where(slices.Concat(v.voters, v.learners), v.policy.inZones)}
-	ready := withOneWitness(where(d.members, func(m MemberState) bool { return v.moveBlocker(m) == "" }))
+	ready := atMostOneWithoutData(where(d.members, func(m MemberState) bool { return v.moveBlocker(m) == "" }))
 	d.voters, d.learners = without(ready, v.learners), without(ready, v.voters)
 	// The operator may move a cluster to zones with fewer members than it was founded with. Silent members count, so
 	// that a failure doesn't make the cluster smaller.
@@ -73,7 +73,7 @@ func (v *view) moveBlocker(m MemberState) string {
 	switch blocker := v.leadershipBlocker(m); {
 	case blocker != "" || m.Member.Role == cluster.Voter:
 		return blocker
-	case m.Member.NodeRole == cluster.ReadReplica:
+	case !m.Member.NodeRole.MayVote():
 		return "is a read replica"
 	case m.Member.Wanted == cluster.Learner:
 		return "was announced as a learner, and is not promoted yet"

@@ -62,7 +62,7 @@ func wrongInRegions(s State, p Policy, c Change) string {
 		return "fewer voters than the floor"
 	case before.moving() && len(before.voters) > 2 && len(after.voters) == 2 && !p.AllVote && p.MinCopies < 2:
 		return "a move leaves two voters"
-	case len(where(after.voters, isWitness)) > 1 || bothVote(after.State) > bothVote(s):
+	case len(where(after.voters, hasNoData)) > 1 || bothVote(after.State) > bothVote(s):
 		return "two witnesses or both disks of a node vote"
 	case len(before.voters) == 1:
 		return ""
@@ -94,7 +94,7 @@ func TestMovesAreSafeAndEnd(t *testing.T) {
 			}
 			s = apply(s, c)
 		}
-		end, inside := newView(s, p), withOneWitness(where(s.Members, p.inZones))
+		end, inside := newView(s, p), atMostOneWithoutData(where(s.Members, p.inZones))
 		enough := len(inside) >= max(3, p.MinVoters, p.TargetVoters) && len(where(inside, hasData)) >= p.MinCopies
 		if healthy && enough && end.moving() {
 			fail("the move doesn't finish")

@@ -58,7 +58,7 @@ func (v *view) whyLearner(m MemberState, c Change) event.Reason {
 		return v.whyNotReady(m)
 	case v.moving() && !paired:
 		return diagnose.ReadyForMove(who)
-	case isWitness(m) && !keptLearner && (!v.mayVote(m, m.Member.Replaces) || !tooFew && !paired && !v.improvesZones(m)):
+	case hasNoData(m) && !keptLearner && (!v.mayVote(m, m.Member.Replaces) || !tooFew && !paired && !v.improvesZones(m)):
 		return diagnose.WitnessOnStandby(who)
 	case keptLearner && !tooFew && !paired:
 		return diagnose.AnnouncedLearner(who, v.nameOrID(m))

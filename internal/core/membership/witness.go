@@ -8,41 +8,42 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// A witness has no data. So at most one witness votes, and never without a voter that has the data. It votes only
-// if it makes the number of voters odd, or spreads them better over the zones. A read replica never votes.
+// At most one member without data (a witness) votes, and never without a voter that has the data. It votes only
+// if it makes the number of voters odd, or spreads them better over the zones.
 
-func isWitness(m MemberState) bool { return m.Member.IsWitness() }
+func hasNoData(m MemberState) bool { return !hasData(m) }
 
-func hasData(m MemberState) bool { return !m.Member.IsWitness() }
+func hasData(m MemberState) bool { return m.Member.NodeRole.StoresData() }
 
 // mayVote reports whether the zone and the node role of the learner m let it vote in place of the voter with the ID
 // out, which may be 0.
 func (v *view) mayVote(m MemberState, out cluster.NodeID) bool {
-	if !v.policy.inZones(m) && !v.healsOldRegion(m, out) {
+	if !m.Member.NodeRole.MayVote() || !v.policy.inZones(m) && !v.healsOldRegion(m, out) {
 		return false
 	}
-	if isWitness(m) {
-		return !slices.ContainsFunc(v.voters, func(o MemberState) bool { return isWitness(o) && o.Member.ID != out })
+	if hasNoData(m) {
+		return !slices.ContainsFunc(v.voters, func(o MemberState) bool { return hasNoData(o) && o.Member.ID != out })
 	}
-	return m.Member.NodeRole != cluster.ReadReplica
+	return true
 }
 
-// withOneWitness returns ms without all witnesses after the first, so that no change promotes two.
-func withOneWitness(ms []MemberState) []MemberState {
-	one, _ := first(ms, isWitness)
+// atMostOneWithoutData returns the members of ms that have data, and the first that has none. So no change promotes
+// two members without data.
+func atMostOneWithoutData(ms []MemberState) []MemberState {
+	one, _ := first(ms, hasNoData)
 	return where(ms, func(m MemberState) bool { return hasData(m) || m.Member.ID == one.Member.ID })
 }
 
-// hasLoneWitness reports whether a witness and one other member are the only voters, and no third can follow. The
-// witness then adds no copy and survives no failure, but its own failure would stop the cluster.
-func (v *view) hasLoneWitness() bool {
-	return len(v.voters) == 2 && v.target == 1 && slices.ContainsFunc(v.voters, isWitness)
+// hasUselessVoter reports whether there are two voters, one of them has no data, and no third can follow. That
+// voter then adds no copy and survives no failure, but its own failure would stop the cluster.
+func (v *view) hasUselessVoter() bool {
+	return len(v.voters) == 2 && v.target == 1 && slices.ContainsFunc(v.voters, hasNoData)
 }
 
-// witnessCost returns 1 for a witness, and 0 for a member with data. Of two members that are equal otherwise, the one
+// voteCost returns 0 for a member with data, and 1 for any other. Of two members that are equal otherwise, the one
 // with the lower cost should vote.
-func witnessCost(m MemberState) int {
-	if isWitness(m) {
+func voteCost(m MemberState) int {
+	if hasNoData(m) {
 		return 1
 	}
 	return 0
@@ -50,7 +51,7 @@ func witnessCost(m MemberState) int {
 
 // whyTwoVoters returns a reason if the cluster has two voters with data, and no member that could become a third.
 func (v *view) whyTwoVoters() Why {
-	if len(v.voters) != 2 || v.memberCount != 2 || slices.ContainsFunc(v.voters, isWitness) {
+	if len(v.voters) != 2 || v.memberCount != 2 || slices.ContainsFunc(v.voters, hasNoData) {
 		return nil
 	}
 	return Why{diagnose.TwoVoters(sortedNames(v.voters))}

@@ -32,7 +32,7 @@ func breaksRoles(s State, c Change) string {
 		voters[m.Member.NodeRole]++
 	}
 	switch leader, _ := find(s.Members, after.Leader); {
-	case isWitness(leader):
+	case hasNoData(leader):
 		return "a witness leads"
 	case voters[cluster.DataNode] == 0:
 		return "no voter has the data"

@@ -9,8 +9,8 @@ import (
 )
 
 // spreadZones demotes a voter in a zone with many voters, and promotes a learner in a
-// zone with fewer. If the zones allow it, it also gives the vote of a witness to a learner
-// with data. It does nothing during a move, or while other promotions are expected.
+// zone with fewer. If the zones allow it, it also moves a vote from a member without data
+// to a learner with data. It does nothing during a move, or while other promotions are expected.
 func (v *view) spreadZones() (Change, Why) {
 	s, ok := v.bestZoneSwap()
 	if !ok || v.moving() || !v.promotionsDone() {
@@ -118,9 +118,9 @@ func (s swap) change() Change {
 }
 
 // gain returns how much the swap improves the voters. The zones count most. Among swaps that spread the votes equally
-// well, a voter with data is better than a witness.
+// well, a voter with data is better than one without.
 func (z zoneVotes) gain(s swap) int {
-	return 2*z.spreadGain(s) + witnessCost(s.out) - witnessCost(s.in)
+	return 2*z.spreadGain(s) + voteCost(s.out) - voteCost(s.in)
 }
 
 // spreadGain returns by how much the swap reduces the sum of the squares of the votes in each
@@ -138,7 +138,7 @@ func (z zoneVotes) pickPromoted(candidates []MemberState, n int) []MemberState {
 	var chosen []MemberState
 	for len(chosen) < n {
 		best := slices.MinFunc(without(candidates, chosen), func(a, b MemberState) int {
-			return cmp.Or(cmp.Compare(z[zone(a)], z[zone(b)]), witnessCost(a)-witnessCost(b), cmp.Compare(a.Member.ID, b.Member.ID))
+			return cmp.Or(cmp.Compare(z[zone(a)], z[zone(b)]), voteCost(a)-voteCost(b), cmp.Compare(a.Member.ID, b.Member.ID))
 		})
 		chosen = append(chosen, best)
 		z[zone(best)]++
@@ -176,8 +176,8 @@ func compareActive(a, b MemberState) int {
 	return rank(a) - rank(b)
 }
 
-// compareForDemotion puts a witness first. It orders other voters by how far their logs lag,
+// compareForDemotion puts a voter without data first. It orders other voters by how far their logs lag,
 // and then by ID, the highest first.
 func compareForDemotion(a, b MemberState) int {
-	return cmp.Or(witnessCost(b)-witnessCost(a), cmp.Compare(a.Match, b.Match), cmp.Compare(b.Member.ID, a.Member.ID))
+	return cmp.Or(voteCost(b)-voteCost(a), cmp.Compare(a.Match, b.Match), cmp.Compare(b.Member.ID, a.Member.ID))
 }

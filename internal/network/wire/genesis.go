@@ -64,32 +64,40 @@ func GenesisID(b []byte) cluster.ClusterID {
 
 // Membership returns the members at index 1: all founders, with the roles that [FirstVoters] gives them.
 func (g Genesis) Membership(id cluster.ClusterID) cluster.Membership {
-	m := cluster.Membership{Cluster: g.Cluster, ID: id}
+	m := cluster.Membership{Cluster: g.Cluster, ID: id, Features: g.Features()}
 	for _, f := range g.Founders {
 		m.Put(f.Member(cluster.Learner))
 	}
 	for _, f := range FirstVoters(g.Founders) {
 		m.Put(f.Member(cluster.Voter))
 	}
-	if g.HasNodeRoles() {
-		m.Features = cluster.Features{FeatureNodeRoles}
-	}
 	return m
 }
 
-// FirstVoters returns the founders that vote in a new cluster: the data nodes and, if their number is even, the first
-// witness. The result is empty if there is no data node.
+// FirstVoters returns the founders that vote in a new cluster: those that may lead and, if their number is even, the
+// first that may vote without data. The result is empty if no founder may lead.
 func FirstVoters(founders []Identity) []Identity {
-	voters := slices.DeleteFunc(slices.Clone(founders), func(f Identity) bool { return f.NodeRole != cluster.DataNode })
-	if i := slices.IndexFunc(founders, Identity.IsWitness); i >= 0 && len(voters) > 0 && len(voters)%2 == 0 {
+	voters := slices.DeleteFunc(slices.Clone(founders), func(f Identity) bool { return !f.NodeRole.MayLead() })
+	i := slices.IndexFunc(founders, func(f Identity) bool { return f.NodeRole.MayVote() && !f.NodeRole.StoresData() })
+	if i >= 0 && len(voters) > 0 && len(voters)%2 == 0 {
 		voters = append(voters, founders[i])
 	}
 	return voters
 }
 
+// Features returns the features that the roles of the founders need.
+func (g Genesis) Features() (needed cluster.Features) {
+	for _, founder := range g.Founders {
+		if f := founder.NodeRole.Feature(); f != "" && !needed.Has(f) {
+			needed = append(needed, f)
+		}
+	}
+	return needed
+}
+
 // HasNodeRoles reports whether a founder is a witness or a read replica.
 func (g Genesis) HasNodeRoles() bool {
-	return slices.ContainsFunc(g.Founders, func(f Identity) bool { return f.NodeRole != cluster.DataNode })
+	return len(g.Features()) > 0
 }
 
 // Has reports whether the node with the given data directory ID is one of the founders.

@@ -78,9 +78,6 @@ func (r *Report) Role() cluster.Role {
 	return self.Role
 }
 
-// IsWitness reports whether the directory is that of a witness.
-func (r *Report) IsWitness() bool { return r.NodeRole == cluster.Witness }
-
 // Outcome is the result of [ForceNew]; see muster.Reformation.
 type Outcome struct {
 	Report
@@ -305,8 +302,8 @@ func (p *stopped) unfit(r *Report) string {
 		return fmt.Sprintf("it was removed from the cluster at index %d: take another member's", h.State.Tombstone)
 	case h.State.Stage != wire.InCluster:
 		return "it was never a member of a cluster, so there is nothing to keep: start it anew"
-	case r.IsWitness():
-		return "it is a witness, which has no data: take another member's"
+	case !r.NodeRole.StoresData():
+		return fmt.Sprintf("it is a %s, which has no data: take another member's", r.NodeRole)
 	case h.SnapshotIndex == 0:
 		return "it holds no snapshot and no log, so it knows nothing of what the cluster held: take another member's"
 	case h.Replayed.Removed != nil || r.Role() == 0:

@@ -34,11 +34,11 @@ func (r *Report) zonesOf(counts func(cluster.Member) bool) (zones []string) {
 // VoterZonesAfter returns the setting voter-zones for a cluster that is re-formed from this member. wanted is the
 // operator's choice, or empty. The zones in the setting count as one region, and all others as the second one.
 func (r *Report) VoterZonesAfter(survivors []cluster.Member, wanted []string) ([]string, error) {
-	mayVote := func(m cluster.Member) bool { return m.NodeRole != cluster.ReadReplica || m.ID == r.ID }
+	mayVote := func(m cluster.Member) bool { return m.NodeRole.MayVote() || m.ID == r.ID }
 	survives := func(m cluster.Member) bool {
 		return m.ID == r.ID || slices.ContainsFunc(survivors, func(s cluster.Member) bool { return s.Name == m.Name })
 	}
-	alive := r.zonesOf(func(m cluster.Member) bool { return mayVote(m) && !m.IsWitness() && survives(m) })
+	alive := r.zonesOf(func(m cluster.Member) bool { return mayVote(m) && m.NodeRole.StoresData() && survives(m) })
 	isStandby := func(m cluster.Member) bool { return mayVote(m) && !r.Policy.VotesIn(m.Zone) }
 	switch {
 	case len(r.Policy.VoterZones) == 0:
@@ -54,7 +54,8 @@ func (r *Report) VoterZonesAfter(survivors []cluster.Member, wanted []string) ([
 	case !slices.ContainsFunc(alive, func(zone string) bool { return !r.Policy.VotesIn(zone) }):
 		return r.Policy.VoterZones, nil
 	// A standby zone without a survivor may be in the surviving region, or in a third one.
-	case len(survivors) == 0, slices.Equal(alive, r.zonesOf(func(m cluster.Member) bool { return isStandby(m) && !m.IsWitness() })):
+	case len(survivors) == 0,
+		slices.Equal(alive, r.zonesOf(func(m cluster.Member) bool { return isStandby(m) && m.NodeRole.StoresData() })):
 		return r.zonesOf(isStandby), nil
 	}
 	return nil, fmt.Errorf("%w: voter-zones is %q, the members are in %q, and the survivors in %q", ErrZones,

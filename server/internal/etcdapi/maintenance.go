@@ -112,7 +112,7 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 
 // MoveLeader implements etcd's Maintenance.MoveLeader. As in etcd, only the leader
 // accepts it, and the response has no header. The target may be any member that clients see as
-// a voter, except a witness: a standby gets a vote first.
+// a voter, if its role may lead: a standby gets a vote first.
 func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
 	st := s.cfg.Node.Status()
 	if st.Leader == 0 || st.Leader != st.Self.ID {

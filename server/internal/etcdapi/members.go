@@ -215,32 +215,32 @@ func announcedMember(a cluster.Announced) *pb.Member {
 	return &pb.Member{ID: uint64(a.ID), PeerURLs: a.PeerURLs, IsLearner: a.Learner}
 }
 
-// isLearner reports whether clients see m as a learner. A read replica is always one, even if it was added as a
-// voter, so that tools don't count on its vote. A voting witness is not shown as a learner, because tools would try
-// to promote it, wait for its promotion, or remove it.
+// isLearner reports whether clients see m as a learner. A member whose role never votes is always one, even if it was
+// added as a voter, so that tools don't count on its vote. A voter without data is not shown as a learner, because
+// tools would try to promote it, wait for its promotion, or remove it.
 func isLearner(st *cluster.Status, m cluster.Member) bool {
-	return m.Awaits() || m.NodeRole == cluster.ReadReplica || outsideVotingRegion(st, m)
+	return m.Awaits() || !m.NodeRole.MayVote() || outsideVotingRegion(st, m)
 }
 
 // outsideVotingRegion reports whether m is remote, or is a learner in voter zones to which no vote has moved yet. Such
 // a move may wait for a long time, and clients should stay with the voters meanwhile.
 func outsideVotingRegion(st *cluster.Status, m cluster.Member) bool {
 	votesInside := func(o cluster.MemberStatus) bool {
-		return o.Role == cluster.Voter && !o.IsWitness() && st.Policy.VotesIn(o.Zone)
+		return o.Role == cluster.Voter && o.NodeRole.StoresData() && st.Policy.VotesIn(o.Zone)
 	}
 	return st.Policy.IsRemote(m) ||
 		m.Role == cluster.Learner && len(st.Policy.VoterZones) > 0 && !slices.ContainsFunc(st.Members, votesInside)
 }
 
 // sortMembers sorts ms by ID as etcd does, but puts the kinds of members that etcd doesn't have last: read replicas and
-// the members of another region, then witnesses. Tools connect to the first member, or transfer leadership to the first
-// one that doesn't lead.
+// the members of another region, then members without data. Tools connect to the first member, or transfer leadership
+// to the first one that doesn't lead.
 func sortMembers(st *cluster.Status, ms []*pb.Member) []*pb.Member {
 	rank := func(listed *pb.Member) int {
 		switch m, _ := st.Known(cluster.NodeID(listed.ID)); {
-		case m.IsWitness():
+		case !m.NodeRole.StoresData():
 			return 2
-		case m.NodeRole == cluster.ReadReplica, outsideVotingRegion(st, m.Member):
+		case !m.NodeRole.MayVote(), outsideVotingRegion(st, m.Member):
 			return 1
 		}
 		return 0

@@ -185,7 +185,7 @@ func etcdMembers(stored *muster.Inspection, ownURL string, given map[string][]st
 		if m.ID == stored.ID { // a restored member adds its address to the log only after a while
 			m.PeerAddr = cmp.Or(m.PeerAddr, ownAddr)
 		}
-		if m.Role == cluster.Voter && m.NodeRole != cluster.Witness && !stored.Restored {
+		if m.Role == cluster.Voter && m.NodeRole.StoresData() && !stored.Restored {
 			voters[m.Name] = []string{cmp.Or(scheme, "http") + "://" + cmp.Or(m.MovesTo, m.PeerAddr, "HOST:PORT")}
 			known = known && m.PeerAddr != ""
 			list = append(list, m.Name+"="+voters[m.Name][0])

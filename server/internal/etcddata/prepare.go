@@ -135,7 +135,7 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 	switch {
 	case r.describes(now) && hasNode(dir):
 		return r.confirm(dir, now)
-	case s.Node.Role != cluster.DataNode:
+	case !s.Node.Role.MayLead():
 		return fmt.Errorf("%w: %s has etcd's data, which a %s doesn't import; give it an empty data directory",
 			muster.ErrData, dir, s.Node.Role)
 	case r.describes(now) && !r.Importing:

@@ -124,7 +124,7 @@ func (t *Tracer) sendLinks(ctx context.Context, group *sync.WaitGroup) {
 	}
 	st := t.node.Status()
 	for _, m := range st.Members {
-		if m.ID == st.Self.ID || !m.Connected || m.IsWitness() {
+		if m.ID == st.Self.ID || !m.Connected || !m.NodeRole.StoresData() {
 			continue
 		}
 		group.Go(func() {

@@ -28,7 +28,7 @@ type fitness int
 const (
 	unreachable fitness = iota // also if the probe has no result yet
 	connects                   // accepts connections but doesn't respond over HTTP, so it may serve only gRPC
-	witnessOnly                // responds, but serves only the status, because it is a witness
+	statusOnly                 // responds, but serves only the status, because it stores no data
 	responds
 	hasQuorum
 )
@@ -42,7 +42,7 @@ type probeResult struct {
 }
 
 // choose returns the endpoint to which a request should be sent: the first member that shows that it
-// has a quorum and is no witness, or else the best that responds. A single endpoint is not probed.
+// has a quorum and stores data, or else the best that responds. A single endpoint is not probed.
 //
 // A successful connection proves nothing, because the kernel accepts it for a stopped process too. And
 // a write that was sent to such a process can't be sent elsewhere: it is applied when the process continues.
@@ -96,8 +96,8 @@ func (c *Client) probe(ctx context.Context, endpoint string, responded func()) (
 	if errors.As(err, new(*unreachableError)) {
 		return unreachable, err
 	}
-	if err == nil && st.Self.NodeRole == cluster.Witness {
-		return witnessOnly, nil
+	if err == nil && !st.Self.NodeRole.StoresData() {
+		return statusOnly, nil
 	}
 	if err == nil {
 		responded()

@@ -151,8 +151,8 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 		resp, err := c.send(endpoint, req)
 		left = slices.DeleteFunc(left, func(e string) bool { return e == endpoint })
 		unsent := errors.As(err, new(*unreachableError))
-		atWitness := err == nil && resp.StatusCode == http.StatusMisdirectedRequest // request has closed the body
-		if len(left) > 0 && req.Context().Err() == nil && (unsent || atWitness || err != nil && changesNothing(req)) {
+		hasNoData := err == nil && resp.StatusCode == http.StatusMisdirectedRequest // request has closed the body
+		if len(left) > 0 && req.Context().Err() == nil && (unsent || hasNoData || err != nil && changesNothing(req)) {
 			continue
 		}
 		if c.Addr = endpoint; !unsent {

@@ -7,10 +7,10 @@ func Role(role cluster.Role, node cluster.NodeRole, leads bool) string {
 	switch {
 	case leads:
 		return "leader"
-	case node == cluster.Witness && role != cluster.Voter:
-		return "witness (learner)"
-	case node != cluster.DataNode:
-		return node.String()
+	case node.MayLead():
+		return role.String()
+	case node.MayVote() && role != cluster.Voter:
+		return node.String() + " (learner)"
 	}
-	return role.String()
+	return node.String()
 }

@@ -106,7 +106,7 @@ func printInspection(w io.Writer, r *muster.Inspection, backups *survivor.Backup
 		fmt.Fprintln(w,
 			"This member repairs its damage when it starts after force-new. Prefer an intact member with the same numbers.")
 	}
-	if slices.ContainsFunc(r.Members, cluster.Member.IsWitness) {
+	if slices.ContainsFunc(r.Members, func(m cluster.Member) bool { return !m.NodeRole.StoresData() }) {
 		fmt.Fprintln(w, "The cluster has a witness. If this member failed before the others, it lacks the writes since then.")
 	}
 	if r.Role() == cluster.Learner {

@@ -292,7 +292,7 @@ func (c *quorumCall) printResult(w io.Writer) {
 	}
 	for _, u := range c.Unasked {
 		// An entry that is not committed yet may add the waiting node, which is then dropped with the other members.
-		if u.Joins && (u.Member.IsWitness() || best.Committed == best.LastIndex) {
+		if u.Joins && (!u.Member.NodeRole.StoresData() || best.Committed == best.LastIndex) {
 			running = append(running, u.Name)
 		} else {
 			lost = append(lost, u.Name)

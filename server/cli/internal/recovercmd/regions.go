@@ -23,7 +23,8 @@ import (
 func (c *quorumCall) printReturnSteps(w io.Writer, lost []string) {
 	var old []string
 	for _, m := range c.Best().Members {
-		if slices.Contains(lost, m.Name) && !m.IsWitness() && (m.Role == cluster.Voter || !slices.Contains(c.VoterZones, m.Zone)) {
+		if slices.Contains(lost, m.Name) && m.NodeRole.StoresData() &&
+			(m.Role == cluster.Voter || !slices.Contains(c.VoterZones, m.Zone)) {
 			old = append(old, m.Name)
 		}
 	}
@@ -43,7 +44,7 @@ func (c *quorumCall) missingVotes() string {
 		survives := slices.ContainsFunc(survivors, func(s cluster.Member) bool { return s.Name == m.Name })
 		switch name := output.Escape(m.Name); {
 		case !survives, len(c.VoterZones) > 0 && !slices.Contains(c.VoterZones, m.Zone):
-		case m.ID != best.ID && m.NodeRole == cluster.ReadReplica:
+		case m.ID != best.ID && !m.NodeRole.MayVote():
 			lines = append(lines, name+" will not vote: it is a read replica. To give it a vote, restart it without --role.\n")
 		case m.ID != best.ID && m.Wanted == cluster.Learner && len(c.VoterZones) > 0: // otherwise it joins as a new member
 			lines = append(lines,
@@ -121,7 +122,7 @@ interrupted, run it again.`,
 			}
 		}
 		return out.Print(map[string]string{"kept": kept, "next": next}, func(w io.Writer) {
-			if kept != "" && !self.IsWitness() {
+			if kept != "" && self.NodeRole.StoresData() {
 				output.Printf(w, "The old data is kept until you delete it. To list the writes that the cluster lacks, run:\n"+
 					"  muster recover writes --data-dir %s\n", shell.Quote(kept))
 			}

@@ -86,8 +86,7 @@ func (f *Flags) registerIdentity(set *pflag.FlagSet) {
 	set.StringVar(&n.Cluster, "cluster", "muster", "name of the cluster; nodes of a cluster with another name are refused")
 	set.StringVar(&n.Zone, "zone", "", "failure domain of this node, such as its rack or data center")
 	set.StringVar(&f.role, "role", "data",
-		"data to store the data and vote; replica to store it and never vote; witness to vote without it (docs/operate/members/witness.md); "+
-			"any role but data "+usage.EndsWayBack("0.4.0"))
+		describeRoles()+" (docs/operate/members/witness.md); any role but data "+usage.EndsWayBack("0.4.0"))
 	set.BoolVar(&f.witness, "witness", false, "the same as --role witness: be the third vote for two members, and store no keys")
 	set.StringVar(&n.PinFile, "pin-file", "",
 		"file outside --data-dir that stores the ID of the cluster, "+
@@ -342,6 +341,17 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	return cfg, err
 }
 
+// describeRoles returns what each role can do, for the help of --role.
+func describeRoles() string {
+	stores := map[bool]string{true: "store the data", false: "store no data"}
+	votes := map[bool]string{true: "vote", false: "never vote"}
+	var all []string
+	for _, r := range cluster.NodeRoles() {
+		all = append(all, r.String()+" to "+stores[r.StoresData()]+" and "+votes[r.MayVote()])
+	}
+	return strings.Join(all, "; ")
+}
+
 // nodeRole returns the role that --role or --witness sets.
 func (f *Flags) nodeRole() (cluster.NodeRole, error) {
 	role, err := cluster.ParseNodeRole(f.role)
@@ -353,7 +363,7 @@ func (f *Flags) nodeRole() (cluster.NodeRole, error) {
 	case f.witness:
 		role = cluster.Witness
 	}
-	if f.StatefulSet && role != cluster.DataNode {
+	if f.StatefulSet && !role.MayLead() {
 		return role, wording.Errorf("{--statefulset} can't run a %s: all pods have the same flags, so none would vote with the data", role)
 	}
 	return role, nil

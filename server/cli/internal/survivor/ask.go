@@ -214,8 +214,8 @@ func (q *survey) explain(u *Unasked) {
 	switch {
 	case i >= 0:
 		u.Error, u.Joins = "a node without its data runs at "+q.nodes[i].Endpoint, q.nodes[i].ClusterID.IsZero()
-	case m.IsWitness():
-		u.Error = "it is a witness, which has no data and lists no client address"
+	case !m.NodeRole.StoresData():
+		u.Error = "it is a " + m.NodeRole.String() + ", which has no data and lists no client address"
 		u.Joins = m.WitnessToken == "" && q.peerResponds[m.PeerAddr]() // a witness token works only once
 	default:
 		u.Error, u.Runs = "it has no client address", q.peerResponds[m.PeerAddr]()

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/archive"
@@ -49,7 +48,7 @@ const DefaultTimeout = 15 * time.Second
 // take as long as timeout.
 func CompareBackups(ctx context.Context, member *muster.Inspection, allowed *target.Allowlist, timeout time.Duration) Comparison {
 	c := Comparison{Verdict: NoBackups}
-	if member.NodeRole == cluster.Witness {
+	if !member.NodeRole.StoresData() {
 		return c // it has no store
 	}
 	var targetErr error

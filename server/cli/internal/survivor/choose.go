@@ -62,7 +62,7 @@ func (s *Survey) CheckQuorum() error {
 	if i := reports(recovery.Electing); i >= 0 {
 		return fmt.Errorf("%w: %s is connected to a majority of the voters", ErrQuorum, s.Survivors[i].Name)
 	}
-	// Only a voter with data can lead, and it gets no vote from a witness that is ahead of it.
+	// Only a voter with data can lead, and it gets no vote from a voter without data that is ahead of it.
 	votes := func(a *Asked) bool {
 		return a.Damage == "" && !a.LogInDoubt && a.Outdated == "" && !a.BestCopy && !a.Joint && a.Role() == cluster.Voter
 	}
@@ -110,7 +110,7 @@ func (s *Survey) MayLoseWrites() bool {
 // Rejoins reports whether a survivor joins by itself when the cluster is re-formed from the best one.
 func (s *Survey) Rejoins(a *Asked) bool {
 	best := s.Best()
-	if a.NodeRole == cluster.Witness {
+	if !a.NodeRole.StoresData() {
 		self, _ := (&cluster.Membership{Members: a.Members}).Member(a.ID)
 		return a.Outdated == "" && self.WitnessToken == ""
 	}

@@ -29,7 +29,7 @@ func checkMark(m *service.Member) error {
 	return err
 }
 
-// awaitMark waits until this member has the mark, which it copies from any other member that is no witness.
+// awaitMark waits until this member has the mark, which it copies from any other member that stores data.
 // It returns false if ctx ends first.
 func awaitMark(ctx context.Context, m *service.Member) bool {
 	for pause := 100 * time.Millisecond; checkMark(m) != nil; pause = min(2*pause, time.Minute) {
@@ -38,7 +38,8 @@ func awaitMark(ctx context.Context, m *service.Member) bool {
 		}
 		for _, other := range m.Node.Status().Members {
 			asking, cancel := context.WithTimeout(ctx, m.RequestTimeout)
-			if _, err := m.Node.Ask(asking, other.ID, []byte{service.CompactionRequest}); err == nil && other.NodeRole != cluster.Witness {
+			_, err := m.Node.Ask(asking, other.ID, []byte{service.CompactionRequest})
+			if err == nil && other.NodeRole.StoresData() {
 				_ = Mark(m.Files(), m.DataDir, m.Node.Status().ClusterID) // the next round tries again
 			}
 			cancel()

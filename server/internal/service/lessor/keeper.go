@@ -167,7 +167,7 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 func (k *Keeper) defersTakeOver() bool {
 	st := k.cfg.Node.Status()
 	refused := st.Degraded != nil && st.Degraded.Refused // no lease could be revoked, so none should expire
-	return !refused && slices.ContainsFunc(st.Members, cluster.MemberStatus.IsWitness)
+	return !refused && slices.ContainsFunc(st.Members, func(m cluster.MemberStatus) bool { return !m.NodeRole.StoresData() })
 }
 
 // migrating reports whether the store follows etcd. Only etcd may then renew and expire leases.

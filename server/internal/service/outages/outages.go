@@ -44,7 +44,7 @@ func (r record) Text() string { return r.Message }
 // Log holds a member's records. It is safe for concurrent use.
 type Log struct {
 	Member     *service.Member
-	Status     func() *cluster.Status // unlike Member's status, it lists the witnesses
+	Status     func() *cluster.Status // unlike Member's status, it lists the members without data
 	NodeEvents *admin.Recorder
 
 	mu      sync.Mutex

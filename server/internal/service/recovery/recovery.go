@@ -94,7 +94,7 @@ func (c *choice) accept(name string, generation uint64, begin bool) error {
 // Node has the methods of *muster.Node that this service needs besides [service.Node].
 type Node interface {
 	Inspect(ctx context.Context) (muster.Inspection, error)
-	Status() *cluster.Status // with the witnesses
+	Status() *cluster.Status // includes the members without data
 	Why() []event.Reason
 }
 

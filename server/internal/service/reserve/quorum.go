@@ -36,19 +36,19 @@ func (r *Reserve) othersHaveRoom(ctx context.Context) (ok bool, roomy cluster.No
 	}
 	// A voter that lacks writes is no copy until it has caught up, however much room it has.
 	var others []cluster.NodeID
-	voters, witnesses := 0, 0
+	voters, withoutData := 0, 0
 	for _, m := range st.Members {
 		if m.Role != cluster.Voter {
 			continue
 		}
 		switch voters++; {
-		case m.IsWitness() && m.Connected:
-			witnesses++ // a witness needs no room for puts
-		case !m.IsWitness() && m.ID != st.Self.ID && !st.Degraded.Lacks(m.ID):
+		case !m.NodeRole.StoresData() && m.Connected:
+			withoutData++ // such a voter needs no room for puts
+		case m.NodeRole.StoresData() && m.ID != st.Self.ID && !st.Degraded.Lacks(m.ID):
 			others = append(others, m.ID)
 		}
 	}
-	missing := max(voters/2+1-witnesses, st.Policy.MinCopies)
+	missing := max(voters/2+1-withoutData, st.Policy.MinCopies)
 	if missing > len(others) {
 		return false, 0
 	}

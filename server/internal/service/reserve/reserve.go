@@ -31,7 +31,7 @@ type Node interface {
 	DiskSpace() (free, total int64, err error)
 	TakeSnapshot(ctx context.Context) error
 	Why() []event.Reason
-	Status() *cluster.Status // unlike that of a service, it lists witnesses
+	Status() *cluster.Status // unlike that of a service, it lists the members without data
 }
 
 // Reserve decides whether the disk has room for puts. It implements etcdapi.Reserve.
