@@ -217,3 +217,6 @@ func (m *Member) saveApprovalByDefault() {
 		m.publish()
 	}
 }
+
+// acceptsPlain reports whether the member has TLS, but still accepts plain text.
+func (m *Member) acceptsPlain() bool { return m.cfg.MovesToTLS && m.state.PeerMode != TLSPeers }

@@ -1,66 +1,13 @@
 package member
 
 import (
-	"errors"
 	"fmt"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wording"
 )
-
-// Control handles a request from a peer whose connection was accepted. It calls reply once,
-// or never if the node ends.
-func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Response)) {
-	if peer.Self.WitnessToken != "" {
-		m.controlWitness(peer, req, reply)
-		return
-	}
-	m.control(peer, req, reply)
-}
-
-func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Response)) {
-	// The handshake lets a member that may run on a copied disk get this far, so that it can be probed.
-	code, why := m.view.checkRun(peer)
-	switch {
-	case m.failed:
-		reply(wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}})
-	case code != "" && req.Probe == nil:
-		reply(wire.Response{Nack: &wire.Nack{Code: string(code), Reason: why}})
-	case req.Probe == nil && (m.view.halted() || m.view.divergedFrom(peer)):
-		reply(wire.Response{Nack: &wire.Nack{Code: string(wire.RefusedDiverged), Reason: m.view.divergedText()}})
-	case req.Require != nil:
-		reply(m.handleRequire(peer, *req.Require))
-	case req.Join != nil:
-		m.handleJoin(peer, *req.Join, func(r wire.JoinReply) { reply(wire.Response{Join: &r}) })
-	case req.Change != nil && (!m.InCluster() || peer.ClusterID != m.view.Status.ClusterID):
-		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangeRefused, Code: "not_a_member",
-			Reason: "only members of the same cluster may request changes"}})
-	case req.Change != nil && !m.view.Lists(peer):
-		// A Hello only claims a cluster ID. Without this check, a node could add itself and bypass the approval. The
-		// response is not final, because this member may just be behind.
-		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangePending, Code: "not_a_member", Reason: NotListed}})
-	case req.Change != nil:
-		m.Change(*req.Change, func(r wire.ChangeReply) { reply(wire.Response{Change: &r}) })
-	case req.Probe != nil && req.Probe.Successor != nil && m.view.Lists(peer) && peer.Self.WitnessToken == "":
-		m.endOutdated(*req.Probe.Successor, peer.Self.Name+" has met the re-formed cluster")
-		reply(wire.Response{Probe: &wire.ProbeReply{}})
-	case req.Probe != nil && req.Probe.Stopping && code == "" && m.InCluster() && m.view.Lists(peer):
-		m.rep.NoteStopping(peer.Self.NodeID)
-		reply(wire.Response{Probe: &wire.ProbeReply{}})
-	default:
-		m.handleFormation(peer, req, reply)
-	}
-}
-
-// NotListed is the reason for declining the request of a peer for which [View.Lists] returns false.
-const NotListed = "the sender is not in this member's list of members, which may not be up to date"
-
-// NotMemberResponse returns the response to a request that only members of this cluster may send.
-func NotMemberResponse() wire.Response {
-	return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: "only members of the same cluster may ask"}}
-}
 
 // handleJoin handles a node's request to be added. Only the leader decides; other members
 // forward the request to it.
@@ -201,23 +148,38 @@ func (m *Member) repeatJoin() {
 	}
 }
 
-// askLeader sends a request to the leader.
-func (m *Member) askLeader(req wire.Request, done func(wire.Response, error)) {
-	leader, ok := m.view.Membership.Member(m.view.Status.Leader)
-	if !ok {
-		done(wire.Response{}, errors.New("its address is not known yet"))
-		return
+// checkSameRole returns the refusal for a node that would replace a witness by a member with data, or the reverse.
+// Otherwise it returns nil. Without this check, a forgotten --witness would copy all data to the witness's machine.
+func (m *Member) checkSameRole(node wire.Identity) *wire.JoinReply {
+	old, ok := m.view.Membership.ByName(node.Name)
+	if !ok || old.IsWitness() == node.IsWitness() {
+		return nil
 	}
-	m.call(m.view.Addr(leader), leader.ID, req, CallTimeout, func(resp wire.Response, _ wire.Hello, err error) { done(resp, err) })
+	reason := wording.Errorf("the member %s has the role %s, and this node has the role %s; set {--role} to %[2]s, or remove that member first",
+		old.Name, old.NodeRole, node.NodeRole)
+	return &wire.JoinReply{Status: wire.JoinRefused, Code: "node_role", Reason: reason.Error(), Leader: m.cfg.Self.NodeID}
 }
 
-// call sends a request to another node; see [Network.Call]. If the connection is
-// refused, the refusal is passed to [Member.Refused] before the callback runs.
-func (m *Member) call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done CallDone) {
-	m.runtime.Call(addr, to, req, timeout, func(resp wire.Response, hello wire.Hello, err error) {
-		if r, ok := errors.AsType[*wire.Refusal](err); ok {
-			m.Refused(r)
-		}
-		done(resp, hello, err)
-	})
+// roleRequirement is a leader's attempt to make the cluster require [wire.FeatureNodeRoles].
+type roleRequirement struct {
+	running bool
+	err     error // of the last attempt
+}
+
+// awaitNodeRoles returns nil if all members understand the role of a node that asks to join. Otherwise it makes the
+// cluster require that, and returns the response for the node.
+func (m *Member) awaitNodeRoles(node wire.Identity) *wire.JoinReply {
+	if node.NodeRole == cluster.DataNode || m.view.Membership.Features.Has(wire.FeatureNodeRoles) {
+		return nil
+	}
+	r := &m.roleRequirement
+	if !r.running {
+		r.running = true
+		m.cfg.Require(wire.FeatureNodeRoles, func(err error) { *r = roleRequirement{err: err} })
+	}
+	reason := fmt.Sprintf("all members must first confirm that they support a %s", node.NodeRole)
+	if r.err != nil {
+		reason += ", so each must run, with a release that does: " + r.err.Error()
+	}
+	return &wire.JoinReply{Status: wire.JoinPending, Code: string(wire.RefusedFeature), Reason: reason, Leader: m.cfg.Self.NodeID}
 }

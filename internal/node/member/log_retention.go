@@ -159,8 +159,6 @@ func (m *Member) logBytes(after, through uint64) int64 {
 	return m.disk.Log.BytesAfter(after) - m.disk.Log.BytesAfter(through)
 }
 
-func (m *Member) ticksIn(d time.Duration) uint64 { return uint64(d / m.cfg.Heartbeat) }
-
 func (m *Member) whyLogNotKept() (out []event.Reason) {
 	for _, id := range slices.Sorted(maps.Keys(m.retention.lagging)) {
 		if why := m.retention.lagging[id].exceeded; why.Code != "" {

@@ -162,3 +162,6 @@ func logBatch(a replica.Append) raftlog.Batch {
 	}
 	return b
 }
+
+// witnessEntryBytes is the size that an entry without commands counts towards a witness's next snapshot.
+const witnessEntryBytes = 16

@@ -156,18 +156,6 @@ func (m *Member) Close() {
 	m.snapshots.received.set(nil, nil)
 }
 
-// InCluster reports whether the node is a member of a cluster. Some methods require that, as
-// their comments say.
-func (m *Member) InCluster() bool { return m.rep != nil }
-
-// Indexes returns the applied index and the commit index.
-func (m *Member) Indexes() (applied, committed uint64) {
-	if m.rep == nil {
-		return 0, 0
-	}
-	return m.rep.Indexes()
-}
-
 // LastIndex returns the index of the last log entry, or 0 outside a cluster.
 func (m *Member) LastIndex() uint64 {
 	if m.rep == nil {
@@ -261,9 +249,6 @@ func (m *Member) LinkChanged(id cluster.NodeID, e wire.LinkEvent) {
 		}
 	}
 }
-
-// SnapshotProgress records how many bytes of a snapshot have been sent to a member.
-func (m *Member) SnapshotProgress(to cluster.NodeID, sent int64) { m.rep.SnapshotProgress(to, sent) }
 
 // The following methods call the replica's methods with the same names. The node must be
 // InCluster.
@@ -416,11 +401,4 @@ func (m *Member) withLeaderName(e event.Event) event.Event {
 		return l
 	}
 	return e
-}
-
-func (m *Member) fail(err error) {
-	if !m.failed {
-		m.failed = true
-		m.runtime.Fail(err)
-	}
 }

@@ -17,6 +17,3 @@ func (m *Member) RecordPeerMode(mode PeerMode) bool {
 	next.PeerMode = mode
 	return m.state.PeerMode == mode || !m.failed && m.save(next)
 }
-
-// acceptsPlain reports whether the member has TLS, but still accepts plain text.
-func (m *Member) acceptsPlain() bool { return m.cfg.MovesToTLS && m.state.PeerMode != TLSPeers }

@@ -2,6 +2,8 @@ package member
 
 import (
 	"bytes"
+	"encoding/json"
+	"errors"
 	"fmt"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -112,4 +114,42 @@ func (m *Member) installed() {
 	s.received, s.installing, s.loggedBytes = heldSnapshot{}, false, 0
 	s.sender, _ = m.rep.Leader()
 	m.prune()
+}
+
+// storeWitnessSnapshot handles a snapshot that has arrived among other messages. It has only the membership, so it is
+// useful only to a witness. Any other member would lose its data with it.
+func (m *Member) storeWitnessSnapshot(x *raftpb.Message) {
+	s, md := &m.snapshots, x.GetSnapshot().GetMetadata()
+	meta := snapshot.Meta{Index: md.GetIndex(), Term: md.GetTerm(), ConfState: md.GetConfState()}
+	if !m.cfg.Self.IsWitness() || s.storing || s.installing || json.Unmarshal(x.GetSnapshot().GetData(), &meta.Membership) != nil {
+		return // the leader sends another one if it is still needed
+	}
+	if _, committed := m.rep.Indexes(); meta.Index <= committed {
+		m.rep.Step(x) // raft only responds
+		return
+	}
+	s.storing = true
+	var stored heldSnapshot
+	var err error
+	m.runtime.Later(func() {
+		var draft *snapshot.Draft
+		if draft, err = m.disk.Snapshots.Draft(); err == nil {
+			stored.snap, err = draft.Commit(meta)
+		}
+		if err == nil {
+			stored.release = m.disk.Snapshots.Acquire(stored.snap)
+		}
+	}, func() {
+		s.storing = false
+		switch {
+		case err == nil:
+			m.offerSnapshot(x, stored.snap, stored.release)
+		case errors.Is(err, snapshot.ErrStale):
+			m.offerNewest(x)
+		case errors.Is(err, snapshot.ErrStorage):
+			m.fail(err)
+		default:
+			m.runtime.Warn("the leader's snapshot could not be stored", err)
+		}
+	})
 }

@@ -354,3 +354,6 @@ func (m *Member) checkSize() {
 		}
 	})
 }
+
+// SnapshotProgress records how many bytes of a snapshot have been sent to a member.
+func (m *Member) SnapshotProgress(to cluster.NodeID, sent int64) { m.rep.SnapshotProgress(to, sent) }

@@ -63,33 +63,3 @@ func (m *Member) announceStop() {
 func standDownSteps(id cluster.NodeID) []wire.Step {
 	return []wire.Step{{Op: wire.OpStandDown, Member: cluster.Member{ID: id}}}
 }
-
-// standsDown returns the voter that gives its vote to a learner in c because it stops, or 0. Usually the leader chooses
-// the learner. A former leader may have chosen it already, if it was the only voter or runs an earlier release.
-func standsDown(c wire.Change) cluster.NodeID {
-	switch s := c.Steps; {
-	case len(s) == 1 && s[0].Op == wire.OpStandDown:
-		return s[0].Member.ID
-	case len(s) == 2 && s[0].Op == wire.OpPromote && s[1].Op == wire.OpDemote:
-		return s[1].Member.ID
-	}
-	return 0
-}
-
-// probeAndStandDown checks which members respond now, and then makes the change c, in which a stopping voter gives
-// its vote away. If a learner that has just failed got the vote, the voter would return without one, and the
-// next step of a rolling restart would cost the quorum.
-func (m *Member) probeAndStandDown(c wire.Change, reply func(wire.ChangeReply)) {
-	chosen := c.Steps[0].Op == wire.OpPromote
-	m.probeMembers(func(o cluster.MemberStatus) bool {
-		if chosen {
-			return o.ID == c.Steps[0].Member.ID // a new leader may not know yet that it is active
-		}
-		return o.Active && o.ID != standsDown(c)
-	}, func(allRespond bool) {
-		if !allRespond { // let the planner choose among the others
-			c.Steps = standDownSteps(standsDown(c))
-		}
-		m.change(c, reply)
-	})
-}

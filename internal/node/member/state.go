@@ -2,7 +2,6 @@ package member
 
 import (
 	"errors"
-	"slices"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
@@ -118,42 +117,6 @@ func (m *Member) load() error {
 		return err
 	}
 	return m.loadPin()
-}
-
-// store saves the node's state file. The member uses the new state only after it is durable, so that it never tells a
-// peer something that a crash could take back.
-func (m *Member) store(next State) error {
-	if m.cfg.Features.Has(wire.FeatureToken) && m.state.TokenOnly() && next.isMember() && !next.Features.Has(wire.FeatureToken) {
-		// The node has founded or joined its cluster with a cluster token, so it must never start without one again.
-		next.Features = append(slices.Clip(next.Features), wire.FeatureToken)
-	}
-	if m.cfg.ConfiguredCluster != "" && next.Stage == wire.InCluster && (!m.state.Begun || m.state.Restored != nil) {
-		next.Cluster = m.cfg.Cluster
-	}
-	next = m.withRole(next)
-	if err := m.disk.State.SaveState(next); err != nil {
-		return err
-	}
-	m.state = next
-	return nil
-}
-
-// save durably replaces the node's state file. If that fails, it stops the member and returns false.
-func (m *Member) save(next State) bool {
-	err := m.store(next)
-	if err != nil {
-		m.fail(err)
-	}
-	return err == nil
-}
-
-func (m *Member) saveBegun() error {
-	if m.state.Begun {
-		return nil
-	}
-	next := m.state
-	next.Begun = true
-	return m.store(next)
 }
 
 // generation returns the cluster's generation, which rises whenever the cluster is

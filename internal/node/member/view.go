@@ -68,23 +68,6 @@ func (v *View) Name(id cluster.NodeID) string {
 	return id.String()
 }
 
-// publish builds a new View and passes it to the runtime.
-func (m *Member) publish() {
-	m.view = m.newView()
-	m.runtime.Changed(m.view)
-}
-
-// emit publishes a new View and then the events, so that whoever handles an event finds the
-// state that it reports.
-func (m *Member) emit(events ...event.Event) {
-	if len(events) > 0 {
-		m.publish()
-	}
-	for _, e := range events {
-		m.runtime.Emit(e)
-	}
-}
-
 func (m *Member) newView() *View {
 	v := &View{cfg: &m.cfg, Stage: cmp.Or(m.state.Stage, wire.Blank), SnapshotErr: m.snapshots.err}
 	v.Status = cluster.Status{Self: m.cfg.Self.Member(0), State: "forming"}
@@ -131,16 +114,4 @@ func (m *Member) newView() *View {
 		v.SnapshotTime = time.Duration(m.ticks-m.snapshots.began) * m.cfg.Heartbeat
 	}
 	return v
-}
-
-// Membership returns the membership at the applied index. Until this node has applied its own
-// addition, it returns the membership at the time of that addition.
-func (m *Member) Membership() cluster.Membership {
-	if m.rep != nil && (m.state.Hint == nil || !m.rep.Unlisted()) {
-		return m.rep.Membership()
-	}
-	if m.state.Hint != nil {
-		return m.state.Hint.Clone()
-	}
-	return cluster.Membership{}
 }

@@ -1,0 +1,58 @@
+package member
+
+import (
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// Control handles a request from a peer whose connection was accepted. It calls reply once,
+// or never if the node ends.
+func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Response)) {
+	if peer.Self.WitnessToken != "" {
+		m.controlWitness(peer, req, reply)
+		return
+	}
+	m.control(peer, req, reply)
+}
+
+func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Response)) {
+	// The handshake lets a member that may run on a copied disk get this far, so that it can be probed.
+	code, why := m.view.checkRun(peer)
+	switch {
+	case m.failed:
+		reply(wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}})
+	case code != "" && req.Probe == nil:
+		reply(wire.Response{Nack: &wire.Nack{Code: string(code), Reason: why}})
+	case req.Probe == nil && (m.view.halted() || m.view.divergedFrom(peer)):
+		reply(wire.Response{Nack: &wire.Nack{Code: string(wire.RefusedDiverged), Reason: m.view.divergedText()}})
+	case req.Require != nil:
+		reply(m.handleRequire(peer, *req.Require))
+	case req.Join != nil:
+		m.handleJoin(peer, *req.Join, func(r wire.JoinReply) { reply(wire.Response{Join: &r}) })
+	case req.Change != nil && (!m.InCluster() || peer.ClusterID != m.view.Status.ClusterID):
+		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangeRefused, Code: "not_a_member",
+			Reason: "only members of the same cluster may request changes"}})
+	case req.Change != nil && !m.view.Lists(peer):
+		// A Hello only claims a cluster ID. Without this check, a node could add itself and bypass the approval. The
+		// response is not final, because this member may just be behind.
+		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangePending, Code: "not_a_member", Reason: NotListed}})
+	case req.Change != nil:
+		m.Change(*req.Change, func(r wire.ChangeReply) { reply(wire.Response{Change: &r}) })
+	case req.Probe != nil && req.Probe.Successor != nil && m.view.Lists(peer) && peer.Self.WitnessToken == "":
+		m.endOutdated(*req.Probe.Successor, peer.Self.Name+" has met the re-formed cluster")
+		reply(wire.Response{Probe: &wire.ProbeReply{}})
+	case req.Probe != nil && req.Probe.Stopping && code == "" && m.InCluster() && m.view.Lists(peer):
+		m.rep.NoteStopping(peer.Self.NodeID)
+		reply(wire.Response{Probe: &wire.ProbeReply{}})
+	default:
+		m.handleFormation(peer, req, reply)
+	}
+}
+
+// NotListed is the reason for declining the request of a peer for which [View.Lists] returns false.
+const NotListed = "the sender is not in this member's list of members, which may not be up to date"
+
+// NotMemberResponse returns the response to a request that only members of this cluster may send.
+func NotMemberResponse() wire.Response {
+	return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: "only members of the same cluster may ask"}}
+}
