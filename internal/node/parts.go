@@ -99,12 +99,12 @@ func (x *memberOnLoop) RecordPeerMode(mode member.PeerMode) bool {
 
 // CurrentSnapshot implements scrub.Member, as do the Replace methods.
 func (x *memberOnLoop) CurrentSnapshot() (*snapshot.Snapshot, error) {
-	return onLoop(x.ctx, (*Node)(x), x.m.CurrentSnapshot)
+	return onLoop(x.ctx, (*Node)(x), x.m.Snapshots.Current)
 }
 
 func (x *memberOnLoop) ReplaceDocuments() { x.await(x.m.ReplaceDocuments) }
-func (x *memberOnLoop) ReplaceSnapshot()  { x.await(x.m.ReplaceSnapshot) }
-func (x *memberOnLoop) ReplaceLog()       { x.await(x.m.ReplaceLog) }
+func (x *memberOnLoop) ReplaceSnapshot()  { x.await(x.m.Snapshots.Replace) }
+func (x *memberOnLoop) ReplaceLog()       { x.await(x.m.Snapshots.ReplaceLog) }
 
 // await calls begin on the event loop, and waits until done is called or the node stops.
 func (x *memberOnLoop) await(begin func(done func())) {

@@ -68,7 +68,7 @@ func (n *Node) stream(to cluster.NodeID, snap *snapshot.Snapshot, m *raftpb.Mess
 	throttle := eventThrottle{at: time.Now()}
 	opt := snapshot.SendOptions{Limit: n.streams.limit, Message: message, Progress: func(sent, total int64) {
 		n.streams.send(to, progress{index: snap.Index, at: sent, total: total})
-		n.call(func() { n.m.SnapshotProgress(to, sent) })
+		n.call(func() { n.m.Snapshots.Progress(to, sent) })
 		if sent < total && throttle.due(sent, total, time.Now()) {
 			n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: snap.Index, Sent: sent, Total: total})
 		}
@@ -128,15 +128,15 @@ func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) 
 		case errors.Is(err, snapshot.ErrStorage):
 			n.live.Stop(err)
 		case errors.Is(err, snapshot.ErrStale):
-			n.call(func() { n.m.SnapshotRefused(peer, message) })
+			n.call(func() { n.m.Snapshots.Declined(peer, message) })
 		case peer.Agreed() < wire.RepairProtocol && (errors.Is(err, snapshot.ErrDamaged) || errors.Is(err, snapshot.ErrSender)):
-			n.call(func() { n.m.SenderDamaged(from) })
+			n.call(func() { n.m.Snapshots.SenderDamaged(from) })
 		}
 		return
 	}
 	// Hold the snapshot, so that it is not pruned while it waits for the event loop and the applier.
 	release := n.cfg.Disk.Snapshots.Acquire(snap)
-	if !n.call(func() { n.m.SnapshotReceived(peer, snap, release, message) }) {
+	if !n.call(func() { n.m.Snapshots.Received(peer, snap, release, message) }) {
 		release()
 	}
 }
@@ -217,7 +217,7 @@ func (n *Node) serveFetch(ctx context.Context, peer wire.Hello, conn net.Conn) {
 		// This waits with the node's context. If the peer's context ended the wait, nobody would release the
 		// snapshot.
 		h, err := onLoop(n.ctx, n, func() (h held) {
-			h.snap, h.release = n.m.SnapshotFor(index)
+			h.snap, h.release = n.m.Snapshots.Acquire(index)
 			return h
 		})
 		if h.snap == nil {

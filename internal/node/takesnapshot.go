@@ -50,7 +50,7 @@ func (n *Node) TakeSnapshot(ctx context.Context) error {
 func (n *Node) awaitSnapshot(
 	ctx context.Context, index uint64, hold func(snap *snapshot.Snapshot, release func()),
 ) (*snapshot.Snapshot, error) {
-	seen, err := onLoop(ctx, n, func() uint64 { return n.m.SnapshotAttempts() })
+	seen, err := onLoop(ctx, n, func() uint64 { return n.m.Snapshots.Attempts() })
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (n *Node) awaitSnapshot(
 	}
 	var failedOnce bool
 	poll := func() result {
-		if attempt, err := n.m.SnapshotFailure(); attempt > seen {
+		if attempt, err := n.m.Snapshots.LastResult(); attempt > seen {
 			seen = attempt
 			switch {
 			case diskio.IsFull(err), errors.Is(err, snapshot.ErrNoSpace):
@@ -71,7 +71,7 @@ func (n *Node) awaitSnapshot(
 				failedOnce = true
 			}
 		}
-		snap, release := n.m.RequestSnapshot(index)
+		snap, release := n.m.Snapshots.Request(index)
 		if snap != nil {
 			hold(snap, release)
 		}

@@ -16,6 +16,18 @@ const (
 	maxDiscovered = 64  // maximum number of addresses from discovery
 )
 
+// addressBook tracks the addresses of the other members, and searches for members that have moved.
+type addressBook struct {
+	*shared
+	caller *caller
+	runs   *peerRuns
+
+	fromHellos map[cluster.NodeID]string // addresses from handshakes that are newer than those in the membership
+	discovered []string                  // addresses found by discovery, newest first
+	probing    bool                      // a request of probeUnknown is in flight
+	probeAgain string                    // address that probeUnknown probes next, or "" for the next in turn
+}
+
 // Discovered takes the addresses that all discovery providers list now. The node uses them
 // to find a cluster or, as a member, when it knows no leader. For the latter, addresses
 // accumulate over calls, and the newest maxDiscovered addresses are kept.
@@ -23,21 +35,31 @@ func (m *Member) Discovered(addrs []string) {
 	if m.failed {
 		return
 	}
-	found := slices.DeleteFunc(slices.Clone(addrs), func(a string) bool {
-		return a == "" || a == m.cfg.Self.PeerAddr || slices.Contains(m.cfg.Seeds, a)
-	})
-	slices.Sort(found)
-	found = slices.Compact(found)
-	for _, a := range m.discovered {
-		if !slices.Contains(found, a) {
-			found = append(found, a)
-		}
-	}
-	m.discovered = found[:min(len(found), maxDiscovered)]
+	m.addrs.addDiscovered(addrs)
 	if m.formation != nil {
 		m.formation.SetDiscovered(addrs)
 	}
 }
+
+func (b *addressBook) addDiscovered(addrs []string) {
+	found := slices.DeleteFunc(slices.Clone(addrs), func(a string) bool {
+		return a == "" || a == b.cfg.Self.PeerAddr || slices.Contains(b.cfg.Seeds, a)
+	})
+	slices.Sort(found)
+	found = slices.Compact(found)
+	for _, a := range b.discovered {
+		if !slices.Contains(found, a) {
+			found = append(found, a)
+		}
+	}
+	b.discovered = found[:min(len(found), maxDiscovered)]
+}
+
+// candidates returns the addresses at which to look for members: the seeds and the results of discovery.
+func (b *addressBook) candidates() []string { return slices.Concat(b.cfg.Seeds, b.discovered) }
+
+// record notes the address that a node advertises. It takes effect at the next call of update.
+func (b *addressBook) record(node wire.Identity) { b.fromHellos[node.NodeID] = node.PeerAddr }
 
 // newAddress reports whether the peer's address should be recorded. That is the case
 // if a member has moved, or if this node doesn't know the peer as a member. This node
@@ -59,31 +81,32 @@ func (v *View) newAddress(peer wire.Hello) bool {
 	return !v.leaving(id) && last != addr && (known || len(v.peerAddrs) < maxPeerAddrs)
 }
 
-func (m *Member) setPeers() {
-	all := m.Membership()
-	maps.DeleteFunc(m.peerAddrs, func(id cluster.NodeID, addr string) bool {
+// update forgets removed members, and passes the addresses of the other members to the network.
+func (b *addressBook) update() {
+	all := b.Membership()
+	maps.DeleteFunc(b.fromHellos, func(id cluster.NodeID, addr string) bool {
 		mem, _ := all.Member(id)
 		_, removed := all.Tombstone(id)
 		return removed || mem.PeerAddr == addr
 	})
-	m.forgetRemoved(all)
-	m.runtime.SetPeers(m.peers())
+	b.runs.forgetRemoved(all)
+	b.runtime.SetPeers(b.peers())
 }
 
 // peers returns the addresses of all other members. It omits a member that is listed with
 // this node's own address: that member's disk was lost, and this node has replaced it.
-func (m *Member) peers() map[cluster.NodeID]string {
+func (b *addressBook) peers() map[cluster.NodeID]string {
 	peers := map[cluster.NodeID]string{}
-	all := m.Membership()
+	all := b.Membership()
 	// A member that is being removed still votes until the joint configuration ends, so it must stay reachable.
 	for _, mem := range slices.Concat(all.Leaving, all.Members) {
-		if mem.WitnessToken == "" || m.cfg.Self.WitnessToken == "" { // neither of two such witnesses dials
+		if mem.WitnessToken == "" || b.cfg.Self.WitnessToken == "" { // neither of two such witnesses dials
 			peers[mem.ID] = mem.PeerAddr
 		}
 	}
-	delete(peers, m.cfg.Self.NodeID)
-	maps.Copy(peers, m.peerAddrs)
-	maps.DeleteFunc(peers, func(_ cluster.NodeID, addr string) bool { return addr == m.cfg.Self.PeerAddr })
+	delete(peers, b.cfg.Self.NodeID)
+	maps.Copy(peers, b.fromHellos)
+	maps.DeleteFunc(peers, func(_ cluster.NodeID, addr string) bool { return addr == b.cfg.Self.PeerAddr })
 	return peers
 }
 
@@ -96,29 +119,29 @@ const probeRounds = 10
 // that connection are enough for both sides to learn the other's address. With a leader, it
 // does so less often, and only for addresses that belong to no known member. A member of
 // another cluster with the same name may be there.
-func (m *Member) probeUnknown() {
-	if m.probing || m.ticks%uint64(m.cfg.ElectionTicks) != 0 {
+func (b *addressBook) probeUnknown() {
+	if b.probing || b.ticks%b.cfg.timeouts(1) != 0 {
 		return
 	}
-	round, addrs := m.ticks/uint64(m.cfg.ElectionTicks), slices.Concat(m.cfg.Seeds, m.discovered)
-	if m.view.Status.Leader != 0 {
+	round, addrs := b.ticks/b.cfg.timeouts(1), b.candidates()
+	if b.view.Status.Leader != 0 {
 		if round%probeRounds != 0 {
 			return
 		}
 		round /= probeRounds
-		known := slices.Collect(maps.Values(m.peers()))
-		addrs = slices.DeleteFunc(addrs, func(a string) bool { return a == m.cfg.Self.PeerAddr || slices.Contains(known, a) })
+		known := slices.Collect(maps.Values(b.peers()))
+		addrs = slices.DeleteFunc(addrs, func(a string) bool { return a == b.cfg.Self.PeerAddr || slices.Contains(known, a) })
 	}
 	if len(addrs) == 0 {
 		return
 	}
-	again := m.probeAgain != ""
-	addr := cmp.Or(m.probeAgain, addrs[round%uint64(len(addrs))])
-	m.probing, m.probeAgain = true, ""
-	m.call(addr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout, func(_ wire.Response, _ wire.Hello, err error) {
-		m.probing = false
+	again := b.probeAgain != ""
+	addr := cmp.Or(b.probeAgain, addrs[round%uint64(len(addrs))])
+	b.probing, b.probeAgain = true, ""
+	b.caller.probe(addr, 0, CallTimeout, func(_ wire.Hello, err error) {
+		b.probing = false
 		if r, ok := errors.AsType[*wire.Refusal](err); ok && r.Code == wire.RefusedMoving && !again {
-			m.probeAgain = addr // one of the two has moved; the other checks that now, and then accepts it
+			b.probeAgain = addr // one of the two has moved; the other checks that now, and then accepts it
 		}
 	})
 }

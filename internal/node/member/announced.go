@@ -7,8 +7,17 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
+// announcements matches new nodes to the addresses that an operator has announced with `member add`.
+//
 // An operator may announce a node by its host name and start it with its IP address, or the other way round. etcd
 // resolves both. A member instead probes the announced addresses, because only that shows which node is there.
+type announcements struct {
+	*shared
+	caller *caller
+
+	inviting bool          // prepareInvitation waits for its probes
+	invited  announcedNode // the node that prepareInvitation has last found
+}
 
 // announcedNode is a node that responds at an announced address, and advertises another one.
 type announcedNode struct {
@@ -22,19 +31,19 @@ func (v *View) mayBeAnnounced(addr string) bool {
 	return !listed && len(v.Membership.Announced) > 0
 }
 
-// findAnnounced calls done with the announced address at which the node responds, or else with its advertised one.
-func (m *Member) findAnnounced(node wire.Identity, done func(addr string)) {
-	if !m.view.mayBeAnnounced(node.PeerAddr) {
+// find calls done with the announced address at which the node responds, or else with its advertised one.
+func (an *announcements) find(node wire.Identity, done func(addr string)) {
+	if !an.view.mayBeAnnounced(node.PeerAddr) {
 		done(node.PeerAddr)
 		return
 	}
 	var addrs []string
-	for _, a := range m.view.Membership.Announced {
+	for _, a := range an.view.Membership.Announced {
 		addrs = append(addrs, a.Addrs()...)
 	}
 	left := len(addrs)
 	for _, addr := range addrs {
-		m.call(addr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout/3, func(_ wire.Response, h wire.Hello, err error) {
+		an.caller.probe(addr, 0, CallTimeout/3, func(h wire.Hello, err error) {
 			if r, ok := errors.AsType[*wire.Refusal](err); ok && r.Code == wire.RefusedCluster {
 				h.Self = r.From
 			}
@@ -57,15 +66,15 @@ func (v *View) mayNeedInvitation(peer wire.Hello) bool {
 
 // prepareInvitation finds out whether the node was announced under another address. If so, the next refusal of its
 // cluster name has an invitation; see [View.invitation].
-func (m *Member) prepareInvitation(node wire.Identity) {
-	if m.approvals.inviting {
+func (an *announcements) prepareInvitation(node wire.Identity) {
+	if an.inviting {
 		return
 	}
-	m.approvals.inviting = true
-	m.findAnnounced(node, func(addr string) {
-		if m.approvals.inviting = false; addr != node.PeerAddr {
-			m.approvals.invited = announcedNode{node.Incarnation, addr}
-			m.publish()
+	an.inviting = true
+	an.find(node, func(addr string) {
+		if an.inviting = false; addr != node.PeerAddr {
+			an.invited = announcedNode{node.Incarnation, addr}
+			an.publish()
 		}
 	})
 }

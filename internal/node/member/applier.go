@@ -145,13 +145,10 @@ func (a *Applier) add(e *raftpb.Entry) error {
 	a.through = e.GetIndex()
 	// During a replay the state machine is ahead of the entry, and its hash would differ from the other members'.
 	a.last.HashPoint = IsHashPoint(e) && e.GetIndex() >= a.opened
-	if e.GetType() != raftpb.EntryNormal || !wire.HasCommands(e.GetData()) {
-		return nil
-	}
 	// After a restart, raft replays from the snapshot to rebuild the membership. The state machine may be further,
 	// and must not apply a command twice.
 	skip := e.GetIndex() <= a.opened
-	err := wire.ReadCommands(e.GetData(), func(id wire.RequestID, cmd []byte) {
+	err := EachCommand(e, func(id wire.RequestID, cmd []byte) {
 		a.last.Commands++
 		var w Waiter
 		if id.Origin == a.Self {

@@ -13,15 +13,14 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// approvals holds what a member knows about nodes that need an operator's approval.
+// approvals decides which nodes may join, and tracks the nodes that wait for an operator's approval.
 type approvals struct {
+	*shared
+
 	waiting []unapproved // oldest first
 	warned  bool         // the warning about open joining was logged
 
 	restrictions int // number of pending changes that may end a node's right to join
-
-	inviting bool          // prepareInvitation waits for its probes
-	invited  announcedNode // its last result
 }
 
 // unapproved is a node that has asked this leader to join, and needs approval.
@@ -39,45 +38,46 @@ const (
 )
 
 // joinSetting returns the policy's setting "join", which says whether new nodes need approval, or "" for the default.
-func (m *Member) joinSetting(all *cluster.Membership) cluster.JoinPolicy {
-	return cmp.Or(all.Policy.Join, m.cfg.Policy.Join)
+func (a *approvals) joinSetting(all *cluster.Membership) cluster.JoinPolicy {
+	return cmp.Or(all.Policy.Join, a.cfg.Policy.Join)
 }
 
 // confidential reports whether the program restricts who may read the data; see muster.Config.Confidential.
-func (m *Member) confidential() bool { return m.cfg.Confidential != nil && m.cfg.Confidential() }
+func (a *approvals) confidential() bool { return a.cfg.Confidential != nil && a.cfg.Confidential() }
 
 // peersTrusted reports whether every node that can connect has shown a join token, a cluster token or a certificate.
-func (m *Member) peersTrusted() bool {
+func (a *approvals) peersTrusted() bool {
 	// While plain text is accepted, a certificate is optional, and only a join token keeps strangers out.
-	return m.cfg.PeersTrusted && (len(m.cfg.Tokens) > 0 || !m.acceptsPlain()) || m.state.Features.Has(wire.FeatureToken)
+	acceptsPlain := a.cfg.MovesToTLS && a.state.PeerMode != TLSPeers
+	return a.cfg.PeersTrusted && (len(a.cfg.Tokens) > 0 || !acceptsPlain) || a.state.Features.Has(wire.FeatureToken)
 }
 
 // admitsAll reports whether the policy admits every node that can connect, apart from [cluster.Policy.ListedOnly].
 // Unless the operator has set "join", a node that has shown a join token, a cluster token or a certificate needs no
 // approval.
-func (m *Member) admitsAll(all *cluster.Membership) bool {
+func (a *approvals) admitsAll(all *cluster.Membership) bool {
 	// An explicit setting comes first. With join=approved, a stolen token or certificate must not be enough to join.
-	if setting := m.joinSetting(all); setting != "" {
+	if setting := a.joinSetting(all); setting != "" {
 		return setting == cluster.JoinOpen
 	}
-	return m.peersTrusted() || !m.state.ApprovalByDefault || !m.confidential()
+	return a.peersTrusted() || !a.state.ApprovalByDefault || !a.confidential()
 }
 
 // mayJoin reports whether the policy admits a node that the leader has reached at its
 // advertised address.
-func (m *Member) mayJoin(all *cluster.Membership, j wire.Join) bool {
-	node, seeds := j.Self, m.cfg.Seeds
+func (a *approvals) mayJoin(all *cluster.Membership, j wire.Join) bool {
+	node, seeds := j.Self, a.cfg.Seeds
 	if node.WitnessToken != "" { // root has issued it for this name and address
 		return true
 	}
 	// The node's own ListedOnly counts too, so a removed member stays out even if the leader lacks that setting.
-	listedOnly := (m.cfg.Policy.ListedOnly || j.ListedOnly) && m.joinSetting(all) != cluster.JoinOpen
+	listedOnly := (a.cfg.Policy.ListedOnly || j.ListedOnly) && a.joinSetting(all) != cluster.JoinOpen
 	if listedOnly {
-		seeds = m.state.RestoreSeeds // as in etcd, the list in the flags counts only at the first start
+		seeds = a.state.RestoreSeeds // as in etcd, the list in the flags counts only at the first start
 	}
 	// A listed name is enough here, because a member that has lost its disk may come back at a new address. The node
 	// joins once the old member of that name counts as dead.
-	if _, nameListed := all.ByName(node.Name); m.admitsAll(all) && (!listedOnly || nameListed) {
+	if _, nameListed := all.ByName(node.Name); a.admitsAll(all) && (!listedOnly || nameListed) {
 		return true
 	}
 	if id, ok := all.At(node.PeerAddr, 0); ok {
@@ -96,33 +96,33 @@ func (m *Member) mayJoin(all *cluster.Membership, j wire.Join) bool {
 		slices.ContainsFunc(seeds, func(seed string) bool { return strings.EqualFold(seed, node.PeerAddr) })
 }
 
-// checkApproval returns nil if this leader may add the node, and otherwise the response
+// check returns nil if this leader may add the node, and otherwise the response
 // for the node.
-func (m *Member) checkApproval(j wire.Join) *wire.JoinReply {
-	reply := &wire.JoinReply{Status: wire.JoinPending, Leader: m.cfg.Self.NodeID}
+func (a *approvals) check(j wire.Join) *wire.JoinReply {
+	reply := &wire.JoinReply{Status: wire.JoinPending, Leader: a.cfg.Self.NodeID}
 	// A new leader may not have applied the entry that restricted joining.
-	if !m.rep.KnowsMembership() {
+	if !a.rep.KnowsMembership() {
 		reply.Code, reply.Reason = event.CodeNoLeader, "the leader has just changed"
 		return reply
 	}
 	// Wait for pending removals. Otherwise a wiped member could replace itself while it is being removed, and would
 	// stay.
-	if m.approvals.restrictions > 0 {
+	if a.restrictions > 0 {
 		reply.Code, reply.Reason = event.CodeChangePending, "a member is being removed, or the policy is being changed"
 		return reply
 	}
-	all, node := m.Membership(), j.Self
-	if m.mayJoin(&all, j) {
+	all, node := a.Membership(), j.Self
+	if a.mayJoin(&all, j) {
 		return nil
 	}
 	why := explainUnapproved(&all, node)
-	waiting := slices.DeleteFunc(m.approvals.waiting, m.stoppedAsking)
-	m.approvals.waiting = waiting
+	waiting := slices.DeleteFunc(a.waiting, a.stoppedAsking)
+	a.waiting = waiting
 	if i := slices.IndexFunc(waiting, func(u unapproved) bool { return u.join.Self.PeerAddr == node.PeerAddr }); i >= 0 {
-		waiting[i] = unapproved{j, m.ticks}
+		waiting[i] = unapproved{j, a.ticks}
 	} else if len(waiting) < maxUnapproved {
-		m.approvals.waiting = append(waiting, unapproved{j, m.ticks})
-		m.emit(event.PeerRefused{Peer: node.NodeID, Addr: node.PeerAddr, Code: why.Code, Reason: why.Text + "; " + why.WayOut})
+		a.waiting = append(waiting, unapproved{j, a.ticks})
+		a.emit(event.PeerRefused{Peer: node.NodeID, Addr: node.PeerAddr, Code: why.Code, Reason: why.Text + "; " + why.WayOut})
 	}
 	reply.Code, reply.Reason = why.Code, why.WayOut
 	return reply
@@ -130,19 +130,19 @@ func (m *Member) checkApproval(j wire.Join) *wire.JoinReply {
 
 // holdJoins makes new nodes wait for the result of c, if c removes a member or changes the policy. The
 // caller must pass that result to the returned function, which calls reply.
-func (m *Member) holdJoins(c wire.Change, reply func(wire.ChangeReply)) func(wire.ChangeReply) {
+func (a *approvals) holdJoins(c wire.Change, reply func(wire.ChangeReply)) func(wire.ChangeReply) {
 	if len(c.Policy) == 0 && !slices.ContainsFunc(c.Steps, func(s wire.Step) bool { return s.Op == wire.OpRemove }) {
 		return reply
 	}
-	m.approvals.restrictions++
+	a.restrictions++
 	return func(r wire.ChangeReply) {
-		m.approvals.restrictions--
+		a.restrictions--
 		reply(r)
 	}
 }
 
-func (m *Member) stoppedAsking(u unapproved) bool {
-	return m.ticks-u.asked > uint64(unapprovedTimeouts*m.cfg.ElectionTicks)
+func (a *approvals) stoppedAsking(u unapproved) bool {
+	return a.ticks-u.asked > a.cfg.timeouts(unapprovedTimeouts)
 }
 
 // explainUnapproved returns the reason for which a node is not added.
@@ -155,14 +155,14 @@ func explainUnapproved(all *cluster.Membership, node wire.Identity) event.Reason
 	return diagnose.About(node.NodeID, node.PeerAddr, diagnose.NotApproved(name, node.PeerAddr))
 }
 
-// whyApproval returns a reason for each node that waits for approval, or the warning that
+// why returns a reason for each node that waits for approval, or the warning that
 // any node may join.
-func (m *Member) whyApproval(all *cluster.Membership) (out []event.Reason) {
-	if m.openSinceUpgrade(all) {
+func (a *approvals) why(all *cluster.Membership) (out []event.Reason) {
+	if a.openSinceUpgrade(all) {
 		return []event.Reason{diagnose.JoinOpen()}
 	}
-	for _, u := range m.approvals.waiting {
-		if m.rep.LeadsUpToDate() && !m.stoppedAsking(u) && !m.mayJoin(all, u.join) {
+	for _, u := range a.waiting {
+		if a.rep.LeadsUpToDate() && !a.stoppedAsking(u) && !a.mayJoin(all, u.join) {
 			out = append(out, explainUnapproved(all, u.join.Self))
 		}
 	}
@@ -172,35 +172,35 @@ func (m *Member) whyApproval(all *cluster.Membership) (out []event.Reason) {
 // openSinceUpgrade reports whether any node may join only because the data was already
 // confidential under an earlier release. It returns false until this member knows a leader
 // and has applied its log, which may set the policy.
-func (m *Member) openSinceUpgrade(all *cluster.Membership) bool {
-	if m.state.ApprovalByDefault || m.peersTrusted() || m.joinSetting(all) != "" || m.cfg.Policy.ListedOnly ||
-		!m.confidential() {
+func (a *approvals) openSinceUpgrade(all *cluster.Membership) bool {
+	if a.state.ApprovalByDefault || a.peersTrusted() || a.joinSetting(all) != "" || a.cfg.Policy.ListedOnly ||
+		!a.confidential() {
 		return false
 	}
-	leader, _ := m.rep.Leader()
-	applied, committed := m.rep.Indexes()
-	return leader != 0 && (m.approvals.warned || applied == committed)
+	leader, _ := a.rep.Leader()
+	applied, committed := a.rep.Indexes()
+	return leader != 0 && (a.warned || applied == committed)
 }
 
-// updateJoinDefault switches on the default that new nodes need approval to join while access to the data is restricted
+// updateDefault switches on the default that new nodes need approval to join while access to the data is restricted
 // (State.ApprovalByDefault). It does so only where that can't surprise an operator: the cluster is new, access is not
 // restricted now, or approval was asked for. Otherwise it warns once that any node may join.
-func (m *Member) updateJoinDefault() {
-	if m.state.ApprovalByDefault || m.cfg.Confidential == nil {
+func (a *approvals) updateDefault() {
+	if a.state.ApprovalByDefault || a.cfg.Confidential == nil {
 		return
 	}
-	_, term := m.rep.Leader()
+	_, term := a.rep.Leader()
 	switch {
-	case m.state.Founded && term == GenesisTerm,
+	case a.state.Founded && term == GenesisTerm,
 		// Only a leader that has applied its log knows this. An empty state machine would seem not to be
 		// confidential.
-		m.rep.LeadsUpToDate() && !m.confidential(),
-		m.view.Membership.Policy.Join == cluster.JoinApproved:
-		m.saveApprovalByDefault()
-	case !m.approvals.warned && m.openSinceUpgrade(&m.view.Membership):
-		m.approvals.warned = true
+		a.rep.LeadsUpToDate() && !a.confidential(),
+		a.view.Membership.Policy.Join == cluster.JoinApproved:
+		a.requireByDefault()
+	case !a.warned && a.openSinceUpgrade(&a.view.Membership):
+		a.warned = true
 		why := diagnose.JoinOpen()
-		m.runtime.Warn(why.Text, errors.New(why.WayOut))
+		a.runtime.Warn(why.Text, errors.New(why.WayOut))
 	}
 }
 
@@ -210,13 +210,10 @@ func (v *View) newJoinDefault(peer wire.Hello) bool {
 	return peer.ApprovalByDefault && !v.approvalByDefault && v.InCluster() && peer.ClusterID == v.Status.ClusterID
 }
 
-func (m *Member) saveApprovalByDefault() {
-	next := m.state
+func (a *approvals) requireByDefault() {
+	next := a.state
 	next.ApprovalByDefault = true
-	if !m.failed && m.save(next) {
-		m.publish()
+	if !a.failed && a.save(next) {
+		a.publish()
 	}
 }
-
-// acceptsPlain reports whether the member has TLS, but still accepts plain text.
-func (m *Member) acceptsPlain() bool { return m.cfg.MovesToTLS && m.state.PeerMode != TLSPeers }

@@ -199,15 +199,19 @@ func (v *View) IsNews(peer wire.Hello, refusal *wire.Refusal) bool {
 func (m *Member) PeerConnected(peer wire.Hello) {
 	if peer.Cluster != m.cfg.Cluster && peer.ClusterID.IsZero() { // it was refused, and counts for nothing else
 		if m.view.mayNeedInvitation(peer) {
-			m.prepareInvitation(peer.Self)
+			m.announced.prepareInvitation(peer.Self)
 		}
 		return
 	}
 	if m.formation != nil && m.cfg.Self.WitnessToken != "" { // such a witness has no seeds
-		m.Discovered(append([]string{peer.Self.PeerAddr}, m.discovered...))
+		m.Discovered(append([]string{peer.Self.PeerAddr}, m.addrs.discovered...))
 	}
 	if m.view.expectedBy(peer) {
-		m.handleExpected(peer)
+		if m.formation != nil {
+			m.formation.ExpectedBy(peer)
+		} else {
+			m.others.handleExpected(peer)
+		}
 		return
 	}
 	if m.formation != nil && m.view.newAddress(peer) {
@@ -228,33 +232,33 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 		return
 	}
 	if logs := m.view.evidenceIn(peer); logs != nil {
-		m.halt(logs...)
+		m.divergence.halt(logs...)
 	}
 	if m.view.learnsOfDuplicate(peer) {
-		m.haltDuplicate(peer.Duplicate)
+		m.others.haltDuplicate(peer.Duplicate)
 	}
 	if m.view.newJoinDefault(peer) {
-		m.saveApprovalByDefault()
+		m.approvals.requireByDefault()
 	}
 	newAddress, newRun := m.view.newAddress(peer), m.view.newRun(peer)
 	// Check again on the event loop. The connection was checked against an earlier View, and another copy of the
 	// peer's disk may have been recorded since.
 	switch code, _ := m.view.checkRun(peer); {
 	case code == wire.RefusedMoving:
-		m.checkOldAddress(peer)
+		m.runs.checkOldAddress(peer)
 		return
 	case code != "" || !newAddress && !newRun:
 		return
 	}
 	if newAddress {
-		m.peerAddrs[peer.Self.NodeID] = peer.Self.PeerAddr
+		m.addrs.record(peer.Self)
 	}
 	if newRun {
 		if _, ranBefore := m.runs.known[peer.Self.NodeID]; ranBefore {
 			m.rep.PeerRestarted(peer.Self.NodeID)
 		}
-		m.recordRun(peer)
+		m.runs.record(peer)
 	}
-	m.setPeers()
+	m.addrs.update()
 	m.publish()
 }

@@ -20,7 +20,7 @@ func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 	code, why := m.view.checkRun(peer)
 	switch {
 	case m.failed:
-		reply(wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}})
+		reply(wire.Response{Nack: stoppingNack()})
 	case code != "" && req.Probe == nil:
 		reply(wire.Response{Nack: &wire.Nack{Code: string(code), Reason: why}})
 	case req.Probe == nil && (m.view.halted() || m.view.divergedFrom(peer)):
@@ -28,7 +28,7 @@ func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 	case req.Require != nil:
 		reply(m.handleRequire(peer, *req.Require))
 	case req.Join != nil:
-		m.handleJoin(peer, *req.Join, func(r wire.JoinReply) { reply(wire.Response{Join: &r}) })
+		m.joins.handle(peer, *req.Join, func(r wire.JoinReply) { reply(wire.Response{Join: &r}) })
 	case req.Change != nil && (!m.InCluster() || peer.ClusterID != m.view.Status.ClusterID):
 		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangeRefused, Code: "not_a_member",
 			Reason: "only members of the same cluster may request changes"}})
@@ -37,7 +37,7 @@ func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 		// response is not final, because this member may just be behind.
 		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangePending, Code: "not_a_member", Reason: NotListed}})
 	case req.Change != nil:
-		m.Change(*req.Change, func(r wire.ChangeReply) { reply(wire.Response{Change: &r}) })
+		m.changes.request(*req.Change, func(r wire.ChangeReply) { reply(wire.Response{Change: &r}) })
 	case req.Probe != nil && req.Probe.Successor != nil && m.view.Lists(peer) && peer.Self.WitnessToken == "":
 		m.endOutdated(*req.Probe.Successor, peer.Self.Name+" has met the re-formed cluster")
 		reply(wire.Response{Probe: &wire.ProbeReply{}})
@@ -55,4 +55,9 @@ const NotListed = "the sender is not in this member's list of members, which may
 // NotMemberResponse returns the response to a request that only members of this cluster may send.
 func NotMemberResponse() wire.Response {
 	return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: "only members of the same cluster may ask"}}
+}
+
+// stoppingNack returns the response of a node that has failed or was removed.
+func stoppingNack() *wire.Nack {
+	return &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}
 }

@@ -21,45 +21,40 @@ type rewrite struct {
 	done  func() // nil: nothing is being replaced
 }
 
-// ReplaceSnapshot takes a new snapshot, even if nothing is written. It then calls done. Only one
-// call of ReplaceSnapshot or ReplaceLog may be pending. The node must be in a cluster.
-func (m *Member) ReplaceSnapshot(done func()) {
-	m.snapshots.rewrite = rewrite{after: m.disk.Log.LastIndex(), done: done}
+// Replace takes a new snapshot, even if nothing is written. It then calls done. Only one
+// call of Replace or ReplaceLog may be pending. The node must be in a cluster.
+func (s *Snapshots) Replace(done func()) {
+	s.rewrite = rewrite{after: s.disk.Log.LastIndex(), done: done}
 }
 
-// ReplaceLog is like ReplaceSnapshot, but also deletes all present segments of the log.
-func (m *Member) ReplaceLog(done func()) {
-	m.snapshots.rewrite = rewrite{log: true, done: done}
+// ReplaceLog is like Replace, but also deletes all present segments of the log.
+func (s *Snapshots) ReplaceLog(done func()) {
+	s.rewrite = rewrite{log: true, done: done}
 	// The log deletes only whole segments, so new entries must stop going to one that may be damaged.
-	m.runtime.Append(AppendJob{Rotate: true})
+	s.runtime.Append(AppendJob{Rotate: true})
 }
 
 // ReplaceDocuments rewrites the files "state" and "peers" in the data directory from memory. It then calls done.
 func (m *Member) ReplaceDocuments(done func()) {
 	defer done()
-	// A save that is in flight replaces the peers file anyway, and two writes of one file must not overlap.
-	if m.failed || !m.save(m.state) || m.runs.saving {
-		return
-	}
-	if err := m.disk.State.SavePeers(peersDoc{Met: m.runs.saved, Log: m.runs.log}); err != nil {
-		m.fail(err)
+	if !m.failed && m.save(m.state) {
+		m.runs.replaceFile()
 	}
 }
 
 // continueRewrite runs after each tick while a damaged log or snapshot waits to be replaced. It takes the new
 // snapshot that makes the damaged file unnecessary.
-func (m *Member) continueRewrite() {
-	s := &m.snapshots
-	if applied, _ := m.Indexes(); applied > max(s.rewrite.after, s.current.snap.Index) {
-		m.takeSnapshot()
+func (s *Snapshots) continueRewrite() {
+	if applied, _ := s.Indexes(); applied > max(s.rewrite.after, s.current.snap.Index) {
+		s.take()
 		return
 	}
 	// A snapshot needs a new index. An update that changes nothing provides one, also under a
 	// leader of an earlier release.
-	if self, ok := m.view.Membership.Member(m.cfg.Self.NodeID); ok && m.ticks%uint64(m.cfg.ElectionTicks) == 0 {
-		m.updateOwnEntry(wire.Change{
-			Request: fmt.Sprintf("repair-%s-%d-%d", self.ID, m.cfg.Epoch, m.ticks),
-			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: self.Renewed(m.cfg.Self.Member(self.Role))}},
+	if self, ok := s.view.Membership.Member(s.cfg.Self.NodeID); ok && s.ticks%s.cfg.timeouts(1) == 0 {
+		s.changes.updateOwnEntry(wire.Change{
+			Request: fmt.Sprintf("repair-%s-%d-%d", self.ID, s.cfg.Epoch, s.ticks),
+			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: self.Renewed(s.cfg.Self.Member(self.Role))}},
 			Why:     "the member replaces a damaged file",
 		})
 	}
@@ -74,32 +69,32 @@ func (r *rewrite) finish() {
 }
 
 // logMaintained is called when the log writer has compacted the log or started a new segment.
-func (m *Member) logMaintained(j AppendJob) {
+func (s *Snapshots) logMaintained(j AppendJob) {
 	if j.Compact > 0 {
-		m.emit(event.Compacted{Index: j.Compact})
+		s.emit(event.Compacted{Index: j.Compact})
 	}
-	switch r := &m.snapshots.rewrite; {
+	switch r := &s.rewrite; {
 	case j.Rotate:
 		// The old segments have no entry above this index, so any later snapshot covers them all.
-		r.after = m.disk.Log.LastIndex()
+		r.after = s.disk.Log.LastIndex()
 	case r.log && r.covers(j.Compact):
 		r.finish()
 	}
 }
 
-// CurrentSnapshot returns the snapshot that this member would send, or nil. It may be deleted as
+// Current returns the snapshot that this member would send, or nil. It may be deleted as
 // soon as another one is current.
-func (m *Member) CurrentSnapshot() *snapshot.Snapshot { return m.snapshots.current.snap }
+func (s *Snapshots) Current() *snapshot.Snapshot { return s.current.snap }
 
-// SnapshotFor acquires a snapshot with at least the given index, for a member whose own is damaged.
+// Acquire acquires a snapshot with at least the given index, for a member whose own is damaged.
 // If there is none, it returns nil and begins to take one.
-func (m *Member) SnapshotFor(index uint64) (_ *snapshot.Snapshot, release func()) {
-	snap := m.snapshots.current.snap
+func (s *Snapshots) Acquire(index uint64) (_ *snapshot.Snapshot, release func()) {
+	snap := s.current.snap
 	if snap != nil && snap.Index >= index {
-		return snap, m.disk.Snapshots.Acquire(snap)
+		return snap, s.disk.Snapshots.Acquire(snap)
 	}
-	if applied, _ := m.Indexes(); snap != nil && applied >= index {
-		m.takeSnapshot()
+	if applied, _ := s.Indexes(); snap != nil && applied >= index {
+		s.take()
 	}
 	return nil, nil
 }
@@ -111,13 +106,13 @@ const transferTimeouts = 10
 // SenderDamaged handles a damaged snapshot from a member of an earlier release. Such a leader does
 // not notice its damage, and would send the same files for ever. So it is asked to transfer
 // leadership.
-func (m *Member) SenderDamaged(from cluster.NodeID) {
-	if from != m.view.Status.Leader || m.ticks < m.snapshots.nextTransfer {
+func (s *Snapshots) SenderDamaged(from cluster.NodeID) {
+	if from != s.view.Status.Leader || s.ticks < s.nextTransfer {
 		return
 	}
-	m.snapshots.nextTransfer = m.ticks + uint64(transferTimeouts*m.cfg.ElectionTicks)
-	m.Change(wire.Change{
-		Request: fmt.Sprintf("damaged-%s-%d-%d", m.cfg.Self.NodeID, m.cfg.Epoch, m.ticks),
+	s.nextTransfer = s.ticks + s.cfg.timeouts(transferTimeouts)
+	s.changes.request(wire.Change{
+		Request: fmt.Sprintf("damaged-%s-%d-%d", s.cfg.Self.NodeID, s.cfg.Epoch, s.ticks),
 		Steps:   []wire.Step{{Op: wire.OpTransfer}},
 		Why:     "the leader's snapshot is damaged",
 	}, func(wire.ChangeReply) {})

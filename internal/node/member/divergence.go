@@ -14,10 +14,17 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// This file stops a cluster whose members have different committed entries, as after a disk was put back to an older
+// divergence stops a cluster whose members have different committed entries, as after a disk was put back to an older
 // state. The replica detects the difference in raft's messages. The member also detects it in the Hello of each
 // connection, before a snapshot can replace its log. A member that has the evidence saves it, halts, and passes it
 // on. The cluster stays halted until an operator re-forms it.
+type divergence struct {
+	*shared
+	caller *caller
+	addrs  *addressBook
+
+	exchanging map[cluster.NodeID]bool // members to which a probe of exchangeHellos is in flight
+}
 
 // processID returns a number that identifies this process among all starts of all members; see
 // [replica.Config.Process].
@@ -66,8 +73,7 @@ func (v *View) evidenceIn(peer wire.Hello) []wire.MemberLog {
 	if run, _ := v.checkRun(peer); generation != "" || run != "" {
 		return nil
 	}
-	own := wire.MemberLog{ID: peer.Self.NodeID, Name: peer.Self.Name, Addr: peer.Self.PeerAddr, Log: peer.Log, Witness: peer.Self.IsWitness()}
-	return append(slices.Clip(peer.Diverged), own)
+	return append(slices.Clip(peer.Diverged), memberLog(peer.Self, peer.Log))
 }
 
 // divergedText returns the reason for refusing a peer when the members have different committed entries. It names the
@@ -80,69 +86,63 @@ func (v *View) divergedText() string {
 		v.diverged.Keep().Name, v.cfg.Self.Name)
 }
 
-// checkLogs halts the member if the replica has found that a peer has other committed entries; d describes that peer,
-// or is nil. It also saves the summary of the log once an entry of a new term is applied.
-func (m *Member) checkLogs(d *replica.Diverged) {
-	if d != nil {
-		peer, _ := m.view.Membership.Member(d.Peer)
-		m.halt(wire.MemberLog{ID: d.Peer, Name: m.view.Name(d.Peer), Addr: m.peers()[d.Peer], Log: d.Log, Witness: peer.IsWitness()})
-	}
-	// Only applied entries are saved: a committed entry may not be in this member's stored log yet.
-	if m.rep.AppliedTerm() > m.runs.log.Last().Term && !m.failed {
-		applied, _ := m.rep.Indexes()
-		m.runs.log = m.rep.LogSummary().Through(applied)
-		m.publish() // the Hello must show the term before a snapshot with its entries is sent
-		m.saveRuns()
-	}
+// found halts the member after the replica has found that the peer d has different committed entries.
+func (dv *divergence) found(d *replica.Diverged) {
+	peer, _ := dv.view.Membership.Member(d.Peer)
+	dv.halt(wire.MemberLog{ID: d.Peer, Name: dv.view.Name(d.Peer), Addr: dv.addrs.peers()[d.Peer], Log: d.Log, Witness: peer.IsWitness()})
+}
+
+func memberLog(node wire.Identity, log wire.LogSummary) wire.MemberLog {
+	return wire.MemberLog{ID: node.NodeID, Name: node.Name, Addr: node.PeerAddr, Log: log, Witness: node.IsWitness()}
 }
 
 // halt takes this member out of Raft because the members have different committed entries. It saves the summaries of
 // the given logs and of its own, and passes them on to the other members.
-func (m *Member) halt(logs ...wire.MemberLog) {
+func (dv *divergence) halt(logs ...wire.MemberLog) {
 	// Halt first, so that the log stays as it is even if the state can't be saved.
-	m.rep.Halt()
-	self, next, first := m.cfg.Self, m.state, len(m.state.Diverged) == 0
-	own := wire.MemberLog{ID: self.NodeID, Name: self.Name, Addr: self.PeerAddr, Log: m.rep.LogSummary(), Witness: self.IsWitness()}
+	dv.rep.Halt()
+	next, first := dv.state, len(dv.state.Diverged) == 0
+	own := memberLog(dv.cfg.Self, dv.rep.LogSummary())
 	var changed bool
 	// The saved summaries keep the member halted after a restart, when the peer that has shown the difference may be
 	// down.
-	if next.Diverged, changed = next.Diverged.Merge(append(logs, own)...); !changed || m.failed || !m.save(next) {
+	if next.Diverged, changed = next.Diverged.Merge(append(logs, own)...); !changed || dv.failed || !dv.save(next) {
 		return
 	}
-	m.publish()
+	dv.publish()
 	if first {
-		m.emit(event.LogsDiffer{Keep: next.Diverged.Keep().Name})
+		dv.emit(event.LogsDiffer{Keep: next.Diverged.Keep().Name})
 	}
-	m.spreadEvidence()
+	dv.spreadEvidence()
 }
 
 // spreadEvidence tells all members why this member has halted. It sends each a Probe, whose handshake carries the
 // evidence in both directions.
-func (m *Member) spreadEvidence() {
-	addrs := m.peers()
+func (dv *divergence) spreadEvidence() {
+	addrs := dv.addrs.peers()
 	// The member that has the lost writes may be missing from this member's membership.
-	for _, x := range m.state.Diverged {
-		if _, listed := addrs[x.ID]; !listed && x.ID != m.cfg.Self.NodeID && x.Addr != "" {
+	for _, x := range dv.state.Diverged {
+		if _, listed := addrs[x.ID]; !listed && x.ID != dv.cfg.Self.NodeID && x.Addr != "" {
 			addrs[x.ID] = x.Addr
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(addrs)) {
-		m.exchangeHellos(id, addrs[id])
+		dv.exchangeHellos(id, addrs[id])
 	}
 }
 
 // exchangeHellos probes a member, unless such a probe is in flight.
-func (m *Member) exchangeHellos(id cluster.NodeID, addr string) {
-	if m.exchanging[id] {
+func (dv *divergence) exchangeHellos(id cluster.NodeID, addr string) {
+	if dv.exchanging[id] {
 		return
 	}
-	m.exchanging[id] = true
-	m.call(addr, id, wire.Request{Probe: &wire.Probe{}}, CallTimeout, func(wire.Response, wire.Hello, error) { delete(m.exchanging, id) })
+	dv.exchanging[id] = true
+	dv.caller.probe(addr, id, CallTimeout, func(wire.Hello, error) { delete(dv.exchanging, id) })
 }
 
 // isKept reports whether the members have different committed entries, and this member has the log to keep.
-func (m *Member) isKept() bool {
-	return len(m.state.Diverged) > 0 && m.state.Diverged.Keep().ID == m.cfg.Self.NodeID
+func (dv *divergence) isKept() bool {
+	return len(dv.state.Diverged) > 0 && dv.state.Diverged.Keep().ID == dv.cfg.Self.NodeID
 }
 
 // BetterCopy returns the name of the member whose log should be kept, if the members have different committed entries
@@ -157,8 +157,8 @@ func (s *State) BetterCopy(self cluster.NodeID) (name string, ok bool) {
 	return "", false
 }
 
-func (m *Member) whyDiverged() []event.Reason {
-	d := m.state.Diverged
+func (dv *divergence) why() []event.Reason {
+	d := dv.state.Diverged
 	if len(d) == 0 {
 		return nil
 	}
@@ -171,9 +171,9 @@ func (m *Member) whyDiverged() []event.Reason {
 		}
 	}
 	slices.Sort(names)
-	why := diagnose.ConflictLogsDiffer(keep.Name, index, keep.Log.Commit, names, theirs, m.cfg.Cluster)
+	why := diagnose.ConflictLogsDiffer(keep.Name, index, keep.Log.Commit, names, theirs, dv.cfg.Cluster)
 	if complete.Witness {
-		why = diagnose.ConflictLogsDifferWitness(complete.Name, index, complete.Log.Commit, m.cfg.Cluster)
+		why = diagnose.ConflictLogsDifferWitness(complete.Name, index, complete.Log.Commit, dv.cfg.Cluster)
 	}
 	return []event.Reason{diagnose.About(keep.ID, keep.Addr, why)}
 }

@@ -69,7 +69,7 @@ func RolledBackCause(stored string) string {
 func (m *Member) Refused(r *wire.Refusal) {
 	mine := m.state.ClusterID
 	if r.Code == wire.RefusedClusterID && r.From.Incarnation != m.cfg.Self.Incarnation {
-		m.OtherClusterSeen(r.From, r.Member)
+		m.others.record(r.From, r.Member)
 	}
 	if r.Code == wire.RefusedCluster && r.From.Incarnation != m.cfg.Self.Incarnation {
 		m.nameRefused(r)
@@ -82,13 +82,13 @@ func (m *Member) Refused(r *wire.Refusal) {
 	says := fmt.Sprintf("%s at %s says: %s", r.From.Name, r.From.PeerAddr, r.Reason)
 	switch {
 	case r.Code == wire.RefusedDiverged && m.InCluster():
-		m.exchangeHellos(r.From.NodeID, r.From.PeerAddr)
-	case r.Code == wire.RefusedRemoved && m.isKept(): // the members that have lost data have removed it
+		m.divergence.exchangeHellos(r.From.NodeID, r.From.PeerAddr)
+	case r.Code == wire.RefusedRemoved && m.divergence.isKept(): // the members that have lost data have removed it
 	case r.Code == wire.RefusedRemoved:
 		m.state.ClusterID = r.Member
 		m.Left(r.Index)
 	case r.Code == wire.RefusedGenerationConflict && m.InCluster():
-		m.reformedTwice(r.From)
+		m.reform.recordConflict(r.From)
 	case r.Code == wire.RefusedRolledBack:
 		m.endRolledBack(says)
 	case r.Code == wire.RefusedOldGeneration && m.InCluster():

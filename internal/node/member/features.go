@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/wording"
 )
@@ -71,7 +70,7 @@ func (m *Member) RecordFeature(f cluster.Feature) wire.Response {
 		// The feature may be used as soon as all members have responded. By then, a restart with an older program
 		// must already be refused: it would apply the new commands differently.
 		if m.failed || !m.save(next) {
-			return wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}}
+			return wire.Response{Nack: stoppingNack()}
 		}
 		m.publish()
 	}

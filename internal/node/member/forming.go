@@ -3,7 +3,6 @@ package member
 import (
 	"errors"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -26,13 +25,13 @@ func (m *Member) driveFormation() {
 			next.Generation, next.Features = next.Hint.Generation, next.Hint.Features
 			// A new member must recognise old copies of the other members' disks too, or it could form a quorum with
 			// one.
-			if !m.adoptRuns(eff.Joined.Met) {
+			if !m.runs.adopt(eff.Joined.Met) {
 				return
 			}
 		}
 		// The pin file comes first. In the other order, a crash could leave a member that has no pin file, and that
 		// would found a second cluster after losing its disk.
-		if eff.Done && !m.savePinFirst(next) {
+		if eff.Done && !m.pin.writeBefore(next) {
 			return
 		}
 		if !m.save(next) {
@@ -68,7 +67,7 @@ func (m *Member) callForFormation(c formation.Call) {
 	if j := c.Request.Join; j != nil {
 		j.ListedOnly = m.cfg.Policy.ListedOnly
 	}
-	m.call(c.Addr, 0, c.Request, CallTimeout, func(resp wire.Response, hello wire.Hello, err error) {
+	m.caller.call(c.Addr, 0, c.Request, CallTimeout, func(resp wire.Response, hello wire.Hello, err error) {
 		switch {
 		case m.failed || m.formation == nil:
 		case errors.Is(err, address.ErrRefused):
@@ -120,7 +119,7 @@ func (m *Member) handleFormation(peer wire.Hello, req wire.Request, reply func(w
 func (m *Member) AbandonGenesis(gone []string) error {
 	switch {
 	case m.failed:
-		return &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}
+		return stoppingNack()
 	case m.formation == nil:
 		return &wire.Nack{Code: "not_blank", Reason: "this node is already a member of a cluster"}
 	}

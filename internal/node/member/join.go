@@ -9,10 +9,24 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// handleJoin handles a node's request to be added. Only the leader decides; other members
+// joins handles the requests of nodes to join the cluster.
+type joins struct {
+	*shared
+	caller    *caller
+	addrs     *addressBook
+	runs      *peerRuns
+	announced *announcements
+	approvals *approvals
+	changes   *changes
+
+	requiringRoles bool  // this leader is making the cluster require wire.FeatureNodeRoles
+	rolesErr       error // why the last attempt to require that feature failed
+}
+
+// handle responds to a node's request to be added. Only the leader decides; other members
 // forward the request to it.
-func (m *Member) handleJoin(peer wire.Hello, j wire.Join, reply func(wire.JoinReply)) {
-	leader := m.view.Status.Leader
+func (js *joins) handle(peer wire.Hello, j wire.Join, reply func(wire.JoinReply)) {
+	leader := js.view.Status.Leader
 	pending := func(code, reason string) {
 		reply(wire.JoinReply{Status: wire.JoinPending, Code: code, Reason: reason, Leader: leader})
 	}
@@ -20,28 +34,28 @@ func (m *Member) handleJoin(peer wire.Hello, j wire.Join, reply func(wire.JoinRe
 		reply(wire.JoinReply{Status: wire.JoinRefused, Code: code, Reason: reason})
 	}
 	switch {
-	case !m.InCluster():
+	case !js.InCluster():
 		pending("not_a_member", "this node is in no cluster yet")
-	case j.Cluster != m.cfg.Cluster:
-		refused("cluster_name", fmt.Sprintf("this cluster is named %q, not %q", m.cfg.Cluster, j.Cluster))
+	case j.Cluster != js.cfg.Cluster:
+		refused("cluster_name", fmt.Sprintf("this cluster is named %q, not %q", js.cfg.Cluster, j.Cluster))
 	case !j.Forwarded && j.Self.Incarnation != peer.Self.Incarnation:
 		refused("identity", "the request names a different node than its sender")
-	case j.Forwarded && !m.view.Lists(peer):
+	case j.Forwarded && !js.view.Lists(peer):
 		// A forwarded request skips the comparison with its sender above, so only members may send one.
 		pending("not_a_member", NotListed)
 	case j.Self.NodeID != j.Self.Incarnation.NodeID():
 		refused("identity", "the node ID doesn't match the incarnation")
 	case leader == 0:
 		pending(event.CodeNoLeader, "the cluster has no leader at the moment")
-	case leader == m.cfg.Self.NodeID:
-		m.joinAsLeader(j, reply)
+	case leader == js.cfg.Self.NodeID:
+		js.handleAsLeader(j, reply)
 	case j.Forwarded:
 		pending("leadership_moved", "this node is no longer the leader")
 	default:
 		j.Forwarded = true
-		m.askLeader(wire.Request{Join: &j}, func(resp wire.Response, err error) {
+		js.caller.askLeader(wire.Request{Join: &j}, func(resp wire.Response, err error) {
 			if err != nil || resp.Join == nil {
-				pending("leader_unreachable", fmt.Sprintf("the leader %s did not respond: %v", m.view.Name(leader), err))
+				pending("leader_unreachable", fmt.Sprintf("the leader %s did not respond: %v", js.view.Name(leader), err))
 				return
 			}
 			reply(*resp.Join)
@@ -49,60 +63,60 @@ func (m *Member) handleJoin(peer wire.Hello, j wire.Join, reply func(wire.JoinRe
 	}
 }
 
-// joinAsLeader adds a node when its turn has come, the leader can reach it, and the policy
+// handleAsLeader adds a node when its turn has come, the leader can reach it, and the policy
 // admits it.
-func (m *Member) joinAsLeader(j wire.Join, reply func(wire.JoinReply)) {
+func (js *joins) handleAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 	// A member that has missed the response asks again. It was approved already, and the replica changes nothing.
-	if m.view.isMember(j.Self.NodeID) {
-		m.addLearner(j, reply)
+	if js.view.isMember(j.Self.NodeID) {
+		js.addLearner(j, reply)
 		return
 	}
-	if refusal := m.checkSameRole(j.Self); refusal != nil {
+	if refusal := js.checkSameRole(j.Self); refusal != nil {
 		reply(*refusal)
 		return
 	}
-	if wait := m.rep.EnqueueJoin(j.Self.Member(cluster.Learner)); wait != nil {
-		reply(wire.JoinReply{Status: wire.JoinPending, Code: wait.Code, Reason: wait.Reason, Leader: m.cfg.Self.NodeID})
+	if wait := js.rep.EnqueueJoin(j.Self.Member(cluster.Learner)); wait != nil {
+		reply(wire.JoinReply{Status: wire.JoinPending, Code: wait.Code, Reason: wait.Reason, Leader: js.cfg.Self.NodeID})
 		return
 	}
 	// The advertised address is only a claim. Approval goes by address, and so does the replacement of a wiped
 	// member, so the leader first checks that this very node responds there.
-	m.call(j.Self.PeerAddr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout/2, func(_ wire.Response, hello wire.Hello, err error) {
-		wait := &wire.JoinReply{Status: wire.JoinPending, Code: wire.CodeUnreachable, Leader: m.cfg.Self.NodeID}
+	js.caller.probe(j.Self.PeerAddr, 0, CallTimeout/2, func(hello wire.Hello, err error) {
+		wait := &wire.JoinReply{Status: wire.JoinPending, Code: wire.CodeUnreachable, Leader: js.cfg.Self.NodeID}
 		switch {
 		case err != nil:
 			wait.Reason = fmt.Sprintf("the leader can't reach the node at its advertised address %s: %v", j.Self.PeerAddr, err)
 		case hello.Self.Incarnation != j.Self.Incarnation:
 			wait.Reason = fmt.Sprintf("another node (%s) responds at its advertised address %s", hello.Self.Name, j.Self.PeerAddr)
 		default:
-			m.findAnnounced(j.Self, func(addr string) {
+			js.announced.find(j.Self, func(addr string) {
 				j.Self.PeerAddr = addr // the new member takes the announcement's place, and then corrects its address
-				m.admit(j, reply)
+				js.admit(j, reply)
 			})
 			return
 		}
-		m.rep.DequeueJoin(j.Self.NodeID)
+		js.rep.DequeueJoin(j.Self.NodeID)
 		reply(*wait)
 	})
 }
 
 // admit adds a node that the leader has reached, if the policy admits it. It decides only now, because the policy or
 // the membership may have changed while the probes were in flight.
-func (m *Member) admit(j wire.Join, reply func(wire.JoinReply)) {
-	wait := m.checkApproval(j)
+func (js *joins) admit(j wire.Join, reply func(wire.JoinReply)) {
+	wait := js.approvals.check(j)
 	if wait == nil {
-		wait = m.awaitNodeRoles(j.Self)
+		wait = js.awaitNodeRoles(j.Self)
 	}
 	if wait == nil {
-		m.addLearner(j, reply)
+		js.addLearner(j, reply)
 		return
 	}
-	m.rep.DequeueJoin(j.Self.NodeID)
+	js.rep.DequeueJoin(j.Self.NodeID)
 	reply(*wait)
 }
 
-func (m *Member) addLearner(j wire.Join, reply func(wire.JoinReply)) {
-	_, term := m.rep.Leader()
+func (js *joins) addLearner(j wire.Join, reply func(wire.JoinReply)) {
+	_, term := js.rep.Leader()
 	c := wire.Change{
 		// With the term in the request ID, a later leader may add a node that was refused.
 		Request: fmt.Sprintf("join-%s-%d", j.Self.Incarnation, term),
@@ -112,74 +126,67 @@ func (m *Member) addLearner(j wire.Join, reply func(wire.JoinReply)) {
 	done := func(all cluster.Membership, r wire.ChangeReply) {
 		reply(wire.JoinReply{
 			Status: wire.JoinDone, Index: r.Index, Leader: r.Leader,
-			Membership: &all, Met: m.runs.known.runs(), RestoreSeeds: m.state.RestoreSeeds,
+			Membership: &all, Met: js.runs.known.runs(), RestoreSeeds: js.state.RestoreSeeds,
 		})
 	}
-	if all, ok := m.rep.JoinEarly(c); ok {
-		m.peerAddrs[j.Self.NodeID] = j.Self.PeerAddr
-		m.setPeers()
-		done(all, wire.ChangeReply{Leader: m.cfg.Self.NodeID})
+	if all, ok := js.rep.JoinEarly(c); ok {
+		js.addrs.record(j.Self)
+		js.addrs.update()
+		done(all, wire.ChangeReply{Leader: js.cfg.Self.NodeID})
 		return
 	}
-	m.change(c, func(r wire.ChangeReply) {
+	js.changes.propose(c, func(r wire.ChangeReply) {
 		// An unknown outcome is reported as pending. The node asks again, which is safe whether or not it was added.
 		out := wire.JoinReply{Status: wire.JoinPending, Code: r.Code, Reason: r.Reason, Index: r.Index, Leader: r.Leader}
 		switch r.Status {
 		case wire.ChangeRefused:
 			out.Status = wire.JoinRefused
 		case wire.ChangeApplied:
-			done(m.Membership(), r)
+			done(js.Membership(), r)
 			return
 		}
 		reply(out)
 	})
 }
 
-// repeatJoin runs at each tick. A node that has got the log before it was added asks the members in turn to add it,
+// repeatOwn runs at each tick. A node that has got the log before it was added asks the members in turn to add it,
 // because a new leader doesn't know of it; see [replica.Replica.JoinEarly].
-func (m *Member) repeatJoin() {
-	hint, timeout := m.state.Hint, uint64(m.cfg.ElectionTicks)
-	if m.ticks%timeout != 0 || hint == nil || hint.Policy.Or(m.cfg.Policy).MinCopies < 2 || !m.rep.Unlisted() {
+func (js *joins) repeatOwn() {
+	hint, timeout := js.state.Hint, js.cfg.timeouts(1)
+	if js.ticks%timeout != 0 || hint == nil || hint.Policy.Or(js.cfg.Policy).MinCopies < 2 || !js.rep.Unlisted() {
 		return
 	}
-	if to := hint.Members[m.ticks/timeout%uint64(len(hint.Members))]; to.ID != m.cfg.Self.NodeID {
-		join := wire.Join{Self: m.cfg.Self, Cluster: m.cfg.Cluster, ListedOnly: m.cfg.Policy.ListedOnly}
-		m.call(m.view.Addr(to), to.ID, wire.Request{Join: &join}, CallTimeout, func(wire.Response, wire.Hello, error) {})
+	if to := hint.Members[js.ticks/timeout%uint64(len(hint.Members))]; to.ID != js.cfg.Self.NodeID {
+		join := wire.Join{Self: js.cfg.Self, Cluster: js.cfg.Cluster, ListedOnly: js.cfg.Policy.ListedOnly}
+		js.caller.call(js.view.Addr(to), to.ID, wire.Request{Join: &join}, CallTimeout, func(wire.Response, wire.Hello, error) {})
 	}
 }
 
 // checkSameRole returns the refusal for a node that would replace a witness by a member with data, or the reverse.
 // Otherwise it returns nil. Without this check, a forgotten --witness would copy all data to the witness's machine.
-func (m *Member) checkSameRole(node wire.Identity) *wire.JoinReply {
-	old, ok := m.view.Membership.ByName(node.Name)
+func (js *joins) checkSameRole(node wire.Identity) *wire.JoinReply {
+	old, ok := js.view.Membership.ByName(node.Name)
 	if !ok || old.IsWitness() == node.IsWitness() {
 		return nil
 	}
 	reason := wording.Errorf("the member %s has the role %s, and this node has the role %s; set {--role} to %[2]s, or remove that member first",
 		old.Name, old.NodeRole, node.NodeRole)
-	return &wire.JoinReply{Status: wire.JoinRefused, Code: "node_role", Reason: reason.Error(), Leader: m.cfg.Self.NodeID}
-}
-
-// roleRequirement is a leader's attempt to make the cluster require [wire.FeatureNodeRoles].
-type roleRequirement struct {
-	running bool
-	err     error // of the last attempt
+	return &wire.JoinReply{Status: wire.JoinRefused, Code: "node_role", Reason: reason.Error(), Leader: js.cfg.Self.NodeID}
 }
 
 // awaitNodeRoles returns nil if all members understand the role of a node that asks to join. Otherwise it makes the
 // cluster require that, and returns the response for the node.
-func (m *Member) awaitNodeRoles(node wire.Identity) *wire.JoinReply {
-	if node.NodeRole == cluster.DataNode || m.view.Membership.Features.Has(wire.FeatureNodeRoles) {
+func (js *joins) awaitNodeRoles(node wire.Identity) *wire.JoinReply {
+	if node.NodeRole == cluster.DataNode || js.view.Membership.Features.Has(wire.FeatureNodeRoles) {
 		return nil
 	}
-	r := &m.roleRequirement
-	if !r.running {
-		r.running = true
-		m.cfg.Require(wire.FeatureNodeRoles, func(err error) { *r = roleRequirement{err: err} })
+	if !js.requiringRoles {
+		js.requiringRoles = true
+		js.cfg.Require(wire.FeatureNodeRoles, func(err error) { js.requiringRoles, js.rolesErr = false, err })
 	}
 	reason := fmt.Sprintf("all members must first confirm that they support a %s", node.NodeRole)
-	if r.err != nil {
-		reason += ", so each must run, with a release that does: " + r.err.Error()
+	if js.rolesErr != nil {
+		reason += ", so each must run, with a release that does: " + js.rolesErr.Error()
 	}
-	return &wire.JoinReply{Status: wire.JoinPending, Code: string(wire.RefusedFeature), Reason: reason, Leader: m.cfg.Self.NodeID}
+	return &wire.JoinReply{Status: wire.JoinPending, Code: string(wire.RefusedFeature), Reason: reason, Leader: js.cfg.Self.NodeID}
 }

@@ -30,6 +30,9 @@ type Surroundings struct {
 
 // retention decides when the log is compacted.
 type retention struct {
+	*shared
+	current *heldSnapshot // the newest snapshot, which only Snapshots changes
+
 	due       uint64 // the log should be compacted up to this index; 0 if it has been
 	checking  bool
 	nextCheck uint64 // a tick
@@ -45,66 +48,65 @@ type laggingMember struct {
 	exceeded event.Reason
 }
 
-func (r *retention) track(id cluster.NodeID, tick uint64) *laggingMember {
+func (r *retention) track(id cluster.NodeID) *laggingMember {
 	if r.lagging[id] == nil {
-		r.lagging[id] = &laggingMember{advanced: tick, seen: tick}
+		r.lagging[id] = &laggingMember{advanced: r.ticks, seen: r.ticks}
 	}
 	return r.lagging[id]
 }
 
 // compactLog compacts the log up to index, as soon as no member needs the entries.
-func (m *Member) compactLog(index uint64) {
-	m.retention.due, m.retention.nextCheck = index, 0
-	m.checkRetention()
+func (r *retention) compactLog(index uint64) {
+	r.due, r.nextCheck = index, 0
+	r.check()
 }
 
-// checkRetention runs after each tick. It continues a delayed compaction.
-func (m *Member) checkRetention() {
-	r := &m.retention
-	if r.checking || m.ticks < r.nextCheck || r.due == 0 && len(r.lagging) == 0 {
+// check runs after each tick. It continues a delayed compaction.
+func (r *retention) check() {
+	if r.checking || r.ticks < r.nextCheck || r.due == 0 && len(r.lagging) == 0 {
 		return
 	}
-	r.nextCheck = m.ticks + m.ticksIn(retentionInterval)
-	if m.cfg.Surroundings == nil || !slices.ContainsFunc(m.rep.Followers(), m.needsDueEntries) {
-		m.retainOrCompact(Surroundings{})
+	r.nextCheck = r.ticks + r.cfg.ticksIn(retentionInterval)
+	if r.cfg.Surroundings == nil || !slices.ContainsFunc(r.rep.Followers(), r.needsDueEntries) {
+		r.retainOrCompact(Surroundings{})
 		return
 	}
 	r.checking = true
 	var around Surroundings
-	m.runtime.Later(func() { around = m.cfg.Surroundings() }, func() {
+	r.runtime.Later(func() { around = r.cfg.Surroundings() }, func() {
 		r.checking = false
-		m.retainOrCompact(around)
+		r.retainOrCompact(around)
 	})
 }
 
 // needsDueEntries reports whether the follower f could catch up from the log now, but not after the pending
 // compaction.
-func (m *Member) needsDueEntries(f replica.Follower) bool {
-	return f.After < m.retention.due && f.After+1 >= m.disk.Log.FirstIndex()
+func (r *retention) needsDueEntries(f replica.Follower) bool {
+	return f.After < r.due && f.After+1 >= r.disk.Log.FirstIndex()
 }
 
 // retainOrCompact compacts the log as far as the members that are catching up allow.
-func (m *Member) retainOrCompact(around Surroundings) {
-	r, followers := &m.retention, m.rep.Followers()
-	m.updateLagging(followers, around.Repairing)
+func (r *retention) retainOrCompact(around Surroundings) {
+	followers := r.rep.Followers()
+	r.updateLagging(followers, around.Repairing)
 	// A local snapshot covers r.due, and followers can only lower the index. So this never drops an entry that this
 	// member needs for a restart.
 	through := r.due
 	for _, f := range followers {
-		if !m.needsDueEntries(f) || !m.catchesUp(f) {
+		if !r.needsDueEntries(f) || !r.catchesUp(f) {
 			continue
 		}
 		// A follower without its entries can still get a snapshot. A leader with a full disk can't write at all.
-		if why := m.exceedsLimit(f, around); why.Code != "" {
-			r.track(f.ID, m.ticks).exceeded = diagnose.About(f.ID, "", why)
+		if why := r.exceedsLimit(f, around); why.Code != "" {
+			r.track(f.ID).exceeded = diagnose.About(f.ID, "", why)
 			continue
 		}
 		through = min(through, f.After)
 	}
-	first, complete := m.disk.Log.FirstIndex(), through == r.due
+	first, complete := r.disk.Log.FirstIndex(), through == r.due
 	// A compaction may cost a sync, so a partial one waits until it frees as much as a usual one.
-	if through >= first && (complete || m.logBytes(first-1, through) >= m.cfg.SnapshotLogBytes) {
-		m.runtime.Append(AppendJob{Compact: through})
+	if through >= first && (complete || r.logBytes(first-1, through) >= r.cfg.SnapshotLogBytes) {
+		r.runtime.Append(AppendJob{Compact: through})
 	}
 	if complete {
 		r.due = 0
@@ -113,19 +115,19 @@ func (m *Member) retainOrCompact(around Surroundings) {
 
 // updateLagging records the progress of the lagging members, and forgets those that have caught
 // up or are gone.
-func (m *Member) updateLagging(followers []replica.Follower, repairing []cluster.NodeID) {
-	r, still := &m.retention, map[cluster.NodeID]*laggingMember{}
+func (r *retention) updateLagging(followers []replica.Follower, repairing []cluster.NodeID) {
+	still := map[cluster.NodeID]*laggingMember{}
 	for _, f := range followers {
 		if f.Receiving || slices.Contains(repairing, f.ID) {
-			r.track(f.ID, m.ticks).seen = m.ticks
+			r.track(f.ID).seen = r.ticks
 		}
 		l := r.lagging[f.ID]
-		if l == nil || f.Replicating && f.After >= m.snapshots.current.snap.Index ||
-			min(f.SilentTicks, m.ticks-l.seen) > m.ticksIn(maxSilence) {
+		if l == nil || f.Replicating && f.After >= r.current.snap.Index ||
+			min(f.SilentTicks, r.ticks-l.seen) > r.cfg.ticksIn(maxSilence) {
 			continue
 		}
 		if f.Receiving || f.After != l.after {
-			l.after, l.advanced = f.After, m.ticks
+			l.after, l.advanced = f.After, r.ticks
 		}
 		still[f.ID] = l
 	}
@@ -133,19 +135,19 @@ func (m *Member) updateLagging(followers []replica.Follower, repairing []cluster
 }
 
 // catchesUp reports whether f is expected to catch up if the log is kept for it.
-func (m *Member) catchesUp(f replica.Follower) bool {
-	l := m.retention.lagging[f.ID]
-	return f.Advancing || l != nil && m.ticks-l.advanced <= m.ticksIn(maxStandstill)
+func (r *retention) catchesUp(f replica.Follower) bool {
+	l := r.lagging[f.ID]
+	return f.Advancing || l != nil && r.ticks-l.advanced <= r.cfg.ticksIn(maxStandstill)
 }
 
 // exceedsLimit returns why the log can't be kept for f, or the zero Reason.
 //
 // A member can catch up only if the snapshot is sent faster than the log grows. The entries that are written during
 // the transfer are then smaller than the snapshot. The limit allows the same amount again for the installation.
-func (m *Member) exceedsLimit(f replica.Follower, around Surroundings) event.Reason {
-	kept := m.logBytes(f.After, m.retention.due)
-	limit := max(2*m.snapshots.current.snap.Size(), 4*m.cfg.SnapshotLogBytes)
-	switch name, self := m.view.Name(f.ID), m.cfg.Self.Name; {
+func (r *retention) exceedsLimit(f replica.Follower, around Surroundings) event.Reason {
+	kept := r.logBytes(f.After, r.due)
+	limit := max(2*r.current.snap.Size(), 4*r.cfg.SnapshotLogBytes)
+	switch name, self := r.view.Name(f.ID), r.cfg.Self.Name; {
 	case around.Total > 0 && around.Free < max(kept, min(around.Total/5, 2<<30)):
 		return diagnose.LogNotKeptNoRoom(name, self, event.Bytes(around.Free))
 	case kept > limit:
@@ -155,13 +157,13 @@ func (m *Member) exceedsLimit(f replica.Follower, around Surroundings) event.Rea
 }
 
 // logBytes returns the size of the entries above after, up to through.
-func (m *Member) logBytes(after, through uint64) int64 {
-	return m.disk.Log.BytesAfter(after) - m.disk.Log.BytesAfter(through)
+func (r *retention) logBytes(after, through uint64) int64 {
+	return r.disk.Log.BytesAfter(after) - r.disk.Log.BytesAfter(through)
 }
 
-func (m *Member) whyLogNotKept() (out []event.Reason) {
-	for _, id := range slices.Sorted(maps.Keys(m.retention.lagging)) {
-		if why := m.retention.lagging[id].exceeded; why.Code != "" {
+func (r *retention) why() (out []event.Reason) {
+	for _, id := range slices.Sorted(maps.Keys(r.lagging)) {
+		if why := r.lagging[id].exceeded; why.Code != "" {
 			out = append(out, why)
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -21,74 +23,75 @@ type AppendJob struct {
 
 func (j *AppendJob) appends() bool { return j.Compact == 0 && !j.Rotate }
 
-// startAppend queues an Append for the log writer. If the Append has nothing to write
-// and no earlier write is pending, startAppend completes it immediately and returns
+// appendQueue passes the replica's writes to the [Writer], and reports their completion to the replica.
+type appendQueue struct {
+	*shared
+	snapshots *Snapshots
+
+	writing int               // number of unfinished appends
+	commit  *raftpb.HardState // not written yet, because only its commit index is new
+}
+
+// start queues an Append for the log writer. If the Append has nothing to write
+// and no earlier write is pending, start completes it immediately and returns
 // true.
 //
 // A new commit index alone is not written. It is not needed after a crash, and is written
 // together with the next other data.
-func (m *Member) startAppend(a replica.Append) (done bool) {
+func (q *appendQueue) start(a replica.Append) (done bool) {
 	if len(a.Entries) > 0 || a.Snapshot != nil || a.Sync {
 		// Take along the commit index that was held back. For a configuration change, it is what the sync is for.
 		if a.HardState == nil {
-			a.HardState = m.commit
+			a.HardState = q.commit
 		}
-		m.commit = nil
+		q.commit = nil
 	} else if a.HardState != nil {
 		// Raft asks for a sync whenever the term or the vote changes, so this hard state has only a new commit index.
-		m.commit, a.HardState = a.HardState, nil
+		q.commit, a.HardState = a.HardState, nil
 	}
 	// An empty Append may still acknowledge entries that an earlier job is writing. It must not overtake that job.
-	if m.writing == 0 && a.HardState == nil && !a.Sync {
+	if q.writing == 0 && a.HardState == nil && !a.Sync {
 		for _, o := range a.Durable {
-			m.runtime.Send(o.To, o.Batch)
+			q.runtime.Send(o.To, o.Batch)
 		}
-		if err := m.rep.Appended(a); err != nil {
-			m.fail(err)
+		if err := q.rep.Appended(a); err != nil {
+			q.fail(err)
 		}
 		return true
 	}
 	j := AppendJob{Append: a}
-	for _, e := range a.Entries {
-		m.snapshots.loggedBytes += int64(len(e.GetData()))
-	}
-	if m.cfg.Self.IsWitness() {
-		m.snapshots.loggedBytes += witnessEntryBytes * int64(len(a.Entries))
-	}
+	q.snapshots.countLogged(a.Entries)
 	if a.Snapshot != nil {
-		j.Received = m.snapshots.received.snap
-		if j.Received == nil || j.Received.Index != a.Snapshot.GetMetadata().GetIndex() {
-			panic("member: raft wants to install a snapshot that was not received")
-		}
-		// offerSnapshot and maintainSnapshots must now leave the received snapshot alone, or its files could be
-		// deleted.
-		m.snapshots.installing = true
+		j.Received = q.snapshots.beginInstall(a.Snapshot.GetMetadata().GetIndex())
 	}
-	m.writing++
-	m.runtime.Append(j)
+	q.writing++
+	q.runtime.Append(j)
 	return false
 }
 
 // Appended must be called for each finished AppendJob, in order.
-func (m *Member) Appended(j AppendJob) {
-	if m.failed {
+func (m *Member) Appended(j AppendJob) { m.appends.finish(j) }
+
+// finish implements [Member.Appended].
+func (q *appendQueue) finish(j AppendJob) {
+	if q.failed {
 		return
 	}
 	if !j.appends() {
-		m.logMaintained(j)
+		q.snapshots.logMaintained(j)
 		return
 	}
-	m.writing--
-	if err := m.rep.Appended(j.Append); err != nil {
-		m.fail(err)
+	q.writing--
+	if err := q.rep.Appended(j.Append); err != nil {
+		q.fail(err)
 		return
 	}
 	// The replica casts ordinary votes again only after the log has stored the entries that make it complete.
-	if m.rep.InDoubt() && m.disk.Log.Doubt() == (raftlog.Doubt{}) {
-		m.rep.SetDoubt(replica.Doubt{})
+	if q.rep.InDoubt() && q.disk.Log.Doubt() == (raftlog.Doubt{}) {
+		q.rep.SetDoubt(replica.Doubt{})
 	}
 	if j.Received != nil {
-		m.installed()
+		q.snapshots.installed()
 	}
 }
 
@@ -162,6 +165,3 @@ func logBatch(a replica.Append) raftlog.Batch {
 	}
 	return b
 }
-
-// witnessEntryBytes is the size that an entry without commands counts towards a witness's next snapshot.
-const witnessEntryBytes = 16

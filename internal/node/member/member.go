@@ -66,57 +66,69 @@ type Config struct {
 	Logger replica.Logger
 }
 
-// Member is one node. It must be used by one goroutine only.
+// ticksIn returns the number of whole ticks in d.
+func (cfg *Config) ticksIn(d time.Duration) uint64 { return uint64(d / cfg.Heartbeat) }
+
+// timeouts returns the number of ticks in n election timeouts.
+func (cfg *Config) timeouts(n int) uint64 { return uint64(n * cfg.ElectionTicks) }
+
+// Member is one node. It starts and stops the node, and passes inputs and the replica's effects to its components. It
+// must be used by one goroutine only.
 type Member struct {
-	cfg     Config
-	disk    Disk
-	runtime Runtime
+	*shared
 
-	state     State                // as last saved
-	pin       Pin                  // as last saved; zero if there is none
-	formation *formation.Formation // nil once the node is in a cluster
-	rep       *replica.Replica     // nil until then
-
-	token            uint64 // last token that was used
-	changeReplies    map[uint64]func(wire.ChangeReply)
+	formation        *formation.Formation // nil once the node is in a cluster
 	formationReplies map[uint64]func(wire.Response)
+	stepping         bool // the timer for the next step of a failover runs
 
-	reformProbes []*reformProbe          // see checkReform
-	exchanging   map[cluster.NodeID]bool // see exchangeHellos
+	// The components. Each holds references only to components that are listed before it.
+	caller     *caller
+	pin        *pinFile
+	witnesses  *witnessLimiter
+	approvals  *approvals
+	announced  *announcements
+	runs       *peerRuns
+	addrs      *addressBook
+	reform     *reformCheck
+	divergence *divergence
+	others     *otherClusters
+	changes    *changes
+	handOver   *handOver
+	joins      *joins
+	Snapshots  *Snapshots
+	appends    *appendQueue
+}
 
-	ticks      uint64
-	stepping   bool                      // the timer for the next step of a failover runs
-	peerAddrs  map[cluster.NodeID]string // addresses from Hellos that are newer than those in the membership
-	runs       peerRuns
-	updating   bool     // a change of this member's own entry is in flight
-	discovered []string // addresses found by discovery, newest first
-	probing    bool     // a Probe of probeUnknown is in flight
-	probeAgain string   // address that probeUnknown probes next, or "" for the next in turn
-	nextPeer   int      // counts the members that were asked without a leader
-	snapshots  snapshots
-	retention  retention
-	approvals  approvals
-	writing    int               // unfinished jobs of the Writer
-	commit     *raftpb.HardState // not written yet, because only its commit index is new
-	view       *View             // as last published
-	failed     bool
-
-	witnessRequest witnessRequest
-
-	roleRequirement roleRequirement
-	handOver        handOver
+// assemble creates a Member and its components, without reading the disk. Components call back into the Member for only
+// two purposes: to build a View, and to report a refused connection.
+func assemble(cfg Config, disk Disk, runtime Runtime) *Member {
+	m := &Member{formationReplies: map[uint64]func(wire.Response){}}
+	s := &shared{cfg: cfg, disk: disk, runtime: runtime, buildView: m.newView}
+	c := &caller{shared: s, refused: m.Refused}
+	m.shared, m.caller = s, c
+	m.pin = &pinFile{shared: s}
+	m.witnesses = &witnessLimiter{shared: s}
+	m.approvals = &approvals{shared: s}
+	m.announced = &announcements{shared: s, caller: c}
+	m.runs = &peerRuns{shared: s, caller: c, asking: map[cluster.NodeID]bool{}}
+	m.addrs = &addressBook{shared: s, caller: c, runs: m.runs, fromHellos: map[cluster.NodeID]string{}}
+	m.reform = &reformCheck{shared: s, caller: c, addrs: m.addrs}
+	m.divergence = &divergence{shared: s, caller: c, addrs: m.addrs, exchanging: map[cluster.NodeID]bool{}}
+	m.others = &otherClusters{shared: s, caller: c, divergence: m.divergence}
+	m.changes = &changes{shared: s, caller: c, addrs: m.addrs, approvals: m.approvals, replies: map[uint64]func(wire.ChangeReply){}}
+	m.handOver = &handOver{shared: s, caller: c, changes: m.changes}
+	m.joins = &joins{shared: s, caller: c, addrs: m.addrs, runs: m.runs, announced: m.announced, approvals: m.approvals, changes: m.changes}
+	m.Snapshots = &Snapshots{shared: s, changes: m.changes}
+	m.Snapshots.retention = retention{shared: s, current: &m.Snapshots.current, lagging: map[cluster.NodeID]*laggingMember{}}
+	m.appends = &appendQueue{shared: s, snapshots: m.Snapshots}
+	return m
 }
 
 // New starts a node from its data directory. It sends nothing before the first
 // [Member.Drive]. Errors: [ErrRemoved], [ErrRolledBack], [ErrOldGeneration],
 // [ErrCorrupt], and errors of the disk.
 func New(cfg Config, runtime Runtime) (*Member, error) {
-	m := &Member{
-		cfg: cfg, disk: cfg.Disk, runtime: runtime,
-		changeReplies: map[uint64]func(wire.ChangeReply){}, formationReplies: map[uint64]func(wire.Response){},
-		peerAddrs: map[cluster.NodeID]string{}, runs: peerRuns{asking: map[cluster.NodeID]bool{}},
-		exchanging: map[cluster.NodeID]bool{}, retention: retention{lagging: map[cluster.NodeID]*laggingMember{}},
-	}
+	m := assemble(cfg, cfg.Disk, runtime)
 	if err := m.load(); err != nil {
 		return nil, err
 	}
@@ -140,9 +152,10 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	} else {
 		m.formation = formation.New(formation.Config{
 			Self: cfg.Self, Cluster: cfg.Cluster, Mode: m.cfg.Mode, Seeds: m.cfg.Seeds, Alone: m.state.provisionalGenesis(),
-			Expect: cfg.Expect, Pin: m.pin.ClusterID, PinPath: m.pinPath(), Nonce: cfg.Nonce, TickMillis: int(cfg.Heartbeat.Milliseconds()),
-			ListenTicks: int((cfg.ListenFor + cfg.Heartbeat - 1) / cfg.Heartbeat), Term: m.restoredTerm(),
-			Existing: cfg.Existing, HasHostName: cfg.HasHostName, Aliases: cfg.Aliases,
+			Expect: cfg.Expect, Pin: m.pin.saved.ClusterID, PinPath: m.pin.path(), Nonce: cfg.Nonce,
+			TickMillis: int(cfg.Heartbeat.Milliseconds()), Term: m.state.restoredTerm(cfg.Started),
+			ListenTicks: int((cfg.ListenFor + cfg.Heartbeat - 1) / cfg.Heartbeat),
+			Existing:    cfg.Existing, HasHostName: cfg.HasHostName, Aliases: cfg.Aliases,
 			ListedByRestore: m.state.Restored != nil && len(m.state.Restored.Seeds) > 0,
 		}, m.state.Durable)
 	}
@@ -151,10 +164,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 }
 
 // Close releases the snapshots in use. It writes nothing.
-func (m *Member) Close() {
-	m.snapshots.current.set(nil, nil)
-	m.snapshots.received.set(nil, nil)
-}
+func (m *Member) Close() { m.Snapshots.close() }
 
 // LastIndex returns the index of the last log entry, or 0 outside a cluster.
 func (m *Member) LastIndex() uint64 {
@@ -166,7 +176,7 @@ func (m *Member) LastIndex() uint64 {
 
 // UnsavedHardState returns a hard state whose commit index is not on disk, or nil. If it
 // is written before the node stops, the next start is faster.
-func (m *Member) UnsavedHardState() *raftpb.HardState { return m.commit }
+func (m *Member) UnsavedHardState() *raftpb.HardState { return m.appends.commit }
 
 // LogError returns why the log could not be read, or nil; see [replica.Replica.LogError].
 func (m *Member) LogError() error {
@@ -181,17 +191,17 @@ func (m *Member) Tick() {
 	m.ticks++
 	switch {
 	case m.rep != nil:
-		if m.checkReform() {
+		if m.reform.tick() {
 			if !m.cfg.Discovers { // otherwise discovery gets an election timeout to find members
 				m.rep.CampaignIfSoleVoter()
 			}
 			m.rep.Tick()
 		}
-		m.repeatJoin()
-		m.probeUnknown()
-		m.probeOtherClusters()
-		if (m.view.halted() || m.isDuplicate()) && m.ticks%uint64(m.cfg.ElectionTicks) == 0 {
-			m.spreadEvidence()
+		m.joins.repeatOwn()
+		m.addrs.probeUnknown()
+		m.others.probeAll()
+		if (m.view.halted() || m.state.isDuplicate()) && m.ticks%m.cfg.timeouts(1) == 0 {
+			m.divergence.spreadEvidence()
 		}
 	case m.formation != nil:
 		m.formation.Tick()
@@ -201,7 +211,7 @@ func (m *Member) Tick() {
 // AfterTick must be called after the Drive that follows a Tick. It takes a snapshot if it
 // is time, and publishes a new View.
 func (m *Member) AfterTick() {
-	m.maintainSnapshots()
+	m.Snapshots.maintain()
 	m.publish()
 }
 
@@ -217,7 +227,7 @@ func (m *Member) Messages(from cluster.NodeID, b *wire.Batch) {
 		switch {
 		case x.GetFrom() != uint64(from) || x.GetTo() != uint64(m.cfg.Self.NodeID):
 		case x.GetType() == raftpb.MsgSnap && !b.FromWitness:
-			m.storeWitnessSnapshot(x)
+			m.Snapshots.storeMetadataOnly(x)
 		default:
 			m.rep.Step(x)
 		}
@@ -288,8 +298,8 @@ func (m *Member) Drive() {
 	if m.rep == nil {
 		return
 	}
-	m.updateJoinDefault()
-	if !m.newlyReformed() { // a re-formed member first asks its seeds; see Tick
+	m.approvals.updateDefault()
+	if !m.reform.newlyReformed() { // a re-formed member first asks its seeds; see Tick
 		m.rep.CampaignIfSoleVoter()
 	}
 	for !m.failed && m.carryOut(m.rep.Effects()) {
@@ -328,7 +338,7 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 		m.runtime.Send(o.To, o.Batch)
 	}
 	for _, a := range eff.Append {
-		if m.startAppend(a) {
+		if m.appends.start(a) {
 			more = true
 		}
 	}
@@ -341,7 +351,7 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 		m.runtime.Apply(ApplyJob{Apply: &eff.Apply[i]})
 	}
 	for _, x := range eff.Snapshots {
-		m.sendSnapshot(x)
+		m.Snapshots.send(x)
 	}
 	for _, d := range eff.Dropped {
 		m.runtime.Dropped(d)
@@ -353,22 +363,22 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 		m.runtime.ReadDone(r)
 	}
 	for _, r := range eff.Replies {
-		if reply := m.changeReplies[r.Token]; reply != nil {
-			delete(m.changeReplies, r.Token)
-			reply(r.Change)
-		}
+		m.changes.finish(r.Token, r.Change)
 	}
 	for _, c := range eff.OwnChanges {
-		m.updateOwnEntry(c)
+		m.changes.updateOwnEntry(c)
 	}
 	for i, e := range eff.Events {
 		eff.Events[i] = m.withLeaderName(e)
 	}
 	m.emit(eff.Events...)
 	if eff.TakeSnapshot {
-		m.takeSnapshot()
+		m.Snapshots.take()
 	}
-	m.checkLogs(eff.Diverged)
+	if eff.Diverged != nil {
+		m.divergence.found(eff.Diverged)
+	}
+	m.runs.recordAppliedTerm()
 	if eff.Removed != nil {
 		m.Left(eff.Removed.Index)
 	}
@@ -381,7 +391,7 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 			"but it has acknowledged entries up to index %d to the leader %s", m.cfg.Self.Name, x.Last, x.Acked, m.view.Name(x.Leader)))
 	}
 	if eff.MembershipChanged {
-		m.setPeers()
+		m.addrs.update()
 	}
 	leader, term := m.rep.Leader()
 	s, degraded, self := &m.view.Status, m.rep.Degraded(), m.cfg.Self.NodeID

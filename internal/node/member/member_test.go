@@ -32,7 +32,7 @@ func TestSingle(t *testing.T) {
 		t.Fatalf("applied %d commands, took %d images, warned %q", s.machine.n, s.shots, s.warned)
 	}
 	applied, _ := s.m.Indexes()
-	if img := s.m.snapshots.current.snap; img == nil || img.Index != applied {
+	if img := s.m.Snapshots.current.snap; img == nil || img.Index != applied {
 		t.Fatalf("the image is %+v, applied %d", img, applied)
 	}
 }
@@ -47,7 +47,7 @@ func TestNoImageWhereNothingWasApplied(t *testing.T) {
 	if taken == 0 {
 		t.Fatal("no image was taken")
 	}
-	s.m.snapshots.loggedBytes = 1 << 20 // as after a restart over a large log
+	s.m.Snapshots.loggedBytes = 1 << 20 // as after a restart over a large log
 	s.ticks(20)
 	if s.shots > taken+1 {
 		t.Fatalf("%d images of the same state", s.shots-taken)
@@ -64,7 +64,7 @@ func TestCommitWaitsForTheNextWrite(t *testing.T) {
 		t.Fatalf("unsaved %v, on disk %v", hs, s.writer.Log.HardState())
 	}
 	before := s.fs.Ops()
-	s.m.startAppend(replica.Append{HardState: &raftpb.HardState{Term: hs.Term, Vote: hs.Vote, Commit: new(hs.GetCommit() + 1)}})
+	s.m.appends.start(replica.Append{HardState: &raftpb.HardState{Term: hs.Term, Vote: hs.Vote, Commit: new(hs.GetCommit() + 1)}})
 	if len(s.appends) > 0 || s.fs.Ops() != before || s.m.UnsavedHardState().GetCommit() != hs.GetCommit()+1 {
 		t.Fatal("a commit index alone was written")
 	}
@@ -109,12 +109,12 @@ func TestUselessImageIsLetGo(t *testing.T) {
 	})
 	must(t, err)
 	released := 0
-	s.m.SnapshotReceived(peer, img, func() { released++ }, message)
-	if s.m.snapshots.received.snap != img {
+	s.m.Snapshots.Received(peer, img, func() { released++ }, message)
+	if s.m.Snapshots.received.snap != img {
 		t.Fatalf("it was not given to raft: %q", s.warned)
 	}
 	s.ticks(1)
-	if released != 1 || s.m.snapshots.received.snap != nil {
-		t.Fatalf("released %d times, coming %v", released, s.m.snapshots.received)
+	if released != 1 || s.m.Snapshots.received.snap != nil {
+		t.Fatalf("released %d times, coming %v", released, s.m.Snapshots.received)
 	}
 }

@@ -44,10 +44,10 @@ func (s *State) CheckWitnessToken(id string) error {
 
 // withRole returns the state with this node's role. If this node or one of its founders is a witness or a read replica,
 // it also adds the feature for that, so that an earlier release refuses the directory.
-func (m *Member) withRole(s State) State {
-	s.NodeRole, s.WitnessToken = m.cfg.Self.NodeRole, m.cfg.Self.WitnessToken
+func (s State) withRole(self wire.Identity, wasFounded bool) State {
+	s.NodeRole, s.WitnessToken = self.NodeRole, self.WitnessToken
 	needed := s.NodeRole != cluster.DataNode && s.Stage != "" && s.Stage != wire.Blank
-	if s.Founded && !m.state.Founded {
+	if s.Founded && !wasFounded {
 		g, _ := wire.DecodeGenesis(s.Genesis) // package formation has checked it
 		needed = needed || g.HasNodeRoles()
 	}

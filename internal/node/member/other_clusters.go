@@ -13,6 +13,16 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
+// otherClusters tracks clusters that have this cluster's name but another ID. It halts this member if its own cluster
+// was founded by mistake, by members of another cluster that had lost their disks.
+type otherClusters struct {
+	*shared
+	caller     *caller
+	divergence *divergence
+
+	members []otherMember // oldest first
+}
+
 // otherMember is a member of another cluster that has the same name. The clusters
 // refuse each other because of their IDs. But the operator probably believes that
 // there is only one cluster, so both sides report the conflict.
@@ -39,24 +49,29 @@ func (v *View) InOtherCluster(peer wire.Hello, r *wire.Refusal) bool {
 
 // OtherClusterSeen records a node whose cluster has the name of this cluster, but another ID.
 func (m *Member) OtherClusterSeen(self wire.Identity, id cluster.ClusterID) {
-	if m.failed || m.rep == nil || id.IsZero() || id == m.state.ClusterID {
+	m.others.record(self, id)
+}
+
+// record implements [Member.OtherClusterSeen].
+func (c *otherClusters) record(self wire.Identity, id cluster.ClusterID) {
+	if c.failed || c.rep == nil || id.IsZero() || id == c.state.ClusterID {
 		return
 	}
-	seen := otherMember{self: self, cluster: id, responds: true, met: m.ticks}
-	if k := slices.IndexFunc(m.runs.others, seen.same); k >= 0 {
-		o := &m.runs.others[k]
+	seen := otherMember{self: self, cluster: id, responds: true, met: c.ticks}
+	if k := slices.IndexFunc(c.members, seen.same); k >= 0 {
+		o := &c.members[k]
 		news := !o.responds
-		o.self, o.responds, o.met = self, true, m.ticks
+		o.self, o.responds, o.met = self, true, c.ticks
 		if news {
-			m.publish()
+			c.publish()
 		}
 		return
 	}
-	if len(m.runs.others) == maxOtherMembers {
-		m.runs.others = m.runs.others[1:]
+	if len(c.members) == maxOtherMembers {
+		c.members = c.members[1:]
 	}
-	m.runs.others = append(m.runs.others, seen)
-	m.emit(event.TwoClusters{Name: m.cfg.Cluster, Cluster: m.state.ClusterID, Other: id, Peer: self.NodeID, Addr: self.PeerAddr})
+	c.members = append(c.members, seen)
+	c.emit(event.TwoClusters{Name: c.cfg.Cluster, Cluster: c.state.ClusterID, Other: id, Peer: self.NodeID, Addr: self.PeerAddr})
 }
 
 // expectedBy reports whether the peer has dialled this node in place of a member of another
@@ -93,27 +108,23 @@ func (v *View) InvitationRequest() wire.Hello {
 }
 
 // handleExpected handles a peer whose cluster lists a member with this node's name and address, but with another
-// disk. A node in no cluster joins the peer's cluster. A member reports the conflict, and halts if it is the duplicate.
-func (m *Member) handleExpected(peer wire.Hello) {
-	if m.formation != nil {
-		m.formation.ExpectedBy(peer)
-		return
-	}
-	m.OtherClusterSeen(peer.Self, peer.ClusterID)
-	k := slices.IndexFunc(m.runs.others, otherMember{self: peer.Self, cluster: peer.ClusterID}.same)
+// disk. It reports the conflict, and halts this member if its own cluster is the one that was founded by mistake.
+func (c *otherClusters) handleExpected(peer wire.Hello) {
+	c.record(peer.Self, peer.ClusterID)
+	k := slices.IndexFunc(c.members, otherMember{self: peer.Self, cluster: peer.ClusterID}.same)
 	if k < 0 {
 		return
 	}
-	if o := &m.runs.others[k]; !o.expects {
+	if o := &c.members[k]; !o.expects {
 		o.expects = true
 		// Make the peer report the conflict too. It ignores a refusal that equals the previous one.
-		m.call(peer.Self.PeerAddr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout, func(wire.Response, wire.Hello, error) {})
+		c.caller.probe(peer.Self.PeerAddr, 0, CallTimeout, func(wire.Hello, error) {})
 	}
 	// If the peer is younger, it is the peer's cluster that was founded on empty directories.
-	replaced := m.foundedHere() && !peer.Younger
+	replaced := c.foundedHere() && !peer.Younger
 	// A cluster without a leader may have been given up on purpose, so it halts only a sole voter.
-	if replaced && (peer.HasLeader || len(m.view.Membership.Voters()) <= 1) {
-		m.haltDuplicate(&wire.Duplicate{Founder: m.cfg.Self.Name, Peer: peer.Self, Cluster: peer.ClusterID})
+	if replaced && (peer.HasLeader || len(c.view.Membership.Voters()) <= 1) {
+		c.haltDuplicate(&wire.Duplicate{Founder: c.cfg.Self.Name, Peer: peer.Self, Cluster: peer.ClusterID})
 	}
 }
 
@@ -124,75 +135,75 @@ func (v *View) learnsOfDuplicate(peer wire.Hello) bool {
 }
 
 // haltDuplicate takes this member out of Raft because its cluster is a duplicate, and tells the other members.
-func (m *Member) haltDuplicate(d *wire.Duplicate) {
-	if m.state.Duplicate != nil {
+func (c *otherClusters) haltDuplicate(d *wire.Duplicate) {
+	if c.state.Duplicate != nil {
 		return
 	}
-	m.rep.Halt()
+	c.rep.Halt()
 	// The record keeps the member halted after a restart, and after the other cluster has stopped dialling it.
-	next := m.state
+	next := c.state
 	next.Duplicate = d
-	if m.save(next) {
-		m.publish()
-		m.spreadEvidence()
-		why := m.whyFoundedAgain(&m.view.Membership)[0]
-		m.runtime.Warn(why.Text, errors.New(why.WayOut))
+	if c.save(next) {
+		c.publish()
+		c.divergence.spreadEvidence()
+		why := c.whyFoundedAgain(&c.view.Membership)[0]
+		c.runtime.Warn(why.Text, errors.New(why.WayOut))
 	}
 }
 
 // isDuplicate reports whether this member has halted because its cluster is a duplicate. Re-forming the cluster
 // ends that.
-func (m *Member) isDuplicate() bool { return m.state.Duplicate != nil && m.state.Generation == 0 }
+func (s *State) isDuplicate() bool { return s.Duplicate != nil && s.Generation == 0 }
 
 // foundedHere reports whether this node has founded its cluster at its current address, without data.
 // A restored or re-formed cluster doesn't count, because an operator has chosen its data.
-func (m *Member) foundedHere() bool {
-	if !m.state.Founded || m.state.Backup != "" || m.view.Status.Generation > 0 {
+func (c *otherClusters) foundedHere() bool {
+	if !c.state.Founded || c.state.Backup != "" || c.view.Status.Generation > 0 {
 		return false
 	}
-	g, err := wire.DecodeGenesis(m.state.Genesis)
+	g, err := wire.DecodeGenesis(c.state.Genesis)
 	return err == nil && slices.ContainsFunc(g.Founders, func(f wire.Identity) bool {
-		return f.NodeID == m.cfg.Self.NodeID && f.PeerAddr == m.cfg.Self.PeerAddr
+		return f.NodeID == c.cfg.Self.NodeID && f.PeerAddr == c.cfg.Self.PeerAddr
 	})
 }
 
 // whyFoundedAgain returns a reason if this member's cluster is a duplicate.
-func (m *Member) whyFoundedAgain(all *cluster.Membership) []event.Reason {
-	if !m.isDuplicate() {
+func (c *otherClusters) whyFoundedAgain(all *cluster.Membership) []event.Reason {
+	if !c.state.isDuplicate() {
 		return nil
 	}
-	d := m.state.Duplicate
+	d := c.state.Duplicate
 	node := d.Peer.Name + " at " + d.Peer.PeerAddr
-	why := diagnose.ConflictFoundedAgain(node, d.Cluster, m.cfg.Cluster)
+	why := diagnose.ConflictFoundedAgain(node, d.Cluster, c.cfg.Cluster)
 	if len(all.Members) > 1 {
-		why = diagnose.ConflictFoundedAgainSeveral(node, d.Founder, d.Cluster, m.cfg.Cluster)
+		why = diagnose.ConflictFoundedAgainSeveral(node, d.Founder, d.Cluster, c.cfg.Cluster)
 	}
 	return []event.Reason{diagnose.About(d.Peer.NodeID, d.Peer.PeerAddr, why)}
 }
 
-// probeOtherClusters runs at each tick, and regularly checks whether the members of
+// probeAll runs at each tick, and regularly checks whether the members of
 // other clusters still respond. A member that is still there refuses the probe because
 // of the cluster ID, and OtherClusterSeen records that member again.
-func (m *Member) probeOtherClusters() {
-	for _, o := range m.runs.others {
-		age := m.ticks - o.met
-		if !o.responds || age == 0 || age%uint64(probeRounds*m.cfg.ElectionTicks) != 0 {
+func (c *otherClusters) probeAll() {
+	for _, o := range c.members {
+		age := c.ticks - o.met
+		if !o.responds || age == 0 || age%c.cfg.timeouts(probeRounds) != 0 {
 			continue
 		}
-		sent := m.ticks
-		m.call(o.self.PeerAddr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout, func(wire.Response, wire.Hello, error) {
-			k := slices.IndexFunc(m.runs.others, o.same)
-			if k >= 0 && m.runs.others[k].met < sent {
-				m.runs.others[k].responds = false
-				m.runs.others[k].expects = false
-				m.publish()
+		sent := c.ticks
+		c.caller.probe(o.self.PeerAddr, 0, CallTimeout, func(wire.Hello, error) {
+			k := slices.IndexFunc(c.members, o.same)
+			if k >= 0 && c.members[k].met < sent {
+				c.members[k].responds = false
+				c.members[k].expects = false
+				c.publish()
 			}
 		})
 	}
 }
 
-func (m *Member) whyOtherClusters() []event.Reason {
-	others := slices.DeleteFunc(slices.Clone(m.runs.others), func(o otherMember) bool { return !o.responds })
+func (c *otherClusters) why() []event.Reason {
+	others := slices.DeleteFunc(slices.Clone(c.members), func(o otherMember) bool { return !o.responds })
 	slices.SortFunc(others, func(a, b otherMember) int {
 		return cmp.Or(slices.Compare(a.cluster[:], b.cluster[:]), strings.Compare(a.self.PeerAddr, b.self.PeerAddr))
 	})
@@ -205,16 +216,16 @@ func (m *Member) whyOtherClusters() []event.Reason {
 			others = others[1:]
 		}
 		slices.Sort(members)
-		why := diagnose.ConflictTwoClustersMember(m.cfg.Cluster, m.state.ClusterID, members, first.cluster)
+		why := diagnose.ConflictTwoClustersMember(c.cfg.Cluster, c.state.ClusterID, members, first.cluster)
 		out = append(out, diagnose.About(first.self.NodeID, first.self.PeerAddr, why))
 	}
 	return out
 }
 
-// otherClusterAddrs returns the addresses of the responding nodes whose cluster has this cluster's name, but another
+// addrs returns the addresses of the responding nodes whose cluster has this cluster's name, but another
 // ID.
-func (m *Member) otherClusterAddrs() (addrs []string) {
-	for _, o := range m.runs.others {
+func (c *otherClusters) addrs() (addrs []string) {
+	for _, o := range c.members {
 		if o.responds {
 			addrs = append(addrs, o.self.PeerAddr)
 		}

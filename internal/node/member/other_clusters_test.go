@@ -83,8 +83,8 @@ func TestTwoClustersAreTold(t *testing.T) {
 		x := someone(strings.Repeat("x", i+1), 1)
 		s.m.OtherClusterSeen(x.Self, cluster.ClusterID{8})
 	}
-	if len(s.m.runs.others) > maxOtherMembers {
-		t.Fatalf("it remembers %d", len(s.m.runs.others))
+	if len(s.m.others.members) > maxOtherMembers {
+		t.Fatalf("it remembers %d", len(s.m.others.members))
 	}
 }
 

@@ -12,9 +12,12 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// peerRuns is what a member knows about the runs of other members. A run is the time from a
-// start of a node to its end.
+// peerRuns tracks the latest process start (the run) of each other member, to recognise members that run on an old or
+// copied disk. It owns the file "peers", which also holds a summary of this member's log.
 type peerRuns struct {
+	*shared
+	caller *caller
+
 	known  runsByID
 	saved  map[cluster.NodeID]wire.Run // as on disk
 	saving bool
@@ -22,8 +25,6 @@ type peerRuns struct {
 
 	log       wire.LogSummary // this member's applied entries; updated when an entry of a new term is applied
 	savedTerm uint64          // the last term in the summary on disk
-
-	others []otherMember // members of other clusters with the same name, oldest first
 }
 
 // peerRun describes a member's latest process start from which this node has accepted
@@ -116,73 +117,104 @@ func (v *View) newRun(peer wire.Hello) bool {
 	return last.run != peer.Run() && (known || v.isMember(peer.Self.NodeID) || len(v.known) < maxPeerAddrs)
 }
 
-func (m *Member) recordRun(peer wire.Hello) {
-	id := peer.Self.NodeID
-	r := m.runs.known[id]
-	r.run, r.movedBoot = peer.Run(), ""
-	m.runs.known = m.runs.known.with(id, r)
-	m.saveRuns()
+func (p *peerRuns) load() error {
+	var doc peersDoc
+	if _, err := p.disk.State.LoadPeers(&doc); err != nil {
+		return err
+	}
+	p.saved, p.known = doc.Met, newRuns(doc.Met)
+	p.log, p.savedTerm = doc.Log, doc.Log.Last().Term
+	return nil
 }
 
-// saveRuns saves the file "peers" if a member has restarted, or an entry of a new term was applied.
-func (m *Member) saveRuns() {
-	runs, log := m.runs.known.runs(), m.runs.log
+func (p *peerRuns) record(peer wire.Hello) {
+	id := peer.Self.NodeID
+	r := p.known[id]
+	r.run, r.movedBoot = peer.Run(), ""
+	p.known = p.known.with(id, r)
+	p.saveChanges()
+}
+
+// recordAppliedTerm saves the summary of this member's log once an entry of a new term is applied.
+func (p *peerRuns) recordAppliedTerm() {
+	// Only applied entries are saved: a committed entry may not be in this member's stored log yet.
+	if p.rep.AppliedTerm() > p.log.Last().Term && !p.failed {
+		applied, _ := p.rep.Indexes()
+		p.log = p.rep.LogSummary().Through(applied)
+		p.publish() // the handshake must show the term before a snapshot with its entries is sent
+		p.saveChanges()
+	}
+}
+
+// replaceFile rewrites the file "peers" from memory.
+func (p *peerRuns) replaceFile() {
+	if p.saving {
+		return // the write in flight replaces the file anyway, and two writes must not overlap
+	}
+	if err := p.disk.State.SavePeers(peersDoc{Met: p.saved, Log: p.log}); err != nil {
+		p.fail(err)
+	}
+}
+
+// saveChanges saves the file "peers" if a member has restarted, or an entry of a new term was applied.
+func (p *peerRuns) saveChanges() {
+	runs, log := p.known.runs(), p.log
 	// Only one write is in flight, so an older content never replaces a newer one. The callback saves what has
 	// changed since.
-	if m.runs.saving || maps.Equal(runs, m.runs.saved) && log.Last().Term == m.runs.savedTerm {
+	if p.saving || maps.Equal(runs, p.saved) && log.Last().Term == p.savedTerm {
 		return
 	}
-	m.runs.saving = true
+	p.saving = true
 	var err error
-	m.runtime.Later(func() { err = m.disk.State.SavePeers(peersDoc{Met: runs, Log: log}) }, func() {
-		m.runs.saving = false
+	p.runtime.Later(func() { err = p.disk.State.SavePeers(peersDoc{Met: runs, Log: log}) }, func() {
+		p.saving = false
 		if err != nil {
-			m.fail(err)
+			p.fail(err)
 			return
 		}
-		m.runs.saved, m.runs.savedTerm = runs, log.Last().Term
-		m.saveRuns()
+		p.saved, p.savedTerm = runs, log.Last().Term
+		p.saveChanges()
 	})
 }
 
-// adoptRuns saves the leader's record of each member's latest process start. It is
+// adopt saves the leader's record of each member's latest process start. It is
 // called when this node joins. If saving fails, it stops the member and returns false.
-func (m *Member) adoptRuns(runs map[cluster.NodeID]wire.Run) bool {
+func (p *peerRuns) adopt(runs map[cluster.NodeID]wire.Run) bool {
 	runs = maps.Clone(runs)
-	delete(runs, m.cfg.Self.NodeID)
-	if err := m.disk.State.SavePeers(peersDoc{Met: runs}); err != nil {
-		m.fail(err)
+	delete(runs, p.cfg.Self.NodeID)
+	if err := p.disk.State.SavePeers(peersDoc{Met: runs}); err != nil {
+		p.fail(err)
 		return false
 	}
-	m.runs.saved, m.runs.known = runs, newRuns(runs)
+	p.saved, p.known = runs, newRuns(runs)
 	return true
 }
 
 // forgetRemoved drops the recorded process starts of removed members, because their
 // connections are refused anyway.
-func (m *Member) forgetRemoved(all cluster.Membership) {
-	known := maps.Clone(m.runs.known)
+func (p *peerRuns) forgetRemoved(all cluster.Membership) {
+	known := maps.Clone(p.known)
 	maps.DeleteFunc(known, func(id cluster.NodeID, _ peerRun) bool {
 		_, removed := all.Tombstone(id)
 		// A member that is still leaving may vote, so a copy of its disk must still be recognised.
 		return removed && !slices.ContainsFunc(all.Leaving, func(x cluster.Member) bool { return x.ID == id })
 	})
-	m.runs.known = known
+	p.known = known
 }
 
 // checkOldAddress probes the previous address of a member that has restarted at a new
 // address. If the old process still responds there, the new process is using a copy of
 // the disk.
-func (m *Member) checkOldAddress(peer wire.Hello) {
+func (p *peerRuns) checkOldAddress(peer wire.Hello) {
 	id := peer.Self.NodeID
-	mem, ok := m.view.Membership.Member(id)
-	if !ok || m.runs.asking[id] {
+	mem, ok := p.view.Membership.Member(id)
+	if !ok || p.asking[id] {
 		return
 	}
-	m.runs.asking[id] = true
-	m.call(m.view.Addr(mem), 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout/2, func(_ wire.Response, there wire.Hello, err error) {
-		delete(m.runs.asking, id)
-		r, known := m.runs.known[id]
+	p.asking[id] = true
+	p.caller.probe(p.view.Addr(mem), 0, CallTimeout/2, func(there wire.Hello, err error) {
+		delete(p.asking, id)
+		r, known := p.known[id]
 		refusal, refused := errors.AsType[*wire.Refusal](err)
 		switch {
 		case !known:
@@ -198,7 +230,7 @@ func (m *Member) checkOldAddress(peer wire.Hello) {
 			// refuses the original, so this member never accepts both.
 			r.movedBoot = peer.Run().Boot
 		}
-		m.runs.known = m.runs.known.with(id, r)
-		m.publish()
+		p.known = p.known.with(id, r)
+		p.publish()
 	})
 }

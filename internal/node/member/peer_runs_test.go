@@ -42,7 +42,7 @@ func (s *shell) run() {
 func newMember(t *testing.T, s *shell) *Member {
 	t.Helper()
 	me := someone("n1", 4, "me")
-	m := &Member{cfg: Config{Self: me.Self, Epoch: 4, Boots: me.Boots, Cluster: "c"}, runtime: s, disk: Disk{State: s}}
+	m := assemble(Config{Self: me.Self, Epoch: 4, Boots: me.Boots, Cluster: "c"}, Disk{State: s}, s)
 	if err := m.load(); err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestMeetIsRemembered(t *testing.T) {
 	s := &shell{}
 	m := newMember(t, s)
 	for _, h := range []wire.Hello{someone("n2", 5, "five"), someone("n3", 1, "one"), someone("n2", 6, "six", "five")} {
-		m.recordRun(h)
+		m.runs.record(h)
 	}
 	if s.saves != 0 {
 		t.Fatal("the loop waited for the disk")
@@ -108,13 +108,13 @@ func TestMeetIsRemembered(t *testing.T) {
 	if again := newMember(t, s); !maps.Equal(again.runs.known.runs(), want) {
 		t.Errorf("after a restart: %v", again.runs.known)
 	}
-	m.forgetRemoved(cluster.Membership{Removed: []cluster.Tombstone{{ID: someone("n2", 0).Self.NodeID}, {ID: someone("n3", 0).Self.NodeID}},
+	m.runs.forgetRemoved(cluster.Membership{Removed: []cluster.Tombstone{{ID: someone("n2", 0).Self.NodeID}, {ID: someone("n3", 0).Self.NodeID}},
 		Leaving: []cluster.Member{{ID: someone("n3", 0).Self.NodeID}}})
 	if len(m.runs.known) != 1 || m.runs.known[someone("n3", 0).Self.NodeID].run.Epoch != 1 {
 		t.Errorf("n2 was removed, and n3 is leaving: %v", m.runs.known)
 	}
 	s.saveErr = errors.New("disk failed")
-	m.recordRun(someone("n3", 2, "two", "one"))
+	m.runs.record(someone("n3", 2, "two", "one"))
 	s.run()
 	if !errors.Is(s.failed, s.saveErr) {
 		t.Errorf("it can't be written: %v", s.failed)

@@ -20,72 +20,78 @@ type Pin struct {
 	ClusterID cluster.ClusterID `json:"cluster_id"`
 }
 
-func (m *Member) pinPath() string {
-	if m.disk.Pin == nil {
-		return ""
-	}
-	return m.disk.Pin.Path()
+// pinFile reads and writes the file that holds the node's [Pin]. It does nothing if no such file is configured.
+type pinFile struct {
+	*shared
+	saved Pin // zero if there is no file
 }
 
-// loadPin reads the pin file, which names the node's cluster. If the node is a member
-// and the file is missing, loadPin creates the file.
-func (m *Member) loadPin() error {
-	if m.disk.Pin == nil {
+func (p *pinFile) path() string {
+	if p.disk.Pin == nil {
+		return ""
+	}
+	return p.disk.Pin.Path()
+}
+
+// load reads the pin file, which names the node's cluster. If the node is a member
+// and the file is missing, load creates the file.
+func (p *pinFile) load() error {
+	if p.disk.Pin == nil {
 		return nil
 	}
-	found, err := m.disk.Pin.LoadPin(&m.pin)
-	path, inCluster := m.disk.Pin.Path(), m.state.Stage == wire.InCluster
+	found, err := p.disk.Pin.LoadPin(&p.saved)
+	path, inCluster := p.disk.Pin.Path(), p.state.Stage == wire.InCluster
 	switch {
 	case err != nil:
 		return err
-	case found && m.pin.Cluster != m.cfg.Cluster:
+	case found && p.saved.Cluster != p.cfg.Cluster:
 		return wording.Errorf("%w: %s is for a cluster named %q, but this node was started for %q; correct {--cluster} or {--pin-file}",
-			ErrPin, path, m.pin.Cluster, m.cfg.Cluster)
-	case found && m.pin.ClusterID.IsZero():
+			ErrPin, path, p.saved.Cluster, p.cfg.Cluster)
+	case found && p.saved.ClusterID.IsZero():
 		return fmt.Errorf("%w: %s names no cluster; restore the file, or delete it if the node's cluster no longer exists", ErrPin, path)
-	case found && inCluster && m.pin.ClusterID != m.state.ClusterID:
+	case found && inCluster && p.saved.ClusterID != p.state.ClusterID:
 		return fmt.Errorf("%w: %s says that this node is in cluster %s, but its data directory says %s; "+
 			"one of the two belongs to another node. Give each node its own, or delete the pin if the data directory is right",
-			ErrPin, path, m.pin.ClusterID, m.state.ClusterID)
+			ErrPin, path, p.saved.ClusterID, p.state.ClusterID)
 	case !found && inCluster:
-		return m.savePin(m.state.ClusterID)
+		return p.write(p.state.ClusterID)
 	}
 	return nil
 }
 
-func (m *Member) savePin(id cluster.ClusterID) error {
-	next := Pin{Cluster: m.cfg.Cluster, ClusterID: id}
-	if m.disk.Pin == nil || m.pin == next {
+func (p *pinFile) write(id cluster.ClusterID) error {
+	next := Pin{Cluster: p.cfg.Cluster, ClusterID: id}
+	if p.disk.Pin == nil || p.saved == next {
 		return nil
 	}
-	if err := m.disk.Pin.SavePin(next); err != nil {
+	if err := p.disk.Pin.SavePin(next); err != nil {
 		return err
 	}
-	m.pin = next
+	p.saved = next
 	return nil
 }
 
-// savePinFirst saves the pin, which names the node's cluster, before the caller saves the state
+// writeBefore saves the pin, which names the node's cluster, before the caller saves the state
 // that makes the node a member. If saving fails, it stops the node and returns false.
 //
 // After a crash between the two writes, the node has a pin but is in no cluster. It
 // then resumes from the founding proposal that it had accepted. A sole founder skips
-// the Accept round, so savePinFirst first saves its proposal as accepted.
-func (m *Member) savePinFirst(next State) bool {
-	if m.disk.Pin == nil {
+// the Accept round, so writeBefore first saves its proposal as accepted.
+func (p *pinFile) writeBefore(next State) bool {
+	if p.disk.Pin == nil {
 		return true
 	}
-	if next.Founded && m.state.Stage != wire.Accepted {
+	if next.Founded && p.state.Stage != wire.Accepted {
 		own := next
 		own.Stage, own.Founded, own.ClusterID = wire.Accepted, false, cluster.ClusterID{}
-		own.Accepted = wire.Ballot{Counter: own.Promised.Counter + 1, Node: m.cfg.Self.Incarnation}
+		own.Accepted = wire.Ballot{Counter: own.Promised.Counter + 1, Node: p.cfg.Self.Incarnation}
 		own.Promised = own.Accepted
-		if !m.save(own) {
+		if !p.save(own) {
 			return false
 		}
 	}
-	if err := m.savePin(next.ClusterID); err != nil {
-		m.fail(err)
+	if err := p.write(next.ClusterID); err != nil {
+		p.fail(err)
 		return false
 	}
 	return true

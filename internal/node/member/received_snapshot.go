@@ -15,24 +15,24 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// SnapshotReceived handles a snapshot and its raft message from a peer. The snapshot is held
+// Received handles a snapshot and its raft message from a peer. The snapshot is held
 // until release is called.
-func (m *Member) SnapshotReceived(peer wire.Hello, snap *snapshot.Snapshot, release func(), message []byte) {
-	x := m.snapshotMessage(peer, message)
+func (s *Snapshots) Received(peer wire.Hello, snap *snapshot.Snapshot, release func(), message []byte) {
+	x := s.decodeMessage(peer, message)
 	meta := x.GetSnapshot().GetMetadata()
 	switch {
 	case x == nil || meta.GetIndex() != snap.Index || meta.GetTerm() != snap.Term ||
 		!bytes.Equal(x.GetSnapshot().GetData(), sentMembership(snap)):
 		// Raft goes by the message, but a restart goes by the stored snapshot. Both must have the same index, term
 		// and members.
-		m.runtime.Warn("a received snapshot doesn't match the Raft message that announced it",
+		s.runtime.Warn("a received snapshot doesn't match the Raft message that announced it",
 			fmt.Errorf("index %d from %s", snap.Index, peer.Self.NodeID))
 		release()
-	case m.rep == nil:
+	case s.rep == nil:
 		release()
 	default:
 		x.Snapshot.Data = replica.EncodeMembership(snap.Membership)
-		m.offerSnapshot(x, snap, release)
+		s.offer(x, snap, release)
 	}
 }
 
@@ -44,56 +44,55 @@ func sentMembership(snap *snapshot.Snapshot) []byte {
 	return replica.EncodeMembership(all)
 }
 
-// SnapshotRefused handles the MsgSnap of a snapshot that this member declined because
+// Declined handles the MsgSnap of a snapshot that this member declined because
 // it has a newer snapshot on disk. Raft must still respond, or the leader would repeat
 // the offer for ever. If the offered index is already committed here, the message goes
 // to raft unchanged. Otherwise raft has ignored the newer snapshot, which came from a
-// deposed leader, and SnapshotRefused installs that snapshot now.
-func (m *Member) SnapshotRefused(peer wire.Hello, message []byte) {
-	if x := m.snapshotMessage(peer, message); x != nil && m.rep != nil {
-		m.offerNewest(x)
+// deposed leader, and Declined installs that snapshot now.
+func (s *Snapshots) Declined(peer wire.Hello, message []byte) {
+	if x := s.decodeMessage(peer, message); x != nil && s.rep != nil {
+		s.offerNewest(x)
 	}
 }
 
-// offerNewest implements SnapshotRefused for the decoded message x.
-func (m *Member) offerNewest(x *raftpb.Message) {
+// offerNewest implements Declined for the decoded message x.
+func (s *Snapshots) offerNewest(x *raftpb.Message) {
 	index := x.GetSnapshot().GetMetadata().GetIndex()
-	if _, committed := m.rep.Indexes(); index <= committed {
+	if _, committed := s.rep.Indexes(); index <= committed {
 		// Raft installs no snapshot at or below its commit index, and only responds. So the files are not needed.
-		m.rep.Step(x)
+		s.rep.Step(x)
 		return
 	}
-	newest, release := m.disk.Snapshots.AcquireNewest()
+	newest, release := s.disk.Snapshots.AcquireNewest()
 	if newest == nil || newest.Index < index || newest.Term > x.GetTerm() { // in the last case, the sender is deposed
 		release()
 		return
 	}
 	// A snapshot holds only committed entries, whoever has sent it, so the newer one can stand in for the leader's.
 	x.Snapshot = raftSnapshot(newest)
-	m.offerSnapshot(x, newest, release)
+	s.offer(x, newest, release)
 }
 
-// snapshotMessage decodes the message that came with a snapshot. It returns nil unless the
+// decodeMessage decodes the message that came with a snapshot. It returns nil unless the
 // message is from that peer and for this member.
-func (m *Member) snapshotMessage(peer wire.Hello, message []byte) *raftpb.Message {
+func (s *Snapshots) decodeMessage(peer wire.Hello, message []byte) *raftpb.Message {
 	x := &raftpb.Message{}
 	if err := proto.Unmarshal(message, x); err != nil || x.GetType() != raftpb.MsgSnap ||
-		x.GetFrom() != uint64(peer.Self.NodeID) || x.GetTo() != uint64(m.cfg.Self.NodeID) {
+		x.GetFrom() != uint64(peer.Self.NodeID) || x.GetTo() != uint64(s.cfg.Self.NodeID) {
 		return nil
 	}
 	return x
 }
 
-func (m *Member) offerSnapshot(x *raftpb.Message, snap *snapshot.Snapshot, release func()) {
-	s := &m.snapshots
+func (s *Snapshots) offer(x *raftpb.Message, snap *snapshot.Snapshot, release func()) {
 	have := s.received.snap
 	if s.installing || have != nil && snap.Index < have.Index {
 		release() // if the leader still finds entries missing, it sends another snapshot
 		return
 	}
-	m.rep.Step(x)
+	s.rep.Step(x)
 	// Raft ignores the snapshot of a deposed leader, even a higher one, and may still install the earlier snapshot.
-	if have != nil && (snap.Index == have.Index || !m.rep.TookSnapshot(snap.Index)) {
+	if have != nil && (snap.Index == have.Index || !s.rep.TookSnapshot(snap.Index)) {
 		release()
 		return
 	}
@@ -101,55 +100,64 @@ func (m *Member) offerSnapshot(x *raftpb.Message, snap *snapshot.Snapshot, relea
 	s.received.set(snap, release)
 }
 
-// installed makes the received snapshot the current snapshot. It is called after raft,
-// the log and the state machine have installed the snapshot.
-func (m *Member) installed() {
-	// From now on a missing log means lost data. Without this mark, the node would take it for that of a new member.
-	if err := m.saveBegun(); err != nil {
-		m.fail(err)
-		return
+// beginInstall returns the received snapshot, which raft has decided to install. Until installed is called, the
+// snapshot is neither replaced nor released, so its files can't be deleted.
+func (s *Snapshots) beginInstall(index uint64) *snapshot.Snapshot {
+	if s.received.snap == nil || s.received.snap.Index != index {
+		panic("member: raft wants to install a snapshot that was not received")
 	}
-	s := &m.snapshots
-	s.current.set(s.received.snap, s.received.release)
-	s.received, s.installing, s.loggedBytes = heldSnapshot{}, false, 0
-	s.sender, _ = m.rep.Leader()
-	m.prune()
+	s.installing = true
+	return s.received.snap
 }
 
-// storeWitnessSnapshot handles a snapshot that has arrived among other messages. It has only the membership, so it is
+// installed makes the received snapshot the current snapshot. It is called after raft,
+// the log and the state machine have installed the snapshot.
+func (s *Snapshots) installed() {
+	// From now on a missing log means lost data. Without this mark, the node would take it for that of a new member.
+	if err := s.saveBegun(); err != nil {
+		s.fail(err)
+		return
+	}
+	s.current.set(s.received.snap, s.received.release)
+	s.received, s.installing, s.loggedBytes = heldSnapshot{}, false, 0
+	s.sender, _ = s.rep.Leader()
+	s.prune()
+}
+
+// storeMetadataOnly handles a snapshot that has arrived among other messages. It has only the membership, so it is
 // useful only to a witness. Any other member would lose its data with it.
-func (m *Member) storeWitnessSnapshot(x *raftpb.Message) {
-	s, md := &m.snapshots, x.GetSnapshot().GetMetadata()
+func (s *Snapshots) storeMetadataOnly(x *raftpb.Message) {
+	md := x.GetSnapshot().GetMetadata()
 	meta := snapshot.Meta{Index: md.GetIndex(), Term: md.GetTerm(), ConfState: md.GetConfState()}
-	if !m.cfg.Self.IsWitness() || s.storing || s.installing || json.Unmarshal(x.GetSnapshot().GetData(), &meta.Membership) != nil {
+	if !s.cfg.Self.IsWitness() || s.storing || s.installing || json.Unmarshal(x.GetSnapshot().GetData(), &meta.Membership) != nil {
 		return // the leader sends another one if it is still needed
 	}
-	if _, committed := m.rep.Indexes(); meta.Index <= committed {
-		m.rep.Step(x) // raft only responds
+	if _, committed := s.rep.Indexes(); meta.Index <= committed {
+		s.rep.Step(x) // raft only responds
 		return
 	}
 	s.storing = true
 	var stored heldSnapshot
 	var err error
-	m.runtime.Later(func() {
+	s.runtime.Later(func() {
 		var draft *snapshot.Draft
-		if draft, err = m.disk.Snapshots.Draft(); err == nil {
+		if draft, err = s.disk.Snapshots.Draft(); err == nil {
 			stored.snap, err = draft.Commit(meta)
 		}
 		if err == nil {
-			stored.release = m.disk.Snapshots.Acquire(stored.snap)
+			stored.release = s.disk.Snapshots.Acquire(stored.snap)
 		}
 	}, func() {
 		s.storing = false
 		switch {
 		case err == nil:
-			m.offerSnapshot(x, stored.snap, stored.release)
+			s.offer(x, stored.snap, stored.release)
 		case errors.Is(err, snapshot.ErrStale):
-			m.offerNewest(x)
+			s.offerNewest(x)
 		case errors.Is(err, snapshot.ErrStorage):
-			m.fail(err)
+			s.fail(err)
 		default:
-			m.runtime.Warn("the leader's snapshot could not be stored", err)
+			s.runtime.Warn("the leader's snapshot could not be stored", err)
 		}
 	})
 }

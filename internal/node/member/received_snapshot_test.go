@@ -46,7 +46,7 @@ func TestOvertakenImageIsAnswered(t *testing.T) {
 	s := newStill(t, 1<<20)
 	s.propose(10)
 	_, committed := s.m.Indexes()
-	s.m.SnapshotRefused(s.offered(s.meta(committed - 3)))
+	s.m.Snapshots.Declined(s.offered(s.meta(committed - 3)))
 	s.rest()
 	for _, o := range s.sent {
 		for _, x := range o.Batch.Raft {
@@ -68,7 +68,7 @@ func TestOvertakingImageIsUsed(t *testing.T) {
 	must(t, err)
 	came, err := draft.Commit(s.meta(committed + 50))
 	must(t, err)
-	s.m.SnapshotRefused(s.offered(s.meta(committed + 20)))
+	s.m.Snapshots.Declined(s.offered(s.meta(committed + 20)))
 	s.rest()
 	if applied, _ := s.m.Indexes(); applied != came.Index || s.restored != came.Index || s.writer.Log.FirstIndex() != came.Index+1 {
 		t.Errorf("applied %d, machine restored to %d, log from %d; the image in the store is at %d",
@@ -106,7 +106,7 @@ func TestSecondSnapshotReplacesFirstOnlyIfRaftTakesIt(t *testing.T) {
 				must(t, err)
 				peer, message := s.offeredInTerm(snap.Meta, term)
 				release := s.m.disk.Snapshots.Acquire(snap)
-				s.m.SnapshotReceived(peer, snap, func() { released = append(released, index); release() }, message)
+				s.m.Snapshots.Received(peer, snap, func() { released = append(released, index); release() }, message)
 			}
 			receive(100, 10)
 			receive(200, tc.secondTerm)
@@ -158,7 +158,7 @@ func TestFirstImage(t *testing.T) {
 	s, err := bootStill(t, crashfs.New(), 1<<20)
 	must(t, err)
 	s.m.Drive() // founded; nothing is applied yet
-	s.m.takeSnapshot()
+	s.m.Snapshots.take()
 	s.rest()
 	if len(s.warned) > 0 || s.shots != 1 {
 		t.Errorf("%d images were taken; %q", s.shots, s.warned)

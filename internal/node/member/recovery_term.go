@@ -35,17 +35,17 @@ func recoveryTerm(known uint64, now time.Time) uint64 {
 }
 
 // restoredTerm returns the first term that a restored node proposes for its cluster. It returns 0 for other nodes.
-func (m *Member) restoredTerm() uint64 {
-	if m.state.Restored == nil {
+func (s *State) restoredTerm(now time.Time) uint64 {
+	if s.Restored == nil {
 		return 0
 	}
-	return recoveryTerm(m.state.Restored.Term, m.cfg.Started)
+	return recoveryTerm(s.Restored.Term, now)
 }
 
 // foundingTerm returns the first term of this node in a cluster that is founded from a backup. proposed is the term
 // in the genesis record. The node prefers that term, because with a higher one it would depose the first leader.
-func (m *Member) foundingTerm(proposed uint64) uint64 {
-	if own := m.restoredTerm(); proposed <= m.state.Restored.Term || proposed+termSkew < own {
+func (s *State) foundingTerm(proposed uint64, now time.Time) uint64 {
+	if own := s.restoredTerm(now); proposed <= s.Restored.Term || proposed+termSkew < own {
 		return own // the proposer runs an earlier release, or its clock is behind
 	}
 	return proposed

@@ -22,9 +22,9 @@ func TestRecoveryTermWithWrongClocks(t *testing.T) {
 
 func TestFounderRefusesALowTerm(t *testing.T) {
 	const own = 1e15
-	m := Member{cfg: Config{Started: time.UnixMicro(own)}, state: State{Restored: &Restored{Term: 6}}}
+	s := State{Restored: &Restored{Term: 6}}
 	for proposed, want := range map[uint64]uint64{0: own, own / 2: own, own - 5: own - 5, own * 2: own * 2} {
-		if got := m.foundingTerm(proposed); got != want {
+		if got := s.foundingTerm(proposed, time.UnixMicro(own)); got != want {
 			t.Errorf("with the proposed term %d: got %d, want %d", proposed, got, want)
 		}
 	}

@@ -89,7 +89,7 @@ func Recover(self wire.Identity, log *raftlog.Log, store *snapshot.Store, docs S
 // entry.
 func (m *Member) Recovered() Recovered {
 	r := Recovered{State: m.state, Replayed: replica.Replayed{Membership: m.Membership(), Joint: m.view.Status.Joint}}
-	if snap := m.snapshots.current.snap; snap != nil {
+	if snap := m.Snapshots.Current(); snap != nil {
 		log, end := m.disk.Log, m.logEnd()
 		r.SnapshotIndex, r.First, r.Last, r.LastTerm, r.Doubt = snap.Index, log.FirstIndex(), end.Index, end.Term, log.Doubt()
 		r.Commit, _ = m.Indexes()

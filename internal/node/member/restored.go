@@ -44,7 +44,7 @@ func BackupID(snap *snapshot.Snapshot, source string) (string, error) {
 // loadRestored makes a node that was restored from a backup found its cluster together with its peers, if it has any,
 // instead of running as the only member. It changes only the state in memory.
 func (m *Member) loadRestored() error {
-	if err := m.recognizeEarlierRestore(); err != nil || m.state.Restored == nil {
+	if err := m.state.recognizeEarlierRestore(m.disk); err != nil || m.state.Restored == nil {
 		return err
 	}
 	if m.cfg.Mode == formation.Single || m.cfg.Mode == formation.Static && len(m.cfg.Seeds) == 0 {
@@ -71,7 +71,7 @@ func (m *Member) loadBackup() error {
 	if m.state.Restored == nil || m.state.DropsBackup() {
 		return nil
 	}
-	return m.loadSnapshot(m.disk.Snapshots.Newest())
+	return m.disk.loadSnapshot(m.disk.Snapshots.Newest())
 }
 
 // DropsBackup reports whether this is a restored node that has joined a running cluster, and still waits for its
@@ -83,12 +83,11 @@ func (s *State) DropsBackup() bool {
 // recognizeEarlierRestore sets State.Restored if an earlier release has restored the directory from a backup, and the
 // node has not run since. Such a node is the only founder of its cluster and has data, but has held no election yet.
 // Only a restore leads to that state.
-func (m *Member) recognizeEarlierRestore() (err error) {
-	s := &m.state
-	if s.Backup != "" || !s.Founded || s.Reform != nil || m.disk.Log.HardState().GetTerm() != GenesisTerm {
+func (s *State) recognizeEarlierRestore(disk Disk) (err error) {
+	if s.Backup != "" || !s.Founded || s.Reform != nil || disk.Log.HardState().GetTerm() != GenesisTerm {
 		return nil
 	}
-	snap := m.disk.Snapshots.Newest()
+	snap := disk.Snapshots.Newest()
 	if snap == nil || snap.Index == GenesisIndex || snap.Term != GenesisTerm || len(snap.Membership.Members) != 1 {
 		return nil
 	}
@@ -146,7 +145,7 @@ func (m *Member) recordFounders() error {
 		return err
 	}
 	// The snapshot keeps its term, which must be equal on all founders, whichever release they run.
-	hs := hardState(m.foundingTerm(g.Term), snap.Index)
+	hs := hardState(m.state.foundingTerm(g.Term, m.cfg.Started), snap.Index)
 	return m.disk.Log.Append([]raftlog.Batch{{HardState: hs, Sync: true}})
 }
 

@@ -2,95 +2,109 @@ package member
 
 import (
 	"slices"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
+// shared is the state that a [Member] has in common with its components. A component keeps all other state to itself.
+type shared struct {
+	cfg     Config
+	disk    Disk
+	runtime Runtime
+
+	state  State            // as last saved
+	rep    *replica.Replica // nil until the node is in a cluster
+	ticks  uint64           // number of calls of Member.Tick
+	token  uint64           // the last number given to a read, a membership change or a request about founding
+	failed bool             // Watcher.Fail was called
+
+	view      *View // as last published
+	buildView func() *View
+}
+
 // InCluster reports whether the node is a member of a cluster. Some methods require that, as
 // their comments say.
-func (m *Member) InCluster() bool { return m.rep != nil }
+func (s *shared) InCluster() bool { return s.rep != nil }
 
 // Indexes returns the applied index and the commit index.
-func (m *Member) Indexes() (applied, committed uint64) {
-	if m.rep == nil {
+func (s *shared) Indexes() (applied, committed uint64) {
+	if s.rep == nil {
 		return 0, 0
 	}
-	return m.rep.Indexes()
+	return s.rep.Indexes()
 }
 
 // Membership returns the membership at the applied index. Until this node has applied its own
 // addition, it returns the membership at the time of that addition.
-func (m *Member) Membership() cluster.Membership {
-	if m.rep != nil && (m.state.Hint == nil || !m.rep.Unlisted()) {
-		return m.rep.Membership()
+func (s *shared) Membership() cluster.Membership {
+	if s.rep != nil && (s.state.Hint == nil || !s.rep.Unlisted()) {
+		return s.rep.Membership()
 	}
-	if m.state.Hint != nil {
-		return m.state.Hint.Clone()
+	if s.state.Hint != nil {
+		return s.state.Hint.Clone()
 	}
 	return cluster.Membership{}
 }
 
 // publish builds a new View and passes it to the runtime.
-func (m *Member) publish() {
-	m.view = m.newView()
-	m.runtime.Changed(m.view)
+func (s *shared) publish() {
+	s.view = s.buildView()
+	s.runtime.Changed(s.view)
 }
 
 // emit publishes a new View and then the events, so that whoever handles an event finds the
 // state that it reports.
-func (m *Member) emit(events ...event.Event) {
+func (s *shared) emit(events ...event.Event) {
 	if len(events) > 0 {
-		m.publish()
+		s.publish()
 	}
 	for _, e := range events {
-		m.runtime.Emit(e)
+		s.runtime.Emit(e)
 	}
 }
 
-func (m *Member) fail(err error) {
-	if !m.failed {
-		m.failed = true
-		m.runtime.Fail(err)
+func (s *shared) fail(err error) {
+	if !s.failed {
+		s.failed = true
+		s.runtime.Fail(err)
 	}
 }
 
 // store saves the node's state file. The member uses the new state only after it is durable, so that it never tells a
 // peer something that a crash could take back.
-func (m *Member) store(next State) error {
-	if m.cfg.Features.Has(wire.FeatureToken) && m.state.TokenOnly() && next.isMember() && !next.Features.Has(wire.FeatureToken) {
+func (s *shared) store(next State) error {
+	if s.cfg.Features.Has(wire.FeatureToken) && s.state.TokenOnly() && next.isMember() && !next.Features.Has(wire.FeatureToken) {
 		// The node has founded or joined its cluster with a cluster token, so it must never start without one again.
 		next.Features = append(slices.Clip(next.Features), wire.FeatureToken)
 	}
-	if m.cfg.ConfiguredCluster != "" && next.Stage == wire.InCluster && (!m.state.Begun || m.state.Restored != nil) {
-		next.Cluster = m.cfg.Cluster
+	if s.cfg.ConfiguredCluster != "" && next.Stage == wire.InCluster && (!s.state.Begun || s.state.Restored != nil) {
+		next.Cluster = s.cfg.Cluster
 	}
-	next = m.withRole(next)
-	if err := m.disk.State.SaveState(next); err != nil {
+	next = next.withRole(s.cfg.Self, s.state.Founded)
+	if err := s.disk.State.SaveState(next); err != nil {
 		return err
 	}
-	m.state = next
+	s.state = next
 	return nil
 }
 
 // save durably replaces the node's state file. If that fails, it stops the member and returns false.
-func (m *Member) save(next State) bool {
-	err := m.store(next)
+func (s *shared) save(next State) bool {
+	err := s.store(next)
 	if err != nil {
-		m.fail(err)
+		s.fail(err)
 	}
 	return err == nil
 }
 
-func (m *Member) saveBegun() error {
-	if m.state.Begun {
+func (s *shared) saveBegun() error {
+	if s.state.Begun {
 		return nil
 	}
-	next := m.state
+	next := s.state
 	next.Begun = true
-	return m.store(next)
+	return s.store(next)
 }
-
-func (m *Member) ticksIn(d time.Duration) uint64 { return uint64(d / m.cfg.Heartbeat) }

@@ -33,7 +33,7 @@ func newBulky(t *testing.T, bytes int) (*still, *bulky) {
 	b := &bulky{counter: s.machine, bytes: bytes, now: int64(bytes), settled: true}
 	s.m.disk.Machine, s.applier.Machine = b, b
 	s.propose(1)
-	s.m.takeSnapshot()
+	s.m.Snapshots.take()
 	s.rest()
 	s.propose(1)
 	return s, b
@@ -64,7 +64,7 @@ func TestShrunkMachineGetsAnImage(t *testing.T) {
 	}
 	b.bytes = int(b.now)
 	s.ticks(30 * secondsOfTicks)
-	if got := s.m.snapshots.current.snap.Size(); s.shots != 2 || got != b.now {
+	if got := s.m.Snapshots.current.snap.Size(); s.shots != 2 || got != b.now {
 		t.Fatalf("%d images, the newest has %d bytes, want %d", s.shots, got, b.now)
 	}
 }
@@ -83,7 +83,7 @@ func TestShrunkALittle(t *testing.T) {
 // take nothing's place.
 func TestShrunkAtTheSameIndex(t *testing.T) {
 	s, b := newBulky(t, 3*snapshotSlack)
-	s.m.takeSnapshot()
+	s.m.Snapshots.take()
 	s.rest()
 	b.now = 0
 	s.ticks(60 * secondsOfTicks)

@@ -15,13 +15,17 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// snapshots holds the snapshots in use, and decides when to take one.
-type snapshots struct {
+// Snapshots takes, sends and receives the snapshots of a [Member]. Only the member's event loop may use it.
+type Snapshots struct {
+	*shared
+	changes   *changes // used to recover from damaged files
+	retention retention
+
 	current    heldSnapshot   // the newest one that raft knows
 	received   heldSnapshot   // received from a peer and offered to raft
 	sender     cluster.NodeID // of the last snapshot that was installed; 0 if there was none
 	installing bool           // raft installs the received one
-	storing    bool           // see storeWitnessSnapshot
+	storing    bool           // see storeMetadataOnly
 
 	taking      bool
 	began       uint64 // tick at which taking was set
@@ -30,7 +34,7 @@ type snapshots struct {
 	loggedBytes int64  // size of the entries logged since the last snapshot
 
 	attempts uint64 // number of attempts that have begun
-	failed   uint64 // number of the attempt that returned err
+	finished uint64 // number of the attempt that returned err
 	pauseEnd uint64 // no automatic attempt before this tick
 	warnAt   uint64 // a repeated failure is not logged before this tick
 
@@ -55,63 +59,86 @@ func (h *heldSnapshot) set(snap *snapshot.Snapshot, release func()) {
 	h.snap, h.release = snap, release
 }
 
-// maintainSnapshots runs after each tick. It takes a snapshot when enough entries were
+// open sets the snapshot from which the replica has started, which may be nil.
+func (s *Snapshots) open(snap *snapshot.Snapshot, release func()) {
+	applied, _ := s.rep.Indexes()
+	s.current.set(snap, release)
+	s.loggedBytes = s.disk.Log.BytesAfter(applied)
+}
+
+func (s *Snapshots) close() {
+	s.current.set(nil, nil)
+	s.received.set(nil, nil)
+}
+
+// maintain runs after each tick. It takes a snapshot when enough entries were
 // logged, and releases a received one that raft didn't install.
-func (m *Member) maintainSnapshots() {
-	s := &m.snapshots
-	if m.rep == nil {
+func (s *Snapshots) maintain() {
+	if s.rep == nil {
 		return
 	}
-	if s.received.snap != nil && !s.installing && !m.rep.SnapshotPending() {
+	if s.received.snap != nil && !s.installing && !s.rep.SnapshotPending() {
 		// The log has caught up in another way. As long as the snapshot is held, the files
 		// that it shares with the state machine can't be deleted.
 		s.received.set(nil, nil)
-		m.prune()
+		s.prune()
 	}
-	m.checkRetention()
+	s.retention.check()
 	switch {
 	case s.current.snap == nil:
-	case m.overdueBytes() >= 0:
-		m.takeSnapshot()
+	case s.overdueBytes() >= 0:
+		s.take()
 	case s.rewrite.after > 0:
-		m.continueRewrite()
+		s.continueRewrite()
 	case IsUnsavable(s.err): // Why reports the error until an attempt succeeds
-		m.takeSnapshot()
+		s.take()
 	default:
-		m.checkSize()
+		s.checkSize()
+	}
+}
+
+// witnessEntryBytes is the size that an entry without commands counts towards a witness's next snapshot.
+const witnessEntryBytes = 16
+
+// countLogged counts new log entries towards the next snapshot.
+func (s *Snapshots) countLogged(entries []*raftpb.Entry) {
+	for _, e := range entries {
+		s.loggedBytes += int64(len(e.GetData()))
+	}
+	if s.cfg.Self.IsWitness() {
+		s.loggedBytes += witnessEntryBytes * int64(len(entries))
 	}
 }
 
 // smallSnapshot is the size up to which the cost of a snapshot hardly depends on its size.
 const smallSnapshot = 1 << 20
 
-// snapshotInterval returns how many bytes are logged between two snapshots.
-func (m *Member) snapshotInterval() int64 {
-	s := &m.snapshots
+// interval returns how many bytes are logged between two snapshots.
+func (s *Snapshots) interval() int64 {
 	if sharesFiles := s.machineBytes > 0; sharesFiles || s.current.snap == nil || s.current.snap.Size() <= smallSnapshot {
-		return m.cfg.SnapshotLogBytes
+		return s.cfg.SnapshotLogBytes
 	}
 	// Each snapshot copies the whole state. With a fixed interval, the cost of a command would
 	// grow with the size of the state.
-	return max(m.cfg.SnapshotLogBytes, s.current.snap.Size())
+	return max(s.cfg.SnapshotLogBytes, s.current.snap.Size())
 }
 
 // overdueBytes returns how many bytes were logged since the next snapshot became due. The result is
 // negative before that.
-func (m *Member) overdueBytes() int64 {
-	s, interval := &m.snapshots, m.snapshotInterval()
-	if s.current.snap == nil || m.disk.Log.FirstIndex() <= s.current.snap.Index {
+func (s *Snapshots) overdueBytes() int64 {
+	interval := s.interval()
+	if s.current.snap == nil || s.disk.Log.FirstIndex() <= s.current.snap.Index {
 		return s.loggedBytes - interval
 	}
 	// The log begins at the snapshot, so other members may have the same one: it is the first
 	// of the cluster, or was received. They would take all their snapshots at the same time. So
 	// this one interval is shorter, by a fraction that differs for each member.
-	members := m.view.Membership.Members
+	members := s.view.Membership.Members
 	rank := func(id cluster.NodeID) int {
 		return max(0, slices.IndexFunc(members, func(x cluster.Member) bool { return x.ID == id }))
 	}
 	n := max(1, len(members))
-	offset := (n + rank(m.cfg.Self.NodeID) - rank(s.sender)) % n // the sender has its offset already
+	offset := (n + rank(s.cfg.Self.NodeID) - rank(s.sender)) % n // the sender has its offset already
 	return s.loggedBytes - interval + interval/int64(n)*int64(offset)
 }
 
@@ -130,44 +157,44 @@ func IsUnsavable(err error) bool {
 	return errors.Is(err, statemachine.ErrUnsavable) || errors.Is(err, snapshot.ErrInvalid)
 }
 
-// SnapshotAttempts returns the number of attempts to take a snapshot that have begun.
-func (m *Member) SnapshotAttempts() uint64 { return m.snapshots.attempts }
+// Attempts returns the number of attempts to take a snapshot that have begun.
+func (s *Snapshots) Attempts() uint64 { return s.attempts }
 
-// SnapshotFailure returns the number and the error of the last finished attempt to take a snapshot. The error is nil
+// LastResult returns the number and the error of the last finished attempt to take a snapshot. The error is nil
 // if it succeeded.
-func (m *Member) SnapshotFailure() (attempt uint64, err error) {
-	return m.snapshots.failed, m.snapshots.err
+func (s *Snapshots) LastResult() (attempt uint64, err error) {
+	return s.finished, s.err
 }
 
-// RequestSnapshot is like [Member.SnapshotFor], but doesn't wait for the pause between automatic attempts.
-func (m *Member) RequestSnapshot(index uint64) (_ *snapshot.Snapshot, release func()) {
-	m.snapshots.pauseEnd = 0
-	return m.SnapshotFor(index)
+// Request is like [Snapshots.Acquire], but doesn't wait for the pause between automatic attempts.
+func (s *Snapshots) Request(index uint64) (_ *snapshot.Snapshot, release func()) {
+	s.pauseEnd = 0
+	return s.Acquire(index)
 }
 
-// takeSnapshot begins to take a snapshot, unless one is being taken or it is too early for another attempt.
-func (m *Member) takeSnapshot() {
-	if m.snapshots.taking || m.ticks < max(m.snapshots.retryAt, m.snapshots.pauseEnd) {
+// take begins to take a snapshot, unless one is being taken or it is too early for another attempt.
+func (s *Snapshots) take() {
+	if s.taking || s.ticks < max(s.retryAt, s.pauseEnd) {
 		return
 	}
-	m.snapshots.taking, m.snapshots.began = true, m.ticks
-	m.snapshots.attempts++
+	s.taking, s.began = true, s.ticks
+	s.attempts++
 	var err error
-	m.runtime.Later(func() {
-		if p, ok := m.disk.Machine.(statemachine.Preparer); ok {
+	s.runtime.Later(func() {
+		if p, ok := s.disk.Machine.(statemachine.Preparer); ok {
 			err = p.Prepare()
 		}
 	}, func() {
 		if err == nil {
 			// The job goes through the applier's queue, so it runs between two batches, at a known index.
-			m.runtime.Apply(ApplyJob{Checkpoint: true})
+			s.runtime.Apply(ApplyJob{Checkpoint: true})
 			return
 		}
 		err = fmt.Errorf("state machine: prepare a checkpoint: %w", err)
 		if diskio.IsFull(err) {
-			m.snapshotDone(err)
+			s.endAttempt(err)
 		} else {
-			m.fail(err)
+			s.fail(err)
 		}
 	})
 }
@@ -184,91 +211,94 @@ func (m *Member) Completed(c Completion) {
 		}
 		return
 	}
+	m.Snapshots.commitDraft(c)
+}
+
+// commitDraft makes the checkpoint that the applier has taken a durable snapshot, and then the current one.
+func (s *Snapshots) commitDraft(c Completion) {
 	if c.err != nil {
-		m.snapshotDone(c.err)
+		s.endAttempt(c.err)
 		return
 	}
 	// Jobs complete in order, so the replica's membership is now the one at c.index. It must be read here, before the
 	// event loop applies further entries.
-	raftMeta, err := m.rep.SnapshotMeta(c.index)
-	md, logged := raftMeta.GetMetadata(), m.snapshots.loggedBytes
-	if overdue := m.overdueBytes(); overdue > 0 {
-		logged -= overdue % max(1, m.snapshotInterval()) // a late snapshot doesn't shift the following ones
+	raftMeta, err := s.rep.SnapshotMeta(c.index)
+	md, logged := raftMeta.GetMetadata(), s.loggedBytes
+	if overdue := s.overdueBytes(); overdue > 0 {
+		logged -= overdue % max(1, s.interval()) // a late snapshot doesn't shift the following ones
 	}
-	meta := snapshot.Meta{Index: md.GetIndex(), Term: md.GetTerm(), ConfState: md.GetConfState(), Membership: m.rep.Membership()}
+	meta := snapshot.Meta{Index: md.GetIndex(), Term: md.GetTerm(), ConfState: md.GetConfState(), Membership: s.rep.Membership()}
 	var taken heldSnapshot
 	var writeErr error
-	m.runtime.Later(func() {
+	s.runtime.Later(func() {
 		if writeErr = c.wait(); writeErr != nil || err != nil {
 			c.draft.Abort()
 		} else if taken.snap, err = c.draft.Commit(meta); err == nil {
-			taken.release = m.disk.Snapshots.Acquire(taken.snap)
+			taken.release = s.disk.Snapshots.Acquire(taken.snap)
 		}
 	}, func() {
 		switch {
 		case errors.Is(writeErr, snapshot.ErrStale):
-			m.snapshots.taking = false // a received snapshot has replaced the state
+			s.taking = false // a received snapshot has replaced the state
 		case writeErr != nil && !canRetryCheckpoint(writeErr):
-			m.fail(checkpointError(c.index, writeErr))
+			s.fail(checkpointError(c.index, writeErr))
 		case writeErr != nil:
-			m.snapshotDone(checkpointError(c.index, writeErr))
+			s.endAttempt(checkpointError(c.index, writeErr))
 		case err != nil:
-			m.snapshotDone(err)
+			s.endAttempt(err)
 		default:
-			m.snapshotDone(nil)
+			s.endAttempt(nil)
 			// Only a snapshot that Commit has verified and synced gets here, so no log is dropped for one that can't
 			// be loaded.
-			m.useSnapshot(taken, raftMeta, logged)
+			s.use(taken, raftMeta, logged)
 		}
 	})
 }
 
-// snapshotDone ends an attempt to take a snapshot. After damage or a failure of the disk it ends
+// endAttempt ends an attempt to take a snapshot. After damage or a failure of the disk it ends
 // the member. If the disk is only full, the snapshot is tried again.
-func (m *Member) snapshotDone(err error) {
+func (s *Snapshots) endAttempt(err error) {
 	if errors.Is(err, ErrCaptureBusy) {
-		m.snapshots.taking, m.snapshots.retryAt = false, m.ticks+1 // a snapshot that is still needed is requested again
+		s.taking, s.retryAt = false, s.ticks+1 // a snapshot that is still needed is requested again
 		return
 	}
-	previous := m.snapshots.err
-	m.rep.SetUnsavable(errors.Is(previous, statemachine.ErrUnsavable) && errors.Is(err, statemachine.ErrUnsavable))
-	m.snapshots.taking, m.snapshots.err, m.snapshots.failed = false, err, m.snapshots.attempts
+	previous := s.err
+	s.rep.SetUnsavable(errors.Is(previous, statemachine.ErrUnsavable) && errors.Is(err, statemachine.ErrUnsavable))
+	s.taking, s.err, s.finished = false, err, s.attempts
 	if errors.Is(err, snapshot.ErrDamaged) && !errors.Is(err, statemachine.ErrDamaged) {
 		err = fmt.Errorf("%w: %w", statemachine.ErrDamaged, err) // the files came from the state machine
 	}
 	// After a failed write or sync, nothing is known about what the disk holds. A damaged state machine may give
 	// wrong results. Neither is cured by trying again.
 	if errors.Is(err, snapshot.ErrStorage) || errors.Is(err, statemachine.ErrDamaged) {
-		m.fail(err)
+		s.fail(err)
 		return
 	}
 	if err != nil {
-		m.scheduleRetry(previous)
+		s.scheduleRetry(previous)
 	}
 }
 
 // scheduleRetry sets the time of the next attempt to take a snapshot after a failed one, and logs the failure.
 // previous is the result of the attempt before.
-func (m *Member) scheduleRetry(previous error) {
-	s := &m.snapshots
-	s.retryAt = m.ticks + m.ticksIn(retryAfter)
+func (s *Snapshots) scheduleRetry(previous error) {
+	s.retryAt = s.ticks + s.cfg.ticksIn(retryAfter)
 	if IsUnsavable(s.err) {
 		s.retryAt++ // the state machine is promised a whole second, and a part of this tick has passed
 		if IsUnsavable(previous) {
-			s.pauseEnd = m.ticks + pauseFactor*(m.ticks-s.began)
+			s.pauseEnd = s.ticks + pauseFactor*(s.ticks-s.began)
 		}
 	}
-	if previous == nil || IsUnsavable(previous) != IsUnsavable(s.err) || m.ticks >= s.warnAt {
-		s.warnAt = m.ticks + m.ticksIn(warnInterval)
-		m.runtime.Warn("no snapshot could be taken; trying again", s.err)
+	if previous == nil || IsUnsavable(previous) != IsUnsavable(s.err) || s.ticks >= s.warnAt {
+		s.warnAt = s.ticks + s.cfg.ticksIn(warnInterval)
+		s.runtime.Warn("no snapshot could be taken; trying again", s.err)
 	}
 }
 
-// useSnapshot makes a new snapshot current, and compacts the log up to the previous
+// use makes a new snapshot current, and compacts the log up to the previous
 // snapshot. The entries between the two snapshots are kept for followers that are
 // slightly behind. logged is subtracted from the bytes that count towards the next snapshot.
-func (m *Member) useSnapshot(taken heldSnapshot, meta *raftpb.Snapshot, logged int64) {
-	s := &m.snapshots
+func (s *Snapshots) use(taken heldSnapshot, meta *raftpb.Snapshot, logged int64) {
 	s.loggedBytes = max(0, s.loggedBytes-logged)
 	previous := uint64(0)
 	if s.current.snap != nil {
@@ -278,47 +308,47 @@ func (m *Member) useSnapshot(taken heldSnapshot, meta *raftpb.Snapshot, logged i
 		taken.release() // a received one is newer, or nothing was applied since the last
 		return
 	}
-	m.rep.SnapshotTaken(meta)
+	s.rep.SnapshotTaken(meta)
 	s.current.set(taken.snap, taken.release)
-	m.prune()
+	s.prune()
 	if r := &s.rewrite; r.covers(taken.snap.Index) && r.log {
-		m.runtime.Append(AppendJob{Compact: taken.snap.Index}) // the damaged entries can't be kept for followers
+		s.runtime.Append(AppendJob{Compact: taken.snap.Index}) // the damaged entries can't be kept for followers
 		return
 	} else if r.covers(taken.snap.Index) {
 		r.finish()
 	}
 	// Never compact up to the applied index. The state machine isn't synced, so after a crash it may need every entry
 	// above a snapshot.
-	m.compactLog(previous)
+	s.retention.compactLog(previous)
 }
 
-func (m *Member) prune() {
+func (s *Snapshots) prune() {
 	var err error
-	m.runtime.Later(func() { err = m.disk.Snapshots.Prune(1) }, func() {
+	s.runtime.Later(func() { err = s.disk.Snapshots.Prune(1) }, func() {
 		if err != nil {
-			m.runtime.Warn("an old snapshot could not be deleted", err)
+			s.runtime.Warn("an old snapshot could not be deleted", err)
 		}
 	})
 }
 
-// sendSnapshot sends the current snapshot to the member for which raft wants it, and
+// send sends the current snapshot to the member for which raft wants it, and
 // reports the result to raft.
-func (m *Member) sendSnapshot(x *raftpb.Message) {
-	to, snap := cluster.NodeID(x.GetTo()), m.snapshots.current.snap
+func (s *Snapshots) send(x *raftpb.Message) {
+	to, snap := cluster.NodeID(x.GetTo()), s.current.snap
 	// A newer snapshot has replaced the one that raft's message describes. Raft asks again after the report.
 	if snap == nil || snap.Index != x.GetSnapshot().GetMetadata().GetIndex() {
-		m.rep.SnapshotSent(to, false)
+		s.rep.SnapshotSent(to, false)
 		return
 	}
 	x = proto.CloneOf(x) // raft still uses its snapshot
 	x.Snapshot.Data = sentMembership(snap)
-	m.retention.track(to, m.ticks)
+	s.retention.track(to)
 	// Hold the snapshot so that it isn't pruned during the transfer. Every outcome is reported, because raft sends
 	// this follower no entries until then.
-	release := m.disk.Snapshots.Acquire(snap)
-	m.runtime.Stream(to, snap, x, func(err error) {
+	release := s.disk.Snapshots.Acquire(snap)
+	s.runtime.Stream(to, snap, x, func(err error) {
 		release()
-		m.rep.SnapshotSent(to, err == nil)
+		s.rep.SnapshotSent(to, err == nil)
 	})
 }
 
@@ -335,25 +365,24 @@ const (
 
 // checkSize regularly checks the size of the state machine, and takes a snapshot if that
 // frees much space.
-func (m *Member) checkSize() {
-	s := &m.snapshots
-	machine, ok := m.disk.Machine.(statemachine.Sized)
-	if !ok || s.checkingSize || m.ticks < s.nextCheck {
+func (s *Snapshots) checkSize() {
+	machine, ok := s.disk.Machine.(statemachine.Sized)
+	if !ok || s.checkingSize || s.ticks < s.nextCheck {
 		return
 	}
-	s.checkingSize, s.nextCheck = true, m.ticks+uint64(sizeCheckInterval/m.cfg.Heartbeat)
+	s.checkingSize, s.nextCheck = true, s.ticks+s.cfg.ticksIn(sizeCheckInterval)
 	var size int64
 	var settled bool
-	m.runtime.Later(func() { size, settled = machine.ImageBytes() }, func() {
+	s.runtime.Later(func() { size, settled = machine.ImageBytes() }, func() {
 		steady := settled && s.machineBytes-size <= steadyBytes
 		s.checkingSize, s.machineBytes = false, size
 		// A second snapshot at the same index is not possible.
-		if applied, _ := m.Indexes(); steady && s.current.snap != nil && applied > s.current.snap.Index &&
+		if applied, _ := s.Indexes(); steady && s.current.snap != nil && applied > s.current.snap.Index &&
 			s.current.snap.Size() > 2*size+snapshotSlack {
-			m.takeSnapshot()
+			s.take()
 		}
 	})
 }
 
-// SnapshotProgress records how many bytes of a snapshot have been sent to a member.
-func (m *Member) SnapshotProgress(to cluster.NodeID, sent int64) { m.rep.SnapshotProgress(to, sent) }
+// Progress records how many bytes of a snapshot have been sent to a member.
+func (s *Snapshots) Progress(to cluster.NodeID, sent int64) { s.rep.SnapshotProgress(to, sent) }

@@ -9,8 +9,12 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// handOver is the state of a member that is about to stop.
+// handOver passes on the leadership and the vote of a member that is about to stop.
 type handOver struct {
+	*shared
+	caller  *caller
+	changes *changes
+
 	tellAt   uint64 // tick from which the member tells its peers again that it stops
 	attempts int    // calls of HandOver
 	wasAlone bool   // the member was the only voter at one of these calls
@@ -18,29 +22,32 @@ type handOver struct {
 
 // HandOver makes one attempt to pass this member's leadership and vote on, because it is about to stop. The caller
 // repeats it until the reply is ChangeRefused, which means that nothing is left to do or to wait for.
-func (m *Member) HandOver(reply func(wire.ChangeReply)) {
-	if m.failed || !m.InCluster() {
+func (m *Member) HandOver(reply func(wire.ChangeReply)) { m.handOver.attempt(reply) }
+
+// attempt implements [Member.HandOver].
+func (h *handOver) attempt(reply func(wire.ChangeReply)) {
+	if h.failed || !h.InCluster() {
 		reply(wire.ChangeReply{Status: wire.ChangeRefused, Code: "not_a_member"})
 		return
 	}
-	h, self := &m.handOver, m.cfg.Self.NodeID
-	m.announceStop()
+	self := h.cfg.Self.NodeID
+	h.announceStop()
 	h.attempts++
-	membership := m.rep.Membership()
+	membership := h.rep.Membership()
 	voters := membership.Voters()
 	h.wasAlone = h.wasAlone || slices.Equal(voters, []cluster.NodeID{self})
-	c := wire.Change{Request: fmt.Sprintf("stop-%s-%d-%d", self, m.cfg.Epoch, h.attempts), Steps: standDownSteps(self), Why: "it stops"}
+	c := wire.Change{Request: fmt.Sprintf("stop-%s-%d-%d", self, h.cfg.Epoch, h.attempts), Steps: standDownSteps(self), Why: "it stops"}
 	switch i := slices.Index(voters, self); {
 	case h.wasAlone && i >= 0 && len(voters) == 2:
 		// The only voter is replaced in two changes, and the first one is done. The planner would keep both voters now,
 		// so the request names the steps.
 		successor := cluster.Member{ID: voters[1-i]}
 		c.Steps = []wire.Step{{Op: wire.OpPromote, Member: successor}, {Op: wire.OpDemote, Member: cluster.Member{ID: self}}}
-		m.Change(c, reply)
-	case m.rep.TransferBeforeStop():
+		h.changes.request(c, reply)
+	case h.rep.TransferBeforeStop():
 		reply(wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeIsLeader, Reason: "no other voter has taken over"})
-	case m.rep.MayStandDown():
-		m.Change(c, reply)
+	case h.rep.MayStandDown():
+		h.changes.request(c, reply)
 	default:
 		reply(wire.ChangeReply{Status: wire.ChangeRefused, Code: event.CodeNoStandby})
 	}
@@ -48,14 +55,14 @@ func (m *Member) HandOver(reply func(wire.ChangeReply)) {
 
 // announceStop tells all other members that this one is about to stop, at most once in an election timeout. Telling the
 // leader is not enough: if it stops too, the next leader would promote this member again.
-func (m *Member) announceStop() {
-	if m.ticks < m.handOver.tellAt {
+func (h *handOver) announceStop() {
+	if h.ticks < h.tellAt {
 		return
 	}
-	m.handOver.tellAt = m.ticks + uint64(m.cfg.ElectionTicks)
-	for _, o := range m.view.Membership.Members {
-		if o.ID != m.cfg.Self.NodeID {
-			m.call(m.view.Addr(o), o.ID, wire.Request{Probe: &wire.Probe{Stopping: true}}, CallTimeout, func(wire.Response, wire.Hello, error) {})
+	h.tellAt = h.ticks + h.cfg.timeouts(1)
+	for _, o := range h.view.Membership.Members {
+		if o.ID != h.cfg.Self.NodeID {
+			h.caller.call(h.view.Addr(o), o.ID, wire.Request{Probe: &wire.Probe{Stopping: true}}, CallTimeout, func(wire.Response, wire.Hello, error) {})
 		}
 	}
 }

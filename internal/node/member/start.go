@@ -78,19 +78,19 @@ func (m *Member) finishInstall(snap *snapshot.Snapshot) error {
 	if err := fitLog(m.disk.Log, snap); err != nil {
 		return err
 	}
-	if err := m.loadSnapshot(snap); err != nil {
+	if err := m.disk.loadSnapshot(snap); err != nil {
 		return err
 	}
 	return m.saveBegun()
 }
 
 // loadSnapshot restores the state machine from snap if it is behind snap. The applier must be idle.
-func (m *Member) loadSnapshot(snap *snapshot.Snapshot) error {
-	if m.disk.Opened < snap.Index && snap.Index > GenesisIndex {
-		if err := m.disk.Machine.Restore(snap.Dir(), snap.Index); err != nil {
+func (d *Disk) loadSnapshot(snap *snapshot.Snapshot) error {
+	if d.Opened < snap.Index && snap.Index > GenesisIndex {
+		if err := d.Machine.Restore(snap.Dir(), snap.Index); err != nil {
 			return fmt.Errorf("state machine: restore the snapshot at index %d: %w", snap.Index, err)
 		}
-		m.disk.Opened = snap.Index
+		d.Opened = snap.Index
 	}
 	return nil
 }
@@ -224,15 +224,14 @@ func (m *Member) startReplica() error {
 	// message, so a restart offers no moment in which this member votes as if its log were sound.
 	rep.SetDoubt(replica.Doubt(m.disk.Log.Doubt()))
 	m.rep = rep
-	if len(m.state.Diverged) > 0 || m.isDuplicate() {
+	if len(m.state.Diverged) > 0 || m.state.isDuplicate() {
 		rep.Halt()
 	}
-	m.snapshots.current.set(snap, release)
+	m.Snapshots.open(snap, release)
 	applied, committed := rep.Indexes()
-	m.snapshots.loggedBytes = m.disk.Log.BytesAfter(applied)
 	m.runtime.Progress(applied, committed)
 	m.runtime.Apply(ApplyJob{Begin: &Start{Opened: m.disk.Opened, Through: applied}})
-	m.setPeers()
+	m.addrs.update()
 	return nil
 }
 

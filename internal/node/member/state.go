@@ -107,30 +107,27 @@ func (m *Member) load() error {
 	if _, err := m.disk.State.LoadState(&m.state); err != nil {
 		return err
 	}
-	var doc peersDoc
-	if _, err := m.disk.State.LoadPeers(&doc); err != nil {
+	if err := m.runs.load(); err != nil {
 		return err
 	}
-	m.runs.saved, m.runs.known = doc.Met, newRuns(doc.Met)
-	m.runs.log, m.runs.savedTerm = doc.Log, doc.Log.Last().Term
 	if err := m.loadRestored(); err != nil {
 		return err
 	}
-	return m.loadPin()
+	return m.pin.load()
 }
 
 // generation returns the cluster's generation, which rises whenever the cluster is
 // re-formed from one surviving member, the ID of the latest such member, and the end of the log that
 // it has kept. It consults the saved state too, because the given membership lags until the log is
 // applied.
-func (m *Member) generation(all *cluster.Membership) (uint64, cluster.NodeID, cluster.KeptLog) {
-	if s := m.state.Successor; m.state.Outdated == "" && s.Generation > all.Generation {
-		return s.Generation, s.ReformedBy, s.Kept
+func (s *State) generation(all *cluster.Membership) (uint64, cluster.NodeID, cluster.KeptLog) {
+	if next := s.Successor; s.Outdated == "" && next.Generation > all.Generation {
+		return next.Generation, next.ReformedBy, next.Kept
 	}
-	if r := m.state.Reform; r != nil && r.Generation > all.Generation {
+	if r := s.Reform; r != nil && r.Generation > all.Generation {
 		return r.Generation, r.Only.ID, r.Rejoin.Kept
 	}
-	return max(m.state.Generation, all.Generation), all.ReformedBy, all.Rejoin.Kept
+	return max(s.Generation, all.Generation), all.ReformedBy, all.Rejoin.Kept
 }
 
 // peersDoc is the content of the file "peers": the last known process start of each member, and the terms of the

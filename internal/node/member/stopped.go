@@ -14,13 +14,17 @@ import (
 // NewIdle returns a node that is in no cluster, and neither founds nor joins one. It does not use
 // cfg.Disk.
 func NewIdle(cfg Config, runtime Runtime) *Member {
-	m := &Member{cfg: cfg, runtime: runtime}
+	m := assemble(cfg, Disk{}, runtime)
 	m.publish()
 	return m
 }
 
 // StoppedView returns the View with which a member that does not run builds its Hello and checks those of its peers.
-func StoppedView(cfg Config, state State) *View { return (&Member{cfg: cfg, state: state}).newView() }
+func StoppedView(cfg Config, state State) *View {
+	m := assemble(cfg, Disk{}, nil)
+	m.state = state
+	return m.newView()
+}
 
 // JoiningView returns the View of a new node that may join only the given cluster.
 func JoiningView(cfg Config, id cluster.ClusterID) *View {

@@ -40,7 +40,7 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 		next.Rejoins, next.Stays, next.Successor.Kept = m.cfg.Self.IsWitness(), false, cluster.KeptLog{}
 	}
 	next.Outdated = reason + "; " + string(diagnose.Fix(wire.RefusedOldGeneration, m.cfg.Self.Name))
-	peers := m.peers()
+	peers := m.addrs.peers()
 	if !next.Features.Has(wire.FeatureVoterZones) || len(peers) == 0 {
 		m.saveAndEnd(next)
 		return
@@ -94,7 +94,7 @@ func (m *Member) logGeneration(lastTerm uint64) uint64 {
 	if s := m.state.Successor; m.state.Outdated == "" && lastTerm <= s.Kept.Term && s.Kept.Members {
 		return s.Kept.Generation
 	}
-	generation, _, _ := m.generation(new(m.Membership()))
+	generation, _, _ := m.state.generation(new(m.Membership()))
 	return generation
 }
 

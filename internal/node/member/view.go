@@ -40,7 +40,7 @@ type View struct {
 	kept       cluster.KeptLog  // see [cluster.Rejoin]
 
 	approvalByDefault bool          // see State
-	invited           announcedNode // see Member.prepareInvitation
+	invited           announcedNode // see announcements.prepareInvitation
 }
 
 func (v *View) run() wire.Run { return wire.Run{Epoch: v.cfg.Epoch, Boot: v.cfg.Boots[0]} }
@@ -69,7 +69,7 @@ func (v *View) Name(id cluster.NodeID) string {
 }
 
 func (m *Member) newView() *View {
-	v := &View{cfg: &m.cfg, Stage: cmp.Or(m.state.Stage, wire.Blank), SnapshotErr: m.snapshots.err}
+	v := &View{cfg: &m.cfg, Stage: cmp.Or(m.state.Stage, wire.Blank), SnapshotErr: m.Snapshots.err}
 	v.Status = cluster.Status{Self: m.cfg.Self.Member(0), State: "forming"}
 	v.Membership = m.Membership()
 	v.Membership.Outcomes = nil
@@ -79,18 +79,18 @@ func (m *Member) newView() *View {
 	}
 	if m.rep != nil {
 		v.Status = m.rep.Status()
-		v.Why, v.Election = slices.Concat(m.whyOtherClusters(), m.rep.Why(), m.whyApproval(&v.Membership)), m.rep.Election()
-		v.Why = slices.Concat(m.whyReformedTwice(), m.whyFoundedAgain(&v.Membership), v.Why)
-		v.Why = append(m.whyLogNotKept(), v.Why...)
+		v.Why = slices.Concat(m.Snapshots.retention.why(), m.reform.why(), m.others.whyFoundedAgain(&v.Membership),
+			m.others.why(), m.rep.Why(), m.approvals.why(&v.Membership))
+		v.Election = m.rep.Election()
 		if v.log, v.diverged = m.rep.LogSummary(), m.state.Diverged; v.halted() {
-			v.Why = m.whyDiverged()
+			v.Why = m.divergence.why()
 		}
-		v.OtherClusters = m.otherClusterAddrs()
+		v.OtherClusters = m.others.addrs()
 		v.CutOff = m.rep.CutOff()
-		if m.isDuplicate() {
+		if m.state.isDuplicate() {
 			v.Duplicate = m.state.Duplicate
 		}
-		v.peerAddrs, v.known = maps.Clone(m.peerAddrs), m.runs.known
+		v.peerAddrs, v.known = maps.Clone(m.addrs.fromHellos), m.runs.known
 		if v.Unlisted = m.rep.Unlisted(); v.Unlisted {
 			v.Status.Members = nil
 			for _, mem := range v.Membership.Members {
@@ -99,19 +99,19 @@ func (m *Member) newView() *View {
 		}
 	}
 	v.Status.Cluster, v.Status.ClusterID, v.Status.Stage = m.cfg.Cluster, m.state.ClusterID, string(v.Stage)
-	v.Status.Generation, v.reformedBy, v.kept = m.generation(&v.Membership)
+	v.Status.Generation, v.reformedBy, v.kept = m.state.generation(&v.Membership)
 	v.Status.Features, v.required = v.Membership.Features, m.state.Features
 	if m.cfg.Self.NodeRole != cluster.DataNode && !v.required.Has(wire.FeatureNodeRoles) {
 		// An earlier release would ignore this node's role, so the two must not found a cluster together.
 		v.required = append(slices.Clip(v.required), wire.FeatureNodeRoles)
 	}
-	v.approvalByDefault, v.invited = m.state.ApprovalByDefault, m.approvals.invited
+	v.approvalByDefault, v.invited = m.state.ApprovalByDefault, m.announced.invited
 	v.backup, v.TokenOnly = m.state.Backup, m.state.TokenOnly()
 	if m.disk.Log != nil {
 		v.Status.LogBytes = m.disk.Log.Size()
 	}
-	if m.snapshots.taking {
-		v.SnapshotTime = time.Duration(m.ticks-m.snapshots.began) * m.cfg.Heartbeat
+	if m.Snapshots.taking {
+		v.SnapshotTime = time.Duration(m.ticks-m.Snapshots.began) * m.cfg.Heartbeat
 	}
 	return v
 }

@@ -44,7 +44,7 @@ func (m *Member) controlWitness(peer wire.Hello, req wire.Request, reply func(wi
 			}
 			reply(r)
 		})
-	case c != nil && listed && m.witnessMayAsk(self.ID, c.Request):
+	case c != nil && listed && m.witnesses.allow(self.ID, c.Request):
 		// A witness whose log is torn needs an entry that changes nothing; see replica.Doubt.
 		steps := []wire.Step{{Op: wire.OpUpdate, Member: self}}
 		m.control(peer, wire.Request{Change: &wire.Change{Request: c.Request, Steps: steps}}, reply)
@@ -55,25 +55,25 @@ func (m *Member) controlWitness(peer wire.Hello, req wire.Request, reply func(wi
 	}
 }
 
-// witnessRequest is the last request to append a log entry that this member accepted from a witness.
-type witnessRequest struct {
-	id   string
-	next uint64 // tick from which a request with another ID is accepted
+// witnessLimiter limits how often witnesses can have a log entry appended.
+type witnessLimiter struct {
+	*shared
+	lastID string // ID of the last accepted request
+	next   uint64 // tick from which a request with another ID is accepted
 }
 
 // witnessRequestTimeouts is the minimum time between two such requests, in election timeouts. The membership stores the
 // results of only the most recent requests. Frequent ones would evict a result that an operator's retry needs.
 const witnessRequestTimeouts = 30
 
-// witnessMayAsk reports whether to accept the witness's request with the given ID now, and remembers an accepted ID.
+// allow reports whether to accept the witness's request with the given ID now, and remembers an accepted ID.
 // A retry of the last accepted request is always accepted.
-func (m *Member) witnessMayAsk(witness cluster.NodeID, request string) bool {
-	last := &m.witnessRequest
+func (w *witnessLimiter) allow(witness cluster.NodeID, request string) bool {
 	valid := strings.HasPrefix(request, replica.DoubtRequestPrefix(witness)) && len(request) < 64
-	if valid && request != last.id && m.ticks >= last.next {
-		*last = witnessRequest{request, m.ticks + uint64(witnessRequestTimeouts*m.cfg.ElectionTicks)}
+	if valid && request != w.lastID && w.ticks >= w.next {
+		w.lastID, w.next = request, w.ticks+w.cfg.timeouts(witnessRequestTimeouts)
 	}
-	return request == last.id && request != ""
+	return request == w.lastID && request != ""
 }
 
 const witnessMayNot = "a witness may not ask for that"

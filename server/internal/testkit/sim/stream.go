@@ -87,14 +87,14 @@ func (s *stream) once() error {
 			far.Fail(err)
 		case errors.Is(err, snapshot.ErrStale):
 			p.node.w.saw(snapshotStale)
-			far.input("overtaken", x.transit(), func() { far.m.SnapshotRefused(mine, message) })
+			far.input("overtaken", x.transit(), func() { far.m.Snapshots.Declined(mine, message) })
 		}
 		far.settle()
 		return err
 	}
 	p.node.w.reached(onSnapshot, far)
 	release := far.store.Acquire(img)
-	far.input("offer", x.transit(), func() { far.m.SnapshotReceived(mine, img, release, message) })
+	far.input("offer", x.transit(), func() { far.m.Snapshots.Received(mine, img, release, message) })
 	far.settle()
 	if x.chance(x.streams) {
 		x.w.saw(streamUnreported)
