@@ -266,6 +266,8 @@ type Config struct {
 	// the warning that a member moves its cluster to the token.
 	// For servers and tools; most applications don't need it.
 	TokenSource string
+
+	dependencies
 }
 
 // Network makes connections between members. Addresses are host:port.

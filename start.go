@@ -16,12 +16,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/clock"
-	"github.com/musterhq/muster/internal/compare"
 	"github.com/musterhq/muster/internal/core/formation"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/fair"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node"
@@ -31,7 +29,6 @@ import (
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -51,29 +48,27 @@ const Version = "0.5.0"
 // If the machine refuses the stored snapshot, Start returns the machine's error and keeps the snapshot and the log.
 // Errors: ErrConfig, ErrData, ErrNeedsRepair, ErrRolledBack, ErrDisk, ErrRemoved, and those of the network.
 func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node, error) {
-	fs := fsys.FromContext(ctx)
-	if err := configError(cfg.faults(fs)); err != nil {
+	d := *deps.Of(&cfg)
+	d.FS, d.Descriptors = cmp.Or(d.FS, fsys.OS), cmp.Or(d.Descriptors, descriptors.Process)
+	if err := configError(cfg.faults(d.FS)); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
 	// Refuse before the directory is created, so that a mistyped path leaves no new identity behind.
-	if _, err := fs.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) && cfg.forState(&member.State{}).noStartMode() {
+	if _, err := d.FS.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) && cfg.forState(&member.State{}).noStartMode() {
 		return nil, configError([]error{errNoWay})
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	peerPort, err := cfg.PeerTLS.load(clock.FromContext(ctx))
+	peerPort, err := cfg.PeerTLS.load(d.Clock)
 	if err != nil {
 		return nil, err
 	}
 	if !cfg.Role.StoresData() {
 		machine = member.WitnessMachine{}
 	}
-	s := &starting{cfg: cfg, machine: machine, fs: fs, room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
-	s.guard, s.monitor = compare.FromContext(ctx), fair.MonitorOf(ctx)
-	s.peerPort, s.clock = peerPort, clock.FromContext(ctx)
-	s.descriptors = descriptors.FromContext(ctx)
+	s := &starting{nodeDeps: d, cfg: cfg, machine: machine, room: diskio.NewRoom(), peerPort: peerPort}
 	slow := time.AfterFunc(slowStart, func() {
 		text := fmt.Sprintf("the data directory has not been opened for %s: its disk may have stalled", slowStart)
 		cfg.Logger.Warn(text, "data_dir", cfg.DataDir)
@@ -101,20 +96,14 @@ const listenFor = time.Second
 
 // starting holds what Start has opened so far.
 type starting struct {
-	cfg     Config
-	machine statemachine.Machine
-	fs      fsys.FS
-	clock   clock.Clock
-	room    *diskio.Room
-	disk    *repair.Disk
-	state   member.State // as the data directory had it before any repair
-	closers []io.Closer  // in the order in which they were opened
-
-	descriptors *descriptors.Pool
-	peerPort    *certs.Port        // nil without Config.PeerTLS
-	timeline    *timeline.Timeline // nil unless the server traces requests
-	monitor     *fair.Monitor      // nil unless the server starts the node
-	guard       *compare.Guard     // nil unless the server starts the node
+	nodeDeps
+	cfg      Config
+	machine  statemachine.Machine
+	room     *diskio.Room
+	disk     *repair.Disk
+	state    member.State // as the data directory had it before any repair
+	closers  []io.Closer  // in the order in which they were opened
+	peerPort *certs.Port  // nil without Config.PeerTLS
 }
 
 // undo closes everything that Start has opened, after Start has failed.
@@ -139,14 +128,14 @@ func (s *starting) warnOfDoubt() {
 }
 
 func (s *starting) start() (*Node, error) {
-	cfg, limit := s.cfg, logLimit(s.cfg, s.fs)
+	cfg, limit := s.cfg, logLimit(s.cfg, s.FS)
 	if !cfg.Role.StoresData() {
 		limit = min(limit, logBytesWithoutData)
 	}
 	s.cfg.SnapshotLogBytes = min(cfg.SnapshotLogBytes, limit)
 	var err error
 	s.disk, err = repair.Open(cfg.DataDir, repair.Options{
-		Dir: datadir.Options{FS: s.fs, Name: cfg.Name, Room: s.room},
+		Dir: datadir.Options{FS: s.FS, Name: cfg.Name, Room: s.room},
 		Log: raftlog.Options{
 			SegmentBytes:      min(limit, maxSegmentBytes),
 			Seed:              cfg.Name,
@@ -168,14 +157,14 @@ func (s *starting) start() (*Node, error) {
 	}
 	s.warnOfDoubt()
 	if cfg.PinFile != "" {
-		if s.disk.Pin, err = datadir.OpenPin(s.fs, cfg.PinFile); err != nil {
+		if s.disk.Pin, err = datadir.OpenPin(s.FS, cfg.PinFile); err != nil {
 			return nil, err
 		}
 	}
 	nc := s.nodeConfig()
-	nc.Started = s.clock.Now()
+	nc.Started = s.Clock.Now()
 	if s.state.Restored != nil {
-		nc.Started = recoveryTime(s.clock)
+		nc.Started = recoveryTime(s.Clock)
 	}
 	// secure wraps the network in TLS, so it must come before listen. Otherwise the listeners would accept plain
 	// text.
@@ -277,11 +266,11 @@ func (s *starting) nodeConfig() node.Config {
 		SnapshotLogBytes: cfg.SnapshotLogBytes, MaxPendingBytes: cfg.MaxPendingBytes,
 	},
 		SnapshotRate: cfg.SnapshotSendBytesPerSecond, MaxCommandBytes: cfg.MaxCommandBytes,
-		HashInterval: cmp.Or(cfg.HashInterval, 10*time.Second), Guard: s.guard, Monitor: s.monitor,
+		HashInterval: cmp.Or(cfg.HashInterval, 10*time.Second), Guard: s.Guard, Monitor: s.Monitor,
 		Network: cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
-		DiskSpace: diskSpace(cfg, dir), Room: s.room, Descriptors: s.descriptors,
-		Answer: cfg.Answer, PeerHTTP: cfg.PeerHTTP, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.timeline,
-		Dir: dir, Repairs: s.disk.Repairs, ScrubInterval: cfg.ScrubInterval, Clock: s.clock,
+		DiskSpace: diskSpace(cfg, dir), Room: s.room, Descriptors: s.Descriptors,
+		Answer: cfg.Answer, PeerHTTP: cfg.PeerHTTP, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.Timeline,
+		Dir: dir, Repairs: s.disk.Repairs, ScrubInterval: cfg.ScrubInterval, Clock: s.Clock,
 		RefusedError: func(code, reason string) error { return &RefusedError{code, reason} },
 		AnswerError:  func(from cluster.NodeID, text string) error { return &AnswerError{from, text} },
 	}

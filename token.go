@@ -126,7 +126,7 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 		return nil, err
 	}
 	keyring := trust.NewKeyring(token, s.cfg.CertificateTTL)
-	keyring.Clock = s.clock
+	keyring.Clock = s.Clock
 	var stored trust.Stored
 	found, err := s.disk.Dir.LoadKeyring(&stored)
 	if s.state.Stage == wire.Removed && stored.Key != nil {
@@ -148,7 +148,7 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 		keyring.SetExclusive()
 	}
 	// An expired token stops only a node that has to join. A member has the authority in its keyring or its log.
-	if err := token.CheckExpiry(s.clock.Now()); err != nil && keyring.Version() == 0 && !s.state.Features.Has(wire.FeatureToken) {
+	if err := token.CheckExpiry(s.Clock.Now()); err != nil && keyring.Version() == 0 && !s.state.Features.Has(wire.FeatureToken) {
 		return nil, configError([]error{wording.Errorf("{--token-file}: %w", err)})
 	}
 	return keyring, nil

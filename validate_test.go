@@ -128,6 +128,9 @@ func TestEveryFieldIsConsidered(t *testing.T) {
 	var check func(prefix string, typ reflect.Type)
 	check = func(prefix string, typ reflect.Type) {
 		for _, f := range reflect.VisibleFields(typ) {
+			if !f.IsExported() {
+				continue
+			}
 			if f.Type.Kind() == reflect.Struct {
 				check(prefix+f.Name+".", f.Type)
 			} else if !slices.Contains(considered, prefix+f.Name) {

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/server/internal/service"
 )
 
@@ -19,7 +20,7 @@ import (
 var peerTimeout = time.Second
 
 // newAdmin returns the handler of the routes under /v1/.
-func (s *Server) newAdmin(network address.Network) *admin.Handler {
+func (s *Server) newAdmin() *admin.Handler {
 	return admin.NewHandler(admin.Config{
 		Node:        s.node,
 		Timeout:     s.cfg.RequestTimeout,
@@ -30,7 +31,7 @@ func (s *Server) newAdmin(network address.Network) *admin.Handler {
 		Protection:  s.protection,
 		RequestType: service.AdminRequest,
 		PeerTimeout: peerTimeout,
-		Fallback:    func(m cluster.Member) (*admin.Client, error) { return s.clientOf(m, network) },
+		Fallback:    s.clientOf,
 	})
 }
 
@@ -46,7 +47,7 @@ func (s *Server) diskUsage() admin.DiskUsage {
 
 // clientOf returns a client for the client port of another member. Releases up to 0.2.0 tell their
 // status only there.
-func (s *Server) clientOf(m cluster.Member, network address.Network) (*admin.Client, error) {
+func (s *Server) clientOf(m cluster.Member) (*admin.Client, error) {
 	if m.ClientAddr == "" {
 		return nil, fmt.Errorf("%s has no client address", m.Name)
 	}
@@ -54,7 +55,8 @@ func (s *Server) clientOf(m cluster.Member, network address.Network) (*admin.Cli
 	if err != nil {
 		return nil, err
 	}
-	addr, transport := m.ClientAddr, &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg, DialContext: network.Dial}
+	dial := address.Dialer(deps.Of(&s.cfg).ClientNetwork)
+	addr, transport := m.ClientAddr, &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg, DialContext: dial}
 	if scheme, file, _ := strings.Cut(addr, "://"); scheme == "unix" || scheme == "unixs" {
 		addr = strings.Replace(scheme, "unix", "http", 1) + "://localhost"
 		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {

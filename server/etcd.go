@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/config"
 	"github.com/musterhq/muster/server/internal/etcdapi"
@@ -149,5 +150,6 @@ func (c *Config) prepareEtcdData(ctx context.Context) error {
 	if c.Node.DataDir == "" || !c.Etcd.MemberDir && !etcddata.IsPending(c.Node.DataDir) {
 		return nil
 	}
+	ctx = fsys.NewContext(ctx, c.fs())
 	return etcddata.Prepare(ctx, etcddata.Start{Node: &c.Node, EtcdFlags: c.Etcd.MemberDir, WALDir: c.Etcd.WALDir, Log: log})
 }

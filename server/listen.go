@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -12,9 +11,9 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/socket"
-	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/listener"
 )
@@ -97,13 +96,13 @@ func (c Config) parseEndpoints(what wording.Name, list string) (out []*endpoint,
 
 // listen opens a listener for each endpoint. If any fails, it closes the others. purpose
 // and flag appear in the error message.
-func listen(ctx context.Context, endpoints []*endpoint, purpose string, flag wording.Name) (err error) {
+func (c Config) listen(endpoints []*endpoint, purpose string, flag wording.Name) (err error) {
 	for i, e := range endpoints {
-		if e.Listener, err = e.open(address.NetworkOf(ctx)); err != nil {
+		if e.Listener, err = e.open(deps.Of(&c).ClientNetwork); err != nil {
 			return errors.Join(fmt.Errorf("listen for %s on %s: %w (choose another with %s)", purpose, e.addr, err, flag),
 				closeAll(endpoints[:i]))
 		}
-		e.Listener = descriptors.FromContext(ctx).Listen(socket.WrapListener(e.Listener), descriptors.Client)
+		e.Listener = deps.Of(&c.Node).Descriptors.Listen(socket.WrapListener(e.Listener), descriptors.Client)
 	}
 	return nil
 }
@@ -118,8 +117,8 @@ func listeners(endpoints []*endpoint) (out []net.Listener) {
 }
 
 // open starts to listen.
-func (e *endpoint) open(network address.Network) (net.Listener, error) {
-	if network.Listen != nil {
+func (e *endpoint) open(network muster.Network) (net.Listener, error) {
+	if network != nil {
 		return network.Listen(e.addr)
 	}
 	if !e.unix {
@@ -162,13 +161,12 @@ func (c Config) advertised(clients []*endpoint) string {
 // certificate in the data directory, which the node must have created. authority is nil without a cluster token.
 // refused is called for each client whose token is not valid.
 func (c *Config) enableTLS(
-	ctx context.Context, authority *muster.Authority, clients, metrics []*endpoint, advertised string,
-	refused func(net.Addr, error),
+	authority *muster.Authority, clients, metrics []*endpoint, advertised string, refused func(net.Addr, error),
 ) error {
-	wall := clock.FromContext(ctx)
+	wall := deps.Of(&c.Node).Clock
 	if c.TLS.Auto {
 		names := append(hosts(clients, advertised), c.TLS.Names...)
-		if err := c.TLS.useAutoTLS(fsys.FromContext(ctx), c.Node.DataDir, names, wall.Now()); err != nil {
+		if err := c.TLS.useAutoTLS(c.fs(), c.Node.DataDir, names, wall.Now()); err != nil {
 			return err
 		}
 	}

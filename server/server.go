@@ -20,12 +20,10 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/compare"
-	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/kvshared/storefs"
-	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/audit"
 	"github.com/musterhq/muster/server/internal/budget"
@@ -45,7 +43,6 @@ import (
 	"github.com/musterhq/muster/server/internal/service/reserve"
 	"github.com/musterhq/muster/server/internal/service/storequota"
 	"github.com/musterhq/muster/server/internal/service/tokenhash"
-	"github.com/musterhq/muster/server/internal/storehook"
 	"github.com/musterhq/muster/server/internal/tracing"
 )
 
@@ -129,7 +126,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cfg.Audit.check(fsys.FromContext(ctx), cfg.Node.DataDir); err != nil {
+	if err := cfg.Audit.check(cfg.fs(), cfg.Node.DataDir); err != nil {
 		return nil, err
 	}
 	clients, monitoring, err := cfg.endpoints()
@@ -139,10 +136,10 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err := cfg.prepareEtcdData(ctx); err != nil {
 		return nil, err
 	}
-	if err := listen(ctx, clients, "clients", "{--listen}"); err != nil {
+	if err := cfg.listen(clients, "clients", "{--listen}"); err != nil {
 		return nil, err
 	}
-	if err := listen(ctx, monitoring, "metrics", "{--listen-metrics}"); err != nil {
+	if err := cfg.listen(monitoring, "metrics", "{--listen-metrics}"); err != nil {
 		return nil, errors.Join(err, closeAll(clients))
 	}
 	closePorts := func() error { return errors.Join(closeAll(clients), closeAll(monitoring)) }
@@ -153,11 +150,11 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 
 	m := metrics.New(cfg.Metrics == "extensive")
 	cb := &callbacks{metrics: m, guard: compare.NewGuard(), rangeWrites: etcdapi.NewRangeWrites(cfg.Node.Logger)}
-	store := kv.New(storehook.Options(ctx, kv.Options{
-		FS: storefs.For(fsys.FromContext(ctx)), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
+	store := kv.New(kv.Options{
+		FS: storefs.For(cfg.fs()), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
 		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: cb.committed, OnChange: cb.changes.Notify,
-		OnExecute: cb.rangeWrites.OnExecute, OnGrant: m.Granted,
-	}))
+		OnExecute: cb.rangeWrites.OnExecute, OnGrant: m.Granted, MemTableBytes: deps.Of(&cfg).MemTableBytes,
+	})
 	nc := cfg.Node
 	nc.MaxCommandBytes, nc.MaxPendingBytes = cfg.commandBytes(), cfg.waitingBytes()
 	nc.Features = append(cluster.Features{
@@ -170,25 +167,29 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	nc.Confidential = func() bool { return cfg.confidential(store) }
 	cfg.guardSharedAuthority(&nc, store, cb)
 	cb.addTo(&nc)
-	cfg.markNewCluster(fsys.FromContext(ctx), &nc)
-	ctx = fair.WithMonitor(cfg.Tracing.nodeContext(ctx), &cb.backlog)
-	reserve.MakeRoomToStart(fsys.FromContext(ctx), nc.DataDir)
-	node, err := muster.Start(compare.NewContext(ctx, cb.guard), nc, storehook.Machine(ctx, store))
+	cfg.markNewCluster(cfg.fs(), &nc)
+	nodeDeps := deps.Of(&nc)
+	nodeDeps.Guard, nodeDeps.Monitor = cb.guard, &cb.backlog
+	if cfg.Tracing.Enabled {
+		nodeDeps.Timeline = new(timeline.Timeline)
+	}
+	reserve.MakeRoomToStart(cfg.fs(), nc.DataDir)
+	node, err := muster.Start(ctx, nc, cfg.machine(store))
 	if err != nil {
 		return nil, errors.Join(err, closePorts())
 	}
 	var s *Server // it is set before the first handshake
 	refused := func(client net.Addr, err error) { s.audit.HandshakeFailed(client, err) }
-	if err := cfg.enableTLS(ctx, node.Authority(), clients, monitoring, advertised, refused); err != nil {
+	if err := cfg.enableTLS(node.Authority(), clients, monitoring, advertised, refused); err != nil {
 		return nil, errors.Join(err, closePorts(), node.Close())
 	}
 	var tracer *tracing.Tracer
 	if cfg.Tracing.Enabled {
-		if tracer, err = cfg.Tracing.newTracer(ctx, node, cfg.Node.Logger); err != nil {
+		if tracer, err = cfg.Tracing.newTracer(ctx, node, nodeDeps.Timeline, cfg.Node.Logger); err != nil {
 			return nil, errors.Join(err, closePorts(), node.Close())
 		}
 	}
-	s = newServer(ctx, cfg, node, store, cb, auth, added, tracer)
+	s = newServer(cfg, node, store, cb, auth, added, tracer)
 	s.library = node
 	s.advertise, _, _ = strings.Cut(advertised, ",")
 	if cfg.Registerer != nil {
@@ -202,10 +203,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// newServer returns a server that isn't running yet. tracer is nil if tracing is off. The server
-// uses the file system, the network and the clock that ctx carries.
+// newServer returns a server that isn't running yet. tracer is nil if tracing is off.
 func newServer(
-	ctx context.Context, cfg Config, node member, store *kv.Store, cb *callbacks,
+	cfg Config, node member, store *kv.Store, cb *callbacks,
 	auth etcdapi.Authentication, added *custom, tracer *tracing.Tracer,
 ) *Server {
 	var reads etcdapi.Store = instrumentedStore{store, cb.metrics}
@@ -224,7 +224,7 @@ func newServer(
 	}
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
 	s.services = &service.Member{
-		Store: store, DataDir: cfg.Node.DataDir, FS: fsys.FromContext(ctx), Clock: clock.FromContext(ctx), Log: log,
+		Store: store, DataDir: cfg.Node.DataDir, FS: cfg.fs(), Clock: deps.Of(&cfg.Node).Clock, Log: log,
 		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(), Guard: cb.guard, Changes: &cb.changes,
 	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())
@@ -238,7 +238,7 @@ func newServer(
 	s.outages = &outages.Log{Member: s.services, Status: s.node.Status, NodeEvents: &cb.events}
 	s.audit = s.newAudit()
 	s.inProcess = gateway.NewInProcess(append(etcdapi.CountingDialOptions(), s.audit.DialOptions()...)...)
-	s.admin = s.newAdmin(address.NetworkOf(ctx))
+	s.admin = s.newAdmin()
 	s.budget = budget.New(cfg.Limits.responseBytes(), log)
 	s.budget.MaxResponse = cfg.Limits.MaxResponseBytes
 	s.leases = lessor.NewKeeper(lessor.Config{

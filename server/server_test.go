@@ -277,7 +277,7 @@ func newRigAt(t testing.TB, l net.Listener, change func(*Config)) *rig {
 	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
 	change(&cfg)
 	cb.addTo(&cfg.Node)
-	s := newServer(t.Context(), cfg, n, store, cb, etcdapi.Authentication{}, &custom{}, nil)
+	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, &custom{}, nil)
 	s.advertise = addr
 	s.serve([]*endpoint{{Listener: l}}, nil)
 	t.Cleanup(func() {

@@ -13,7 +13,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/internal/address"
 )
 
 // shortDir is a directory whose files may be sockets: their names are at most some
@@ -60,7 +59,7 @@ func TestClientsThroughSockets(t *testing.T) {
 			if err != nil || len(all.Members) != 1 || len(all.Members[0].ClientURLs) != 1 || all.Members[0].ClientURLs[0] != scheme+"://"+file {
 				t.Errorf("%v, %v", all, err)
 			}
-			web, err := s.clientOf(s.Status().Self, address.NetworkOf(ctx))
+			web, err := s.clientOf(s.Status().Self)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -91,7 +90,7 @@ func TestSocketsThatCantBeHad(t *testing.T) {
 	for addr, want := range map[string]string{"unix://" + busy: "another process listens there", "unix://" + file: "which is not a socket"} {
 		clients, _, err := Config{Listen: addr}.endpoints()
 		if err == nil {
-			err = listen(t.Context(), clients, "clients", "--listen")
+			err = Config{}.listen(clients, "clients", "--listen")
 		}
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", addr, err)

@@ -24,7 +24,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -63,6 +63,7 @@ func (l *logged) want(t testing.TB, words string) {
 // startOn is like Start, on the network of the test.
 func startOn(t testing.TB, cfg Config) (*Server, error) {
 	cfg.Node.Network = bubble.Network(t)
+	deps.Of(&cfg).ClientNetwork = bubble.Network(t)
 	return Start(t.Context(), cfg)
 }
 
@@ -318,7 +319,7 @@ func TestMembersAskEachOtherOverTLS(t *testing.T) {
 			c.Node.Seeds = []string{first.PeerAddr()}
 		})
 		self := first.Status().Self
-		c, err := second.clientOf(self, address.NetworkOf(t.Context()))
+		c, err := second.clientOf(self)
 		if err != nil {
 			t.Fatal(err)
 		}

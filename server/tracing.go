@@ -45,23 +45,16 @@ func (t Tracing) validate() error {
 	return nil
 }
 
-// nodeContext returns the context with which the node is started. If tracing is on, it carries a [timeline.Timeline]
-// for the node.
-func (t Tracing) nodeContext(ctx context.Context) context.Context {
-	if !t.Enabled {
-		return ctx
-	}
-	return timeline.NewContext(ctx, new(timeline.Timeline))
-}
-
-// newTracer returns the tracer for a node that was started with ctx. log may be nil.
-func (t Tracing) newTracer(ctx context.Context, node tracing.Node, log *slog.Logger) (*tracing.Tracer, error) {
+// newTracer returns the tracer for a node that records its work in times. log may be nil.
+func (t Tracing) newTracer(
+	ctx context.Context, node tracing.Node, times *timeline.Timeline, log *slog.Logger,
+) (*tracing.Tracer, error) {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	log.Info("sending traces", "collector", t.address(), "sampled_per_million", t.SamplingRate)
 	return tracing.New(ctx, tracing.Config{
 		Address: t.address(), SamplingRate: t.SamplingRate,
 		ServiceName: cmp.Or(t.ServiceName, "muster"), InstanceID: cmp.Or(t.InstanceID, node.Status().Self.Name), Version: muster.Version,
-		Node: node, Timeline: timeline.FromContext(ctx), Log: log,
+		Node: node, Timeline: times, Log: log,
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
@@ -54,9 +55,11 @@ func (blockedMachine) Save(io.Writer) error { return nil }
 
 func TestTracedReadRecordsItsWaitForApply(t *testing.T) {
 	m := blockedMachine{entered: make(chan struct{}), release: make(chan struct{})}
-	ctx, cancel := context.WithTimeout(Tracing{Enabled: true}.nodeContext(t.Context()), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	node, err := muster.Start(ctx, muster.Config{Name: "n1", DataDir: t.TempDir(), PeerListen: "127.0.0.1:0", Single: true}, statemachine.InMemory(m))
+	cfg := muster.Config{Name: "n1", DataDir: t.TempDir(), PeerListen: "127.0.0.1:0", Single: true}
+	deps.Of(&cfg).Timeline = new(timeline.Timeline)
+	node, err := muster.Start(ctx, cfg, statemachine.InMemory(m))
 	if err != nil {
 		t.Fatal(err)
 	}

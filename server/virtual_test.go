@@ -16,9 +16,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/network/transport"
-	"github.com/musterhq/muster/server/internal/storehook"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/statemachine"
 )
 
 // virtualCluster is a cluster of whole servers on a network in memory, for tests in [bubble.Run]. It has a
@@ -32,7 +33,7 @@ type virtualCluster struct {
 
 	// The following fields apply to the servers that are started from now on.
 	rootPassword string
-	storeHooks   storehook.Hooks
+	wrapStore    func(*kv.Store) statemachine.Machine
 }
 
 // newVirtualCluster founds a cluster of n1, n2 and n3 that has the key "secret". A new member needs several
@@ -82,8 +83,8 @@ func (c *virtualCluster) start(name string, change func(*muster.Config)) *Server
 		change(&cfg.Node)
 	}
 	cfg.Node.Network = c.net.Node(name)
-	ctx := storehook.NewContext(c.t.Context(), c.storeHooks)
-	s, err := Start(address.WithHost(ctx, cfg.Node.Network), cfg)
+	*deps.Of(&cfg) = serverDeps{ClientNetwork: cfg.Node.Network, WrapStore: c.wrapStore}
+	s, err := Start(c.t.Context(), cfg)
 	c.must(nil, err)
 	c.t.Cleanup(func() { s.Close() })
 	c.servers[name] = s

@@ -47,3 +47,11 @@ func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	}
 	return new(net.Dialer).DialContext(ctx, network, addr)
 }
+
+// Dialer returns the function for http.Transport.DialContext that connects from h. It returns nil if h is nil.
+func Dialer(h Host) func(ctx context.Context, network, addr string) (net.Conn, error) {
+	if h == nil {
+		return nil
+	}
+	return func(ctx context.Context, _, addr string) (net.Conn, error) { return h.Dial(ctx, addr) }
+}

@@ -5,10 +5,7 @@
 // package time, so that they stay right when the wall clock jumps. The two kinds must not be compared.
 package clock
 
-import (
-	"context"
-	"time"
-)
+import "time"
 
 // Clock returns the wall time. A nil Clock is the clock of the operating system.
 type Clock func() time.Time
@@ -19,19 +16,6 @@ func (c Clock) Now() time.Time {
 		return time.Now()
 	}
 	return c()
-}
-
-type contextKey struct{}
-
-// NewContext returns a context that carries c. A member that is started with it uses c.
-func NewContext(ctx context.Context, c Clock) context.Context {
-	return context.WithValue(ctx, contextKey{}, c)
-}
-
-// FromContext returns the clock that ctx carries, or nil.
-func FromContext(ctx context.Context) Clock {
-	c, _ := ctx.Value(contextKey{}).(Clock)
-	return c
 }
 
 // Reading is what a wall clock has shown at one moment of this process's monotonic clock.

@@ -87,17 +87,3 @@ func (g *Guard) successors(st *cluster.Status) (ids []cluster.NodeID) {
 	}
 	return without(ids, *g.wrong.Load())
 }
-
-type contextKey struct{}
-
-// NewContext returns a context that carries g. The server, which compares its store itself, passes such a context to
-// muster.Start.
-func NewContext(ctx context.Context, g *Guard) context.Context {
-	return context.WithValue(ctx, contextKey{}, g)
-}
-
-// FromContext returns the Guard that ctx carries, or nil.
-func FromContext(ctx context.Context) *Guard {
-	g, _ := ctx.Value(contextKey{}).(*Guard)
-	return g
-}

@@ -11,7 +11,6 @@ package descriptors
 
 import (
 	"container/list"
-	"context"
 	"net"
 	"sync"
 	"time"
@@ -35,22 +34,6 @@ var Process = New(systemLimit)
 
 // New returns a file descriptor pool for a simulated process, whose limit is the result of the given function.
 func New(limit func() int) *Pool { return &Pool{limit: limit} }
-
-type contextKey struct{}
-
-// NewContext returns a context that carries p. A member that is started with it uses p, also for
-// connections in memory.
-func NewContext(ctx context.Context, p *Pool) context.Context {
-	return context.WithValue(ctx, contextKey{}, p)
-}
-
-// FromContext returns the file descriptor pool that ctx carries, or [Process].
-func FromContext(ctx context.Context) *Pool {
-	if p, ok := ctx.Value(contextKey{}).(*Pool); ok {
-		return p
-	}
-	return Process
-}
 
 // For returns the file descriptor pool that limits the connections of l. It returns nil if they use no descriptors of
 // p, as with a listener in memory in a real process. A nil p stands for [Process].

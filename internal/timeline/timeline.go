@@ -2,7 +2,7 @@
 // entries. The server turns these times into the spans of traces. The node only records
 // them, so the library does not depend on OpenTelemetry.
 //
-// As with net/http/httptrace, a caller asks for the times by adding a value to a context.
+// As with net/http/httptrace, a caller asks for the details of one request by adding a value to its context.
 package timeline
 
 import (
@@ -70,21 +70,7 @@ type Request struct {
 	Confirmed atomic.Pointer[time.Time]
 }
 
-type (
-	timelineKey struct{}
-	requestKey  struct{}
-)
-
-// NewContext returns a context for muster.Start that makes the node record its steps in t.
-func NewContext(ctx context.Context, t *Timeline) context.Context {
-	return context.WithValue(ctx, timelineKey{}, t)
-}
-
-// FromContext returns the Timeline in ctx, or nil.
-func FromContext(ctx context.Context) *Timeline {
-	t, _ := ctx.Value(timelineKey{}).(*Timeline)
-	return t
-}
+type requestKey struct{}
 
 // WithRequest returns a context for Propose or ReadIndex that makes the node fill in r.
 // Only a node that was started with a Timeline does so.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/exit"
@@ -54,9 +55,11 @@ func TestSnapshotSaveWithoutAQuorum(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		peers := []string{"127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"}
 		start := func(i int) *server.Server {
-			s, err := server.Start(t.Context(), server.Config{Listen: "127.0.0.1:0", Node: muster.Config{
+			cfg := server.Config{Listen: "127.0.0.1:0", Node: muster.Config{
 				Name: "abc"[i : i+1], DataDir: t.TempDir(), PeerListen: peers[i], Seeds: peers, Network: bubble.Network(t),
-			}})
+			}}
+			deps.Of(&cfg).ClientNetwork = bubble.Network(t)
+			s, err := server.Start(t.Context(), cfg)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -9,8 +9,8 @@ import (
 // Groups of folders that many others may import.
 const (
 	// small are packages that import only each other.
-	small = "internal/address internal/clock internal/descriptors internal/fair internal/shell internal/socket internal/textfile " +
-		"internal/timeline internal/units internal/wait internal/wording "
+	small = "internal/address internal/clock internal/deps internal/descriptors internal/fair internal/shell " +
+		"internal/socket internal/textfile internal/timeline internal/units internal/wait internal/wording "
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
 	// files is access to the disk, which knows nothing of Raft.
@@ -27,6 +27,7 @@ var allowed = map[string]string{
 	"discovery":            small,
 	"internal/address":     "",
 	"internal/clock":       "",
+	"internal/deps":        "",
 	"internal/descriptors": "internal/wait",
 	"internal/fair":        "",
 	"internal/shell":       "",

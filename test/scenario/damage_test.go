@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
@@ -486,7 +487,9 @@ func TestRepairInterruptedAtEachStep(t *testing.T) {
 				c.harm(c.files("n1", kind)[0], "delete")
 				fs := &interruptedFS{FS: fsys.OS}
 				fs.left.Store(steps)
-				if n, err := muster.Start(fsys.NewContext(t.Context(), fs), c.Config("n1"), newStore("n1")); err == nil {
+				cfg := c.Config("n1")
+				deps.Of(&cfg).FS = fs
+				if n, err := muster.Start(t.Context(), cfg, newStore("n1")); err == nil {
 					c.Until(t.Context(), "the repair ends", func() bool {
 						_, repaired := n.Repairs()
 						finished = repaired > 0

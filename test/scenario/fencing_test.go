@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -77,8 +77,9 @@ func TestTermRisesWithAClockThatIsBehind(t *testing.T) {
 		backup, _ = backUp(t, c.Leader(t.Context()))
 		f.elect(t, c)
 
-		behind := clock.NewContext(t.Context(), func() time.Time { return time.Now().AddDate(-10, 0, 0) })
-		n, err := muster.Start(behind, restoreFrom(t, opt, backup, "n1").Config("n1"), new(mustertest.Journal))
+		cfg := restoreFrom(t, opt, backup, "n1").Config("n1")
+		deps.Of(&cfg).Clock = func() time.Time { return time.Now().AddDate(-10, 0, 0) }
+		n, err := muster.Start(t.Context(), cfg, new(mustertest.Journal))
 		if err != nil {
 			t.Fatal(err)
 		}

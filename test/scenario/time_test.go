@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -60,8 +60,9 @@ func (m *timedMember) restart(years int64) {
 		m.Close()
 	}
 	m.years.Store(years)
-	ctx := clock.NewContext(m.t.Context(), func() time.Time { return time.Now().AddDate(int(m.years.Load()), 0, 0) })
-	node, err := muster.Start(ctx, m.c.Config(m.Name), statemachine.InMemory(new(timekeeper)))
+	cfg := m.c.Config(m.Name)
+	deps.Of(&cfg).Clock = func() time.Time { return time.Now().AddDate(int(m.years.Load()), 0, 0) }
+	node, err := muster.Start(m.t.Context(), cfg, statemachine.InMemory(new(timekeeper)))
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -141,11 +141,6 @@ func (w *world) set(hosts string, flags ...string) {
 	}
 }
 
-// context returns a context with the network of a host.
-func (w *world) context(name string) context.Context {
-	return address.WithHost(w.t.Context(), w.net.Node(name))
-}
-
 // start starts or restarts servers, after it has changed their flags.
 func (w *world) start(hosts string, flags ...string) {
 	w.t.Helper()
@@ -167,13 +162,11 @@ func (w *world) start(hosts string, flags ...string) {
 		}
 		w.firewall.config(name, &cfg.Node)
 		w.net.Up(name)
-		ctx := fsys.NewContext(w.context(name), h.disk)
-		if h.files != nil {
-			ctx = descriptors.NewContext(ctx, h.files)
-		}
-		h.server, err = server.Start(ctx, cfg)
+		deps.Of(&cfg).ClientNetwork = w.net.Node(name)
+		deps.Of(&cfg.Node).FS, deps.Of(&cfg.Node).Descriptors = h.disk, h.files
+		h.server, err = server.Start(w.t.Context(), cfg)
 		w.check(err)
-		h.startAgain = func() (*server.Server, error) { return server.Start(ctx, cfg) }
+		h.startAgain = func() (*server.Server, error) { return server.Start(w.t.Context(), cfg) }
 	}
 }
 

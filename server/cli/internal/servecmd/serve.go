@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/logging"
@@ -87,7 +88,7 @@ func serve(ctx context.Context, p *process.Process, flags *serveflags.Flags, war
 		return exit.Usagef("%w", err)
 	}
 	if p.Network != nil {
-		cfg.Node.Network = p.Network
+		cfg.Node.Network, deps.Of(&cfg).ClientNetwork = p.Network, p.Network
 	}
 	log = log.With("node", cfg.Node.Name)
 	ignoreAuditSignals(cfg.Audit)

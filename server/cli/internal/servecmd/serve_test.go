@@ -16,7 +16,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
@@ -56,7 +56,8 @@ func TestStartWithoutInodesGivesAdvice(t *testing.T) {
 	disk := crashfs.New()
 	disk.SetCapacity(crashfs.Capacity{Inodes: 3})
 	cfg := server.Config{Listen: "127.0.0.1:0", Node: muster.Config{DataDir: "/data", PeerListen: "127.0.0.1:0", Single: true}}
-	_, err := startServer(fsys.NewContext(t.Context(), disk), cfg, slog.New(slog.DiscardHandler))
+	deps.Of(&cfg.Node).FS = disk
+	_, err := startServer(t.Context(), cfg, slog.New(slog.DiscardHandler))
 	if e, ok := errors.AsType[*exit.Error](err); !ok || e.Code != exit.Disk || !strings.Contains(e.Hint, "inodes") {
 		t.Errorf("error %#v, want one with advice about inodes", err)
 	}

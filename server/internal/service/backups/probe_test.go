@@ -10,8 +10,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
 
@@ -49,14 +51,9 @@ func (f interceptedFS) Remove(name string) error {
 	return f.FS.Remove(name)
 }
 
-// interceptedTest gives the servers of a test an interceptedFS.
-type interceptedTest struct {
-	testing.TB
-	intercept func(operation, name string) error
-}
-
-func (t interceptedTest) Context() context.Context {
-	return fsys.NewContext(t.TB.Context(), &interceptedFS{fsys.OS, t.intercept})
+// intercepted returns a change for newCluster that gives each server an interceptedFS.
+func intercepted(intercept func(operation, name string) error) func(*cluster, *server.Config) {
+	return func(_ *cluster, cfg *server.Config) { deps.Of(&cfg.Node).FS = &interceptedFS{fsys.OS, intercept} }
 }
 
 func TestJobsEndIfTheTargetHangs(t *testing.T) {
@@ -72,13 +69,13 @@ func TestJobsEndIfTheTargetHangs(t *testing.T) {
 	} {
 		bubble.Loopback(t, func(t testing.TB) {
 			var hung atomic.Bool
-			c := newCluster(interceptedTest{t, func(operation, name string) error {
+			c := newCluster(t, tc.members, intercepted(func(operation, name string) error {
 				if hung.Load() && strings.HasPrefix(operation, tc.hangs) && strings.HasSuffix(name, tc.suffix) {
 					<-t.Context().Done()
 					return t.Context().Err()
 				}
 				return nil
-			}}, tc.members, nil)
+			}))
 			c.set(backups.Settings{Config: c.settings().Config, MaxLoss: "1m"})
 			hung.Store(true)
 			c.put("k", "v")
@@ -100,12 +97,12 @@ func TestJobsEndIfTheTargetHangs(t *testing.T) {
 
 func TestTargetThatLocksItsFilesPassesEveryProbe(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
-		c := newCluster(interceptedTest{t, func(operation, name string) error {
+		c := newCluster(t, 1, intercepted(func(operation, name string) error {
 			if _, err := fsys.OS.Stat(name); err == nil && operation != "open" {
 				return fs.ErrPermission
 			}
 			return nil
-		}}, 1, nil)
+		}))
 		for range 2 {
 			changed, err := c.client().Set(c.context(), c.settings())
 			if err != nil || len(changed.Warnings) != 1 || !strings.Contains(changed.Warnings[0], "can't be deleted") {
@@ -117,12 +114,12 @@ func TestTargetThatLocksItsFilesPassesEveryProbe(t *testing.T) {
 
 func TestSetRefusesATargetThatCannotBeRead(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
-		c := newCluster(interceptedTest{t, func(operation, name string) error {
+		c := newCluster(t, 1, intercepted(func(operation, name string) error {
 			if operation == "open" && !strings.HasSuffix(name, ".txt") {
 				return fs.ErrPermission
 			}
 			return nil
-		}}, 1, nil)
+		}))
 		if _, err := c.client().Set(c.context(), c.settings()); !strings.Contains(fmt.Sprint(err), "reading fails") {
 			t.Errorf("got %v", err)
 		}

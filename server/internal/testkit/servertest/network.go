@@ -16,11 +16,17 @@ func (p *process) Listen(addr string) (net.Listener, error) {
 	return p.listen(p.host.c.Net.Node(p.host.Name), addr)
 }
 
-// listenTCP listens on a port of the operating system. A child of this program that is between fork and exec may still
-// have the listener of the host's previous process, so listenTCP retries while the address is in use.
-func (p *process) listenTCP(addr string) (l net.Listener, err error) {
+// realNetwork is the operating system's network, as a process uses it for its client ports.
+type realNetwork struct {
+	transport.TCP
+	p *process
+}
+
+// Listen listens on a port of the operating system. A child of this program that is between fork and exec may still
+// have the listener of the host's previous process, so Listen retries while the address is in use.
+func (n realNetwork) Listen(addr string) (l net.Listener, err error) {
 	_ = eventually.Within(5*time.Second, func() error { // err has the result
-		if l, err = p.listen(transport.TCP{}, addr); errors.Is(err, syscall.EADDRINUSE) {
+		if l, err = n.p.listen(n.TCP, addr); errors.Is(err, syscall.EADDRINUSE) {
 			return err
 		}
 		return nil

@@ -11,14 +11,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/server/internal/storehook"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -65,7 +63,7 @@ func (p *process) run() {
 	defer close(p.done)
 	started := sync.OnceFunc(func() { close(p.started) })
 	for {
-		s, err := server.Start(p.context(), p.config)
+		s, err := server.Start(p.ctx, p.serverConfig())
 		if err == nil {
 			p.server.Store(s)
 			started()
@@ -87,32 +85,30 @@ func (p *process) run() {
 	}
 }
 
-// context returns a context through which a server or a command gets the disk, network and clock of this process.
-func (p *process) context() context.Context {
-	ctx := fsys.NewContext(p.ctx, mounts{p})
-	ctx = clock.NewContext(ctx, func() time.Time { return time.Now().Add(time.Duration(p.host.clockOffset.Load())) })
+// serverConfig returns the configuration of a server that uses the disk, network and clock of this process.
+func (p *process) serverConfig() server.Config {
+	cfg := p.config
+	node, srv := deps.Of(&cfg.Node), deps.Of(&cfg)
+	node.FS = mounts{p}
+	node.Clock = func() time.Time { return time.Now().Add(time.Duration(p.host.clockOffset.Load())) }
 	if limit := int(p.host.descriptorLimit.Load()); limit > 0 {
-		ctx = descriptors.NewContext(ctx, descriptors.New(func() int { return limit }))
+		node.Descriptors = descriptors.New(func() int { return limit })
 	}
 	if p.host.c.real {
-		return address.WithNetwork(ctx, address.Network{Listen: p.listenTCP})
+		srv.ClientNetwork = realNetwork{p: p}
+		return cfg
 	}
-	ctx = address.WithNetwork(ctx, address.Network{
-		Listen: p.Listen,
-		Dial:   func(ctx context.Context, _, addr string) (net.Conn, error) { return p.Dial(ctx, addr) },
-	})
-	return storehook.NewContext(ctx, storehook.Hooks{
-		Options: func(opt *kv.Options) { opt.MemTableBytes = memTableBytes },
-		Machine: func(store *kv.Store) statemachine.Machine { return slowStore{store, p} },
-	})
+	srv.ClientNetwork, srv.MemTableBytes = p, memTableBytes
+	srv.WrapStore = func(store *kv.Store) statemachine.Machine { return slowStore{store, p} }
+	return cfg
 }
 
 // Context returns a context for a command that runs on the host while its server is stopped, such as a
-// restore. The context carries the host's disks, network and clock.
+// restore. The context carries the host's disks.
 func (h *Host) Context() context.Context {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return (&process{host: h, disk: h.disk, ctx: context.Background()}).context()
+	return fsys.NewContext(context.Background(), mounts{&process{host: h, disk: h.disk, ctx: context.Background()}})
 }
 
 // disconnect ends the effects of the process on the network, the shared disk and the log.
