@@ -14,7 +14,8 @@ import (
 
 // Quota limits the size of a member's store.
 type Quota interface {
-	// Admit reports whether a write of cost bytes fits. It does not block.
+	// Admit reports whether a write of cost bytes fits. If the store's files have reached the limit, it may wait
+	// briefly for a measurement of their content.
 	Admit(cost int64) bool
 	// Limit returns the maximum size in bytes.
 	Limit() int64
