@@ -58,13 +58,18 @@ var allowed = map[string]string{
 	"internal/storage/recovery":    "cluster internal/core internal/network/wire internal/node/member internal/storage",
 	"internal/storage/reconstruct": "cluster internal/core internal/network/wire internal/node/member internal/shell internal/storage internal/wording",
 
-	// The store and the server use the library as other programs do.
+	// The store and the server import neither the core nor the runtime.
 	"internal/kvshared": files,
 	"kv":                files + "statemachine internal/kvshared internal/descriptors internal/fair internal/wait",
 	"server":            small + public + files + "kv internal/kvshared internal/compare internal/diagnose internal/network/certs internal/setting",
 	"server/cli":        small + public + files + "kv server internal/kvshared internal/network/certs internal/testkit/loopback",
 	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback",
 	"cmd/muster":        "server/cli",
+
+	// Services import nothing of the client port.
+	"server/internal/service": small + public + files + "kv internal/kvshared internal/compare internal/diagnose " +
+		"internal/setting server/internal/archive server/internal/salvage server/internal/scratch " +
+		"server/internal/snapshot server/internal/target",
 
 	// `muster snapshot print` reads the library's own files.
 	"server/cli/internal/snapshotcmd": small + public + files + "kv server internal/kvshared internal/storage/snapshot",

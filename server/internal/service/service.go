@@ -2,7 +2,8 @@
 // or a migration. Each is a package in this folder, with a function that returns a [Service], and one
 // line in server/services.go.
 //
-// A service uses only the store and the library's public API.
+// A service calls the node through the library's public API, and imports nothing of the client port.
+// test/repo/imports_test.go lists the packages that it may import.
 package service
 
 import (
