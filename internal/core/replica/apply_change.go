@@ -30,12 +30,12 @@ func (r *Replica) applyEntry(e *raftpb.Entry) error {
 	default:
 		return fmt.Errorf("entry %d: unexpected type %v", e.GetIndex(), e.GetType())
 	}
-	r.finishChange(e.GetIndex())
+	r.changes.finish(e.GetIndex())
 	return nil
 }
 
 func (r *Replica) applyConf(e *raftpb.Entry) error {
-	r.dropEarlyJoiners()
+	r.copies.dropEarlyJoiners()
 	cc, c, err := decodeConfChange(e)
 	if err != nil {
 		return fmt.Errorf("entry %d: %w", e.GetIndex(), err)
@@ -48,7 +48,7 @@ func (r *Replica) applyConf(e *raftpb.Entry) error {
 			return nil
 		}
 		if !r.applyChange(e.GetIndex(), c) {
-			r.finishChange(e.GetIndex())
+			r.changes.finish(e.GetIndex())
 			return nil // raft must not apply a change that was refused or is a duplicate
 		}
 	}
@@ -57,8 +57,8 @@ func (r *Replica) applyConf(e *raftpb.Entry) error {
 	// A snapshot from before this index may not list a new member, whose raft would ignore it; see storage.Snapshot.
 	r.storage.conf = e.GetIndex()
 	r.finishRemovals()
-	r.finishChange(e.GetIndex())
-	r.watchDataVoters()
+	r.changes.finish(e.GetIndex())
+	r.degraded.update()
 	return nil
 }
 
@@ -91,7 +91,7 @@ func (r *Replica) applyChange(index uint64, c wire.Change) bool {
 	if len(c.Policy) > 0 {
 		m.Policy, _ = m.Policy.Edited(c.Policy) // check has made sure that it is valid
 		r.eventAt(index, event.PolicyChanged{Settings: c.Policy, Why: c.Why, Index: index})
-		r.watchDataVoters() // min-copies must hold for the next write
+		r.degraded.update() // min-copies must hold for the next write
 	}
 	m.Record(cluster.Outcome{Request: c.Request, Index: index})
 	r.out.MembershipChanged = true
@@ -105,7 +105,7 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 	case wire.OpAdd:
 		s.Member = m.Admit(s.Member)
 		m.Size = cmp.Or(m.Size, s.Size)
-		r.noteWitnesses()
+		r.witnesses.noteMembers()
 		// Only the leader that adds a member can know that the member has never responded. A later leader must not
 		// expire a learner as unseen that may hold data.
 		if r.termStart > 0 {
@@ -138,7 +138,7 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 		have.Wanted = s.Member.Wanted
 		m.Put(have)
 		// The reasons about this member are outdated. The next plan has new ones.
-		r.peers.why = slices.DeleteFunc(slices.Clone(r.peers.why), func(x event.Reason) bool { return x.Peer == have.ID })
+		r.planner.why = slices.DeleteFunc(slices.Clone(r.planner.why), func(x event.Reason) bool { return x.Peer == have.ID })
 	case wire.OpAnnounce:
 		a := *s.Announced
 		a.ID, a.Index = s.Member.ID, index
@@ -163,9 +163,9 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 // eventAt emits e, an event about the applied entry at index. It skips entries that
 // were committed before this process started, because their events were emitted before
 // the restart.
-func (r *Replica) eventAt(index uint64, e event.Event) {
-	if index > r.startCommit {
-		r.event(e)
+func (s *shared) eventAt(index uint64, e event.Event) {
+	if index > s.startCommit {
+		s.event(e)
 	}
 }
 

@@ -23,7 +23,7 @@ func (r *Replica) markApplied(m *raftpb.Message) {
 }
 
 // noteApplied records the applied index in a response of the peer p, if it has one.
-func (r *Replica) noteApplied(p *peer, m *raftpb.Message) {
+func (ps *peers) noteApplied(p *peer, m *raftpb.Message) {
 	if m.GetType() != raftpb.MsgHeartbeatResp {
 		return
 	}
@@ -33,15 +33,15 @@ func (r *Replica) noteApplied(p *peer, m *raftpb.Message) {
 		return
 	}
 	a := &p.apply
-	slow := a.index < a.goal && r.tick-a.began >= r.workers.log.limit
+	slow := a.index < a.goal && ps.tick-a.began >= ps.stallTicks
 	if a.index, a.behind = applied, a.behind || slow; a.index >= a.goal {
-		a.goal, a.began, a.behind = min(p.match, r.basic.GetCommit()), r.tick, slow
+		a.goal, a.began, a.behind = min(p.match, ps.basic.GetCommit()), ps.tick, slow
 	}
 }
 
 // lacksConfiguration reports whether a peer has yet to apply the last configuration change. Raft doesn't let it campaign
 // before that, so a transfer would only block writes.
-func (r *Replica) lacksConfiguration(id cluster.NodeID) bool {
-	p := r.peers.known[id]
-	return p != nil && p.apply.index != 0 && p.apply.index < r.storage.conf
+func (ps *peers) lacksConfiguration(id cluster.NodeID) bool {
+	p := ps.known[id]
+	return p != nil && p.apply.index != 0 && p.apply.index < ps.storage.conf
 }

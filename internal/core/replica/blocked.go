@@ -16,42 +16,35 @@ import (
 // neither waits for a commit: an entry that lowers min-copies counts as soon as it is in the leader's log, and a node
 // that wants to join gets the log before it is added.
 
-// joiners holds the nodes that get this leader's log before they are members.
-type joiners struct {
-	early    []cluster.Member // raft has them as learners, on this member only
-	requests []wire.Change    // the changes that add them, which wait until the log is no longer blocked
-}
-
 // blocked reports whether this member leads, and its log has a command that the working members can't give enough
 // copies.
-func (r *Replica) blocked() bool {
-	return r.termStart > 0 && r.refusesWrites() && r.witnesses.outline.firstCommand(r.copies.limit, r.last) > 0
+func (c *copies) blocked() bool {
+	return c.termStart > 0 && c.degraded.refusesWrites() && c.outline.firstCommand(c.limit, c.last) > 0
 }
 
 // serveBlocked responds to the queued changes while the log is blocked, and reports whether it is. It proposes only
 // a change that lowers min-copies.
-func (r *Replica) serveBlocked() bool {
-	q := &r.changes
-	if r.refusesWrites() {
-		r.raiseLimit()
+func (q *changes) serveBlocked() bool {
+	if q.degraded.refusesWrites() {
+		q.copies.raiseLimit()
 	}
-	if !r.blocked() {
-		for _, c := range r.joiners.requests {
+	if !q.copies.blocked() {
+		for _, c := range q.earlyJoins {
 			q.queue = append(q.queue, change{c: c})
 		}
-		r.joiners.requests = nil
+		q.earlyJoins = nil
 		return false
 	}
 	inFlight := int(min(q.index, 1))
 	for _, next := range q.queue[inFlight:] {
-		why := diagnose.ChangesBlocked(r.latestMinCopies(), r.degraded.status.Copies)
+		why := diagnose.ChangesBlocked(q.minCopies.latest(), q.degraded.status.Copies)
 		reply := wire.ChangeReply{Status: wire.ChangePending, Code: why.Code, Reason: why.Text + "; " + why.WayOut}
-		_, invalid := check(&r.membership, next.c)
-		if n := r.minCopiesOf(next.c); n > 0 && n < r.latestMinCopies() && invalid == "" && r.propose(changeEntry(next.c)) == nil {
+		_, invalid := check(&q.membership, next.c)
+		if n := q.minCopies.setBy(next.c); n > 0 && n < q.minCopies.latest() && invalid == "" && q.propose(changeEntry(next.c)) == nil {
 			// The caller repeats its request, and gets the outcome once the entry is applied.
 			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: event.CodeWritesRefused, Reason: "the change is not applied yet"}
 		}
-		r.replyAll(next, reply)
+		q.replyAll(next, reply)
 	}
 	q.queue = q.queue[:inFlight]
 	return true
@@ -60,46 +53,59 @@ func (r *Replica) serveBlocked() bool {
 // KnowsMembership reports whether this member leads, and has applied all changes of the members and the policy that
 // earlier leaders have made. Unlike [Replica.LeadsUpToDate], it may be true while the log is blocked.
 func (r *Replica) KnowsMembership() bool {
-	o := &r.witnesses.outline
+	o := &r.outline
 	changes := func(e *raftpb.Entry) bool { return isControl(e) && string(e.GetData()) != wire.HashPoint }
 	return r.LeadsUpToDate() ||
-		r.blocked() && r.applied == r.basic.GetCommit() && !slices.ContainsFunc(o.control[o.count(r.applied):], changes)
+		r.copies.blocked() && r.applied == r.basic.GetCommit() && !slices.ContainsFunc(o.control[o.count(r.applied):], changes)
 }
 
 // JoinEarly starts to send the log to the node that the change c adds, if the log is blocked and the node can be
 // another copy. It then returns the membership with that node, and proposes c later. Another leader may not know of the
 // node, so the node must repeat its request until it has applied its own addition.
 func (r *Replica) JoinEarly(c wire.Change) (_ cluster.Membership, ok bool) {
-	m, j := c.Steps[0].Member, &r.joiners
-	if !r.blocked() || !m.NodeRole.StoresData() || r.joint() { // raft can't add a learner to a joint configuration
+	return r.changes.joinEarly(c)
+}
+
+func (q *changes) joinEarly(c wire.Change) (_ cluster.Membership, ok bool) {
+	m := c.Steps[0].Member
+	if !q.copies.blocked() || !m.NodeRole.StoresData() || q.joint() { // raft can't add a learner to a joint configuration
 		return cluster.Membership{}, false
 	}
-	whole, reply := r.complete(c)
+	whole, reply := q.complete(c)
 	if reply != nil {
 		return cluster.Membership{}, false
 	}
-	if !slices.ContainsFunc(j.early, func(o cluster.Member) bool { return o.ID == m.ID }) {
-		// A learner is in no quorum, so it doesn't matter that the other members don't know of it.
-		r.changeLearner(raftpb.ConfChangeAddLearnerNode, m.ID)
-		j.early, j.requests = append(j.early, m), append(j.requests, c)
-		r.storage.conf = r.applied // like any new member, it begins with a snapshot that has the current users
+	if q.copies.addEarlyJoiner(m) {
+		q.earlyJoins = append(q.earlyJoins, c)
 	}
-	all := r.Membership()
+	all := q.membership.Clone()
 	all.Admit(whole.Steps[0].Member)
 	return all, true
 }
 
-// dropEarlyJoiners takes the nodes that are no members out of raft's configuration. It must be called before a
-// configuration change is applied, or snapshots would list them.
-func (r *Replica) dropEarlyJoiners() {
-	for _, m := range r.joiners.early {
-		r.changeLearner(raftpb.ConfChangeRemoveNode, m.ID)
-		delete(r.copies.stored, m.ID)
-		delete(r.copies.held, m.ID)
+// addEarlyJoiner makes the joining node m a learner in this leader's raft only. It reports false if m is one already.
+func (c *copies) addEarlyJoiner(m cluster.Member) bool {
+	if slices.ContainsFunc(c.early, func(o cluster.Member) bool { return o.ID == m.ID }) {
+		return false
 	}
-	r.joiners.early = nil
+	// A learner is in no quorum, so it doesn't matter that the other members don't know of it.
+	c.changeLearner(raftpb.ConfChangeAddLearnerNode, m.ID)
+	c.early = append(c.early, m)
+	c.storage.conf = c.applied // like any new member, the node must begin with a snapshot that has the current users
+	return true
 }
 
-func (r *Replica) changeLearner(typ raftpb.ConfChangeType, id cluster.NodeID) {
-	r.raft.ApplyConfChange(&raftpb.ConfChangeV2{Changes: []*raftpb.ConfChangeSingle{confSingle(typ, uint64(id))}})
+// dropEarlyJoiners takes the nodes that are no members out of raft's configuration. It must be called before a
+// configuration change is applied, or snapshots would list them.
+func (c *copies) dropEarlyJoiners() {
+	for _, m := range c.early {
+		c.changeLearner(raftpb.ConfChangeRemoveNode, m.ID)
+		delete(c.peers.stored, m.ID)
+		delete(c.held, m.ID)
+	}
+	c.early = nil
+}
+
+func (c *copies) changeLearner(typ raftpb.ConfChangeType, id cluster.NodeID) {
+	c.raft.ApplyConfChange(&raftpb.ConfChangeV2{Changes: []*raftpb.ConfChangeSingle{confSingle(typ, uint64(id))}})
 }

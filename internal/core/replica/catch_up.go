@@ -41,10 +41,10 @@ func (r *Replica) fillVacancy(id cluster.NodeID) {
 		return
 	}
 	needsSecondVoter := r.cfg.Policy.AllVote && len(r.conf.GetVoters()) == 1
-	if !needsSecondVoter && !slices.Contains(r.dueToVote(), id) {
+	if !needsSecondVoter && !slices.Contains(r.planner.dueToVote(), id) {
 		return
 	}
-	match, last := r.progress()[id].Match, r.expected(id)
+	match, last := r.peers.progress()[id].Match, r.witnesses.expected(id)
 	p.endRound(r.tick, r.cfg.ElectionTicks, match, last)
 	if p.caughtUp = p.caughtUp || match >= last; p.caughtUp {
 		r.plan()
@@ -52,11 +52,11 @@ func (r *Replica) fillVacancy(id cluster.NodeID) {
 }
 
 // dueToVote returns the learners that are promoted as soon as they have caught up.
-func (r *Replica) dueToVote() []cluster.NodeID {
-	if len(r.conf.GetLearners()) == 0 {
+func (pl *planner) dueToVote() []cluster.NodeID {
+	if len(pl.conf.GetLearners()) == 0 {
 		return nil
 	}
-	return membership.DueToVote(&r.membership, r.policy())
+	return membership.DueToVote(&pl.membership, pl.policy())
 }
 
 // catchUp records how well a member has kept up with the log in this leader's term. Unlike the member's [peer] value,
@@ -87,12 +87,12 @@ func (c *catchUp) noteProgress(tick, match, last uint64) {
 // stuckTicks returns for how long a member whose log ends at match has stored none of the
 // entries that it lacks, or 0 if that is no longer than an acknowledgement may take. Such a
 // member may respond to every heartbeat, as when only large messages or snapshots are lost.
-func (r *Replica) stuckTicks(id cluster.NodeID, match uint64) int {
-	c := r.peers.catchUps[id]
-	if c == nil || c.advanced == 0 || match != c.match || r.tick-c.advanced < ackLimits*r.workers.log.limit {
+func (ps *peers) stuckTicks(id cluster.NodeID, match uint64) int {
+	c := ps.catchUps[id]
+	if c == nil || c.advanced == 0 || match != c.match || ps.tick-c.advanced < ackLimits*ps.stallTicks {
 		return 0
 	}
-	return int(r.tick - c.advanced)
+	return int(ps.tick - c.advanced)
 }
 
 // sample holds a member's match index and the leader's last log index at one tick.
@@ -124,50 +124,50 @@ func (c *catchUp) rates(now sample) (stored, written float64, ok bool) {
 	return float64(now.match-old.match) / ticks, float64(now.last-old.last) / ticks, true
 }
 
-func (p *peers) catchUpOf(id cluster.NodeID) *catchUp {
-	c := p.catchUps[id]
+func (ps *peers) catchUpOf(id cluster.NodeID) *catchUp {
+	c := ps.catchUps[id]
 	if c == nil {
 		c = &catchUp{}
-		p.catchUps[id] = c
+		ps.catchUps[id] = c
 	}
 	return c
 }
 
-// whyNotPlanned returns the reasons that the membership planner gave when it last ran.
-// It adds details about members that are catching up or often stop responding.
-func (r *Replica) whyNotPlanned() []event.Reason {
-	out := slices.Clone(r.peers.why)
+// addDetails returns a copy of the membership planner's reasons for waiting, with details about the members that
+// are catching up or often stop responding.
+func (ps *peers) addDetails(why membership.Why) []event.Reason {
+	out := slices.Clone(why)
 	var progress map[cluster.NodeID]tracker.Progress // read only if needed
 	for i := range out {
-		c := r.peers.catchUps[out[i].Peer]
+		c := ps.catchUps[out[i].Peer]
 		if c == nil {
 			continue
 		}
 		switch out[i].Code {
 		case event.CodeCatchingUp:
 			if progress == nil {
-				progress = r.progress()
+				progress = ps.progress()
 			}
-			out[i].Text += r.describeCatchUp(progress[out[i].Peer].Match, c)
+			out[i].Text += ps.describeCatchUp(progress[out[i].Peer].Match, c)
 		case event.CodeNotStable, event.CodeNotActive:
 			if c.disconnects > 0 {
 				out[i].Text += fmt.Sprintf("; it has stopped responding %s in this term, last %s ago",
-					times(c.disconnects), event.Span(r.millis(r.tick-c.disconnected)))
+					times(c.disconnects), event.Span(ps.millis(ps.tick-c.disconnected)))
 			}
 		}
 	}
 	return out
 }
 
-func (r *Replica) describeCatchUp(match uint64, c *catchUp) string {
-	now := sample{r.tick, match, r.last}
+func (ps *peers) describeCatchUp(match uint64, c *catchUp) string {
+	now := sample{ps.tick, match, ps.last}
 	left := now.last - min(now.match, now.last)
 	text := fmt.Sprintf("; %s done", event.Count(c.rounds, "catch-up round"))
-	if size := r.entryBytes(); size > 0 && left > 0 {
+	if size := ps.entryBytes(); size > 0 && left > 0 {
 		text += fmt.Sprintf(", about %s left", event.Bytes(int64(left)*size))
 	}
 	stored, written, ok := c.rates(now)
-	perSecond := float64(time.Second) / float64(r.cfg.Tick)
+	perSecond := float64(time.Second) / float64(ps.cfg.Tick)
 	switch {
 	case !ok || left == 0:
 	case stored <= written:
@@ -175,15 +175,15 @@ func (r *Replica) describeCatchUp(match uint64, c *catchUp) string {
 			stored*perSecond, written*perSecond)
 	default:
 		text += fmt.Sprintf("; at %.0f entries per second it will catch up in about %s",
-			stored*perSecond, event.Span(r.millis(1+uint64(float64(left)/(stored-written)))))
+			stored*perSecond, event.Span(ps.millis(1+uint64(float64(left)/(stored-written)))))
 	}
 	return text
 }
 
 // entryBytes returns the average size of an entry in the log, or 0 if it is unknown.
-func (r *Replica) entryBytes() int64 {
-	log, ok := r.storage.log.(interface{ Size() int64 })
-	entries := r.storage.log.LastIndex() + 1 - r.storage.log.FirstIndex()
+func (ps *peers) entryBytes() int64 {
+	log, ok := ps.storage.log.(interface{ Size() int64 })
+	entries := ps.storage.log.LastIndex() + 1 - ps.storage.log.FirstIndex()
 	if !ok || entries == 0 {
 		return 0
 	}

@@ -38,8 +38,7 @@ func TestUnstableSaysHowOften(t *testing.T) {
 	r.peers.catchUps[m.ID] = &catchUp{disconnects: 3, disconnected: 60}
 	for _, code := range []string{"not_stable", "not_active"} {
 		why := membership.Why{{Code: code, Peer: m.ID, Text: "it"}}
-		r.peers.why = why
-		if got := r.whyNotPlanned()[0].Text; !strings.Contains(got, "it; it has stopped responding 3 times in this term, last 4s ago") {
+		if got := r.peers.addDetails(why)[0].Text; !strings.Contains(got, "it; it has stopped responding 3 times in this term, last 4s ago") {
 			t.Errorf("%s: %s", code, got)
 		}
 		if why[0].Text != "it" {

@@ -14,9 +14,22 @@ import (
 
 // changes holds the membership changes that a leader has to make, one after the other.
 type changes struct {
+	*shared
+	links     links
+	peers     *peers
+	minCopies *minCopies
+	degraded  *degraded
+	copies    *copies
+	planner   *planner
+	transfers *transfers
+	joinQueue *joinQueue
+	namesakes *namesakes
+
 	queue     []change
 	index     uint64 // log index of the first one; 0 if it is not in flight
 	inherited bool   // when this term began, the log had configuration changes not known to be committed
+
+	earlyJoins []wire.Change // the changes that add the nodes of Replica.JoinEarly; queued once commits resume
 }
 
 type change struct {
@@ -33,82 +46,81 @@ const maxChanges = 4096
 // response to this call. On a member that doesn't lead, the response is ChangePending with
 // the leader's ID. A request may be repeated with the same request ID, and gets the same
 // response.
-func (r *Replica) Change(token uint64, c wire.Change) {
+func (r *Replica) Change(token uint64, c wire.Change) { r.changes.request(token, c) }
+
+func (q *changes) request(token uint64, c wire.Change) {
 	// Outcomes are replicated state, so any member can respond to a repeated request, even after the leader that made
 	// the change has failed.
-	if o, ok := r.membership.Outcome(c.Request); ok {
-		r.reply(token, outcomeReply(o))
+	if o, ok := q.membership.Outcome(c.Request); ok {
+		q.reply(token, outcomeReply(o))
 		return
 	}
-	if r.termStart == 0 {
-		r.reply(token, wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotLeader, Reason: "this member does not lead"})
+	if q.termStart == 0 {
+		q.reply(token, wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotLeader, Reason: "this member does not lead"})
 		return
 	}
-	q := &r.changes
 	// A repeated request waits for the queued change, so both callers get the same outcome.
 	if i := slices.IndexFunc(q.queue, func(x change) bool { return x.c.Request == c.Request }); i >= 0 {
 		q.queue[i].tokens = append(q.queue[i].tokens, token)
 		return
 	}
 	if m, joins := joinOf(c); joins {
-		if wait := r.EnqueueJoin(m); wait != nil {
-			r.reply(token, *wait)
+		if wait := q.joinQueue.enqueue(m, q.queue); wait != nil {
+			q.reply(token, *wait)
 			return
 		}
-		r.DequeueJoin(m.ID)
+		q.joinQueue.dequeue(m.ID)
 	}
 	if len(q.queue) >= maxChanges {
-		r.reply(token, wire.ChangeReply{Status: wire.ChangePending, Code: "queue_full", Reason: "too many membership changes are waiting"})
+		q.reply(token, wire.ChangeReply{Status: wire.ChangePending, Code: "queue_full", Reason: "too many membership changes are waiting"})
 		return
 	}
 	q.queue = append(q.queue, change{tokens: []uint64{token}, c: c})
 }
 
-// proposeChange proposes the next change, if none is in flight and no joint
+// proposeNext proposes the next change, if none is in flight and no joint
 // configuration is in use.
-func (r *Replica) proposeChange() {
-	q := &r.changes
+func (q *changes) proposeNext() {
 	// A change is planned against the applied membership, which is current only if the log holds no unapplied change.
 	// That needs the entries of earlier terms to be applied too. It also ensures that this leader has committed an
 	// entry of its term, so no uncommitted change of an earlier leader can return and form a disjoint quorum.
-	for len(q.queue) > 0 && q.index == 0 && r.applied >= r.termStart && !r.joint() {
+	for len(q.queue) > 0 && q.index == 0 && q.applied >= q.termStart && !q.joint() {
 		next := &q.queue[0]
-		c, reply := r.complete(next.c)
-		if reply == nil && r.losesVote(c) {
-			c, reply = r.handOverFirst(next, c)
+		c, reply := q.complete(next.c)
+		if reply == nil && q.losesVote(c) {
+			c, reply = q.transfers.handOverFirst(next, c)
 		}
 		switch {
 		case reply != nil:
-			r.replyAll(*next, *reply)
+			q.replyAll(*next, *reply)
 			q.queue = q.queue[1:]
 			continue
 		case c.Request == "":
 			return // another member has to become the leader first
 		}
-		if r.propose(changeEntry(c)) != nil {
+		if q.propose(changeEntry(c)) != nil {
 			return
 		}
 		if c.Request != next.c.Request { // a change that has to be made before the requested one
 			q.queue = slices.Insert(q.queue, 0, change{c: c})
 		}
-		// The caller gets no response yet: the next leader may overwrite the entry. finishChange responds once it is
+		// The caller gets no response yet: the next leader may overwrite the entry. changes.finish responds once it is
 		// applied.
-		q.index = r.last
+		q.index = q.last
 	}
 }
 
-// finishChange replies to the request whose change was in flight, if the entry at index
+// finish replies to the request whose change was in flight, if the entry at index
 // has decided it.
-func (r *Replica) finishChange(index uint64) {
-	q := &r.changes
+func (q *changes) finish(index uint64) {
 	if q.index == 0 || index < q.index {
 		return
 	}
 	q.index = 0
 	// If no outcome is recorded, raft has replaced the entry with an empty entry, because
 	// another configuration change was pending. The change is then proposed again.
-	if o, ok := r.membership.Outcome(q.queue[0].c.Request); ok {
-		r.replyAll(q.queue[0], outcomeReply(o))
+	if o, ok := q.membership.Outcome(q.queue[0].c.Request); ok {
+		q.replyAll(q.queue[0], outcomeReply(o))
 		q.queue = q.queue[1:]
 	}
 }
@@ -117,79 +129,79 @@ func (r *Replica) finishChange(index uint64) {
 // non-nil if there is nothing to propose, because c is refused, decided or must be repeated.
 // If c removes a voter, complete instead returns the demotion that must come first, under
 // a new request ID. If c transfers leadership to a standby, it returns the promotion likewise.
-func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
+func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 	// The request may have been queued while a copy from the previous leader was in the log, but not yet applied.
-	if o, ok := r.membership.Outcome(c.Request); ok {
+	if o, ok := q.membership.Outcome(c.Request); ok {
 		reply := outcomeReply(o)
 		return c, &reply
 	}
 	// The only voter gives its vote away in two changes; see handOverFirst. If the first is done, the second remains.
 	if s := c.Steps; len(s) == 2 && s[0].Op == wire.OpPromote && s[1].Op == wire.OpDemote &&
-		len(r.membership.Voters()) == 2 && r.isVoter(s[0].Member.ID) {
+		len(q.membership.Voters()) == 2 && q.isVoter(s[0].Member.ID) {
 		c.Steps = s[1:]
 	}
 	if len(c.Steps) == 1 {
-		s := r.resolveID(c.Steps[0])
+		s := q.resolveID(c.Steps[0])
 		c.Steps = []wire.Step{s}
 		var refused *event.Reason
 		switch s.Op {
 		case wire.OpAdd:
 			// The node was added under another request ID, and has missed the response. The incarnation shows that it
 			// still has the same disk.
-			if have, ok := r.membership.Member(s.Member.ID); ok && have.Incarnation == s.Member.Incarnation {
-				return c, &wire.ChangeReply{Status: wire.ChangeApplied, Index: r.applied}
+			if have, ok := q.membership.Member(s.Member.ID); ok && have.Incarnation == s.Member.Incarnation {
+				return c, &wire.ChangeReply{Status: wire.ChangeApplied, Index: q.applied}
 			}
 			// The entry could not be committed. If the cluster were then re-formed from this log, the node would be
 			// added and removed for good.
-			if r.quorumHungUp() {
+			if q.links.quorumHungUp(q.membership.Voters()) {
 				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNoLeader,
 					Reason: "the leader has lost its connections to a quorum of the voters"}
 			}
 			// The entry carries the size. If each member counted the voters, one that replays the log of an earlier
 			// release would get another size than one that has a snapshot.
-			s.Size = len(r.membership.Voters())
-			c.Steps = r.addSteps(s)
+			s.Size = len(q.membership.Voters())
+			c.Steps = q.namesakes.addSteps(s)
 		case wire.OpRemove:
 			var plan membership.Change
 			// Plan now, not when the request was queued. Each of two removals may be safe alone while both together
 			// lose the quorum.
-			plan, refused = membership.PlanRemove(r.plannerState(), r.policy(), s.Member.ID, s.BelowFloor)
-			if refused != nil && r.tooEarlyToRefuse(refused) {
+			plan, refused = membership.PlanRemove(q.planner.state(), q.policy(), s.Member.ID, s.BelowFloor)
+			if refused != nil && q.planner.tooEarlyToRefuse(refused) {
 				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: refused.Code, Reason: refused.Text}
 			}
-			if have, _ := r.membership.Member(s.Member.ID); refused == nil && have.Role == cluster.Voter {
+			if have, _ := q.membership.Member(s.Member.ID); refused == nil && have.Role == cluster.Voter {
 				// A removed member stops at once, while members that have not applied the change may need its vote. A
 				// demoted member keeps running. The request stays in the queue, and removes the learner afterwards.
-				c = r.ownChange(demoteFirst(plan), c.Why)
+				c = q.planner.ownChange(demoteFirst(plan), c.Why)
 			} else {
 				c.Steps = steps(plan)
 			}
 		case wire.OpVote:
-			c.Steps, refused = r.promotionSteps(s.Member.ID)
+			c.Steps, refused = q.planner.promotionSteps(s.Member.ID)
 		case wire.OpTransfer:
-			if !r.IsStandby(s.Member.ID) {
-				return c, new(r.TransferReply(s.Member.ID))
+			if !q.isStandby(s.Member.ID) {
+				return c, new(q.transfers.reply(s.Member.ID))
 			}
 			var plan membership.Change
-			plan, refused = membership.PlanLead(r.plannerState(), r.policy(), s.Member.ID)
-			c = r.ownChange(plan, c.Why)
+			plan, refused = membership.PlanLead(q.planner.state(), q.policy(), s.Member.ID)
+			c = q.planner.ownChange(plan, c.Why)
 		case wire.OpStandDown:
 			var reply *wire.ChangeReply
-			if c, reply = r.standDown(c, s.Member.ID); reply != nil {
+			if c, reply = q.standDown(c, s.Member.ID); reply != nil {
 				return c, reply
 			}
 		}
 		if refused != nil {
-			return c, r.refusal(refused)
+			return c, q.refusal(refused)
 		}
 	}
 	// Only the leader checks min-copies. The function check also runs when the entry is applied, where a refusal would
 	// make this member's policy differ from that of a 0.4.0 member.
-	if err := r.CheckPolicy(c.Policy); err != nil {
-		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: r.applied, Code: event.CodeInvalid, Reason: err.Error()}
+	if err := q.checkPolicy(c.Policy); err != nil {
+		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: event.CodeInvalid, Reason: err.Error()}
 	}
-	if code, why := check(&r.membership, c); why != "" {
-		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: r.applied, Code: code, Reason: why}
+	if code, why := check(&q.membership, c); why != "" {
+		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: code, Reason: why}
 	}
 	return c, nil
 }
@@ -198,13 +210,13 @@ func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 // removes a member that was announced but has not joined, the returned step withdraws
 // the announcement instead. Only the leader can decide this, because the member may
 // have joined meanwhile.
-func (r *Replica) resolveID(s wire.Step) wire.Step {
+func (q *changes) resolveID(s wire.Step) wire.Step {
 	if s.Op == wire.OpAdd || s.Op == wire.OpAnnounce {
 		return s
 	}
-	if _, ok := r.membership.Announcement(s.Member.ID); ok && s.Op == wire.OpRemove {
+	if _, ok := q.membership.Announcement(s.Member.ID); ok && s.Op == wire.OpRemove {
 		s.Op = wire.OpWithdraw
-	} else if m, ok := r.membership.Known(s.Member.ID); ok && s.Op != wire.OpUpdate {
+	} else if m, ok := q.membership.Known(s.Member.ID); ok && s.Op != wire.OpUpdate {
 		s.Member.ID = m.ID
 	}
 	return s
@@ -213,23 +225,23 @@ func (r *Replica) resolveID(s wire.Step) wire.Step {
 // promotionSteps returns the steps for an operator's request to promote a learner, or
 // the reason for refusing the request. If there are enough voters, the steps only mark
 // the learner as eligible for a later promotion.
-func (r *Replica) promotionSteps(id cluster.NodeID) ([]wire.Step, *event.Reason) {
-	if a, ok := r.membership.Announcement(id); ok {
+func (pl *planner) promotionSteps(id cluster.NodeID) ([]wire.Step, *event.Reason) {
+	if a, ok := pl.membership.Announcement(id); ok {
 		return nil, membership.NotJoined(id, a)
 	}
-	plan, refused := membership.PlanPromote(r.plannerState(), r.policy(), id)
+	plan, refused := membership.PlanPromote(pl.state(), pl.policy(), id)
 	if refused == nil && plan.Empty() {
 		return []wire.Step{{Op: wire.OpWant, Member: cluster.Member{ID: id, Wanted: cluster.Voter}}}, nil
 	}
 	return steps(plan), refused
 }
 
-func (r *Replica) refusal(why *event.Reason) *wire.ChangeReply {
+func (q *changes) refusal(why *event.Reason) *wire.ChangeReply {
 	text := why.Text
 	if why.WayOut != "" {
 		text += "; " + why.WayOut
 	}
-	return &wire.ChangeReply{Status: wire.ChangeRefused, Index: r.applied, Code: why.Code, Reason: text}
+	return &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: why.Code, Reason: text}
 }
 
 // demoteFirst returns p with its removals turned into demotions. A voter is first
@@ -241,11 +253,11 @@ func demoteFirst(p membership.Change) membership.Change {
 }
 
 // ownChange returns a change that this leader makes without a request.
-func (r *Replica) ownChange(p membership.Change, why string) wire.Change {
-	r.peers.plan++
+func (pl *planner) ownChange(p membership.Change, why string) wire.Change {
+	pl.planned++
 	// A change whose request ID has an outcome is skipped, so the ID must be new. A term has one leader, and the
 	// counter restarts only with the term.
-	request := fmt.Sprintf("plan-%s-%d-%d", r.cfg.Self.ID, r.basic.GetTerm(), r.peers.plan)
+	request := fmt.Sprintf("plan-%s-%d-%d", pl.cfg.Self.ID, pl.basic.GetTerm(), pl.planned)
 	return wire.Change{Request: request, Steps: steps(p), Why: why}
 }
 
@@ -289,13 +301,12 @@ func confSingle(typ raftpb.ConfChangeType, id uint64) *raftpb.ConfChangeSingle {
 	return &raftpb.ConfChangeSingle{Type: typ.Enum(), NodeId: new(id)}
 }
 
-func (r *Replica) joint() bool { return len(r.conf.GetVotersOutgoing()) > 0 }
+func (s *shared) joint() bool { return len(s.conf.GetVotersOutgoing()) > 0 }
 
-// abandonChanges responds to all queued requests for membership changes when leadership is lost. The changes that
+// abandon responds to all queued requests for membership changes when leadership is lost. The changes that
 // were not proposed did not happen. The outcome of the change in flight is unknown. The callers repeat their requests
 // with the same request ID.
-func (r *Replica) abandonChanges() {
-	q := &r.changes
+func (q *changes) abandon() {
 	for i, c := range q.queue {
 		reply := wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotLeader,
 			Reason: "leadership was lost before the change was proposed"}
@@ -305,20 +316,20 @@ func (r *Replica) abandonChanges() {
 			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: "leadership_lost",
 				Reason: "leadership was lost before the change was decided"}
 		}
-		r.replyAll(c, reply)
+		q.replyAll(c, reply)
 	}
-	q.queue, q.index = nil, 0
+	q.queue, q.index, q.earlyJoins = nil, 0, nil
 }
 
-func (r *Replica) replyAll(c change, reply wire.ChangeReply) {
+func (q *changes) replyAll(c change, reply wire.ChangeReply) {
 	for _, t := range c.tokens {
-		r.reply(t, reply)
+		q.reply(t, reply)
 	}
 }
 
-func (r *Replica) reply(token uint64, reply wire.ChangeReply) {
-	reply.Leader = cluster.NodeID(r.basic.Lead)
-	r.out.Replies = append(r.out.Replies, Reply{Token: token, Change: reply})
+func (q *changes) reply(token uint64, reply wire.ChangeReply) {
+	reply.Leader = cluster.NodeID(q.basic.Lead)
+	q.out.Replies = append(q.out.Replies, Reply{Token: token, Change: reply})
 }
 
 func outcomeReply(o cluster.Outcome) wire.ChangeReply {

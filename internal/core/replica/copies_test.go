@@ -52,7 +52,7 @@ func TestInheritedRaiseOfMinCopiesCanBeUndone(t *testing.T) {
 	w.heal()
 	l.start()
 	w.until("the member leads again", func() bool { return w.leader() == l })
-	if w.ticks(20); !l.rep.blocked() {
+	if w.ticks(20); !l.rep.copies.blocked() {
 		t.Errorf("the leader doesn't notice that its log is blocked; it says: %v\n%s", l.rep.Why(), w)
 	}
 	l.setMinCopies("lower", "2")

@@ -21,6 +21,13 @@ import (
 
 // degraded is what a member knows about the missing copies in the current term.
 type degraded struct {
+	*shared
+	links     links
+	witnesses *witnesses
+	peers     *peers
+	inFlight  *inFlight
+	minCopies *minCopies
+
 	status *cluster.Degraded // nil unless the cluster is degraded; never modified
 	whole  uint64            // the commit index, or the start of the term, when the cluster became degraded
 
@@ -28,6 +35,10 @@ type degraded struct {
 	skipped      []cluster.NodeID // the voters with data that commits don't wait for
 	needsWitness bool             // the other voters with data are no quorum, but would be one with the witness
 	released     uint64           // highest index that the witness was allowed to get before it was committed
+}
+
+func (d *degraded) reset() {
+	d.status, d.whole, d.skipped, d.needsWitness, d.released = nil, 0, nil, false, 0
 }
 
 const (
@@ -39,39 +50,39 @@ const (
 )
 
 // isVoter reports whether a member votes in raft's configuration, or in one half of a joint configuration.
-func (r *Replica) isVoter(id cluster.NodeID) bool {
-	return slices.Contains(r.conf.GetVoters(), uint64(id)) || slices.Contains(r.conf.GetVotersOutgoing(), uint64(id))
+func (s *shared) isVoter(id cluster.NodeID) bool {
+	return slices.Contains(s.conf.GetVoters(), uint64(id)) || slices.Contains(s.conf.GetVotersOutgoing(), uint64(id))
 }
 
-// watchDataVoters decides for which voters commits wait, and whether the witness is needed. It runs at each tick,
+// update decides for which voters commits wait, and whether the witness is needed. It runs at each tick,
 // when a term begins, when the voters or the policy change, and at each acknowledgement of a voter that lacks writes.
-func (r *Replica) watchDataVoters() {
-	if r.termStart == 0 {
+func (d *degraded) update() {
+	if d.termStart == 0 {
 		return
 	}
-	d, progress := &r.degraded, r.progress()
+	progress := d.peers.progress()
 	var skipped, lacking []cluster.NodeID
 	voters := 0 // with data
-	for _, m := range r.membership.Members {
-		if !m.NodeRole.StoresData() || !r.isVoter(m.ID) {
+	for _, m := range d.membership.Members {
+		if !m.NodeRole.StoresData() || !d.isVoter(m.ID) {
 			continue
 		}
-		if voters++; m.ID == r.cfg.Self.ID {
+		if voters++; m.ID == d.cfg.Self.ID {
 			continue
 		}
 		// Commits wait for a skipped voter again only when it has nearly caught up. Otherwise they would stall
 		// throughout its catch-up.
-		pr, p := progress[m.ID], r.peers.known[m.ID]
-		written := max(r.basic.GetCommit(), d.released)
+		pr, p := progress[m.ID], d.peers.known[m.ID]
+		written := max(d.basic.GetCommit(), d.released)
 		current := p != nil && (p.caughtUp || pr.Match >= written)
-		if r.holdsUpCommits(m.ID, pr) || slices.Contains(d.skipped, m.ID) && !current {
+		if d.peers.holdsUpCommits(m.ID, pr) || slices.Contains(d.skipped, m.ID) && !current {
 			skipped, lacking = append(skipped, m.ID), append(lacking, m.ID)
 		} else if max(pr.Match, probed(pr)) < written {
 			lacking = append(lacking, m.ID)
 		}
 	}
 	d.skipped = skipped
-	r.setDegraded(r.judgeCopies(voters, lacking))
+	d.set(d.judgeCopies(voters, lacking))
 }
 
 // probed returns the index up to which a leader that doesn't know a member's log yet still assumes that it matches.
@@ -82,23 +93,23 @@ func probed(pr tracker.Progress) uint64 {
 	return 0
 }
 
-// judgeCopies sets r.degraded.needsWitness, and returns how the cluster is degraded, or nil. voters is the number of
+// judgeCopies sets d.needsWitness, and returns how the cluster is degraded, or nil. voters is the number of
 // voters with data, and lacking lists those that may lack committed entries.
-func (r *Replica) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.Degraded {
-	d, least := &r.degraded, r.neededCopies()
-	copies, needed, possible := r.countCopies(d.skipped)
+func (d *degraded) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.Degraded {
+	least := d.minCopies.needed()
+	copies, needed, possible := d.countCopies(d.skipped)
 	d.needsWitness = needed && possible
 	switch working := voters - len(d.skipped); {
 	case d.needsWitness:
 		return &cluster.Degraded{Copies: copies, Lacking: d.skipped, Refused: copies < least}
 	case working < least && (possible || voters < least): // without a quorum, this member will soon stop leading
 		return &cluster.Degraded{Copies: working, Lacking: d.skipped, Refused: true}
-	case voters == 1 && r.lostCopies():
+	case voters == 1 && d.lostCopies():
 		return &cluster.Degraded{Copies: 1}
 	}
 	// A witness may have confirmed the latest writes, which are then still on fewer disks.
-	copies, needed, _ = r.countCopies(lacking)
-	if needed && r.witnessVotes() && (d.status != nil || len(d.skipped) == 0) {
+	copies, needed, _ = d.countCopies(lacking)
+	if needed && d.witnesses.anyVotes() && (d.status != nil || len(d.skipped) == 0) {
 		return &cluster.Degraded{Copies: copies, Lacking: lacking}
 	}
 	return nil
@@ -107,45 +118,45 @@ func (r *Replica) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.Deg
 // lostCopies reports whether this leader has the only copy of the data in a cluster that should have more. A cluster
 // should have more if it has removed a member, has a witness, or was restored. This leader must be the only voter with
 // data.
-func (r *Replica) lostCopies() bool {
-	m := &r.membership
+func (d *degraded) lostCopies() bool {
+	m := &d.membership
 	copied := slices.ContainsFunc(m.Members, func(o cluster.Member) bool {
-		p := r.peers.known[o.ID]
+		p := d.peers.known[o.ID]
 		if p == nil { // a new leader gives the learners of its predecessor time to respond
-			_, unseen := r.peers.silence(o.ID, r.tick)
-			return o.ID != r.cfg.Self.ID && o.NodeRole.StoresData() && !unseen && r.tick-r.peers.began <= uint64(r.cfg.ElectionTicks)
+			_, unseen := d.peers.silence(o.ID)
+			return o.ID != d.cfg.Self.ID && o.NodeRole.StoresData() && !unseen && d.tick-d.peers.began <= uint64(d.cfg.ElectionTicks)
 		}
-		return o.NodeRole.StoresData() && p.active(r.tick, r.cfg.ElectionTicks) && p.caughtUp
+		return o.NodeRole.StoresData() && p.active(d.tick, d.cfg.ElectionTicks) && p.caughtUp
 	})
-	larger := len(m.Removed) > 0 || len(r.witnesses.feeds) > 0 || r.cfg.Restored
-	return larger && !copied && r.effectivePolicy().TargetVoters != 1
+	larger := len(m.Removed) > 0 || len(d.witnesses.feeds) > 0 || d.cfg.Restored
+	return larger && !copied && d.effectivePolicy().TargetVoters != 1
 }
 
 // holdsUpCommits reports whether a voter has failed, or is too slow for commits to wait for it.
-func (r *Replica) holdsUpCommits(id cluster.NodeID, pr tracker.Progress) bool {
-	p, timeout := r.peers.known[id], uint64(r.cfg.ElectionTicks)
-	switch l := r.links[id]; {
-	case l.down() && r.tick-l.downAt >= crashTicks:
+func (ps *peers) holdsUpCommits(id cluster.NodeID, pr tracker.Progress) bool {
+	p, timeout := ps.known[id], uint64(ps.cfg.ElectionTicks)
+	switch l := ps.links[id]; {
+	case l.down() && ps.tick-l.downAt >= crashTicks:
 		return true
 	case p == nil:
 		// A voter that was silent throughout the election gets less time. It is probably the previous leader.
-		led := r.tick - r.peers.began
-		return led > timeout || led >= timeout/3 && !r.heardLately(id)
+		led := ps.tick - ps.began
+		return led > timeout || led >= timeout/3 && !ps.witnesses.heardLately(id)
 	}
-	late := p.round > 0 && r.tick-p.began >= lateLimits*r.workers.log.limit
-	return r.tick-p.last > timeout || late || pr.State == tracker.StateSnapshot || r.logHangs(id) > 0 || r.stuckTicks(id, pr.Match) > 0
+	late := p.round > 0 && ps.tick-p.began >= lateLimits*ps.stallTicks
+	return ps.tick-p.last > timeout || late || pr.State == tracker.StateSnapshot || ps.logHangs(id) > 0 || ps.stuckTicks(id, pr.Match) > 0
 }
 
 // countCopies counts the voters with data other than the absent ones. needed reports whether they are no quorum, and
 // possible whether they are one with a witness that responds. Each half of a joint configuration needs a quorum.
-func (r *Replica) countCopies(absent []cluster.NodeID) (copies int, needed, possible bool) {
+func (d *degraded) countCopies(absent []cluster.NodeID) (copies int, needed, possible bool) {
 	copies, possible = math.MaxInt, true
-	for _, voters := range [][]uint64{r.conf.GetVoters(), r.conf.GetVotersOutgoing()} {
+	for _, voters := range [][]uint64{d.conf.GetVoters(), d.conf.GetVotersOutgoing()} {
 		data, witness := 0, 0
 		for _, id := range voters {
-			if id := cluster.NodeID(id); r.IsWitness(id) && r.heardLately(id) {
+			if id := cluster.NodeID(id); d.witnesses.has(id) && d.witnesses.heardLately(id) {
 				witness++
-			} else if !r.IsWitness(id) && !slices.Contains(absent, id) {
+			} else if !d.witnesses.has(id) && !slices.Contains(absent, id) {
 				data++
 			}
 		}
@@ -158,8 +169,7 @@ func (r *Replica) countCopies(absent []cluster.NodeID) (copies int, needed, poss
 }
 
 // updateReleased raises and returns the index up to which the witness may have entries that are not committed.
-func (r *Replica) updateReleased() uint64 {
-	d := &r.degraded
+func (d *degraded) updateReleased(commitLimit uint64) uint64 {
 	if !d.needsWitness {
 		return d.released
 	}
@@ -167,9 +177,9 @@ func (r *Replica) updateReleased() uint64 {
 	// entry could be committed on fewer disks than possible, or be on no disk after a crash. The witness would then
 	// refuse every candidate.
 	// Nor does the witness get a command that min-copies keeps from being committed.
-	stored := min(r.last, r.copies.limit)
-	for id, pr := range r.progress() { // order-free: a minimum
-		if r.isVoter(id) && !r.IsWitness(id) && !slices.Contains(d.skipped, id) {
+	stored := min(d.last, commitLimit)
+	for id, pr := range d.peers.progress() { // order-free: a minimum
+		if d.isVoter(id) && !d.witnesses.has(id) && !slices.Contains(d.skipped, id) {
 			stored = min(stored, pr.Match)
 		}
 	}
@@ -177,97 +187,97 @@ func (r *Replica) updateReleased() uint64 {
 	return d.released
 }
 
-// setDegraded records whether the cluster is degraded.
-func (r *Replica) setDegraded(now *cluster.Degraded) {
-	was := r.degraded.status
+// set records whether the cluster is degraded.
+func (d *degraded) set(now *cluster.Degraded) {
+	was := d.status
 	if was == nil {
-		r.degraded.whole = max(r.basic.GetCommit(), r.termStart)
+		d.whole = max(d.basic.GetCommit(), d.termStart)
 	}
-	r.degraded.status = now
-	if r.refusesWrites() {
+	d.status = now
+	if d.refusesWrites() {
 		// Commands that are already in the log are committed when they have enough copies, which may take long.
-		r.abandonInFlight(math.MaxUint64)
+		d.inFlight.abandon(math.MaxUint64)
 	}
-	if r.termStart > 0 && ((was == nil) != (now == nil) || now != nil && (was.Copies != now.Copies || was.Refused != now.Refused)) {
+	if d.termStart > 0 && ((was == nil) != (now == nil) || now != nil && (was.Copies != now.Copies || was.Refused != now.Refused)) {
 		e := event.CopiesChanged{Degraded: now}
 		if now != nil {
-			e.Lacking = r.names(now.Lacking)
+			e.Lacking = d.names(now.Lacking)
 		}
-		r.event(e)
+		d.event(e)
 	}
 }
 
 // refusesWrites reports whether the policy forbids writes, because they would be on too few disks.
-func (r *Replica) refusesWrites() bool { return r.degraded.status != nil && r.degraded.status.Refused }
+func (d *degraded) refusesWrites() bool { return d.status != nil && d.status.Refused }
 
-// noteDegraded records whether a leader's message says that the cluster is degraded. It must be called before raft gets
+// note records whether a leader's message says that the cluster is degraded. It must be called before raft gets
 // the message, whose commit index may complete a command of this member.
-func (r *Replica) noteDegraded(m *raftpb.Message) {
-	if m.GetType() != raftpb.MsgApp && m.GetType() != raftpb.MsgHeartbeat || m.GetTerm() < r.basic.GetTerm() {
+func (d *degraded) note(m *raftpb.Message) {
+	if m.GetType() != raftpb.MsgApp && m.GetType() != raftpb.MsgHeartbeat || m.GetTerm() < d.basic.GetTerm() {
 		return
 	}
-	d, mayBreakPolicy := decodeDegraded(m)
+	status, mayBreakPolicy := decodeDegraded(m)
 	if mayBreakPolicy {
-		r.abandonInFlight(m.GetTerm())
+		d.inFlight.abandon(m.GetTerm())
 	}
-	r.setDegraded(d)
+	d.set(status)
 }
 
 // AvoidsWrites reports whether the witness would confirm the next command in place of a member that has missed none in
 // this term; see [cluster.Status.AvoidWrites].
 func (r *Replica) AvoidsWrites() bool {
 	d := &r.degraded
-	return r.witnessStandsIn() && (d.status == nil || r.witnesses.outline.firstCommand(d.whole, r.last) == 0)
+	return r.degraded.witnessStandsIn() && (d.status == nil || r.outline.firstCommand(d.whole, r.last) == 0)
 }
 
 // witnessStandsIn reports whether a witness votes in place of a member with data, or may be about to. A leader doesn't
 // wait for the end of crashTicks here.
-func (r *Replica) witnessStandsIn() bool {
+func (d *degraded) witnessStandsIn() bool {
 	switch {
-	case !r.witnessVotes() || len(r.conf.GetVoters()) < 3:
+	case !d.witnesses.anyVotes() || len(d.conf.GetVoters()) < 3:
 		return false
-	case r.termStart == 0 || r.degraded.status != nil:
-		return r.degraded.status != nil
-	case r.tick-r.peers.began < uint64(r.cfg.ElectionTicks):
+	case d.termStart == 0 || d.status != nil:
+		return d.status != nil
+	case d.tick-d.peers.began < uint64(d.cfg.ElectionTicks):
 		return true // the previous leader may be stopping
 	}
-	absent := slices.DeleteFunc(r.membership.Voters(), func(id cluster.NodeID) bool {
-		l := r.links[id]
-		return id == r.cfg.Self.ID || r.peers.known[id] != nil && (l.open > 0 || !l.hungUp)
+	absent := slices.DeleteFunc(d.membership.Voters(), func(id cluster.NodeID) bool {
+		l := d.links[id]
+		return id == d.cfg.Self.ID || d.peers.known[id] != nil && (l.open > 0 || !l.hungUp)
 	})
-	_, needed, _ := r.countCopies(absent)
+	_, needed, _ := d.countCopies(absent)
 	return needed
 }
 
-func (r *Replica) witnessVotes() bool {
-	return slices.ContainsFunc(r.membership.Members, func(m cluster.Member) bool { return !m.NodeRole.StoresData() && r.isVoter(m.ID) })
+func (ws *witnesses) anyVotes() bool {
+	return slices.ContainsFunc(ws.membership.Members, func(m cluster.Member) bool { return !m.NodeRole.StoresData() && ws.isVoter(m.ID) })
 }
 
 // Degraded returns how the cluster is degraded, as far as this member knows, or nil.
 func (r *Replica) Degraded() *cluster.Degraded { return r.degraded.status }
 
-// whyDegraded returns a reason if this member leads a degraded cluster.
-func (r *Replica) whyDegraded() []event.Reason {
-	d := r.degraded.status
-	if d == nil || r.termStart == 0 {
+// why returns a reason if this member leads a degraded cluster.
+func (d *degraded) why(blocked bool) []event.Reason {
+	s := d.status
+	if s == nil || d.termStart == 0 {
 		return nil
 	}
-	least := r.neededCopies()
-	why := []event.Reason{diagnose.Degraded(d.Copies, r.names(d.Lacking), d.Refused, least)}
+	least := d.minCopies.needed()
+	why := []event.Reason{diagnose.Degraded(s.Copies, d.names(s.Lacking), s.Refused, least)}
 	switch {
-	case !r.blocked():
-	case r.leads():
-		why = append(why, diagnose.ChangesBlocked(least, d.Copies))
+	case !blocked:
+	case d.leads():
+		why = append(why, diagnose.ChangesBlocked(least, s.Copies))
 	default:
-		why = append(why, diagnose.ReadsBlocked(least, d.Copies))
+		why = append(why, diagnose.ReadsBlocked(least, s.Copies))
 	}
 	return why
 }
 
 // names returns the sorted names of members.
-func (r *Replica) names(ids []cluster.NodeID) (names []string) {
+func (d *degraded) names(ids []cluster.NodeID) (names []string) {
 	for _, id := range ids {
-		m, _ := r.membership.Member(id)
+		m, _ := d.membership.Member(id)
 		names = append(names, m.Name)
 	}
 	slices.Sort(names)

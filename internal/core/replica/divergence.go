@@ -19,6 +19,8 @@ import (
 
 // terms tracks which term each entry of this member's log has, to detect a leader that has lost committed entries.
 type terms struct {
+	*shared
+
 	own    wire.LogSummary // as of the last Effects; Commit may be behind raft's
 	leader wire.LogSummary // the last summary that a leader has sent
 
@@ -93,9 +95,8 @@ func (r *Replica) AppliedTerm() uint64 {
 	return 0
 }
 
-// recordTerms adds the snapshot, the entries and the commit index in rd to the summary of this member's log.
-func (r *Replica) recordTerms(rd raft.Ready) {
-	t := &r.terms
+// record adds the snapshot, the entries and the commit index in rd to the summary of this member's log.
+func (t *terms) record(rd raft.Ready) {
 	if meta := rd.Snapshot.GetMetadata(); meta.GetIndex() > 0 {
 		if t.leader.Commit >= t.own.Commit {
 			t.own = t.leader // it describes the entries in the snapshot
@@ -105,7 +106,7 @@ func (r *Replica) recordTerms(rd raft.Ready) {
 		if t.own = t.own.Committed().Through(meta.GetIndex()); t.own.Last().Term > meta.GetTerm() {
 			t.own = wire.LogSummary{}
 		}
-		r.extendTerms(meta.GetIndex(), meta.GetTerm())
+		t.extend(meta.GetIndex(), meta.GetTerm())
 	}
 	// A new leader overwrites uncommitted entries. Drop their terms before the commit index passes them, or this
 	// member would seem to contradict its leader.
@@ -113,19 +114,19 @@ func (r *Replica) recordTerms(rd raft.Ready) {
 		t.own = t.own.Through(rd.Entries[0].GetIndex() - 1)
 	}
 	for _, e := range rd.Entries {
-		r.extendTerms(e.GetIndex(), e.GetTerm())
+		t.extend(e.GetIndex(), e.GetTerm())
 	}
-	t.own.Commit = max(t.own.Commit, r.basic.GetCommit())
+	t.own.Commit = max(t.own.Commit, t.basic.GetCommit())
 }
 
-func (r *Replica) extendTerms(index, term uint64) {
-	t, span := &r.terms, wire.TermSpan{First: index, Last: index, Term: term}
+func (t *terms) extend(index, term uint64) {
+	span := wire.TermSpan{First: index, Last: index, Term: term}
 	switch {
 	case term == t.own.Last().Term:
-	case term == r.proposals.led:
+	case term == t.led:
 		// A leader whose disk was put back can win the same term twice. Index and term then no longer identify an
 		// entry, so the summary also names the process that led the term.
-		span.Leader = r.cfg.Process
+		span.Leader = t.cfg.Process
 	default:
 		span.Leader = t.leader.LeaderOf(term)
 	}
@@ -134,34 +135,34 @@ func (r *Replica) extendTerms(index, term uint64) {
 
 // attachSummary adds the summary of this leader's log to each MsgSnap, and to each MsgApp until the receiver has
 // accepted one.
-func (r *Replica) attachSummary(m *raftpb.Message) {
-	if m.GetType() == raftpb.MsgSnap || m.GetType() == raftpb.MsgApp && !r.terms.matched[cluster.NodeID(m.GetTo())] {
-		encodeLogSummary(m, r.terms.own)
+func (t *terms) attachSummary(m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgSnap || m.GetType() == raftpb.MsgApp && !t.matched[cluster.NodeID(m.GetTo())] {
+		encodeLogSummary(m, t.own)
 	}
 }
 
-// admitLog reports whether raft may handle m. It returns false if m shows that the leader lacks
+// admit reports whether raft may handle m. It returns false if m shows that the leader lacks
 // committed entries, and after [Replica.Halt].
-func (r *Replica) admitLog(m *raftpb.Message) bool {
+func (t *terms) admit(m *raftpb.Message) bool {
 	switch typ := m.GetType(); {
-	case r.terms.halted:
+	case t.halted:
 		return false
-	case m.GetTerm() < r.basic.GetTerm():
+	case m.GetTerm() < t.basic.GetTerm():
 		return true // raft ignores the content
 	case typ == raftpb.MsgApp, typ == raftpb.MsgSnap, typ == raftpb.MsgReadIndexResp:
 		// Each of these messages makes this member rely on the leader's log. A read index counts too: if the leader
 		// has lost committed writes, its indexes refer to another history than the one applied here.
-		return r.admitLeader(m)
-	case isAck(m) && r.termStart > 0 && m.GetTerm() == r.basic.GetTerm():
-		return r.admitAck(m)
+		return t.admitLeader(m)
+	case isAck(m) && t.termStart > 0 && m.GetTerm() == t.basic.GetTerm():
+		return t.admitAck(m)
 	}
 	return true
 }
 
 // admitLeader checks that the leader that has sent m has the entries that this member knows to
 // be committed.
-func (r *Replica) admitLeader(m *raftpb.Message) bool {
-	t, last := &r.terms, r.terms.own.Last()
+func (t *terms) admitLeader(m *raftpb.Message) bool {
+	last := t.own.Last()
 	switch {
 	case hasLogSummary(m):
 	case m.GetType() == raftpb.MsgApp && m.GetLogTerm() == last.Term && m.GetIndex() >= max(last.First, t.own.Commit),
@@ -172,7 +173,7 @@ func (r *Replica) admitLeader(m *raftpb.Message) bool {
 	// Every leader has all entries that were committed before its term (Raft thesis, section 3.6). If this one
 	// doesn't, raft must not respond: the leader would count the response as a copy of its own, different entries.
 	if proven := t.own.Contradicts(theirs); proven || t.own.Committed().DiffersAt(theirs) > 0 {
-		r.distrust(m, theirs, proven)
+		t.distrust(m, theirs, proven)
 		return false
 	}
 	// Keep the leader's summary only after it has passed the check, because a snapshot makes it this member's own.
@@ -215,18 +216,18 @@ func leaderLog(m *raftpb.Message) (s wire.LogSummary, complete bool) {
 
 // admitAck checks that a follower acknowledges no more than this leader has. A follower of an
 // earlier release doesn't check its leader, and responds with its commit index.
-func (r *Replica) admitAck(m *raftpb.Message) bool {
+func (t *terms) admitAck(m *raftpb.Message) bool {
 	index := m.GetIndex()
 	// A leader's log never shrinks within its term. Raft would take a higher index as the follower's match index, and
 	// then count the follower for future entries that it has never received.
-	if index <= r.last {
-		r.terms.matched[cluster.NodeID(m.GetFrom())] = true
+	if index <= t.last {
+		t.matched[cluster.NodeID(m.GetFrom())] = true
 		return true
 	}
 	// The term of the acknowledged entry is unknown. Assume one below this leader's, so that the follower's log
 	// counts as the original; see [wire.LogSummary.Supersedes].
 	span := wire.TermSpan{First: index, Last: index, Term: m.GetTerm() - 1}
-	r.distrust(m, wire.LogSummary{Commit: index, Spans: []wire.TermSpan{span}}, r.leads())
+	t.distrust(m, wire.LogSummary{Commit: index, Spans: []wire.TermSpan{span}}, t.leads())
 	return false
 }
 
@@ -237,24 +238,24 @@ func (r *Replica) admitAck(m *raftpb.Message) bool {
 // comparing terms, and panics if it is beyond the log. But after damage or a rollback, the log may again have entries
 // that the leader has overwritten. Only a log that ends in the leader's term is sure to have no such entries. Any
 // other log gets its commit index from the appends, for which raft compares terms.
-func (r *Replica) lacksAcknowledged(m *raftpb.Message) bool {
-	t, leader := &r.terms, cluster.NodeID(m.GetFrom())
-	heartbeat := m.GetType() == raftpb.MsgHeartbeat && m.GetTerm() >= r.basic.GetTerm()
+func (t *terms) lacksAcknowledged(m *raftpb.Message) bool {
+	leader := cluster.NodeID(m.GetFrom())
+	heartbeat := m.GetType() == raftpb.MsgHeartbeat && m.GetTerm() >= t.basic.GetTerm()
 	switch {
-	case heartbeat && m.GetCommit() > r.last:
+	case heartbeat && m.GetCommit() > t.last:
 		// The leader still counts this member's copy of the missing entries. If the member went on, its vote could
 		// elect a leader that lacks them.
-		r.out.LostEntries = &LostEntries{Leader: leader, Acked: m.GetCommit(), Last: r.last}
+		t.out.LostEntries = &LostEntries{Leader: leader, Acked: m.GetCommit(), Last: t.last}
 		return true
-	case heartbeat && m.GetCommit() > r.basic.GetCommit() && m.GetTerm() != t.own.Last().Term:
+	case heartbeat && m.GetCommit() > t.basic.GetCommit() && m.GetTerm() != t.own.Last().Term:
 		// Let the heartbeat reset the election timer, but commit nothing. The next append shows whether the log
 		// matches.
-		t.acked, m.Commit = ack{m.GetTerm(), m.GetCommit()}, new(r.basic.GetCommit())
-	case m.GetType() == raftpb.MsgApp && m.GetTerm() == t.acked.term && m.GetTerm() >= r.basic.GetTerm() && m.GetIndex() <= t.acked.index:
+		t.acked, m.Commit = ack{m.GetTerm(), m.GetCommit()}, new(t.basic.GetCommit())
+	case m.GetType() == raftpb.MsgApp && m.GetTerm() == t.acked.term && m.GetTerm() >= t.basic.GetTerm() && m.GetIndex() <= t.acked.index:
 		// This member has acknowledged the leader's entry at this index. Another term there means that the disk has
 		// lost that entry.
 		if own := t.own.Through(m.GetIndex()).Last(); own.Last == m.GetIndex() && own.Term != m.GetLogTerm() {
-			r.out.LostEntries = &LostEntries{Leader: leader, Acked: t.acked.index, Last: m.GetIndex() - 1}
+			t.out.LostEntries = &LostEntries{Leader: leader, Acked: t.acked.index, Last: m.GetIndex() - 1}
 			return true
 		}
 	}
@@ -272,16 +273,15 @@ const suspectTimeouts = 4
 // stored the term of the snapshot's sender. So the replica halts only if such messages keep coming. A deposed leader
 // steps down within two election timeouts, while any other leader keeps repeating its unanswered append. Only ticks
 // with a message count, because a deposed leader may send many messages at once, or may be paused for a long time.
-func (r *Replica) distrust(m *raftpb.Message, peerLog wire.LogSummary, proven bool) {
-	switch s := &r.terms.suspect; {
+func (t *terms) distrust(m *raftpb.Message, peerLog wire.LogSummary, proven bool) {
+	switch s := &t.suspect; {
 	case s.term != m.GetTerm():
-		*s = suspicion{term: m.GetTerm(), ticks: 1, last: r.tick}
-	case s.last != r.tick:
-		s.ticks, s.last = s.ticks+1, r.tick
+		*s = suspicion{term: m.GetTerm(), ticks: 1, last: t.tick}
+	case s.last != t.tick:
+		s.ticks, s.last = s.ticks+1, t.tick
 	}
-	if proven || r.terms.suspect.ticks > suspectTimeouts*r.cfg.ElectionTicks {
-		r.out.Diverged = &Diverged{Peer: cluster.NodeID(m.GetFrom()), Log: peerLog}
-		r.Halt()
+	if proven || t.suspect.ticks > suspectTimeouts*t.cfg.ElectionTicks {
+		t.out.Diverged = &Diverged{Peer: cluster.NodeID(m.GetFrom()), Log: peerLog}
 	}
 }
 
@@ -292,8 +292,8 @@ func (r *Replica) Halt() {
 		return
 	}
 	// A failover would start an election, and a held snapshot would replace the log, which may be the last copy of
-	// the lost writes. Neither passes through admitLog again.
-	r.terms.halted, r.failover, r.heldSnapshot = true, failover{}, nil
+	// the lost writes. Neither passes through terms.admit again.
+	r.terms.halted, r.failover.attempt, r.heldSnapshot = true, attempt{}, nil
 	now := r.raft.BasicStatus()
 	if now.RaftState == raft.StateFollower {
 		_ = r.raft.ForgetLeader() // never fails on a follower

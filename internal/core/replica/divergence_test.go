@@ -74,7 +74,7 @@ func TestFollowerHaltsIfItsLeaderLacksCommittedEntries(t *testing.T) {
 			if !holder.rep.terms.halted || holder.rep.LogSummary().Last() != last {
 				t.Fatalf("the holder has not halted with its log:\n%s", w)
 			}
-			if match := leader.rep.progress()[holder.self.ID].Match; match != 0 {
+			if match := leader.rep.peers.progress()[holder.self.ID].Match; match != 0 {
 				t.Errorf("the leader counts the holder at index %d", match)
 			}
 		})

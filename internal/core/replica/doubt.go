@@ -58,9 +58,11 @@ func (d Doubt) mark() voteMark {
 // doubts tracks which logs may lack acknowledged entries because their end was dropped: this member's log, and those
 // of the members that vote for it.
 type doubts struct {
+	*shared
+
 	own     Doubt
 	covered map[uint64]uint64 // by candidate: the term of its last request, if its log had reached the limit
-	nextAsk uint64            // tick at which watchDoubt may ask for an entry again
+	nextAsk uint64            // tick at which doubts.watch may ask for an entry again
 	ending  bool              // the log writer was told to end the doubt
 
 	// grants holds the votes or pre-votes that this member has got in its latest campaign, by voter.
@@ -82,39 +84,40 @@ type reportedLog struct {
 func (r *Replica) SetDoubt(d Doubt) { r.doubts.own, r.doubts.covered = d, map[uint64]uint64{} }
 
 // InDoubt reports whether this member's log may lack entries that it has acknowledged.
-func (r *Replica) InDoubt() bool { return r.doubts.own != Doubt{} }
+func (r *Replica) InDoubt() bool { return r.doubts.inDoubt() }
+
+func (d *doubts) inDoubt() bool { return d.own != Doubt{} }
 
 // DoubtRequestPrefix returns the prefix of the request IDs that member id uses to check that its log is complete; see
-// watchDoubt.
+// doubts.watch.
 func DoubtRequestPrefix(id cluster.NodeID) string { return "doubt-" + id.String() + "-" }
 
-// watchDoubt runs at each tick. If this member's log may lack acknowledged entries (see [Doubt]), it finds out when
+// watch runs at each tick. If this member's log may lack acknowledged entries (see [Doubt]), it finds out when
 // the leader has sent them all again. That is needed only while the leader stays the same: an entry of a later term
 // also proves that the log is complete.
 //
 // It is not enough to reach the commit index, because the leader may still count this member's acknowledgement
 // of a later entry. So this member asks the leader to append a new entry. That entry follows every entry that
 // this member can have acknowledged before its start, so the log is complete once the new entry is applied.
-func (r *Replica) watchDoubt() {
-	d := &r.doubts
-	if !r.InDoubt() || d.ending {
+func (d *doubts) watch() {
+	if !d.inDoubt() || d.ending {
 		return
 	}
 	// FirstSeq differs in each run, so an entry that was requested before the damage doesn't count as the new one.
-	request := fmt.Sprint(DoubtRequestPrefix(r.cfg.Self.ID), r.cfg.FirstSeq)
-	if _, applied := r.membership.Outcome(request); applied {
+	request := fmt.Sprint(DoubtRequestPrefix(d.cfg.Self.ID), d.cfg.FirstSeq)
+	if _, applied := d.membership.Outcome(request); applied {
 		d.ending = true
 		// This member's votes stay marked until the log writer has synced this job, and with it all earlier entries.
-		r.out.Append = append(r.out.Append, Append{Sync: true, EndDoubt: true})
+		d.out.Append = append(d.out.Append, Append{Sync: true, EndDoubt: true})
 		return
 	}
-	if self, ok := r.membership.Member(r.cfg.Self.ID); ok && r.basic.Lead != raft.None && r.tick >= d.nextAsk {
-		d.nextAsk = r.tick + uint64(r.cfg.ElectionTicks)
+	if self, ok := d.membership.Member(d.cfg.Self.ID); ok && d.basic.Lead != raft.None && d.tick >= d.nextAsk {
+		d.nextAsk = d.tick + uint64(d.cfg.ElectionTicks)
 		// The entry is an update of this member that changes nothing. A leader of an earlier release accepts that
 		// too.
-		r.out.OwnChanges = append(r.out.OwnChanges, wire.Change{
+		d.out.OwnChanges = append(d.out.OwnChanges, wire.Change{
 			Request: request,
-			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: self.Renewed(r.cfg.Self)}},
+			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: self.Renewed(d.cfg.Self)}},
 			Why:     "the member checks that its log is complete",
 		})
 	}
@@ -122,18 +125,18 @@ func (r *Replica) watchDoubt() {
 
 // markVote adds a warning to the outgoing message m if this member's log may lack acknowledged entries. It marks
 // pre-vote requests, and votes for a candidate that may lack these entries too.
-func (r *Replica) markVote(m *raftpb.Message) {
-	typ, self := m.GetType(), m.GetTo() == uint64(r.cfg.Self.ID)
+func (d *doubts) markVote(m *raftpb.Message) {
+	typ, self := m.GetType(), m.GetTo() == uint64(d.cfg.Self.ID)
 	grants := (typ == raftpb.MsgVoteResp || typ == raftpb.MsgPreVoteResp) && !m.GetReject()
 	if grants && self && typ == raftpb.MsgPreVoteResp {
-		r.doubts.grants = nil // a new campaign begins
+		d.grants = nil // a new campaign begins
 	}
-	if !r.InDoubt() || typ != raftpb.MsgPreVote && (!grants || r.doubts.covered[m.GetTo()] == m.GetTerm()) {
+	if !d.inDoubt() || typ != raftpb.MsgPreVote && (!grants || d.covered[m.GetTo()] == m.GetTerm()) {
 		return
 	}
 	// The vote for itself is marked too. Otherwise this member and a follower that never got the dropped entry would
 	// be a quorum of three voters, and would overwrite the entry on the third.
-	encodeVoteMark(m, r.doubts.own.mark())
+	encodeVoteMark(m, d.own.mark())
 }
 
 // stepRaft passes m to raft. If m is the vote of a member whose log may lack acknowledged entries, it is held back
@@ -141,22 +144,21 @@ func (r *Replica) markVote(m *raftpb.Message) {
 func (r *Replica) stepRaft(m *raftpb.Message) {
 	switch typ := m.GetType(); {
 	case typ == raftpb.MsgVote || typ == raftpb.MsgPreVote:
-		r.noteVoteRequest(m)
+		r.doubts.noteVoteRequest(m)
 	case (typ == raftpb.MsgVoteResp || typ == raftpb.MsgPreVoteResp) && !m.GetReject():
 		// Members that follow a re-formed cluster may still be a quorum of the old voters, and must not elect a leader.
 		if r.membership.Generation >= r.cfg.Generation {
-			r.countGrant(m)
+			r.doubts.countGrant(m)
 		}
 		return
 	}
 	// An error means that the message no longer matters: it comes from a node that is not
 	// a member, or responds to a request of an earlier term.
-	_ = r.raft.Step(r.countCopy(m))
+	_ = r.raft.Step(r.copies.count(m))
 }
 
-func (r *Replica) noteVoteRequest(m *raftpb.Message) {
-	d := &r.doubts
-	if r.InDoubt() {
+func (d *doubts) noteVoteRequest(m *raftpb.Message) {
+	if d.inDoubt() {
 		delete(d.covered, m.GetFrom())
 		// This is Raft's election restriction, applied to the longest log that this member can have had. A candidate
 		// that passes it would have got the vote without the damage too.
@@ -165,50 +167,50 @@ func (r *Replica) noteVoteRequest(m *raftpb.Message) {
 		}
 	}
 	if m.GetType() == raftpb.MsgPreVote {
-		r.noteLog(m)
+		d.noteLog(m)
 	}
 }
 
 // noteLog records the end of a member's log, from its pre-vote request or, for a witness, from its response to one.
-func (r *Replica) noteLog(m *raftpb.Message) {
-	d, from := &r.doubts, cluster.NodeID(m.GetFrom())
-	if _, ok := r.membership.Member(from); !ok {
+func (d *doubts) noteLog(m *raftpb.Message) {
+	from := cluster.NodeID(m.GetFrom())
+	if _, ok := d.membership.Member(from); !ok {
 		return
 	}
 	if d.logs == nil {
 		d.logs = map[cluster.NodeID]reportedLog{}
 	}
 	end := decodeLogEnd(m)
-	end.tick = r.tick
+	end.tick = d.tick
 	d.logs[from] = end
 }
 
 // ownLog returns the end of this member's log.
-func (r *Replica) ownLog() reportedLog {
-	lastTerm, _ := r.storage.Term(r.storage.log.LastIndex()) // the last entry always has a term
-	return reportedLog{term: lastTerm, index: r.last, mark: r.doubts.own.mark(), tick: r.tick}
+func (d *doubts) ownLog() reportedLog {
+	lastTerm, _ := d.storage.Term(d.storage.log.LastIndex()) // the last entry always has a term
+	return reportedLog{term: lastTerm, index: d.last, mark: d.own.mark(), tick: d.tick}
 }
 
 // logOf returns the end of a member's log, if the member has reported it lately and since the leader was lost.
-func (r *Replica) logOf(id cluster.NodeID) (_ reportedLog, ok bool) {
-	if id == r.cfg.Self.ID {
-		return r.ownLog(), true
+func (d *doubts) logOf(id cluster.NodeID) (_ reportedLog, ok bool) {
+	if id == d.cfg.Self.ID {
+		return d.ownLog(), true
 	}
-	l, ok := r.doubts.logs[id]
-	if !ok || l.tick < r.election.since || r.tick-l.tick > uint64(ballotTimeouts*r.cfg.ElectionTicks) {
+	l, ok := d.logs[id]
+	if !ok || l.tick < d.leaderSince || d.tick-l.tick > uint64(ballotTimeouts*d.cfg.ElectionTicks) {
 		return reportedLog{}, false
 	}
 	return l, true
 }
 
 // longLeaderless reports whether this member has been without a leader for longer than elections usually take.
-func (r *Replica) longLeaderless() bool {
-	return r.basic.Lead == raft.None && r.tick-r.election.since >= uint64(doubtReportTimeouts*r.cfg.ElectionTicks)
+func (s *shared) longLeaderless() bool {
+	return s.basic.Lead == raft.None && s.tick-s.leaderSince >= uint64(doubtReportTimeouts*s.cfg.ElectionTicks)
 }
 
 // countGrant handles a vote or a pre-vote for this member.
-func (r *Replica) countGrant(m *raftpb.Message) {
-	d, now := &r.doubts, r.raft.BasicStatus()
+func (d *doubts) countGrant(m *raftpb.Message) {
+	now := d.raft.BasicStatus()
 	current := func(m *raftpb.Message) bool {
 		if m.GetType() == raftpb.MsgPreVoteResp {
 			return now.RaftState == raft.StatePreCandidate && m.GetTerm() == now.GetTerm()+1
@@ -216,7 +218,7 @@ func (r *Replica) countGrant(m *raftpb.Message) {
 		return now.RaftState == raft.StateCandidate && m.GetTerm() == now.GetTerm()
 	}
 	if decodeVoteMark(m) == sureVote {
-		_ = r.raft.Step(m) // see stepRaft
+		_ = d.raft.Step(m) // see stepRaft
 	}
 	if !current(m) {
 		return
@@ -229,28 +231,28 @@ func (r *Replica) countGrant(m *raftpb.Message) {
 	}
 	d.grants[m.GetFrom()] = m
 	// Raft can't take a vote back, so it sees the doubtful ones only after both halves of the configuration allow it.
-	if !r.mayCountDoubtful(r.conf.GetVoters()) || !r.mayCountDoubtful(r.conf.GetVotersOutgoing()) {
+	if !d.mayCountDoubtful(d.conf.GetVoters()) || !d.mayCountDoubtful(d.conf.GetVotersOutgoing()) {
 		return
 	}
 	for _, id := range slices.Sorted(maps.Keys(d.grants)) { // order-free: sorted
 		if g := d.grants[id]; decodeVoteMark(g) != sureVote {
-			_ = r.raft.Step(g) // raft ignores a vote that it has counted before
+			_ = d.raft.Step(g) // raft ignores a vote that it has counted before
 		}
 	}
 }
 
 // mayCountDoubtful reports whether this candidate may count the votes of members whose logs may lack acknowledged
 // entries. voters is one half of a joint configuration, or all voters. The top of this file explains the two rules.
-func (r *Replica) mayCountDoubtful(voters []uint64) bool {
+func (d *doubts) mayCountDoubtful(voters []uint64) bool {
 	count := map[voteMark]int{}
 	for _, id := range voters {
-		if g := r.doubts.grants[id]; g != nil {
+		if g := d.grants[id]; g != nil {
 			count[decodeVoteMark(g)]++
 		}
 	}
 	quorum := len(voters)/2 + 1
 	overlap := quorum // how many of these voters have each committed entry
-	if len(r.confs) > 0 {
+	if len(d.confs) > 0 {
 		// The next configuration may be in use. Its quorums only share a member with each quorum of this one.
 		overlap = len(voters) - quorum + 1
 	}
@@ -265,19 +267,19 @@ func (r *Replica) mayCountDoubtful(voters []uint64) bool {
 // members whose logs may lack acknowledged entries.
 const doubtReportTimeouts = 3
 
-// whyDoubts returns a reason if a quorum of the voters runs, but can't elect a leader because too many of their logs
+// why returns a reason if a quorum of the voters runs, but can't elect a leader because too many of their logs
 // may lack acknowledged entries.
-func (r *Replica) whyDoubts() []event.Reason {
-	voters := r.membership.Voters()
-	if r.basic.Lead != raft.None || !r.longLeaderless() && len(voters) > 1 {
+func (d *doubts) why() []event.Reason {
+	voters := d.membership.Voters()
+	if d.basic.Lead != raft.None || !d.longLeaderless() && len(voters) > 1 {
 		return nil
 	}
 	var doubtful, silent []string
 	var best reportedLog
 	var bestName string
 	for _, id := range voters {
-		m, _ := r.membership.Member(id)
-		l, ok := r.logOf(id)
+		m, _ := d.membership.Member(id)
+		l, ok := d.logOf(id)
 		if !ok {
 			silent = append(silent, m.Name)
 			continue
@@ -296,11 +298,11 @@ func (r *Replica) whyDoubts() []event.Reason {
 	case heard < quorum || heard-len(doubtful) >= quorum:
 		return nil
 	case len(silent) > 0:
-		return []event.Reason{diagnose.LogInDoubt(silent, doubtful, r.membership.Cluster)}
+		return []event.Reason{diagnose.LogInDoubt(silent, doubtful, d.membership.Cluster)}
 	case len(voters) > 1:
-		return []event.Reason{diagnose.LogInDoubtAll(doubtful, bestName, r.membership.Cluster)}
-	case r.doubts.own.mark() == damagedVote:
-		return []event.Reason{diagnose.LogInDoubtAlone(r.last, r.membership.Cluster)}
+		return []event.Reason{diagnose.LogInDoubtAll(doubtful, bestName, d.membership.Cluster)}
+	case d.own.mark() == damagedVote:
+		return []event.Reason{diagnose.LogInDoubtAlone(d.last, d.membership.Cluster)}
 	}
 	return nil
 }

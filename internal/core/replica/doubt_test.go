@@ -30,7 +30,8 @@ func TestWhenDoubtfulVotesCount(t *testing.T) {
 		{"ttttt tttdd sss--", false, true},
 	} {
 		for _, votes := range strings.Split(c.votes, " ") {
-			r := &Replica{doubts: doubts{grants: map[uint64]*raftpb.Message{}}}
+			r := newReplica(Config{})
+			r.doubts.grants = map[uint64]*raftpb.Message{}
 			if c.changing {
 				r.confs = []uint64{7}
 			}
@@ -41,7 +42,7 @@ func TestWhenDoubtfulVotesCount(t *testing.T) {
 					r.doubts.grants[uint64(i+1)] = &raftpb.Message{Context: []byte(mark)}
 				}
 			}
-			if got := r.mayCountDoubtful(voters); got != c.want {
+			if got := r.doubts.mayCountDoubtful(voters); got != c.want {
 				t.Errorf("votes %q, changing %v: got %v", votes, c.changing, got)
 			}
 		}
@@ -50,7 +51,7 @@ func TestWhenDoubtfulVotesCount(t *testing.T) {
 
 // An earlier release knows no marks, and must not count a doubtful vote.
 func TestDoubtfulVoteIsSentAsRejection(t *testing.T) {
-	r := &Replica{}
+	r := newReplica(Config{})
 	r.cfg.Self.ID = 1
 	r.SetDoubt(Doubt{Term: 3, Index: 10})
 	for _, c := range []struct {
@@ -58,9 +59,9 @@ func TestDoubtfulVoteIsSentAsRejection(t *testing.T) {
 		doubtful       bool
 	}{{4, 2, false}, {3, 9, true}, {3, 10, false}, {2, 20, true}} {
 		from, to, term := new(uint64(2)), new(uint64(1)), new(uint64(5))
-		r.noteVoteRequest(&raftpb.Message{Type: raftpb.MsgVote.Enum(), From: from, Term: term, LogTerm: &c.logTerm, Index: &c.index})
+		r.doubts.noteVoteRequest(&raftpb.Message{Type: raftpb.MsgVote.Enum(), From: from, Term: term, LogTerm: &c.logTerm, Index: &c.index})
 		vote := &raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: to, To: from, Term: term}
-		r.markVote(vote)
+		r.doubts.markVote(vote)
 		if got := unwrapVote(vote); vote.GetReject() != c.doubtful || got.GetReject() || (decodeVoteMark(got) != sureVote) != c.doubtful {
 			t.Errorf("candidate at term %d, index %d: sent %v, received %v", c.logTerm, c.index, vote, got)
 		}

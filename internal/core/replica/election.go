@@ -12,7 +12,8 @@ import (
 
 // election records the votes that this member has seen since it last knew a leader. Raft doesn't depend on it.
 type election struct {
-	since   uint64   // tick at which the last leader was lost
+	*shared
+
 	decided uint64   // last term that had a leader
 	ballots []ballot // at most one for each candidate, voter and kind
 
@@ -29,75 +30,73 @@ const (
 	ballotTimeouts = 10 // number of election timeouts for which a ballot is shown
 )
 
-// noteVoteMessage records an incoming vote request or response for diagnostics, before
-// raft handles it. A request is recorded as refused until noteVoteSent sees raft grant
+// noteReceived records an incoming vote request or response for diagnostics, before
+// raft handles it. A request is recorded as refused until election.noteSent sees raft grant
 // the vote.
-func (r *Replica) noteVoteMessage(m *raftpb.Message) {
-	from, self, typ := cluster.NodeID(m.GetFrom()), r.cfg.Self.ID, m.GetType()
-	r.noteTransfer(m)
+func (e *election) noteReceived(m *raftpb.Message) {
+	from, self, typ := cluster.NodeID(m.GetFrom()), e.cfg.Self.ID, m.GetType()
+	e.noteTransfer(m)
 	switch typ {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		b := cluster.Ballot{Candidate: from, Voter: self, Term: m.GetTerm(), Poll: typ == raftpb.MsgPreVote}
-		now := r.raft.BasicStatus()
+		now := e.raft.BasicStatus()
 		switch vote := cluster.NodeID(now.GetVote()); { // the order of raft's rules
 		case b.Term < now.GetTerm():
 			b.Why = cluster.RefusedOldTerm
-		case r.hasLeader() && !isTransferVote(m): // Raft thesis, section 4.2.3
+		case e.hasLeader() && !isTransferVote(m): // Raft thesis, section 4.2.3
 			b.Why = cluster.RefusedHearsLeader
 		case b.Term == now.GetTerm() && vote != 0 && vote != from:
 			b.Why = cluster.RefusedVoted
 		default:
 			b.Why = cluster.RefusedLogBehind
 		}
-		r.addBallot(b)
+		e.addBallot(b)
 	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
 		b := cluster.Ballot{Candidate: self, Voter: from, Term: m.GetTerm(), Poll: typ == raftpb.MsgPreVoteResp, Granted: !m.GetReject()}
-		if m.GetReject() && m.GetTerm() > r.basic.GetTerm()+1 {
+		if m.GetReject() && m.GetTerm() > e.basic.GetTerm()+1 {
 			b.Why = cluster.RefusedOldTerm
 		}
-		r.addBallot(b)
+		e.addBallot(b)
 	}
 }
 
-// noteVoteSent records that this member grants its vote, if the message m from raft does so.
-func (r *Replica) noteVoteSent(m *raftpb.Message) {
+// noteSent records that this member grants its vote, if the message m from raft does so.
+func (e *election) noteSent(m *raftpb.Message) {
 	if typ := m.GetType(); m.GetReject() || typ != raftpb.MsgVoteResp && typ != raftpb.MsgPreVoteResp {
 		return
 	}
-	for i := range r.election.ballots {
-		b := &r.election.ballots[i]
-		if b.Candidate == cluster.NodeID(m.GetTo()) && b.Voter == r.cfg.Self.ID && b.Poll == (m.GetType() == raftpb.MsgPreVoteResp) {
+	for i := range e.ballots {
+		b := &e.ballots[i]
+		if b.Candidate == cluster.NodeID(m.GetTo()) && b.Voter == e.cfg.Self.ID && b.Poll == (m.GetType() == raftpb.MsgPreVoteResp) {
 			b.Granted, b.Why = true, ""
 		}
 	}
 }
 
 // noteTransfer records the term of m, if m is a vote request after a transfer of leadership.
-func (r *Replica) noteTransfer(m *raftpb.Message) {
+func (e *election) noteTransfer(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgVote && isTransferVote(m) {
-		r.election.transferTerm = m.GetTerm()
+		e.transferTerm = m.GetTerm()
 	}
 }
 
 // electsSuccessor returns the value of [cluster.Status.Transferring].
-func (r *Replica) electsSuccessor() bool {
-	e := &r.election
-	return e.transferTerm == r.basic.GetTerm() && e.decided < e.transferTerm && r.tick-e.since < uint64(r.cfg.ElectionTicks)
+func (e *election) electsSuccessor() bool {
+	return e.transferTerm == e.basic.GetTerm() && e.decided < e.transferTerm && e.tick-e.leaderSince < uint64(e.cfg.ElectionTicks)
 }
 
 // hasLeader reports whether this member leads, or has heard from its leader within an
 // election timeout.
-func (r *Replica) hasLeader() bool {
-	return r.termStart > 0 || r.basic.Lead != raft.None && r.tick-r.leaderAt < uint64(r.cfg.ElectionTicks)
+func (e *election) hasLeader() bool {
+	return e.termStart > 0 || e.basic.Lead != raft.None && e.tick-e.leaderAt < uint64(e.cfg.ElectionTicks)
 }
 
-func (r *Replica) addBallot(b cluster.Ballot) {
-	e := &r.election
+func (e *election) addBallot(b cluster.Ballot) {
 	e.ballots = slices.DeleteFunc(e.ballots, func(x ballot) bool {
 		return x.Candidate == b.Candidate && x.Voter == b.Voter && x.Poll == b.Poll
 	})
 	if len(e.ballots) < maxBallots {
-		e.ballots = append(e.ballots, ballot{b, r.tick})
+		e.ballots = append(e.ballots, ballot{b, e.tick})
 	}
 }
 
@@ -109,7 +108,7 @@ func (r *Replica) Election() cluster.Election {
 		out.Vote = cluster.NodeID(r.basic.GetVote())
 	}
 	if r.basic.Lead == raft.None {
-		out.Leaderless = max(1, r.millis(r.tick-r.election.since))
+		out.Leaderless = max(1, r.millis(r.tick-r.leaderSince))
 	}
 	for _, x := range r.election.ballots {
 		if r.tick-x.tick <= uint64(ballotTimeouts*r.cfg.ElectionTicks) {
@@ -137,4 +136,4 @@ const maxVoteTimeouts = 10
 // moment ago. Raft's election timer is paused meanwhile. Otherwise no election could
 // succeed when a write takes as long as the election timeout, because first the
 // candidate and then the voters must write their votes.
-func (r *Replica) votesPending() bool { return r.votes.writing > 0 || r.tick <= r.votes.until }
+func (w *workers) votesPending() bool { return w.votes.writing > 0 || w.tick <= w.votes.until }

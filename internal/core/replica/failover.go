@@ -64,16 +64,28 @@ func (l link) closed() bool { return l.open == 0 && l.hungUp }
 // down reports whether the peer's process seems to have ended.
 func (l link) down() bool { return l.closed() && l.refused }
 
+// links holds the state of the connections to each peer.
+type links map[cluster.NodeID]link
+
 // quorumHungUp reports whether so many voters have closed their connections to this member that the rest are no quorum.
-func (r *Replica) quorumHungUp() bool {
-	voters := r.membership.Voters()
+// It modifies voters.
+func (ls links) quorumHungUp(voters []cluster.NodeID) bool {
 	quorum := len(voters)/2 + 1
-	return len(slices.DeleteFunc(voters, func(id cluster.NodeID) bool { return r.links[id].closed() })) < quorum
+	return len(slices.DeleteFunc(voters, func(id cluster.NodeID) bool { return ls[id].closed() })) < quorum
 }
 
-// failover is a follower's attempt to replace a leader that seems to have crashed. The zero
-// value means that there is none.
+// failover starts an election early when the leader's connections show that it has crashed.
 type failover struct {
+	*shared
+	links   links
+	workers *workers
+
+	attempt
+}
+
+// attempt is a follower's attempt to replace a leader that seems to have crashed. The zero
+// value means that there is none.
+type attempt struct {
 	leader    cluster.NodeID
 	term      uint64 // of that leader
 	restarted bool   // a new process of the leader has connected, so the crash is certain
@@ -86,25 +98,27 @@ type failover struct {
 }
 
 // LinkChanged records an event on the connections to a peer.
-func (r *Replica) LinkChanged(id cluster.NodeID, e wire.LinkEvent) {
-	l := r.links[id]
+func (r *Replica) LinkChanged(id cluster.NodeID, e wire.LinkEvent) { r.failover.linkChanged(id, e) }
+
+func (f *failover) linkChanged(id cluster.NodeID, e wire.LinkEvent) {
+	l := f.links[id]
 	switch e {
 	case wire.PeerConnected:
 		l.open++
 		// This member's own port may have been unreachable until now, so a working leader has had no chance to
 		// connect.
-		r.failover.waitAgain()
+		f.waitAgain()
 	case wire.PeerHungUp, wire.PeerTimedOut:
 		// A timeout is no sign of a crash: behind a partition the leader may be running.
 		l.open, l.hungUp = l.open-1, e == wire.PeerHungUp
 	case wire.DialRefused, wire.DialAnswered:
 		l.refused = e == wire.DialRefused
 	}
-	if !r.links[id].down() {
-		l.downAt = r.tick
+	if !f.links[id].down() {
+		l.downAt = f.tick
 	}
-	r.links[id] = l
-	r.watchLeaderLink()
+	f.links[id] = l
+	f.watchLeaderLink()
 }
 
 // waitAgain restarts the wait before the early election that replaces a crashed leader. It does nothing if the leader
@@ -119,11 +133,15 @@ func (f *failover) waitAgain() {
 // before that process's messages are passed to Step. No process continues the term of an
 // earlier one, so a leader that has restarted needs to be replaced, although it responds.
 func (r *Replica) PeerRestarted(id cluster.NodeID) {
-	delete(r.stopping, id)
-	if id == cluster.NodeID(r.basic.Lead) {
-		r.beginFailover()
+	delete(r.planner.stopping, id)
+	r.failover.peerRestarted(id)
+}
+
+func (f *failover) peerRestarted(id cluster.NodeID) {
+	if id == cluster.NodeID(f.basic.Lead) {
+		f.begin()
 	}
-	if f := &r.failover; f.leader == id {
+	if f.leader == id {
 		// The wait protects a leader that may still run. This one has ended, so one more step is enough.
 		f.restarted, f.waited = true, max(f.waited, waitSteps-1)
 	}
@@ -131,43 +149,47 @@ func (r *Replica) PeerRestarted(id cluster.NodeID) {
 
 // watchLeaderLink begins a failover if the leader seems to be down. It runs when a link or
 // the leader changes.
-func (r *Replica) watchLeaderLink() {
-	if r.basic.Lead != raft.None && r.basic.GetTerm() != r.failover.term {
-		r.failover = failover{} // the election is over
+func (f *failover) watchLeaderLink() {
+	if f.basic.Lead != raft.None && f.basic.GetTerm() != f.term {
+		f.attempt = attempt{} // the election is over
 	}
-	if r.links[cluster.NodeID(r.basic.Lead)].down() {
-		r.beginFailover()
+	if f.links[cluster.NodeID(f.basic.Lead)].down() {
+		f.begin()
 	}
 }
 
-func (r *Replica) beginFailover() {
-	if !r.FailingOver() {
-		r.failover = failover{leader: cluster.NodeID(r.basic.Lead), term: r.basic.GetTerm()}
+func (f *failover) begin() {
+	if !f.active() {
+		f.attempt = attempt{leader: cluster.NodeID(f.basic.Lead), term: f.basic.GetTerm()}
 	}
 }
 
 // FailingOver reports whether a failover is in progress. While it is, the caller must call
 // [Replica.FailoverTick] at intervals of [FailoverStep].
-func (r *Replica) FailingOver() bool { return r.failover.leader != 0 }
+func (r *Replica) FailingOver() bool { return r.failover.active() }
+
+func (f *failover) active() bool { return f.leader != 0 }
 
 // hasEvidence reports whether the leader that this member is trying to replace still seems to have crashed.
-func (r *Replica) hasEvidence() bool {
-	return r.failover.restarted || r.links[r.failover.leader].down()
+func (f *failover) hasEvidence() bool {
+	return f.restarted || f.links[f.leader].down()
 }
 
 // FailoverTick advances the clock of the early election after a leader's crash by one [FailoverStep].
-func (r *Replica) FailoverTick() {
-	if !r.FailingOver() {
+func (r *Replica) FailoverTick() { r.failover.step() }
+
+func (f *failover) step() {
+	if !f.active() {
 		return
 	}
-	f, now := &r.failover, r.raft.BasicStatus() // r.basic is updated only in Effects
+	now := f.raft.BasicStatus() // f.basic is updated only in Effects
 	f.steps++
 	f.pause = max(f.pause-1, 0)
 	switch {
-	case f.steps > stepsPerTimeout, now.Lead != raft.None && (now.GetTerm() != f.term || !r.hasEvidence()):
-		*f = failover{}
+	case f.steps > stepsPerTimeout, now.Lead != raft.None && (now.GetTerm() != f.term || !f.hasEvidence()):
+		f.attempt = attempt{}
 		return
-	case !r.hasEvidence():
+	case !f.hasEvidence():
 		f.waited = 0
 		return
 	}
@@ -178,34 +200,34 @@ func (r *Replica) FailoverTick() {
 	}
 	// Raft ignores requests for votes while it has heard from a leader within the election timeout.
 	if now.Lead != raft.None {
-		_ = r.raft.ForgetLeader() // never fails on a follower
+		_ = f.raft.ForgetLeader() // never fails on a follower
 	}
-	if r.hasTurn() && r.mayCampaignEarly(now) {
+	if f.hasTurn() && f.mayCampaignEarly(now) {
 		f.yielded = false
-		_ = r.raft.Campaign() // a member that can't campaign yet tries again at its next turn
+		_ = f.raft.Campaign() // a member that can't campaign yet tries again at its next turn
 	}
 }
 
 // hasTurn reports whether it is this member's turn to campaign after the leader's crash. The voters take turns of one
 // failover step each, so that they don't split the vote. The turns begin one step after the voters have forgotten the
 // leader.
-func (r *Replica) hasTurn() bool {
-	order, turn := r.successors(), r.failover.waited-waitSteps-1
+func (f *failover) hasTurn() bool {
+	order, turn := f.successors(), f.waited-waitSteps-1
 	if turn < 0 || len(order) == 0 {
 		return false
 	}
-	return turn%len(order) == slices.Index(order, r.cfg.Self.ID)
+	return turn%len(order) == slices.Index(order, f.cfg.Self.ID)
 }
 
 // successors returns the voters with data other than the crashed leader, in the order in which
 // they campaign. Voters in the policy's leader zones come first, to save a later transfer.
-func (r *Replica) successors() []cluster.NodeID {
-	policy := r.policy()
+func (f *failover) successors() []cluster.NodeID {
+	policy := f.policy()
 	rank := func(id cluster.NodeID) int {
-		m, _ := r.membership.Member(id)
+		m, _ := f.membership.Member(id)
 		return policy.ZoneRank(m.Zone)
 	}
-	ids := slices.DeleteFunc(r.electable(), func(id cluster.NodeID) bool { return id == r.failover.leader })
+	ids := slices.DeleteFunc(f.electable(), func(id cluster.NodeID) bool { return id == f.leader })
 	slices.SortFunc(ids, func(a, b cluster.NodeID) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b)) })
 	return ids
 }
@@ -213,19 +235,17 @@ func (r *Replica) successors() []cluster.NodeID {
 // mayCampaignEarly reports whether a campaign would disturb no election that may still
 // succeed. Once the term has risen, only a candidate that was rejected tries again, and only
 // after the other voters have had the time to write their votes.
-func (r *Replica) mayCampaignEarly(now raft.BasicStatus) bool {
-	f := &r.failover
-	if f.pause > 0 || r.delaysCampaign() {
+func (f *failover) mayCampaignEarly(now raft.BasicStatus) bool {
+	if f.pause > 0 || f.workers.delaysCampaign() {
 		return false
 	}
-	return now.GetTerm() == f.term || now.GetTerm() == f.rejected && r.votes.writing == 0 && r.tick >= r.votes.until
+	return now.GetTerm() == f.term || now.GetTerm() == f.rejected && f.workers.votes.writing == 0 && f.tick >= f.workers.votes.until
 }
 
-// admitInFailover records what the incoming message m means for a failover. It reports
+// admit records what the incoming message m means for a failover. It reports
 // whether raft may handle m.
-func (r *Replica) admitInFailover(m *raftpb.Message) bool {
-	f := &r.failover
-	if !r.FailingOver() {
+func (f *failover) admit(m *raftpb.Message) bool {
+	if !f.active() {
 		return true
 	}
 	switch m.GetType() {
@@ -234,16 +254,16 @@ func (r *Replica) admitInFailover(m *raftpb.Message) bool {
 			f.waitAgain()
 		}
 	case raftpb.MsgPreVote:
-		if !r.evidenceLasted() {
+		if !f.evidenceLasted() {
 			return false // raft would grant it if the evidence was refuted after ForgetLeader
 		}
-		if r.yieldsTo(m) {
+		if f.yieldsTo(m) {
 			f.yielded, f.pause = true, yieldSteps
 		}
 	case raftpb.MsgPreVoteResp:
 		// A quorum of pre-votes makes raft raise the term, which deposes a working leader. So grants that arrive
 		// after the leader has shown itself, or after this member has yielded, are dropped.
-		return m.GetReject() || r.evidenceLasted() && !f.yielded
+		return m.GetReject() || f.evidenceLasted() && !f.yielded
 	case raftpb.MsgVoteResp:
 		if m.GetReject() && m.GetTerm() > f.rejected {
 			f.rejected, f.pause = m.GetTerm(), retrySteps
@@ -254,20 +274,20 @@ func (r *Replica) admitInFailover(m *raftpb.Message) bool {
 
 // evidenceLasted reports whether the leader has seemed to be down for long enough that this member may take part in
 // an early election.
-func (r *Replica) evidenceLasted() bool { return r.hasEvidence() && r.failover.waited >= waitSteps }
+func (f *failover) evidenceLasted() bool { return f.hasEvidence() && f.waited >= waitSteps }
 
 // yieldsTo reports whether this member should let the sender of the pre-vote request m campaign in its place. Raft lets
 // several members win a pre-vote, and they would then split the vote. So if two members campaign at once, the one with
 // the longer log continues. On a tie, the one that comes first in [Replica.successors] does. The terms of their last
 // entries are not compared, because they rarely differ between followers of one leader.
-func (r *Replica) yieldsTo(m *raftpb.Message) bool {
-	now := r.raft.BasicStatus()
+func (f *failover) yieldsTo(m *raftpb.Message) bool {
+	now := f.raft.BasicStatus()
 	switch {
-	case m.GetTerm() <= now.GetTerm() || m.GetIndex() < r.last:
+	case m.GetTerm() <= now.GetTerm() || m.GetIndex() < f.last:
 		return false // raft rejects the request
-	case m.GetIndex() > r.last || now.RaftState != raft.StatePreCandidate:
+	case m.GetIndex() > f.last || now.RaftState != raft.StatePreCandidate:
 		return true
 	}
-	order := r.successors()
-	return slices.Index(order, cluster.NodeID(m.GetFrom())) < slices.Index(order, r.cfg.Self.ID)
+	order := f.successors()
+	return slices.Index(order, cluster.NodeID(m.GetFrom())) < slices.Index(order, f.cfg.Self.ID)
 }

@@ -24,19 +24,19 @@ func (r *Replica) Followers() (out []Follower) {
 	if r.termStart == 0 {
 		return nil
 	}
-	progress := r.progress()
+	progress := r.peers.progress()
 	for _, m := range r.membership.Members {
 		pr, ok := progress[m.ID]
 		if !ok || m.ID == r.cfg.Self.ID || !m.NodeRole.StoresData() {
 			continue
 		}
-		silence, _ := r.peers.silence(m.ID, r.tick)
+		silence, _ := r.peers.silence(m.ID)
 		f := Follower{
 			ID:          m.ID,
 			After:       pr.Next - 1,
 			Receiving:   pr.State == tracker.StateSnapshot,
 			Replicating: pr.State == tracker.StateReplicate,
-			Advancing:   r.peers.known[m.ID].active(r.tick, r.cfg.ElectionTicks) && r.stuckTicks(m.ID, pr.Match) == 0,
+			Advancing:   r.peers.responds(m.ID) && r.peers.stuckTicks(m.ID, pr.Match) == 0,
 			SilentTicks: uint64(silence),
 		}
 		if f.Replicating {
@@ -50,7 +50,7 @@ func (r *Replica) Followers() (out []Follower) {
 // rejectsMatched reports whether m rejects an append after an entry that its sender has acknowledged. Either the
 // response is outdated, or the sender has lost entries and will learn that from the next heartbeat. Raft never goes
 // back behind an acknowledged entry, and would repeat the append without a pause.
-func (r *Replica) rejectsMatched(m *raftpb.Message) bool {
-	return m.GetType() == raftpb.MsgAppResp && m.GetReject() && r.termStart > 0 && m.GetTerm() == r.basic.GetTerm() &&
-		m.GetIndex() <= r.progress()[cluster.NodeID(m.GetFrom())].Match
+func (ps *peers) rejectsMatched(m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgAppResp && m.GetReject() && ps.termStart > 0 && m.GetTerm() == ps.basic.GetTerm() &&
+		m.GetIndex() <= ps.progress()[cluster.NodeID(m.GetFrom())].Match
 }

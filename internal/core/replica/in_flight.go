@@ -15,6 +15,8 @@ import (
 // if it is not applied before an entry of a later term, or before a command with a
 // higher number.
 type inFlight struct {
+	*shared
+
 	spans []span // ascending, none empty
 
 	// Commands with a lower number were in flight when a snapshot was installed. The snapshot
@@ -82,51 +84,50 @@ func (f *inFlight) takeRange(first, end uint64) []span {
 	return in
 }
 
-// resolveInFlight reports the commands that the applied entry e proves to be dropped.
-func (r *Replica) resolveInFlight(e *raftpb.Entry) error {
-	f := &r.proposals.inFlight
+// resolve reports the commands that the applied entry e proves to be dropped.
+func (f *inFlight) resolve(e *raftpb.Entry) error {
 	// Terms never decrease along the log. A command of an earlier term that has not been applied by now never will
 	// be, so its caller may safely propose it again.
-	r.reportDropped(f.takeBefore(e.GetTerm()), false)
+	f.reportDropped(f.takeBefore(e.GetTerm()), false)
 	data := e.GetData()
 	if len(f.spans) == 0 || e.GetType() != raftpb.EntryNormal || len(data) == 0 || wire.EntryKind(data[0]) != wire.EntryCommands {
 		return nil
 	}
 	return wire.ReadCommands(data, func(id wire.RequestID, _ []byte) {
-		if id.Origin == r.cfg.Self.ID {
+		if id.Origin == f.cfg.Self.ID {
 			// This member's commands are in the log in the order of their numbers, so the skipped ones can't follow.
-			r.reportDropped(f.takeApplied(id.Seq), false)
+			f.reportDropped(f.takeApplied(id.Seq), false)
 		}
 	})
 }
 
-func (r *Replica) reportDropped(spans []span, overloaded bool) {
+func (f *inFlight) reportDropped(spans []span, overloaded bool) {
 	for _, s := range spans {
 		// These commands were not seen in an applied entry, but may be in an installed snapshot. If they were
 		// reported as dropped, their callers would retry, and they could be applied twice.
-		for ; s.first < min(s.end, r.proposals.inFlight.unknownBelow); s.first++ {
-			r.out.Unknown = append(r.out.Unknown, s.first)
+		for ; s.first < min(s.end, f.unknownBelow); s.first++ {
+			f.out.Unknown = append(f.out.Unknown, s.first)
 		}
 		if s.first < s.end {
-			r.out.Dropped = append(r.out.Dropped, Dropped{First: s.first, Count: s.end - s.first, Overloaded: overloaded})
+			f.out.Dropped = append(f.out.Dropped, Dropped{First: s.first, Count: s.end - s.first, Overloaded: overloaded})
 		}
 	}
 }
 
-// abandonInFlight reports the outcome as unknown for the commands in flight that were proposed before the given term.
-func (r *Replica) abandonInFlight(term uint64) {
-	for _, s := range r.proposals.inFlight.takeBefore(term) {
+// abandon reports the outcome as unknown for the commands in flight that were proposed before the given term.
+func (f *inFlight) abandon(term uint64) {
+	for _, s := range f.takeBefore(term) {
 		for seq := s.first; seq < s.end; seq++ {
-			r.out.Unknown = append(r.out.Unknown, seq)
+			f.out.Unknown = append(f.out.Unknown, seq)
 		}
 	}
 }
 
-// skipInFlight records that the commands in flight may be contained in a snapshot that is being installed, so that
+// noteSnapshot records that the commands in flight may be contained in a snapshot that is being installed, so that
 // they are never reported as dropped. term is the term of the snapshot's last entry.
-func (r *Replica) skipInFlight(term uint64) {
-	if f := &r.proposals.inFlight; len(f.spans) > 0 {
+func (f *inFlight) noteSnapshot(term uint64) {
+	if len(f.spans) > 0 {
 		f.unknownBelow = f.spans[len(f.spans)-1].end
-		r.reportDropped(f.takeBefore(term), false)
+		f.reportDropped(f.takeBefore(term), false)
 	}
 }

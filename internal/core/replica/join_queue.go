@@ -15,6 +15,14 @@ import (
 // state to each of them.
 const maxNewcomers = 8
 
+// joinQueue limits how many new members catch up with a leader at the same time.
+type joinQueue struct {
+	*shared
+	peers *peers
+
+	waiting []joinRequest // in the order of their first requests
+}
+
 // joinRequest is a node that waits to be added. It repeats its request regularly, and
 // is dropped from the queue when it stops.
 type joinRequest struct {
@@ -39,29 +47,32 @@ const (
 // node waits in a queue, and EnqueueJoin returns the response for it. Nodes are added in
 // the order of their first requests.
 func (r *Replica) EnqueueJoin(m cluster.Member) *wire.ChangeReply {
-	pending := slices.ContainsFunc(r.changes.queue, func(c change) bool {
+	return r.joinQueue.enqueue(m, r.changes.queue)
+}
+
+func (j *joinQueue) enqueue(m cluster.Member, queued []change) *wire.ChangeReply {
+	pending := slices.ContainsFunc(queued, func(c change) bool {
 		added, joins := joinOf(c.c)
 		return joins && added.ID == m.ID
 	})
-	if _, is := r.membership.Member(m.ID); is || pending || r.termStart == 0 {
+	if _, is := j.membership.Member(m.ID); is || pending || j.termStart == 0 {
 		return nil
 	}
-	r.pruneJoinQueue()
-	p := &r.peers
-	ahead := slices.IndexFunc(p.joinQueue, func(q joinRequest) bool { return q.member.ID == m.ID })
+	j.prune()
+	ahead := slices.IndexFunc(j.waiting, func(q joinRequest) bool { return q.member.ID == m.ID })
 	if ahead >= 0 {
-		p.joinQueue[ahead].last = r.tick
-	} else if ahead = len(p.joinQueue); ahead < maxJoinQueue {
-		p.joinQueue = append(p.joinQueue, joinRequest{member: m, first: r.tick, last: r.tick})
+		j.waiting[ahead].last = j.tick
+	} else if ahead = len(j.waiting); ahead < maxJoinQueue {
+		j.waiting = append(j.waiting, joinRequest{member: m, first: j.tick, last: j.tick})
 	}
 	// A node that joins in the voter zones doesn't queue behind nodes outside them, which may take hours to catch up.
-	remote := r.membership.Policy.IsRemote(m)
-	for _, q := range p.joinQueue[:ahead] {
-		if !remote && r.membership.Policy.IsRemote(q.member) {
+	remote := j.membership.Policy.IsRemote(m)
+	for _, q := range j.waiting[:ahead] {
+		if !remote && j.membership.Policy.IsRemote(q.member) {
 			ahead--
 		}
 	}
-	newcomers := r.countNewcomers(remote)
+	newcomers := j.countNewcomers(queued, remote)
 	if newcomers+ahead < maxNewcomers {
 		return nil
 	}
@@ -72,39 +83,41 @@ func (r *Replica) EnqueueJoin(m cluster.Member) *wire.ChangeReply {
 
 // DequeueJoin removes a node from the queue of nodes that wait to join. A node that can't be reached loses its place
 // that way, and doesn't block the others.
-func (r *Replica) DequeueJoin(id cluster.NodeID) {
-	r.peers.joinQueue = slices.DeleteFunc(r.peers.joinQueue, func(q joinRequest) bool { return q.member.ID == id })
+func (r *Replica) DequeueJoin(id cluster.NodeID) { r.joinQueue.dequeue(id) }
+
+func (j *joinQueue) dequeue(id cluster.NodeID) {
+	j.waiting = slices.DeleteFunc(j.waiting, func(q joinRequest) bool { return q.member.ID == id })
 }
 
-// pruneJoinQueue removes from the join queue the nodes that have stopped repeating their request or have become
+// prune removes from the join queue the nodes that have stopped repeating their request or have become
 // members.
-func (r *Replica) pruneJoinQueue() {
-	r.peers.joinQueue = slices.DeleteFunc(r.peers.joinQueue, func(q joinRequest) bool {
-		_, is := r.membership.Member(q.member.ID)
-		return is || r.tick-q.last > uint64(joinQueueTimeouts*r.cfg.ElectionTicks)
+func (j *joinQueue) prune() {
+	j.waiting = slices.DeleteFunc(j.waiting, func(q joinRequest) bool {
+		_, is := j.membership.Member(q.member.ID)
+		return is || j.tick-q.last > uint64(joinQueueTimeouts*j.cfg.ElectionTicks)
 	})
 }
 
 // countNewcomers returns the number of learners that have not caught up with this
 // leader, and of nodes that are about to be added.
-func (r *Replica) countNewcomers(withRemote bool) int {
+func (j *joinQueue) countNewcomers(queued []change, withRemote bool) int {
 	n := 0
-	for _, m := range r.membership.Members {
-		if m.Role != cluster.Learner || m.ID == r.cfg.Self.ID || !withRemote && r.isRemote(m.ID) {
+	for _, m := range j.membership.Members {
+		if m.Role != cluster.Learner || m.ID == j.cfg.Self.ID || !withRemote && j.isRemote(m.ID) {
 			continue
 		}
-		p := r.peers.known[m.ID]
-		ticks, unseen := r.peers.silence(m.ID, r.tick)
+		p := j.peers.known[m.ID]
+		ticks, unseen := j.peers.silence(m.ID)
 		if p == nil && !unseen || p != nil && p.caughtUp {
 			continue // without a message so far, a learner of an earlier leader is probably down
 		}
 		// A learner that crashed after joining never catches up. If it kept counting, a few of them would block all
 		// joins.
-		if ticks <= newcomerTimeouts*r.cfg.ElectionTicks {
+		if ticks <= newcomerTimeouts*j.cfg.ElectionTicks {
 			n++
 		}
 	}
-	for _, c := range r.changes.queue {
+	for _, c := range queued {
 		for _, s := range c.c.Steps {
 			if s.Op == wire.OpAdd {
 				n++
@@ -121,21 +134,21 @@ func joinOf(c wire.Change) (cluster.Member, bool) {
 	return cluster.Member{}, false
 }
 
-// whyJoinsWait explains which nodes have to wait before they may join, if any do.
-func (r *Replica) whyJoinsWait() []event.Reason {
-	if r.termStart == 0 || len(r.peers.joinQueue) == 0 {
+// why explains which nodes have to wait before they may join, if any do.
+func (j *joinQueue) why(queued []change) []event.Reason {
+	if j.termStart == 0 || len(j.waiting) == 0 {
 		return nil
 	}
-	r.pruneJoinQueue()
-	newcomers := r.countNewcomers(true)
-	waiting := r.peers.joinQueue
+	j.prune()
+	newcomers := j.countNewcomers(queued, true)
+	waiting := j.waiting
 	waiting = waiting[min(len(waiting), max(0, maxNewcomers-newcomers)):] // the first ones may be added now
 	if len(waiting) == 0 {
 		return nil
 	}
 	var names []string
 	for _, q := range waiting[:min(len(waiting), 5)] {
-		names = append(names, fmt.Sprintf("%s at %s (for %s)", q.member.Name, q.member.PeerAddr, event.Span(r.millis(r.tick-q.first))))
+		names = append(names, fmt.Sprintf("%s at %s (for %s)", q.member.Name, q.member.PeerAddr, event.Span(j.millis(j.tick-q.first))))
 	}
 	if more := len(waiting) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))

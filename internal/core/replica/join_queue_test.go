@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
 )
@@ -15,9 +14,9 @@ func newcomer(i int) cluster.Member {
 
 // leading is a replica as it is while it leads, with no learner yet.
 func leading() *Replica {
-	r := &Replica{cfg: Config{ElectionTicks: 10, Tick: cluster.Duration(100 * time.Millisecond), Self: cluster.Member{ID: 1}}, termStart: 1}
+	r := newReplica(Config{ElectionTicks: 10, Self: cluster.Member{ID: 1}})
+	r.termStart = 1
 	r.membership = cluster.Membership{Members: []cluster.Member{{ID: 1, Role: cluster.Voter}}}
-	r.peers.known, r.peers.catchUps, r.peers.added = map[cluster.NodeID]*peer{}, map[cluster.NodeID]*catchUp{}, map[cluster.NodeID]uint64{}
 	return r
 }
 
@@ -70,7 +69,7 @@ func TestNewcomersTakeTurns(t *testing.T) {
 	if turn(10) {
 		t.Fatal("too many")
 	}
-	why := r.whyJoinsWait()
+	why := r.joinQueue.why(nil)
 	if len(why) != 1 || !strings.Contains(why[0].Text, "waiting to join: j10") {
 		t.Fatalf("why: %v", why)
 	}
@@ -84,8 +83,8 @@ func TestNewcomersTakeTurns(t *testing.T) {
 	}
 	// And those that have stopped asking are forgotten.
 	r.tick += uint64(joinQueueTimeouts*r.cfg.ElectionTicks) + 1
-	r.pruneJoinQueue()
-	if len(r.peers.joinQueue) > 0 {
-		t.Fatalf("they stopped asking: %v", r.peers.joinQueue)
+	r.joinQueue.prune()
+	if len(r.joinQueue.waiting) > 0 {
+		t.Fatalf("they stopped asking: %v", r.joinQueue.waiting)
 	}
 }

@@ -25,6 +25,9 @@ type Completeness map[cluster.NodeID]Complete
 
 // lag is the state of [Replica.MeasureLag].
 type lag struct {
+	*shared
+	peers *peers
+
 	now, nextProbe time.Duration
 	history        []Complete // results of ReadIndex requests, oldest first
 	members        *Completeness
@@ -32,28 +35,30 @@ type lag struct {
 
 // MeasureLag should be called after each Tick. It does nothing unless the policy has voter zones. now is the time since
 // the start, by a monotonic clock. Ticks would make the lag too small, because a paused process skips them.
-func (r *Replica) MeasureLag(now time.Duration) {
-	if len(r.membership.Policy.VoterZones) == 0 || !r.cfg.Self.NodeRole.StoresData() {
-		r.lag = lag{}
+func (r *Replica) MeasureLag(now time.Duration) { r.lag.measure(now) }
+
+func (l *lag) measure(now time.Duration) {
+	if len(l.membership.Policy.VoterZones) == 0 || !l.cfg.Self.NodeRole.StoresData() {
+		l.nextProbe, l.history, l.members = 0, nil, nil
 		return
 	}
-	r.lag.now = now
-	r.updateCompleteness()
+	l.now = now
+	l.updateCompleteness()
 	// This request bypasses the batching of reads. Otherwise reads on a distant member would queue behind it.
-	if r.canReadIndex() && (r.termStart > 0 || now >= r.lag.nextProbe) {
-		r.lag.nextProbe = now + followerProbeInterval
-		r.raft.ReadIndex(encodeLagProbe(r.cfg.Self.ID, r.cfg.FirstSeq, now))
+	if l.canReadIndex() && (l.termStart > 0 || now >= l.nextProbe) {
+		l.nextProbe = now + followerProbeInterval
+		l.raft.ReadIndex(encodeLagProbe(l.cfg.Self.ID, l.cfg.FirstSeq, now))
 	}
 }
 
 // Completeness returns the last result of [Replica.MeasureLag], which is immutable, or nil.
 func (r *Replica) Completeness() *Completeness { return r.lag.members }
 
-// handleLagProbe handles the response to a request of MeasureLag, and ignores other responses.
-func (r *Replica) handleLagProbe(s raft.ReadState) {
-	if began, ok := decodeLagProbe(s.RequestCtx, r.cfg.Self.ID, r.cfg.FirstSeq); ok && r.lag.members != nil {
-		r.lag.record(Complete{AsOf: began, Index: s.Index})
-		r.updateCompleteness()
+// handleReadState handles the response to a request of MeasureLag, and ignores other responses.
+func (l *lag) handleReadState(s raft.ReadState) {
+	if began, ok := decodeLagProbe(s.RequestCtx, l.cfg.Self.ID, l.cfg.FirstSeq); ok && l.members != nil {
+		l.record(Complete{AsOf: began, Index: s.Index})
+		l.updateCompleteness()
 	}
 }
 
@@ -70,18 +75,18 @@ func (l *lag) record(c Complete) {
 	l.history = kept
 }
 
-func (r *Replica) updateCompleteness() {
+func (l *lag) updateCompleteness() {
 	var before Completeness
-	if r.lag.members != nil {
-		before = *r.lag.members
+	if l.members != nil {
+		before = *l.members
 	}
 	next := Completeness{}
 	update := func(id cluster.NodeID, stored uint64) {
 		known, ok := before[id]
 		if !ok {
-			known.AsOf = r.lag.now
+			known.AsOf = l.now
 		}
-		for _, c := range slices.Backward(r.lag.history) {
+		for _, c := range slices.Backward(l.history) {
 			if c.Index <= stored && (known.Index == 0 || c.AsOf > known.AsOf) {
 				known = c
 				break
@@ -89,18 +94,18 @@ func (r *Replica) updateCompleteness() {
 		}
 		next[id] = known
 	}
-	update(r.cfg.Self.ID, r.applied) // raft applies only entries that are stored and committed
-	if r.termStart > 0 {
-		progress := r.progress()
-		for _, m := range r.membership.Members {
-			switch p := r.peers.known[m.ID]; {
-			case m.ID == r.cfg.Self.ID || !m.NodeRole.StoresData():
-			case p != nil && r.tick-p.last <= uint64(r.cfg.HeartbeatTicks):
+	update(l.cfg.Self.ID, l.applied) // raft applies only entries that are stored and committed
+	if l.termStart > 0 {
+		progress := l.peers.progress()
+		for _, m := range l.membership.Members {
+			switch p := l.peers.known[m.ID]; {
+			case m.ID == l.cfg.Self.ID || !m.NodeRole.StoresData():
+			case p != nil && l.tick-p.last <= uint64(l.cfg.HeartbeatTicks):
 				update(m.ID, progress[m.ID].Match)
 			default:
 				update(m.ID, 0) // a silent member may be gone, so its lag grows even if nothing is written
 			}
 		}
 	}
-	r.lag.members = &next
+	l.members = &next
 }

@@ -30,7 +30,7 @@ func (r *Replica) updateLeader(rd raft.Ready) {
 		r.startTerm(rd.Entries)
 	}
 	if was.Lead != now.Lead {
-		r.election.since = r.tick
+		r.leaderSince = r.tick
 		if now.Lead != raft.None {
 			r.election.ballots, r.election.decided = nil, now.GetTerm()
 		}
@@ -39,17 +39,18 @@ func (r *Replica) updateLeader(rd raft.Ready) {
 		return
 	}
 	if now.Lead == raft.None || was.RaftState == raft.StateLeader && r.termStart == 0 {
-		r.degraded = degraded{}
+		r.degraded.reset()
 	}
 	// Raft forgets its pending ReadIndex requests when the term or the role changes.
 	r.reads.resend = true
 	r.leaderAt = r.tick
-	r.watchLeaderLink()
+	r.failover.watchLeaderLink()
 	if was.RaftState == raft.StateLeader && r.termStart == 0 {
-		r.dropEarlyJoiners()
-		r.peers.why, r.copies, r.joiners = nil, copies{}, joiners{}
-		r.abandonChanges()
-		r.rejectWaiting(r.needsLeadership) // before flush can forward them
+		r.copies.dropEarlyJoiners()
+		r.copies.reset()
+		r.planner.why = nil
+		r.changes.abandon()
+		r.proposals.rejectWaiting(r.proposals.needsLeadership) // before flush can forward them
 	}
 	if was.Lead != now.Lead || now.Lead != raft.None {
 		lead := cluster.NodeID(now.Lead)
@@ -71,25 +72,26 @@ func (r *Replica) startTerm(entries []*raftpb.Entry) {
 		panic(fmt.Sprintf("replica: leader of term %d without an entry of that term", r.basic.GetTerm()))
 	}
 	// Duplicates need to be recognised within one term only, because HandleForward drops the commands of other terms.
-	r.proposals.led, r.proposals.forwarded = r.basic.GetTerm(), map[cluster.NodeID]uint64{}
+	r.led, r.proposals.forwarded = r.basic.GetTerm(), map[cluster.NodeID]uint64{}
 	r.terms.matched = map[cluster.NodeID]bool{}
 	r.changes.inherited = len(r.confs) > 0
 	// What this member saw as an earlier leader is outdated. No peer may be promoted, or replaced as dead, because of
 	// it.
-	r.peers.startTerm(r.tick)
-	r.slowWrites, r.degraded = slowWrites{}, degraded{}
-	r.copies = copies{stored: map[cluster.NodeID]uint64{}, held: map[cluster.NodeID]uint64{}}
-	for _, f := range r.witnesses.feeds { // order-free: each is reset
-		*f = feed{commit: f.commit}
-	}
+	r.peers.startTerm()
+	r.planner.startTerm()
+	r.transfers.startTerm()
+	r.witnesses.startTerm()
+	r.joinQueue.waiting, r.namesakes.refused = nil, nil
+	r.degraded.reset()
+	r.copies.reset()
 	r.outlineUnapplied()
-	r.watchDataVoters() // min-copies must hold for the first write
+	r.degraded.update() // min-copies must hold for the first write
 }
 
 // leads reports whether this member leads and has committed an entry of its term. Only
 // then is its commit index up to date (Raft thesis, section 6.4).
-func (r *Replica) leads() bool {
-	return r.termStart > 0 && r.basic.GetCommit() >= r.termStart
+func (s *shared) leads() bool {
+	return s.termStart > 0 && s.basic.GetCommit() >= s.termStart
 }
 
 // LeadsUpToDate reports whether this member leads and has applied all entries of earlier
@@ -97,9 +99,9 @@ func (r *Replica) leads() bool {
 func (r *Replica) LeadsUpToDate() bool { return r.termStart > 0 && r.applied >= r.termStart }
 
 // electable returns the voters whose node role allows them to lead.
-func (r *Replica) electable() []cluster.NodeID {
-	return slices.DeleteFunc(r.membership.Voters(), func(id cluster.NodeID) bool {
-		m, _ := r.membership.Member(id)
+func (s *shared) electable() []cluster.NodeID {
+	return slices.DeleteFunc(s.membership.Voters(), func(id cluster.NodeID) bool {
+		m, _ := s.membership.Member(id)
 		return !m.NodeRole.MayLead()
 	})
 }

@@ -10,6 +10,14 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
+// namesakes decides on a leader whether a joining node may replace the member that has the same name.
+type namesakes struct {
+	*shared
+	peers *peers
+
+	refused []namesake
+}
+
 // namesake is a node that asks to join with the name of a member at another address.
 type namesake struct {
 	node   cluster.Member
@@ -29,9 +37,9 @@ const (
 // be that member with an empty disk. It is then added as the member's replacement, and package
 // membership decides when it takes the member's place. If the member may still be running, its
 // name remains taken, and the change is later refused.
-func (r *Replica) addSteps(add wire.Step) []wire.Step {
+func (ns *namesakes) addSteps(add wire.Step) []wire.Step {
 	all := []wire.Step{add}
-	holders := slices.DeleteFunc(slices.Clone(r.membership.Members), func(m cluster.Member) bool {
+	holders := slices.DeleteFunc(slices.Clone(ns.membership.Members), func(m cluster.Member) bool {
 		return m.Name != add.Member.Name
 	})
 	// At most two members may share a name. If two do already, a learner has to make room.
@@ -39,17 +47,17 @@ func (r *Replica) addSteps(add wire.Step) []wire.Step {
 		return falseFirst(a.Role != cluster.Voter, b.Role != cluster.Voter)
 	})
 	for _, m := range holders {
-		silent, _ := r.peers.silence(m.ID, r.tick)
-		responds := m.ID == r.cfg.Self.ID || silent <= r.cfg.ElectionTicks
-		deadTicks := r.policy().DeadTicks
+		silent, _ := ns.peers.silence(m.ID)
+		responds := m.ID == ns.cfg.Self.ID || silent <= ns.cfg.ElectionTicks
+		deadTicks := ns.policy().DeadTicks
 		dead := !responds && deadTicks > 0 && silent >= deadTicks
 		// The leader has connected to the node, so nobody else is at its address.
-		wiped := m.ID != r.cfg.Self.ID && membership.AtAddressOf(add.Member, m)
+		wiped := m.ID != ns.cfg.Self.ID && membership.AtAddressOf(add.Member, m)
 		switch {
 		case !wiped && !dead:
 			// The member may only be cut off, and the node may have its name by mistake. No step frees the name, so
 			// check refuses the change.
-			r.noteNamesake(add.Member, m)
+			ns.note(add.Member, m)
 		// A node that replaces a voter has neither its log nor its vote, so it must start as a learner under its own
 		// ID. The planner swaps the two in one change, which keeps the size of the quorum.
 		case m.Role == cluster.Voter:
@@ -65,44 +73,43 @@ func (r *Replica) addSteps(add wire.Step) []wire.Step {
 	return all
 }
 
-// noteNamesake records that node is refused because holder has its name. Repeated requests
+// note records that node is refused because holder has its name. Repeated requests
 // cause only one event.
-func (r *Replica) noteNamesake(node, holder cluster.Member) {
-	p := &r.peers
-	p.namesakes = slices.DeleteFunc(p.namesakes, r.conflictEnded)
-	n := namesake{node: node, holder: holder.ID, last: r.tick}
-	i := slices.IndexFunc(p.namesakes, func(o namesake) bool {
+func (ns *namesakes) note(node, holder cluster.Member) {
+	ns.refused = slices.DeleteFunc(ns.refused, ns.conflictEnded)
+	n := namesake{node: node, holder: holder.ID, last: ns.tick}
+	i := slices.IndexFunc(ns.refused, func(o namesake) bool {
 		return o.node.PeerAddr == node.PeerAddr && o.holder == holder.ID
 	})
 	switch {
 	case i >= 0:
-		p.namesakes[i] = n
-	case len(p.namesakes) < maxNamesakes:
-		p.namesakes = append(p.namesakes, n)
-		r.event(event.NameConflict{Name: node.Name, Addr: node.PeerAddr, Member: holder.ID, MemberAddr: holder.PeerAddr})
+		ns.refused[i] = n
+	case len(ns.refused) < maxNamesakes:
+		ns.refused = append(ns.refused, n)
+		ns.event(event.NameConflict{Name: node.Name, Addr: node.PeerAddr, Member: holder.ID, MemberAddr: holder.PeerAddr})
 	}
 }
 
 // conflictEnded reports whether a node that was refused because a member had its name has joined or stopped asking,
 // or whether the name is free now.
-func (r *Replica) conflictEnded(n namesake) bool {
-	_, joined := r.membership.Member(n.node.ID)
-	holder, _ := r.membership.Member(n.holder)
-	return joined || holder.Name != n.node.Name || r.tick-n.last > namesakeTicks
+func (ns *namesakes) conflictEnded(n namesake) bool {
+	_, joined := ns.membership.Member(n.node.ID)
+	holder, _ := ns.membership.Member(n.holder)
+	return joined || holder.Name != n.node.Name || ns.tick-n.last > namesakeTicks
 }
 
-// whyNamesakes returns a reason for each node that is refused because of its name.
-func (r *Replica) whyNamesakes() []event.Reason {
+// why returns a reason for each node that is refused because of its name.
+func (ns *namesakes) why() []event.Reason {
 	var out []event.Reason
-	for _, n := range r.peers.namesakes {
-		if r.termStart == 0 || r.conflictEnded(n) {
+	for _, n := range ns.refused {
+		if ns.termStart == 0 || ns.conflictEnded(n) {
 			continue
 		}
-		holder, _ := r.membership.Member(n.holder)
-		addr, deadTicks := n.node.PeerAddr, r.policy().DeadTicks
-		why := diagnose.NameConflictSilent(addr, holder.Name, holder.PeerAddr, event.Span(r.millis(uint64(deadTicks))))
+		holder, _ := ns.membership.Member(n.holder)
+		addr, deadTicks := n.node.PeerAddr, ns.policy().DeadTicks
+		why := diagnose.NameConflictSilent(addr, holder.Name, holder.PeerAddr, event.Span(ns.millis(uint64(deadTicks))))
 		switch {
-		case holder.ID == r.cfg.Self.ID || r.peers.known[holder.ID].active(r.tick, r.cfg.ElectionTicks):
+		case holder.ID == ns.cfg.Self.ID || ns.peers.responds(holder.ID):
 			why = diagnose.NameConflict(addr, holder.Name, holder.PeerAddr)
 		case deadTicks == 0:
 			why = diagnose.NameConflictNever(addr, holder.Name, holder.PeerAddr, holder.ID)

@@ -35,9 +35,9 @@ func (r *Replica) markUnlisted(m *raftpb.Message) {
 
 // noteUnlisted records whether the sender of a heartbeat response accepts a snapshot from before it was added to the
 // cluster.
-func (r *Replica) noteUnlisted(m *raftpb.Message) {
-	if m.GetType() == raftpb.MsgHeartbeatResp && r.termStart > 0 {
-		r.peers.catchUpOf(cluster.NodeID(m.GetFrom())).acceptsUnlisted = decodeAcceptsUnlisted(m)
+func (ps *peers) noteUnlisted(m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgHeartbeatResp && ps.termStart > 0 {
+		ps.catchUpOf(cluster.NodeID(m.GetFrom())).acceptsUnlisted = decodeAcceptsUnlisted(m)
 	}
 }
 

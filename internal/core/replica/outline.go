@@ -39,7 +39,7 @@ func (r *Replica) readOutline(after, last uint64) (outline, error) {
 // outlineUnapplied extends the outline back to the applied index. A member that is elected while it replays its log
 // after a restart learns the value of min-copies that way. If the log can't be read, commits wait for the replay.
 func (r *Replica) outlineUnapplied() {
-	o := &r.witnesses.outline
+	o := &r.outline
 	if r.applied >= o.after {
 		return
 	}

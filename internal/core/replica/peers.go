@@ -6,21 +6,20 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/core/membership"
 )
 
 // peers is what a leader knows about the other members in its term.
 type peers struct {
-	known      map[cluster.NodeID]*peer
-	catchUps   map[cluster.NodeID]*catchUp
-	joinQueue  []joinRequest             // nodes that wait to be added, in the order of their first requests
-	namesakes  []namesake                // nodes that were refused because their name is in use
-	added      map[cluster.NodeID]uint64 // tick at which this leader added a member
-	began      uint64                    // tick at which the term began
-	handOverAt uint64                    // tick of the last transfer of leadership
-	handOverTo cluster.NodeID            // target of the last transfer in this term
-	why        membership.Why            // reasons of the last plan
-	plan       uint64                    // number of changes that this leader made without a request
+	*shared
+	links     links
+	workers   *workers
+	witnesses *witnesses
+
+	known    map[cluster.NodeID]*peer
+	catchUps map[cluster.NodeID]*catchUp
+	stored   map[cluster.NodeID]uint64 // highest index that each member has acknowledged; raft may know less, see copies
+	added    map[cluster.NodeID]uint64 // tick at which this leader added a member
+	began    uint64                    // tick at which the term began
 }
 
 // peer is what a leader knows about a member that it has heard from. All times are
@@ -45,47 +44,47 @@ type peer struct {
 	caughtUp bool   // the last round took less than an election timeout
 }
 
-func (p *peers) startTerm(tick uint64) {
-	clear(p.known)
-	clear(p.catchUps)
-	p.joinQueue, p.namesakes, p.handOverTo, p.why, p.plan = nil, nil, 0, nil, 0
-	p.added, p.began = map[cluster.NodeID]uint64{}, tick
+func (ps *peers) startTerm() {
+	clear(ps.known)
+	clear(ps.catchUps)
+	clear(ps.added)
+	ps.began = ps.tick
+}
+
+// responds reports whether a member has responded within an election timeout, and no message to it was lost since.
+func (ps *peers) responds(id cluster.NodeID) bool {
+	return ps.known[id].active(ps.tick, ps.cfg.ElectionTicks)
 }
 
 // silence returns for how many ticks the peer has not responded. unseen is true if it
 // is certain that the peer has not responded since it was added.
-func (p *peers) silence(id cluster.NodeID, tick uint64) (ticks int, unseen bool) {
-	if h := p.known[id]; h != nil {
-		return int(tick - h.last), false
+func (ps *peers) silence(id cluster.NodeID) (ticks int, unseen bool) {
+	if h := ps.known[id]; h != nil {
+		return int(ps.tick - h.last), false
 	}
-	added, ok := p.added[id]
+	added, ok := ps.added[id]
 	// Count from the start of this term at the earliest. The peer may have responded to the previous leader until
 	// then, and must not be taken for dead right after an election.
-	return int(tick - max(p.began, added)), ok
+	return int(ps.tick - max(ps.began, added)), ok
 }
 
-// peerHeard records that the message m has arrived.
-func (r *Replica) peerHeard(m *raftpb.Message) {
+// note records that the message m has arrived.
+func (ps *peers) note(m *raftpb.Message) {
 	from := cluster.NodeID(m.GetFrom())
-	if !r.cfg.Self.NodeRole.StoresData() {
-		r.noteAsWitness(m)
-	} else if from == cluster.NodeID(r.basic.Lead) {
-		r.leaderAt = r.tick
-	}
 	// Only a response shows that this leader's messages arrive. A member behind a firewall
 	// that blocks them still sends requests for votes and for reads.
 	responds := m.GetType() == raftpb.MsgAppResp || m.GetType() == raftpb.MsgHeartbeatResp
-	if r.termStart == 0 || !responds || m.GetTerm() != r.basic.GetTerm() {
+	if ps.termStart == 0 || !responds || m.GetTerm() != ps.basic.GetTerm() {
 		return
 	}
-	p := r.peers.known[from]
+	p := ps.known[from]
 	if p == nil || p.silent {
 		// After an interruption the peer must catch up and prove stable again before it can be promoted.
-		p = &peer{since: r.tick, acked: r.tick, stored: r.tick}
-		r.peers.known[from] = p
+		p = &peer{since: ps.tick, acked: ps.tick, stored: ps.tick}
+		ps.known[from] = p
 	}
-	p.last = r.tick
-	r.noteApplied(p, m)
+	p.last = ps.tick
+	ps.noteApplied(p, m)
 }
 
 // active reports whether the peer responds. p may be nil.
@@ -100,28 +99,28 @@ func (p *peer) disconnect(c *catchUp, tick uint64) {
 	}
 }
 
-// watchPeers runs at each tick on a leader. It updates the state of all peers.
-func (r *Replica) watchPeers() {
-	if r.termStart == 0 {
+// watch runs at each tick on a leader. It updates the state of all peers.
+func (ps *peers) watch() {
+	if ps.termStart == 0 {
 		return
 	}
-	progress := r.progress()
-	for _, m := range r.membership.Members {
-		p, c, last := r.peers.known[m.ID], r.peers.catchUpOf(m.ID), r.expected(m.ID)
-		c.noteProgress(r.tick, progress[m.ID].Match, last)
+	progress := ps.progress()
+	for _, m := range ps.membership.Members {
+		p, c, last := ps.known[m.ID], ps.catchUpOf(m.ID), ps.witnesses.expected(m.ID)
+		c.noteProgress(ps.tick, progress[m.ID].Match, last)
 		if p == nil {
 			continue
 		}
-		if !p.active(r.tick, r.cfg.ElectionTicks) {
-			p.disconnect(c, r.tick)
+		if !p.active(ps.tick, ps.cfg.ElectionTicks) {
+			p.disconnect(c, ps.tick)
 			continue
 		}
-		p.noteAcks(r.tick, progress[m.ID], last)
+		p.noteAcks(ps.tick, progress[m.ID], last)
 		match := progress[m.ID].Match
-		if p.endRound(r.tick, r.cfg.ElectionTicks, match, last) {
+		if p.endRound(ps.tick, ps.cfg.ElectionTicks, match, last) {
 			c.rounds++
 		}
-		c.addSample(sample{r.tick, match, last})
+		c.addSample(sample{ps.tick, match, last})
 	}
 }
 

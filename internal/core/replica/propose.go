@@ -13,12 +13,15 @@ import (
 // proposals holds the commands that wait to be proposed here, or to be forwarded to
 // the leader.
 type proposals struct {
+	*shared
+	inFlight *inFlight
+	degraded *degraded
+	pace     *pace
+
 	next      uint64 // number of this member's next command
 	waiting   []proposal
-	bytes     int64 // size of the waiting commands
-	inFlight  inFlight
-	led       uint64                    // last term that this member has led since it started; 0 if none
-	forwarded map[cluster.NodeID]uint64 // highest number that each follower has forwarded in that term
+	bytes     int64                     // size of the waiting commands
+	forwarded map[cluster.NodeID]uint64 // highest number that each follower has forwarded in the term shared.led
 	rejected  rejection                 // the last rejection of commands that this member has forwarded
 	group     []byte                    // buffer for the proposed entry, which raft copies
 }
@@ -34,11 +37,12 @@ type proposal struct {
 
 // Propose queues a command and returns its number. The caller must not change cmd
 // afterwards.
-func (r *Replica) Propose(cmd []byte) uint64 {
-	p := &r.proposals
+func (r *Replica) Propose(cmd []byte) uint64 { return r.proposals.add(cmd) }
+
+func (p *proposals) add(cmd []byte) uint64 {
 	seq := p.next
 	p.next++
-	p.waiting = append(p.waiting, proposal{id: wire.RequestID{Origin: r.cfg.Self.ID, Seq: seq}, cmd: cmd})
+	p.waiting = append(p.waiting, proposal{id: wire.RequestID{Origin: p.cfg.Self.ID, Seq: seq}, cmd: cmd})
 	p.bytes += int64(len(cmd))
 	return seq
 }
@@ -46,12 +50,16 @@ func (r *Replica) Propose(cmd []byte) uint64 {
 // ProposeInTerm is like Propose, but the command is dropped unless this member appends it
 // to its log as the leader of the given term.
 func (r *Replica) ProposeInTerm(term uint64, cmd []byte) uint64 {
-	seq := r.Propose(cmd)
-	r.proposals.waiting[len(r.proposals.waiting)-1].fenced = true
+	return r.proposals.addInTerm(term, cmd)
+}
+
+func (p *proposals) addInTerm(term uint64, cmd []byte) uint64 {
+	seq := p.add(cmd)
+	p.waiting[len(p.waiting)-1].fenced = true
 	// This covers leadership that is already lost. If it is lost while the command waits, updateLeader drops the
 	// command, so that a deposed leader's decision never reaches its successor's log.
-	if r.termStart == 0 || r.basic.GetTerm() != term {
-		r.rejectWaiting(func(w proposal) bool { return w.fenced && w.id.Seq == seq })
+	if p.termStart == 0 || p.basic.GetTerm() != term {
+		p.rejectWaiting(func(w proposal) bool { return w.fenced && w.id.Seq == seq })
 	}
 	return seq
 }
@@ -59,7 +67,7 @@ func (r *Replica) ProposeInTerm(term uint64, cmd []byte) uint64 {
 // ProposeHashPoint appends an entry at which all members hash their state (see [wire.HashPoint]), if this member
 // leads and can do so now.
 func (r *Replica) ProposeHashPoint() {
-	if r.termStart > 0 && r.appends < maxAppends && !r.mayLoseVote() && !r.transferring() && !r.AvoidsWrites() {
+	if r.termStart > 0 && r.mayAppend() && !r.AvoidsWrites() {
 		_ = r.propose(&raftpb.Entry{Data: []byte(wire.HashPoint)}) // the caller asks again later
 	}
 }
@@ -67,9 +75,10 @@ func (r *Replica) ProposeHashPoint() {
 // CancelProposal removes a command that is still waiting, and returns true. It
 // returns false if the command has been proposed or forwarded, so that its outcome is
 // unknown.
-func (r *Replica) CancelProposal(seq uint64) bool {
-	p := &r.proposals
-	i := slices.IndexFunc(p.waiting, func(w proposal) bool { return w.id.Seq == seq && w.id.Origin == r.cfg.Self.ID })
+func (r *Replica) CancelProposal(seq uint64) bool { return r.proposals.cancel(seq) }
+
+func (p *proposals) cancel(seq uint64) bool {
+	i := slices.IndexFunc(p.waiting, func(w proposal) bool { return w.id.Seq == seq && w.id.Origin == p.cfg.Self.ID })
 	if i < 0 {
 		return false
 	}
@@ -99,7 +108,10 @@ func removeAt[T any](list []T, i int) []T {
 // an earlier term or boot, are dropped without a response, because the first copy may
 // have been proposed.
 func (r *Replica) HandleForward(from cluster.NodeID, f wire.Forward) {
-	p := &r.proposals
+	r.proposals.handleForward(from, f)
+}
+
+func (p *proposals) handleForward(from cluster.NodeID, f wire.Forward) {
 	if f.First.Origin != from {
 		return // a follower may forward only its own commands
 	}
@@ -111,18 +123,18 @@ func (r *Replica) HandleForward(from cluster.NodeID, f wire.Forward) {
 	// Record the numbers even if the commands are rejected below. The follower then reports them as dropped, so a
 	// duplicate of this message must not be accepted later.
 	p.forwarded[from] = f.First.Seq + uint64(len(f.Cmds)) - 1
-	sender, isMember := r.membership.Member(from)
+	sender, isMember := p.membership.Member(from)
 	switch {
 	case !isMember || !sender.NodeRole.StoresData():
 		// A command of a node that was never admitted could give it access to the data.
-		r.reject(f.First, len(f.Cmds), false)
+		p.reject(f.First, len(f.Cmds), false)
 		return
-	case r.termStart == 0 || f.Term != r.basic.GetTerm():
+	case p.termStart == 0 || f.Term != p.basic.GetTerm():
 		// This process led that term and has not seen these numbers, so the commands are certainly not in the log.
-		r.reject(f.First, len(f.Cmds), false)
+		p.reject(f.First, len(f.Cmds), false)
 		return
-	case p.bytes > r.cfg.MaxPendingBytes:
-		r.reject(f.First, len(f.Cmds), true)
+	case p.bytes > p.cfg.MaxPendingBytes:
+		p.reject(f.First, len(f.Cmds), true)
 		return
 	}
 	id := f.First
@@ -133,42 +145,43 @@ func (r *Replica) HandleForward(from cluster.NodeID, f wire.Forward) {
 	}
 }
 
-func (r *Replica) reject(first wire.RequestID, count int, overloaded bool) {
-	b := r.sends.to(first.Origin)
+func (p *proposals) reject(first wire.RequestID, count int, overloaded bool) {
+	b := p.sends.to(first.Origin)
 	b.Rejects = append(b.Rejects, wire.ForwardReject{First: first, Count: uint64(count), Overloaded: overloaded})
 }
 
 // HandleReject handles a leader's message that forwarded commands were not proposed.
-func (r *Replica) HandleReject(x wire.ForwardReject) {
-	if x.First.Origin != r.cfg.Self.ID {
+func (r *Replica) HandleReject(x wire.ForwardReject) { r.proposals.handleReject(x) }
+
+func (p *proposals) handleReject(x wire.ForwardReject) {
+	if x.First.Origin != p.cfg.Self.ID {
 		return
 	}
 	// Only commands that are still in flight are reported, so a late or repeated rejection gives none a second
 	// outcome.
-	dropped := r.proposals.inFlight.takeRange(x.First.Seq, x.First.Seq+x.Count)
+	dropped := p.inFlight.takeRange(x.First.Seq, x.First.Seq+x.Count)
 	if len(dropped) > 0 && !x.Overloaded {
-		r.proposals.rejected = rejection{dropped[0].term, r.tick}
+		p.rejected = rejection{dropped[0].term, p.tick}
 	}
-	r.reportDropped(dropped, x.Overloaded)
+	p.inFlight.reportDropped(dropped, x.Overloaded)
 }
 
 // needsLeadership reports whether only this member, as the leader, may propose w. Other
 // commands are forwarded to the next leader.
-func (r *Replica) needsLeadership(w proposal) bool { return w.fenced || w.id.Origin != r.cfg.Self.ID }
+func (p *proposals) needsLeadership(w proposal) bool { return w.fenced || w.id.Origin != p.cfg.Self.ID }
 
 // rejectWaiting removes the queued commands for which match returns true, and reports them as dropped to the members
 // that proposed them.
-func (r *Replica) rejectWaiting(match func(proposal) bool) {
-	p := &r.proposals
+func (p *proposals) rejectWaiting(match func(proposal) bool) {
 	p.waiting = slices.DeleteFunc(p.waiting, func(w proposal) bool {
 		if !match(w) {
 			return false
 		}
 		p.bytes -= int64(len(w.cmd))
-		if w.id.Origin == r.cfg.Self.ID {
-			r.out.Dropped = append(r.out.Dropped, Dropped{First: w.id.Seq, Count: 1, TooFewCopies: r.refusesWrites()})
+		if w.id.Origin == p.cfg.Self.ID {
+			p.out.Dropped = append(p.out.Dropped, Dropped{First: w.id.Seq, Count: 1, TooFewCopies: p.degraded.refusesWrites()})
 		} else {
-			r.reject(w.id, 1, false)
+			p.reject(w.id, 1, false)
 		}
 		return true
 	})
@@ -177,27 +190,29 @@ func (r *Replica) rejectWaiting(match func(proposal) bool) {
 // flush proposes or forwards the queued commands and membership changes, and sends the queued reads, as far as
 // possible.
 func (r *Replica) flush() {
-	if r.refusesWrites() {
-		r.rejectWaiting(func(proposal) bool { return true })
+	if r.degraded.refusesWrites() {
+		r.proposals.rejectWaiting(func(proposal) bool { return true })
 	}
 	if r.termStart > 0 {
-		r.releaseAcks()
-		if !r.serveBlocked() {
-			r.proposeChange()
+		r.copies.releaseAcks()
+		if !r.changes.serveBlocked() {
+			r.changes.proposeNext()
 		}
-		r.proposeGroup()
+		if len(r.proposals.waiting) > 0 && r.mayAppend() && !r.copies.uncertain(r.changes.index > 0) && !r.pace.exceeded() {
+			r.proposals.proposeGroup()
+		}
 	} else {
-		r.forward()
+		r.proposals.forward()
 	}
-	r.issueReads()
+	r.reads.issue()
 }
 
 // propose appends an entry to the leader's log. After an error the caller tries
 // again later: too much is uncommitted, or leadership is being transferred.
-func (r *Replica) propose(e *raftpb.Entry) error {
-	err := r.raft.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(r.cfg.Self.ID)), Entries: []*raftpb.Entry{e}})
+func (s *shared) propose(e *raftpb.Entry) error {
+	err := s.raft.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(s.cfg.Self.ID)), Entries: []*raftpb.Entry{e}})
 	if err == nil {
-		r.last++
+		s.last++
 	}
 	return err
 }
@@ -205,25 +220,25 @@ func (r *Replica) propose(e *raftpb.Entry) error {
 // maxAppends limits the log writes in flight. At the limit, new commands wait.
 const maxAppends = 2
 
-// proposeGroup proposes the waiting commands as one entry, unless too many log writes
-// are in flight. So under load many commands share one entry and one sync.
-func (r *Replica) proposeGroup() {
-	p := &r.proposals
-	if len(p.waiting) == 0 || r.appends >= maxAppends || r.mayLoseVote() || r.transferring() || r.awaitsCopies() ||
-		r.outpaces() {
-		return
-	}
-	n, size := r.groupLen(p.waiting)
+// mayAppend reports whether this leader may append an entry now. Commands wait while too many log writes are in
+// flight, so under load many of them share one entry and one sync.
+func (r *Replica) mayAppend() bool {
+	return r.workers.appends < maxAppends && !r.changes.mayLoseVote() && !r.transfers.active()
+}
+
+// proposeGroup proposes as many waiting commands as fit into one entry. At least one must be waiting.
+func (p *proposals) proposeGroup() {
+	n, size := p.groupLen(p.waiting)
 	data := append(slices.Grow(p.group[:0], 1+size), byte(wire.EntryCommands))
 	data = appendGroups(data, p.waiting[:n])
 	if p.group = data[:0]; cap(data) > maxKeptGroup {
 		p.group = nil
 	}
-	if r.propose(&raftpb.Entry{Data: data}) == nil {
-		// The commands are recorded with the term of the entry. Raft can't be leading a later term than r.basic
+	if p.propose(&raftpb.Entry{Data: data}) == nil {
+		// The commands are recorded with the term of the entry. Raft can't be leading a later term than p.basic
 		// shows, because winning an election takes another call of Effects.
-		r.markInFlight(n)
-		r.pace.credit -= int64(len(data))
+		p.markInFlight(n)
+		p.pace.credit -= int64(len(data))
 	}
 }
 
@@ -234,34 +249,32 @@ const maxKeptGroup = 2 << 20
 // forward sends the waiting commands to the leader. After a rejection it waits for the next tick or the next leader:
 // callers propose a rejected command again at once, and a leader that has stepped down would reject it again, in a
 // tight loop.
-func (r *Replica) forward() {
-	p := &r.proposals
-	if p.rejected == (rejection{r.basic.GetTerm(), r.tick}) {
+func (p *proposals) forward() {
+	if p.rejected == (rejection{p.basic.GetTerm(), p.tick}) {
 		return
 	}
-	for len(p.waiting) > 0 && r.basic.Lead != raft.None && r.basic.Lead != uint64(r.cfg.Self.ID) {
-		n, _ := r.groupLen(p.waiting)
+	for len(p.waiting) > 0 && p.basic.Lead != raft.None && p.basic.Lead != uint64(p.cfg.Self.ID) {
+		n, _ := p.groupLen(p.waiting)
 		run := runLen(p.waiting[:n])
 		cmds := make([][]byte, run)
 		for i := range cmds {
 			cmds[i] = p.waiting[i].cmd
 		}
-		b := r.sends.to(cluster.NodeID(r.basic.Lead))
+		b := p.sends.to(cluster.NodeID(p.basic.Lead))
 		// Only the leader of this term accepts the commands, and they are sent only once. So the first applied entry
 		// of a later term settles their outcome, even if this message is lost.
-		b.Forwards = append(b.Forwards, wire.Forward{Term: r.basic.GetTerm(), First: p.waiting[0].id, Cmds: cmds})
-		r.markInFlight(run)
+		b.Forwards = append(b.Forwards, wire.Forward{Term: p.basic.GetTerm(), First: p.waiting[0].id, Cmds: cmds})
+		p.markInFlight(run)
 	}
 }
 
 // markInFlight takes the first n commands from the queue after they were proposed or
 // forwarded, and records those of this member as in flight.
-func (r *Replica) markInFlight(n int) {
-	p := &r.proposals
+func (p *proposals) markInFlight(n int) {
 	for _, w := range p.waiting[:n] {
 		p.bytes -= int64(len(w.cmd))
-		if w.id.Origin == r.cfg.Self.ID {
-			p.inFlight.add(r.basic.GetTerm(), w.id.Seq)
+		if w.id.Origin == p.cfg.Self.ID {
+			p.inFlight.add(p.basic.GetTerm(), w.id.Seq)
 		}
 	}
 	p.waiting = slices.Delete(p.waiting, 0, n)
@@ -269,10 +282,10 @@ func (r *Replica) markInFlight(n int) {
 
 // groupLen returns how many of the waiting commands fit into one entry, at least one,
 // and the maximum size of that entry in bytes.
-func (r *Replica) groupLen(waiting []proposal) (n, size int) {
+func (p *proposals) groupLen(waiting []proposal) (n, size int) {
 	for n < len(waiting) {
 		more := wire.CommandOverhead + len(waiting[n].cmd)
-		if n > 0 && size+more > r.cfg.MaxGroupBytes {
+		if n > 0 && size+more > p.cfg.MaxGroupBytes {
 			break
 		}
 		size += more

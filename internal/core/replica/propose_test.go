@@ -352,14 +352,14 @@ func TestLeaderReturnsWhatWaits(t *testing.T) {
 	w := newWorld(t, 7, 3, 3)
 	l := w.elect(1)
 	f := w.nodes[2]
-	l.rep.appends = 2 // the log is busy
+	l.rep.workers.appends = 2 // the log is busy
 	own := l.proposeBytes([]byte("own"))
 	foreign := f.proposeBytes([]byte("foreign"))
 	w.settle()
 	if n, _ := l.rep.Waiting(); n != 2 {
 		t.Fatalf("%d wait", n)
 	}
-	l.rep.appends = 0
+	l.rep.workers.appends = 0
 	l.rep.raft.TransferLeader(3) // no drain before: nothing is proposed meanwhile
 	w.elect(3)
 	w.settle()
@@ -388,7 +388,7 @@ func TestLeaderTurnsForwardsAway(t *testing.T) {
 	w := newWorld(t, 9, 3, 3)
 	l := w.elect(1)
 	l.rep.cfg.MaxPendingBytes = 10
-	l.rep.appends = 2 // the log is busy
+	l.rep.workers.appends = 2 // the log is busy
 	l.proposeBytes(make([]byte, 11))
 	f := w.nodes[2]
 	id := f.proposeBytes([]byte("x"))
@@ -430,9 +430,9 @@ func TestFencedCommandIsNeverForwarded(t *testing.T) {
 		return id
 	}
 	inTime := propose()
-	l.rep.appends = 2 // the log is busy
+	l.rep.workers.appends = 2 // the log is busy
 	waiting := propose()
-	l.rep.appends = 0
+	l.rep.workers.appends = 0
 	l.rep.raft.TransferLeader(3)
 	w.elect(3)
 	asFollower := propose()

@@ -250,7 +250,7 @@ func (s *storm) calm() {
 	})
 	for _, id := range s.ids {
 		if n := s.nodes[id]; n.up() {
-			if open := n.rep.proposals.inFlight.takeBefore(s.truth.log[s.truth.last].GetTerm()); len(open) > 0 {
+			if open := n.rep.inFlight.takeBefore(s.truth.log[s.truth.last].GetTerm()); len(open) > 0 {
 				s.t.Fatalf("%s does not know what became of %v\n%s", n.self.Name, open, s.world)
 			}
 		}

@@ -11,6 +11,9 @@ import (
 // form a batch. The batch gets the leader's commit index, and its reads are done when
 // this member has applied that index. One batch at a time is sent to the leader.
 type reads struct {
+	*shared
+	workers *workers
+
 	next      uint64   // number of the next request to the leader
 	waiting   []uint64 // tokens
 	batch     []uint64 // tokens of the batch that was sent
@@ -37,17 +40,20 @@ func (r *Replica) Read(token uint64) { r.reads.waiting = append(r.reads.waiting,
 
 // ReadAhead is like Read, but doesn't wait for the applier. The read is done when all entries up to the read index
 // have been passed to the log writer. The Index of its [ReadDone] is the read index.
-func (r *Replica) ReadAhead(token uint64) {
-	if r.reads.ahead == nil {
-		r.reads.ahead = map[uint64]bool{}
+func (r *Replica) ReadAhead(token uint64) { r.reads.addAhead(token) }
+
+func (q *reads) addAhead(token uint64) {
+	if q.ahead == nil {
+		q.ahead = map[uint64]bool{}
 	}
-	r.reads.ahead[token] = true
-	r.Read(token)
+	q.ahead[token] = true
+	q.waiting = append(q.waiting, token)
 }
 
 // CancelRead removes a read whose caller no longer waits.
-func (r *Replica) CancelRead(token uint64) {
-	q := &r.reads
+func (r *Replica) CancelRead(token uint64) { r.reads.cancel(token) }
+
+func (q *reads) cancel(token uint64) {
 	delete(q.ahead, token)
 	if i := slices.Index(q.batch, token); i >= 0 {
 		q.batch = removeAt(q.batch, i)
@@ -66,12 +72,11 @@ func (r *Replica) ConfirmedReads(f func(token, index uint64)) {
 	}
 }
 
-// issueReads sends a ReadIndex request for the next batch of reads, or resends the
+// issue sends a ReadIndex request for the next batch of reads, or resends the
 // request for the current batch if a retry is due.
-func (r *Replica) issueReads() {
-	q := &r.reads
+func (q *reads) issue() {
 	again := len(q.batch) > 0
-	if again && !q.resend || !again && len(q.waiting) == 0 || !r.canReadIndex() {
+	if again && !q.resend || !again && len(q.waiting) == 0 || !q.canReadIndex() {
 		return
 	}
 	// A read must not join a batch that was already sent: the read index might be from before the read began, and
@@ -80,53 +85,53 @@ func (r *Replica) issueReads() {
 		q.batch, q.waiting = q.waiting, nil
 		q.first = q.next
 	}
-	q.resend, q.sent = false, r.tick
-	// The term is read after all reads of the batch have begun. The leader relies on that in confirmRead.
-	r.raft.ReadIndex(encodeReadRequest(q.next, r.raft.BasicStatus().GetTerm()))
+	q.resend, q.sent = false, q.tick
+	// The term is read after all reads of the batch have begun. The leader relies on that in reads.confirm.
+	q.raft.ReadIndex(encodeReadRequest(q.next, q.raft.BasicStatus().GetTerm()))
 	q.next++
 }
 
-// confirmRead responds to a follower's MsgReadIndex without a round of heartbeats, if
+// confirm responds to a follower's MsgReadIndex without a round of heartbeats, if
 // the follower and this leader form a quorum. It reports whether it has responded. The
 // caller must have checked [Replica.leads], so that the commit index is up to date.
 //
 // The heartbeats prove that a quorum was still in the leader's term after the reads
 // began. The request proves the same for its sender, because it contains the sender's term.
-func (r *Replica) confirmRead(m *raftpb.Message) bool {
-	voters := r.conf.GetVoters()
+func (q *reads) confirm(m *raftpb.Message) bool {
+	voters := q.conf.GetVoters()
 	// Two members are a quorum only if both vote, among at most three voters. A joint configuration needs two
 	// quorums.
-	if len(voters) > 3 || r.joint() || !slices.Contains(voters, m.GetFrom()) || !slices.Contains(voters, m.GetTo()) {
+	if len(voters) > 3 || q.joint() || !slices.Contains(voters, m.GetFrom()) || !slices.Contains(voters, m.GetTo()) {
 		return false
 	}
 	_, senderTerm, ok := decodeReadRequest(readContext(m))
 	if !ok {
 		return false
 	}
-	now := r.raft.BasicStatus() // r.basic is updated only in Effects, and may be stale
+	now := q.raft.BasicStatus() // q.basic is updated only in Effects, and may be stale
 	// The election of a later leader needs the vote of the sender or of this member. If both are still in this term,
 	// no such leader had committed a write when the reads began.
-	if now.RaftState != raft.StateLeader || now.GetTerm() != r.basic.GetTerm() || senderTerm != now.GetTerm() {
+	if now.RaftState != raft.StateLeader || now.GetTerm() != q.basic.GetTerm() || senderTerm != now.GetTerm() {
 		return false
 	}
-	r.sends.raft(readIndexResponse(m, now.HardState))
+	q.sends.raft(readIndexResponse(m, now.HardState))
 	return true
 }
 
 // canReadIndex reports whether a leader is known. If this member leads, it must have
 // committed an entry in its term, because its commit index may be behind until then.
 // Raft checks that itself, except in a cluster of one member.
-func (r *Replica) canReadIndex() bool {
-	if r.termStart > 0 {
-		return r.leads()
+func (s *shared) canReadIndex() bool {
+	if s.termStart > 0 {
+		return s.leads()
 	}
-	return r.basic.Lead != raft.None && r.basic.Lead != uint64(r.cfg.Self.ID)
+	return s.basic.Lead != raft.None && s.basic.Lead != uint64(s.cfg.Self.ID)
 }
 
-// retryReads schedules an unanswered ReadIndex request to be sent again, because
+// retry schedules an unanswered ReadIndex request to be sent again, because
 // messages may be lost.
-func (r *Replica) retryReads() {
-	if q := &r.reads; len(q.batch) > 0 && r.tick-q.sent >= uint64(2*r.cfg.HeartbeatTicks) {
+func (q *reads) retry() {
+	if len(q.batch) > 0 && q.tick-q.sent >= uint64(2*q.cfg.HeartbeatTicks) {
 		q.resend = true
 	}
 }
@@ -140,8 +145,7 @@ func (q *reads) noteApplied(term uint64) {
 	}
 }
 
-func (r *Replica) handleReadState(s raft.ReadState) {
-	q := &r.reads
+func (q *reads) handleReadState(s raft.ReadState) {
 	// The response to an earlier batch has an index from before these reads began. Request numbers rise across
 	// restarts, so this also drops responses to an earlier process.
 	if number, _, ok := decodeReadRequest(s.RequestCtx); !ok || len(q.batch) == 0 || number < q.first {
@@ -161,30 +165,30 @@ func (r *Replica) handleReadState(s raft.ReadState) {
 	q.batch = nil
 }
 
-func (r *Replica) releaseReads() {
-	r.reads.confirmedAhead = slices.DeleteFunc(r.reads.confirmedAhead, func(d ReadDone) bool {
+func (q *reads) release() {
+	q.confirmedAhead = slices.DeleteFunc(q.confirmedAhead, func(d ReadDone) bool {
 		// Below the local commit index, this member's entries are the leader's. If some of them came in a snapshot,
 		// their commands are known only once it is installed.
-		if d.Index > r.basic.GetCommit() || r.installsSnapshot() {
+		if d.Index > q.basic.GetCommit() || q.workers.installsSnapshot() {
 			return false
 		}
-		r.out.Reads = append(r.out.Reads, d)
+		q.out.Reads = append(q.out.Reads, d)
 		return true
 	})
-	r.reads.confirmed = slices.DeleteFunc(r.reads.confirmed, func(c confirmedReads) bool {
+	q.confirmed = slices.DeleteFunc(q.confirmed, func(c confirmedReads) bool {
 		// Being committed is not enough: the read goes to the state machine, which must contain every write up to the
 		// read index.
-		if c.index > r.applied {
+		if c.index > q.applied {
 			return false
 		}
 		for _, t := range c.tokens {
-			r.out.Reads = append(r.out.Reads, ReadDone{Token: t, Index: r.applied})
+			q.out.Reads = append(q.out.Reads, ReadDone{Token: t, Index: q.applied})
 		}
 		return true
 	})
 }
 
 // installsSnapshot reports whether the log writer has a snapshot to install, or is about to get one.
-func (r *Replica) installsSnapshot() bool {
-	return r.workers.installs > 0 || slices.ContainsFunc(r.out.Append, func(a Append) bool { return a.Snapshot != nil })
+func (w *workers) installsSnapshot() bool {
+	return w.installs > 0 || slices.ContainsFunc(w.out.Append, func(a Append) bool { return a.Snapshot != nil })
 }

@@ -187,7 +187,7 @@ func TestOnlyAVoterInTheLeadersTermConfirmsARead(t *testing.T) {
 		if c.deposed {
 			r.Step(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(3)), To: new(uint64(1)), Term: new(term + 1)})
 		}
-		got := r.confirmRead(&raftpb.Message{
+		got := r.reads.confirm(&raftpb.Message{
 			Type: raftpb.MsgReadIndex.Enum(), From: &c.from, To: new(uint64(1)), Entries: []*raftpb.Entry{{Data: c.request(term)}},
 		})
 		if got != c.want {

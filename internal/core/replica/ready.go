@@ -21,10 +21,10 @@ func (r *Replica) Effects() Effects {
 		r.ready(r.raft.Ready())
 		r.flush()
 	}
-	if r.termStart > 0 {
-		r.feedWitnesses()
+	if r.termStart > 0 && len(r.witnesses.feeds) > 0 {
+		r.witnesses.feed(r.degraded.updateReleased(r.copies.limit), r.degraded.status)
 	}
-	r.releaseReads()
+	r.reads.release()
 	// Messages carry the commit index. None may tell a peer that a configuration change is committed while a crash
 	// could still make this member forget that; see confirmsConfChange.
 	if r.confirming == 0 {
@@ -35,7 +35,7 @@ func (r *Replica) Effects() Effects {
 	}
 	out := r.out
 	r.out = Effects{}
-	r.workers.start(&out, r.tick)
+	r.workers.start(&out)
 	return out
 }
 
@@ -43,25 +43,24 @@ func (r *Replica) Effects() Effects {
 func (r *Replica) ready(rd raft.Ready) {
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		meta := rd.Snapshot.GetMetadata()
-		r.last, r.witnesses.outline = meta.GetIndex(), outline{after: meta.GetIndex(), afterTerm: meta.GetTerm()}
-		r.joiners = joiners{} // the snapshot has replaced raft's configuration
+		r.last, r.outline = meta.GetIndex(), outline{after: meta.GetIndex(), afterTerm: meta.GetTerm()}
+		r.copies.early, r.changes.earlyJoins = nil, nil // the snapshot has replaced raft's configuration
 	}
-	r.witnesses.outline.add(rd.Entries)
+	r.outline.add(rd.Entries)
 	// The steps below need the term and the commit index of this Ready, which updateLeader copies to r.basic.
 	r.updateLeader(rd)
-	r.recordTerms(rd)
+	r.terms.record(rd)
 	for _, s := range rd.ReadStates {
-		r.handleReadState(s)
-		r.handleLagProbe(s)
+		r.reads.handleReadState(s)
+		r.lag.handleReadState(s)
 	}
 	confirms := r.confirmsConfChange(rd)
 	// Requests for votes wait until the candidate has stored its own term and vote; see sendVoteRequests.
 	var votes outbox
 	for _, m := range rd.Messages {
-		if r.withholds(m) {
+		if !r.prepare(m) {
 			continue
 		}
-		r.attachSummary(m)
 		switch {
 		case m.GetTo() == raft.LocalAppendThread:
 			// Raft asks for no sync if only the commit index changes. That of a configuration change needs one.
@@ -71,22 +70,13 @@ func (r *Replica) ready(rd raft.Ready) {
 		case m.GetTo() == raft.LocalApplyThread:
 			// r.applied stays as it is until Applied. Reads are released by it, and would otherwise miss these
 			// entries.
-			r.applies++
+			r.workers.applies++
 			r.out.Apply = append(r.out.Apply, Apply{Entries: m.GetEntries(), self: m.GetResponses()})
-		case m.GetType() == raftpb.MsgPreVote && r.delaysCampaign():
-			// Not sent. Raft tries again after an election timeout if there is no leader.
 		case m.GetType() == raftpb.MsgVote:
-			r.noteTransfer(m)
 			votes.raft(m)
 		case m.GetType() == raftpb.MsgSnap:
 			r.sendSnapshot(m)
 		default:
-			r.markUnlisted(m)
-			r.markApplied(m)
-			r.noteVoteSent(m)
-			r.markVote(m)
-			encodeDegraded(m, r.degraded.status)
-			r.describeLog(m)
 			// Raft attaches votes and acknowledgements to the write that they depend on. What is left may be sent at
 			// once, even a leader's entries that it has not stored itself (Raft thesis, section 10.2.1).
 			r.sends.raft(m)
@@ -155,15 +145,13 @@ func (r *Replica) appendJob(m *raftpb.Message, mustSync bool) Append {
 	// in one term. A snapshot is acknowledged like entries, so it must be durable too.
 	a.Sync = mustSync || a.Snapshot != nil
 	if len(a.Entries) > 0 {
-		r.appends++
+		r.workers.appends++
 	}
 	var out outbox
 	// These responses tell that the write is durable, so they all wait for it. That includes those to this member
 	// itself: a leader must not count its own copy of an entry, nor a candidate its own vote, any earlier.
 	for _, resp := range m.GetResponses() {
-		r.noteVoteSent(resp)
-		r.markVote(resp)
-		r.describeLog(resp)
+		r.annotate(resp)
 		a.vote = a.vote || resp.GetType() == raftpb.MsgVoteResp
 		switch {
 		case resp.GetTo() == uint64(r.cfg.Self.ID):
@@ -174,7 +162,7 @@ func (r *Replica) appendJob(m *raftpb.Message, mustSync bool) Append {
 		}
 	}
 	if a.vote {
-		r.votes.writing++
+		r.workers.votes.writing++
 	}
 	a.Durable = out.take()
 	return a

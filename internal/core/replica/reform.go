@@ -95,7 +95,7 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 	r.membership.Record(cluster.Outcome{Request: c.Request, Index: index})
 	r.out.MembershipChanged = true
 	r.event(event.Reformed{Generation: c.Generation, Index: index, Name: only.Name, Lost: lost})
-	r.finishChange(index)
+	r.changes.finish(index)
 }
 
 // Replayed is the membership at the end of a log.

@@ -10,31 +10,31 @@ import (
 // messages that would only load that link. To raft they are lost, which is always safe.
 
 // isRemote reports whether a member is a learner outside the voter zones, in both halves of a joint configuration.
-func (r *Replica) isRemote(id cluster.NodeID) bool {
-	m, _ := r.membership.Member(id)
-	return r.membership.Policy.IsRemote(m) && !r.isVoter(id)
+func (s *shared) isRemote(id cluster.NodeID) bool {
+	m, _ := s.membership.Member(id)
+	return s.membership.Policy.IsRemote(m) && !s.isVoter(id)
 }
 
 // repeatsHeartbeat reports whether m is a heartbeat for a remote member that was sent one in this tick. Each round of
 // reads sends a heartbeat, but only voters confirm reads.
-func (r *Replica) repeatsHeartbeat(m *raftpb.Message) bool {
+func (ps *peers) repeatsHeartbeat(m *raftpb.Message) bool {
 	to := cluster.NodeID(m.GetTo())
-	return m.GetType() == raftpb.MsgHeartbeat && r.isRemote(to) && r.tooSoon(&r.peers.catchUpOf(to).nextHeartbeat, 1)
+	return m.GetType() == raftpb.MsgHeartbeat && ps.isRemote(to) && ps.tooSoon(&ps.catchUpOf(to).nextHeartbeat, 1)
 }
 
 // repeatsProbe reports whether m is a remote member's second heartbeat response in an election timeout. For each
 // response of a member that it probes, raft reads and sends up to 1 MiB of the log, even if the last probe is in flight.
-func (r *Replica) repeatsProbe(m *raftpb.Message) bool {
+func (ps *peers) repeatsProbe(m *raftpb.Message) bool {
 	from := cluster.NodeID(m.GetFrom())
-	return m.GetType() == raftpb.MsgHeartbeatResp && r.isRemote(from) &&
-		r.tooSoon(&r.peers.catchUpOf(from).nextProbe, r.cfg.ElectionTicks)
+	return m.GetType() == raftpb.MsgHeartbeatResp && ps.isRemote(from) &&
+		ps.tooSoon(&ps.catchUpOf(from).nextProbe, ps.cfg.ElectionTicks)
 }
 
 // tooSoon reports whether the tick *next is still ahead. If not, it sets *next to the given number of ticks from now.
-func (r *Replica) tooSoon(next *uint64, ticks int) bool {
-	if r.tick < *next {
+func (ps *peers) tooSoon(next *uint64, ticks int) bool {
+	if ps.tick < *next {
 		return true
 	}
-	*next = r.tick + uint64(ticks)
+	*next = ps.tick + uint64(ticks)
 	return false
 }

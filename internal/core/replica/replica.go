@@ -38,51 +38,86 @@ type Config struct {
 	IsWrong func(cluster.NodeID) bool
 }
 
-// Replica is one member. It must be used by one goroutine only.
+// Replica runs Raft for one member. It must be used by one goroutine only.
 type Replica struct {
-	cfg     Config
-	raft    *raft.RawNode
-	storage *storage
+	*shared
 
-	membership  cluster.Membership // at the applied index
-	conf        *raftpb.ConfState  // at the applied index
-	applied     uint64
-	startCommit uint64 // commit index at the start; see eventAt
-	tick        uint64
+	// Each part owns the state of one addition to Raft. It may use the parts above it that newReplica passes to it,
+	// but never the Replica. hooks.go states the order in which the parts see messages and ticks.
+	links        links
+	lastAck      lastAck
+	workers      workers
+	terms        terms
+	doubts       doubts
+	election     election
+	inFlight     inFlight
+	minCopies    minCopies
+	reads        reads
+	failover     failover
+	asWitness    asWitness
+	witnesses    witnesses
+	witnessCheck witnessCheck
+	peers        peers
+	lag          lag
+	degraded     degraded
+	copies       copies
+	pace         pace
+	proposals    proposals
+	planner      planner
+	transfers    transfers
+	joinQueue    joinQueue
+	namesakes    namesakes
+	changes      changes
 
-	basic        raft.BasicStatus // hard and soft state at the last Effects
-	termStart    uint64           // leader: index of the first entry of its term; 0 on other members
-	last         uint64           // last index of the log, including entries that are not stored yet
-	leaderAt     uint64           // tick at which the leader was last heard from
-	appends      int              // unfinished Appends with entries
-	applies      int              // unfinished Applies
-	heldSnapshot *raftpb.Message  // MsgSnap that waits until they are finished
+	heldSnapshot *raftpb.Message // MsgSnap that waits until the applier is idle
+	confirming   int             // unfinished Appends that store the commit of a configuration change; nothing is sent meanwhile
+}
 
-	confs      []uint64 // indexes of configuration changes in the log that are not known to be committed, ascending
-	confirming int      // unfinished Appends that confirm a configuration change; nothing is sent before they are done
+// newReplica returns a replica whose parts are connected to each other, but which has no log and no raft yet.
+func newReplica(cfg Config) *Replica {
+	cfg.MaxGroupBytes = cmp.Or(cfg.MaxGroupBytes, 1<<20)
+	cfg.MaxPendingBytes = cmp.Or(cfg.MaxPendingBytes, 256<<20)
+	cfg.Tick = cmp.Or(cfg.Tick, cluster.Duration(100*time.Millisecond))
+	tick := time.Duration(cfg.Tick)
+	limit := uint64((StallLimit(time.Duration(cfg.ElectionTicks)*tick) + tick - 1) / tick)
+	type byMember = map[cluster.NodeID]uint64
 
-	terms      terms
-	proposals  proposals
-	lastAck    lastAck
-	reads      reads
-	lag        lag
-	changes    changes
-	peers      peers
-	election   election
-	votes      votes
-	doubts     doubts
-	links      map[cluster.NodeID]link
-	stopping   map[cluster.NodeID]uint64 // tick until which a peer counts as stopping, in any term
-	failover   failover
-	workers    workers
-	slowWrites slowWrites
-	witnesses  witnesses
-	degraded   degraded
-	copies     copies
-	joiners    joiners
-	pace       pace
-	out        Effects
-	sends      outbox
+	s := &shared{cfg: cfg, stallTicks: limit}
+	r := &Replica{shared: s, links: links{}}
+	r.workers = workers{shared: s, log: stallWatch{limit: limit}, apply: stallWatch{limit: applyLimits * limit}}
+	r.terms = terms{shared: s}
+	r.doubts = doubts{shared: s}
+	r.election = election{shared: s}
+	r.inFlight = inFlight{shared: s}
+	r.minCopies = minCopies{shared: s}
+	r.reads = reads{shared: s, workers: &r.workers}
+	r.failover = failover{shared: s, links: r.links, workers: &r.workers}
+	r.asWitness = asWitness{shared: s, workers: &r.workers}
+	r.witnesses = witnesses{shared: s, terms: &r.terms, feeds: map[cluster.NodeID]*feed{}, heard: byMember{}}
+	r.witnessCheck = witnessCheck{shared: s, links: r.links, workers: &r.workers, witnesses: &r.witnesses, doubts: &r.doubts}
+	r.peers = peers{
+		shared: s, links: r.links, workers: &r.workers, witnesses: &r.witnesses,
+		known: map[cluster.NodeID]*peer{}, catchUps: map[cluster.NodeID]*catchUp{}, stored: byMember{}, added: byMember{},
+	}
+	r.lag = lag{shared: s, peers: &r.peers}
+	r.degraded = degraded{
+		shared: s, links: r.links, witnesses: &r.witnesses, peers: &r.peers, inFlight: &r.inFlight, minCopies: &r.minCopies,
+	}
+	r.copies = copies{
+		shared: s, witnesses: &r.witnesses, terms: &r.terms, peers: &r.peers, minCopies: &r.minCopies, degraded: &r.degraded,
+		held: byMember{},
+	}
+	r.pace = pace{shared: s, links: r.links, peers: &r.peers, degraded: &r.degraded}
+	r.proposals = proposals{shared: s, inFlight: &r.inFlight, degraded: &r.degraded, pace: &r.pace}
+	r.planner = planner{shared: s, peers: &r.peers, degraded: &r.degraded, stopping: byMember{}}
+	r.transfers = transfers{shared: s, workers: &r.workers, witnesses: &r.witnesses, peers: &r.peers, planner: &r.planner}
+	r.joinQueue = joinQueue{shared: s, peers: &r.peers}
+	r.namesakes = namesakes{shared: s, peers: &r.peers}
+	r.changes = changes{
+		shared: s, links: r.links, peers: &r.peers, minCopies: &r.minCopies, degraded: &r.degraded, copies: &r.copies,
+		planner: &r.planner, transfers: &r.transfers, joinQueue: &r.joinQueue, namesakes: &r.namesakes,
+	}
+	return r
 }
 
 // New starts a replica with a log and the metadata of the newest snapshot. newest is nil
@@ -90,15 +125,11 @@ type Replica struct {
 // [EncodeMembership]. The entries after the snapshot are applied again, and the applier
 // skips those that the state machine contains already.
 func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
-	cfg.MaxGroupBytes = cmp.Or(cfg.MaxGroupBytes, 1<<20)
-	cfg.MaxPendingBytes = cmp.Or(cfg.MaxPendingBytes, 256<<20)
-	cfg.Tick = cmp.Or(cfg.Tick, cluster.Duration(100*time.Millisecond))
 	if newest == nil {
 		newest = &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{}}
 	}
-	r := &Replica{cfg: cfg, storage: &storage{log: log, newest: newest}}
-	r.stopping = map[cluster.NodeID]uint64{}
-	r.witnesses.feeds, r.witnesses.heard = map[cluster.NodeID]*feed{}, map[cluster.NodeID]uint64{}
+	r := newReplica(cfg)
+	r.storage = &storage{log: log, newest: newest}
 	if err := r.storage.check(); err != nil {
 		return nil, err
 	}
@@ -108,9 +139,6 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 	// Messages and entries of an earlier process may still arrive. With the same numbers, their results would be
 	// taken for those of new commands and reads.
 	r.proposals.next, r.reads.next = cfg.FirstSeq, cfg.FirstSeq
-	r.peers.known, r.peers.catchUps = map[cluster.NodeID]*peer{}, map[cluster.NodeID]*catchUp{}
-	r.links = map[cluster.NodeID]link{}
-	r.workers = newWorkers(&r.cfg)
 	node, err := raft.NewRawNode(cfg.raftConfig(r.storage, r.applied))
 	if err != nil {
 		return nil, fmt.Errorf("start raft: %w", err)
@@ -152,8 +180,8 @@ func (cfg *Config) raftConfig(s raft.Storage, applied uint64) *raft.Config {
 
 // readUncommitted reads the stored entries above the commit index into r.confs and the outline.
 func (r *Replica) readUncommitted() (err error) {
-	r.witnesses.outline, err = r.readOutline(r.startCommit, r.last)
-	for _, e := range r.witnesses.outline.control {
+	r.outline, err = r.readOutline(r.startCommit, r.last)
+	for _, e := range r.outline.control {
 		// A configuration change from before the restart may be committed elsewhere. confirmsConfChange and
 		// mayCountDoubtful must know of it.
 		if isConfChange(e) {
@@ -163,86 +191,10 @@ func (r *Replica) readUncommitted() (err error) {
 	return err
 }
 
-// Tick advances the time by one tick.
-func (r *Replica) Tick() {
-	r.tick++
-	if r.basic.Lead != raft.None {
-		r.votes.until = 0 // that election is over
-	}
-	// Without ticks raft never campaigns. A halted member must not, and an election whose votes are still being
-	// written must not be replaced by the next one.
-	if !r.cfg.Self.NodeRole.StoresData() {
-		r.watchLeaderAsWitness()
-	} else if !r.terms.halted && (r.basic.Lead != raft.None || !r.votesPending()) {
-		r.raft.Tick()
-	}
-	r.retryReads()
-	r.watchPeers()
-	r.watchDataVoters()
-	r.watchPace()
-	r.witnesses.outline.trim(r.applied)
-	r.watchWorkers()
-	r.watchLeader()
-	r.watchDoubt()
-	r.repeatTransfer()
-	if r.tick%uint64(r.cfg.HeartbeatTicks*2) == 0 {
-		r.plan()
-		r.updateOwnEntry()
-	}
-}
-
-// Step handles a raft message from a peer. The caller has checked that the message comes
-// from the node in From, is for this member, and that both are in the same cluster.
-func (r *Replica) Step(m *raftpb.Message) {
-	if f := r.witnesses.feeds[cluster.NodeID(m.GetFrom())]; f != nil {
-		if m = r.checkWitnessMessage(m, f); m == nil {
-			return
-		}
-	}
-	m = withReceiver(m)
-	if r.noteForWitnesses(m) {
-		return
-	}
-	m = unwrapVote(m)
-	switch {
-	case !r.admitLog(m), r.lacksAcknowledged(m), r.rejectsMatched(m):
-		// Raft assumes that no disk loses synced entries, so these checks must come before it sees the message.
-		return
-	case m.GetType() == raftpb.MsgProp:
-		return // commands are forwarded with HandleForward
-	case m.GetType() == raftpb.MsgReadIndex && !r.leads():
-		return // raft would respond with a commit index that may be behind; the peer asks again
-	case m.GetType() == raftpb.MsgSnap && r.applies > 0:
-		// Raft would use the configuration in the snapshot at once, and then apply the
-		// older changes to it that are still at the applier.
-		r.heldSnapshot = m
-		return
-	case r.refusesLeadership(m), !r.admitInFailover(m):
-		return
-	}
-	r.lastAck.received(m)
-	r.noteUnlisted(m)
-	r.noteVoteMessage(m)
-	r.peerHeard(m)
-	r.noteDegraded(m)
-	r.takeOffer(m)
-	if m.GetType() == raftpb.MsgReadIndex && r.confirmRead(m) || r.repeatsProbe(m) {
-		return
-	}
-	r.stepRaft(m)
-	r.retryRejection(m)
-	if isAck(m) {
-		r.fillVacancy(cluster.NodeID(m.GetFrom()))
-		if r.degraded.status.Lacks(cluster.NodeID(m.GetFrom())) {
-			r.watchDataVoters()
-		}
-	}
-}
-
 // Unreachable records that messages to the peer were lost. The peer counts as silent
 // until it responds again.
 func (r *Replica) Unreachable(id cluster.NodeID) {
-	if !r.IsWitness(id) { // raft would read entries for it again, which are never sent
+	if !r.witnesses.has(id) { // raft would read entries for it again, which are never sent
 		r.raft.ReportUnreachable(uint64(id))
 	}
 	if p := r.peers.known[id]; p != nil {
@@ -252,21 +204,14 @@ func (r *Replica) Unreachable(id cluster.NodeID) {
 
 // Appended must be called for each finished Append of Effects, in order.
 func (r *Replica) Appended(a Append) error {
-	took := r.workers.log.done(r.tick)
+	took := r.workers.appended(a)
 	if r.termStart > 0 {
-		r.noteWrite(a, took)
-	}
-	if a.vote {
-		r.votes = votes{writing: r.votes.writing - 1, until: r.tick + min(took, uint64(maxVoteTimeouts*r.cfg.ElectionTicks))}
-	}
-	if len(a.Entries) > 0 {
-		r.appends--
+		r.transfers.noteWrite(a, took)
 	}
 	if a.confirmsConfChange {
 		r.confirming--
 	}
 	if a.Snapshot != nil {
-		r.workers.installs--
 		// The applied index moves only now that the state machine holds the snapshot, so no read is released too
 		// early.
 		if err := r.adopt(a.Snapshot); err != nil {
@@ -286,7 +231,7 @@ func (r *Replica) Appended(a Append) error {
 // is appended.
 func (r *Replica) Applied(a Apply) error {
 	for _, e := range a.Entries {
-		if err := r.resolveInFlight(e); err != nil {
+		if err := r.inFlight.resolve(e); err != nil {
 			return fmt.Errorf("entry %d: %w", e.GetIndex(), err)
 		}
 		if err := r.applyEntry(e); err != nil {
@@ -295,7 +240,7 @@ func (r *Replica) Applied(a Apply) error {
 	}
 	r.applied = a.Through()
 	r.reads.noteApplied(a.Entries[len(a.Entries)-1].GetTerm())
-	r.applies--
+	r.workers.applies--
 	r.workers.apply.done(r.tick)
 	// Raft learns of the applied index only after the configuration changes above have taken effect. From then on it
 	// may campaign or accept the next change, and must do so with the new configuration.
@@ -303,15 +248,15 @@ func (r *Replica) Applied(a Apply) error {
 		_ = r.raft.Step(m) // see stepRaft
 	}
 	// No older configuration change is left that could be applied on top of the snapshot's; see Step.
-	if m := r.heldSnapshot; m != nil && r.applies == 0 {
+	if m := r.heldSnapshot; m != nil && r.workers.applies == 0 {
 		r.heldSnapshot = nil
 		_ = r.raft.Step(m) // see stepRaft
 	}
 	return nil
 }
 
-func (r *Replica) event(e event.Event) { r.out.Events = append(r.out.Events, e) }
+func (s *shared) event(e event.Event) { s.out.Events = append(s.out.Events, e) }
 
-func (r *Replica) millis(ticks uint64) int64 {
-	return time.Duration(int64(ticks) * int64(r.cfg.Tick)).Milliseconds()
+func (s *shared) millis(ticks uint64) int64 {
+	return time.Duration(int64(ticks) * int64(s.cfg.Tick)).Milliseconds()
 }

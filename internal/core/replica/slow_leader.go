@@ -21,38 +21,38 @@ type slowWrites struct {
 // noteWrite counts a write to the log if it was slow, and hands leadership over after too
 // many slow ones in a row. took is the duration of the write in ticks. Only a leader calls
 // noteWrite.
-func (r *Replica) noteWrite(a Append, took uint64) {
-	s := &r.slowWrites
-	if len(a.Entries) == 0 || s.last == r.tick {
+func (t *transfers) noteWrite(a Append, took uint64) {
+	s := &t.slowWrites
+	if len(a.Entries) == 0 || s.last == t.tick {
 		return // writes that end at the same tick were written together
 	}
 	through := a.Entries[len(a.Entries)-1].GetIndex()
-	if took <= r.workers.log.limit/4 || !r.othersStored(through) {
+	if took <= t.stallTicks/4 || !t.othersStored(through) {
 		*s = slowWrites{}
 		return
 	}
-	s.count, s.last, s.took = s.count+1, r.tick, s.took+took
+	s.count, s.last, s.took = s.count+1, t.tick, s.took+took
 	if s.count >= maxSlowWrites {
-		r.handOverToFaster()
+		t.handOverToFaster()
 	}
 }
 
 // handOverToFaster transfers leadership to the voter that stores entries fastest,
 // unless the policy prefers this leader's zone.
-func (r *Replica) handOverToFaster() {
-	if r.transferring() || r.membership.Policy.Paused != "" {
+func (t *transfers) handOverToFaster() {
+	if t.active() || t.membership.Policy.Paused != "" {
 		return
 	}
-	self, _ := r.membership.Member(r.cfg.Self.ID)
-	policy := r.policy()
-	to := r.nextLeader(func(m membership.MemberState) bool {
+	self, _ := t.membership.Member(t.cfg.Self.ID)
+	policy := t.policy()
+	to := t.nextLeader(func(m membership.MemberState) bool {
 		return !m.ApplyStalled && policy.ZoneRank(m.Member.Zone) <= policy.ZoneRank(self.Zone)
 	})
 	if to.ID == 0 {
 		return
 	}
-	r.event(event.LeaderSlow{To: to.ID, Name: to.Name, Writes: r.slowWrites.count,
-		Took: r.millis(r.slowWrites.took) / int64(r.slowWrites.count)})
-	r.slowWrites = slowWrites{}
-	r.transferTo(to.ID)
+	t.event(event.LeaderSlow{To: to.ID, Name: to.Name, Writes: t.slowWrites.count,
+		Took: t.millis(t.slowWrites.took) / int64(t.slowWrites.count)})
+	t.slowWrites = slowWrites{}
+	t.start(to.ID)
 }

@@ -17,12 +17,12 @@ func (r *Replica) adopt(s *raftpb.Snapshot) error {
 		return fmt.Errorf("membership in the snapshot at index %d: %w", meta.GetIndex(), err)
 	}
 	r.membership = all
-	r.noteWitnesses()
+	r.witnesses.noteMembers()
 	r.storage.newest, r.storage.wanted = s, false
 	r.storage.conf = meta.GetIndex()
 	r.conf = raftpb.EnsureConfState(meta.GetConfState())
 	r.applied = meta.GetIndex()
-	r.skipInFlight(meta.GetTerm())
+	r.inFlight.noteSnapshot(meta.GetTerm())
 	r.out.MembershipChanged = true
 	return nil
 }
@@ -61,18 +61,20 @@ func (r *Replica) SnapshotTaken(s *raftpb.Snapshot) {
 
 // SnapshotMeta describes a snapshot of the state machine taken at index, which must be
 // the applied index.
-func (r *Replica) SnapshotMeta(index uint64) (*raftpb.Snapshot, error) {
+func (r *Replica) SnapshotMeta(index uint64) (*raftpb.Snapshot, error) { return r.snapshotMeta(index) }
+
+func (s *shared) snapshotMeta(index uint64) (*raftpb.Snapshot, error) {
 	// The membership and the configuration are known only at the applied index. If they were stored with the state of
 	// another index, a restart would skip or repeat a change of the voters.
-	if index != r.applied {
-		return nil, fmt.Errorf("the snapshot is at index %d, but the applied index is %d", index, r.applied)
+	if index != s.applied {
+		return nil, fmt.Errorf("the snapshot is at index %d, but the applied index is %d", index, s.applied)
 	}
-	term, err := r.storage.Term(index)
+	term, err := s.storage.Term(index)
 	if err != nil {
 		return nil, fmt.Errorf("term of index %d: %w", index, err)
 	}
 	return &raftpb.Snapshot{
-		Data:     EncodeMembership(r.membership),
-		Metadata: &raftpb.SnapshotMetadata{Index: new(index), Term: new(term), ConfState: r.conf},
+		Data:     EncodeMembership(s.membership),
+		Metadata: &raftpb.SnapshotMetadata{Index: new(index), Term: new(term), ConfState: s.conf},
 	}, nil
 }

@@ -259,7 +259,7 @@ func TestSeen(t *testing.T) {
 	n := w.newNode(2)
 	l.change(join(n.self))
 	w.ticks(7)
-	seen := func() membership.MemberState { return l.rep.clusterState().Members[1] }
+	seen := func() membership.MemberState { return l.rep.planner.state().Members[1] }
 	if s := seen(); !s.Unseen || s.Active || s.SilentTicks < 6 {
 		t.Fatalf("before it came: %+v", s)
 	}
@@ -286,7 +286,7 @@ func TestSeen(t *testing.T) {
 	token := l.change(remove(2))
 	w.settle()
 	l.want(token, wire.ChangeApplied, "")
-	if r := l.rep.clusterState().Removed; len(r) != 1 || r[0] != 2 {
+	if r := l.rep.planner.state().Removed; len(r) != 1 || r[0] != 2 {
 		t.Fatalf("removed: %v", r)
 	}
 }

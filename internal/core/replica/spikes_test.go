@@ -97,7 +97,7 @@ func (w *world) restart() {
 // ready returns whether the leader finds that a node has caught up.
 func (w *world) ready(n *node) func() bool {
 	return func() bool {
-		return slices.ContainsFunc(w.leader().rep.clusterState().Members, func(m membership.MemberState) bool {
+		return slices.ContainsFunc(w.leader().rep.planner.state().Members, func(m membership.MemberState) bool {
 			return m.Member.ID == n.self.ID && m.CaughtUp
 		})
 	}

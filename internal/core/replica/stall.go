@@ -133,109 +133,122 @@ func (s *stallWatch) ticks(tick uint64) uint64 {
 
 // workers tracks whether this member's log writer and applier have stalled.
 type workers struct {
+	*shared
+
 	log      stallWatch // the log writer
 	apply    stallWatch // the applier
 	installs int        // snapshots that are being installed, which may take any time
+	appends  int        // unfinished Appends with entries
+	applies  int        // unfinished Applies
+	votes    votes
 }
 
-func newWorkers(cfg *Config) workers {
-	tick := time.Duration(cfg.Tick)
-	limit := uint64((StallLimit(time.Duration(cfg.ElectionTicks)*tick) + tick - 1) / tick)
-	return workers{log: stallWatch{limit: limit}, apply: stallWatch{limit: applyLimits * limit}}
-}
-
-func (w *workers) start(out *Effects, tick uint64) {
+// start records that the log writer and the applier get the jobs in out.
+func (w *workers) start(out *Effects) {
 	for _, a := range out.Append {
-		w.log.start(tick)
+		w.log.start(w.tick)
 		if a.Snapshot != nil {
 			w.installs++
 		}
 	}
 	for range out.Apply {
-		w.apply.start(tick)
+		w.apply.start(w.tick)
 	}
 }
 
-func (r *Replica) watchWorkers() {
-	w := &r.workers
+// appended records that the log writer has finished a, and returns how many ticks that took.
+func (w *workers) appended(a Append) (took uint64) {
+	took = w.log.done(w.tick)
+	if a.vote {
+		w.votes.writing--
+		w.votes.until = w.tick + min(took, uint64(maxVoteTimeouts*w.cfg.ElectionTicks))
+	}
+	if len(a.Entries) > 0 {
+		w.appends--
+	}
+	if a.Snapshot != nil {
+		w.installs--
+	}
+	return took
+}
+
+// watch runs at each tick. It detects a stalled log writer or applier, and reports the stall to the leader.
+func (w *workers) watch() {
 	if w.installs > 0 {
 		// The state machine is loading a snapshot, and the log writer waits for it.
-		w.log.began, w.apply.began = r.tick, r.tick
+		w.log.began, w.apply.began = w.tick, w.tick
 	}
-	if w.log.check(r.tick) {
-		r.event(event.DiskStalled{Stalled: w.log.stalled, For: r.millis(r.tick - w.log.since)})
+	if w.log.check(w.tick) {
+		w.event(event.DiskStalled{Stalled: w.log.stalled, For: w.millis(w.tick - w.log.since)})
 	}
-	if w.apply.check(r.tick) {
-		r.event(event.ApplyStalled{Stalled: w.apply.stalled, For: r.millis(r.tick - w.apply.since)})
+	if w.apply.check(w.tick) {
+		w.event(event.ApplyStalled{Stalled: w.apply.stalled, For: w.millis(w.tick - w.apply.since)})
 	}
-	if w.log.stalled && w.log.jobs == 0 && r.tick-w.log.began >= w.log.limit {
+	if w.log.stalled && w.log.jobs == 0 && w.tick-w.log.began >= w.log.limit {
 		// There may be nothing to write for a long time, and only a write shows whether
 		// the disk works again. This hard state is on disk already.
-		r.out.Append = append(r.out.Append, Append{HardState: r.basic.HardState, Sync: true})
+		w.out.Append = append(w.out.Append, Append{HardState: w.basic.HardState, Sync: true})
 	}
-	switch {
-	case r.termStart > 0:
-		r.transferIfStalled()
-	case r.basic.Lead != raft.None && (w.log.stalled || w.apply.stalled):
-		s := &wire.Stall{Log: uint64(r.millis(w.log.ticks(r.tick)))}
+	if w.termStart == 0 && w.basic.Lead != raft.None && (w.log.stalled || w.apply.stalled) {
+		s := &wire.Stall{Log: uint64(w.millis(w.log.ticks(w.tick)))}
 		if w.apply.stalled {
-			s.Apply = max(1, uint64(r.millis(w.apply.hangsFor(r.tick))))
+			s.Apply = max(1, uint64(w.millis(w.apply.hangsFor(w.tick))))
 		}
-		r.sends.to(cluster.NodeID(r.basic.Lead)).Stall = s
+		w.sends.to(cluster.NodeID(w.basic.Lead)).Stall = s
 	}
 }
 
-// transferIfStalled transfers leadership to a voter that works, if this leader's log writer
+// handOverIfStalled transfers leadership to a voter that works, if this leader's log writer
 // or applier hangs. If that voter doesn't take over within an election timeout, the
 // next one is asked.
-func (r *Replica) transferIfStalled() {
-	w := &r.workers
+func (t *transfers) handOverIfStalled() {
+	w := t.workers
 	// A long command stalls the appliers of all members, and a transfer would not help. Wait one more StallLimit, so
 	// that the followers' reports of their own stalls can arrive.
-	applyHangs := w.apply.busy(r.tick) >= w.apply.limit+w.log.limit
-	logHangs := w.log.hangs(r.tick)
-	if r.transferring() || !applyHangs && !logHangs || logHangs && !r.othersCanLead() {
+	applyHangs := w.apply.busy(t.tick) >= w.apply.limit+w.log.limit
+	logHangs := w.log.hangs(t.tick)
+	if t.active() || !applyHangs && !logHangs || logHangs && !t.othersCanLead() {
 		return // if the log hangs, this member can't store its vote for the next leader
 	}
-	to := r.nextLeader(func(m membership.MemberState) bool { return !m.ApplyStalled })
+	to := t.nextLeader(func(m membership.MemberState) bool { return !m.ApplyStalled })
 	if to.ID != 0 {
-		r.transferTo(to.ID)
+		t.start(to.ID)
 	}
 }
 
 // othersCanLead reports whether the other active voters form a quorum and, if this
 // member has unwritten entries, have stored more of the log than this member. If they
 // have not, their disks have stalled too, perhaps on shared storage.
-func (r *Replica) othersCanLead() bool {
+func (t *transfers) othersCanLead() bool {
 	// A witness gets no entry that this member has not stored. It will get them from the next leader.
-	stored, progress := r.storage.log.LastIndex(), r.progress()
-	if stored < r.last && !r.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match > stored || r.IsWitness(id) }) {
+	stored, progress := t.storage.log.LastIndex(), t.peers.progress()
+	if stored < t.last && !t.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match > stored || t.witnesses.has(id) }) {
 		return false
 	}
 	works := map[cluster.NodeID]bool{}
-	for _, m := range r.clusterState().Members {
+	for _, m := range t.planner.state().Members {
 		works[m.Member.ID] = m.Active
 	}
-	return r.quorumOfOthers(func(id cluster.NodeID) bool { return works[id] })
+	return t.quorumOfOthers(func(id cluster.NodeID) bool { return works[id] })
 }
 
 // othersStored reports whether a quorum without this member has stored the log up to
 // index.
-func (r *Replica) othersStored(index uint64) bool {
-	progress := r.progress()
-	return r.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match >= index })
+func (t *transfers) othersStored(index uint64) bool {
+	progress := t.peers.progress()
+	return t.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match >= index })
 }
 
 // quorumOfOthers reports whether the voters for which ok returns true are a quorum
 // without this member.
-func (r *Replica) quorumOfOthers(ok func(cluster.NodeID) bool) bool {
-	return r.isQuorum(func(id cluster.NodeID) bool { return id != r.cfg.Self.ID && ok(id) })
+func (t *transfers) quorumOfOthers(ok func(cluster.NodeID) bool) bool {
+	return t.isQuorum(func(id cluster.NodeID) bool { return id != t.cfg.Self.ID && ok(id) })
 }
 
 // isQuorum reports whether the voters for which ok returns true are a quorum.
-func (r *Replica) isQuorum(ok func(cluster.NodeID) bool) bool {
+func (s *shared) isQuorum(ok func(cluster.NodeID) bool) bool {
 	// A joint configuration needs a majority of both the new and the old voters.
-	for _, voters := range [][]uint64{r.conf.GetVoters(), r.conf.GetVotersOutgoing()} {
+	for _, voters := range [][]uint64{s.conf.GetVoters(), s.conf.GetVotersOutgoing()} {
 		n := 0
 		for _, id := range voters {
 			if ok(cluster.NodeID(id)) {
@@ -258,10 +271,10 @@ func (r *Replica) CutOff() bool {
 
 // delaysCampaign reports whether this member lets others campaign first, because of its
 // disk. It could store its own vote only slowly, and would soon transfer leadership.
-func (r *Replica) delaysCampaign() bool {
-	log := &r.workers.log
-	return log.hangs(r.tick) ||
-		log.stalled && (r.basic.Lead != raft.None || r.tick-r.election.since < campaignDelayTimeouts*uint64(r.cfg.ElectionTicks))
+func (w *workers) delaysCampaign() bool {
+	log := &w.log
+	return log.hangs(w.tick) ||
+		log.stalled && (w.basic.Lead != raft.None || w.tick-w.leaderSince < campaignDelayTimeouts*uint64(w.cfg.ElectionTicks))
 }
 
 // refusesLeadership reports whether m is a leadership transfer that this member must ignore, because it is a witness,
@@ -269,7 +282,7 @@ func (r *Replica) delaysCampaign() bool {
 // leading.
 func (r *Replica) refusesLeadership(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgTimeoutNow &&
-		(!r.cfg.Self.NodeRole.StoresData() || r.workers.log.stalled || r.workers.apply.hangs(r.tick) || r.InDoubt())
+		(!r.cfg.Self.NodeRole.StoresData() || r.workers.log.stalled || r.workers.apply.hangs(r.tick) || r.doubts.inDoubt())
 }
 
 // stall holds for how many ticks a peer's log writer and applier have been stalled.
@@ -277,23 +290,25 @@ type stall struct{ log, apply uint64 }
 
 // HandleStall handles a follower's report that its log writer or applier has stalled.
 // The follower repeats it at each tick.
-func (r *Replica) HandleStall(from cluster.NodeID, s wire.Stall) {
+func (r *Replica) HandleStall(from cluster.NodeID, s wire.Stall) { r.peers.noteStall(from, s) }
+
+func (ps *peers) noteStall(from cluster.NodeID, s wire.Stall) {
 	ticks := func(millis uint64) uint64 {
 		if millis == 0 {
 			return 0
 		}
-		tick := max(1, time.Duration(r.cfg.Tick).Milliseconds())
+		tick := max(1, time.Duration(ps.cfg.Tick).Milliseconds())
 		return max(1, min(millis, 1<<40)/uint64(tick))
 	}
-	if p := r.peers.known[from]; p != nil && r.termStart > 0 {
-		p.stall, p.reported = stall{ticks(s.Log), ticks(s.Apply)}, r.tick
+	if p := ps.known[from]; p != nil && ps.termStart > 0 {
+		p.stall, p.reported = stall{ticks(s.Log), ticks(s.Apply)}, ps.tick
 	}
 }
 
 // reportedStall returns what an active peer has last reported about its stalled log writer or applier. It returns
 // zero if the report is older than an election timeout.
-func (r *Replica) reportedStall(p *peer) stall {
-	if r.termStart == 0 || !p.active(r.tick, r.cfg.ElectionTicks) || p.reported == 0 || r.tick-p.reported > uint64(r.cfg.ElectionTicks) {
+func (ps *peers) reportedStall(p *peer) stall {
+	if ps.termStart == 0 || !p.active(ps.tick, ps.cfg.ElectionTicks) || p.reported == 0 || ps.tick-p.reported > uint64(ps.cfg.ElectionTicks) {
 		return stall{}
 	}
 	return p.stall
@@ -301,16 +316,16 @@ func (r *Replica) reportedStall(p *peer) stall {
 
 // logStalled returns for how many ticks the log writer of a member has been stalled, as
 // far as this member knows, or 0 if it has worked for a while.
-func (r *Replica) logStalled(id cluster.NodeID) uint64 {
-	if id == r.cfg.Self.ID {
-		return r.workers.log.ticks(r.tick)
+func (ps *peers) logStalled(id cluster.NodeID) uint64 {
+	if id == ps.cfg.Self.ID {
+		return ps.workers.log.ticks(ps.tick)
 	}
-	p := r.peers.known[id]
-	if s := r.reportedStall(p); s.log > 0 {
+	p := ps.known[id]
+	if s := ps.reportedStall(p); s.log > 0 {
 		return s.log
 	}
-	if r.termStart > 0 && p.active(r.tick, r.cfg.ElectionTicks) && r.tick-p.acked >= ackLimits*r.workers.log.limit {
-		return r.tick - p.acked
+	if ps.termStart > 0 && p.active(ps.tick, ps.cfg.ElectionTicks) && ps.tick-p.acked >= ackLimits*ps.stallTicks {
+		return ps.tick - p.acked
 	}
 	return 0
 }
@@ -318,34 +333,34 @@ func (r *Replica) logStalled(id cluster.NodeID) uint64 {
 // logHangs returns for how many ticks a member has been busy with one write of its log,
 // as far as this member knows, or 0 if it works now. A member whose disk is slow, but
 // works, still counts towards a quorum.
-func (r *Replica) logHangs(id cluster.NodeID) uint64 {
-	log := &r.workers.log
-	if id == r.cfg.Self.ID {
-		return log.hangsFor(r.tick)
+func (ps *peers) logHangs(id cluster.NodeID) uint64 {
+	log := &ps.workers.log
+	if id == ps.cfg.Self.ID {
+		return log.hangsFor(ps.tick)
 	}
-	stalled := r.logStalled(id)
-	if stalled == 0 || r.tick-r.peers.known[id].stored < log.limit {
+	stalled := ps.logStalled(id)
+	if stalled == 0 || ps.tick-ps.known[id].stored < log.limit {
 		return 0
 	}
-	return min(stalled, r.tick-r.peers.known[id].stored)
+	return min(stalled, ps.tick-ps.known[id].stored)
 }
 
 // applyStalled reports whether the state machine of a member hangs, or hung recently. Such a member should not lead.
-func (r *Replica) applyStalled(id cluster.NodeID) bool {
-	if id == r.cfg.Self.ID {
-		return r.workers.apply.stalled
+func (ps *peers) applyStalled(id cluster.NodeID) bool {
+	if id == ps.cfg.Self.ID {
+		return ps.workers.apply.stalled
 	}
-	return r.reportedStall(r.peers.known[id]).apply > 0
+	return ps.reportedStall(ps.known[id]).apply > 0
 }
 
 // applyHangs returns for how many ticks a member's state machine has been busy with one batch of entries, or 0 if
 // that is within the limit. Unlike applyStalled, it forgets a stall at once, because the member serves again as soon
 // as a long command is applied.
-func (r *Replica) applyHangs(id cluster.NodeID) uint64 {
-	if id == r.cfg.Self.ID {
-		return r.workers.apply.hangsFor(r.tick)
+func (ps *peers) applyHangs(id cluster.NodeID) uint64 {
+	if id == ps.cfg.Self.ID {
+		return ps.workers.apply.hangsFor(ps.tick)
 	}
-	if ticks := r.reportedStall(r.peers.known[id]).apply; ticks > 1 { // see wire.Stall
+	if ticks := ps.reportedStall(ps.known[id]).apply; ticks > 1 { // see wire.Stall
 		return ticks
 	}
 	return 0

@@ -101,7 +101,7 @@ func TestStalledLeaderNobodyCanReplace(t *testing.T) {
 func TestAllDisksStall(t *testing.T) {
 	w := newWorld(t, 1, 3, 3)
 	l := w.elect(1)
-	offered, term := l.rep.peers.handOverAt, l.rep.basic.GetTerm()
+	offered, term := l.rep.transfers.startedAt, l.rep.basic.GetTerm()
 	for _, id := range w.ids {
 		w.nodes[id].hung = true
 	}
@@ -111,8 +111,8 @@ func TestAllDisksStall(t *testing.T) {
 		w.nodes[id].hung = false
 	}
 	w.ticks(5)
-	if w.leader() != l || l.rep.basic.GetTerm() != term || l.rep.peers.handOverAt != offered {
-		t.Errorf("the leader of term %d offered leadership at tick %d:\n%s", term, l.rep.peers.handOverAt, w)
+	if w.leader() != l || l.rep.basic.GetTerm() != term || l.rep.transfers.startedAt != offered {
+		t.Errorf("the leader of term %d offered leadership at tick %d:\n%s", term, l.rep.transfers.startedAt, w)
 	}
 	if l.rep.applied != l.rep.last {
 		t.Errorf("the write isn't applied:\n%s", w)
@@ -138,7 +138,7 @@ func replaceStalled(t *testing.T, old bool) {
 	l := w.elect(1)
 	spare := w.join(4)
 	w.until("the standby is ready", func() bool {
-		return slices.ContainsFunc(l.rep.clusterState().Members, func(m membership.MemberState) bool {
+		return slices.ContainsFunc(l.rep.planner.state().Members, func(m membership.MemberState) bool {
 			return m.Member.ID == spare.self.ID && m.CaughtUp
 		})
 	})
@@ -209,7 +209,7 @@ func TestLeaderWithStalledApplier(t *testing.T) {
 		if stayed := w.leader() == l; stayed != all {
 			t.Errorf("all are busy: %v; the leader stayed: %v", all, stayed)
 		}
-		if !l.rep.applyStalled(l.self.ID) {
+		if !l.rep.peers.applyStalled(l.self.ID) {
 			t.Error("the leader doesn't know that its applier has stalled")
 		}
 	}
@@ -267,7 +267,7 @@ func TestStalledLeaderAndApplierNobodyCanReplace(t *testing.T) {
 	l.proposeBytes([]byte("x"))
 	for range 250 {
 		w.ticks(1)
-		if w.leader() != l || l.rep.transferring() {
+		if w.leader() != l || l.rep.transfers.active() {
 			t.Fatalf("nobody else can lead:\n%s", w)
 		}
 	}

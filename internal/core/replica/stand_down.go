@@ -21,29 +21,31 @@ const StopTimeouts = 10
 
 // NoteStopping records that a member is about to stop. If this member leads, now or later, it gives that member neither
 // a vote nor leadership.
-func (r *Replica) NoteStopping(id cluster.NodeID) {
-	if _, ok := r.membership.Member(id); ok {
-		r.stopping[id] = r.tick + uint64(StopTimeouts*r.cfg.ElectionTicks)
+func (r *Replica) NoteStopping(id cluster.NodeID) { r.planner.noteStopping(id) }
+
+func (pl *planner) noteStopping(id cluster.NodeID) {
+	if _, ok := pl.membership.Member(id); ok {
+		pl.stopping[id] = pl.tick + uint64(StopTimeouts*pl.cfg.ElectionTicks)
 	}
 }
 
 // standDown returns the next change for the request c of a stopping member, or the response if there is none. A change
 // that must come before the member's demotion has a new request ID.
-func (r *Replica) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wire.ChangeReply) {
-	r.NoteStopping(id)
-	state, policy := r.plannerState(), r.policy()
+func (q *changes) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wire.ChangeReply) {
+	q.planner.noteStopping(id)
+	state, policy := q.planner.state(), q.policy()
 	plan, refused := membership.PlanStandDown(state, policy, id)
 	switch {
 	case refused == nil && slices.Contains(plan.Demote, id):
 		c.Steps = steps(plan)
 		return c, nil
-	case r.isVoter(id) && r.awaitsResponses(), id == r.cfg.Self.ID && r.hasSuccessor():
+	case q.isVoter(id) && q.peers.awaitsResponses(), id == q.cfg.Self.ID && q.transfers.hasSuccessor():
 		return c, &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotActive, Reason: "a member has not responded yet"}
 	case refused == nil:
-		return r.ownChange(plan, c.Why), nil
+		return q.planner.ownChange(plan, c.Why), nil
 	}
-	reply := r.refusal(refused)
-	if r.isVoter(id) && membership.AwaitsStandby(state, policy, id) {
+	reply := q.refusal(refused)
+	if q.isVoter(id) && membership.AwaitsStandby(state, policy, id) {
 		reply.Status = wire.ChangePending
 	}
 	return c, reply
@@ -52,34 +54,36 @@ func (r *Replica) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wir
 // awaitsResponses reports whether some member is inactive, but has been silent for at most an election timeout and
 // may still be running. That happens after an election, after the member was added, and after a message to it was
 // lost. A stopping voter waits for such a member, because the member may be needed to replace that voter.
-func (r *Replica) awaitsResponses() bool {
-	return slices.ContainsFunc(r.membership.Members, func(m cluster.Member) bool {
-		if m.ID == r.cfg.Self.ID || r.isRemote(m.ID) || r.links[m.ID].down() ||
-			r.peers.known[m.ID].active(r.tick, r.cfg.ElectionTicks) {
+func (ps *peers) awaitsResponses() bool {
+	return slices.ContainsFunc(ps.membership.Members, func(m cluster.Member) bool {
+		if m.ID == ps.cfg.Self.ID || ps.isRemote(m.ID) || ps.links[m.ID].down() ||
+			ps.responds(m.ID) {
 			return false
 		}
-		silent, _ := r.peers.silence(m.ID, r.tick)
-		return silent <= r.cfg.ElectionTicks
+		silent, _ := ps.silence(m.ID)
+		return silent <= ps.cfg.ElectionTicks
 	})
 }
 
 // hasSuccessor reports whether a voter that is not stopping could take over from this leader.
-func (r *Replica) hasSuccessor() bool {
-	return r.termStart > 0 && r.nextLeader(func(m membership.MemberState) bool { return !m.Stopping }).ID != 0
+func (t *transfers) hasSuccessor() bool {
+	return t.termStart > 0 && t.nextLeader(func(m membership.MemberState) bool { return !m.Stopping }).ID != 0
 }
 
 // TransferBeforeStop transfers leadership to a voter that is not stopping, and reports whether there is one.
-func (r *Replica) TransferBeforeStop() bool { return r.hasSuccessor() && r.Transfer(0) == nil }
+func (r *Replica) TransferBeforeStop() bool {
+	return r.transfers.hasSuccessor() && r.transfers.request(0) == nil
+}
 
 // MayStandDown reports whether this member has anything to wait for before it stops.
 func (r *Replica) MayStandDown() bool {
 	if r.basic.Lead == raft.None {
 		// A leader may be elected soon, and the election may need this member's vote.
 		running := func(id cluster.NodeID) bool { return !r.links[id].down() }
-		return r.isVoter(r.cfg.Self.ID) && r.tick-r.election.since <= uint64(2*r.cfg.ElectionTicks) &&
+		return r.isVoter(r.cfg.Self.ID) && r.tick-r.leaderSince <= uint64(2*r.cfg.ElectionTicks) &&
 			slices.ContainsFunc(r.membership.Voters(), func(id cluster.NodeID) bool { return id != r.cfg.Self.ID && running(id) })
 	}
-	if r.termStart > 0 && r.awaitsResponses() {
+	if r.termStart > 0 && r.peers.awaitsResponses() {
 		return true // a voter that has not responded yet may be able to take over
 	}
 	surplus := len(r.membership.Voters()) > membership.Size(&r.membership, r.policy())

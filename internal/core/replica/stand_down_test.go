@@ -32,7 +32,7 @@ func TestStopWaitsForMemberThatMayRespond(t *testing.T) {
 			w.isolate(c.silent)
 			want := func(when string, status wire.ChangeStatus) {
 				t.Helper()
-				if _, got := leader.standDown(wire.Change{}, c.stopping); got == nil || got.Status != status {
+				if _, got := leader.changes.standDown(wire.Change{}, c.stopping); got == nil || got.Status != status {
 					t.Fatalf("%s: got %+v, want %s", when, got, status)
 				}
 			}

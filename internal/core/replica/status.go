@@ -29,15 +29,15 @@ func (r *Replica) Status() cluster.Status {
 		First: r.storage.log.FirstIndex(), Last: r.last,
 		Joint: r.joint(), Policy: r.membership.Policy, Announced: slices.Clone(r.membership.Announced),
 		Degraded: r.degraded.status, Size: membership.Size(&r.membership, r.policy()), AvoidWrites: r.AvoidsWrites(),
-		Transferring: r.electsSuccessor(),
+		Transferring: r.election.electsSuccessor(),
 	}
-	progress, due := r.progress(), r.dueToVote()
+	progress, due := r.peers.progress(), r.planner.dueToVote()
 	for _, m := range r.membership.Members {
 		ms := cluster.MemberStatus{Member: m, DueToVote: slices.Contains(due, m.ID)}
 		if r.termStart > 0 {
 			pr := progress[m.ID]
 			ms.Match, ms.Progress = pr.Match, strings.ToLower(strings.TrimPrefix(pr.State.String(), "State"))
-			state := r.memberState(m, pr)
+			state := r.planner.memberState(m, pr)
 			if ms.Active = m.ID == self.ID || state.Active; !ms.Active {
 				ms.Inactive = r.millis(uint64(state.SilentTicks))
 			}
@@ -45,7 +45,7 @@ func (r *Replica) Status() cluster.Status {
 		if m.ID == self.ID {
 			ms.Applied = r.applied
 		}
-		ms.DiskStalled, ms.ApplyStalled = r.millis(r.logStalled(m.ID)), r.millis(r.applyHangs(m.ID))
+		ms.DiskStalled, ms.ApplyStalled = r.millis(r.peers.logStalled(m.ID)), r.millis(r.peers.applyHangs(m.ID))
 		s.Members = append(s.Members, ms)
 	}
 	return s
@@ -75,8 +75,8 @@ func (r *Replica) Leader() (cluster.NodeID, uint64) {
 // Why returns what the leader waits for before it changes the membership, and whether the cluster is degraded. Other
 // members return a reason only if logs that may lack acknowledged entries prevent an election.
 func (r *Replica) Why() []event.Reason {
-	return slices.Concat(r.whyWitnessAhead(), r.whyDoubts(), r.whyDegraded(), r.whyJoinsWait(), r.whyNamesakes(), r.whyAnnounced(),
-		r.whyNotPlanned())
+	return slices.Concat(r.witnessCheck.whyAhead(), r.doubts.why(), r.degraded.why(r.copies.blocked()),
+		r.joinQueue.why(r.changes.queue), r.namesakes.why(), r.whyAnnounced(), r.peers.addDetails(r.planner.why))
 }
 
 func (r *Replica) whyAnnounced() []event.Reason {

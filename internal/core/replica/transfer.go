@@ -13,39 +13,58 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
+// transfers hands the leadership to another voter: on request, or because this leader is slow or has stalled.
+type transfers struct {
+	*shared
+	workers   *workers
+	witnesses *witnesses
+	peers     *peers
+	planner   *planner
+
+	startedAt  uint64         // tick of the last transfer
+	target     cluster.NodeID // of the last transfer in this term
+	slowWrites slowWrites
+}
+
+func (t *transfers) startTerm() { t.target, t.slowWrites = 0, slowWrites{} }
+
 // Transfer starts a leadership transfer to the voter with the given ID or, if the ID
 // is 0, to the voter with the longest log. It returns nil, or the reason why the
 // transfer can't start. The caller learns of success by watching for a new leader.
-func (r *Replica) Transfer(to cluster.NodeID) *event.Reason {
-	if r.termStart == 0 {
+func (r *Replica) Transfer(to cluster.NodeID) *event.Reason { return r.transfers.request(to) }
+
+func (t *transfers) request(to cluster.NodeID) *event.Reason {
+	if t.termStart == 0 {
 		return new(diagnose.NotLeader())
 	}
-	if to == 0 && r.transferring() {
+	if to == 0 && t.active() {
 		return nil // another voter may have started its election already
 	}
-	best := r.nextLeader(func(m membership.MemberState) bool { return to == 0 || m.Member.ID == to })
-	switch m, _ := r.membership.Member(to); {
-	case to == r.cfg.Self.ID:
+	best := t.nextLeader(func(m membership.MemberState) bool { return to == 0 || m.Member.ID == to })
+	switch m, _ := t.membership.Member(to); {
+	case to == t.cfg.Self.ID:
 		return nil
 	case !m.NodeRole.StoresData():
 		return new(diagnose.About(to, "", diagnose.WitnessNeverLeads(m.Name)))
 	case !m.NodeRole.MayVote():
 		return new(diagnose.About(to, "", diagnose.ReadReplica(m.Name, m.Name)))
-	case m.Role == cluster.Learner && !r.effectivePolicy().VotesIn(m.Zone):
-		_, why := membership.PlanLead(r.plannerState(), r.policy(), to)
+	case m.Role == cluster.Learner && !t.effectivePolicy().VotesIn(m.Zone):
+		_, why := membership.PlanLead(t.planner.state(), t.policy(), to)
 		return why
 	case best.ID == 0 && to == 0:
 		return new(diagnose.NoCandidate())
 	case best.ID == 0:
 		return new(diagnose.About(to, "", diagnose.NoCandidateNamed(to)))
 	}
-	r.transferTo(best.ID)
+	t.start(best.ID)
 	return nil
 }
 
 // TransferReply calls [Replica.Transfer], and returns its result as the response to a request.
-func (r *Replica) TransferReply(to cluster.NodeID) wire.ChangeReply {
-	if why := r.Transfer(to); why != nil {
+func (r *Replica) TransferReply(to cluster.NodeID) wire.ChangeReply { return r.transfers.reply(to) }
+
+func (t *transfers) reply(to cluster.NodeID) wire.ChangeReply {
+	if why := t.request(to); why != nil {
 		return wire.ChangeReply{Status: wire.ChangeRefused, Code: why.Code, Reason: why.Text + "; " + why.WayOut}
 	}
 	return wire.ChangeReply{Status: wire.ChangeApplied}
@@ -53,46 +72,48 @@ func (r *Replica) TransferReply(to cluster.NodeID) wire.ChangeReply {
 
 // IsStandby reports whether the member is a learner although an operator has added it as a voter
 // or promoted it. Leadership can be transferred to it by [Replica.Change], which promotes it first.
-func (r *Replica) IsStandby(id cluster.NodeID) bool {
-	m, _ := r.membership.Member(id)
+func (r *Replica) IsStandby(id cluster.NodeID) bool { return r.isStandby(id) }
+
+func (s *shared) isStandby(id cluster.NodeID) bool {
+	m, _ := s.membership.Member(id)
 	return m.Role == cluster.Learner && !m.Awaits()
 }
 
-// repeatTransfer tells the target of a transfer again to start its election. Raft tells it only
+// repeat tells the target of a transfer again to start its election. Raft tells it only
 // once, and a member that has not applied its own promotion yet ignores that. The leader would
 // then refuse writes for an election timeout, and give up.
-func (r *Replica) repeatTransfer() {
-	if r.termStart == 0 || !r.transferring() {
+func (t *transfers) repeat() {
+	if t.termStart == 0 || !t.active() {
 		return
 	}
-	s := r.raft.BasicStatus()
+	s := t.raft.BasicStatus()
 	// As in raft, the target must have the whole log first. Otherwise it could depose this leader and then lose the
 	// election.
-	if r.progress()[cluster.NodeID(s.LeadTransferee)].Match == r.last {
-		r.sends.raft(timeoutNowMessage(header{from: s.ID, to: s.LeadTransferee, term: s.GetTerm()}))
+	if t.peers.progress()[cluster.NodeID(s.LeadTransferee)].Match == t.last {
+		t.sends.raft(timeoutNowMessage(header{from: s.ID, to: s.LeadTransferee, term: s.GetTerm()}))
 	}
 }
 
-func (r *Replica) transferTo(to cluster.NodeID) {
-	r.peers.handOverAt, r.peers.handOverTo = r.tick, to
-	r.raft.TransferLeader(uint64(to))
+func (t *transfers) start(to cluster.NodeID) {
+	t.startedAt, t.target = t.tick, to
+	t.raft.TransferLeader(uint64(to))
 }
 
-// transferring reports whether a transfer of leadership is in progress. Raft gives up
+// active reports whether a transfer of leadership is in progress. Raft gives up
 // after an election timeout.
-func (r *Replica) transferring() bool {
-	return r.peers.handOverTo != 0 && r.tick-r.peers.handOverAt <= uint64(r.cfg.ElectionTicks) &&
-		r.raft.BasicStatus().LeadTransferee != raft.None
+func (t *transfers) active() bool {
+	return t.target != 0 && t.tick-t.startedAt <= uint64(t.cfg.ElectionTicks) &&
+		t.raft.BasicStatus().LeadTransferee != raft.None
 }
 
 // nextLeader returns the best voter to transfer leadership to, or the zero Member. It
 // considers the voters with data that respond, whose disk has not stalled lately, and for which
 // ok returns true. In order of priority, the best voter is not stopping, has no stalled state machine,
 // was not the target of this term's last transfer, and has the longest log.
-func (r *Replica) nextLeader(ok func(membership.MemberState) bool) cluster.Member {
-	candidates := slices.DeleteFunc(r.clusterState().Members, func(m membership.MemberState) bool {
+func (t *transfers) nextLeader(ok func(membership.MemberState) bool) cluster.Member {
+	candidates := slices.DeleteFunc(t.planner.state().Members, func(m membership.MemberState) bool {
 		unfit := m.Member.Role != cluster.Voter || !m.Member.NodeRole.MayLead() || !m.Active || m.Stalled
-		return unfit || m.Member.ID == r.cfg.Self.ID || !ok(m)
+		return unfit || m.Member.ID == t.cfg.Self.ID || !ok(m)
 	})
 	if len(candidates) == 0 {
 		return cluster.Member{}
@@ -101,7 +122,7 @@ func (r *Replica) nextLeader(ok func(membership.MemberState) bool) cluster.Membe
 		return cmp.Or(
 			falseFirst(a.Stopping, b.Stopping),
 			falseFirst(a.ApplyStalled, b.ApplyStalled),
-			falseFirst(a.Member.ID == r.peers.handOverTo, b.Member.ID == r.peers.handOverTo),
+			falseFirst(a.Member.ID == t.target, b.Member.ID == t.target),
 			cmp.Compare(b.Match, a.Match),
 		)
 	}).Member
@@ -118,9 +139,9 @@ func falseFirst(a, b bool) int {
 }
 
 // losesVote reports whether change c demotes or removes this leader.
-func (r *Replica) losesVote(c wire.Change) bool {
+func (q *changes) losesVote(c wire.Change) bool {
 	return slices.ContainsFunc(c.Steps, func(s wire.Step) bool {
-		return s.Member.ID == r.cfg.Self.ID && (s.Op == wire.OpDemote || s.Op == wire.OpRemove)
+		return s.Member.ID == q.cfg.Self.ID && (s.Op == wire.OpDemote || s.Op == wire.OpRemove)
 	})
 }
 
@@ -128,9 +149,9 @@ func (r *Replica) losesVote(c wire.Change) bool {
 // this leader. Only an earlier leader can have proposed such a change (see
 // handOverFirst). While mayLoseVote is true, this leader proposes no commands, so that
 // another member's log is recent enough to win the next election.
-func (r *Replica) mayLoseVote() bool {
-	inherited := r.changes.inherited && r.applied < r.termStart
-	return inherited || !slices.Contains(r.conf.GetVoters(), uint64(r.cfg.Self.ID))
+func (q *changes) mayLoseVote() bool {
+	inherited := q.inherited && q.applied < q.termStart
+	return inherited || !slices.Contains(q.conf.GetVoters(), uint64(q.cfg.Self.ID))
 }
 
 // handOverFirst transfers leadership before change c demotes or removes this leader,
@@ -141,8 +162,8 @@ func (r *Replica) mayLoseVote() bool {
 // If no other voter can take over and c promotes learners, handOverFirst returns a
 // change with only the promotions. It returns a reply if c is refused. Both results
 // are zero while the transfer is in progress.
-func (r *Replica) handOverFirst(head *change, c wire.Change) (wire.Change, *wire.ChangeReply) {
-	to := r.nextLeader(func(m membership.MemberState) bool {
+func (t *transfers) handOverFirst(head *change, c wire.Change) (wire.Change, *wire.ChangeReply) {
+	to := t.nextLeader(func(m membership.MemberState) bool {
 		return !slices.ContainsFunc(c.Steps, func(s wire.Step) bool { return s.Member.ID == m.Member.ID })
 	})
 	var promote membership.Change
@@ -155,14 +176,14 @@ func (r *Replica) handOverFirst(head *change, c wire.Change) (wire.Change, *wire
 	case to.ID == 0 && len(promote.Promote) > 0:
 		// A learner can't be elected. Promote it first, while this leader keeps its vote, and transfer leadership
 		// afterwards.
-		return r.ownChange(promote, c.Why), nil
-	case to.ID == 0 || head.handOverAt > 0 && r.tick-head.handOverAt > uint64(2*r.cfg.ElectionTicks):
-		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: r.applied, Code: event.CodeNoCandidate,
+		return t.planner.ownChange(promote, c.Why), nil
+	case to.ID == 0 || head.handOverAt > 0 && t.tick-head.handOverAt > uint64(2*t.cfg.ElectionTicks):
+		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: t.applied, Code: event.CodeNoCandidate,
 			Reason: "this member leads, and no other voter can take over"}
 	}
-	head.handOverAt = cmp.Or(head.handOverAt, r.tick)
-	if !r.transferring() {
-		r.transferTo(to.ID) // or try again: a voter that was just promoted may not know yet that it is one
+	head.handOverAt = cmp.Or(head.handOverAt, t.tick)
+	if !t.active() {
+		t.start(to.ID) // or try again: a voter that was just promoted may not know yet that it is one
 	}
 	return wire.Change{}, nil
 }

@@ -22,57 +22,70 @@ import (
 
 // witnesses is a member's state about the witnesses of its cluster.
 type witnesses struct {
+	*shared
+	terms *terms
+
 	// feeds has an element for each witness that this process has known. A removed witness stays, because raft may
 	// still have a message with commands for it.
-	feeds   map[cluster.NodeID]*feed
-	heard   map[cluster.NodeID]uint64 // tick of each peer's last message; empty until there is a witness
-	outline outline
-	later   laterTerm
+	feeds map[cluster.NodeID]*feed
+	heard map[cluster.NodeID]uint64 // tick of each peer's last message; empty until there is a witness
+}
 
-	heldPreVote   *raftpb.Message // on a witness; see watchLeaderAsWitness
-	heldRejection *raftpb.Message // on a candidate; see holdRejection
+func (ws *witnesses) startTerm() {
+	for _, f := range ws.feeds { // order-free: each is reset
+		*f = feed{commit: f.commit}
+	}
 }
 
 // IsWitness reports whether id, which may be this member's ID, belongs to a member that stores no data. It is true
 // once this member has applied the entry that adds the witness, and stays true after the witness is removed.
-func (r *Replica) IsWitness(id cluster.NodeID) bool { return r.witnesses.feeds[id] != nil }
+func (r *Replica) IsWitness(id cluster.NodeID) bool { return r.witnesses.has(id) }
 
-// noteWitnesses creates a feed for each new witness. It must be called when members are added.
-func (r *Replica) noteWitnesses() {
-	for _, m := range slices.Concat(r.membership.Members, r.membership.Leaving) {
-		if !m.NodeRole.StoresData() && !r.IsWitness(m.ID) {
-			r.witnesses.feeds[m.ID] = &feed{}
+func (ws *witnesses) has(id cluster.NodeID) bool { return ws.feeds[id] != nil }
+
+// noteMembers creates a feed for each new witness. It must be called when members are added.
+func (ws *witnesses) noteMembers() {
+	for _, m := range slices.Concat(ws.membership.Members, ws.membership.Leaving) {
+		if !m.NodeRole.StoresData() && !ws.has(m.ID) {
+			ws.feeds[m.ID] = &feed{}
 		}
 	}
 }
 
-// watchLeaderAsWitness runs at each tick on a witness. Raft gets no ticks there, because it would campaign. So it
-// would ignore all requests for votes, unless it is told to forget a silent leader.
-func (r *Replica) watchLeaderAsWitness() {
-	if r.basic.Lead == raft.None || r.tick-r.leaderAt < uint64(r.cfg.ElectionTicks) {
-		return
-	}
-	_ = r.raft.ForgetLeader() // never fails on a follower
-	// The only candidate may have asked for a pre-vote just before, which raft has ignored. Respond now, because the
-	// candidate would take up to two election timeouts to ask again.
-	if m := r.witnesses.heldPreVote; m != nil {
-		r.witnesses.heldPreVote = nil
-		r.stepRaft(m)
-	}
+// asWitness is what a member does differently from other followers if it is a witness itself.
+type asWitness struct {
+	*shared
+	workers *workers
+
+	heldPreVote *raftpb.Message // the last pre-vote request that raft has ignored because it knew a leader
 }
 
-// noteAsWitness records a message that this witness has received.
-func (r *Replica) noteAsWitness(m *raftpb.Message) {
+// watchLeader runs at each tick on a witness. Raft gets no ticks there, because it would campaign. So it
+// would ignore all requests for votes, unless it is told to forget a silent leader. The caller must pass the result to
+// raft, unless it is nil.
+func (w *asWitness) watchLeader() (preVote *raftpb.Message) {
+	if w.basic.Lead == raft.None || w.tick-w.leaderAt < uint64(w.cfg.ElectionTicks) {
+		return nil
+	}
+	_ = w.raft.ForgetLeader() // never fails on a follower
+	// The only candidate may have asked for a pre-vote just before, which raft has ignored. Respond now, because the
+	// candidate would take up to two election timeouts to ask again.
+	preVote, w.heldPreVote = w.heldPreVote, nil
+	return preVote
+}
+
+// note records a message that this witness has received.
+func (w *asWitness) note(m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
 		// Only these messages show that the sender leads. If a former leader's requests for votes counted too, this
 		// witness would never forget that leader, and would ignore the requests for ever.
-		if m.GetTerm() >= r.basic.GetTerm() {
-			r.leaderAt, r.witnesses.heldPreVote = r.tick, nil
+		if m.GetTerm() >= w.basic.GetTerm() {
+			w.leaderAt, w.heldPreVote = w.tick, nil
 		}
 	case raftpb.MsgPreVote:
-		if r.basic.Lead != raft.None {
-			r.witnesses.heldPreVote = m
+		if w.basic.Lead != raft.None {
+			w.heldPreVote = m
 		}
 	}
 }
@@ -80,42 +93,42 @@ func (r *Replica) noteAsWitness(m *raftpb.Message) {
 // describeLog adds the state of this witness's log to a response, in fields that raft doesn't use there. The commit
 // index tells a leader from where to send entries. From the last entry and the checksum of the voters, a
 // candidate learns why its pre-vote is rejected, and which writes it may lack.
-func (r *Replica) describeLog(m *raftpb.Message) {
-	if r.cfg.Self.NodeRole.StoresData() {
+func (w *asWitness) describeLog(m *raftpb.Message) {
+	if w.cfg.Self.NodeRole.StoresData() {
 		return
 	}
 	switch m.GetType() {
 	case raftpb.MsgPreVoteResp:
-		encodeLogEnd(m, r.witnesses.outline.term(r.last), r.last, r.votersChecksum())
+		encodeLogEnd(m, w.outline.term(w.last), w.last, w.votersChecksum())
 		if m.GetReject() {
-			encodeOffer(m, r.ownBlankEnd())
+			encodeOffer(m, w.workers.ownBlankEnd())
 		}
 		fallthrough
 	case raftpb.MsgVoteResp, raftpb.MsgHeartbeatResp, raftpb.MsgAppResp:
-		encodeWitnessCommit(m, r.basic.GetCommit())
+		encodeWitnessCommit(m, w.basic.GetCommit())
 	}
 }
 
 // votersChecksum returns a checksum of the voters' IDs. It returns 0 while the voters may be changing.
-func (r *Replica) votersChecksum() uint64 {
-	if len(r.confs) > 0 || len(r.conf.GetVotersOutgoing()) > 0 {
+func (s *shared) votersChecksum() uint64 {
+	if len(s.confs) > 0 || len(s.conf.GetVotersOutgoing()) > 0 {
 		return 0
 	}
-	return encodeVoters(r.conf.GetVoters())
+	return encodeVoters(s.conf.GetVoters())
 }
 
-// whyWitnessAhead returns a reason if no leader is elected because a witness has confirmed entries that no running data
+// whyAhead returns a reason if no leader is elected because a witness has confirmed entries that no running data
 // member has. Only the running member with the most recent log returns it.
-func (r *Replica) whyWitnessAhead() []event.Reason {
-	if len(r.witnesses.feeds) == 0 || !r.cfg.Self.NodeRole.StoresData() || !r.longLeaderless() {
+func (wc *witnessCheck) whyAhead() []event.Reason {
+	if len(wc.witnesses.feeds) == 0 || !wc.cfg.Self.NodeRole.StoresData() || !wc.longLeaderless() {
 		return nil
 	}
-	own := r.ownLog()
+	own := wc.doubts.ownLog()
 	var witness cluster.Member
 	var ahead reportedLog
 	var silent []string
-	for _, m := range r.membership.Members {
-		l, ok := r.logOf(m.ID)
+	for _, m := range wc.membership.Members {
+		l, ok := wc.doubts.logOf(m.ID)
 		switch later := cmp.Or(cmp.Compare(l.term, own.term), cmp.Compare(l.index, own.index)) > 0; {
 		case m.Role != cluster.Voter:
 		case !ok && m.NodeRole.StoresData():
@@ -131,22 +144,22 @@ func (r *Replica) whyWitnessAhead() []event.Reason {
 	}
 	// If the witness's log and this member's log end in the same term, they agree up to this member's last index.
 	// Otherwise they agree at least up to this member's commit index.
-	shared := min(r.basic.GetCommit(), ahead.index-1)
+	shared := min(wc.basic.GetCommit(), ahead.index-1)
 	if own.term == ahead.term {
 		shared = own.index
 	}
 	entries := fmt.Sprintf("the log entries %d to %d", shared+1, ahead.index)
 	// The silent voters, or voters that this member doesn't know, may have committed more without the witness.
-	sameVoters := ahead.voters != 0 && ahead.voters == r.votersChecksum()
-	if !sameVoters || len(silent) > len(r.membership.Voters())/2 {
+	sameVoters := ahead.voters != 0 && ahead.voters == wc.votersChecksum()
+	if !sameVoters || len(silent) > len(wc.membership.Voters())/2 {
 		entries = fmt.Sprintf("the log entries from %d on", shared+1)
 	} else if shared+1 == ahead.index {
 		entries = fmt.Sprint("the log entry ", ahead.index)
 	}
-	self := r.cfg.Self.Name
+	self := wc.cfg.Self.Name
 	if len(silent) == 0 {
-		return []event.Reason{diagnose.WitnessAheadOfAll(self, witness.Name, entries, r.membership.Cluster)}
+		return []event.Reason{diagnose.WitnessAheadOfAll(self, witness.Name, entries, wc.membership.Cluster)}
 	}
 	slices.Sort(silent)
-	return []event.Reason{diagnose.WitnessAhead(silent, self, witness.Name, entries, r.membership.Cluster)}
+	return []event.Reason{diagnose.WitnessAhead(silent, self, witness.Name, entries, wc.membership.Cluster)}
 }

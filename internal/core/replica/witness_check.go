@@ -21,15 +21,27 @@ const (
 	hearTimeouts = 3
 )
 
+// witnessCheck decides what a member accepts from a witness.
+type witnessCheck struct {
+	*shared
+	links     links
+	workers   *workers
+	witnesses *witnesses
+	doubts    *doubts
+
+	later         laterTerm
+	heldRejection *raftpb.Message // on a candidate; see holdRejection
+}
+
 // laterTerm tracks a witness that reports a later term than that of this leader.
 type laterTerm struct {
 	own, since uint64 // this leader's term, and the tick of the first report in it
 	accepted   int    // how often such a report has ended a term
 }
 
-// checkWitnessMessage returns what raft may see of a witness's message, or nil. It may modify m.
-func (r *Replica) checkWitnessMessage(m *raftpb.Message, f *feed) *raftpb.Message {
-	now := r.raft.BasicStatus()
+// filter returns what raft may see of a witness's message, or nil. It may modify m.
+func (wc *witnessCheck) filter(m *raftpb.Message, f *feed) *raftpb.Message {
+	now := wc.raft.BasicStatus()
 	term := now.GetTerm()
 	switch m.GetType() {
 	case raftpb.MsgReadIndex:
@@ -40,14 +52,14 @@ func (r *Replica) checkWitnessMessage(m *raftpb.Message, f *feed) *raftpb.Messag
 		return m
 	case raftpb.MsgPreVoteResp:
 		// A later term or an offer would abort an election that the members with data can hold by themselves.
-		if now.RaftState != raft.StatePreCandidate || r.hearsDataQuorum() || r.holdRejection(m, term) {
+		if now.RaftState != raft.StatePreCandidate || wc.hearsDataQuorum() || wc.holdRejection(m, term) {
 			encodeOffer(m, nil)
 			if m.GetReject() {
 				m.Term = new(min(m.GetTerm(), term))
 			}
 		}
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp, raftpb.MsgVoteResp:
-		if m.GetTerm() > term && (now.RaftState != raft.StateLeader || !r.laterTermHasLasted(term)) {
+		if m.GetTerm() > term && (now.RaftState != raft.StateLeader || !wc.laterTermHasLasted(term)) {
 			return nil
 		}
 	default:
@@ -58,7 +70,7 @@ func (r *Replica) checkWitnessMessage(m *raftpb.Message, f *feed) *raftpb.Messag
 		return nil
 	case typ == raftpb.MsgHeartbeatResp && !validHeartbeatContext(m):
 		return nil
-	case isAck(m) && m.GetIndex() > min(r.last, max(f.due, now.GetCommit())):
+	case isAck(m) && m.GetIndex() > min(wc.last, max(f.due, now.GetCommit())):
 		// The witness was not given that entry. It would be committed on one disk while the cluster is not degraded.
 		return nil
 	}
@@ -67,40 +79,41 @@ func (r *Replica) checkWitnessMessage(m *raftpb.Message, f *feed) *raftpb.Messag
 }
 
 // holdRejection reports whether this candidate would lack a quorum even if the witness that sent m granted its pre-vote.
-// In that case, if m is a rejection, it saves m for [Replica.retryRejection].
+// In that case, if m is a rejection, it saves m for [witnessCheck.releaseRejection].
 //
 // A witness's rejection may carry an offer: entries for the candidate to append. A false offer could make the
 // candidate's log look more up to date than logs with more writes, and so win the votes of those members. An offer is
 // therefore accepted only when the witness's vote is the last one missing.
-func (r *Replica) holdRejection(m *raftpb.Message, term uint64) bool {
+func (wc *witnessCheck) holdRejection(m *raftpb.Message, term uint64) bool {
 	witness, candidate := cluster.NodeID(m.GetFrom()), cluster.NodeID(m.GetTo())
-	if r.isQuorum(func(id cluster.NodeID) bool {
-		g := r.doubts.grants[uint64(id)]
+	if wc.isQuorum(func(id cluster.NodeID) bool {
+		g := wc.doubts.grants[uint64(id)]
 		return id == witness || id == candidate || g != nil && g.GetType() == raftpb.MsgPreVoteResp && g.GetTerm() == term+1
 	}) {
 		return false
 	}
-	if m.GetReject() && r.isVoter(witness) {
-		r.witnesses.heldRejection = proto.CloneOf(m)
+	if m.GetReject() && wc.isVoter(witness) {
+		wc.heldRejection = proto.CloneOf(m)
 	}
 	return true
 }
 
-// retryRejection processes the rejection that holdRejection saved, if m grants this member another pre-vote.
-func (r *Replica) retryRejection(m *raftpb.Message) {
-	if held := r.witnesses.heldRejection; held != nil && m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject() {
-		r.witnesses.heldRejection = nil
-		r.Step(held)
+// releaseRejection returns the witness's rejection that holdRejection has saved, if m grants this member another
+// pre-vote, and nil otherwise. The caller must handle the rejection again.
+func (wc *witnessCheck) releaseRejection(m *raftpb.Message) (held *raftpb.Message) {
+	if m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject() {
+		held, wc.heldRejection = wc.heldRejection, nil
 	}
+	return held
 }
 
 // hearsDataQuorum reports whether this member and the voters with data that it has heard lately are a quorum.
-func (r *Replica) hearsDataQuorum() bool {
-	voters, running := r.membership.Voters(), 0
+func (wc *witnessCheck) hearsDataQuorum() bool {
+	voters, running := wc.membership.Voters(), 0
 	for _, id := range voters {
-		at, heard := r.witnesses.heard[id]
-		heard = heard && r.tick-at <= uint64(hearTimeouts*r.cfg.ElectionTicks) && !r.links[id].closed()
-		if id == r.cfg.Self.ID || heard && !r.IsWitness(id) {
+		at, heard := wc.witnesses.heard[id]
+		heard = heard && wc.tick-at <= uint64(hearTimeouts*wc.cfg.ElectionTicks) && !wc.links[id].closed()
+		if id == wc.cfg.Self.ID || heard && !wc.witnesses.has(id) {
 			running++
 		}
 	}
@@ -110,12 +123,12 @@ func (r *Replica) hearsDataQuorum() bool {
 // laterTermHasLasted reports whether this leader of the given term should step down for a witness's later term. An
 // honest witness has that term from a candidate that has failed since, and follows no leader until the next election.
 // The wait is four times as long after each such election, so a witness that lies can force only a few.
-func (r *Replica) laterTermHasLasted(term uint64) bool {
-	l := &r.witnesses.later
+func (wc *witnessCheck) laterTermHasLasted(term uint64) bool {
+	l := &wc.later
 	if l.own != term {
-		l.own, l.since = term, r.tick
+		l.own, l.since = term, wc.tick
 	}
-	if r.tick-l.since < uint64(hearTimeouts*r.cfg.ElectionTicks)<<(2*l.accepted) {
+	if wc.tick-l.since < uint64(hearTimeouts*wc.cfg.ElectionTicks)<<(2*l.accepted) {
 		return false
 	}
 	l.accepted++

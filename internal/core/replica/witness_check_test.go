@@ -144,7 +144,7 @@ func TestLeaderYieldsToAWitnessThatStaysInALaterTerm(t *testing.T) {
 
 // campaignsAndGetsOffer makes n campaign. The witness responds first, and offers the first entry of the next term.
 func (n *node) campaignsAndGetsOffer() {
-	own, term := n.rep.ownLog(), n.rep.basic.GetTerm()+1
+	own, term := n.rep.doubts.ownLog(), n.rep.basic.GetTerm()+1
 	_ = n.rep.raft.Campaign()
 	n.drain()
 	n.hearsFromWitness(&raftpb.Message{
@@ -160,7 +160,7 @@ func TestWitnessOfferCannotElectAMemberThatAQuorumIsAheadOf(t *testing.T) {
 	w.isolate(behind.self.ID)
 	leader.proposeBytes([]byte("write"))
 	w.ticks(2)
-	written := leader.rep.ownLog()
+	written := leader.rep.doubts.ownLog()
 	leader.crash()
 	w.heal()
 	behind.campaignsAndGetsOffer()

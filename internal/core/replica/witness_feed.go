@@ -54,87 +54,83 @@ func (f *feed) state() tracker.StateType {
 }
 
 // expected returns the index up to which a member should have this leader's log.
-func (r *Replica) expected(id cluster.NodeID) uint64 {
-	if f := r.witnesses.feeds[id]; f != nil {
+func (ws *witnesses) expected(id cluster.NodeID) uint64 {
+	if f := ws.feeds[id]; f != nil {
 		return f.due
 	}
-	return r.last
+	return ws.last
 }
 
-// withholds reports whether a message from raft is for a witness or a remote member, and must not be sent.
-func (r *Replica) withholds(m *raftpb.Message) bool {
-	f := r.witnesses.feeds[cluster.NodeID(m.GetTo())]
+// withholds reports whether a message from raft is for a witness, and must not be sent.
+func (ws *witnesses) withholds(m *raftpb.Message, witnessNeeded bool) bool {
+	f := ws.feeds[cluster.NodeID(m.GetTo())]
 	if f == nil {
-		return r.repeatsHeartbeat(m)
+		return false
 	}
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgSnap:
 		return true
 	case raftpb.MsgHeartbeat:
 		// Each round of reads sends a heartbeat. The data members confirm the reads, unless the witness is needed.
-		repeated := f.heartbeatAt == r.tick && !r.degraded.needsWitness
-		f.heartbeatAt = r.tick
+		repeated := f.heartbeatAt == ws.tick && !witnessNeeded
+		f.heartbeatAt = ws.tick
 		return repeated
 	}
 	return false
 }
 
-// noteForWitnesses records that a peer has sent a message, and what it says if the peer is a witness.
+// note records that a peer has sent a message, and what it says if the peer is a witness.
 // It reports whether raft must not get the message.
-func (r *Replica) noteForWitnesses(m *raftpb.Message) (consumed bool) {
-	if len(r.witnesses.feeds) == 0 {
+func (ws *witnesses) note(m *raftpb.Message) (consumed bool) {
+	if len(ws.feeds) == 0 {
 		return false
 	}
 	from := cluster.NodeID(m.GetFrom())
-	r.witnesses.heard[from] = r.tick
-	f := r.witnesses.feeds[from]
+	ws.heard[from] = ws.tick
+	f := ws.feeds[from]
 	if f == nil {
 		return false
 	}
 	if commit, ok := decodeWitnessCommit(m); ok {
 		f.commit = commit
 	}
-	current := r.termStart > 0 && m.GetTerm() == r.basic.GetTerm()
+	current := ws.termStart > 0 && m.GetTerm() == ws.basic.GetTerm()
 	switch typ := m.GetType(); {
-	case typ == raftpb.MsgPreVoteResp:
-		r.noteLog(m)
 	case typ == raftpb.MsgReadIndex:
 		f.reading = true
 	case !current:
 	case typ == raftpb.MsgAppResp && m.GetReject():
 		// One lost append causes a rejection of each later one. Sending again once per tick is enough.
-		f.started = f.started && (f.snapshot || f.waitFrom == r.tick)
+		f.started = f.started && (f.snapshot || f.waitFrom == ws.tick)
 		return true // raft would search the log for the next append
-	case typ == raftpb.MsgAppResp && m.GetIndex() > f.match && m.GetIndex() <= r.last:
-		f.match, f.waitFrom = m.GetIndex(), r.tick
-	case typ == raftpb.MsgHeartbeatResp && f.match < f.sent && r.tick-f.waitFrom > uint64(r.cfg.ElectionTicks/2):
+	case typ == raftpb.MsgAppResp && m.GetIndex() > f.match && m.GetIndex() <= ws.last:
+		f.match, f.waitFrom = m.GetIndex(), ws.tick
+	case typ == raftpb.MsgHeartbeatResp && f.match < f.sent && ws.tick-f.waitFrom > uint64(ws.cfg.ElectionTicks/2):
 		f.started = false // the last message or its acknowledgement may be lost
 	}
 	return false
 }
 
-// feedWitnesses sends each witness the entries that it may have by now. Only a leader calls it.
-func (r *Replica) feedWitnesses() {
-	if len(r.witnesses.feeds) == 0 {
-		return
-	}
-	released, commit, o := r.updateReleased(), r.basic.GetCommit(), &r.witnesses.outline
-	for _, m := range r.membership.Members {
-		f := r.witnesses.feeds[m.ID]
+// feed sends each witness the entries that it may have by now. Only a leader calls it.
+// released is the index up to which a witness may get uncommitted entries. status is nil unless the cluster is degraded.
+func (ws *witnesses) feed(released uint64, status *cluster.Degraded) {
+	commit, o := ws.basic.GetCommit(), &ws.outline
+	for _, m := range ws.membership.Members {
+		f := ws.feeds[m.ID]
 		if f == nil {
 			continue
 		}
 		// Control entries are rare, and the witness needs them: they change the members, the policy or the certificates.
 		urgent := f.reading || f.due == 0 || o.count(commit) > o.count(f.due)
-		if commit > f.due && (urgent || commit-f.due >= maxBatch || r.tick-f.dueAt >= uint64(batchTimeouts*r.cfg.ElectionTicks)) {
-			f.due, f.dueAt = commit, r.tick
+		if commit > f.due && (urgent || commit-f.due >= maxBatch || ws.tick-f.dueAt >= uint64(batchTimeouts*ws.cfg.ElectionTicks)) {
+			f.due, f.dueAt = commit, ws.tick
 		}
 		f.reading = false
-		if r.isVoter(m.ID) {
+		if ws.isVoter(m.ID) {
 			f.due = max(f.due, released)
 		}
-		if r.heardLately(m.ID) {
-			r.sendDue(m, f)
+		if ws.heardLately(m.ID) {
+			ws.sendDue(m, f, status)
 		} else {
 			f.started = false
 		}
@@ -142,17 +138,17 @@ func (r *Replica) feedWitnesses() {
 }
 
 // heardLately reports whether a message of the peer has arrived within an election timeout.
-func (r *Replica) heardLately(id cluster.NodeID) bool {
-	at, ok := r.witnesses.heard[id]
-	return ok && r.tick-at <= uint64(r.cfg.ElectionTicks)
+func (ws *witnesses) heardLately(id cluster.NodeID) bool {
+	at, ok := ws.heard[id]
+	return ok && ws.tick-at <= uint64(ws.cfg.ElectionTicks)
 }
 
 // sendDue sends a witness the entries up to f.due, or a snapshot if that is cheaper or they are not in the outline.
-func (r *Replica) sendDue(to cluster.Member, f *feed) {
-	o, restart := &r.witnesses.outline, !f.started
+func (ws *witnesses) sendDue(to cluster.Member, f *feed, status *cluster.Degraded) {
+	o, restart := &ws.outline, !f.started
 	if restart {
 		// Committed entries are equal in all logs, so there is no need to search for the place where the logs agree.
-		f.started, f.snapshot, f.sent = true, false, max(f.match, min(f.commit, r.last))
+		f.started, f.snapshot, f.sent = true, false, max(f.match, min(f.commit, ws.last))
 	}
 	// When sending starts again, even an empty append is sent. Its acknowledgement tells raft what the witness has.
 	probes := restart && f.match < f.sent
@@ -160,30 +156,30 @@ func (r *Replica) sendDue(to cluster.Member, f *feed) {
 		return
 	}
 	if restart || f.match == f.sent {
-		f.waitFrom = r.tick
+		f.waitFrom = ws.tick
 	}
 	var m *raftpb.Message
-	h := header{from: uint64(r.cfg.Self.ID), to: uint64(to.ID), term: r.basic.GetTerm()}
+	h := header{from: uint64(ws.cfg.Self.ID), to: uint64(to.ID), term: ws.basic.GetTerm()}
 	// A witness whose disk hangs keeps all entries in memory. So measure its lag by what it has acknowledged.
 	stored := cmp.Or(f.match, f.sent)
-	f.snapshot = f.sent < o.after || stored+maxWitnessLag < r.applied
+	f.snapshot = f.sent < o.after || stored+maxWitnessLag < ws.applied
 	if f.snapshot {
-		snap, err := r.SnapshotMeta(r.applied)
-		if err != nil || r.applied < o.after {
+		snap, err := ws.snapshotMeta(ws.applied)
+		if err != nil || ws.applied < o.after {
 			f.started = false // the log is still being replayed after a restart
 			return
 		}
 		m = witnessSnapshot(h, snap)
-		f.sent, f.due = r.applied, max(f.due, r.applied)
+		f.sent, f.due = ws.applied, max(f.due, ws.applied)
 	} else {
 		last := min(max(f.due, f.sent), f.sent+maxWitnessLag)
-		m = appendMessage(h, o.term(f.sent), f.sent, o.entries(f.sent, last), r.basic.GetCommit())
+		m = appendMessage(h, o.term(f.sent), f.sent, o.entries(f.sent, last), ws.basic.GetCommit())
 		f.sent = last
 	}
 	if to.WitnessToken != "" {
-		removeKeyring(m, r.membership)
+		removeKeyring(m, ws.membership)
 	}
-	r.attachSummary(m)
-	encodeDegraded(m, r.degraded.status)
-	r.sends.raft(m)
+	ws.terms.attachSummary(m)
+	encodeDegraded(m, status)
+	ws.sends.raft(m)
 }

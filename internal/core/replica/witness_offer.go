@@ -39,11 +39,11 @@ func blankEnd(entries []*raftpb.Entry) []*raftpb.Entry {
 
 // ownBlankEnd returns the [blankEnd] of this member's log, with at most maxOffer entries. It returns nil if the log
 // can't be read now.
-func (r *Replica) ownBlankEnd() []*raftpb.Entry {
-	log := r.storage.log
+func (w *workers) ownBlankEnd() []*raftpb.Entry {
+	log := w.storage.log
 	last := log.LastIndex()
 	base := max(log.FirstIndex()-1, last-min(last, maxOffer))
-	if base == last || r.appends > 0 || r.installsSnapshot() {
+	if base == last || w.appends > 0 || w.installsSnapshot() {
 		return nil
 	}
 	term, termErr := log.Term(base)
@@ -56,39 +56,39 @@ func (r *Replica) ownBlankEnd() []*raftpb.Entry {
 
 // mayReplace reports whether an offer of the given witness may replace this member's entries above index. They may be
 // committed, and only the witness says that they are not. So one that is not trusted can't replace a write.
-func (r *Replica) mayReplace(index uint64, witness cluster.NodeID) bool {
-	if m, ok := r.membership.Member(witness); ok && m.WitnessToken == "" {
+func (wc *witnessCheck) mayReplace(index uint64, witness cluster.NodeID) bool {
+	if m, ok := wc.membership.Member(witness); ok && m.WitnessToken == "" {
 		return true
 	}
-	blank := r.ownBlankEnd()
+	blank := wc.workers.ownBlankEnd()
 	return len(blank) > 0 && blank[0].GetIndex() <= index
 }
 
 // takeOffer appends the entries that a witness offers in m, if this member lacks no others, and campaigns again.
-func (r *Replica) takeOffer(m *raftpb.Message) {
+func (wc *witnessCheck) takeOffer(m *raftpb.Message) {
 	offered := decodeOffer(m)
-	if offered == nil || !r.IsWitness(cluster.NodeID(m.GetFrom())) {
+	if offered == nil || !wc.witnesses.has(cluster.NodeID(m.GetFrom())) {
 		return
 	}
-	now, own, offer := r.raft.BasicStatus(), r.ownLog(), blankEnd(offered)
+	now, own, offer := wc.raft.BasicStatus(), wc.doubts.ownLog(), blankEnd(offered)
 	end := offer[len(offer)-1]
-	writing := r.appends > 0 || r.installsSnapshot()
+	writing := wc.workers.appends > 0 || wc.workers.installsSnapshot()
 	if now.RaftState != raft.StatePreCandidate || writing || end.GetTerm() > m.GetTerm() ||
 		cmp.Or(cmp.Compare(end.GetTerm(), own.term), cmp.Compare(end.GetIndex(), own.index)) <= 0 {
 		return
 	}
 	for i, e := range slices.Backward(offer) {
-		if term, err := r.storage.Term(e.GetIndex()); err != nil || term != e.GetTerm() {
+		if term, err := wc.storage.Term(e.GetIndex()); err != nil || term != e.GetTerm() {
 			continue
 		}
 		// Up to the term of the last entry, this is an append that the leader of that term could have sent. In a later
 		// term, a leader may count on this member's entries, so none may be replaced.
-		replaces := now.GetTerm() <= end.GetTerm() && r.mayReplace(e.GetIndex(), cluster.NodeID(m.GetFrom()))
+		replaces := now.GetTerm() <= end.GetTerm() && wc.mayReplace(e.GetIndex(), cluster.NodeID(m.GetFrom()))
 		if e.GetIndex() >= now.GetCommit() && (replaces || e.GetIndex() == own.index) {
 			h := header{from: m.GetFrom(), to: m.GetTo(), term: max(now.GetTerm(), m.GetTerm())}
-			r.stepRaft(appendMessage(h, e.GetTerm(), e.GetIndex(), offer[i+1:], 0))
-			_ = r.raft.ForgetLeader() // raft takes the sender for the leader; never fails on a follower
-			_ = r.raft.Campaign()     // after an error this member campaigns after the election timeout
+			_ = wc.raft.Step(appendMessage(h, e.GetTerm(), e.GetIndex(), offer[i+1:], 0)) // see stepRaft
+			_ = wc.raft.ForgetLeader()                                                    // raft takes the sender for the leader; never fails on a follower
+			_ = wc.raft.Campaign()                                                        // after an error this member campaigns after the election timeout
 		}
 		return
 	}

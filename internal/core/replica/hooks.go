@@ -1,0 +1,168 @@
+package replica
+
+import (
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// This file states the order in which the parts of a Replica see incoming messages, ticks and outgoing messages. The
+// comments say what would go wrong in another order. Calls without such a comment don't depend on each other.
+
+// Step handles a raft message from a peer. The caller has checked that the message comes
+// from the node in From, is for this member, and that both are in the same cluster.
+func (r *Replica) Step(m *raftpb.Message) {
+	// 1. Filter a witness's message first, because a witness is not trusted. Step 3 could otherwise halt this member
+	// for a false acknowledgement.
+	from := cluster.NodeID(m.GetFrom())
+	if f := r.witnesses.feeds[from]; f != nil {
+		if m = r.witnessCheck.filter(m, f); m == nil {
+			return
+		}
+		if m.GetType() == raftpb.MsgPreVoteResp {
+			r.doubts.noteLog(m)
+		}
+	}
+	if consumed := r.witnesses.note(m); consumed {
+		return
+	}
+
+	// 2. Convert the message to the form that raft expects. This follows step 1, because unwrapVote drops a witness's
+	// commit index. It precedes step 3, where the failover would take a marked vote for a rejection, and a held
+	// snapshot would lack its receiver.
+	m = unwrapVote(withReceiver(m))
+
+	// 3. Drop what raft must not see. Step 4 would otherwise count a refused leader or follower as working.
+	if !r.admit(m) {
+		return
+	}
+
+	// 4. Record the message before raft handles it. Afterwards raft's term, vote and role may have changed, by which
+	// the election explains a refused vote and takeOffer recognizes a pre-candidate.
+	r.lastAck.received(m)
+	r.election.noteReceived(m)
+	if !r.cfg.Self.NodeRole.StoresData() {
+		r.asWitness.note(m)
+	} else if from == cluster.NodeID(r.basic.Lead) {
+		r.leaderAt = r.tick
+	}
+	r.peers.noteUnlisted(m)
+	r.peers.note(m)
+	r.degraded.note(m)
+	r.witnessCheck.takeOffer(m)
+
+	// 5. Pass the message to raft, unless it needs no work there. If repeated heartbeat responses were dropped before
+	// step 4, their sender would seem silent.
+	if m.GetType() == raftpb.MsgReadIndex && r.reads.confirm(m) || r.peers.repeatsProbe(m) {
+		return
+	}
+	r.stepRaft(m)
+
+	// 6. React to the pre-vote or the acknowledgement that step 5 has counted. Any earlier, these calls would miss it.
+	if held := r.witnessCheck.releaseRejection(m); held != nil {
+		r.Step(held)
+	}
+	if isAck(m) {
+		r.fillVacancy(from)
+		if r.degraded.status.Lacks(from) {
+			r.degraded.update()
+		}
+	}
+}
+
+// admit reports whether raft may handle the incoming message m now.
+func (r *Replica) admit(m *raftpb.Message) bool {
+	switch {
+	case !r.terms.admit(m), r.terms.lacksAcknowledged(m), r.peers.rejectsMatched(m):
+		// Raft assumes that no disk loses synced entries. These checks for such a loss come first, because a snapshot
+		// that is held below later goes to raft unchecked.
+		if r.out.Diverged != nil {
+			r.Halt()
+		}
+		return false
+	case m.GetType() == raftpb.MsgProp:
+		return false // commands are forwarded with HandleForward
+	case m.GetType() == raftpb.MsgReadIndex && !r.leads():
+		return false // the commit index in a response might be behind; the peer asks again
+	case m.GetType() == raftpb.MsgSnap && r.workers.applies > 0:
+		// Hold the snapshot until the applier is idle. Raft would use the snapshot's configuration at once, and the
+		// older configuration changes that the applier still has would then be applied on top of it.
+		r.heldSnapshot = m
+		return false
+	}
+	// Ask the failover last, because it takes an append or a heartbeat as proof that the leader works.
+	return !r.refusesLeadership(m) && r.failover.admit(m)
+}
+
+// Tick advances the time by one tick.
+func (r *Replica) Tick() {
+	r.tick++
+	if r.basic.Lead != raft.None {
+		r.workers.votes.until = 0 // the election is over
+	}
+	// 1. Tick raft first, so that the later steps don't repeat or wait for a leadership transfer that has just timed
+	// out. Without ticks raft never campaigns. So a witness and a halted member get none, and neither does a member
+	// whose election waits for votes to be written.
+	if !r.cfg.Self.NodeRole.StoresData() {
+		if preVote := r.asWitness.watchLeader(); preVote != nil {
+			r.stepRaft(preVote)
+		}
+	} else if !r.terms.halted && (r.basic.Lead != raft.None || !r.workers.votesPending()) {
+		r.raft.Tick()
+	}
+	r.reads.retry()
+
+	// 2. Find out which peers keep up, then whether the cluster is degraded, then which peer limits the rate of
+	// writes. Each call uses the result of the one before, and would otherwise act on the previous tick's.
+	r.peers.watch()
+	r.degraded.update()
+	r.pace.watch()
+	r.outline.trim(r.applied)
+
+	// 3. Check the log writer and the applier before acting on a stall. The check discounts the time spent on
+	// installing a snapshot.
+	r.workers.watch()
+	if r.termStart > 0 {
+		r.transfers.handOverIfStalled()
+	}
+	r.watchLeader()
+	r.doubts.watch()
+	r.transfers.repeat()
+
+	// 4. Plan membership changes last. Before step 2, the planner could promote a learner that has just fallen behind.
+	if r.tick%uint64(r.cfg.HeartbeatTicks*2) == 0 {
+		r.plan()
+		r.updateOwnEntry()
+	}
+}
+
+// prepare reports whether a message from raft may be sent, and if so adds muster's fields to it. The caller must first
+// pass the message's Ready to updateLeader and terms.record, or the fields would describe an older log.
+func (r *Replica) prepare(m *raftpb.Message) bool {
+	switch {
+	case r.witnesses.withholds(m, r.degraded.needsWitness):
+		// Raft's appends and snapshots would give a witness the data. witnesses.feed sends others in their place.
+		return false
+	case !r.witnesses.has(cluster.NodeID(m.GetTo())) && r.peers.repeatsHeartbeat(m):
+		return false
+	case m.GetType() == raftpb.MsgPreVote && r.workers.delaysCampaign():
+		return false // raft tries again after an election timeout if there is no leader
+	}
+	r.annotate(m)
+	return true
+}
+
+// annotate adds muster's fields to an outgoing message; encoding.go lists them.
+func (r *Replica) annotate(m *raftpb.Message) {
+	// Record a granted vote before markVote, which may turn the vote into a rejection.
+	r.election.noteSent(m)
+	r.doubts.markVote(m)
+
+	r.election.noteTransfer(m)
+	r.terms.attachSummary(m)
+	r.markUnlisted(m)
+	r.markApplied(m)
+	encodeDegraded(m, r.degraded.status)
+	r.asWitness.describeLog(m)
+}
