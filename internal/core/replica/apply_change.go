@@ -160,15 +160,6 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 	}
 }
 
-// eventAt emits e, an event about the applied entry at index. It skips entries that
-// were committed before this process started, because their events were emitted before
-// the restart.
-func (s *shared) eventAt(index uint64, e event.Event) {
-	if index > s.startCommit {
-		s.event(e)
-	}
-}
-
 // sharesName reports whether another member has mem's name. That happens when a node
 // has rejoined with a new disk and its old member is not removed yet.
 func (r *Replica) sharesName(mem cluster.Member) bool {

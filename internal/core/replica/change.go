@@ -301,8 +301,6 @@ func confSingle(typ raftpb.ConfChangeType, id uint64) *raftpb.ConfChangeSingle {
 	return &raftpb.ConfChangeSingle{Type: typ.Enum(), NodeId: new(id)}
 }
 
-func (s *shared) joint() bool { return len(s.conf.GetVotersOutgoing()) > 0 }
-
 // abandon responds to all queued requests for membership changes when leadership is lost. The changes that
 // were not proposed did not happen. The outcome of the change in flight is unknown. The callers repeat their requests
 // with the same request ID.

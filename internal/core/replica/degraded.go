@@ -49,11 +49,6 @@ const (
 	lateLimits = 2
 )
 
-// isVoter reports whether a member votes in raft's configuration, or in one half of a joint configuration.
-func (s *shared) isVoter(id cluster.NodeID) bool {
-	return slices.Contains(s.conf.GetVoters(), uint64(id)) || slices.Contains(s.conf.GetVotersOutgoing(), uint64(id))
-}
-
 // update decides for which voters commits wait, and whether the witness is needed. It runs at each tick,
 // when a term begins, when the voters or the policy change, and at each acknowledgement of a voter that lacks writes.
 func (d *degraded) update() {
@@ -247,10 +242,6 @@ func (d *degraded) witnessStandsIn() bool {
 	})
 	_, needed, _ := d.countCopies(absent)
 	return needed
-}
-
-func (ws *witnesses) anyVotes() bool {
-	return slices.ContainsFunc(ws.membership.Members, func(m cluster.Member) bool { return !m.NodeRole.StoresData() && ws.isVoter(m.ID) })
 }
 
 // Degraded returns how the cluster is degraded, as far as this member knows, or nil.

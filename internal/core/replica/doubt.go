@@ -203,11 +203,6 @@ func (d *doubts) logOf(id cluster.NodeID) (_ reportedLog, ok bool) {
 	return l, true
 }
 
-// longLeaderless reports whether this member has been without a leader for longer than elections usually take.
-func (s *shared) longLeaderless() bool {
-	return s.basic.Lead == raft.None && s.tick-s.leaderSince >= uint64(doubtReportTimeouts*s.cfg.ElectionTicks)
-}
-
 // countGrant handles a vote or a pre-vote for this member.
 func (d *doubts) countGrant(m *raftpb.Message) {
 	now := d.raft.BasicStatus()

@@ -88,23 +88,9 @@ func (r *Replica) startTerm(entries []*raftpb.Entry) {
 	r.degraded.update() // min-copies must hold for the first write
 }
 
-// leads reports whether this member leads and has committed an entry of its term. Only
-// then is its commit index up to date (Raft thesis, section 6.4).
-func (s *shared) leads() bool {
-	return s.termStart > 0 && s.basic.GetCommit() >= s.termStart
-}
-
 // LeadsUpToDate reports whether this member leads and has applied all entries of earlier
 // terms.
 func (r *Replica) LeadsUpToDate() bool { return r.termStart > 0 && r.applied >= r.termStart }
-
-// electable returns the voters whose node role allows them to lead.
-func (s *shared) electable() []cluster.NodeID {
-	return slices.DeleteFunc(s.membership.Voters(), func(id cluster.NodeID) bool {
-		m, _ := s.membership.Member(id)
-		return !m.NodeRole.MayLead()
-	})
-}
 
 // CampaignAtStart starts an election without waiting for the election timeout, if this member
 // is the only voter, or the first founder of a cluster with an empty log. There can be no

@@ -141,3 +141,16 @@ func (r *Replica) watchLeader() {
 		_ = r.raft.ForgetLeader() // never fails on a follower
 	}
 }
+
+// progress returns raft's view of all members. It is empty unless this member leads.
+func (ps *peers) progress() map[cluster.NodeID]tracker.Progress {
+	out := make(map[cluster.NodeID]tracker.Progress, len(ps.membership.Members))
+	ps.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		if f := ps.witnesses.feeds[cluster.NodeID(id)]; f != nil {
+			pr.State = f.state() // raft's own messages are never sent
+		}
+		pr.Match = max(pr.Match, ps.stored[cluster.NodeID(id)]) // raft may have got only a part
+		out[cluster.NodeID(id)] = pr
+	})
+	return out
+}

@@ -3,7 +3,6 @@ package replica
 import (
 	"errors"
 
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
@@ -67,20 +66,12 @@ func (r *Replica) leaveJoint() {
 	_ = r.propose(&raftpb.Entry{Type: raftpb.EntryConfChangeV2.Enum()}) // after an error plan tries again
 }
 
-// effectivePolicy returns the cluster's policy. Settings that the cluster has not
-// changed come from this member's configuration.
-func (s *shared) effectivePolicy() cluster.Policy { return s.membership.Policy.Or(s.cfg.Policy) }
-
 // CheckPolicy returns an error if the cluster could not follow its policy after the edits. It ignores invalid edits.
 func (r *Replica) CheckPolicy(edits map[string]string) error { return r.checkPolicy(edits) }
 
 func (s *shared) checkPolicy(edits map[string]string) error {
 	edited, _ := s.membership.Policy.Edited(edits)
 	return membership.CheckPolicy(s.membership.Members, s.effectivePolicy(), edited.Or(s.cfg.Policy))
-}
-
-func (s *shared) policy() membership.Policy {
-	return membership.PolicyOf(s.effectivePolicy(), s.cfg.Tick)
 }
 
 // Forecast returns what the leader would do if something were different; see
@@ -166,17 +157,4 @@ func (pl *planner) tooEarlyToRefuse(why *event.Reason) bool {
 		return len(pl.conf.GetLearners()) > 0
 	}
 	return false
-}
-
-// progress returns raft's view of all members. It is empty unless this member leads.
-func (ps *peers) progress() map[cluster.NodeID]tracker.Progress {
-	out := make(map[cluster.NodeID]tracker.Progress, len(ps.membership.Members))
-	ps.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		if f := ps.witnesses.feeds[cluster.NodeID(id)]; f != nil {
-			pr.State = f.state() // raft's own messages are never sent
-		}
-		pr.Match = max(pr.Match, ps.stored[cluster.NodeID(id)]) // raft may have got only a part
-		out[cluster.NodeID(id)] = pr
-	})
-	return out
 }

@@ -207,16 +207,6 @@ func (r *Replica) flush() {
 	r.reads.issue()
 }
 
-// propose appends an entry to the leader's log. After an error the caller tries
-// again later: too much is uncommitted, or leadership is being transferred.
-func (s *shared) propose(e *raftpb.Entry) error {
-	err := s.raft.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(s.cfg.Self.ID)), Entries: []*raftpb.Entry{e}})
-	if err == nil {
-		s.last++
-	}
-	return err
-}
-
 // maxAppends limits the log writes in flight. At the limit, new commands wait.
 const maxAppends = 2
 

@@ -118,16 +118,6 @@ func (q *reads) confirm(m *raftpb.Message) bool {
 	return true
 }
 
-// canReadIndex reports whether a leader is known. If this member leads, it must have
-// committed an entry in its term, because its commit index may be behind until then.
-// Raft checks that itself, except in a cluster of one member.
-func (s *shared) canReadIndex() bool {
-	if s.termStart > 0 {
-		return s.leads()
-	}
-	return s.basic.Lead != raft.None && s.basic.Lead != uint64(s.cfg.Self.ID)
-}
-
 // retry schedules an unanswered ReadIndex request to be sent again, because
 // messages may be lost.
 func (q *reads) retry() {
@@ -186,9 +176,4 @@ func (q *reads) release() {
 		}
 		return true
 	})
-}
-
-// installsSnapshot reports whether the log writer has a snapshot to install, or is about to get one.
-func (w *workers) installsSnapshot() bool {
-	return w.installs > 0 || slices.ContainsFunc(w.out.Append, func(a Append) bool { return a.Snapshot != nil })
 }

@@ -9,12 +9,6 @@ import (
 // A remote member is behind a link that may be slow, and no commit or read waits for it. So a leader leaves out
 // messages that would only load that link. To raft they are lost, which is always safe.
 
-// isRemote reports whether a member is a learner outside the voter zones, in both halves of a joint configuration.
-func (s *shared) isRemote(id cluster.NodeID) bool {
-	m, _ := s.membership.Member(id)
-	return s.membership.Policy.IsRemote(m) && !s.isVoter(id)
-}
-
 // repeatsHeartbeat reports whether m is a heartbeat for a remote member that was sent one in this tick. Each round of
 // reads sends a heartbeat, but only voters confirm reads.
 func (ps *peers) repeatsHeartbeat(m *raftpb.Message) bool {

@@ -254,9 +254,3 @@ func (r *Replica) Applied(a Apply) error {
 	}
 	return nil
 }
-
-func (s *shared) event(e event.Event) { s.out.Events = append(s.out.Events, e) }
-
-func (s *shared) millis(ticks uint64) int64 {
-	return time.Duration(int64(ticks) * int64(s.cfg.Tick)).Milliseconds()
-}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -245,23 +246,6 @@ func (t *transfers) quorumOfOthers(ok func(cluster.NodeID) bool) bool {
 	return t.isQuorum(func(id cluster.NodeID) bool { return id != t.cfg.Self.ID && ok(id) })
 }
 
-// isQuorum reports whether the voters for which ok returns true are a quorum.
-func (s *shared) isQuorum(ok func(cluster.NodeID) bool) bool {
-	// A joint configuration needs a majority of both the new and the old voters.
-	for _, voters := range [][]uint64{s.conf.GetVoters(), s.conf.GetVotersOutgoing()} {
-		n := 0
-		for _, id := range voters {
-			if ok(cluster.NodeID(id)) {
-				n++
-			}
-		}
-		if len(voters) > 0 && n <= len(voters)/2 {
-			return false
-		}
-	}
-	return true
-}
-
 // CutOff reports whether this member can't follow its leader because a write of its log
 // has hung for long. Then it can't complete writes or linearizable reads for clients.
 func (r *Replica) CutOff() bool {
@@ -364,4 +348,9 @@ func (ps *peers) applyHangs(id cluster.NodeID) uint64 {
 		return ticks
 	}
 	return 0
+}
+
+// installsSnapshot reports whether the log writer has a snapshot to install, or is about to get one.
+func (w *workers) installsSnapshot() bool {
+	return w.installs > 0 || slices.ContainsFunc(w.out.Append, func(a Append) bool { return a.Snapshot != nil })
 }

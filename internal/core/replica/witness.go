@@ -109,14 +109,6 @@ func (w *asWitness) describeLog(m *raftpb.Message) {
 	}
 }
 
-// votersChecksum returns a checksum of the voters' IDs. It returns 0 while the voters may be changing.
-func (s *shared) votersChecksum() uint64 {
-	if len(s.confs) > 0 || len(s.conf.GetVotersOutgoing()) > 0 {
-		return 0
-	}
-	return encodeVoters(s.conf.GetVoters())
-}
-
 // whyAhead returns a reason if no leader is elected because a witness has confirmed entries that no running data
 // member has. Only the running member with the most recent log returns it.
 func (wc *witnessCheck) whyAhead() []event.Reason {
@@ -162,4 +154,8 @@ func (wc *witnessCheck) whyAhead() []event.Reason {
 	}
 	slices.Sort(silent)
 	return []event.Reason{diagnose.WitnessAhead(silent, self, witness.Name, entries, wc.membership.Cluster)}
+}
+
+func (ws *witnesses) anyVotes() bool {
+	return slices.ContainsFunc(ws.membership.Members, func(m cluster.Member) bool { return !m.NodeRole.StoresData() && ws.isVoter(m.ID) })
 }
