@@ -47,7 +47,7 @@ func NewWitnessToken(w pki.Witness) (string, error) {
 
 // witnessToken returns the description of Token if it is a witness token, and otherwise the zero value.
 func (c Config) witnessToken() pki.TokenInfo {
-	if t, err := trust.ParseToken(c.Token); err == nil && t.IsWitness() {
+	if t, err := trust.ParseToken(c.Token); err == nil && t.IsWitnessToken() {
 		return t.Info()
 	}
 	return pki.TokenInfo{}

@@ -209,4 +209,6 @@ func (t *Transport) dialCallback(ctx context.Context, addr string) (net.Conn, er
 }
 
 // isWitness reports whether this node has a witness token.
-func (t *Transport) isWitness() bool { return t.cfg.Keyring != nil && t.cfg.Keyring.Own().IsWitness() }
+func (t *Transport) isWitness() bool {
+	return t.cfg.Keyring != nil && t.cfg.Keyring.Own().IsWitnessToken()
+}

@@ -227,13 +227,13 @@ func (k *Keyring) verdict(c *keys, id string, trustOwn bool) Verdict {
 	}
 	// Look in the trust record first, and only then apply trustOwn. A revoked cluster token must not be valid just
 	// because this node was started with it.
-	if t := c.record.token(id); t != nil && t.isWitness() {
+	if t := c.record.token(id); t != nil && t.isWitnessToken() {
 		return OnlyWitness
 	} else if t != nil {
 		return t.verdict(now)
 	}
 	switch i := c.issuer(id); {
-	case i == nil && k.own.IsWitness():
+	case i == nil && k.own.IsWitnessToken():
 		return OnlyWitness
 	case i == nil:
 		return Unknown

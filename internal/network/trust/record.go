@@ -242,7 +242,7 @@ func (r *Record) seal(key secret, now time.Time) string {
 	for _, t := range r.Tokens {
 		if t.Revoked {
 			s.Revoked = append(s.Revoked, t.ID)
-		} else if t.verdict(now) == Valid && !t.isWitness() {
+		} else if t.verdict(now) == Valid && !t.isWitnessToken() {
 			s.Keys[t.ID] = t.Secret.encrypt(key)
 		}
 	}

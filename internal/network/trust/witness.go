@@ -38,22 +38,22 @@ func parseWitnessToken(encoded string) (Token, error) {
 
 // Witness returns the witness that a witness token is for. It returns the zero value for a cluster token.
 func (t Token) Witness() (w pki.Witness) {
-	if t.IsWitness() {
+	if t.IsWitnessToken() {
 		_ = json.Unmarshal(t.secret[tokenBytes:], &w) // parseWitnessToken refuses a description without an address
 	}
 	return w
 }
 
-// IsWitness reports whether t is a witness token.
-func (t Token) IsWitness() bool { return len(t.secret) > tokenBytes }
+// IsWitnessToken reports whether t is a witness token.
+func (t Token) IsWitnessToken() bool { return len(t.secret) > tokenBytes }
 
-// isWitness reports whether t is a witness token that is not revoked.
-func (t knownToken) isWitness() bool { return Token{secret: t.Secret}.IsWitness() }
+// isWitnessToken reports whether t is a witness token that is not revoked.
+func (t knownToken) isWitnessToken() bool { return Token{secret: t.Secret}.IsWitnessToken() }
 
 // WitnessTokens returns the witness tokens that the trust record lists as valid.
 func (k *Keyring) WitnessTokens() (out []pki.TokenInfo) {
 	for _, t := range k.current.Load().record.Tokens {
-		if t.isWitness() {
+		if t.isWitnessToken() {
 			out = append(out, t.TokenInfo)
 		}
 	}
@@ -63,7 +63,7 @@ func (k *Keyring) WitnessTokens() (out []pki.TokenInfo) {
 // RevokeWitnessTokens revokes the witness tokens for which ended returns true.
 func (r *Record) RevokeWitnessTokens(ended func(pki.TokenInfo) bool) {
 	for _, t := range slices.Clone(r.Tokens) {
-		if t.isWitness() && ended(t.TokenInfo) {
+		if t.isWitnessToken() && ended(t.TokenInfo) {
 			_, _ = r.RevokeToken(t.ID) // the token is listed
 		}
 	}
@@ -75,7 +75,7 @@ func (r *Record) rootSecrets(now time.Time) (ids []string) {
 		ids = append(ids, a.Secret.id())
 	}
 	for _, t := range r.Tokens {
-		if t.verdict(now) == Valid && !t.isWitness() {
+		if t.verdict(now) == Valid && !t.isWitnessToken() {
 			ids = append(ids, t.ID)
 		}
 	}

@@ -74,7 +74,7 @@ const checkInterval = time.Second
 
 // Start starts the goroutines that keep the keyring up to date until the node stops.
 func (k *Keeper) Start() {
-	if k.Keyring.Own().IsWitness() { // it never gets a trust record
+	if k.Keyring.Own().IsWitnessToken() { // it never gets a trust record
 		return
 	}
 	k.Live.Go(k.follow)
@@ -155,7 +155,7 @@ func (k *Keeper) whyOwnToken() []event.Reason {
 // Sync waits until the cluster has a certificate authority, and this node knows every change to tokens and certificates
 // that was committed before the call.
 func (k *Keeper) Sync(ctx context.Context) error {
-	if k.Keyring.Own().IsWitness() {
+	if k.Keyring.Own().IsWitnessToken() {
 		return outcome.ErrWitness
 	}
 	// A script asks for its first certificate as soon as it has started the nodes. If the cluster is not

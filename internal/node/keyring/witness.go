@@ -43,7 +43,7 @@ func (k *Keeper) Trust() pki.Trust {
 // PrepareWitness returns an error if t is a witness token with which no node could join. Otherwise it makes sure that
 // no member takes t for a cluster token.
 func (k *Keeper) PrepareWitness(ctx context.Context, t trust.Token) error {
-	if !t.IsWitness() {
+	if !t.IsWitnessToken() {
 		return nil
 	}
 	if err := k.Sync(ctx); err != nil {
@@ -54,7 +54,7 @@ func (k *Keeper) PrepareWitness(ctx context.Context, t trust.Token) error {
 		return k.RefusedError(event.CodeInvalid, fmt.Sprintf("the token is for the cluster %q, not %q", w.Cluster, v.Status.Cluster))
 	}
 	for _, m := range v.Membership.Members {
-		if m.Name == w.Name && !m.IsWitness() || m.Name != w.Name && strings.EqualFold(m.PeerAddr, w.Addr) {
+		if m.Name == w.Name && m.NodeRole.StoresData() || m.Name != w.Name && strings.EqualFold(m.PeerAddr, w.Addr) {
 			return k.RefusedError(event.CodeInvalid, fmt.Sprintf("the member %s at %s has that name or address", m.Name, m.PeerAddr))
 		}
 	}
@@ -70,8 +70,8 @@ func (k *Keeper) RevokeReplaced(r *trust.Record, t trust.Token) {
 	})
 }
 
-// holdsSecrets reports whether m is a witness that joined with a cluster token, and so receives the cluster's secrets.
-func holdsSecrets(m cluster.Member) bool { return m.IsWitness() && m.WitnessToken == "" }
+// holdsSecrets reports whether m stores no data, but joined with a cluster token and so receives the cluster's secrets.
+func holdsSecrets(m cluster.Member) bool { return !m.NodeRole.StoresData() && m.WitnessToken == "" }
 
 // trackExposed keeps [trust.Record.Exposed] up to date while this member leads and a witness holds secrets. The list is
 // needed because the secrets still work after that witness is removed. trackExposed returns when the node stops.
@@ -98,13 +98,13 @@ func (k *Keeper) whyWitnesses() (out []event.Reason) {
 	if k.Keyring == nil {
 		return nil
 	}
-	if own := k.Keyring.Own(); own.IsWitness() && v.InCluster() && v.Status.Leader == 0 {
+	if own := k.Keyring.Own(); own.IsWitnessToken() && v.InCluster() && v.Status.Leader == 0 {
 		return []event.Reason{diagnose.WitnessNotDialled(own.Witness().Addr)}
 	}
 	for _, m := range v.Membership.Members {
 		if holdsSecrets(m) {
 			out = append(out, diagnose.About(m.ID, m.PeerAddr, diagnose.WitnessHasSecrets(m.Name, m.PeerAddr)))
-		} else if m.IsWitness() && k.Keyring.Verdict(m.WitnessToken) == trust.Revoked {
+		} else if m.WitnessToken != "" && k.Keyring.Verdict(m.WitnessToken) == trust.Revoked {
 			out = append(out, diagnose.About(m.ID, m.PeerAddr, diagnose.WitnessTokenRevoked(m.Name)))
 		}
 	}
