@@ -49,7 +49,7 @@ func (h *Handler) Answer(ctx context.Context, _ cluster.NodeID, request []byte) 
 // ask requests a path from another member. An error that the member responds with is an [*Error].
 func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) (body T, err error) {
 	timeout := h.cfg.PeerTimeout
-	if st := h.node.Status(); st.Policy.VotesIn(m.Zone) != st.Policy.VotesIn(st.Self.Zone) {
+	if st := h.node.Status(); st.InOtherRegion(m.Zone) {
 		// The other region may be unreachable for days, so fail at once. If it is reachable, allow for its round trips.
 		if link, _ := st.Member(m.ID); !link.Connected && link.Err != "" {
 			return body, noAnswer(m.PeerAddr, timeout, errors.New(strings.TrimPrefix(link.Err, m.PeerAddr+": ")))

@@ -165,7 +165,7 @@ func (s scrape) addTraffic(traffic []cluster.Traffic) {
 	local := memberLabel(s.st, s.st.Self.ID)
 	for _, m := range s.st.Members { // as in etcd, this member counts too
 		s.add(knownPeers, 1, local, memberLabel(s.st, m.ID))
-		s.add(otherRegion, flag(s.st.Policy.VotesIn(m.Zone) != s.st.Policy.VotesIn(s.st.Self.Zone)), memberLabel(s.st, m.ID))
+		s.add(otherRegion, flag(s.st.InOtherRegion(m.Zone)), memberLabel(s.st, m.ID))
 	}
 	for _, t := range traffic {
 		id := memberLabel(s.st, t.ID)

@@ -329,7 +329,7 @@ func (b *backlog) noteRoundTrip(to cluster.NodeID, took time.Duration) {
 func (b *backlog) distance() (d time.Duration) {
 	st := &b.live.View().Status
 	for _, m := range st.Members {
-		if m.Role == cluster.Voter && st.Policy.VotesIn(m.Zone) != st.Policy.VotesIn(st.Self.Zone) {
+		if m.Role == cluster.Voter && st.InOtherRegion(m.Zone) {
 			d = max(d, b.roundTrips[m.ID])
 		}
 	}
