@@ -18,13 +18,11 @@ func hasData(m MemberState) bool { return m.Member.NodeRole.StoresData() }
 // mayVote reports whether the zone and the node role of the learner m let it vote in place of the voter with the ID
 // out, which may be 0.
 func (v *view) mayVote(m MemberState, out cluster.NodeID) bool {
-	if !m.Member.NodeRole.MayVote() || !v.policy.inZones(m) && !v.healsOldRegion(m, out) {
+	if !v.policy.inZones(m) && !v.healsOldRegion(m, out) {
 		return false
 	}
-	if hasNoData(m) {
-		return !slices.ContainsFunc(v.voters, func(o MemberState) bool { return hasNoData(o) && o.Member.ID != out })
-	}
-	return true
+	otherWithoutData := func(o MemberState) bool { return hasNoData(o) && o.Member.ID != out }
+	return m.Member.NodeRole.MayVote() && (hasData(m) || !slices.ContainsFunc(v.voters, otherWithoutData))
 }
 
 // atMostOneWithoutData returns the members of ms that have data, and the first that has none. So no change promotes
