@@ -42,8 +42,8 @@ func (r *Replica) applyConf(e *raftpb.Entry) error {
 	}
 	if !cc.LeaveJoint() {
 		if len(c.Steps) == 1 && c.Steps[0].Op == wire.OpReform {
-			// Re-forming skips the checks of applyChange. It must take effect whatever the membership is, because no
-			// quorum is left that could commit another change.
+			// This entry recovers the cluster from a lost quorum, and skips the checks of applyChange. It must take
+			// effect whatever the membership is, because no quorum is left that could commit another change.
 			r.reform(e.GetIndex(), c)
 			return nil
 		}
@@ -52,7 +52,7 @@ func (r *Replica) applyConf(e *raftpb.Entry) error {
 			return nil // raft must not apply a change that was refused or is a duplicate
 		}
 	}
-	// Raft's configuration follows the membership within the same entry, so no snapshot has one without the other.
+	// Change raft's configuration at the same index as the membership, so that both agree in every snapshot.
 	r.conf = r.raft.ApplyConfChange(cc)
 	// A snapshot from before this index may not list a new member, whose raft would ignore it; see storage.Snapshot.
 	r.storage.conf = e.GetIndex()
@@ -83,8 +83,8 @@ func (r *Replica) applyChange(index uint64, c wire.Change) bool {
 		r.applyRequirement(index, c.Require.Feature)
 	}
 	if c.Keyring != nil {
-		// A release that knows no cluster tokens would drop the keyring from its snapshots. Requiring the feature in
-		// the same entry leaves no index at which such a release may run with a keyring.
+		// Require support for cluster tokens in the same entry that stores them. A release without that support would
+		// drop the tokens from its snapshots, so it must not apply this entry.
 		r.applyRequirement(index, wire.FeatureToken)
 		m.Keyring, m.KeyringVersion = c.Keyring.Sealed, c.Keyring.Version
 	}
@@ -106,8 +106,8 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 		s.Member = m.Admit(s.Member)
 		m.Size = cmp.Or(m.Size, s.Size)
 		r.witnesses.noteMembers()
-		// Only the leader that adds a member can know that the member has never responded. A later leader must not
-		// expire a learner as unseen that may hold data.
+		// Record when this leader added the member. Only this leader can tell that the member has never responded; a
+		// later leader must assume that the member holds data.
 		if r.termStart > 0 {
 			r.peers.added[s.Member.ID] = r.tick
 		}
@@ -137,7 +137,7 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 	case wire.OpWant:
 		have.Wanted = s.Member.Wanted
 		m.Put(have)
-		// The reasons about this member are outdated. The next plan has new ones.
+		// Drop the planner's outdated explanations about this member. The next plan replaces them.
 		r.planner.why = slices.DeleteFunc(slices.Clone(r.planner.why), func(x event.Reason) bool { return x.Peer == have.ID })
 	case wire.OpAnnounce:
 		a := *s.Announced

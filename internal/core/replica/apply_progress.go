@@ -22,7 +22,7 @@ func (r *Replica) markApplied(m *raftpb.Message) {
 	}
 }
 
-// noteApplied records the applied index in a response of the peer p, if it has one.
+// noteApplied records the applied index that the peer p reports in m, if m is a heartbeat response.
 func (ps *peers) noteApplied(p *peer, m *raftpb.Message) {
 	if m.GetType() != raftpb.MsgHeartbeatResp {
 		return

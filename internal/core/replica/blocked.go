@@ -11,19 +11,19 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// A command that was in flight when a member failed may stay on too few disks. It can't be dropped, because an earlier
-// leader may have committed it, and it blocks all later entries. If the member doesn't return, two things end that, and
-// neither waits for a commit: an entry that lowers min-copies counts as soon as it is in the leader's log, and a node
-// that wants to join gets the log before it is added.
+// The log is blocked while it has a command that is on fewer disks than the setting min-copies requires, as after a
+// member's failure. The command can't be dropped, because an earlier leader may have committed it, and no later entry
+// can be committed. If the member doesn't return, there are two remedies, and neither needs a commit: an entry that
+// lowers min-copies counts as soon as it is in the leader's log, and a joining node gets the log before it is added.
 
-// blocked reports whether this member leads, and its log has a command that the working members can't give enough
-// copies.
+// blocked reports whether this member leads and can't commit a command in its log, because fewer members work than the
+// setting min-copies requires.
 func (c *copies) blocked() bool {
 	return c.termStart > 0 && c.degraded.refusesWrites() && c.outline.firstCommand(c.limit, c.last) > 0
 }
 
-// serveBlocked responds to the queued changes while the log is blocked, and reports whether it is. It proposes only
-// a change that lowers min-copies.
+// serveBlocked reports whether commits are blocked because a command is on too few disks. If so, it responds to all
+// queued membership changes, and proposes only those that lower the setting min-copies.
 func (q *changes) serveBlocked() bool {
 	if q.degraded.refusesWrites() {
 		q.copies.raiseLimit()
@@ -51,7 +51,8 @@ func (q *changes) serveBlocked() bool {
 }
 
 // KnowsMembership reports whether this member leads, and has applied all changes of the members and the policy that
-// earlier leaders have made. Unlike [Replica.LeadsUpToDate], it may be true while the log is blocked.
+// earlier leaders have made. Unlike [Replica.LeadsUpToDate], it may be true while a command that is on too few disks
+// blocks all commits.
 func (r *Replica) KnowsMembership() bool {
 	o := &r.outline
 	changes := func(e *raftpb.Entry) bool { return isControl(e) && string(e.GetData()) != wire.HashPoint }
@@ -59,9 +60,10 @@ func (r *Replica) KnowsMembership() bool {
 		r.copies.blocked() && r.applied == r.basic.GetCommit() && !slices.ContainsFunc(o.control[o.count(r.applied):], changes)
 }
 
-// JoinEarly starts to send the log to the node that the change c adds, if the log is blocked and the node can be
-// another copy. It then returns the membership with that node, and proposes c later. Another leader may not know of the
-// node, so the node must repeat its request until it has applied its own addition.
+// JoinEarly starts replicating to the node that the change c adds, before c is committed. It does so only if commits
+// are blocked because a command is on too few disks, and the node stores data. It then returns the membership with that
+// node, and proposes c later. Another leader may not know of the node, so the node must repeat its request until it has
+// applied its own addition.
 func (r *Replica) JoinEarly(c wire.Change) (_ cluster.Membership, ok bool) {
 	return r.changes.joinEarly(c)
 }
@@ -95,8 +97,8 @@ func (c *copies) addEarlyJoiner(m cluster.Member) bool {
 	return true
 }
 
-// dropEarlyJoiners takes the nodes that are no members out of raft's configuration. It must be called before a
-// configuration change is applied, or snapshots would list them.
+// dropEarlyJoiners removes the temporary learners of [Replica.JoinEarly] from raft's configuration. It must be called
+// before a configuration change is applied, or snapshots would list them.
 func (c *copies) dropEarlyJoiners() {
 	for _, m := range c.early {
 		c.changeLearner(raftpb.ConfChangeRemoveNode, m.ID)

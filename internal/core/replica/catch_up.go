@@ -32,9 +32,9 @@ func (p *peer) endRound(tick uint64, electionTicks int, match, last uint64) bool
 	return false
 }
 
-// fillVacancy promotes a learner as soon as an acknowledgement shows that it has caught up, if the cluster is short
-// of a voter, or has only one with [cluster.Policy.AllVote]. It doesn't wait for the next tick: the learner serves
-// clients from now on, so an operator may stop another member at any moment.
+// fillVacancy promotes a learner as soon as it has caught up, if the cluster needs another voter. That includes a
+// cluster with [cluster.Policy.AllVote] and a single voter. Waiting for the next tick would be too late: the learner
+// already serves clients, so an operator may stop another member at any moment.
 func (r *Replica) fillVacancy(id cluster.NodeID) {
 	p := r.peers.known[id]
 	if r.termStart == 0 || p == nil || p.caughtUp {
@@ -84,9 +84,8 @@ func (c *catchUp) noteProgress(tick, match, last uint64) {
 	}
 }
 
-// stuckTicks returns for how long a member whose log ends at match has stored none of the
-// entries that it lacks, or 0 if that is no longer than an acknowledgement may take. Such a
-// member may respond to every heartbeat, as when only large messages or snapshots are lost.
+// stuckTicks returns for how many ticks a lagging member's match index has not advanced, or 0 if the delay is still
+// normal. Such a member may respond to every heartbeat, as when only large messages or snapshots are lost.
 func (ps *peers) stuckTicks(id cluster.NodeID, match uint64) int {
 	c := ps.catchUps[id]
 	if c == nil || c.advanced == 0 || match != c.match || ps.tick-c.advanced < ackLimits*ps.stallTicks {

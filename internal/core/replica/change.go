@@ -110,8 +110,7 @@ func (q *changes) proposeNext() {
 	}
 }
 
-// finish replies to the request whose change was in flight, if the entry at index
-// has decided it.
+// finish responds to the callers of the membership change in flight, once the entry at its index is applied.
 func (q *changes) finish(index uint64) {
 	if q.index == 0 || index < q.index {
 		return
@@ -125,17 +124,18 @@ func (q *changes) finish(index uint64) {
 	}
 }
 
-// complete expands the requested change c into the steps to propose. The reply is
-// non-nil if there is nothing to propose, because c is refused, decided or must be repeated.
-// If c removes a voter, complete instead returns the demotion that must come first, under
-// a new request ID. If c transfers leadership to a standby, it returns the promotion likewise.
+// complete expands the requested membership change c into the steps to propose. The reply is non-nil if there is
+// nothing to propose, because c is refused, already has an outcome, or must be retried.
+//
+// Some requests need another change first, which complete returns under a new request ID: a voter is demoted before its
+// removal, and a learner is promoted before it gets the leadership.
 func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 	// The request may have been queued while a copy from the previous leader was in the log, but not yet applied.
 	if o, ok := q.membership.Outcome(c.Request); ok {
 		reply := outcomeReply(o)
 		return c, &reply
 	}
-	// The only voter gives its vote away in two changes; see handOverFirst. If the first is done, the second remains.
+	// A sole voter is replaced in two changes, a promotion and a demotion. Skip the promotion if it is already done.
 	if s := c.Steps; len(s) == 2 && s[0].Op == wire.OpPromote && s[1].Op == wire.OpDemote &&
 		len(q.membership.Voters()) == 2 && q.isVoter(s[0].Member.ID) {
 		c.Steps = s[1:]
@@ -151,14 +151,14 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			if have, ok := q.membership.Member(s.Member.ID); ok && have.Incarnation == s.Member.Incarnation {
 				return c, &wire.ChangeReply{Status: wire.ChangeApplied, Index: q.applied}
 			}
-			// The entry could not be committed. If the cluster were then re-formed from this log, the node would be
-			// added and removed for good.
+			// Don't propose an addition that can't be committed. A recovery from the lost quorum would apply the entry,
+			// and then remove the node for good.
 			if q.links.quorumHungUp(q.membership.Voters()) {
 				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNoLeader,
 					Reason: "the leader has lost its connections to a quorum of the voters"}
 			}
-			// The entry carries the size. If each member counted the voters, one that replays the log of an earlier
-			// release would get another size than one that has a snapshot.
+			// Put the number of voters into the entry. If each member counted them itself, a member that replays the
+			// log of an earlier release would get another cluster size than one that starts from a snapshot.
 			s.Size = len(q.membership.Voters())
 			c.Steps = q.namesakes.addSteps(s)
 		case wire.OpRemove:
@@ -195,8 +195,8 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			return c, q.refusal(refused)
 		}
 	}
-	// Only the leader checks min-copies. The function check also runs when the entry is applied, where a refusal would
-	// make this member's policy differ from that of a 0.4.0 member.
+	// Validate the setting min-copies here, on the leader only. If it were refused when the entry is applied, this
+	// member's policy would differ from that of a member of release 0.4.0, which accepts it.
 	if err := q.checkPolicy(c.Policy); err != nil {
 		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: event.CodeInvalid, Reason: err.Error()}
 	}
@@ -252,7 +252,7 @@ func demoteFirst(p membership.Change) membership.Change {
 	return membership.Change{Promote: p.Promote, Demote: append(p.Demote, p.Remove...)}
 }
 
-// ownChange returns a change that this leader makes without a request.
+// ownChange returns a membership change, with a new request ID, that this leader makes on its own initiative.
 func (pl *planner) ownChange(p membership.Change, why string) wire.Change {
 	pl.planned++
 	// A change whose request ID has an outcome is skipped, so the ID must be new. A term has one leader, and the

@@ -13,7 +13,8 @@ import "go.etcd.io/raft/v3/raftpb"
 // that doesn't advance its commit index.
 type lastAck struct{ term, index uint64 }
 
-// received must be called for each message that is passed to raft.
+// received forgets the last acknowledgement if m has entries or a snapshot, so that the response to m is sent. It must
+// be called for each message from a peer that is passed to raft.
 func (a *lastAck) received(m *raftpb.Message) {
 	if len(m.GetEntries()) > 0 || m.GetType() == raftpb.MsgSnap {
 		*a = lastAck{}

@@ -19,7 +19,8 @@ import (
 //
 // Entries without commands need no copies, but they wait behind a command that does. blocked.go ends that wait.
 
-// copies is what a leader knows about the copies of its entries.
+// copies keeps a leader from committing a command until as many members have stored it as the setting min-copies
+// requires.
 type copies struct {
 	*shared
 	witnesses *witnesses
@@ -33,15 +34,15 @@ type copies struct {
 	early []cluster.Member          // joining nodes that get the log before they are members; see Replica.JoinEarly
 }
 
-// reset must be called when this member begins or ceases to lead.
+// reset forgets all acknowledgements. It must be called when this member begins or ceases to lead.
 func (c *copies) reset() {
 	clear(c.peers.stored)
 	clear(c.held)
 	c.limit = 0
 }
 
-// count records an acknowledgement of entries, and returns the part of it that raft may get now. It returns other
-// messages unchanged.
+// count records the acknowledgement m, and returns it with its index lowered so that raft commits no command that is on
+// too few disks. It returns other messages unchanged.
 func (c *copies) count(m *raftpb.Message) *raftpb.Message {
 	if !isAck(m) || c.termStart == 0 || m.GetTerm() != c.basic.GetTerm() {
 		return m
@@ -55,7 +56,8 @@ func (c *copies) count(m *raftpb.Message) *raftpb.Message {
 	return partialAck(m, c.limit)
 }
 
-// releaseAcks passes the delayed acknowledgements to raft, as far as the entries have enough copies now.
+// releaseAcks passes the acknowledgements that were held back to raft, as far as enough members have now stored the
+// entries.
 func (c *copies) releaseAcks() {
 	if len(c.held) == 0 {
 		return
@@ -70,7 +72,7 @@ func (c *copies) releaseAcks() {
 	}
 }
 
-// raiseLimit advances c.limit to the entry before the first command that has too few copies.
+// raiseLimit advances the highest index that raft may commit, up to the first command that is on too few disks.
 func (c *copies) raiseLimit() {
 	o := &c.outline
 	// An entry that any member knows to be committed had enough copies when it was committed.
@@ -81,8 +83,8 @@ func (c *copies) raiseLimit() {
 	if c.applied < o.after {
 		return // an entry that is not in the outline may set min-copies; see outlineUnapplied
 	}
-	// A command needs the value of min-copies at its place in the log, unless a later entry lowers the value. That
-	// entry could never be committed otherwise.
+	// Check each command against the value of min-copies at its index, or against a lower value that a later entry
+	// sets. Otherwise the entry that lowers the value could never be committed.
 	limit, end, need := c.last, c.last, math.MaxInt
 	for _, s := range slices.Backward(c.minCopies.inLog()) {
 		need = min(need, s.copies)
@@ -97,14 +99,14 @@ func (c *copies) raiseLimit() {
 // minCopies reads the policy setting min-copies from the membership and from the entries that are not applied yet.
 type minCopies struct{ *shared }
 
-// minCopiesAt is the value of min-copies, at least 1, for the entries after an index.
+// minCopiesAt says how many members must store each command after a log index. The number is at least 1.
 type minCopiesAt struct {
 	index  uint64
 	copies int
 }
 
-// current returns MinCopies of effectivePolicy. It doesn't merge the whole policy, because it runs for each
-// acknowledgement.
+// current returns the setting min-copies at the applied index. It runs for each acknowledgement, so it avoids the cost
+// of effectivePolicy.
 func (mc *minCopies) current() int {
 	return cmp.Or(mc.membership.Policy.MinCopies, mc.cfg.Policy.MinCopies)
 }
@@ -124,7 +126,7 @@ func (mc *minCopies) inLog() []minCopiesAt {
 	return values
 }
 
-// setBy returns the value that a change gives min-copies, or 0 if it gives none or would not be applied.
+// setBy returns the value to which c sets min-copies. It returns 0 if c doesn't set it, is invalid or is a duplicate.
 func (mc *minCopies) setBy(c wire.Change) int {
 	_, sets := c.Policy["min-copies"]
 	_, repeated := mc.membership.Outcome(c.Request)
@@ -141,12 +143,12 @@ func (mc *minCopies) latest() int {
 	return values[len(values)-1].copies
 }
 
-// needed returns the number of voters with data that must work for this leader to accept writes. An entry that
-// raises min-copies counts before it is applied: a new leader may be unable to commit it, because a command follows it.
+// needed returns how many voters with data must work for this leader to accept writes. An entry that raises the setting
+// min-copies counts even before it is applied, because a new leader may be unable to commit that entry.
 func (mc *minCopies) needed() int { return max(mc.current(), mc.latest()) }
 
-// copied returns the highest index up to which n members with data have stored this leader's log. Only voters
-// count, unless writes are refused. Then the members that still work count, including learners.
+// copied returns the highest index that at least n members with data have stored. Normally only voters count. While
+// writes are refused for lack of copies, all responding members with data count, including learners.
 func (c *copies) copied(n int) uint64 {
 	if n == 1 {
 		return c.last // each quorum has a member with data, and a witness gets only what such a member has stored
@@ -170,8 +172,8 @@ func (c *copies) copied(n int) uint64 {
 	return stored[len(stored)-n]
 }
 
-// uncertain reports whether this leader must keep new commands out of the log, because it doesn't know yet whether
-// they would get enough copies. That is so at the start of its term, and while the voters or the policy change.
+// uncertain reports whether this leader must delay new commands, because it doesn't know yet whether enough members
+// would store them. That is the case at the start of its term, and while the voters or the policy change.
 func (c *copies) uncertain(changeInFlight bool) bool {
 	n := c.minCopies.latest()
 	return n > 1 && (c.copied(n) < c.termStart || changeInFlight || c.joint())

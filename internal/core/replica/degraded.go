@@ -12,14 +12,14 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// A cluster is degraded while its writes are on fewer disks than usual: the witness confirms them because the data
-// members that work are no quorum, those members are fewer than min-copies, or only one is left. This file decides when
-// that begins and ends, and which voters lack writes, and tells the followers.
+// A cluster is degraded while its writes are on fewer disks than usual. That has three causes: the working members with
+// data need the witness for a quorum, they are fewer than the setting min-copies, or only one is left. This file
+// decides whether the cluster is degraded, and which voters lack writes.
 //
 // Raft's safety doesn't depend on these decisions. If the leader stops waiting for a data member too early, writes are
 // on fewer disks for a moment. If the leader waits too long, writes are delayed.
 
-// degraded is what a member knows about the missing copies in the current term.
+// degraded tracks whether, in the current term, writes are stored on fewer disks than usual.
 type degraded struct {
 	*shared
 	links     links
@@ -49,8 +49,8 @@ const (
 	lateLimits = 2
 )
 
-// update decides for which voters commits wait, and whether the witness is needed. It runs at each tick,
-// when a term begins, when the voters or the policy change, and at each acknowledgement of a voter that lacks writes.
+// update decides which voters have failed or lag, and whether commits need the witness in their place. It runs at each
+// tick, when a term begins, when the voters or the policy change, and at each acknowledgement of a lagging voter.
 func (d *degraded) update() {
 	if d.termStart == 0 {
 		return
@@ -80,7 +80,7 @@ func (d *degraded) update() {
 	d.set(d.judgeCopies(voters, lacking))
 }
 
-// probed returns the index up to which a leader that doesn't know a member's log yet still assumes that it matches.
+// probed returns the index at which raft probes a follower that has acknowledged nothing yet, or 0 for other followers.
 func probed(pr tracker.Progress) uint64 {
 	if pr.State == tracker.StateProbe && pr.Match == 0 {
 		return pr.Next - 1
@@ -88,8 +88,8 @@ func probed(pr tracker.Progress) uint64 {
 	return 0
 }
 
-// judgeCopies sets d.needsWitness, and returns how the cluster is degraded, or nil. voters is the number of
-// voters with data, and lacking lists those that may lack committed entries.
+// judgeCopies returns a description if writes are on fewer disks than usual, and nil otherwise. It also sets
+// d.needsWitness. voters is the number of voters with data, and lacking lists those that may lack committed entries.
 func (d *degraded) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.Degraded {
 	least := d.minCopies.needed()
 	copies, needed, possible := d.countCopies(d.skipped)
@@ -111,8 +111,8 @@ func (d *degraded) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.De
 }
 
 // lostCopies reports whether this leader has the only copy of the data in a cluster that should have more. A cluster
-// should have more if it has removed a member, has a witness, or was restored. This leader must be the only voter with
-// data.
+// should have more if it has removed a member, has a witness, or was restored. The caller must have checked that no
+// other voter stores data.
 func (d *degraded) lostCopies() bool {
 	m := &d.membership
 	copied := slices.ContainsFunc(m.Members, func(o cluster.Member) bool {
@@ -142,8 +142,9 @@ func (ps *peers) holdsUpCommits(id cluster.NodeID, pr tracker.Progress) bool {
 	return ps.tick-p.last > timeout || late || pr.State == tracker.StateSnapshot || ps.logHangs(id) > 0 || ps.stuckTicks(id, pr.Match) > 0
 }
 
-// countCopies counts the voters with data other than the absent ones. needed reports whether they are no quorum, and
-// possible whether they are one with a witness that responds. Each half of a joint configuration needs a quorum.
+// countCopies reports whether the voters with data that are not absent need a witness for a quorum, and if so, how many
+// they are. possible reports whether they reach a quorum together with the responding witnesses. Each half of a joint
+// configuration needs a quorum.
 func (d *degraded) countCopies(absent []cluster.NodeID) (copies int, needed, possible bool) {
 	copies, possible = math.MaxInt, true
 	for _, voters := range [][]uint64{d.conf.GetVoters(), d.conf.GetVotersOutgoing()} {
@@ -156,22 +157,22 @@ func (d *degraded) countCopies(absent []cluster.NodeID) (copies int, needed, pos
 			}
 		}
 		if quorum := len(voters)/2 + 1; len(voters) > 0 && data < quorum {
-			// Entries that the witness can't help to commit would only put it ahead of the other voters.
+			// Use the witness only if it completes a quorum. Otherwise its log would get ahead and commit nothing.
 			copies, needed, possible = min(copies, data), true, possible && data+witness >= quorum
 		}
 	}
 	return copies, needed, possible
 }
 
-// updateReleased raises and returns the index up to which the witness may have entries that are not committed.
+// updateReleased advances and returns the index up to which the leader may send uncommitted entries to a witness. The
+// index doesn't advance beyond commitLimit, the highest index that is on enough disks to be committed.
 func (d *degraded) updateReleased(commitLimit uint64) uint64 {
 	if !d.needsWitness {
 		return d.released
 	}
-	// Each working voter with data must have stored an entry first, and that includes this leader. Otherwise the
+	// Send the witness only entries that every working voter with data has stored, including this leader. Otherwise an
 	// entry could be committed on fewer disks than possible, or be on no disk after a crash. The witness would then
 	// refuse every candidate.
-	// Nor does the witness get a command that min-copies keeps from being committed.
 	stored := min(d.last, commitLimit)
 	for id, pr := range d.peers.progress() { // order-free: a minimum
 		if d.isVoter(id) && !d.witnesses.has(id) && !slices.Contains(d.skipped, id) {
@@ -182,7 +183,8 @@ func (d *degraded) updateReleased(commitLimit uint64) uint64 {
 	return d.released
 }
 
-// set records whether the cluster is degraded.
+// set records whether writes are on fewer disks than usual; now is nil if they aren't. A leader emits an event if that
+// has changed.
 func (d *degraded) set(now *cluster.Degraded) {
 	was := d.status
 	if was == nil {
@@ -190,7 +192,8 @@ func (d *degraded) set(now *cluster.Degraded) {
 	}
 	d.status = now
 	if d.refusesWrites() {
-		// Commands that are already in the log are committed when they have enough copies, which may take long.
+		// Report the outcome of the commands in flight as unknown. They are committed once enough members have stored
+		// them, which may take long.
 		d.inFlight.abandon(math.MaxUint64)
 	}
 	if d.termStart > 0 && ((was == nil) != (now == nil) || now != nil && (was.Copies != now.Copies || was.Refused != now.Refused)) {
@@ -205,8 +208,8 @@ func (d *degraded) set(now *cluster.Degraded) {
 // refusesWrites reports whether the policy forbids writes, because they would be on too few disks.
 func (d *degraded) refusesWrites() bool { return d.status != nil && d.status.Refused }
 
-// note records whether a leader's message says that the cluster is degraded. It must be called before raft gets
-// the message, whose commit index may complete a command of this member.
+// note records whether, according to the leader's message m, writes are on fewer disks than usual. It must be called
+// before raft gets m, whose commit index may complete a command of this member.
 func (d *degraded) note(m *raftpb.Message) {
 	if m.GetType() != raftpb.MsgApp && m.GetType() != raftpb.MsgHeartbeat || m.GetTerm() < d.basic.GetTerm() {
 		return
@@ -218,15 +221,16 @@ func (d *degraded) note(m *raftpb.Message) {
 	d.set(status)
 }
 
-// AvoidsWrites reports whether the witness would confirm the next command in place of a member that has missed none in
-// this term; see [cluster.Status.AvoidWrites].
+// AvoidsWrites reports whether optional writes should be postponed. That is so while a witness stands in for an absent
+// voter that has missed no command in this term: after the next command, that voter could no longer be elected. See
+// [cluster.Status.AvoidWrites].
 func (r *Replica) AvoidsWrites() bool {
 	d := &r.degraded
 	return r.degraded.witnessStandsIn() && (d.status == nil || r.outline.firstCommand(d.whole, r.last) == 0)
 }
 
-// witnessStandsIn reports whether a witness votes in place of a member with data, or may be about to. A leader doesn't
-// wait for the end of crashTicks here.
+// witnessStandsIn reports whether commits need the witness in place of a voter with data, or soon may. For this
+// purpose, a leader counts a voter as absent as soon as the voter closes its connections.
 func (d *degraded) witnessStandsIn() bool {
 	switch {
 	case !d.witnesses.anyVotes() || len(d.conf.GetVoters()) < 3:
@@ -244,10 +248,11 @@ func (d *degraded) witnessStandsIn() bool {
 	return needed
 }
 
-// Degraded returns how the cluster is degraded, as far as this member knows, or nil.
+// Degraded returns the details if this member knows that writes are on fewer disks than usual, and nil otherwise.
 func (r *Replica) Degraded() *cluster.Degraded { return r.degraded.status }
 
-// why returns a reason if this member leads a degraded cluster.
+// why returns explanations for the operator if this member leads and writes are on fewer disks than usual. blocked says
+// whether a command with too few copies holds up all commits.
 func (d *degraded) why(blocked bool) []event.Reason {
 	s := d.status
 	if s == nil || d.termStart == 0 {

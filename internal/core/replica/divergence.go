@@ -75,8 +75,8 @@ func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
 		x.Leader = earlier.LeaderOf(x.Term)
 		s.Extend(x)
 	}
-	// Each of the three is a lower bound of the commit index: only applied entries are compacted or saved in a
-	// summary. Too high a value would turn an ordinary overwrite of entries into proof of lost writes.
+	// Take the highest of three lower bounds of the commit index; only applied entries are compacted or saved in a
+	// summary. If the value were too high, an ordinary overwrite of entries would look like lost writes.
 	s.Commit = min(max(base, earlier.Through(last).Last().Last, log.HardState().GetCommit()), last)
 	return s
 }
@@ -133,8 +133,8 @@ func (t *terms) extend(index, term uint64) {
 	t.own.Extend(span)
 }
 
-// attachSummary adds the summary of this leader's log to each MsgSnap, and to each MsgApp until the receiver has
-// accepted one.
+// attachSummary adds the terms of this leader's log to each MsgSnap, and to each MsgApp until the receiver has accepted
+// one. The receiver checks with them that the leader has all committed entries.
 func (t *terms) attachSummary(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgSnap || m.GetType() == raftpb.MsgApp && !t.matched[cluster.NodeID(m.GetTo())] {
 		encodeLogSummary(m, t.own)
@@ -176,7 +176,7 @@ func (t *terms) admitLeader(m *raftpb.Message) bool {
 		t.distrust(m, theirs, proven)
 		return false
 	}
-	// Keep the leader's summary only after it has passed the check, because a snapshot makes it this member's own.
+	// Save the leader's log summary only now that it is checked. It replaces this member's if a snapshot follows.
 	if complete {
 		t.leader = theirs
 		for i, x := range t.own.Spans {
@@ -186,8 +186,8 @@ func (t *terms) admitLeader(m *raftpb.Message) bool {
 	return true
 }
 
-// leaderLog returns what m shows of its sender's log. complete is false if m has no summary, so
-// that only the entries which m mentions are known.
+// leaderLog returns the terms of the sender's log, as far as m shows them. complete is false if m carries no log
+// summary, so that only the entries which m mentions are known.
 func leaderLog(m *raftpb.Message) (s wire.LogSummary, complete bool) {
 	if attached, err := decodeLogSummary(m); err == nil {
 		return attached, true
@@ -266,13 +266,14 @@ func (t *terms) lacksAcknowledged(m *raftpb.Message) bool {
 // concludes that the leader has lost them.
 const suspectTimeouts = 4
 
-// distrust handles a message which shows that the leader of its term lacks committed entries.
+// distrust handles a message which shows that a leader lacks committed entries. It sets Effects.Diverged, which halts
+// the replica, once it concludes that the leader has lost them.
 //
-// If the leader has committed other entries in their place, the loss is proven, and the replica halts. Otherwise the
-// sender may just be a deposed leader: a follower can get a commit index from a snapshot, and crash before it has
-// stored the term of the snapshot's sender. So the replica halts only if such messages keep coming. A deposed leader
-// steps down within two election timeouts, while any other leader keeps repeating its unanswered append. Only ticks
-// with a message count, because a deposed leader may send many messages at once, or may be paused for a long time.
+// The loss is proven if the leader has committed other entries in their place. Otherwise the sender may just be a
+// deposed leader: a follower can get a commit index from a snapshot, and crash before it has stored the term of the
+// snapshot's sender. So distrust waits to see whether such messages keep coming. A deposed leader steps down within two
+// election timeouts, while any other leader keeps repeating its append. Only ticks with a message count, because a
+// deposed leader may send many messages at once, or may be paused for a long time.
 func (t *terms) distrust(m *raftpb.Message, peerLog wire.LogSummary, proven bool) {
 	switch s := &t.suspect; {
 	case s.term != m.GetTerm():
@@ -291,8 +292,8 @@ func (r *Replica) Halt() {
 	if r.terms.halted {
 		return
 	}
-	// A failover would start an election, and a held snapshot would replace the log, which may be the last copy of
-	// the lost writes. Neither passes through terms.admit again.
+	// Also cancel an early election, and drop a waiting snapshot, because neither checks the halted flag. The snapshot
+	// would replace the log, which may have the last copy of writes that the leader has lost.
 	r.terms.halted, r.failover.attempt, r.heldSnapshot = true, attempt{}, nil
 	now := r.raft.BasicStatus()
 	if now.RaftState == raft.StateFollower {

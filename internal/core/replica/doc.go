@@ -2,9 +2,14 @@
 //
 // It wraps the RawNode of go.etcd.io/raft/v3 and adds what raft leaves to its users:
 // several commands per log entry, forwarding of commands to the leader, batched
-// linearizable reads, the membership as a state machine of its own, an early election
-// after the leader has crashed, and the choice of the snapshot to send. It implements no
-// part of Raft itself.
+// linearizable reads, the membership as a state machine of its own, and the choice of the
+// snapshot to send.
+//
+// The library is not forked, but this package extends its protocol: it holds back votes and
+// acknowledgements, builds the appends for witnesses, responds to some ReadIndex requests
+// itself, and starts an election early after the leader has crashed.
+// docs/internals/raft-extensions.md lists every extension, with the argument for its safety.
+// encoding.go has their formats, and hooks.go the order in which they run.
 //
 // The package is deterministic: it has no goroutine, channel, clock, file or socket.
 // The only random numbers are raft's election timeouts. The caller calls the methods

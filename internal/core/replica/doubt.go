@@ -67,11 +67,11 @@ type doubts struct {
 
 	// grants holds the votes or pre-votes that this member has got in its latest campaign, by voter.
 	grants map[uint64]*raftpb.Message
-	// logs holds the end of each member's log, from its latest pre-vote request. Only Why uses it.
+	// logs holds the last term and index of each member's log, from its latest pre-vote message. It is for diagnostics.
 	logs map[cluster.NodeID]reportedLog
 }
 
-// reportedLog is the end of a member's log.
+// reportedLog is the term and the index of a member's last log entry, as that member has reported them.
 type reportedLog struct {
 	term, index uint64
 	mark        voteMark
@@ -103,11 +103,12 @@ func (d *doubts) watch() {
 	if !d.inDoubt() || d.ending {
 		return
 	}
-	// FirstSeq differs in each run, so an entry that was requested before the damage doesn't count as the new one.
+	// Put FirstSeq, which differs in each process, into the request ID, so that an entry from before the restart
+	// doesn't count.
 	request := fmt.Sprint(DoubtRequestPrefix(d.cfg.Self.ID), d.cfg.FirstSeq)
 	if _, applied := d.membership.Outcome(request); applied {
 		d.ending = true
-		// This member's votes stay marked until the log writer has synced this job, and with it all earlier entries.
+		// Record that the log is complete. This member's votes carry a warning until that write is synced.
 		d.out.Append = append(d.out.Append, Append{Sync: true, EndDoubt: true})
 		return
 	}
@@ -134,8 +135,8 @@ func (d *doubts) markVote(m *raftpb.Message) {
 	if !d.inDoubt() || typ != raftpb.MsgPreVote && (!grants || d.covered[m.GetTo()] == m.GetTerm()) {
 		return
 	}
-	// The vote for itself is marked too. Otherwise this member and a follower that never got the dropped entry would
-	// be a quorum of three voters, and would overwrite the entry on the third.
+	// Mark even this member's vote for itself. Otherwise, of three voters, this member and one that never got the lost
+	// entry could elect a leader, which would overwrite the entry on the third.
 	encodeVoteMark(m, d.own.mark())
 }
 
@@ -146,7 +147,8 @@ func (r *Replica) stepRaft(m *raftpb.Message) {
 	case typ == raftpb.MsgVote || typ == raftpb.MsgPreVote:
 		r.doubts.noteVoteRequest(m)
 	case (typ == raftpb.MsgVoteResp || typ == raftpb.MsgPreVoteResp) && !m.GetReject():
-		// Members that follow a re-formed cluster may still be a quorum of the old voters, and must not elect a leader.
+		// Count no votes until the latest recovery from a lost quorum is applied. The members that are catching up with
+		// the recovered cluster may still be a quorum of the old voters, and must not elect a leader.
 		if r.membership.Generation >= r.cfg.Generation {
 			r.doubts.countGrant(m)
 		}
@@ -203,7 +205,8 @@ func (d *doubts) logOf(id cluster.NodeID) (_ reportedLog, ok bool) {
 	return l, true
 }
 
-// countGrant handles a vote or a pre-vote for this member.
+// countGrant passes a vote or a pre-vote for this member to raft. If the voter's log may lack acknowledged entries, the
+// vote is held back until enough others have arrived to make it safe.
 func (d *doubts) countGrant(m *raftpb.Message) {
 	now := d.raft.BasicStatus()
 	current := func(m *raftpb.Message) bool {
@@ -218,14 +221,14 @@ func (d *doubts) countGrant(m *raftpb.Message) {
 	if !current(m) {
 		return
 	}
-	// A vote shows how two logs compared in one campaign. Votes of an earlier term, and pre-votes, must not help to
-	// meet the rules for this one.
+	// Forget the votes of earlier terms and phases of the election. The logs may have changed since.
 	maps.DeleteFunc(d.grants, func(_ uint64, g *raftpb.Message) bool { return !current(g) })
 	if d.grants == nil {
 		d.grants = map[uint64]*raftpb.Message{}
 	}
 	d.grants[m.GetFrom()] = m
-	// Raft can't take a vote back, so it sees the doubtful ones only after both halves of the configuration allow it.
+	// Raft can't take a vote back. So pass on the votes of members with incomplete logs only when that is safe in both
+	// halves of a joint configuration.
 	if !d.mayCountDoubtful(d.conf.GetVoters()) || !d.mayCountDoubtful(d.conf.GetVotersOutgoing()) {
 		return
 	}
@@ -248,7 +251,7 @@ func (d *doubts) mayCountDoubtful(voters []uint64) bool {
 	quorum := len(voters)/2 + 1
 	overlap := quorum // how many of these voters have each committed entry
 	if len(d.confs) > 0 {
-		// The next configuration may be in use. Its quorums only share a member with each quorum of this one.
+		// A pending configuration may already be in use. Its quorums are only known to intersect those of this one.
 		overlap = len(voters) - quorum + 1
 	}
 	all := count[sureVote]+count[tornVote]+count[damagedVote] == len(voters)

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// election records the votes that this member has seen since it last knew a leader. Raft doesn't depend on it.
+// election records, for diagnostics, the votes that this member has seen since it last knew a leader.
 type election struct {
 	*shared
 
@@ -80,7 +80,7 @@ func (e *election) noteTransfer(m *raftpb.Message) {
 	}
 }
 
-// electsSuccessor returns the value of [cluster.Status.Transferring].
+// electsSuccessor reports whether the election that a transfer of leadership has started is still in progress.
 func (e *election) electsSuccessor() bool {
 	return e.transferTerm == e.basic.GetTerm() && e.decided < e.transferTerm && e.tick-e.leaderSince < uint64(e.cfg.ElectionTicks)
 }
@@ -128,8 +128,8 @@ type votes struct {
 	until   uint64 // tick until which the votes of other members are expected
 }
 
-// maxVoteTimeouts limits the time for which this member waits for the votes of others,
-// in election timeouts. A request may have been lost.
+// maxVoteTimeouts limits how long the election timer stays paused after this member has stored a vote, in election
+// timeouts. The other votes may never come, because a request may have been lost.
 const maxVoteTimeouts = 10
 
 // votesPending reports whether this member is writing a vote to disk, or did so a

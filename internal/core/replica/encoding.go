@@ -34,8 +34,8 @@ import (
 // that raft leaves to its user, and the messages that muster builds in raft's place. Package wire defines the Data of
 // normal entries.
 
-// The RejectHint of a degraded cluster's appends and heartbeats is the number of copies of each write times
-// hintCopies, plus the other three flags.
+// While writes are on fewer disks than usual, the RejectHint of appends and heartbeats is the number of those disks
+// times hintCopies, plus the other three flags.
 const (
 	hintLacking        = 1 << iota // the receiver may lack acknowledged writes
 	hintRefused                    // the leader refuses writes
@@ -43,7 +43,8 @@ const (
 	hintCopies
 )
 
-// encodeDegraded adds d to m if m is an append or a heartbeat. d is nil unless the cluster is degraded.
+// encodeDegraded adds d, which says that writes are on fewer disks than usual, to an append or a heartbeat. It does
+// nothing for other messages, or if d is nil.
 func encodeDegraded(m *raftpb.Message, d *cluster.Degraded) {
 	if d == nil || m.GetType() != raftpb.MsgApp && m.GetType() != raftpb.MsgHeartbeat {
 		return
@@ -58,8 +59,9 @@ func encodeDegraded(m *raftpb.Message, d *cluster.Degraded) {
 	m.RejectHint = &hint
 }
 
-// decodeDegraded returns how the cluster is degraded according to an append or a heartbeat, or nil. d.Lacking lists at
-// most the receiver. mayBreakPolicy reports whether the leader may commit entries of earlier terms on too few disks.
+// decodeDegraded returns nil unless the append or heartbeat m says that writes are on fewer disks than usual. d.Lacking
+// lists at most the receiver. mayBreakPolicy reports whether the leader may commit entries of earlier terms on too few
+// disks.
 func decodeDegraded(m *raftpb.Message) (d *cluster.Degraded, mayBreakPolicy bool) {
 	hint := m.GetRejectHint()
 	if hint == 0 {
@@ -102,8 +104,8 @@ const (
 	damagedVote voteMark = "LogDamaged" // the end of the voter's log is known to be damaged
 )
 
-// encodeVoteMark adds tornVote or damagedVote to a pre-vote request, or to a granted vote or pre-vote. A vote for
-// another member becomes a rejection, because a candidate of a release that ignores the mark would count the vote.
+// encodeVoteMark adds a warning that the sender's log may be incomplete to a pre-vote request, or to a granted vote or
+// pre-vote. A vote for another member is sent as a rejection, so that releases that ignore the warning don't count it.
 func encodeVoteMark(m *raftpb.Message, mark voteMark) {
 	m.Context = []byte(mark)
 	if m.GetType() == raftpb.MsgVoteResp && m.GetTo() != m.GetFrom() {
@@ -118,8 +120,8 @@ func decodeVoteMark(m *raftpb.Message) voteMark {
 	return sureVote
 }
 
-// unwrapVote turns a vote that encodeVoteMark has made a rejection back into a granted vote, which keeps its mark. It
-// returns other messages unchanged.
+// unwrapVote restores a granted vote that was sent as a rejection because the voter's log may be incomplete. The result
+// keeps that warning. Other messages are returned unchanged.
 func unwrapVote(m *raftpb.Message) *raftpb.Message {
 	if m.GetType() != raftpb.MsgVoteResp || decodeVoteMark(m) == sureVote {
 		return m

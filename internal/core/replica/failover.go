@@ -31,15 +31,15 @@ import (
 
 // A failover, the early election after a leader's crash, counts time in steps that are shorter than a tick.
 const (
-	// stepsPerTimeout is the number of steps in an election timeout. A failover ends after
-	// that time.
+	// stepsPerTimeout is the number of calls of FailoverTick in an election timeout. After that many, a member gives up
+	// the early election.
 	stepsPerTimeout = 50
-	// waitSteps is for how many failover steps the leader must seem to have crashed before this member forgets it.
-	// Package lessor relies on this minimum time between two leaders.
+	// waitSteps is the number of calls of FailoverTick for which the leader must seem to have crashed before an early
+	// election begins. The expiry of leases in package lessor relies on this minimum time between two leaders.
 	waitSteps = 7
-	// yieldSteps is for how many failover steps this member doesn't campaign after it has granted a pre-vote.
+	// yieldSteps is the number of calls of FailoverTick for which a member doesn't campaign after granting a pre-vote.
 	yieldSteps = 4
-	// retrySteps is for how many failover steps a candidate waits for other votes after a rejection.
+	// retrySteps is the number of calls of FailoverTick for which a candidate waits for other votes after a rejection.
 	retrySteps = 2
 )
 
@@ -105,8 +105,8 @@ func (f *failover) linkChanged(id cluster.NodeID, e wire.LinkEvent) {
 	switch e {
 	case wire.PeerConnected:
 		l.open++
-		// This member's own port may have been unreachable until now, so a working leader has had no chance to
-		// connect.
+		// Restart the wait for an early election. This member's own port may have been unreachable until now, so a
+		// working leader has had no chance to connect.
 		f.waitAgain()
 	case wire.PeerHungUp, wire.PeerTimedOut:
 		// A timeout is no sign of a crash: behind a partition the leader may be running.
@@ -129,9 +129,8 @@ func (f *failover) waitAgain() {
 	}
 }
 
-// PeerRestarted records that a new process of the peer has connected. It must be called
-// before that process's messages are passed to Step. No process continues the term of an
-// earlier one, so a leader that has restarted needs to be replaced, although it responds.
+// PeerRestarted records that a new process of the peer has connected. It must be called before that process's messages
+// are passed to Step. A leader that has restarted responds but no longer leads, so an early election follows.
 func (r *Replica) PeerRestarted(id cluster.NodeID) {
 	delete(r.planner.stopping, id)
 	r.failover.peerRestarted(id)
@@ -142,13 +141,13 @@ func (f *failover) peerRestarted(id cluster.NodeID) {
 		f.begin()
 	}
 	if f.leader == id {
-		// The wait protects a leader that may still run. This one has ended, so one more step is enough.
+		// Shorten the wait for the election to one step, because the leader's old process has certainly ended.
 		f.restarted, f.waited = true, max(f.waited, waitSteps-1)
 	}
 }
 
-// watchLeaderLink begins a failover if the leader seems to be down. It runs when a link or
-// the leader changes.
+// watchLeaderLink starts the wait for an early election if the leader seems to have crashed. It runs when a connection
+// or the leader changes.
 func (f *failover) watchLeaderLink() {
 	if f.basic.Lead != raft.None && f.basic.GetTerm() != f.term {
 		f.attempt = attempt{} // the election is over
@@ -164,8 +163,8 @@ func (f *failover) begin() {
 	}
 }
 
-// FailingOver reports whether a failover is in progress. While it is, the caller must call
-// [Replica.FailoverTick] at intervals of [FailoverStep].
+// FailingOver reports whether this member is trying to replace a crashed leader before the election timeout. Meanwhile
+// the caller must call [Replica.FailoverTick] at intervals of [FailoverStep].
 func (r *Replica) FailingOver() bool { return r.failover.active() }
 
 func (f *failover) active() bool { return f.leader != 0 }
@@ -193,8 +192,8 @@ func (f *failover) step() {
 		f.waited = 0
 		return
 	}
-	// A leader renews leases for a short time without asking a quorum. If it only seems to have crashed, it could
-	// otherwise renew a lease that its successor has revoked.
+	// Wait before the election, because a leader renews leases for a short time without asking a quorum. A leader that
+	// only seems to have crashed could otherwise renew a lease that its successor has revoked.
 	if f.waited++; f.waited < waitSteps {
 		return
 	}
@@ -232,9 +231,8 @@ func (f *failover) successors() []cluster.NodeID {
 	return ids
 }
 
-// mayCampaignEarly reports whether a campaign would disturb no election that may still
-// succeed. Once the term has risen, only a candidate that was rejected tries again, and only
-// after the other voters have had the time to write their votes.
+// mayCampaignEarly reports whether this member can campaign without disturbing an election in progress. Once the term
+// has risen, only a rejected candidate tries again, and only after the voters have had time to store their votes.
 func (f *failover) mayCampaignEarly(now raft.BasicStatus) bool {
 	if f.pause > 0 || f.workers.delaysCampaign() {
 		return false
@@ -242,8 +240,8 @@ func (f *failover) mayCampaignEarly(now raft.BasicStatus) bool {
 	return now.GetTerm() == f.term || now.GetTerm() == f.rejected && f.workers.votes.writing == 0 && f.tick >= f.workers.votes.until
 }
 
-// admit records what the incoming message m means for a failover. It reports
-// whether raft may handle m.
+// admit reports whether raft may handle m. While a crashed leader is being replaced, it records the progress of that
+// election, and drops the pre-vote messages that could depose a working leader.
 func (f *failover) admit(m *raftpb.Message) bool {
 	if !f.active() {
 		return true
@@ -261,8 +259,8 @@ func (f *failover) admit(m *raftpb.Message) bool {
 			f.yielded, f.pause = true, yieldSteps
 		}
 	case raftpb.MsgPreVoteResp:
-		// A quorum of pre-votes makes raft raise the term, which deposes a working leader. So grants that arrive
-		// after the leader has shown itself, or after this member has yielded, are dropped.
+		// Drop a granted pre-vote if the leader has reappeared, or if this member has left the election to another. A
+		// quorum of pre-votes would raise the term, which deposes a working leader.
 		return m.GetReject() || f.evidenceLasted() && !f.yielded
 	case raftpb.MsgVoteResp:
 		if m.GetReject() && m.GetTerm() > f.rejected {
@@ -278,7 +276,7 @@ func (f *failover) evidenceLasted() bool { return f.hasEvidence() && f.waited >=
 
 // yieldsTo reports whether this member should let the sender of the pre-vote request m campaign in its place. Raft lets
 // several members win a pre-vote, and they would then split the vote. So if two members campaign at once, the one with
-// the longer log continues. On a tie, the one that comes first in [Replica.successors] does. The terms of their last
+// the longer log continues. On a tie, the one that comes first in [failover.successors] does. The terms of their last
 // entries are not compared, because they rarely differ between followers of one leader.
 func (f *failover) yieldsTo(m *raftpb.Message) bool {
 	now := f.raft.BasicStatus()

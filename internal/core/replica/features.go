@@ -24,8 +24,8 @@ func checkRequirement(m *cluster.Membership, c wire.Change) (code, why string) {
 	return "", ""
 }
 
-// checkKeyring refuses a new trust record (the cluster's tokens and certificate authorities) unless it was derived
-// from the current one. It would undo the changes that were made meanwhile, such as a revocation.
+// checkKeyring refuses a change of the cluster's tokens and certificate authorities unless it is based on their current
+// version. An outdated change would undo those made meanwhile, such as a revocation.
 func checkKeyring(m *cluster.Membership, c wire.Change) (code, why string) {
 	switch {
 	case len(c.Steps)+len(c.Policy) > 0:

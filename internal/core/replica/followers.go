@@ -47,9 +47,9 @@ func (r *Replica) Followers() (out []Follower) {
 	return out
 }
 
-// rejectsMatched reports whether m rejects an append after an entry that its sender has acknowledged. Either the
-// response is outdated, or the sender has lost entries and will learn that from the next heartbeat. Raft never goes
-// back behind an acknowledged entry, and would repeat the append without a pause.
+// rejectsMatched reports whether m rejects an append at or below its sender's match index. Either m is outdated, or the
+// sender has lost entries and will learn that from the next heartbeat. Raft must not get m: it never probes below the
+// match index, and would repeat the same append in a tight loop.
 func (ps *peers) rejectsMatched(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgAppResp && m.GetReject() && ps.termStart > 0 && m.GetTerm() == ps.basic.GetTerm() &&
 		m.GetIndex() <= ps.progress()[cluster.NodeID(m.GetFrom())].Match

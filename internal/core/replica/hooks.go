@@ -8,7 +8,7 @@ import (
 )
 
 // This file states the order in which the parts of a Replica see incoming messages, ticks and outgoing messages. The
-// comments say what would go wrong in another order. Calls without such a comment don't depend on each other.
+// comments say what would go wrong in another order.
 
 // Step handles a raft message from a peer. The caller has checked that the message comes
 // from the node in From, is for this member, and that both are in the same cluster.
@@ -28,18 +28,18 @@ func (r *Replica) Step(m *raftpb.Message) {
 		return
 	}
 
-	// 2. Convert the message to the form that raft expects. This follows step 1, because unwrapVote drops a witness's
-	// commit index. It precedes step 3, where the failover would take a marked vote for a rejection, and a held
-	// snapshot would lack its receiver.
+	// 2. Convert votes and snapshots to the form that raft expects. Before step 1, that could lose a witness's commit
+	// index. After step 3, a vote that was sent as a rejection would count against an early election, and a snapshot
+	// that waits for the applier would stay unconverted.
 	m = unwrapVote(withReceiver(m))
 
-	// 3. Drop what raft must not see. Step 4 would otherwise count a refused leader or follower as working.
+	// 3. Drop the messages that raft must not see. If step 4 recorded them, their sender would count as working.
 	if !r.admit(m) {
 		return
 	}
 
-	// 4. Record the message before raft handles it. Afterwards raft's term, vote and role may have changed, by which
-	// the election explains a refused vote and takeOffer recognizes a pre-candidate.
+	// 4. Record the message before it changes raft's term, vote or role. noteReceived needs the earlier state to
+	// explain a refused vote, and takeOffer acts only while this member is still a pre-candidate.
 	r.lastAck.received(m)
 	r.election.noteReceived(m)
 	if !r.cfg.Self.NodeRole.StoresData() {
@@ -52,8 +52,8 @@ func (r *Replica) Step(m *raftpb.Message) {
 	r.degraded.note(m)
 	r.witnessCheck.takeOffer(m)
 
-	// 5. Pass the message to raft, unless it needs no work there. If repeated heartbeat responses were dropped before
-	// step 4, their sender would seem silent.
+	// 5. Pass the message to raft, except a read that this leader confirms itself, and a distant learner's repeated
+	// heartbeat response. If that response were dropped before step 4, the learner would seem silent.
 	if m.GetType() == raftpb.MsgReadIndex && r.reads.confirm(m) || r.peers.repeatsProbe(m) {
 		return
 	}
@@ -91,7 +91,7 @@ func (r *Replica) admit(m *raftpb.Message) bool {
 		r.heldSnapshot = m
 		return false
 	}
-	// Ask the failover last, because it takes an append or a heartbeat as proof that the leader works.
+	// Call failover.admit last. It takes a leader's message as proof that the leader works, which a refused one isn't.
 	return !r.refusesLeadership(m) && r.failover.admit(m)
 }
 

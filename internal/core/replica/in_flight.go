@@ -19,8 +19,8 @@ type inFlight struct {
 
 	spans []span // ascending, none empty
 
-	// Commands with a lower number were in flight when a snapshot was installed. The snapshot
-	// doesn't show whether it contains them, so they are never known to be dropped.
+	// unknownBelow is the sequence number below which commands were in flight when a snapshot was installed. The
+	// snapshot may contain them, so they are never reported as dropped.
 	unknownBelow uint64
 }
 
@@ -84,7 +84,8 @@ func (f *inFlight) takeRange(first, end uint64) []span {
 	return in
 }
 
-// resolve reports the commands that the applied entry e proves to be dropped.
+// resolve stops tracking this member's commands in the applied entry e. It reports as dropped the earlier commands that
+// can no longer be applied after e.
 func (f *inFlight) resolve(e *raftpb.Entry) error {
 	// Terms never decrease along the log. A command of an earlier term that has not been applied by now never will
 	// be, so its caller may safely propose it again.

@@ -20,10 +20,11 @@ type Complete struct {
 	Index uint64        // 0: nothing is known, and AsOf is when the measurement began
 }
 
-// Completeness maps each member to the latest [Complete] whose Index it has stored. A follower lists only itself.
+// Completeness says, for each member, up to which time it has stored all acknowledged writes. A follower lists only
+// itself.
 type Completeness map[cluster.NodeID]Complete
 
-// lag is the state of [Replica.MeasureLag].
+// lag measures with ReadIndex requests how far, in time, each member's log is behind the acknowledged writes.
 type lag struct {
 	*shared
 	peers *peers
@@ -33,8 +34,9 @@ type lag struct {
 	members        *Completeness
 }
 
-// MeasureLag should be called after each Tick. It does nothing unless the policy has voter zones. now is the time since
-// the start, by a monotonic clock. Ticks would make the lag too small, because a paused process skips them.
+// MeasureLag measures how far, in time, the members are behind the acknowledged writes. It should be called after each
+// Tick, and does nothing unless the policy restricts voters to certain zones. now is the time since the start, by a
+// monotonic clock. Counting ticks would understate the lag, because a paused process skips them.
 func (r *Replica) MeasureLag(now time.Duration) { r.lag.measure(now) }
 
 func (l *lag) measure(now time.Duration) {
@@ -62,8 +64,8 @@ func (l *lag) handleReadState(s raft.ReadState) {
 	}
 }
 
-// record adds c to the history, and thins out older results. The history grows with the logarithm of its age, and the
-// gaps make a lag at most 1/32 too large.
+// record adds the result of a ReadIndex request to the history, and thins out older results. The history's size is
+// logarithmic in the time that it covers, and the thinning overstates a lag by at most 1/32.
 func (l *lag) record(c Complete) {
 	all, kept := l.history, l.history[:0]
 	for i, old := range all {

@@ -75,8 +75,7 @@ func (r *Replica) startTerm(entries []*raftpb.Entry) {
 	r.led, r.proposals.forwarded = r.basic.GetTerm(), map[cluster.NodeID]uint64{}
 	r.terms.matched = map[cluster.NodeID]bool{}
 	r.changes.inherited = len(r.confs) > 0
-	// What this member saw as an earlier leader is outdated. No peer may be promoted, or replaced as dead, because of
-	// it.
+	// Forget what this member observed when it last led. No peer may be promoted or replaced on outdated information.
 	r.peers.startTerm()
 	r.planner.startTerm()
 	r.transfers.startTerm()
@@ -105,8 +104,7 @@ func (r *Replica) CampaignAtStart() {
 // leader.
 func (r *Replica) CampaignAsFounder() {
 	voters := r.electable()
-	// Halt stops only ticks and incoming messages. A halted sole voter needs neither to win, and would write to its
-	// log.
+	// Don't campaign after Halt. A sole voter would win without ticks or messages, and would write to its log.
 	if len(voters) > 0 && voters[0] == r.cfg.Self.ID && !r.terms.halted && !r.joint() {
 		_ = r.raft.Campaign() // after an error this member campaigns after the election timeout
 	}

@@ -42,7 +42,7 @@ func (ns *namesakes) addSteps(add wire.Step) []wire.Step {
 	holders := slices.DeleteFunc(slices.Clone(ns.membership.Members), func(m cluster.Member) bool {
 		return m.Name != add.Member.Name
 	})
-	// At most two members may share a name. If two do already, a learner has to make room.
+	// Handle voters first. At most two members may share a name, so if two do already, the learner is removed.
 	slices.SortStableFunc(holders, func(a, b cluster.Member) int {
 		return falseFirst(a.Role != cluster.Voter, b.Role != cluster.Voter)
 	})
@@ -51,20 +51,20 @@ func (ns *namesakes) addSteps(add wire.Step) []wire.Step {
 		responds := m.ID == ns.cfg.Self.ID || silent <= ns.cfg.ElectionTicks
 		deadTicks := ns.policy().DeadTicks
 		dead := !responds && deadTicks > 0 && silent >= deadTicks
-		// The leader has connected to the node, so nobody else is at its address.
+		// A member at the joining node's address has lost its disk: the leader has reached the new node there.
 		wiped := m.ID != ns.cfg.Self.ID && membership.AtAddressOf(add.Member, m)
 		switch {
 		case !wiped && !dead:
-			// The member may only be cut off, and the node may have its name by mistake. No step frees the name, so
-			// check refuses the change.
+			// Keep the member, so that the join is refused for its duplicate name. The member may only be cut off, and
+			// the joining node may have its name by mistake.
 			ns.note(add.Member, m)
 		// A node that replaces a voter has neither its log nor its vote, so it must start as a learner under its own
 		// ID. The planner swaps the two in one change, which keeps the size of the quorum.
 		case m.Role == cluster.Voter:
 			all[0].Member.Replaces = m.ID
 		case !wiped && all[0].Member.Replaces == 0 && m.Wanted != cluster.Learner:
-			// The learner can still return with its disk. A learner that must not be promoted is
-			// removed instead, because only then does the node inherit that restriction.
+			// Keep the old learner for now, because it may return with its disk. A learner that must not be promoted is
+			// removed instead, because only then does the joining node inherit that restriction.
 			all[0].Member.Replaces = m.ID
 		case !responds:
 			all = append(all, wire.Step{Op: wire.OpRemove, Member: cluster.Member{ID: m.ID}})

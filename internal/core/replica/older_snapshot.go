@@ -27,7 +27,7 @@ func (r *Replica) Unlisted() bool {
 // markUnlisted marks a new member's heartbeat response, to tell the leader that the member accepts a snapshot from
 // before it was added.
 func (r *Replica) markUnlisted(m *raftpb.Message) {
-	// The older snapshot may be the cluster's first, which is empty and would leave stale data in the state machine.
+	// Decline if the state machine has stale data. The cluster's first snapshot is empty, and would not replace it.
 	if m.GetType() == raftpb.MsgHeartbeatResp && !r.cfg.StaleMachine && r.Unlisted() {
 		encodeAcceptsUnlisted(m)
 	}
@@ -44,7 +44,7 @@ func (ps *peers) noteUnlisted(m *raftpb.Message) {
 // sendSnapshot passes a MsgSnap to the caller, unless its receiver needs a newer snapshot.
 func (r *Replica) sendSnapshot(m *raftpb.Message) {
 	if to := cluster.NodeID(m.GetTo()); !listsReceiver(m) && !r.peers.catchUpOf(to).acceptsUnlisted {
-		// Raft has paused the follower for this snapshot, and resumes only after a report.
+		// Report a failure, or raft would keep replication to this follower paused.
 		r.SnapshotSent(to, false)
 		return
 	}

@@ -8,20 +8,20 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// outline is the end of the log without its commands, which is all that a witness gets. It is kept in memory, so that a
-// leader reads nothing from its log for a witness.
+// outline is an in-memory copy of the end of the log, without the commands. A leader builds its appends for witnesses
+// from it, and so reads nothing from disk for them.
 type outline struct {
 	after, afterTerm uint64 // the outline describes the entries above this one
 
-	// control holds, in order, the entries that a witness gets unchanged, such as changes of the membership. It also
-	// holds the first entry of each term, which is empty. So it gives the terms of all other entries.
+	// control holds, in order, the entries that a witness gets unchanged, such as membership changes. It includes the
+	// empty first entry of each term, from which the terms of all other entries follow.
 	control []*raftpb.Entry
 }
 
-// maxControl is the number of control entries above which an outline forgets applied ones.
+// maxControl is the number of entries that an outline keeps in memory before it drops the oldest applied ones.
 const maxControl = 64
 
-// readOutline returns the outline of the stored entries in the range (after, last].
+// readOutline reads the stored entries in the range (after, last], and returns them without their commands.
 func (r *Replica) readOutline(after, last uint64) (outline, error) {
 	term, _ := r.storage.Term(after) // the log has the applied index and all later ones
 	o := outline{after: after, afterTerm: term}
@@ -36,8 +36,9 @@ func (r *Replica) readOutline(after, last uint64) (outline, error) {
 	return o, nil
 }
 
-// outlineUnapplied extends the outline back to the applied index. A member that is elected while it replays its log
-// after a restart learns the value of min-copies that way. If the log can't be read, commits wait for the replay.
+// outlineUnapplied extends the in-memory outline of the log back to the applied index. A member that is elected while
+// it replays its log must know whether those entries change the setting min-copies. If the log can't be read, commits
+// wait for the replay.
 func (r *Replica) outlineUnapplied() {
 	o := &r.outline
 	if r.applied >= o.after {
@@ -62,7 +63,7 @@ func (o *outline) add(entries []*raftpb.Entry) {
 	}
 }
 
-// trim bounds the memory of the outline. A witness that is behind its beginning gets a snapshot at the applied index.
+// trim drops the oldest applied entries beyond maxControl. A witness that still needs them gets a snapshot instead.
 func (o *outline) trim(applied uint64) {
 	if n := min(len(o.control)-maxControl, o.count(applied)); n > 0 {
 		o.after, o.afterTerm = o.control[n-1].GetIndex(), o.control[n-1].GetTerm()
@@ -108,7 +109,7 @@ func (o *outline) term(index uint64) uint64 {
 	return o.afterTerm
 }
 
-// entries returns the entries in the range (after, last]. Those with commands are empty.
+// entries returns the entries in the range (after, last], with an empty entry in place of each that has commands.
 func (o *outline) entries(after, last uint64) []*raftpb.Entry {
 	out := make([]*raftpb.Entry, 0, last-after)
 	control, term := o.control[o.count(after):], new(o.term(after))

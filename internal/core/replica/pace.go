@@ -6,14 +6,15 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// While the cluster is degraded, commits don't wait for the member that catches up. If writers were faster than that
-// member, the missing copy would never return. So the leader appends only a third as many bytes as the member receives.
-// The commands then take longer, and the window of each member makes its writers wait.
+// While writes are on fewer disks than usual, commits don't wait for the member that catches up. If clients wrote
+// faster than that member, it would never catch up. So the leader appends only a third as many bytes as the member
+// receives. Commands then take longer, and each member's limit on commands in flight slows its clients down.
 
-// paceAdvance is the size in bytes of the commands that a leader may append ahead of the member's progress.
+// paceAdvance is the burst of commands, in bytes, that a leader may append while it throttles writes for a lagging
+// member.
 const paceAdvance = 1 << 20
 
-// pace limits a leader's commands to the progress of one member.
+// pace throttles a leader's writes while they are on fewer disks than usual, so that a lagging member can catch up.
 type pace struct {
 	*shared
 	links    links
@@ -33,7 +34,8 @@ type paceLimit struct {
 	until  uint64         // tick at which the limit ends, unless the member makes more progress
 }
 
-// watch runs at each tick. It chooses the member that sets the pace, and credits the entries that it has stored.
+// watch runs at each tick. It chooses the lagging member for which writes are throttled, and allows further writes in
+// proportion to the entries that this member has stored.
 func (p *pace) watch() {
 	d := p.degraded.status
 	log, sized := p.storage.log.(interface{ BytesAfter(uint64) int64 })
@@ -41,7 +43,7 @@ func (p *pace) watch() {
 		p.paceLimit = paceLimit{}
 		return
 	}
-	// The member that sets the pace keeps that place while it seems silent: on a slow link, heartbeats arrive late.
+	// If no lagging member responds, keep the one chosen before: on a slow connection, heartbeats arrive late.
 	var best, silent cluster.NodeID
 	for _, m := range p.membership.Members {
 		peer := p.peers.known[m.ID]

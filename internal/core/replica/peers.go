@@ -68,7 +68,7 @@ func (ps *peers) silence(id cluster.NodeID) (ticks int, unseen bool) {
 	return int(ps.tick - max(ps.began, added)), ok
 }
 
-// note records that the message m has arrived.
+// note records on a leader that a peer is alive, if m responds to an append or a heartbeat of this term.
 func (ps *peers) note(m *raftpb.Message) {
 	from := cluster.NodeID(m.GetFrom())
 	// Only a response shows that this leader's messages arrive. A member behind a firewall
@@ -142,7 +142,7 @@ func (r *Replica) watchLeader() {
 	}
 }
 
-// progress returns raft's view of all members. It is empty unless this member leads.
+// progress returns the replication progress of all members. It is meaningful only while this member leads.
 func (ps *peers) progress() map[cluster.NodeID]tracker.Progress {
 	out := make(map[cluster.NodeID]tracker.Progress, len(ps.membership.Members))
 	ps.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {

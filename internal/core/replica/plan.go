@@ -35,8 +35,8 @@ func (r *Replica) plan() {
 	state := r.stateWithQueue()
 	plan, why := membership.Plan(state, r.policy())
 	r.planner.why = why
-	// With the whole log applied, no entry that leaves the joint configuration is on its way. Without one, no further
-	// change could ever be made.
+	// Leave the joint configuration if the whole log is applied and raft has not proposed to leave it. Otherwise no
+	// further membership change could ever be made.
 	if state.Joint && r.applied == r.last {
 		r.leaveJoint()
 	}
@@ -45,8 +45,8 @@ func (r *Replica) plan() {
 	}
 	switch m := &r.membership; {
 	case len(r.cfg.Policy.VoterZones) > 0 && len(m.Policy.VoterZones) == 0 && m.Features.Has(wire.FeatureVoterZones):
-		// Unlike the other settings of the configuration, this one is stored. A leader without it would move votes,
-		// and a recovery must know it.
+		// Copy voter-zones from this member's configuration into the replicated policy. A later leader without the
+		// setting would promote members in other zones, and a recovery from a lost quorum needs it too.
 		c := r.planner.ownChange(membership.Change{}, "the leader's configuration")
 		c.Policy = map[string]string{"voter-zones": r.cfg.Policy.Get("voter-zones")}
 		r.changes.queue = append(r.changes.queue, change{c: c})
@@ -74,9 +74,8 @@ func (s *shared) checkPolicy(edits map[string]string) error {
 	return membership.CheckPolicy(s.membership.Members, s.effectivePolicy(), edited.Or(s.cfg.Policy))
 }
 
-// Forecast returns what the leader would do if something were different; see
-// [membership.Forecast]. Other members return ErrNotLeader, because only the leader
-// knows the state of all members.
+// Forecast returns the membership changes that the leader would make in the hypothetical situation suppose; see
+// [membership.Forecast]. Other members return ErrNotLeader, because only the leader knows the state of all members.
 func (r *Replica) Forecast(suppose string) (event.Forecast, error) {
 	if !r.LeadsUpToDate() {
 		return event.Forecast{}, ErrNotLeader

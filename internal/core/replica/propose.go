@@ -56,7 +56,7 @@ func (r *Replica) ProposeInTerm(term uint64, cmd []byte) uint64 {
 func (p *proposals) addInTerm(term uint64, cmd []byte) uint64 {
 	seq := p.add(cmd)
 	p.waiting[len(p.waiting)-1].fenced = true
-	// This covers leadership that is already lost. If it is lost while the command waits, updateLeader drops the
+	// Drop the command if the leadership is already lost. If it is lost while the command waits, updateLeader drops the
 	// command, so that a deposed leader's decision never reaches its successor's log.
 	if p.termStart == 0 || p.basic.GetTerm() != term {
 		p.rejectWaiting(func(w proposal) bool { return w.fenced && w.id.Seq == seq })
@@ -105,7 +105,7 @@ func removeAt[T any](list []T, i int) []T {
 //
 // A follower forwards its commands in ascending order. So a number that is not above
 // the highest one seen belongs to a duplicate. Duplicates, and commands forwarded to
-// an earlier term or boot, are dropped without a response, because the first copy may
+// an earlier term or process, are dropped without a response, because the first copy may
 // have been proposed.
 func (r *Replica) HandleForward(from cluster.NodeID, f wire.Forward) {
 	r.proposals.handleForward(from, f)
@@ -126,7 +126,7 @@ func (p *proposals) handleForward(from cluster.NodeID, f wire.Forward) {
 	sender, isMember := p.membership.Member(from)
 	switch {
 	case !isMember || !sender.NodeRole.StoresData():
-		// A command of a node that was never admitted could give it access to the data.
+		// Reject the commands of non-members and witnesses. A command could give its sender access to the data.
 		p.reject(f.First, len(f.Cmds), false)
 		return
 	case p.termStart == 0 || f.Term != p.basic.GetTerm():
@@ -157,8 +157,7 @@ func (p *proposals) handleReject(x wire.ForwardReject) {
 	if x.First.Origin != p.cfg.Self.ID {
 		return
 	}
-	// Only commands that are still in flight are reported, so a late or repeated rejection gives none a second
-	// outcome.
+	// Report only commands that are still in flight, so that a late or repeated rejection reports no command twice.
 	dropped := p.inFlight.takeRange(x.First.Seq, x.First.Seq+x.Count)
 	if len(dropped) > 0 && !x.Overloaded {
 		p.rejected = rejection{dropped[0].term, p.tick}

@@ -93,7 +93,7 @@ func (q *reads) issue() {
 
 // confirm responds to a follower's MsgReadIndex without a round of heartbeats, if
 // the follower and this leader form a quorum. It reports whether it has responded. The
-// caller must have checked [Replica.leads], so that the commit index is up to date.
+// caller must have checked [shared.leads], so that the commit index is up to date.
 //
 // The heartbeats prove that a quorum was still in the leader's term after the reads
 // began. The request proves the same for its sender, because it contains the sender's term.
@@ -157,8 +157,8 @@ func (q *reads) handleReadState(s raft.ReadState) {
 
 func (q *reads) release() {
 	q.confirmedAhead = slices.DeleteFunc(q.confirmedAhead, func(d ReadDone) bool {
-		// Below the local commit index, this member's entries are the leader's. If some of them came in a snapshot,
-		// their commands are known only once it is installed.
+		// Wait until the read index is committed here, so that this member's entries match the leader's. If some of
+		// them came in a snapshot, also wait until the snapshot is installed.
 		if d.Index > q.basic.GetCommit() || q.workers.installsSnapshot() {
 			return false
 		}

@@ -63,12 +63,12 @@ func (r *Replica) ready(rd raft.Ready) {
 		}
 		switch {
 		case m.GetTo() == raft.LocalAppendThread:
-			// Raft asks for no sync if only the commit index changes. That of a configuration change needs one.
+			// Also sync when a configuration change is committed. Raft asks for no sync for a new commit index alone.
 			a := r.appendJob(m, rd.MustSync || confirms)
 			a.confirmsConfChange, confirms = confirms, false
 			r.out.Append = append(r.out.Append, a)
 		case m.GetTo() == raft.LocalApplyThread:
-			// r.applied stays as it is until Applied. Reads are released by it, and would otherwise miss these
+			// Don't advance r.applied before Applied is called. Reads wait for that index, and would miss these
 			// entries.
 			r.workers.applies++
 			r.out.Apply = append(r.out.Apply, Apply{Entries: m.GetEntries(), self: m.GetResponses()})
@@ -82,7 +82,7 @@ func (r *Replica) ready(rd raft.Ready) {
 			r.sends.raft(m)
 		}
 	}
-	// If this Ready has no write, an earlier one had the commit index, perhaps without a sync.
+	// Add a sync if this Ready has no write. An earlier write has stored the commit index, perhaps without one.
 	if confirms {
 		r.out.Append = append(r.out.Append, Append{Sync: true, confirmsConfChange: true})
 	}

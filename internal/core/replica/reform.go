@@ -27,7 +27,7 @@ type Reform struct {
 	Policy  map[string]string `json:"policy,omitempty"` // settings to change; needs wire.FeatureVoterZones
 }
 
-// Kept returns the index of the last entry of the old cluster.
+// Kept returns the index of the last log entry from before the recovery from the lost quorum.
 func (r *Reform) Kept() uint64 {
 	if len(r.Command) > 0 {
 		return r.Index - 2
@@ -35,8 +35,9 @@ func (r *Reform) Kept() uint64 {
 	return r.Index - 1
 }
 
-// Entries returns the log entries that re-form the cluster, which begin after the index [Reform.Kept]. The caller
-// appends them as committed. That also commits all earlier entries, even those that no quorum had stored.
+// Entries returns the log entries that make the surviving member the only voter. They begin after the index
+// [Reform.Kept]. The caller appends them as committed. That also commits all earlier entries, even those that no quorum
+// had stored.
 //
 // The last entry is a configuration change, so that raft campaigns only after all are applied.
 func (r *Reform) Entries() (entries []*raftpb.Entry) {
@@ -68,7 +69,7 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 	r.membership.Reform(only, c.Generation, index)
 	r.membership.Policy, _ = r.membership.Policy.Edited(c.Policy) // package recovery has checked the settings
 	leave := &raftpb.ConfChangeV2{}
-	// The lost majority can't commit the end of a joint configuration, and raft enters no second one.
+	// Leave the current joint configuration first: the lost majority can't commit its end, and raft can't nest two.
 	if r.joint() {
 		r.conf = r.raft.ApplyConfChange(leave)
 	}

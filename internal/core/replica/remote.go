@@ -6,18 +6,18 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// A remote member is behind a link that may be slow, and no commit or read waits for it. So a leader leaves out
-// messages that would only load that link. To raft they are lost, which is always safe.
+// A remote member is a learner outside the zones that may have voters. Its connection may be slow, and no commit or
+// read waits for it. So a leader drops redundant messages to and from it. Losing messages is always safe in Raft.
 
-// repeatsHeartbeat reports whether m is a heartbeat for a remote member that was sent one in this tick. Each round of
-// reads sends a heartbeat, but only voters confirm reads.
+// repeatsHeartbeat reports whether m is a second heartbeat in this tick for a learner outside the voters' zones. Raft
+// sends a heartbeat for each round of reads, but only voters confirm reads.
 func (ps *peers) repeatsHeartbeat(m *raftpb.Message) bool {
 	to := cluster.NodeID(m.GetTo())
 	return m.GetType() == raftpb.MsgHeartbeat && ps.isRemote(to) && ps.tooSoon(&ps.catchUpOf(to).nextHeartbeat, 1)
 }
 
-// repeatsProbe reports whether m is a remote member's second heartbeat response in an election timeout. For each
-// response of a member that it probes, raft reads and sends up to 1 MiB of the log, even if the last probe is in flight.
+// repeatsProbe reports whether m is a second heartbeat response within an election timeout from a learner outside the
+// voters' zones. While raft probes a member, it sends up to 1 MiB of the log for each such response.
 func (ps *peers) repeatsProbe(m *raftpb.Message) bool {
 	from := cluster.NodeID(m.GetFrom())
 	return m.GetType() == raftpb.MsgHeartbeatResp && ps.isRemote(from) &&

@@ -42,8 +42,8 @@ type Config struct {
 type Replica struct {
 	*shared
 
-	// Each part owns the state of one addition to Raft. It may use the parts above it that newReplica passes to it,
-	// but never the Replica. hooks.go states the order in which the parts see messages and ticks.
+	// Each of the following fields owns the state of one addition to Raft. It may use the fields above it that
+	// newReplica passes to it, but never the Replica. hooks.go states the order in which they see messages and ticks.
 	links        links
 	lastAck      lastAck
 	workers      workers
@@ -136,8 +136,8 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 	if err := r.adopt(newest); err != nil {
 		return nil, err
 	}
-	// Messages and entries of an earlier process may still arrive. With the same numbers, their results would be
-	// taken for those of new commands and reads.
+	// Number commands and reads from FirstSeq. Messages and entries of an earlier process may still arrive, and must
+	// not be taken for the results of new requests.
 	r.proposals.next, r.reads.next = cfg.FirstSeq, cfg.FirstSeq
 	node, err := raft.NewRawNode(cfg.raftConfig(r.storage, r.applied))
 	if err != nil {
@@ -178,7 +178,7 @@ func (cfg *Config) raftConfig(s raft.Storage, applied uint64) *raft.Config {
 	}
 }
 
-// readUncommitted reads the stored entries above the commit index into r.confs and the outline.
+// readUncommitted initializes r.outline and r.confs from the stored entries above the commit index.
 func (r *Replica) readUncommitted() (err error) {
 	r.outline, err = r.readOutline(r.startCommit, r.last)
 	for _, e := range r.outline.control {
@@ -247,7 +247,7 @@ func (r *Replica) Applied(a Apply) error {
 	for _, m := range a.self {
 		_ = r.raft.Step(m) // see stepRaft
 	}
-	// No older configuration change is left that could be applied on top of the snapshot's; see Step.
+	// Pass the waiting snapshot to raft, now that no older configuration change can be applied on top of it.
 	if m := r.heldSnapshot; m != nil && r.workers.applies == 0 {
 		r.heldSnapshot = nil
 		_ = r.raft.Step(m) // see stepRaft

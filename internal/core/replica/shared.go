@@ -46,9 +46,9 @@ func (s *shared) leads() bool {
 	return s.termStart > 0 && s.basic.GetCommit() >= s.termStart
 }
 
-// canReadIndex reports whether a leader is known. If this member leads, it must have
-// committed an entry in its term, because its commit index may be behind until then.
-// Raft checks that itself, except in a cluster of one member.
+// canReadIndex reports whether a ReadIndex request can be made now, which needs a known leader. If this member leads,
+// it must have committed an entry in its term, because its commit index may be behind until then. Raft checks that
+// itself, except in a cluster of one member.
 func (s *shared) canReadIndex() bool {
 	if s.termStart > 0 {
 		return s.leads()
@@ -78,7 +78,8 @@ func (s *shared) isVoter(id cluster.NodeID) bool {
 	return slices.Contains(s.conf.GetVoters(), uint64(id)) || slices.Contains(s.conf.GetVotersOutgoing(), uint64(id))
 }
 
-// isRemote reports whether a member is a learner outside the voter zones, in both halves of a joint configuration.
+// isRemote reports whether a member is a learner outside the zones in which the policy allows voters. It is false while
+// the member still votes in one half of a joint configuration.
 func (s *shared) isRemote(id cluster.NodeID) bool {
 	m, _ := s.membership.Member(id)
 	return s.membership.Policy.IsRemote(m) && !s.isVoter(id)

@@ -30,7 +30,7 @@ func (r *Replica) adopt(s *raftpb.Snapshot) error {
 // HeldSnapshot returns the index of a received snapshot that is not installed because the applier is busy, or 0.
 func (r *Replica) HeldSnapshot() uint64 { return r.heldSnapshot.GetSnapshot().GetMetadata().GetIndex() }
 
-// SnapshotPending reports whether a MsgSnap waits until the applier is idle; see Step.
+// SnapshotPending reports whether a received snapshot waits until the applier is idle.
 func (r *Replica) SnapshotPending() bool { return r.heldSnapshot != nil }
 
 // TookSnapshot reports whether the MsgSnap with this index, which was just passed to Step, has been accepted by raft

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// A disk can stall: on a dead NFS mount, fsync neither returns nor fails. Only time
-// shows it. This file measures for how many ticks the log writer and the applier have
+// A disk can stall: on a dead NFS mount, fsync neither returns nor fails. Only a timeout
+// detects that. This file measures for how many ticks the log writer and the applier have
 // been busy with one job, and decides what follows:
 //
 //   - A leader whose log writer has stalled transfers leadership, if the other voters
@@ -176,7 +176,8 @@ func (w *workers) appended(a Append) (took uint64) {
 // watch runs at each tick. It detects a stalled log writer or applier, and reports the stall to the leader.
 func (w *workers) watch() {
 	if w.installs > 0 {
-		// The state machine is loading a snapshot, and the log writer waits for it.
+		// Don't count the time for loading a snapshot as a stall, of the applier or of the log writer that waits for
+		// it.
 		w.log.began, w.apply.began = w.tick, w.tick
 	}
 	if w.log.check(w.tick) {
@@ -186,8 +187,8 @@ func (w *workers) watch() {
 		w.event(event.ApplyStalled{Stalled: w.apply.stalled, For: w.millis(w.tick - w.apply.since)})
 	}
 	if w.log.stalled && w.log.jobs == 0 && w.tick-w.log.began >= w.log.limit {
-		// There may be nothing to write for a long time, and only a write shows whether
-		// the disk works again. This hard state is on disk already.
+		// Write the unchanged hard state to find out whether the disk works again. There may be no other write for a
+		// long time.
 		w.out.Append = append(w.out.Append, Append{HardState: w.basic.HardState, Sync: true})
 	}
 	if w.termStart == 0 && w.basic.Lead != raft.None && (w.log.stalled || w.apply.stalled) {
@@ -221,7 +222,7 @@ func (t *transfers) handOverIfStalled() {
 // member has unwritten entries, have stored more of the log than this member. If they
 // have not, their disks have stalled too, perhaps on shared storage.
 func (t *transfers) othersCanLead() bool {
-	// A witness gets no entry that this member has not stored. It will get them from the next leader.
+	// Count a witness as up to date. It gets no entry that this leader has not stored, but will from the next leader.
 	stored, progress := t.storage.log.LastIndex(), t.peers.progress()
 	if stored < t.last && !t.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match > stored || t.witnesses.has(id) }) {
 		return false
@@ -253,8 +254,8 @@ func (r *Replica) CutOff() bool {
 	return r.termStart == 0 && log.busy(r.tick) >= followLimits*log.limit
 }
 
-// delaysCampaign reports whether this member lets others campaign first, because of its
-// disk. It could store its own vote only slowly, and would soon transfer leadership.
+// delaysCampaign reports whether this member lets others campaign first, because its disk has stalled. The member would
+// be slow to store its own vote, and would soon transfer the leadership again.
 func (w *workers) delaysCampaign() bool {
 	log := &w.log
 	return log.hangs(w.tick) ||

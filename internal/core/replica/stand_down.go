@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// A member that is about to stop asks the leader to take its vote, again and again until the leader refuses. The leader
-// handles these requests one at a time, and responds with ChangePending while it may still need the member. So voters
-// that stop together keep the quorum until the last of them is replaced.
+// A member that is about to stop keeps asking the leader to demote it, until the leader refuses. The leader handles
+// these requests one at a time, and responds with ChangePending while it may still need the member. So voters that stop
+// together keep the quorum until the last of them is replaced.
 
 // StopTimeouts is the number of election timeouts after which a member that announced
 // its stop, and still runs, may be promoted again.
@@ -29,8 +29,8 @@ func (pl *planner) noteStopping(id cluster.NodeID) {
 	}
 }
 
-// standDown returns the next change for the request c of a stopping member, or the response if there is none. A change
-// that must come before the member's demotion has a new request ID.
+// standDown handles the request c of a stopping member to be demoted. It returns the next membership change to propose,
+// or the response if there is none. A change that must precede the demotion has a new request ID.
 func (q *changes) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wire.ChangeReply) {
 	q.planner.noteStopping(id)
 	state, policy := q.planner.state(), q.policy()
@@ -75,7 +75,8 @@ func (r *Replica) TransferBeforeStop() bool {
 	return r.transfers.hasSuccessor() && r.transfers.request(0) == nil
 }
 
-// MayStandDown reports whether this member has anything to wait for before it stops.
+// MayStandDown reports whether this member should delay its shutdown, because its vote or its leadership may be handed
+// to another member, or an election may need its vote.
 func (r *Replica) MayStandDown() bool {
 	if r.basic.Lead == raft.None {
 		// A leader may be elected soon, and the election may need this member's vote.

@@ -72,8 +72,8 @@ func (r *Replica) Leader() (cluster.NodeID, uint64) {
 	return cluster.NodeID(r.basic.Lead), r.basic.GetTerm()
 }
 
-// Why returns what the leader waits for before it changes the membership, and whether the cluster is degraded. Other
-// members return a reason only if logs that may lack acknowledged entries prevent an election.
+// Why returns explanations for the operator. A leader says what its membership changes wait for, and whether writes are
+// on fewer disks than usual. Other members say whether missing log entries prevent an election.
 func (r *Replica) Why() []event.Reason {
 	return slices.Concat(r.witnessCheck.whyAhead(), r.doubts.why(), r.degraded.why(r.copies.blocked()),
 		r.joinQueue.why(r.changes.queue), r.namesakes.why(), r.whyAnnounced(), r.peers.addDetails(r.planner.why))

@@ -20,13 +20,13 @@ import (
 // This file has what a witness does differently from other followers. witness_feed.go has what a leader sends it,
 // witness_check.go what members accept from it, and degraded.go decides when its acknowledgements may count.
 
-// witnesses is a member's state about the witnesses of its cluster.
+// witnesses tracks the members that may vote but store no data. On a leader, it sends them the log without commands.
 type witnesses struct {
 	*shared
 	terms *terms
 
-	// feeds has an element for each witness that this process has known. A removed witness stays, because raft may
-	// still have a message with commands for it.
+	// feeds holds the replication state of each witness that this process has known. A removed witness stays in the
+	// map, because raft may still produce an append for it, which must not be sent.
 	feeds map[cluster.NodeID]*feed
 	heard map[cluster.NodeID]uint64 // tick of each peer's last message; empty until there is a witness
 }
@@ -43,7 +43,7 @@ func (r *Replica) IsWitness(id cluster.NodeID) bool { return r.witnesses.has(id)
 
 func (ws *witnesses) has(id cluster.NodeID) bool { return ws.feeds[id] != nil }
 
-// noteMembers creates a feed for each new witness. It must be called when members are added.
+// noteMembers starts to track each new witness in the membership. It must be called when members are added.
 func (ws *witnesses) noteMembers() {
 	for _, m := range slices.Concat(ws.membership.Members, ws.membership.Leaving) {
 		if !m.NodeRole.StoresData() && !ws.has(m.ID) {
@@ -52,7 +52,7 @@ func (ws *witnesses) noteMembers() {
 	}
 }
 
-// asWitness is what a member does differently from other followers if it is a witness itself.
+// asWitness implements what a member does differently if it is itself a witness, which votes but stores no data.
 type asWitness struct {
 	*shared
 	workers *workers
@@ -60,9 +60,9 @@ type asWitness struct {
 	heldPreVote *raftpb.Message // the last pre-vote request that raft has ignored because it knew a leader
 }
 
-// watchLeader runs at each tick on a witness. Raft gets no ticks there, because it would campaign. So it
-// would ignore all requests for votes, unless it is told to forget a silent leader. The caller must pass the result to
-// raft, unless it is nil.
+// watchLeader runs at each tick on a witness, and makes raft forget a silent leader. A witness never ticks raft, so it
+// would otherwise ignore vote requests for ever. The result is nil, or a pre-vote request that raft has ignored, which
+// the caller must pass to raft again.
 func (w *asWitness) watchLeader() (preVote *raftpb.Message) {
 	if w.basic.Lead == raft.None || w.tick-w.leaderAt < uint64(w.cfg.ElectionTicks) {
 		return nil
@@ -74,7 +74,7 @@ func (w *asWitness) watchLeader() (preVote *raftpb.Message) {
 	return preVote
 }
 
-// note records a message that this witness has received.
+// note records when this witness last heard from a leader, and saves a pre-vote request that arrives while it has one.
 func (w *asWitness) note(m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:

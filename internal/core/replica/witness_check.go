@@ -17,11 +17,11 @@ const (
 	// maxTermStep limits how far one message of a witness raises the term, so that the term can't overflow.
 	maxTermStep = 1 << 10
 	// hearTimeouts is the number of election timeouts for which a member with data counts as running after its last
-	// message. Without a leader, it sends one at least every two.
+	// message. A voter without a leader campaigns at least once in two election timeouts.
 	hearTimeouts = 3
 )
 
-// witnessCheck decides what a member accepts from a witness.
+// witnessCheck validates the messages of witnesses, which vote but are not trusted with the data.
 type witnessCheck struct {
 	*shared
 	links     links
@@ -51,7 +51,8 @@ func (wc *witnessCheck) filter(m *raftpb.Message, f *feed) *raftpb.Message {
 		m.Term = nil
 		return m
 	case raftpb.MsgPreVoteResp:
-		// A later term or an offer would abort an election that the members with data can hold by themselves.
+		// Ignore the witness's later term and offered entries, unless its vote is the only one missing. They would
+		// abort an election that the members with data can hold by themselves.
 		if now.RaftState != raft.StatePreCandidate || wc.hearsDataQuorum() || wc.holdRejection(m, term) {
 			encodeOffer(m, nil)
 			if m.GetReject() {
@@ -71,7 +72,7 @@ func (wc *witnessCheck) filter(m *raftpb.Message, f *feed) *raftpb.Message {
 	case typ == raftpb.MsgHeartbeatResp && !validHeartbeatContext(m):
 		return nil
 	case isAck(m) && m.GetIndex() > min(wc.last, max(f.due, now.GetCommit())):
-		// The witness was not given that entry. It would be committed on one disk while the cluster is not degraded.
+		// Drop the acknowledgement of an entry that the witness was never sent. It could commit the entry on one disk.
 		return nil
 	}
 	m.Term = new(min(m.GetTerm(), term+maxTermStep))
@@ -120,9 +121,9 @@ func (wc *witnessCheck) hearsDataQuorum() bool {
 	return running > len(voters)/2
 }
 
-// laterTermHasLasted reports whether this leader of the given term should step down for a witness's later term. An
-// honest witness has that term from a candidate that has failed since, and follows no leader until the next election.
-// The wait is four times as long after each such election, so a witness that lies can force only a few.
+// laterTermHasLasted reports whether a witness has reported a term above this leader's for so long that the leader
+// should step down. An honest witness got its term from a failed candidate, and follows no leader until the next
+// election. The wait quadruples each time, so a lying witness can force only a few elections.
 func (wc *witnessCheck) laterTermHasLasted(term uint64) bool {
 	l := &wc.later
 	if l.own != term {

@@ -17,11 +17,11 @@ import (
 // acknowledgements commit nothing, and it is never ahead of that quorum.
 
 const (
-	// batchTimeouts is the number of election timeouts between two batches of entries with commands.
+	// batchTimeouts is the number of election timeouts for which a leader collects committed entries for a witness.
 	batchTimeouts = 10
-	// maxBatch is the number of entries at which a batch is sent earlier.
+	// maxBatch is the number of collected entries at which a leader sends them to a witness without further delay.
 	maxBatch = 8192
-	// maxWitnessLag is the number of applied entries above which a witness that lacks them gets a snapshot instead.
+	// maxWitnessLag is the number of entries by which a witness may lag before it gets a snapshot instead.
 	maxWitnessLag = 4 * maxBatch
 )
 
@@ -42,7 +42,7 @@ type feed struct {
 	heartbeatAt uint64 // tick of the last heartbeat
 }
 
-// state returns the state that raft would show for a follower in the witness's situation.
+// state returns the replication state of the witness in raft's terms: probe, snapshot or replicate.
 func (f *feed) state() tracker.StateType {
 	switch {
 	case !f.started:
@@ -61,7 +61,8 @@ func (ws *witnesses) expected(id cluster.NodeID) uint64 {
 	return ws.last
 }
 
-// withholds reports whether a message from raft is for a witness, and must not be sent.
+// withholds reports whether m is a message from raft to a witness that must be dropped: an append, a snapshot, or a
+// redundant heartbeat. witnessNeeded says whether a quorum needs the witness.
 func (ws *witnesses) withholds(m *raftpb.Message, witnessNeeded bool) bool {
 	f := ws.feeds[cluster.NodeID(m.GetTo())]
 	if f == nil {
@@ -71,7 +72,7 @@ func (ws *witnesses) withholds(m *raftpb.Message, witnessNeeded bool) bool {
 	case raftpb.MsgApp, raftpb.MsgSnap:
 		return true
 	case raftpb.MsgHeartbeat:
-		// Each round of reads sends a heartbeat. The data members confirm the reads, unless the witness is needed.
+		// Send one heartbeat per tick, not one per round of reads, unless the witness is needed to confirm reads.
 		repeated := f.heartbeatAt == ws.tick && !witnessNeeded
 		f.heartbeatAt = ws.tick
 		return repeated
@@ -79,8 +80,8 @@ func (ws *witnesses) withholds(m *raftpb.Message, witnessNeeded bool) bool {
 	return false
 }
 
-// note records that a peer has sent a message, and what it says if the peer is a witness.
-// It reports whether raft must not get the message.
+// note records when a peer was last heard from and, for a witness, updates its replication state from m. It returns
+// true if m is fully handled and raft must not get it.
 func (ws *witnesses) note(m *raftpb.Message) (consumed bool) {
 	if len(ws.feeds) == 0 {
 		return false
@@ -111,8 +112,8 @@ func (ws *witnesses) note(m *raftpb.Message) (consumed bool) {
 	return false
 }
 
-// feed sends each witness the entries that it may have by now. Only a leader calls it.
-// released is the index up to which a witness may get uncommitted entries. status is nil unless the cluster is degraded.
+// feed sends each witness the entries that are due, without their commands. Only a leader calls it. Uncommitted entries
+// are sent only up to the index released. status is nil unless writes are on fewer disks than usual.
 func (ws *witnesses) feed(released uint64, status *cluster.Degraded) {
 	commit, o := ws.basic.GetCommit(), &ws.outline
 	for _, m := range ws.membership.Members {
@@ -120,7 +121,8 @@ func (ws *witnesses) feed(released uint64, status *cluster.Degraded) {
 		if f == nil {
 			continue
 		}
-		// Control entries are rare, and the witness needs them: they change the members, the policy or the certificates.
+		// Send changes of the members, the policy or the certificates at once. They are rare, and the witness needs
+		// them.
 		urgent := f.reading || f.due == 0 || o.count(commit) > o.count(f.due)
 		if commit > f.due && (urgent || commit-f.due >= maxBatch || ws.tick-f.dueAt >= uint64(batchTimeouts*ws.cfg.ElectionTicks)) {
 			f.due, f.dueAt = commit, ws.tick
@@ -143,7 +145,7 @@ func (ws *witnesses) heardLately(id cluster.NodeID) bool {
 	return ok && ws.tick-at <= uint64(ws.cfg.ElectionTicks)
 }
 
-// sendDue sends a witness the entries up to f.due, or a snapshot if that is cheaper or they are not in the outline.
+// sendDue sends a witness the entries up to f.due, or a snapshot if that is cheaper or they are no longer in memory.
 func (ws *witnesses) sendDue(to cluster.Member, f *feed, status *cluster.Degraded) {
 	o, restart := &ws.outline, !f.started
 	if restart {

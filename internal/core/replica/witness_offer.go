@@ -12,10 +12,11 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Each election adds an entry, so a witness can be ahead of a member that has missed no write. The witness has such
-// entries in full, and offers them when it rejects a pre-vote. docs/internals/witness.md argues why that is safe.
+// Each election adds an empty entry, so a witness's log can be ahead of a candidate that has missed no write. When the
+// witness rejects the candidate's pre-vote, it offers these entries, so that the candidate can append them and win.
+// docs/internals/witness.md argues why that is safe.
 
-// maxOffer is the maximum number of entries that a witness offers.
+// maxOffer is the maximum number of entries that a witness sends to a candidate whose log is behind its own.
 const maxOffer = 256
 
 // isBlank reports whether the entry e, which follows prev, is known to change nothing. An empty entry in a witness's
@@ -37,8 +38,8 @@ func blankEnd(entries []*raftpb.Entry) []*raftpb.Entry {
 	return append([]*raftpb.Entry{{Index: entries[i].Index, Term: entries[i].Term}}, entries[i+1:]...)
 }
 
-// ownBlankEnd returns the [blankEnd] of this member's log, with at most maxOffer entries. It returns nil if the log
-// can't be read now.
+// ownBlankEnd returns up to maxOffer entries at the end of this member's log that change no state, in the form of
+// [blankEnd]. It returns nil if the log is being written or can't be read.
 func (w *workers) ownBlankEnd() []*raftpb.Entry {
 	log := w.storage.log
 	last := log.LastIndex()
@@ -54,8 +55,9 @@ func (w *workers) ownBlankEnd() []*raftpb.Entry {
 	return blankEnd(append([]*raftpb.Entry{{Index: new(base), Term: new(term)}}, entries...))
 }
 
-// mayReplace reports whether an offer of the given witness may replace this member's entries above index. They may be
-// committed, and only the witness says that they are not. So one that is not trusted can't replace a write.
+// mayReplace reports whether entries from the given witness may overwrite this member's entries above index, which
+// might be committed. A witness that has joined with a witness token is not trusted, and may overwrite only entries
+// that change no state.
 func (wc *witnessCheck) mayReplace(index uint64, witness cluster.NodeID) bool {
 	if m, ok := wc.membership.Member(witness); ok && m.WitnessToken == "" {
 		return true
@@ -64,7 +66,8 @@ func (wc *witnessCheck) mayReplace(index uint64, witness cluster.NodeID) bool {
 	return len(blank) > 0 && blank[0].GetIndex() <= index
 }
 
-// takeOffer appends the entries that a witness offers in m, if this member lacks no others, and campaigns again.
+// takeOffer appends the no-op entries that a witness has sent with its rejection m of a pre-vote, and campaigns again.
+// It does nothing if this candidate lacks other entries too.
 func (wc *witnessCheck) takeOffer(m *raftpb.Message) {
 	offered := decodeOffer(m)
 	if offered == nil || !wc.witnesses.has(cluster.NodeID(m.GetFrom())) {
@@ -81,8 +84,8 @@ func (wc *witnessCheck) takeOffer(m *raftpb.Message) {
 		if term, err := wc.storage.Term(e.GetIndex()); err != nil || term != e.GetTerm() {
 			continue
 		}
-		// Up to the term of the last entry, this is an append that the leader of that term could have sent. In a later
-		// term, a leader may count on this member's entries, so none may be replaced.
+		// Overwrite entries only if this member's term is at most that of the last offered entry, whose leader could
+		// have sent the same append. The leader of a later term may be counting on this member's entries.
 		replaces := now.GetTerm() <= end.GetTerm() && wc.mayReplace(e.GetIndex(), cluster.NodeID(m.GetFrom()))
 		if e.GetIndex() >= now.GetCommit() && (replaces || e.GetIndex() == own.index) {
 			h := header{from: m.GetFrom(), to: m.GetTo(), term: max(now.GetTerm(), m.GetTerm())}
