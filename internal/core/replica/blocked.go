@@ -40,7 +40,8 @@ func (q *changes) serveBlocked() bool {
 		why := diagnose.ChangesBlocked(q.minCopies.latest(), q.degraded.status.Copies)
 		reply := wire.ChangeReply{Status: wire.ChangePending, Code: why.Code, Reason: why.Text + "; " + why.WayOut}
 		_, invalid := check(&q.membership, next.c)
-		if n := q.minCopies.setBy(next.c); n > 0 && n < q.minCopies.latest() && invalid == "" && q.propose(changeEntry(next.c)) == nil {
+		if n := q.minCopies.setBy(next.c); n > 0 && n < q.minCopies.latest() && invalid == "" &&
+			q.propose(changeEntry(next.c)) == nil {
 			// The caller repeats its request, and gets the outcome once the entry is applied.
 			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: event.CodeWritesRefused, Reason: "the change is not applied yet"}
 		}

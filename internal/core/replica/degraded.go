@@ -119,7 +119,8 @@ func (d *degraded) lostCopies() bool {
 		p := d.peers.known[o.ID]
 		if p == nil { // a new leader gives the learners of its predecessor time to respond
 			_, unseen := d.peers.silence(o.ID)
-			return o.ID != d.cfg.Self.ID && o.NodeRole.StoresData() && !unseen && d.tick-d.peers.began <= uint64(d.cfg.ElectionTicks)
+			return o.ID != d.cfg.Self.ID && o.NodeRole.StoresData() && !unseen &&
+				d.tick-d.peers.began <= uint64(d.cfg.ElectionTicks)
 		}
 		return o.NodeRole.StoresData() && p.active(d.tick, d.cfg.ElectionTicks) && p.caughtUp
 	})
@@ -139,7 +140,8 @@ func (ps *peers) holdsUpCommits(id cluster.NodeID, pr tracker.Progress) bool {
 		return led > timeout || led >= timeout/3 && !ps.witnesses.heardLately(id)
 	}
 	late := p.round > 0 && ps.tick-p.began >= lateLimits*ps.stallTicks
-	return ps.tick-p.last > timeout || late || pr.State == tracker.StateSnapshot || ps.logHangs(id) > 0 || ps.stuckTicks(id, pr.Match) > 0
+	return ps.tick-p.last > timeout || late || pr.State == tracker.StateSnapshot ||
+		ps.logHangs(id) > 0 || ps.stuckTicks(id, pr.Match) > 0
 }
 
 // countCopies reports whether the voters with data that are not absent need a witness for a quorum, and if so, how many

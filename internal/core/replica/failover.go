@@ -237,7 +237,8 @@ func (f *failover) mayCampaignEarly(now raft.BasicStatus) bool {
 	if f.pause > 0 || f.workers.delaysCampaign() {
 		return false
 	}
-	return now.GetTerm() == f.term || now.GetTerm() == f.rejected && f.workers.votes.writing == 0 && f.tick >= f.workers.votes.until
+	return now.GetTerm() == f.term ||
+		now.GetTerm() == f.rejected && f.workers.votes.writing == 0 && f.tick >= f.workers.votes.until
 }
 
 // admit reports whether raft may handle m. While a crashed leader is being replaced, it records the progress of that

@@ -78,7 +78,8 @@ func (p *pace) watch() {
 // would not catch up however long the writers waited.
 func (p *pace) hasSlowDisk(id cluster.NodeID, bytesAfter func(index uint64) int64) bool {
 	c := p.peers.catchUpOf(id)
-	c.slowDisk = c.slowDisk && p.peers.logStalled(id) > 0 || p.peers.logHangs(id) > 0 && bytesAfter(p.peers.stored[id]) < paceAdvance
+	c.slowDisk = c.slowDisk && p.peers.logStalled(id) > 0 ||
+		p.peers.logHangs(id) > 0 && bytesAfter(p.peers.stored[id]) < paceAdvance
 	return c.slowDisk
 }
 

@@ -224,7 +224,8 @@ func (t *transfers) handOverIfStalled() {
 func (t *transfers) othersCanLead() bool {
 	// Count a witness as up to date. It gets no entry that this leader has not stored, but will from the next leader.
 	stored, progress := t.storage.log.LastIndex(), t.peers.progress()
-	if stored < t.last && !t.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match > stored || t.witnesses.has(id) }) {
+	if stored < t.last &&
+		!t.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match > stored || t.witnesses.has(id) }) {
 		return false
 	}
 	works := map[cluster.NodeID]bool{}
@@ -293,7 +294,8 @@ func (ps *peers) noteStall(from cluster.NodeID, s wire.Stall) {
 // reportedStall returns what an active peer has last reported about its stalled log writer or applier. It returns
 // zero if the report is older than an election timeout.
 func (ps *peers) reportedStall(p *peer) stall {
-	if ps.termStart == 0 || !p.active(ps.tick, ps.cfg.ElectionTicks) || p.reported == 0 || ps.tick-p.reported > uint64(ps.cfg.ElectionTicks) {
+	if ps.termStart == 0 || !p.active(ps.tick, ps.cfg.ElectionTicks) ||
+		p.reported == 0 || ps.tick-p.reported > uint64(ps.cfg.ElectionTicks) {
 		return stall{}
 	}
 	return p.stall

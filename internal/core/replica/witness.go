@@ -136,16 +136,16 @@ func (wc *witnessCheck) whyAhead() []event.Reason {
 	}
 	// If the witness's log and this member's log end in the same term, they agree up to this member's last index.
 	// Otherwise they agree at least up to this member's commit index.
-	shared := min(wc.basic.GetCommit(), ahead.index-1)
+	common := min(wc.basic.GetCommit(), ahead.index-1)
 	if own.term == ahead.term {
-		shared = own.index
+		common = own.index
 	}
-	entries := fmt.Sprintf("the log entries %d to %d", shared+1, ahead.index)
+	entries := fmt.Sprintf("the log entries %d to %d", common+1, ahead.index)
 	// The silent voters, or voters that this member doesn't know, may have committed more without the witness.
 	sameVoters := ahead.voters != 0 && ahead.voters == wc.votersChecksum()
 	if !sameVoters || len(silent) > len(wc.membership.Voters())/2 {
-		entries = fmt.Sprintf("the log entries from %d on", shared+1)
-	} else if shared+1 == ahead.index {
+		entries = fmt.Sprintf("the log entries from %d on", common+1)
+	} else if common+1 == ahead.index {
 		entries = fmt.Sprint("the log entry ", ahead.index)
 	}
 	self := wc.cfg.Self.Name
@@ -157,5 +157,7 @@ func (wc *witnessCheck) whyAhead() []event.Reason {
 }
 
 func (ws *witnesses) anyVotes() bool {
-	return slices.ContainsFunc(ws.membership.Members, func(m cluster.Member) bool { return !m.NodeRole.StoresData() && ws.isVoter(m.ID) })
+	return slices.ContainsFunc(ws.membership.Members, func(m cluster.Member) bool {
+		return !m.NodeRole.StoresData() && ws.isVoter(m.ID)
+	})
 }

@@ -124,7 +124,8 @@ func (ws *witnesses) feed(released uint64, status *cluster.Degraded) {
 		// Send changes of the members, the policy or the certificates at once. They are rare, and the witness needs
 		// them.
 		urgent := f.reading || f.due == 0 || o.count(commit) > o.count(f.due)
-		if commit > f.due && (urgent || commit-f.due >= maxBatch || ws.tick-f.dueAt >= uint64(batchTimeouts*ws.cfg.ElectionTicks)) {
+		if commit > f.due &&
+			(urgent || commit-f.due >= maxBatch || ws.tick-f.dueAt >= uint64(batchTimeouts*ws.cfg.ElectionTicks)) {
 			f.due, f.dueAt = commit, ws.tick
 		}
 		f.reading = false

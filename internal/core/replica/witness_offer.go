@@ -90,8 +90,9 @@ func (wc *witnessCheck) takeOffer(m *raftpb.Message) {
 		if e.GetIndex() >= now.GetCommit() && (replaces || e.GetIndex() == own.index) {
 			h := header{from: m.GetFrom(), to: m.GetTo(), term: max(now.GetTerm(), m.GetTerm())}
 			_ = wc.raft.Step(appendMessage(h, e.GetTerm(), e.GetIndex(), offer[i+1:], 0)) // see stepRaft
-			_ = wc.raft.ForgetLeader()                                                    // raft takes the sender for the leader; never fails on a follower
-			_ = wc.raft.Campaign()                                                        // after an error this member campaigns after the election timeout
+
+			_ = wc.raft.ForgetLeader() // raft takes the sender for the leader; never fails on a follower
+			_ = wc.raft.Campaign()     // after an error this member campaigns after the election timeout
 		}
 		return
 	}
