@@ -95,11 +95,6 @@ func (g Genesis) Features() (needed cluster.Features) {
 	return needed
 }
 
-// HasNodeRoles reports whether a founder is a witness or a read replica.
-func (g Genesis) HasNodeRoles() bool {
-	return len(g.Features()) > 0
-}
-
 // Has reports whether the node with the given data directory ID is one of the founders.
 func (g Genesis) Has(inc cluster.Incarnation) bool {
 	return slices.ContainsFunc(g.Founders, func(f Identity) bool { return f.Incarnation == inc })

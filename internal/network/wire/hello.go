@@ -57,9 +57,6 @@ type Identity struct {
 	WitnessToken string `json:"witness_token,omitempty"` // see [cluster.Member]; needs FeatureWitnessToken
 }
 
-// IsWitness reports whether the node stores no data.
-func (i Identity) IsWitness() bool { return i.NodeRole == cluster.Witness }
-
 // Duplicate records that a member has lost its disk and founded a second cluster, while the first one still exists.
 type Duplicate struct {
 	Founder string            `json:"founder"`    // the name of that member

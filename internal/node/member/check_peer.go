@@ -97,7 +97,7 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		if inbound && !control {
 			return wire.RefusedNotMember, "this node is in no cluster yet", 0
 		}
-		if self.NodeRole != cluster.DataNode {
+		if self.NodeRole.Feature() != "" {
 			code, why = v.checkFeatures(peer)
 		}
 		return code, why, 0

@@ -89,11 +89,12 @@ func (v *View) divergedText() string {
 // found halts the member after the replica has found that the peer d has different committed entries.
 func (dv *divergence) found(d *replica.Diverged) {
 	peer, _ := dv.view.Membership.Member(d.Peer)
-	dv.halt(wire.MemberLog{ID: d.Peer, Name: dv.view.Name(d.Peer), Addr: dv.addrs.peers()[d.Peer], Log: d.Log, Witness: peer.IsWitness()})
+	node := wire.Identity{NodeID: d.Peer, Name: dv.view.Name(d.Peer), PeerAddr: dv.addrs.peers()[d.Peer], NodeRole: peer.NodeRole}
+	dv.halt(memberLog(node, d.Log))
 }
 
 func memberLog(node wire.Identity, log wire.LogSummary) wire.MemberLog {
-	return wire.MemberLog{ID: node.NodeID, Name: node.Name, Addr: node.PeerAddr, Log: log, Witness: node.IsWitness()}
+	return wire.MemberLog{ID: node.NodeID, Name: node.Name, Addr: node.PeerAddr, Log: log, Witness: !node.NodeRole.StoresData()}
 }
 
 // halt takes this member out of Raft because the members have different committed entries. It saves the summaries of

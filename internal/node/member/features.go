@@ -20,6 +20,16 @@ func (e unsupported) Error() string { return string(e) }
 
 func (unsupported) Unwrap() error { return ErrUnsupported }
 
+// withFeatures returns the union of have and the non-empty features in add. It doesn't modify have.
+func withFeatures(have cluster.Features, add ...cluster.Feature) cluster.Features {
+	for _, f := range add {
+		if f != "" && !have.Has(f) {
+			have = append(slices.Clip(have), f)
+		}
+	}
+	return have
+}
+
 // isMember reports whether the node has founded or joined a cluster.
 func (s *State) isMember() bool { return s.Stage == wire.InCluster && s.Restored == nil }
 

@@ -19,7 +19,7 @@ type joins struct {
 	approvals *approvals
 	changes   *changes
 
-	requiringRoles bool  // this leader is making the cluster require wire.FeatureNodeRoles
+	requiringRoles bool  // this leader is making the cluster require the feature for a new node's role
 	rolesErr       error // why the last attempt to require that feature failed
 }
 
@@ -166,7 +166,7 @@ func (js *joins) repeatOwn() {
 // Otherwise it returns nil. Without this check, a forgotten --witness would copy all data to the witness's machine.
 func (js *joins) checkSameRole(node wire.Identity) *wire.JoinReply {
 	old, ok := js.view.Membership.ByName(node.Name)
-	if !ok || old.IsWitness() == node.IsWitness() {
+	if !ok || old.NodeRole.StoresData() == node.NodeRole.StoresData() {
 		return nil
 	}
 	reason := wording.Errorf("the member %s has the role %s, and this node has the role %s; set {--role} to %[2]s, or remove that member first",
@@ -177,12 +177,13 @@ func (js *joins) checkSameRole(node wire.Identity) *wire.JoinReply {
 // awaitNodeRoles returns nil if all members understand the role of a node that asks to join. Otherwise it makes the
 // cluster require that, and returns the response for the node.
 func (js *joins) awaitNodeRoles(node wire.Identity) *wire.JoinReply {
-	if node.NodeRole == cluster.DataNode || js.view.Membership.Features.Has(wire.FeatureNodeRoles) {
+	feature := node.NodeRole.Feature()
+	if feature == "" || js.view.Membership.Features.Has(feature) {
 		return nil
 	}
 	if !js.requiringRoles {
 		js.requiringRoles = true
-		js.cfg.Require(wire.FeatureNodeRoles, func(err error) { js.requiringRoles, js.rolesErr = false, err })
+		js.cfg.Require(feature, func(err error) { js.requiringRoles, js.rolesErr = false, err })
 	}
 	reason := fmt.Sprintf("all members must first confirm that they support a %s", node.NodeRole)
 	if js.rolesErr != nil {

@@ -3,7 +3,6 @@ package member
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -20,7 +19,7 @@ var ErrOtherRole = errors.New("the data directory belongs to a node with another
 // directory of a data node would drop what the cluster counts as a copy.
 func (s *State) CheckRole(role cluster.NodeRole) error {
 	blank := (s.Stage == "" || s.Stage == wire.Blank) && s.Restored == nil
-	if blank || s.NodeRole == role || s.NodeRole == cluster.ReadReplica && role == cluster.DataNode {
+	if blank || s.NodeRole.MayBecome(role) {
 		return nil
 	}
 	if s.Restored != nil {
@@ -46,13 +45,12 @@ func (s *State) CheckWitnessToken(id string) error {
 // it also adds the feature for that, so that an earlier release refuses the directory.
 func (s State) withRole(self wire.Identity, wasFounded bool) State {
 	s.NodeRole, s.WitnessToken = self.NodeRole, self.WitnessToken
-	needed := s.NodeRole != cluster.DataNode && s.Stage != "" && s.Stage != wire.Blank
+	if s.Stage != "" && s.Stage != wire.Blank {
+		s.Features = withFeatures(s.Features, s.NodeRole.Feature())
+	}
 	if s.Founded && !wasFounded {
 		g, _ := wire.DecodeGenesis(s.Genesis) // package formation has checked it
-		needed = needed || g.HasNodeRoles()
-	}
-	if needed && !s.Features.Has(wire.FeatureNodeRoles) {
-		s.Features = append(slices.Clip(s.Features), wire.FeatureNodeRoles)
+		s.Features = withFeatures(s.Features, g.Features()...)
 	}
 	return s
 }

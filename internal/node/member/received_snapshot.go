@@ -129,7 +129,8 @@ func (s *Snapshots) installed() {
 func (s *Snapshots) storeMetadataOnly(x *raftpb.Message) {
 	md := x.GetSnapshot().GetMetadata()
 	meta := snapshot.Meta{Index: md.GetIndex(), Term: md.GetTerm(), ConfState: md.GetConfState()}
-	if !s.cfg.Self.IsWitness() || s.storing || s.installing || json.Unmarshal(x.GetSnapshot().GetData(), &meta.Membership) != nil {
+	if s.cfg.Self.NodeRole.StoresData() || s.storing || s.installing ||
+		json.Unmarshal(x.GetSnapshot().GetData(), &meta.Membership) != nil {
 		return // the leader sends another one if it is still needed
 	}
 	if _, committed := s.rep.Indexes(); meta.Index <= committed {

@@ -3,7 +3,6 @@ package member
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -143,7 +142,7 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 	next.Reform.Policy = opt.Policy
 	if len(opt.Command) > 0 {
 		next.Reform.Command, next.Reform.Index = opt.Command, r.Last+2
-		next.Features = slices.Concat(next.Features, cluster.Features{wire.FeatureRecoveryCommand}.Without(next.Features))
+		next.Features = withFeatures(next.Features, wire.FeatureRecoveryCommand)
 	}
 	if len(opt.Survivors) > 0 {
 		end := cluster.LogEnd{Generation: max(m.Generation, r.State.Generation), Term: r.LastTerm, Index: r.Last}

@@ -1,8 +1,6 @@
 package member
 
 import (
-	"slices"
-
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
@@ -76,9 +74,9 @@ func (s *shared) fail(err error) {
 // store saves the node's state file. The member uses the new state only after it is durable, so that it never tells a
 // peer something that a crash could take back.
 func (s *shared) store(next State) error {
-	if s.cfg.Features.Has(wire.FeatureToken) && s.state.TokenOnly() && next.isMember() && !next.Features.Has(wire.FeatureToken) {
+	if s.cfg.Features.Has(wire.FeatureToken) && s.state.TokenOnly() && next.isMember() {
 		// The node has founded or joined its cluster with a cluster token, so it must never start without one again.
-		next.Features = append(slices.Clip(next.Features), wire.FeatureToken)
+		next.Features = withFeatures(next.Features, wire.FeatureToken)
 	}
 	if s.cfg.ConfiguredCluster != "" && next.Stage == wire.InCluster && (!s.state.Begun || s.state.Restored != nil) {
 		next.Cluster = s.cfg.Cluster

@@ -105,7 +105,7 @@ func (s *Snapshots) countLogged(entries []*raftpb.Entry) {
 	for _, e := range entries {
 		s.loggedBytes += int64(len(e.GetData()))
 	}
-	if s.cfg.Self.IsWitness() {
+	if !s.cfg.Self.NodeRole.StoresData() {
 		s.loggedBytes += witnessEntryBytes * int64(len(entries))
 	}
 }

@@ -37,7 +37,7 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 	next.Stays = next.Stays && !m.rep.Unlisted() // the kept log may lack the entry that has added this member
 	// If both regions were promoted, their logs have the same generation, but a later term says nothing about the entries.
 	if s.Kept.Members && s.Kept.ReformedBy != m.logReformedBy() {
-		next.Rejoins, next.Stays, next.Successor.Kept = m.cfg.Self.IsWitness(), false, cluster.KeptLog{}
+		next.Rejoins, next.Stays, next.Successor.Kept = !m.cfg.Self.NodeRole.StoresData(), false, cluster.KeptLog{}
 	}
 	next.Outdated = reason + "; " + string(diagnose.Fix(wire.RefusedOldGeneration, m.cfg.Self.Name))
 	peers := m.addrs.peers()
@@ -68,7 +68,7 @@ func (m *Member) compareWithKept(kept cluster.KeptLog, end cluster.LogEnd) (rejo
 	// lacks, but only the leader of a term after kept.Term can have committed those (Raft thesis, section 3.6).
 	agrees := end.Term == kept.Term || m.disk.Log.HardState().GetTerm() <= kept.Term
 	// A witness has no data to lose.
-	return covered || m.cfg.Self.IsWitness() && kept.Index > 0, covered && agrees && kept.Members
+	return covered || !m.cfg.Self.NodeRole.StoresData() && kept.Index > 0, covered && agrees && kept.Members
 }
 
 // followSuccessor runs at a start, and makes a member with State.Stays a member of the re-formed cluster. It compares

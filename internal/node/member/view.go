@@ -100,11 +100,10 @@ func (m *Member) newView() *View {
 	}
 	v.Status.Cluster, v.Status.ClusterID, v.Status.Stage = m.cfg.Cluster, m.state.ClusterID, string(v.Stage)
 	v.Status.Generation, v.reformedBy, v.kept = m.state.generation(&v.Membership)
-	v.Status.Features, v.required = v.Membership.Features, m.state.Features
-	if m.cfg.Self.NodeRole != cluster.DataNode && !v.required.Has(wire.FeatureNodeRoles) {
-		// An earlier release would ignore this node's role, so the two must not found a cluster together.
-		v.required = append(slices.Clip(v.required), wire.FeatureNodeRoles)
-	}
+	v.Status.Features = v.Membership.Features
+	// Require support for this node's role from the start. An earlier release would ignore the role, so it must not
+	// found a cluster with this node.
+	v.required = withFeatures(m.state.Features, m.cfg.Self.NodeRole.Feature())
 	v.approvalByDefault, v.invited = m.state.ApprovalByDefault, m.announced.invited
 	v.backup, v.TokenOnly = m.state.Backup, m.state.TokenOnly()
 	if m.disk.Log != nil {

@@ -318,7 +318,7 @@ func (t *checker) identity(w *World, n *node, id wire.Identity) {
 	if have := t.owners[id.Incarnation]; have != nil && have != n {
 		w.fail("%s and %s have the same incarnation", have.host, n.host)
 	}
-	t.owners[id.Incarnation], t.witnesses[id.NodeID] = n, id.IsWitness()
+	t.owners[id.Incarnation], t.witnesses[id.NodeID] = n, id.NodeRole == cluster.Witness
 }
 
 // arrived checks that a Raft message was meant for far, the process that receives it. The destination, the cluster ID
