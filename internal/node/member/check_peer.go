@@ -54,6 +54,17 @@ func (v *View) CheckPeer(peer wire.Hello, inbound bool) *wire.Refusal {
 	return r
 }
 
+// checkPeer implements CheckPeer. The first check that fails decides, and the peer acts on the refusal, so the order
+// matters:
+//
+//  1. Credentials come before all checks whose result can halt or stop a node.
+//  2. The generation (the number of recoveries from a lost quorum) comes before the logs, which differ between
+//     generations by design. It also comes before removal: a member that a recovery has dropped counts as removed,
+//     but must learn that its disk may hold the only copy of some writes.
+//  3. The logs come before removal. The cluster may have lost writes, and replaced the only member that still has
+//     them while that member was unreachable.
+//
+// [Member.PeerConnected] also checks the generation before the logs, or an old member could halt a recovered cluster.
 func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, why string, index uint64) {
 	id, self := peer.Self.NodeID, v.cfg.Self
 	if peer.Self.WitnessToken != "" {
@@ -67,8 +78,6 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		return wire.RefusedProtocol, fmt.Sprintf("it is release %s and speaks protocol %s, %s is release %s and speaks %s; "+
 			"they have no protocol version in common", cmp.Or(peer.Version, "unknown"), peer.Protocols(),
 			self.Name, cmp.Or(v.cfg.Version, "unknown"), wire.OwnProtocols()), 0
-	// Leaving the proof out must not skip the check. It comes before the checks whose results can halt or end this
-	// node.
 	case needsProof && len(peer.Token) == 0:
 		return wire.RefusedToken, "it has no join token, but this cluster requires one", 0
 	case needsProof && !peer.Proven(v.cfg.Tokens):
@@ -102,14 +111,9 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		}
 		return code, why, 0
 	}
-	// Check whether the cluster was re-formed before checking whether the peer was removed. A member that the
-	// re-forming has dropped also counts as removed, but must learn that its disk may hold the only copy of some
-	// writes.
 	if code, why = v.checkGeneration(peer); code != "" {
 		return code, why, 0
 	}
-	// Compare the logs before refusing a removed member. The cluster may have replaced the only member that still
-	// has the lost writes while that member was unreachable.
 	if v.divergedFrom(peer) {
 		if inbound && !control {
 			return wire.RefusedDiverged, v.divergedText(), 0
@@ -220,8 +224,6 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 	if m.rep == nil {
 		return
 	}
-	// A peer of another generation has another log by design. It must not get as far as the comparison below, which
-	// would halt the re-formed cluster.
 	switch code, why := m.view.checkGeneration(peer); code {
 	case "":
 	case wire.RefusedNewGeneration:

@@ -17,6 +17,9 @@
 //   - A [View] is an immutable description of the node that any goroutine may read. It
 //     also decides who may connect.
 //
+// A Member delegates to components, such as [Snapshots], joins and peerRuns. Each owns its state, and assemble shows
+// which others it uses. Where the order of steps matters, [Member.Tick], Member.carryOut and View.checkPeer say why.
+//
 // Invariants: state is durable before any other node sees it. Once the node has sent
 // anything based on its log, it refuses to start without that log. After a failure the
 // member calls [Watcher.Fail] and does nothing more.

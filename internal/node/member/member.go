@@ -186,7 +186,10 @@ func (m *Member) LogError() error {
 	return m.rep.LogError()
 }
 
-// Tick must be called every Config.Heartbeat.
+// Tick advances the member's clock. It must be called every Config.Heartbeat, followed by Drive and AfterTick.
+//
+// The check for a second recovery from a lost quorum runs first, because it decides whether Raft's clock may advance.
+// The steps after Raft's tick only send requests, and don't depend on each other.
 func (m *Member) Tick() {
 	m.ticks++
 	switch {
@@ -332,8 +335,16 @@ func (m *Member) ConfirmedReads(f func(token, index uint64)) { m.rep.ConfirmedRe
 
 // carryOut carries out the effects of the replica. It returns true if some work
 // completed synchronously, in which case the replica may have new effects.
+//
+// The order matters in these places:
+//
+//   - The runtime learns the commit index before messages are sent, so no peer knows of a commit before this node does.
+//   - Commands with an unknown outcome are reported before entries go to the applier, which could give them a result.
+//   - A new membership is published before reads and membership changes return, because their callers may read it.
+//   - Evidence of conflicting logs is saved before a removal or lost entries stop the member, after which it saves
+//     no evidence.
 func (m *Member) carryOut(eff replica.Effects) (more bool) {
-	m.runtime.Progress(m.rep.Indexes()) // before other members learn what is committed
+	m.runtime.Progress(m.rep.Indexes())
 	for _, o := range eff.Send {
 		m.runtime.Send(o.To, o.Batch)
 	}
@@ -342,7 +353,7 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 			more = true
 		}
 	}
-	for _, seq := range eff.Unknown { // before the applier can give these commands a result
+	for _, seq := range eff.Unknown {
 		m.runtime.Unknown(seq)
 	}
 	// The replica is told only in Completed, when the state machine has the entries. Until then no read may rely on
@@ -357,7 +368,7 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 		m.runtime.Dropped(d)
 	}
 	if eff.MembershipChanged && len(eff.Reads)+len(eff.Replies) > 0 {
-		m.publish() // the callers may read the membership as soon as they continue
+		m.publish()
 	}
 	for _, r := range eff.Reads {
 		m.runtime.ReadDone(r)
