@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	maxPeerAddrs  = 256 // maximum number of members that are known only from their Hello
+	maxPeerAddrs  = 256 // maximum number of members that are known only from their handshake
 	maxDiscovered = 64  // maximum number of addresses from discovery
 )
 
@@ -28,9 +28,8 @@ type addressBook struct {
 	probeAgain string                    // address that probeUnknown probes next, or "" for the next in turn
 }
 
-// Discovered takes the addresses that all discovery providers list now. The node uses them
-// to find a cluster or, as a member, when it knows no leader. For the latter, addresses
-// accumulate over calls, and the newest maxDiscovered addresses are kept.
+// Discovered passes in the addresses that the discovery providers currently list. A new node uses them to find a
+// cluster. A member keeps the newest maxDiscovered addresses of all calls, and probes them if it knows no leader.
 func (m *Member) Discovered(addrs []string) {
 	if m.failed {
 		return
@@ -100,7 +99,7 @@ func (b *addressBook) peers() map[cluster.NodeID]string {
 	all := b.Membership()
 	// A member that is being removed still votes until the joint configuration ends, so it must stay reachable.
 	for _, mem := range slices.Concat(all.Leaving, all.Members) {
-		if mem.WitnessToken == "" || b.cfg.Self.WitnessToken == "" { // neither of two such witnesses dials
+		if mem.WitnessToken == "" || b.cfg.Self.WitnessToken == "" { // members with witness tokens never dial each other
 			peers[mem.ID] = mem.PeerAddr
 		}
 	}
@@ -114,11 +113,9 @@ func (b *addressBook) peers() map[cluster.NodeID]string {
 // other clusters.
 const probeRounds = 10
 
-// probeUnknown runs at each tick. Without a leader, it sends a Probe to a seed or a discovered
-// address every election timeout, because all members may have new addresses. The Hellos on
-// that connection are enough for both sides to learn the other's address. With a leader, it
-// does so less often, and only for addresses that belong to no known member. A member of
-// another cluster with the same name may be there.
+// probeUnknown runs at each tick. Without a leader, it probes one seed or discovered address every election timeout,
+// because all members may have moved. The handshake tells both sides the other's address. With a leader, it probes less
+// often, and only addresses of no known member, to detect another cluster with the same name.
 func (b *addressBook) probeUnknown() {
 	if b.probing || b.ticks%b.cfg.timeouts(1) != 0 {
 		return
@@ -141,7 +138,7 @@ func (b *addressBook) probeUnknown() {
 	b.caller.probe(addr, 0, CallTimeout, func(_ wire.Hello, err error) {
 		b.probing = false
 		if r, ok := errors.AsType[*wire.Refusal](err); ok && r.Code == wire.RefusedMoving && !again {
-			b.probeAgain = addr // one of the two has moved; the other checks that now, and then accepts it
+			b.probeAgain = addr // retry once, after the change of address has been verified
 		}
 	})
 }

@@ -19,19 +19,21 @@ type announcements struct {
 	invited  announcedNode // the node that prepareInvitation has last found
 }
 
-// announcedNode is a node that responds at an announced address, and advertises another one.
+// announcedNode is a node that responds at an address given to `member add`, but advertises a different address.
 type announcedNode struct {
 	id   cluster.Incarnation
 	addr string // as announced
 }
 
-// mayBeAnnounced reports whether a node that advertises addr may have been announced under another address.
+// mayBeAnnounced reports whether an operator may have run `member add` with a different address for the node that
+// advertises addr.
 func (v *View) mayBeAnnounced(addr string) bool {
 	_, listed := v.Membership.At(addr, 0)
 	return !listed && len(v.Membership.Announced) > 0
 }
 
-// find calls done with the announced address at which the node responds, or else with its advertised one.
+// find probes the addresses given to `member add`, and calls done with the address at which node responds. If there is
+// none, it passes the node's advertised address.
 func (an *announcements) find(node wire.Identity, done func(addr string)) {
 	if !an.view.mayBeAnnounced(node.PeerAddr) {
 		done(node.PeerAddr)
@@ -59,13 +61,14 @@ func (an *announcements) find(node wire.Identity, done func(addr string)) {
 	}
 }
 
-// mayNeedInvitation reports whether the peer is a new node with another cluster name that this cluster may expect.
+// mayNeedInvitation reports whether the peer is a new node that is configured with a different cluster name, but for
+// which an operator may have run `member add` in this cluster.
 func (v *View) mayNeedInvitation(peer wire.Hello) bool {
 	return peer.Cluster != v.Status.Cluster && peer.ClusterID.IsZero() && v.InCluster() && v.mayBeAnnounced(peer.Self.PeerAddr)
 }
 
-// prepareInvitation finds out whether the node was announced under another address. If so, the next refusal of its
-// cluster name has an invitation; see [View.invitation].
+// prepareInvitation checks whether the node responds at an address given to `member add`. If so, the next refusal of
+// the node's wrong cluster name tells it the right name; see [View.invitation].
 func (an *announcements) prepareInvitation(node wire.Identity) {
 	if an.inviting {
 		return

@@ -52,8 +52,8 @@ type Applier struct {
 	Snapshots  *snapshot.Store
 	TakeWaiter func(seq uint64) Waiter // returns and forgets the caller that waits for this member's command, or nil
 
-	// Capture, if set, replaces Machine.Checkpoint. It captures the state and begins to write it
-	// to dir; wait returns the result. Capture may return [ErrCaptureBusy].
+	// Capture, if set, replaces Machine.Checkpoint. It makes a point-in-time copy of the state and begins to write it
+	// to dir; wait returns the result of the write. Capture may return [ErrCaptureBusy].
 	Capture func(dir string) (wait func() error, err error)
 
 	// MaxCommands, if not 0, is the number of commands at which a batch ends. An entry is never split.
@@ -82,12 +82,12 @@ type Batch struct {
 	HashPoint bool // the batch ended with a [wire.HashPoint], and the state machine is at that index
 }
 
-// IsHashPoint reports whether e is a [wire.HashPoint].
+// IsHashPoint reports whether e is a [wire.HashPoint], an entry at which all members hash their state.
 func IsHashPoint(e *raftpb.Entry) bool {
 	return e.GetType() == raftpb.EntryNormal && string(e.GetData()) == wire.HashPoint
 }
 
-// ErrCaptureBusy means that an earlier capture of the state is still in use.
+// ErrCaptureBusy means that no snapshot can begin yet, because an earlier point-in-time copy of the state is in use.
 var ErrCaptureBusy = errors.New("the state is already captured")
 
 // maxApply is the number of commands at which the applier stops adding entries to one call of the state machine.
@@ -112,8 +112,8 @@ func (a *Applier) RunBatch(jobs []ApplyJob) (n int, done []Completion, err error
 	clear(a.done)
 	a.entries, a.waiters, a.done = a.entries[:0], a.waiters[:0], a.done[:0]
 	limit := min(cmp.Or(a.MaxCommands, maxApply), maxApply)
-	// A batch ends between entries, because the state machine stores only an index: after a crash, half an entry
-	// could be neither skipped nor repeated. It also ends at a hash point, so that all members hash the same state.
+	// End a batch only between entries, because the state machine stores only an index: after a crash, half an entry
+	// could be neither skipped nor repeated. Also end it at an entry that tells all members to hash their state.
 	for n < len(jobs) && jobs[n].Apply != nil && len(a.entries) < limit && !a.last.HashPoint {
 		job := jobs[n].Apply
 		if err := a.add(job.Entries[a.begun]); err != nil {
@@ -134,8 +134,8 @@ func (a *Applier) RunBatch(jobs []ApplyJob) (n int, done []Completion, err error
 // LastBatch describes the last call of RunBatch.
 func (a *Applier) LastBatch() Batch { return a.last }
 
-// Through returns the index of the last entry that the applier got. During a call of
-// TakeWaiter, that entry holds the command whose waiter is requested.
+// Through returns the index of the last entry passed to the applier. During a call of TakeWaiter, this is the entry
+// that contains the command.
 func (a *Applier) Through() uint64 { return a.through }
 
 // Unfinished returns the callers that wait for commands of a batch that failed.
@@ -143,7 +143,8 @@ func (a *Applier) Unfinished() []Waiter { return a.waiters }
 
 func (a *Applier) add(e *raftpb.Entry) error {
 	a.through = e.GetIndex()
-	// During a replay the state machine is ahead of the entry, and its hash would differ from the other members'.
+	// Skip the hash if the entry is only replayed: the state machine is past it, so the hash would differ from the
+	// other members' hashes.
 	a.last.HashPoint = IsHashPoint(e) && e.GetIndex() >= a.opened
 	// After a restart, raft replays from the snapshot to rebuild the membership. The state machine may be further,
 	// and must not apply a command twice.
@@ -167,7 +168,7 @@ func (a *Applier) add(e *raftpb.Entry) error {
 }
 
 func (a *Applier) apply() error {
-	// A call with a lower index would move the state machine's stored index back, but not its data.
+	// Skip entries that the state machine already contains. Apply would move its stored index back, but not its data.
 	if a.through <= a.opened {
 		return nil
 	}
@@ -179,8 +180,8 @@ func (a *Applier) apply() error {
 	if len(results) != len(a.entries) {
 		return fmt.Errorf("state machine: %d results for %d entries", len(results), len(a.entries))
 	}
-	// The state machine need not have synced. The commands are in the logs of a quorum, and are replayed after a
-	// crash.
+	// Return the results even if the state machine has not synced. The commands are in the logs of a quorum, and are
+	// replayed after a crash.
 	for i, w := range a.waiters {
 		if w != nil {
 			w.Finish(results[i], nil)

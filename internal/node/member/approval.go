@@ -52,9 +52,8 @@ func (a *approvals) peersTrusted() bool {
 	return a.cfg.PeersTrusted && (len(a.cfg.Tokens) > 0 || !acceptsPlain) || a.state.Features.Has(wire.FeatureToken)
 }
 
-// admitsAll reports whether the policy admits every node that can connect, apart from [cluster.Policy.ListedOnly].
-// Unless the operator has set "join", a node that has shown a join token, a cluster token or a certificate needs no
-// approval.
+// admitsAll reports whether every node that can connect may join without approval. It ignores
+// [cluster.Policy.ListedOnly]. Unless the operator has set "join", a valid token or certificate replaces approval.
 func (a *approvals) admitsAll(all *cluster.Membership) bool {
 	// An explicit setting comes first. With join=approved, a stolen token or certificate must not be enough to join.
 	if setting := a.joinSetting(all); setting != "" {
@@ -67,31 +66,31 @@ func (a *approvals) admitsAll(all *cluster.Membership) bool {
 // advertised address.
 func (a *approvals) mayJoin(all *cluster.Membership, j wire.Join) bool {
 	node, seeds := j.Self, a.cfg.Seeds
-	if node.WitnessToken != "" { // root has issued it for this name and address
+	if node.WitnessToken != "" { // an administrator has issued the token for this name and address
 		return true
 	}
-	// The node's own ListedOnly counts too, so a removed member stays out even if the leader lacks that setting.
+	// Honour ListedOnly if either the leader or the joining node has set it, so that a removed member stays out.
 	listedOnly := (a.cfg.Policy.ListedOnly || j.ListedOnly) && a.joinSetting(all) != cluster.JoinOpen
 	if listedOnly {
 		seeds = a.state.RestoreSeeds // as in etcd, the list in the flags counts only at the first start
 	}
-	// A listed name is enough here, because a member that has lost its disk may come back at a new address. The node
-	// joins once the old member of that name counts as dead.
+	// Accept a node that has a member's name, because a member that has lost its disk may come back at a new address.
+	// The node joins once the old member of that name counts as dead.
 	if _, nameListed := all.ByName(node.Name); a.admitsAll(all) && (!listedOnly || nameListed) {
 		return true
 	}
 	if id, ok := all.At(node.PeerAddr, 0); ok {
-		// The address is announced, or belongs to a member that has lost its disk.
+		// The address was given to `member add`, or belongs to a member that has lost its disk.
 		old, isMember := all.Member(id)
 		return !isMember || old.Name == node.Name
 	}
-	// A node that `muster recover quorum` has compared needs no approval, unless it was removed after that recovery.
+	// A survivor that took part in `muster recover quorum` needs no approval, unless it was removed after the recovery.
 	removedSince := func(t cluster.Tombstone) bool { return t.Name == node.Name && t.Index > all.Rejoin.Index }
 	if addr, ok := all.Rejoin.Approved[node.Name]; ok && addr == node.PeerAddr && !slices.ContainsFunc(all.Removed, removedSince) {
 		return true
 	}
-	// The operator has listed the seeds as members. Some of them join instead of founding,
-	// as after a restore. After a removal, the list may name an address that was given up.
+	// Accept a node at a seed address, because the operator has listed it as a member. Stop doing so once any member
+	// was removed, because the seeds may then include an address that is no longer the cluster's.
 	return len(all.Removed) == 0 &&
 		slices.ContainsFunc(seeds, func(seed string) bool { return strings.EqualFold(seed, node.PeerAddr) })
 }
@@ -169,9 +168,9 @@ func (a *approvals) why(all *cluster.Membership) (out []event.Reason) {
 	return out
 }
 
-// openSinceUpgrade reports whether any node may join only because the data was already
-// confidential under an earlier release. It returns false until this member knows a leader
-// and has applied its log, which may set the policy.
+// openSinceUpgrade reports whether any node may join although access to the data is restricted, because the cluster has
+// kept the default of an earlier release. It returns false until this member knows a leader and has applied its log,
+// which may set the policy.
 func (a *approvals) openSinceUpgrade(all *cluster.Membership) bool {
 	if a.state.ApprovalByDefault || a.peersTrusted() || a.joinSetting(all) != "" || a.cfg.Policy.ListedOnly ||
 		!a.confidential() {
@@ -182,9 +181,9 @@ func (a *approvals) openSinceUpgrade(all *cluster.Membership) bool {
 	return leader != 0 && (a.warned || applied == committed)
 }
 
-// updateDefault switches on the default that new nodes need approval to join while access to the data is restricted
-// (State.ApprovalByDefault). It does so only where that can't surprise an operator: the cluster is new, access is not
-// restricted now, or approval was asked for. Otherwise it warns once that any node may join.
+// updateDefault sets State.ApprovalByDefault, after which new nodes need approval while access to the data is
+// restricted. To avoid surprises after an upgrade, it does so only if the cluster is new, access is unrestricted now,
+// or the policy already demands approval. Otherwise it warns once that any node may join.
 func (a *approvals) updateDefault() {
 	if a.state.ApprovalByDefault || a.cfg.Confidential == nil {
 		return
@@ -192,8 +191,7 @@ func (a *approvals) updateDefault() {
 	_, term := a.rep.Leader()
 	switch {
 	case a.state.Founded && term == GenesisTerm,
-		// Only a leader that has applied its log knows this. An empty state machine would seem not to be
-		// confidential.
+		// Only an up-to-date leader can tell that access is unrestricted: an empty state machine always looks so.
 		a.rep.LeadsUpToDate() && !a.confidential(),
 		a.view.Membership.Policy.Join == cluster.JoinApproved:
 		a.requireByDefault()
@@ -204,8 +202,8 @@ func (a *approvals) updateDefault() {
 	}
 }
 
-// newJoinDefault reports whether a member of this cluster requires approval of new nodes by default, while this
-// member doesn't yet; see State.ApprovalByDefault.
+// newJoinDefault reports whether the peer is in this cluster and has set State.ApprovalByDefault, while this member has
+// not set it yet.
 func (v *View) newJoinDefault(peer wire.Hello) bool {
 	return peer.ApprovalByDefault && !v.approvalByDefault && v.InCluster() && peer.ClusterID == v.Status.ClusterID
 }

@@ -51,7 +51,7 @@ func (ch *changes) request(c wire.Change, reply func(wire.ChangeReply)) {
 		c.Forwarded = true
 		ch.caller.askLeader(wire.Request{Change: &c}, func(resp wire.Response, err error) {
 			if err != nil || resp.Change == nil {
-				// Only the response may have been lost, so the leader may have made the change. That is no refusal.
+				// Report an unknown outcome: the leader may have made the change, and only its response was lost.
 				reply(wire.ChangeReply{Status: wire.ChangeUnknown, Code: "leader_unreachable",
 					Reason: fmt.Sprintf("the leader %s did not respond: %v", ch.view.Name(leader), err), Leader: leader})
 				return
@@ -75,9 +75,9 @@ func (ch *changes) finish(token uint64, result wire.ChangeReply) {
 	}
 }
 
-// probeBeforeRemoval checks which members respond now if the given member is a voter, and
-// then calls done. A member that has failed still counts as active for an election timeout.
-// A removal that relied on its vote would leave the cluster without a quorum.
+// probeBeforeRemoval probes the other members if the member to remove is a voter, and then calls done. A member that
+// has failed still counts as active for an election timeout, and a removal that relied on its vote would leave the
+// cluster without a quorum.
 func (ch *changes) probeBeforeRemoval(id cluster.NodeID, done func()) {
 	gone, _ := ch.view.Membership.Known(id)
 	ch.probeMembers(func(o cluster.MemberStatus) bool {
@@ -85,9 +85,8 @@ func (ch *changes) probeBeforeRemoval(id cluster.NodeID, done func()) {
 	}, func(bool) { done() })
 }
 
-// probeMembers sends a request to each other member for which selected returns true, and then
-// calls done. A member that doesn't respond counts as silent from then on. Remote members are
-// skipped, because no change counts on them.
+// probeMembers probes each other member for which selected returns true, and then calls done. Members that don't
+// respond are marked unreachable. Learners outside the voter zones are skipped, because no change relies on them.
 func (ch *changes) probeMembers(selected func(cluster.MemberStatus) bool, done func(allRespond bool)) {
 	pending, allRespond := 0, true
 	for _, o := range ch.rep.Status().Members {
@@ -98,7 +97,7 @@ func (ch *changes) probeMembers(selected func(cluster.MemberStatus) bool, done f
 		ch.caller.probe(ch.view.Addr(o.Member), o.ID, CallTimeout/2, func(_ wire.Hello, err error) {
 			if err != nil {
 				allRespond = false
-				// The planner runs after the last probe, and must not count on this member.
+				// Mark the member unreachable, so that the membership change doesn't rely on it.
 				ch.rep.Unreachable(o.ID)
 			}
 			if pending--; pending == 0 {
@@ -178,8 +177,9 @@ func (ch *changes) updateOwnEntry(c wire.Change) {
 	})
 }
 
-// standsDown returns the voter that gives its vote to a learner in c because it stops, or 0. Usually the leader chooses
-// the learner. A former leader may have chosen it already, if it was the only voter or runs an earlier release.
+// standsDown returns the ID of the stopping voter that c replaces with a learner, or 0 if c is another kind of change.
+// Usually c leaves the choice of the learner to the leader. It names the learner if the stopping voter was the only
+// voter or runs an earlier release.
 func standsDown(c wire.Change) cluster.NodeID {
 	switch s := c.Steps; {
 	case len(s) == 1 && s[0].Op == wire.OpStandDown:
@@ -190,9 +190,8 @@ func standsDown(c wire.Change) cluster.NodeID {
 	return 0
 }
 
-// probeAndStandDown checks which members respond now, and then makes the change c, in which a stopping voter gives
-// its vote away. If a learner that has just failed got the vote, the voter would return without one, and the
-// next step of a rolling restart would cost the quorum.
+// probeAndStandDown probes the members, and then proposes c, which replaces a stopping voter with a learner. If a
+// learner that has just failed were promoted, the next step of a rolling restart would lose the quorum.
 func (ch *changes) probeAndStandDown(c wire.Change, reply func(wire.ChangeReply)) {
 	chosen := c.Steps[0].Op == wire.OpPromote
 	ch.probeMembers(func(o cluster.MemberStatus) bool {

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Hello returns the first message of this node on a connection.
+// Hello returns the handshake message that this node sends first on each connection.
 func (v *View) Hello() wire.Hello {
 	h := wire.Hello{
 		Protocol: wire.MinProtocol, MaxProtocol: wire.MaxProtocol, Cluster: v.Status.Cluster,
@@ -18,7 +18,7 @@ func (v *View) Hello() wire.Hello {
 		Features: v.cfg.Features, ApprovalByDefault: v.approvalByDefault, HasLeader: v.Status.Leader != 0,
 		Log: v.log, Diverged: v.diverged, Duplicate: v.Duplicate,
 	}
-	// Releases that know nothing of features can't check them. They don't speak this protocol, so they refuse too.
+	// If features are required, demand a newer protocol version. That keeps out releases that can't check features.
 	if len(v.required) > 0 {
 		h.Protocol = max(h.Protocol, wire.FeaturesProtocol)
 	}
@@ -32,15 +32,15 @@ func (v *View) Hello() wire.Hello {
 			h.Expect = v.cfg.Expect
 		}
 	}
-	// The proof of the join token is computed from fields of the Hello, so they must be set by now.
+	// Compute the proof of the join token last, because it covers other fields of the message.
 	if len(v.cfg.Tokens) > 0 {
 		h.Token = h.Proof(v.cfg.Tokens[0])
 	}
 	return h
 }
 
-// CheckPeer checks a peer's Hello before anything else of that connection is read. It
-// returns nil if the peer may connect. inbound is false if this node has dialled.
+// CheckPeer checks a peer's handshake message before anything else is read from the connection. It returns nil if the
+// peer may connect. inbound is false if this node has dialled.
 func (v *View) CheckPeer(peer wire.Hello, inbound bool) *wire.Refusal {
 	code, why, index := v.checkPeer(peer, inbound)
 	if code == "" {
@@ -92,13 +92,13 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		return wire.RefusedCluster, fmt.Sprintf("it belongs to cluster %q, but %s belongs to %q; "+
 			"check the cluster names and the addresses", peer.Cluster, self.Name, v.Status.Cluster), 0
 	case inbound && v.InCluster() && v.expectedBy(peer):
-		// The peer is refused below for its cluster ID, so that both sides report the two clusters.
+		// Continue to the check of the cluster ID, whose refusal makes both sides report that two clusters exist.
 	case inbound && peer.To != 0 && peer.To != self.NodeID:
-		// The peer would take this node's responses for those of the member that had this address before.
+		// Refuse, or the peer would mistake this node for the member that had this address before.
 		return wire.RefusedNotMe, fmt.Sprintf("it expects member %s at this address, but this is %s (%s)",
 			peer.To, self.Name, self.NodeID), 0
 	case id != peer.Self.Incarnation.NodeID():
-		// Raft knows only the ID. Tying it to the disk's incarnation keeps a new disk from voting as an old member.
+		// The node ID must derive from the data directory's random ID, so that a new disk can't vote as an old member.
 		return wire.RefusedIncarnation, fmt.Sprintf("its ID %s doesn't match its incarnation %s", id, peer.Self.Incarnation), 0
 	}
 	mine, control := v.Status.ClusterID, peer.Purpose == wire.ForControl || peer.Purpose == wire.ForCallback
@@ -118,14 +118,14 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		if inbound && !control {
 			return wire.RefusedDiverged, v.divergedText(), 0
 		}
-		return "", "", 0 // the Hellos carry the evidence
+		return "", "", 0 // accept, so that the handshake shows the conflict to both sides
 	}
-	// A member that is still leaving is accepted: this refusal would stop it while the joint configuration needs its
-	// vote.
+	// Refuse a removed member, but not while the joint configuration needs its vote: the refusal makes it stop.
 	if t, ok := v.Membership.Tombstone(id); ok && !v.leaving(id) {
 		return wire.RefusedRemoved, fmt.Sprintf("%s (%s) was removed from this cluster at index %d", t.Name, id, t.Index), t.Index
 	}
-	// Two clusters use the same indexes and terms for different entries, so raft would take their logs for equal.
+	// Refuse members of another cluster. Their logs have different entries at the same indexes and terms, which Raft
+	// can't detect.
 	if !peer.ClusterID.IsZero() && peer.ClusterID != mine {
 		return wire.RefusedClusterID, fmt.Sprintf("it belongs to cluster %s, but %s belongs to %s; "+
 			"two clusters named %q can't be merged", peer.ClusterID, self.Name, mine, v.Status.Cluster), 0
@@ -177,9 +177,8 @@ func (v *View) checkGeneration(peer wire.Hello) (wire.RefusalCode, string) {
 		"but this node's data is from before (generation %d), so this node stops", peer.Generation, mine)
 }
 
-// IsNews reports whether the peer's Hello carries new information, such as a new
-// address or a restart, and so must be passed to [Member.PeerConnected]. refusal is
-// the result of CheckPeer for that Hello.
+// IsNews reports whether the peer's handshake has new information, such as a new address or a restart, and so must be
+// passed to [Member.PeerConnected]. refusal is the result of CheckPeer for that handshake.
 func (v *View) IsNews(peer wire.Hello, refusal *wire.Refusal) bool {
 	if refusal != nil && refusal.Code == wire.RefusedNewGeneration {
 		return true
@@ -196,18 +195,17 @@ func (v *View) IsNews(peer wire.Hello, refusal *wire.Refusal) bool {
 	return (refusal == nil || refusal.Code.Temporary()) && (v.newAddress(peer) || v.newRun(peer) || v.newJoinDefault(peer))
 }
 
-// PeerConnected handles the Hello of a peer that has moved or restarted. It records the peer's
-// address and its [wire.Run], by which an old copy of the peer's disk is recognised later. If
-// the cluster was re-formed without this node, it stops the node. It also handles a member of
-// another cluster that expects this node.
+// PeerConnected handles a handshake for which [View.IsNews] is true. It records the peer's address and process start,
+// to recognise an old copy of the peer's disk later. It stops or halts this node if the handshake shows a recovery
+// without this node, conflicting logs, or that this cluster was founded by mistake.
 func (m *Member) PeerConnected(peer wire.Hello) {
-	if peer.Cluster != m.cfg.Cluster && peer.ClusterID.IsZero() { // it was refused, and counts for nothing else
+	if peer.Cluster != m.cfg.Cluster && peer.ClusterID.IsZero() { // a new node that was refused for its cluster name
 		if m.view.mayNeedInvitation(peer) {
 			m.announced.prepareInvitation(peer.Self)
 		}
 		return
 	}
-	if m.formation != nil && m.cfg.Self.WitnessToken != "" { // such a witness has no seeds
+	if m.formation != nil && m.cfg.Self.WitnessToken != "" { // a node with a witness token has no seeds
 		m.Discovered(append([]string{peer.Self.PeerAddr}, m.addrs.discovered...))
 	}
 	if m.view.expectedBy(peer) {

@@ -26,8 +26,8 @@ func (s *State) ClusterName() string {
 	return g.Cluster
 }
 
-// invitation returns the name of this node's cluster if the cluster expects the peer, and "" otherwise. The
-// cluster expects a new node at an address that an operator has announced, and a member that has lost its disk.
+// invitation returns the cluster name that the peer should adopt in order to join, or "" if the peer is not expected.
+// The cluster expects new nodes at addresses given to `member add`, and members that have lost their disks.
 func (v *View) invitation(peer wire.Hello) string {
 	addr := peer.Self.PeerAddr
 	if v.invited.id == peer.Self.Incarnation {
@@ -35,7 +35,7 @@ func (v *View) invitation(peer wire.Hello) string {
 	}
 	id, found := v.Membership.At(addr, 0)
 	old, isMember := v.Membership.Member(id)
-	// An invited node adopts the cluster name and joins. A node that has only dialled a wrong address must not.
+	// Invite only expected nodes. A node that has dialled a wrong address must not adopt the cluster name and join.
 	if !found || !v.InCluster() || !peer.ClusterID.IsZero() || isMember && old.Name != peer.Self.Name {
 		return ""
 	}

@@ -16,7 +16,7 @@ func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 }
 
 func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Response)) {
-	// The handshake lets a member that may run on a copied disk get this far, so that it can be probed.
+	// Check for a copied disk. The handshake accepts a peer that is only suspected of using one, but only for probes.
 	code, why := m.view.checkRun(peer)
 	switch {
 	case m.failed:
@@ -33,8 +33,8 @@ func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangeRefused, Code: "not_a_member",
 			Reason: "only members of the same cluster may request changes"}})
 	case req.Change != nil && !m.view.Lists(peer):
-		// A Hello only claims a cluster ID. Without this check, a node could add itself and bypass the approval. The
-		// response is not final, because this member may just be behind.
+		// Any peer can claim the cluster's ID. Without this check, a node could add itself and bypass approval. The
+		// peer may retry, because this member's membership may be out of date.
 		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangePending, Code: "not_a_member", Reason: NotListed}})
 	case req.Change != nil:
 		m.changes.request(*req.Change, func(r wire.ChangeReply) { reply(wire.Response{Change: &r}) })

@@ -21,16 +21,16 @@ type rewrite struct {
 	done  func() // nil: nothing is being replaced
 }
 
-// Replace takes a new snapshot, even if nothing is written. It then calls done. Only one
+// Replace takes a new snapshot to replace a damaged one, even if the cluster is idle, and then calls done. Only one
 // call of Replace or ReplaceLog may be pending. The node must be in a cluster.
 func (s *Snapshots) Replace(done func()) {
 	s.rewrite = rewrite{after: s.disk.Log.LastIndex(), done: done}
 }
 
-// ReplaceLog is like Replace, but also deletes all present segments of the log.
+// ReplaceLog is like [Snapshots.Replace], but also deletes all existing segments of the log.
 func (s *Snapshots) ReplaceLog(done func()) {
 	s.rewrite = rewrite{log: true, done: done}
-	// The log deletes only whole segments, so new entries must stop going to one that may be damaged.
+	// Start a new segment. The current segment may be damaged, and only whole segments can be deleted.
 	s.runtime.Append(AppendJob{Rotate: true})
 }
 
@@ -49,8 +49,8 @@ func (s *Snapshots) continueRewrite() {
 		s.take()
 		return
 	}
-	// A snapshot needs a new index. An update that changes nothing provides one, also under a
-	// leader of an earlier release.
+	// A new snapshot needs a higher index. Request a no-op membership update to get one, which also works with a leader
+	// of an earlier release.
 	if self, ok := s.view.Membership.Member(s.cfg.Self.NodeID); ok && s.ticks%s.cfg.timeouts(1) == 0 {
 		s.changes.updateOwnEntry(wire.Change{
 			Request: fmt.Sprintf("repair-%s-%d-%d", self.ID, s.cfg.Epoch, s.ticks),
@@ -86,8 +86,8 @@ func (s *Snapshots) logMaintained(j AppendJob) {
 // soon as another one is current.
 func (s *Snapshots) Current() *snapshot.Snapshot { return s.current.snap }
 
-// Acquire acquires a snapshot with at least the given index, for a member whose own is damaged.
-// If there is none, it returns nil and begins to take one.
+// Acquire returns a snapshot with at least the given index, which is kept until release is called. If there is none,
+// Acquire returns nil, and begins to take a snapshot if the index is applied.
 func (s *Snapshots) Acquire(index uint64) (_ *snapshot.Snapshot, release func()) {
 	snap := s.current.snap
 	if snap != nil && snap.Index >= index {

@@ -14,10 +14,10 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// divergence stops a cluster whose members have different committed entries, as after a disk was put back to an older
-// state. The replica detects the difference in raft's messages. The member also detects it in the Hello of each
-// connection, before a snapshot can replace its log. A member that has the evidence saves it, halts, and passes it
-// on. The cluster stays halted until an operator re-forms it.
+// divergence halts a cluster whose members have different committed entries, as after a disk was rolled back. The
+// replica detects the conflict in Raft messages. The member also detects it in each handshake, before a snapshot can
+// replace its log. A member that finds a conflict saves summaries of the logs, leaves Raft, and tells the other
+// members. The cluster stays halted until an operator recovers it from one member.
 type divergence struct {
 	*shared
 	caller *caller
@@ -42,15 +42,15 @@ func (v *View) differsFrom(peer wire.Hello) bool {
 	if !v.InCluster() || peer.ClusterID != v.Status.ClusterID || !v.log.Contradicts(peer.Log) {
 		return false
 	}
-	// A removed member stops the cluster only if it has entries that the cluster has lost. Its log also
-	// differs if it runs on a copy from a time when it was the only voter, and has elected itself.
+	// Ignore a removed member's conflicting log unless it has entries that the cluster has lost. The member may just
+	// have elected itself on an old copy of its disk, on which it was the only voter.
 	_, removed := v.Membership.Tombstone(peer.Self.NodeID)
 	return !removed || peer.Log.Supersedes(v.log)
 }
 
-// divergedFrom reports whether this member must exchange no entries or snapshots with the peer,
-// because the two logs differ or this member has halted. A peer that is known to run on an old
-// copy of its disk is refused for that instead, which doesn't stop the cluster.
+// divergedFrom reports whether this member must exchange no entries or snapshots with the peer, because their logs
+// conflict or this member has halted over another conflict. It returns false for a peer that checkRun refuses, because
+// an old copy of one disk must not halt the cluster.
 func (v *View) divergedFrom(peer wire.Hello) bool {
 	if peer.ClusterID != v.Status.ClusterID || !v.halted() && !v.differsFrom(peer) {
 		return false
@@ -62,8 +62,8 @@ func (v *View) divergedFrom(peer wire.Hello) bool {
 // evidenceIn returns the log summaries in the peer's Hello that show that members have different committed entries,
 // or nil.
 func (v *View) evidenceIn(peer wire.Hello) []wire.MemberLog {
-	// A peer that is not in the membership can halt this member only if its own log differs. It can't be ignored,
-	// because the entry that added it may be among the lost ones.
+	// Believe reports of conflicts only from known members. But compare logs with any peer, because the entry that
+	// added the peer may be among the lost entries.
 	if reported := v.Lists(peer) && len(peer.Diverged) > 0; !reported && !v.differsFrom(peer) {
 		return nil
 	}
@@ -100,7 +100,7 @@ func memberLog(node wire.Identity, log wire.LogSummary) wire.MemberLog {
 // halt takes this member out of Raft because the members have different committed entries. It saves the summaries of
 // the given logs and of its own, and passes them on to the other members.
 func (dv *divergence) halt(logs ...wire.MemberLog) {
-	// Halt first, so that the log stays as it is even if the state can't be saved.
+	// Leave Raft first, so that the log stays unchanged even if the state file can't be saved.
 	dv.rep.Halt()
 	next, first := dv.state, len(dv.state.Diverged) == 0
 	own := memberLog(dv.cfg.Self, dv.rep.LogSummary())
@@ -117,8 +117,8 @@ func (dv *divergence) halt(logs ...wire.MemberLog) {
 	dv.spreadEvidence()
 }
 
-// spreadEvidence tells all members why this member has halted. It sends each a Probe, whose handshake carries the
-// evidence in both directions.
+// spreadEvidence tells all members why this member has left Raft. It probes each of them, because the handshake carries
+// the reason.
 func (dv *divergence) spreadEvidence() {
 	addrs := dv.addrs.peers()
 	// The member that has the lost writes may be missing from this member's membership.
@@ -141,13 +141,13 @@ func (dv *divergence) exchangeHellos(id cluster.NodeID, addr string) {
 	dv.caller.probe(addr, id, CallTimeout, func(wire.Hello, error) { delete(dv.exchanging, id) })
 }
 
-// isKept reports whether the members have different committed entries, and this member has the log to keep.
+// isKept reports whether the members have conflicting logs, and the operator should recover from this member's log.
 func (dv *divergence) isKept() bool {
 	return len(dv.state.Diverged) > 0 && dv.state.Diverged.Keep().ID == dv.cfg.Self.NodeID
 }
 
-// BetterCopy returns the name of the member whose log should be kept, if the members have different committed entries
-// and that member is not self.
+// BetterCopy returns the name of the member from whose log the cluster should be recovered. ok is false if no conflict
+// between the members' logs is known, or if that member is self.
 func (s *State) BetterCopy(self cluster.NodeID) (name string, ok bool) {
 	if len(s.Diverged) == 0 {
 		return "", false
@@ -179,8 +179,8 @@ func (dv *divergence) why() []event.Reason {
 	return []event.Reason{diagnose.About(keep.ID, keep.Addr, why)}
 }
 
-// SetStoredLog adds the summary of the log on disk to the View of a member that is not running. Peers see the summary
-// in the Hello, so the member gets no snapshot from a peer with other committed entries. disk.Log may be nil.
+// SetStoredLog adds a summary of the log on disk to the View of a member that is not running. The handshake includes
+// the summary, so a peer with conflicting entries sends this member no snapshot. disk.Log may be nil.
 func (v *View) SetStoredLog(disk Disk) {
 	if disk.Log == nil {
 		return

@@ -21,11 +21,11 @@ var (
 	// other members know of something that the node did and has forgotten.
 	ErrRolledBack = errors.New("this disk is a copy, or was put back to an older state")
 
-	// ErrOldGeneration means that the cluster was re-formed without the node.
+	// ErrOldGeneration means that an operator has recovered the cluster from a lost quorum without this node.
 	ErrOldGeneration = errors.New("the cluster was re-formed without this node")
 )
 
-// ended returns the error that has ended the named node for good, or nil.
+// ended returns the error with which the node has stopped permanently, or nil. name is the node's name.
 func (s *State) ended(name string) error {
 	switch {
 	case s.Stage == wire.Removed && s.WitnessToken != "":
@@ -49,7 +49,7 @@ func (s *State) ended(name string) error {
 // explanation ends in advice for the operator, which errorText replaces with the running program's version.
 func (s *State) errorText(stored string, code wire.RefusalCode, name string) string {
 	advice := "; " + string(diagnose.Fix(code, name))
-	// Another program or release may have stored the advice. Its first words are the same in all of them.
+	// Find the saved advice by its first words, which are the same in all programs and releases.
 	const firstWords = 30
 	if cause, _, ok := strings.Cut(stored, advice[:firstWords]); ok {
 		return cause + "; " + string(diagnose.FixFor(code, name, s.WitnessToken))
@@ -74,8 +74,7 @@ func (m *Member) Refused(r *wire.Refusal) {
 	if r.Code == wire.RefusedCluster && r.From.Incarnation != m.cfg.Self.Incarnation {
 		m.nameRefused(r)
 	}
-	// The refusals below can end this node for good. A member of another cluster, at a reused address, must not do
-	// that.
+	// The remaining refusals can stop this node permanently, so accept them only from other members of this cluster.
 	if r.From.Incarnation == m.cfg.Self.Incarnation || r.Member.IsZero() || !mine.IsZero() && r.Member != mine {
 		return // not from another member of this cluster
 	}
@@ -83,7 +82,7 @@ func (m *Member) Refused(r *wire.Refusal) {
 	switch {
 	case r.Code == wire.RefusedDiverged && m.InCluster():
 		m.divergence.exchangeHellos(r.From.NodeID, r.From.PeerAddr)
-	case r.Code == wire.RefusedRemoved && m.divergence.isKept(): // the members that have lost data have removed it
+	case r.Code == wire.RefusedRemoved && m.divergence.isKept(): // ignore a removal by members that have lost data
 	case r.Code == wire.RefusedRemoved:
 		m.state.ClusterID = r.Member
 		m.Left(r.Index)

@@ -37,9 +37,8 @@ func (s *State) isMember() bool { return s.Stage == wire.InCluster && s.Restored
 // of a cluster that was founded without a cluster token, until all members have it.
 func (s *State) TokenOnly() bool { return !s.isMember() || s.Features.Has(wire.FeatureToken) }
 
-// Format returns the format version of the state file. Releases that know nothing of
-// features would ignore State.Features, but they refuse version 2. They would also
-// ignore State.Restored, and serve a cluster of their own on each restored node.
+// Format returns the format version of the state file. It is 2 if State.Features or State.Restored is set, so that
+// releases that would ignore these fields refuse the file.
 func (s State) Format() int {
 	if len(s.Features) > 0 || s.Restored != nil {
 		return 2
@@ -77,8 +76,8 @@ func (m *Member) RecordFeature(f cluster.Feature) wire.Response {
 	if !m.state.Features.Has(f) {
 		next := m.state
 		next.Features = append(slices.Clip(next.Features), f)
-		// The feature may be used as soon as all members have responded. By then, a restart with an older program
-		// must already be refused: it would apply the new commands differently.
+		// Save before responding, because the feature may be used once all members have responded. From then on, an
+		// older program must refuse this data directory: it would apply the new commands differently.
 		if m.failed || !m.save(next) {
 			return wire.Response{Nack: stoppingNack()}
 		}
@@ -92,7 +91,7 @@ func (m *Member) handleRequire(peer wire.Hello, r wire.Require) wire.Response {
 	if !m.InCluster() || peer.ClusterID != m.state.ClusterID {
 		return NotMemberResponse()
 	}
-	// A member that lags may not list its leader yet.
+	// Also accept the leader, which may be missing from the membership of a member that lags.
 	if !m.view.Lists(peer) && peer.Self.NodeID != m.view.Status.Leader {
 		return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: NotListed}}
 	}

@@ -23,14 +23,14 @@ func (m *Member) driveFormation() {
 			// The required features are saved in the write that makes this node a member, before it can get an entry
 			// that uses them.
 			next.Generation, next.Features = next.Hint.Generation, next.Hint.Features
-			// A new member must recognise old copies of the other members' disks too, or it could form a quorum with
-			// one.
+			// Save the leader's list of the members' process starts. Without it, this node could form a quorum with a
+			// member that runs on an old copy of its disk.
 			if !m.runs.adopt(eff.Joined.Met) {
 				return
 			}
 		}
-		// The pin file comes first. In the other order, a crash could leave a member that has no pin file, and that
-		// would found a second cluster after losing its disk.
+		// Write the pin file, which names the cluster, before the state file. Otherwise a crash could leave a member
+		// without a pin file, which would found a second cluster after losing its disk.
 		if eff.Done && !m.pin.writeBefore(next) {
 			return
 		}
@@ -39,8 +39,7 @@ func (m *Member) driveFormation() {
 		}
 		m.publish()
 	}
-	// Only now may anything be sent: the requests and responses claim promises and acceptances that must survive a
-	// crash.
+	// Send only after saving: the messages contain promises to other founders, which must survive a crash.
 	for _, c := range eff.Calls {
 		m.callForFormation(c)
 	}
@@ -51,7 +50,7 @@ func (m *Member) driveFormation() {
 		}
 	}
 	if eff.Done {
-		m.formation = nil // no request to it is left, because its last effects contain all responses
+		m.formation = nil // all its requests have had their responses
 		if err := m.becomeMember(); err != nil {
 			m.fail(err)
 			return
@@ -94,9 +93,9 @@ func (m *Member) TokenRevoked(host string, r *wire.Refusal) {
 	}
 }
 
-// DialledInPlainText handles a peer that this node has refused because it speaks plain text, and that has last seen
-// TLS or a cluster token at this address. If the peer expects this node, the node has lost its disk while their
-// cluster was moving to TLS or to the cluster token.
+// DialledInPlainText handles a peer that this node has refused for connecting without TLS. If the peer expects a member
+// with this node's name and address, this node has lost its disk while the cluster was switching to TLS or to a cluster
+// token.
 func (m *Member) DialledInPlainText(peer wire.Hello) {
 	if m.formation != nil && !m.failed && peer.Cluster == m.cfg.Cluster && m.view.expectedBy(peer) {
 		m.formation.ExpectedInPlainText(peer)
@@ -114,8 +113,8 @@ func (m *Member) handleFormation(peer wire.Hello, req wire.Request, reply func(w
 	m.formation.HandleRequest(m.token, peer, req)
 }
 
-// AbandonGenesis calls [formation.Formation.Abandon]. If it returns nil, the result is
-// durable. A *wire.Nack means that nothing was changed.
+// AbandonGenesis gives up an unfinished attempt to found a cluster; see [formation.Formation.Abandon]. If it returns
+// nil, the decision is durable. A *wire.Nack means that nothing was changed.
 func (m *Member) AbandonGenesis(gone []string) error {
 	switch {
 	case m.failed:
@@ -126,8 +125,7 @@ func (m *Member) AbandonGenesis(gone []string) error {
 	if err := m.formation.Abandon(gone); err != nil {
 		return err
 	}
-	// The decision is in memory so far. It must be saved before the operator is told, and goes on to the next
-	// founder.
+	// Save the decision before returning, because the operator then repeats the command on the next founder.
 	if m.Drive(); m.failed {
 		return errors.New("the disk failed while the decision was being saved")
 	}

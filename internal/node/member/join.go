@@ -41,7 +41,7 @@ func (js *joins) handle(peer wire.Hello, j wire.Join, reply func(wire.JoinReply)
 	case !j.Forwarded && j.Self.Incarnation != peer.Self.Incarnation:
 		refused("identity", "the request names a different node than its sender")
 	case j.Forwarded && !js.view.Lists(peer):
-		// A forwarded request skips the comparison with its sender above, so only members may send one.
+		// Only members may forward a request, because a forwarded request may name a node other than its sender.
 		pending("not_a_member", NotListed)
 	case j.Self.NodeID != j.Self.Incarnation.NodeID():
 		refused("identity", "the node ID doesn't match the incarnation")
@@ -63,10 +63,10 @@ func (js *joins) handle(peer wire.Hello, j wire.Join, reply func(wire.JoinReply)
 	}
 }
 
-// handleAsLeader adds a node when its turn has come, the leader can reach it, and the policy
-// admits it.
+// handleAsLeader adds a node once it is next in the queue of joining nodes, responds to a probe, and may join under the
+// policy.
 func (js *joins) handleAsLeader(j wire.Join, reply func(wire.JoinReply)) {
-	// A member that has missed the response asks again. It was approved already, and the replica changes nothing.
+	// A node that is already a member has missed the response. Respond again; the membership doesn't change.
 	if js.view.isMember(j.Self.NodeID) {
 		js.addLearner(j, reply)
 		return
@@ -79,8 +79,8 @@ func (js *joins) handleAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 		reply(wire.JoinReply{Status: wire.JoinPending, Code: wait.Code, Reason: wait.Reason, Leader: js.cfg.Self.NodeID})
 		return
 	}
-	// The advertised address is only a claim. Approval goes by address, and so does the replacement of a wiped
-	// member, so the leader first checks that this very node responds there.
+	// Verify that the node responds at its advertised address. Both approval and the replacement of a member that has
+	// lost its disk rely on the address.
 	js.caller.probe(j.Self.PeerAddr, 0, CallTimeout/2, func(hello wire.Hello, err error) {
 		wait := &wire.JoinReply{Status: wire.JoinPending, Code: wire.CodeUnreachable, Leader: js.cfg.Self.NodeID}
 		switch {
@@ -149,8 +149,8 @@ func (js *joins) addLearner(j wire.Join, reply func(wire.JoinReply)) {
 	})
 }
 
-// repeatOwn runs at each tick. A node that has got the log before it was added asks the members in turn to add it,
-// because a new leader doesn't know of it; see [replica.Replica.JoinEarly].
+// repeatOwn runs at each tick. If this node receives the log but is not in the membership yet, repeatOwn resends its
+// join request to each member in turn, because a new leader doesn't know of it; see [replica.Replica.JoinEarly].
 func (js *joins) repeatOwn() {
 	hint, timeout := js.state.Hint, js.cfg.timeouts(1)
 	if js.ticks%timeout != 0 || hint == nil || hint.Policy.Or(js.cfg.Policy).MinCopies < 2 || !js.rep.Unlisted() {
@@ -174,8 +174,8 @@ func (js *joins) checkSameRole(node wire.Identity) *wire.JoinReply {
 	return &wire.JoinReply{Status: wire.JoinRefused, Code: "node_role", Reason: reason.Error(), Leader: js.cfg.Self.NodeID}
 }
 
-// awaitNodeRoles returns nil if all members understand the role of a node that asks to join. Otherwise it makes the
-// cluster require that, and returns the response for the node.
+// awaitNodeRoles returns nil if all members are known to support the role of a joining node. Otherwise it starts to
+// make the role's feature required, and returns a response that tells the node to wait.
 func (js *joins) awaitNodeRoles(node wire.Identity) *wire.JoinReply {
 	feature := node.NodeRole.Feature()
 	if feature == "" || js.view.Membership.Features.Has(feature) {

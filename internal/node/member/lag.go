@@ -16,14 +16,15 @@ type LagRecord struct {
 	AsOf       time.Time      `json:"as_of"`
 }
 
-// MeasureLag calls [replica.Replica.MeasureLag] if the node is in a cluster.
+// MeasureLag updates the estimate of how far this member's log is behind; see [replica.Replica.MeasureLag]. It does
+// nothing outside a cluster.
 func (m *Member) MeasureLag(now time.Duration) {
 	if m.rep != nil {
 		m.rep.MeasureLag(now)
 	}
 }
 
-// Completeness returns the last result of [Member.MeasureLag], or nil.
+// Completeness returns how up to date this member's log was at the last [Member.MeasureLag], or nil if unknown.
 func (m *Member) Completeness() *replica.Completeness {
 	if m.rep == nil {
 		return nil

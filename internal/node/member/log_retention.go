@@ -35,12 +35,12 @@ type retention struct {
 
 	due       uint64 // the log should be compacted up to this index; 0 if it has been
 	checking  bool
-	nextCheck uint64 // a tick
+	nextCheck uint64 // tick of the next check
 	lagging   map[cluster.NodeID]*laggingMember
 }
 
-// laggingMember is a member that has not caught up since it was sent a snapshot, began a repair, or fell further
-// behind than the log is kept.
+// laggingMember tracks a follower until it has caught up. Tracking begins when the follower is sent a snapshot, repairs
+// its data, or needs more log than the leader can keep.
 type laggingMember struct {
 	after    uint64 // see [replica.Follower]
 	advanced uint64 // tick at which after changed, or a snapshot was in transit
@@ -96,7 +96,8 @@ func (r *retention) retainOrCompact(around Surroundings) {
 		if !r.needsDueEntries(f) || !r.catchesUp(f) {
 			continue
 		}
-		// A follower without its entries can still get a snapshot. A leader with a full disk can't write at all.
+		// Stop keeping entries for the follower if they take too much space. The follower can still get a snapshot,
+		// whereas a leader with a full disk can't write at all.
 		if why := r.exceedsLimit(f, around); why.Code != "" {
 			r.track(f.ID).exceeded = diagnose.About(f.ID, "", why)
 			continue
@@ -104,7 +105,7 @@ func (r *retention) retainOrCompact(around Surroundings) {
 		through = min(through, f.After)
 	}
 	first, complete := r.disk.Log.FirstIndex(), through == r.due
-	// A compaction may cost a sync, so a partial one waits until it frees as much as a usual one.
+	// A compaction may cost a sync, so skip a partial compaction that would free less than SnapshotLogBytes.
 	if through >= first && (complete || r.logBytes(first-1, through) >= r.cfg.SnapshotLogBytes) {
 		r.runtime.Append(AppendJob{Compact: through})
 	}

@@ -40,7 +40,7 @@ type appendQueue struct {
 // together with the next other data.
 func (q *appendQueue) start(a replica.Append) (done bool) {
 	if len(a.Entries) > 0 || a.Snapshot != nil || a.Sync {
-		// Take along the commit index that was held back. For a configuration change, it is what the sync is for.
+		// Include the commit index whose write was deferred. A configuration change requests a sync to make it durable.
 		if a.HardState == nil {
 			a.HardState = q.commit
 		}
@@ -86,7 +86,7 @@ func (q *appendQueue) finish(j AppendJob) {
 		q.fail(err)
 		return
 	}
-	// The replica casts ordinary votes again only after the log has stored the entries that make it complete.
+	// A member that has lost the end of its log votes normally again only once the missing entries are on disk.
 	if q.rep.InDoubt() && q.disk.Log.Doubt() == (raftlog.Doubt{}) {
 		q.rep.SetDoubt(replica.Doubt{})
 	}

@@ -30,11 +30,11 @@ type Config struct {
 	Existing, HasHostName bool     // see formation.Config
 	Aliases               []string // see formation.Config
 
-	// Started is the wall time of this start. A restored node derives its first term from it.
+	// Started is the wall time at which the node started. A node restored from a backup derives its first term from it.
 	Started time.Time
 
-	// ConfiguredCluster is the cluster name from the configuration. Cluster may differ from it if the node saves its
-	// cluster's name on disk. ConfiguredCluster is set only for such a node.
+	// ConfiguredCluster is the cluster name from the configuration. It is set only if the node saves its cluster's name
+	// on disk, in which case Cluster may hold the saved name instead.
 	ConfiguredCluster string
 	AdoptClusterName  bool // see muster.Config
 
@@ -132,8 +132,8 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	if err := m.load(); err != nil {
 		return nil, err
 	}
-	// A node that has ended must not rely on its peers to refuse it again. It could form a quorum with others like
-	// it. For a member that may stay in a re-formed cluster, followSuccessor decides.
+	// Refuse to start a node that has stopped permanently, because several such nodes could form a quorum. The
+	// exception is a member that may continue in a recovered cluster, which followSuccessor checks.
 	if err := m.state.ended(m.cfg.Self.Name); err != nil && (!m.state.Stays || m.state.Stage != wire.InCluster) {
 		return nil, err
 	}
@@ -225,8 +225,8 @@ func (m *Member) Messages(from cluster.NodeID, b *wire.Batch) {
 		return
 	}
 	for _, x := range b.Raft {
-		// Only the connection's peer has passed CheckPeer. Raft believes From, and would count a vote or an
-		// acknowledgement for whichever member it names.
+		// Drop messages that name a sender other than the connection's peer. Raft trusts From, and would count a vote
+		// or an acknowledgement for whichever member it names.
 		switch {
 		case x.GetFrom() != uint64(from) || x.GetTo() != uint64(m.cfg.Self.NodeID):
 		case x.GetType() == raftpb.MsgSnap && !b.FromWitness:
@@ -293,7 +293,8 @@ func (m *Member) ReadAhead() (token uint64) {
 	return m.token
 }
 
-// Drive carries out effects until there are none left.
+// Drive starts all work that earlier inputs have caused, such as sending messages, writing the log and applying
+// entries. It must be called after each input.
 func (m *Member) Drive() {
 	if m.rep == nil && !m.failed {
 		m.driveFormation()
@@ -356,8 +357,7 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 	for _, seq := range eff.Unknown {
 		m.runtime.Unknown(seq)
 	}
-	// The replica is told only in Completed, when the state machine has the entries. Until then no read may rely on
-	// them.
+	// Queue the entries for the applier. They count as applied, and release reads, only when Completed is called.
 	for i := range eff.Apply {
 		m.runtime.Apply(ApplyJob{Apply: &eff.Apply[i]})
 	}

@@ -29,8 +29,8 @@ func (s *State) CheckRole(role cluster.NodeRole) error {
 		"and let it join with an empty data directory", ErrOtherRole, s.NodeRole, role)
 }
 
-// CheckWitnessToken returns [ErrOtherRole] unless a node with the given witness token, which may be "", may start with
-// this state.
+// CheckWitnessToken returns [ErrOtherRole] if the data directory was created with a different witness token. id is the
+// ID of the node's witness token, or "" if it has none.
 func (s *State) CheckWitnessToken(id string) error {
 	switch {
 	case s.Stage == "" || s.Stage == wire.Blank || s.WitnessToken == id:
@@ -41,8 +41,8 @@ func (s *State) CheckWitnessToken(id string) error {
 	return fmt.Errorf("%w: it was not created with this witness token; start with an empty data directory", ErrOtherRole)
 }
 
-// withRole returns the state with this node's role. If this node or one of its founders is a witness or a read replica,
-// it also adds the feature for that, so that an earlier release refuses the directory.
+// withRole returns s with the role of the node self. It adds the features that the roles of this node and of the
+// founders need, so that an earlier release refuses the data directory. wasFounded is the saved value of s.Founded.
 func (s State) withRole(self wire.Identity, wasFounded bool) State {
 	s.NodeRole, s.WitnessToken = self.NodeRole, self.WitnessToken
 	if s.Stage != "" && s.Stage != wire.Blank {

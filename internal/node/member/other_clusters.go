@@ -74,11 +74,11 @@ func (c *otherClusters) record(self wire.Identity, id cluster.ClusterID) {
 	c.emit(event.TwoClusters{Name: c.cfg.Cluster, Cluster: c.state.ClusterID, Other: id, Peer: self.NodeID, Addr: self.PeerAddr})
 }
 
-// expectedBy reports whether the peer has dialled this node in place of a member of another
-// cluster, and that member has this node's name. This node is then that member without its
-// disk. The caller must have checked the peer's credentials and cluster name.
+// expectedBy reports whether the peer's cluster, which this node is not in, lists a member with this node's name and
+// address but another ID. That means that this node was that member, and has lost its disk. The caller must have
+// checked the peer's credentials and cluster name.
 //
-// If the name is unknown, the address alone decides; see [View.MustAskForName].
+// If the peer sends no name, only the address is compared; see [View.MustAskForName].
 func (v *View) expectedBy(peer wire.Hello) bool {
 	self := v.cfg.Self
 	otherCredentials := len(peer.Token) > 0 && len(v.cfg.Tokens) == 0 && peer.Issuer == ""
@@ -87,9 +87,9 @@ func (v *View) expectedBy(peer wire.Hello) bool {
 		peer.Stage == wire.InCluster && peer.ClusterID != v.Status.ClusterID
 }
 
-// MustAskForName reports whether the peer has dialled a member at this node's address without saying that member's
-// name, but would confirm the name in response to an [View.InvitationRequest]. That is so for release 0.3.0; earlier
-// releases never tell. r is the result of CheckPeer.
+// MustAskForName reports whether this node must send an [View.InvitationRequest] to learn if the peer expects a member
+// with this node's name. Release 0.3.0 omits the name from its handshake, but responds to that request; earlier
+// releases do neither. r is the result of CheckPeer.
 func (v *View) MustAskForName(peer wire.Hello, r *wire.Refusal) bool {
 	return peer.ToName == "" && peer.Features.Has(wire.FeatureJoinPolicy) &&
 		r != nil && (r.Code == wire.RefusedNotMe || r.Code == wire.RefusedClusterID) && v.expectedBy(peer)
@@ -117,30 +117,32 @@ func (c *otherClusters) handleExpected(peer wire.Hello) {
 	}
 	if o := &c.members[k]; !o.expects {
 		o.expects = true
-		// Make the peer report the conflict too. It ignores a refusal that equals the previous one.
+		// Probe the peer so that it reports the conflict too. Refusing it is not enough: it ignores repeated refusals.
 		c.caller.probe(peer.Self.PeerAddr, 0, CallTimeout, func(wire.Hello, error) {})
 	}
-	// If the peer is younger, it is the peer's cluster that was founded on empty directories.
+	// If the peer is younger than this node, the peer's cluster is the one that was founded by mistake.
 	replaced := c.foundedHere() && !peer.Younger
-	// A cluster without a leader may have been given up on purpose, so it halts only a sole voter.
+	// If the peer's cluster has no leader, it may have been abandoned on purpose. In that case, halt only if this
+	// cluster has a single voter.
 	if replaced && (peer.HasLeader || len(c.view.Membership.Voters()) <= 1) {
 		c.haltDuplicate(&wire.Duplicate{Founder: c.cfg.Self.Name, Peer: peer.Self, Cluster: peer.ClusterID})
 	}
 }
 
-// learnsOfDuplicate reports whether the peer tells this member that their cluster is a duplicate. The first cluster
-// dials only its own former members, so the nodes that have joined the second one learn it in this way.
+// learnsOfDuplicate reports whether the peer brings the news that this cluster was founded by mistake, beside an
+// existing cluster. The original cluster dials only its former members, so other members must learn it from them.
 func (v *View) learnsOfDuplicate(peer wire.Hello) bool {
 	return peer.Duplicate != nil && v.Duplicate == nil && v.Lists(peer)
 }
 
-// haltDuplicate takes this member out of Raft because its cluster is a duplicate, and tells the other members.
+// haltDuplicate takes this member out of Raft because its cluster was founded by mistake, beside an existing cluster.
+// It also tells the other members.
 func (c *otherClusters) haltDuplicate(d *wire.Duplicate) {
 	if c.state.Duplicate != nil {
 		return
 	}
 	c.rep.Halt()
-	// The record keeps the member halted after a restart, and after the other cluster has stopped dialling it.
+	// Save the reason, so that the member stays halted after a restart, even if the other cluster no longer dials it.
 	next := c.state
 	next.Duplicate = d
 	if c.save(next) {
@@ -151,8 +153,8 @@ func (c *otherClusters) haltDuplicate(d *wire.Duplicate) {
 	}
 }
 
-// isDuplicate reports whether this member has halted because its cluster is a duplicate. Re-forming the cluster
-// ends that.
+// isDuplicate reports whether the member has left Raft because its cluster was founded by mistake, beside an existing
+// cluster. A forced recovery of the cluster overrides this.
 func (s *State) isDuplicate() bool { return s.Duplicate != nil && s.Generation == 0 }
 
 // foundedHere reports whether this node has founded its cluster at its current address, without data.
@@ -167,7 +169,8 @@ func (c *otherClusters) foundedHere() bool {
 	})
 }
 
-// whyFoundedAgain returns a reason if this member's cluster is a duplicate.
+// whyFoundedAgain returns the explanation for `muster why` if this cluster was founded by mistake, beside an existing
+// cluster.
 func (c *otherClusters) whyFoundedAgain(all *cluster.Membership) []event.Reason {
 	if !c.state.isDuplicate() {
 		return nil

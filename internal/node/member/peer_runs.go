@@ -77,15 +77,14 @@ func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 		cause = fmt.Sprintf("an old copy of its data directory: that directory has counted %s, but the cluster has seen %d",
 			event.Count(int(peer.Epoch), "start"), last.run.Epoch)
 	case !peer.Follows(last.run):
-		// The number of starts is not enough, because an old copy catches up by restarting. Each start also draws a
-		// random ID, and the disk must know the one that this member has seen last; Follows has the limit of this
-		// check.
+		// Comparing start counts is not enough, because an old copy catches up by restarting. Each start also has a
+		// random ID, and the peer's disk must know the last ID that this member has seen; see wire.Hello.Follows.
 		cause = "an old copy of its data directory: that directory has no record of the last start that the cluster has seen"
 	case last.copiedBoot != "" && slices.Contains(peer.Boots, last.copiedBoot):
 		cause = "a copy of its data directory: it was started while the original was still running"
 	case isMember && peer.Run().Boot != last.movedBoot && !strings.EqualFold(v.Addr(m), peer.Self.PeerAddr):
-		// A copy of a running member's disk passes the checks above. Only the old address shows whether the original
-		// runs.
+		// A copy of a running member's disk passes the other checks. Refuse the peer until a probe of its old address
+		// has shown whether the original still runs.
 		return wire.RefusedMoving, fmt.Sprintf("its address was %s before; this member is checking whether it has left that address",
 			v.Addr(m))
 	default:
@@ -196,7 +195,7 @@ func (p *peerRuns) forgetRemoved(all cluster.Membership) {
 	known := maps.Clone(p.known)
 	maps.DeleteFunc(known, func(id cluster.NodeID, _ peerRun) bool {
 		_, removed := all.Tombstone(id)
-		// A member that is still leaving may vote, so a copy of its disk must still be recognised.
+		// Keep members of the outgoing joint configuration: they still vote, so copies of their disks must be detected.
 		return removed && !slices.ContainsFunc(all.Leaving, func(x cluster.Member) bool { return x.ID == id })
 	})
 	p.known = known
@@ -226,8 +225,8 @@ func (p *peerRuns) checkOldAddress(peer wire.Hello) {
 			// is refused.
 			r.copiedBoot = peer.Run().Boot
 		default:
-			// This is no proof: the original may only be unreachable. But once the new start is recorded, checkRun
-			// refuses the original, so this member never accepts both.
+			// Assume that the member has moved, although the old process may only be unreachable. Once the new process
+			// is recorded, checkRun refuses the old one, so this member never accepts both.
 			r.movedBoot = peer.Run().Boot
 		}
 		p.known = p.known.with(id, r)

@@ -23,8 +23,8 @@ func (s *Snapshots) Received(peer wire.Hello, snap *snapshot.Snapshot, release f
 	switch {
 	case x == nil || meta.GetIndex() != snap.Index || meta.GetTerm() != snap.Term ||
 		!bytes.Equal(x.GetSnapshot().GetData(), sentMembership(snap)):
-		// Raft goes by the message, but a restart goes by the stored snapshot. Both must have the same index, term
-		// and members.
+		// Reject a snapshot whose index, term or members differ from the message. Raft uses the message now, but the
+		// stored snapshot after a restart.
 		s.runtime.Warn("a received snapshot doesn't match the Raft message that announced it",
 			fmt.Errorf("index %d from %s", snap.Index, peer.Self.NodeID))
 		release()
@@ -44,11 +44,10 @@ func sentMembership(snap *snapshot.Snapshot) []byte {
 	return replica.EncodeMembership(all)
 }
 
-// Declined handles the MsgSnap of a snapshot that this member declined because
-// it has a newer snapshot on disk. Raft must still respond, or the leader would repeat
-// the offer for ever. If the offered index is already committed here, the message goes
-// to raft unchanged. Otherwise raft has ignored the newer snapshot, which came from a
-// deposed leader, and Declined installs that snapshot now.
+// Declined handles the MsgSnap of a snapshot that this member declined because it has a newer one on disk. Raft must
+// still respond, or the leader would repeat the offer for ever. If the offered index is already committed here, the
+// message goes to Raft unchanged. Otherwise Declined installs the newer snapshot, which Raft had ignored because it
+// came from a deposed leader.
 func (s *Snapshots) Declined(peer wire.Hello, message []byte) {
 	if x := s.decodeMessage(peer, message); x != nil && s.rep != nil {
 		s.offerNewest(x)
@@ -91,7 +90,8 @@ func (s *Snapshots) offer(x *raftpb.Message, snap *snapshot.Snapshot, release fu
 		return
 	}
 	s.rep.Step(x)
-	// Raft ignores the snapshot of a deposed leader, even a higher one, and may still install the earlier snapshot.
+	// Keep the previously received snapshot unless Raft has accepted this one. Raft ignores a deposed leader's
+	// snapshot, even with a higher index.
 	if have != nil && (snap.Index == have.Index || !s.rep.TookSnapshot(snap.Index)) {
 		release()
 		return
@@ -113,7 +113,7 @@ func (s *Snapshots) beginInstall(index uint64) *snapshot.Snapshot {
 // installed makes the received snapshot the current snapshot. It is called after raft,
 // the log and the state machine have installed the snapshot.
 func (s *Snapshots) installed() {
-	// From now on a missing log means lost data. Without this mark, the node would take it for that of a new member.
+	// Record that the node has a log, so that a later start treats a missing log as data loss, not as a new member.
 	if err := s.saveBegun(); err != nil {
 		s.fail(err)
 		return
@@ -124,8 +124,8 @@ func (s *Snapshots) installed() {
 	s.prune()
 }
 
-// storeMetadataOnly handles a snapshot that has arrived among other messages. It has only the membership, so it is
-// useful only to a witness. Any other member would lose its data with it.
+// storeMetadataOnly handles a MsgSnap that has arrived without files, and holds only the membership. Only a member that
+// stores no data accepts it: any other member would replace its data with nothing.
 func (s *Snapshots) storeMetadataOnly(x *raftpb.Message) {
 	md := x.GetSnapshot().GetMetadata()
 	meta := snapshot.Meta{Index: md.GetIndex(), Term: md.GetTerm(), ConfState: md.GetConfState()}

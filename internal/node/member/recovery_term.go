@@ -9,12 +9,12 @@ import "time"
 // all terms again at the next recovery.
 
 const (
-	// maxClockTerm is the highest term that is taken from a clock, which is then in the year 2112. JavaScript and
-	// Prometheus represent numbers exactly up to twice this value.
+	// maxClockTerm is the highest term that is derived from a clock; it corresponds to the year 2112. JavaScript and
+	// Prometheus represent integers exactly up to twice this value.
 	maxClockTerm = 1 << 52
-	// unseenTerms is the minimum number of terms that are skipped if the clock is behind or out of range.
+	// unseenTerms is the minimum number of terms that a recovery skips if it can't derive the new term from the clock.
 	unseenTerms = 1_000_000
-	// termSkew is the number of terms by which the clocks of two founders may differ and still count as equal.
+	// termSkew is the tolerated difference between the clocks of two founders, in terms of one microsecond each.
 	termSkew = uint64(time.Minute / time.Microsecond)
 )
 
@@ -29,8 +29,8 @@ func recoveryTerm(known uint64, now time.Time) uint64 {
 	if term := uint64(now.UnixMicro()); term > max(known, unseenTerms) {
 		return term
 	}
-	// This clock is behind, or that of an earlier recovery was ahead. The result still rises with the time, for the
-	// case that the same data is recovered again.
+	// This clock is behind, or the clock at an earlier recovery was ahead. Add the time anyway, so that a later
+	// recovery of the same data gets a higher term.
 	return known + unseenTerms + uint64(now.UnixMilli())
 }
 
@@ -42,8 +42,8 @@ func (s *State) restoredTerm(now time.Time) uint64 {
 	return recoveryTerm(s.Restored.Term, now)
 }
 
-// foundingTerm returns the first term of this node in a cluster that is founded from a backup. proposed is the term
-// in the genesis record. The node prefers that term, because with a higher one it would depose the first leader.
+// foundingTerm returns this node's first term in a cluster that is founded from a backup. It prefers the term that the
+// founders have agreed on, proposed, because a higher term would depose the first leader.
 func (s *State) foundingTerm(proposed uint64, now time.Time) uint64 {
 	if own := s.restoredTerm(now); proposed <= s.Restored.Term || proposed+termSkew < own {
 		return own // the proposer runs an earlier release, or its clock is behind

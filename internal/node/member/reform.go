@@ -14,11 +14,11 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// Reform is saved in the member's [State], and then appended to the log. If the log entries are missing after a crash,
-// they are written when the data directory is next opened.
+// Reform describes a recovery from a lost quorum that makes this member the only voter. It is saved in the [State], and
+// then appended to the log. After a crash in between, it is appended when the data directory is next opened.
 type Reform = replica.Reform
 
-// ReformOptions says how a cluster is re-formed.
+// ReformOptions configures the recovery of a cluster from one surviving member.
 type ReformOptions struct {
 	Now       time.Time         // from which the new term is derived; zero if unknown
 	Command   []byte            // see muster.RecoverOptions
@@ -41,9 +41,9 @@ type Recovered struct {
 	Lag           LagRecord // set only by a node that runs
 }
 
-// Reformed reports whether the cluster was re-formed with this member as its only voter, and the member has written
-// nothing since. A log that has lost its end to damage may look the same, but Reformed returns false for it: the
-// member can't lead until the cluster is re-formed again.
+// Reformed reports whether the cluster was recovered with this member as its only voter, and the member has written
+// nothing since. It returns false if damage has destroyed the end of the log, because the member then needs another
+// recovery before it can lead.
 func (r *Recovered) Reformed() bool {
 	reform := r.State.Reform
 	return reform != nil && r.Last == reform.Index && r.LastTerm == reform.Term && !r.Doubt.Damaged
@@ -84,8 +84,8 @@ func Recover(self wire.Identity, log *raftlog.Log, store *snapshot.Store, docs S
 	return r, nil
 }
 
-// Recovered is like [Recover] for a member that runs. It has the membership and the commit index of the last applied
-// entry.
+// Recovered is like [Recover], but for a running member. The membership and the commit index in the result are those of
+// the last applied entry.
 func (m *Member) Recovered() Recovered {
 	r := Recovered{State: m.state, Replayed: replica.Replayed{Membership: m.Membership(), Joint: m.view.Status.Joint}}
 	if snap := m.Snapshots.Current(); snap != nil {
@@ -116,7 +116,7 @@ func (r *Recovered) Reform(self cluster.NodeID, opt ReformOptions, log *raftlog.
 	return finishReform(log, r.State.Reform)
 }
 
-// DecideReform is like Reform, but leaves the log entry to the member's next start.
+// DecideReform is like Reform, but only saves the state file. The member appends the log entry at its next start.
 func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs StateStore) error {
 	m := r.Replayed.Membership
 	only, ok := m.Member(self)
@@ -124,20 +124,21 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 		return errors.New("this member is missing from the membership in its own log")
 	}
 	next := r.State
-	// The generation must exceed every one that this disk has heard of, so that the members of those are refused.
+	// Choose a generation (the count of recoveries) above all that this member knows, so that members from all earlier
+	// recoveries are refused.
 	next.Generation = max(m.Generation, r.State.Generation, r.State.Newer) + 1
 	// A rolled-back disk is safe to use again: the new generation excludes all members that may hold
 	// votes or entries that this disk has lost.
 	next.Outdated, next.Newer, next.RolledBack, next.Restored = "", 0, "", nil
 	next.Stays, next.Successor = false, wire.Successor{}
 	next.Rejoins, next.Diverged, next.NodeRole = false, nil, cluster.DataNode // a read replica becomes the only voter
-	known := max(r.Term, r.Doubt.Term)                                        // an entry of a higher term ends the doubt
+	known := max(r.Term, r.Doubt.Term)                                        // exceed the term of any lost entry
 	if r.State.Restored != nil {
 		known = max(known, r.State.Restored.Term)
 	}
 	term := recoveryTerm(known, opt.Now)
-	// The entry follows the whole log, not the commit index. The lost majority may have committed the later entries,
-	// and acknowledged them to clients.
+	// Append the recovery entry after the whole log, not after the commit index. The lost majority may have committed
+	// the later entries, and acknowledged them to clients.
 	next.Reform = &Reform{Only: only, Index: r.Last + 1, Term: term, Generation: next.Generation, Unknown: r.Last - r.Commit}
 	next.Reform.Policy = opt.Policy
 	if len(opt.Command) > 0 {
@@ -169,7 +170,7 @@ func finishReform(log *raftlog.Log, r *Reform) error {
 	if r == nil || log.LastIndex() >= r.Index {
 		return nil
 	}
-	// The operator has decided on a log that reached r.Kept(). A shorter one has lost entries since.
+	// The log ended at r.Kept() when the operator started the recovery. A shorter log has lost entries since.
 	if last := log.LastIndex(); last != r.Kept() {
 		return fmt.Errorf("%w: the cluster was re-formed at index %d, but the log ends at %d; restore the directory, "+
 			"or re-form the cluster around another member", ErrCorrupt, r.Index, last)

@@ -18,24 +18,22 @@ type reformCheck struct {
 	probes []*reformProbe
 }
 
-// reformProbe is what this member knows about whether the node at an address belongs to a
-// cluster that was re-formed around another member.
+// reformProbe tracks whether the node at one address belongs to a competing recovery of this cluster.
 type reformProbe struct {
 	addr     string
 	inFlight bool
-	conflict *wire.Identity // the node, if it does
+	conflict *wire.Identity // the node at addr if it belongs to a competing recovery, or nil
 }
 
-// newlyReformed reports whether the cluster was re-formed around this member, and has not had
-// a leader since.
+// newlyReformed reports whether the cluster was recovered with this member as its only voter, and has not had a leader
+// since.
 func (c *reformCheck) newlyReformed() bool {
 	return c.state.Reform != nil && c.disk.Log.LastIndex() == c.state.Reform.Index && c.view.Status.Leader == 0
 }
 
-// tick runs at each tick, and reports whether Raft's clock may advance. Before a
-// re-formed member elects itself, it asks each seed whether the operator has re-formed the
-// cluster there too. It doesn't wait for seeds that are down, because the operator has
-// declared them lost.
+// tick reports whether Raft's clock may advance. After a recovery from a lost quorum, the only voter first asks each
+// seed whether the operator has recovered the cluster there too. It doesn't wait for seeds that are down, because the
+// operator has declared them lost.
 func (c *reformCheck) tick() bool {
 	if c.ticks%c.cfg.timeouts(1) == 0 {
 		for _, p := range c.probes {
@@ -52,13 +50,12 @@ func (c *reformCheck) tick() bool {
 			c.send(p)
 		}
 	}
-	// A sole voter needs nobody to win, so only withholding ticks keeps two re-formed members from both taking
-	// writes.
+	// Stop Raft's clock while a probe is in flight or has found a conflict. Otherwise two recovered members would each
+	// elect themselves and accept writes.
 	return !slices.ContainsFunc(c.probes, func(p *reformProbe) bool { return p.inFlight || p.conflict != nil })
 }
 
-// probeFor returns the state of the check whether the cluster was also re-formed at addr. It adds one if
-// necessary.
+// probeFor returns the reformProbe for addr, and creates it if necessary.
 func (c *reformCheck) probeFor(addr string) (p *reformProbe, added bool) {
 	if i := slices.IndexFunc(c.probes, func(p *reformProbe) bool { return p.addr == addr }); i >= 0 {
 		return c.probes[i], false
@@ -68,7 +65,7 @@ func (c *reformCheck) probeFor(addr string) (p *reformProbe, added bool) {
 	return p, true
 }
 
-// send asks the node at p.addr whether the cluster was also re-formed there. If so, that node refuses the
+// send asks the node at p.addr whether it belongs to a competing recovery of this cluster. If so, that node refuses the
 // connection, and [Member.Refused] records the conflict.
 func (c *reformCheck) send(p *reformProbe) {
 	p.inFlight = true
@@ -81,15 +78,14 @@ func (c *reformCheck) send(p *reformProbe) {
 		if r, ok := errors.AsType[*wire.Refusal](err); ok && r.Code == wire.RefusedGenerationConflict {
 			return
 		}
-		// A member that has not served yet keeps waiting if the other is silent, because
-		// the other may only be restarting.
+		// Keep the conflict if the probe has failed and this member has not led yet: the other node may be restarting.
 		if err == nil || !c.newlyReformed() {
 			p.conflict = nil
 		}
 	})
 }
 
-// recordConflict records a member of a cluster that was re-formed around another member.
+// recordConflict records a node that belongs to a competing recovery of this cluster.
 func (c *reformCheck) recordConflict(other wire.Identity) {
 	p, _ := c.probeFor(other.PeerAddr)
 	news := p.conflict == nil

@@ -53,9 +53,8 @@ func (m *Member) loadRestored() error {
 			m.cfg.Mode, m.cfg.Seeds = formation.Static, seeds
 		}
 	}
-	// Without this step, each node that was restored from the backup would elect itself in a cluster of its own. The
-	// step is not repeated once founding has started, because Begun is then saved as false. So a restart doesn't erase
-	// a promise that the node has made to other founders.
+	// Forget the one-member cluster that the restore has written, or each restored node would elect itself. Once
+	// founding has started, Begun is saved as false, so a restart doesn't erase promises made to other founders.
 	if m.state.Begun && m.cfg.Mode != formation.Single {
 		m.state.Durable, m.state.Begun = formation.Durable{Backup: m.state.Backup}, false
 	}
@@ -135,7 +134,7 @@ func (m *Member) recordFounders() error {
 		return err
 	}
 	snap := m.disk.Snapshots.Newest()
-	// The genesis record has no features, but the restored data may depend on them.
+	// Keep the backup's required features, on which the restored data may depend.
 	meta.Membership.Features = snap.Membership.Features
 	if err := m.disk.Snapshots.SetMembers(snap, meta.ConfState, meta.Membership); err != nil {
 		return err
@@ -144,7 +143,8 @@ func (m *Member) recordFounders() error {
 	if err != nil {
 		return err
 	}
-	// The snapshot keeps its term, which must be equal on all founders, whichever release they run.
+	// Set the new term only in the hard state. The snapshot's term must be equal on all founders, whichever release
+	// they run.
 	hs := hardState(m.state.foundingTerm(g.Term, m.cfg.Started), snap.Index)
 	return m.disk.Log.Append([]raftlog.Batch{{HardState: hs, Sync: true}})
 }

@@ -35,7 +35,7 @@ type Network interface {
 	Stream(to cluster.NodeID, snap *snapshot.Snapshot, m *raftpb.Message, done func(error))
 }
 
-// CallDone receives the response to a request with the Hello of the node that sent it, or an error.
+// CallDone receives the response to a request and the responding node's handshake message, or an error.
 type CallDone = func(wire.Response, wire.Hello, error)
 
 // Workers runs a member's disk writes, state machine calls and timers outside the event loop.
@@ -48,7 +48,7 @@ type Workers interface {
 	After(d time.Duration, done func())
 }
 
-// Watcher is told what happens to the member.
+// Watcher receives a member's state changes, results and events.
 type Watcher interface {
 	Changed(*View)
 	Progress(applied, committed uint64) // called after each round of effects

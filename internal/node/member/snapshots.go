@@ -21,15 +21,15 @@ type Snapshots struct {
 	changes   *changes // used to recover from damaged files
 	retention retention
 
-	current    heldSnapshot   // the newest one that raft knows
+	current    heldSnapshot   // the newest snapshot that raft knows
 	received   heldSnapshot   // received from a peer and offered to raft
 	sender     cluster.NodeID // of the last snapshot that was installed; 0 if there was none
 	installing bool           // raft installs the received one
-	storing    bool           // see storeMetadataOnly
+	storing    bool           // storeMetadataOnly is writing a snapshot
 
 	taking      bool
 	began       uint64 // tick at which taking was set
-	err         error  // why the last one could not be taken
+	err         error  // why the last snapshot could not be taken
 	retryAt     uint64 // no attempt before this tick
 	loggedBytes int64  // size of the entries logged since the last snapshot
 
@@ -78,8 +78,8 @@ func (s *Snapshots) maintain() {
 		return
 	}
 	if s.received.snap != nil && !s.installing && !s.rep.SnapshotPending() {
-		// The log has caught up in another way. As long as the snapshot is held, the files
-		// that it shares with the state machine can't be deleted.
+		// Release the received snapshot, which Raft no longer needs. Holding it would keep the files that it shares
+		// with the state machine on disk.
 		s.received.set(nil, nil)
 		s.prune()
 	}
@@ -97,7 +97,8 @@ func (s *Snapshots) maintain() {
 	}
 }
 
-// witnessEntryBytes is the size that an entry without commands counts towards a witness's next snapshot.
+// witnessEntryBytes is the nominal size of a witness's log entry, which has no commands. It is used to decide when the
+// witness takes a snapshot.
 const witnessEntryBytes = 16
 
 // countLogged counts new log entries towards the next snapshot.
@@ -130,9 +131,9 @@ func (s *Snapshots) overdueBytes() int64 {
 	if s.current.snap == nil || s.disk.Log.FirstIndex() <= s.current.snap.Index {
 		return s.loggedBytes - interval
 	}
-	// The log begins at the snapshot, so other members may have the same one: it is the first
-	// of the cluster, or was received. They would take all their snapshots at the same time. So
-	// this one interval is shorter, by a fraction that differs for each member.
+	// Stagger the members' snapshots. The current snapshot is the cluster's first or was received, so other members may
+	// have the same one, and would take all later snapshots at the same time. Shorten this one interval by a fraction
+	// that differs for each member.
 	members := s.view.Membership.Members
 	rank := func(id cluster.NodeID) int {
 		return max(0, slices.IndexFunc(members, func(x cluster.Member) bool { return x.ID == id }))
@@ -145,8 +146,8 @@ func (s *Snapshots) overdueBytes() int64 {
 const (
 	// retryAfter is the minimum time between a failed attempt to take a snapshot and the next one.
 	retryAfter = time.Second
-	// pauseFactor is how many times longer than a failed attempt to take a snapshot the member pauses, if the state
-	// machine keeps refusing. Such an attempt may cost as much as a snapshot, and block the applier.
+	// pauseFactor times the duration of a failed snapshot is the pause before the next attempt, if the state machine
+	// fails repeatedly. A failed attempt may cost as much as a snapshot, and block the applier.
 	pauseFactor = 20
 	// warnInterval is the time between two warnings while snapshots keep failing.
 	warnInterval = 5 * time.Minute
@@ -255,8 +256,8 @@ func (s *Snapshots) commitDraft(c Completion) {
 	})
 }
 
-// endAttempt ends an attempt to take a snapshot. After damage or a failure of the disk it ends
-// the member. If the disk is only full, the snapshot is tried again.
+// endAttempt records the result of an attempt to take a snapshot. It stops the member if data is damaged or the disk
+// has failed. After other errors, such as a full disk, it schedules a retry.
 func (s *Snapshots) endAttempt(err error) {
 	if errors.Is(err, ErrCaptureBusy) {
 		s.taking, s.retryAt = false, s.ticks+1 // a snapshot that is still needed is requested again
@@ -268,8 +269,8 @@ func (s *Snapshots) endAttempt(err error) {
 	if errors.Is(err, snapshot.ErrDamaged) && !errors.Is(err, statemachine.ErrDamaged) {
 		err = fmt.Errorf("%w: %w", statemachine.ErrDamaged, err) // the files came from the state machine
 	}
-	// After a failed write or sync, nothing is known about what the disk holds. A damaged state machine may give
-	// wrong results. Neither is cured by trying again.
+	// Stop instead of retrying. After a failed write or sync the disk's content is unknown, and a damaged state machine
+	// may return wrong results.
 	if errors.Is(err, snapshot.ErrStorage) || errors.Is(err, statemachine.ErrDamaged) {
 		s.fail(err)
 		return
@@ -284,7 +285,7 @@ func (s *Snapshots) endAttempt(err error) {
 func (s *Snapshots) scheduleRetry(previous error) {
 	s.retryAt = s.ticks + s.cfg.ticksIn(retryAfter)
 	if IsUnsavable(s.err) {
-		s.retryAt++ // the state machine is promised a whole second, and a part of this tick has passed
+		s.retryAt++ // wait at least the full retryAfter, although part of this tick has passed
 		if IsUnsavable(previous) {
 			s.pauseEnd = s.ticks + pauseFactor*(s.ticks-s.began)
 		}
@@ -335,7 +336,7 @@ func (s *Snapshots) prune() {
 // reports the result to raft.
 func (s *Snapshots) send(x *raftpb.Message) {
 	to, snap := cluster.NodeID(x.GetTo()), s.current.snap
-	// A newer snapshot has replaced the one that raft's message describes. Raft asks again after the report.
+	// Report a failure if a newer snapshot has replaced the one in Raft's message. Raft then asks again.
 	if snap == nil || snap.Index != x.GetSnapshot().GetMetadata().GetIndex() {
 		s.rep.SnapshotSent(to, false)
 		return

@@ -30,7 +30,8 @@ func (m *Member) becomeMember() error {
 	if err := m.followSuccessor(); err != nil {
 		return err
 	}
-	// Only a founder that has never run gets a first log. Any other would start again as a voter without its entries.
+	// Create the initial log only for a founder that has never run. A founder that has run would vote without the
+	// entries that it had acknowledged.
 	if !m.state.Begun && m.state.Founded {
 		if err := m.writeGenesis(); err != nil {
 			return err
@@ -99,8 +100,8 @@ func (d *Disk) loadSnapshot(snap *snapshot.Snapshot) error {
 // index or has another term there.
 func fitLog(log *raftlog.Log, snap *snapshot.Snapshot) error {
 	term, err := log.Term(snap.Index)
-	// A log that has the snapshot's last entry is kept, because its later entries may be acknowledged. So is one that
-	// begins too late: that gap is damage, which a reset would hide.
+	// Keep a log that contains the snapshot's last entry, because later entries may be acknowledged. Also keep a log
+	// that begins after a gap: the gap is damage, which a reset would hide.
 	if err == nil && term == snap.Term || snap.Index+1 < log.FirstIndex() {
 		return nil
 	}
@@ -146,7 +147,8 @@ func (m *Member) writeGenesis() error {
 			return fmt.Errorf("begin the log: %w", err)
 		}
 	}
-	// Begun is saved last. If it came first, a crash would leave a founder that refuses to start without its log.
+	// Save State.Begun last. Otherwise a crash could leave a founder that has no log yet, and refuses to start without
+	// it.
 	return m.saveBegun()
 }
 
@@ -164,7 +166,7 @@ func WriteGenesisSnapshot(store *snapshot.Store, state *State) error {
 	return err
 }
 
-// GenesisMeta describes the first snapshot of the cluster that was founded with a genesis record.
+// GenesisMeta returns the metadata of a new cluster's first snapshot. genesis is the encoded list of its founders.
 func GenesisMeta(genesis []byte, id cluster.ClusterID) (snapshot.Meta, error) {
 	g, err := wire.DecodeGenesis(genesis)
 	if err != nil {
@@ -192,8 +194,8 @@ func (m *Member) startReplica() error {
 	if m.state.Hint != nil {
 		admitted, _ = m.state.Hint.Member(m.cfg.Self.NodeID)
 	}
-	// The state machine has applied only committed entries. But a log that has dropped a record may
-	// have other entries at their indexes.
+	// Treat the state machine's index as committed, unless the log has dropped a damaged record: the log may then have
+	// different entries at those indexes.
 	var known uint64
 	if m.disk.Log.Doubt() == (raftlog.Doubt{}) {
 		known = m.disk.Opened
@@ -220,8 +222,8 @@ func (m *Member) startReplica() error {
 		release()
 		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	// The replica learns of a log that may lack entries, or differs from the others, before its first tick or
-	// message, so a restart offers no moment in which this member votes as if its log were sound.
+	// Tell the replica about missing or conflicting entries before its first tick or message, so that it never votes as
+	// if its log were intact.
 	rep.SetDoubt(replica.Doubt(m.disk.Log.Doubt()))
 	m.rep = rep
 	if len(m.state.Diverged) > 0 || m.state.isDuplicate() {

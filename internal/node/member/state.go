@@ -16,7 +16,7 @@ import (
 // what to do.
 var ErrCorrupt = errors.New("data directory damaged")
 
-// Disk is everything that a node stores, opened.
+// Disk holds the open stores of a node.
 type Disk struct {
 	Log       *raftlog.Log
 	Snapshots *snapshot.Store
@@ -42,8 +42,8 @@ type StateStore interface {
 // State is the stored state of a node.
 type State struct {
 	formation.Durable
-	// Cluster is the name under which the member runs. It is saved only if the node keeps the name
-	// of its cluster; see [State.ClusterName].
+	// Cluster is the name of the member's cluster. It is saved only if the node is configured to remember that name;
+	// see [State.ClusterName].
 	Cluster string `json:"cluster_name,omitempty"`
 	// StartedNew is the mode in which the node was first started to found a cluster, or "". It is saved only for
 	// muster.StateNew. Earlier releases ignore it.
@@ -53,8 +53,8 @@ type State struct {
 	Begun bool `json:"begun,omitempty"`
 	// Restored is set from a restore until the node first starts as a member.
 	Restored *Restored `json:"restored,omitempty"`
-	// RestoreSeeds are the seeds with which a restored cluster was founded. The empty nodes
-	// among them belong to that cluster, but have to join it. Earlier releases ignore the field.
+	// RestoreSeeds are the seed addresses with which a cluster was founded from a backup. Nodes at these addresses that
+	// were not restored may join later. Earlier releases ignore the field.
 	RestoreSeeds []string `json:"restore_seeds,omitempty"`
 	// Hint is the cluster's membership at the time when the node was added to its cluster. It is used until the node
 	// has applied its own addition.
@@ -68,38 +68,41 @@ type State struct {
 	// Reform describes how the cluster was re-formed with this member as its only voter,
 	// or is nil.
 	Reform *Reform `json:"reform,omitempty"`
-	// Outdated explains that the cluster was re-formed without this node, or is "". See
+	// Outdated is the error text if the cluster was recovered from a lost quorum without this node, or "". See
 	// ErrOldGeneration.
 	Outdated string `json:"outdated,omitempty"`
-	// Newer is the generation number of the re-formed cluster, if Outdated is or was set.
+	// Newer is the Generation of the cluster that was recovered without this node, if Outdated is or was set.
 	Newer uint64 `json:"newer,omitempty"`
-	// Rejoins is set with Outdated if the re-formed cluster covers this member's log. Package repair then makes the
-	// node a new member. Earlier releases ignore it.
+	// Rejoins is set with Outdated if this member's log is not ahead of the log from which the cluster was recovered.
+	// Package repair then adds the node again as a new member. Earlier releases ignore the field.
 	Rejoins bool `json:"rejoins,omitempty"`
-	// Stays is set with Rejoins if the member keeps its identity and its data instead; see successor.go.
+	// Stays is set with Rejoins if the member can continue in the recovered cluster with its ID and its data; see
+	// successor.go.
 	Stays bool `json:"stays,omitempty"`
-	// Emptied is set with Rejoins once muster.Rejoin has moved the member's identity and data to a folder.
+	// Emptied is set once muster.Rejoin has moved the member's identity and data aside, so that it can join as a new
+	// node.
 	Emptied bool `json:"emptied,omitempty"`
-	// Successor describes the cluster of the generation Newer. The member belongs to it unless Outdated is set.
+	// Successor describes the cluster after its recovery from another member. This member belongs to the recovered
+	// cluster unless Outdated is set.
 	Successor wire.Successor `json:"successor,omitzero"`
 	// Diverged is set once the members are known to have different committed entries. The member
 	// then takes no part in Raft until the cluster is re-formed. Earlier releases ignore it.
 	Diverged wire.Divergence `json:"diverged,omitempty"`
-	// Duplicate is set once the member knows that its cluster is a duplicate. It then takes no part in Raft
-	// until the cluster is re-formed. Earlier releases ignore it.
+	// Duplicate is set once the member knows that its cluster was founded by mistake, beside an existing cluster. The
+	// member then takes no part in Raft until a forced recovery. Earlier releases ignore the field.
 	Duplicate *wire.Duplicate `json:"duplicate,omitempty"`
 	// Features lists the features that the cluster requires, or is about to require.
 	Features cluster.Features `json:"features,omitempty"`
-	// ApprovalByDefault is set if new nodes need approval while the data is confidential. It
-	// stays unset in a cluster whose data has been confidential since an earlier release, which
-	// admitted every node. It is never cleared, and members learn it from each other's Hello.
-	// It is not in the log, so that members can still go back to the earlier release.
+	// ApprovalByDefault is set if new nodes need approval to join while access to the data is restricted. It stays
+	// unset if access was already restricted under an earlier release, which admitted every node. It is never cleared.
+	// It spreads through handshakes rather than the log, so that members can still be downgraded.
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"`
 	// NodeRole is the role with which the node has promised to found a cluster, or has joined one; see CheckRole.
 	NodeRole cluster.NodeRole `json:"node_role,omitempty"`
 	// WitnessToken is the ID of the witness token with which the node has joined, or "".
 	WitnessToken string `json:"witness_token,omitempty"`
-	// PeerMode is recorded only by a member that may move to TLS. Earlier releases ignore it.
+	// PeerMode says whether the member uses TLS with its peers. It is saved only if the member may switch from plain
+	// text to TLS. Earlier releases ignore it.
 	PeerMode PeerMode `json:"peer_mode,omitempty"`
 }
 
@@ -116,10 +119,9 @@ func (m *Member) load() error {
 	return m.pin.load()
 }
 
-// generation returns the cluster's generation, which rises whenever the cluster is
-// re-formed from one surviving member, the ID of the latest such member, and the end of the log that
-// it has kept. It consults the saved state too, because the given membership lags until the log is
-// applied.
+// generation returns how often the cluster was recovered from a lost quorum, the member from which it was last
+// recovered, and where that member's log ended. It consults both s and all, because the membership lags until the log
+// is applied.
 func (s *State) generation(all *cluster.Membership) (uint64, cluster.NodeID, cluster.KeptLog) {
 	if next := s.Successor; s.Outdated == "" && next.Generation > all.Generation {
 		return next.Generation, next.ReformedBy, next.Kept

@@ -19,7 +19,7 @@ func NewIdle(cfg Config, runtime Runtime) *Member {
 	return m
 }
 
-// StoppedView returns the View with which a member that does not run builds its Hello and checks those of its peers.
+// StoppedView returns a View for a member that is not running, with which it can perform handshakes with its peers.
 func StoppedView(cfg Config, state State) *View {
 	m := assemble(cfg, Disk{}, nil)
 	m.state = state
@@ -49,7 +49,8 @@ func JoinedState(all *cluster.Membership, name string) State {
 // SaveJoined saves the state of a node that was just added, and the leader's record of each
 // member's latest process start.
 func SaveJoined(docs StateStore, state State, met map[cluster.NodeID]wire.Run) error {
-	// The state makes the node a member, so it comes last: no member runs without knowing its peers' starts.
+	// Save the state file last, because it makes the node a member, and a member needs the file "peers" to detect
+	// copied disks.
 	if err := docs.SavePeers(peersDoc{Met: met}); err != nil {
 		return err
 	}

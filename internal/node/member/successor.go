@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// This file handles the news that the cluster was re-formed from another member. This member records the news and
-// stops. If the re-formed cluster has kept its members, this one may follow it from its next start on, with its
+// This file handles a cluster's recovery from a lost quorum on another member. This member records the recovery and
+// stops. If the recovered cluster has kept its members, this member may continue in it after a restart, with its
 // identity and its data. That is safe for these reasons:
 //
 //   - The kept log has all entries that this member knows to be committed. To Raft, the new leader is then an ordinary
@@ -20,13 +20,13 @@ import (
 //   - The restart ends all connections, proposals and reads of the old generation, whose members are refused afterwards.
 //   - Until the member has applied the re-forming entry, it has the old configuration, and wins no election; see
 //     replica.Config.Generation.
-//   - Each of the two steps is one write of the state file. After a crash before a write, the member repeats the step.
+//   - Stopping and continuing each take one write of the state file. After a crash, the member repeats the step.
 
 // regionTimeout limits requests to members of a lost region. It is short, because a recovery waits for them.
 const regionTimeout = time.Second
 
-// endOutdated records on disk that the cluster was re-formed, and stops the member. Without the record, the members that
-// were left behind could form a majority of the old cluster.
+// endOutdated records on disk that the cluster was recovered from another member, and stops this member. Otherwise the
+// members that were left behind could restart and form a majority of the old cluster.
 func (m *Member) endOutdated(s wire.Successor, reason string) {
 	if m.failed || m.state.Outdated != "" {
 		return
@@ -35,7 +35,8 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 	next.Newer, next.Successor = s.Generation, s
 	next.Rejoins, next.Stays = m.compareWithKept(s.Kept, m.logEnd())
 	next.Stays = next.Stays && !m.rep.Unlisted() // the kept log may lack the entry that has added this member
-	// If both regions were promoted, their logs have the same generation, but a later term says nothing about the entries.
+	// Don't compare logs that come from competing recoveries, as when both regions were promoted: a later term then
+	// says nothing about the entries.
 	if s.Kept.Members && s.Kept.ReformedBy != m.logReformedBy() {
 		next.Rejoins, next.Stays, next.Successor.Kept = !m.cfg.Self.NodeRole.StoresData(), false, cluster.KeptLog{}
 	}
@@ -60,19 +61,20 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 	}
 }
 
-// compareWithKept returns the values of State.Rejoins and State.Stays for this member's log, which ends in end. A member
-// whose committed entries are known to differ from those of others keeps them, wherever its log ends.
+// compareWithKept compares the end of this member's log with the log from which the cluster was recovered, and returns
+// the values of State.Rejoins and State.Stays. A member with conflicting committed entries never discards its data.
 func (m *Member) compareWithKept(kept cluster.KeptLog, end cluster.LogEnd) (rejoins, stays bool) {
 	covered := kept.Covers(end) && len(m.state.Diverged) == 0
-	// A covered log that ends in the same term is a prefix of the kept log. Any other may have entries that the kept log
-	// lacks, but only the leader of a term after kept.Term can have committed those (Raft thesis, section 3.6).
+	// A log that is not ahead of the recovered log, and ends in the same term, is a prefix of it. Any other log may
+	// have extra entries, but only a leader of a term after kept.Term can have committed them (Raft thesis, section
+	// 3.6).
 	agrees := end.Term == kept.Term || m.disk.Log.HardState().GetTerm() <= kept.Term
 	// A witness has no data to lose.
 	return covered || !m.cfg.Self.NodeRole.StoresData() && kept.Index > 0, covered && agrees && kept.Members
 }
 
-// followSuccessor runs at a start, and makes a member with State.Stays a member of the re-formed cluster. It compares
-// the logs again, because entries or a snapshot may have been on their way to the disk when the member stopped.
+// followSuccessor runs at startup. If State.Stays is set, it moves this member into the cluster that was recovered from
+// another member. It compares the logs again, because writes may have been in flight when this member stopped.
 func (m *Member) followSuccessor() error {
 	if !m.state.Stays {
 		return nil
@@ -88,8 +90,8 @@ func (m *Member) followSuccessor() error {
 	return next.ended(m.cfg.Self.Name)
 }
 
-// logGeneration returns the generation of this member's log, whose last entry has the given term. A member that follows
-// a re-formed cluster has a log of the earlier generation until it gets a new entry.
+// logGeneration returns how many recoveries from a lost quorum this member's log reflects, given its last term. The
+// latest recovery counts only once the member has received an entry from the recovered cluster.
 func (m *Member) logGeneration(lastTerm uint64) uint64 {
 	if s := m.state.Successor; m.state.Outdated == "" && lastTerm <= s.Kept.Term && s.Kept.Members {
 		return s.Kept.Generation
@@ -98,7 +100,8 @@ func (m *Member) logGeneration(lastTerm uint64) uint64 {
 	return generation
 }
 
-// logReformedBy returns the member that has begun the generation of this member's log, or 0 for the first generation.
+// logReformedBy returns the surviving member of the last recovery that this member's log reflects, or 0 if there is
+// none.
 func (m *Member) logReformedBy() cluster.NodeID {
 	if s := m.state.Successor; m.logEnd().Generation < s.Generation {
 		return s.Kept.ReformedBy

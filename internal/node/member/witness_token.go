@@ -10,11 +10,11 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// This file limits what a member accepts from a witness that has a witness token. The transport has replaced the
-// witness's description of itself by that in the token, but the witness still chooses its ID.
+// This file limits what a member accepts from a peer that has authenticated with a witness token. The transport takes
+// the peer's description from the token, but the peer chooses its own node ID.
 
-// checkWitness returns a refusal code and an explanation unless a peer with a witness token is the one member that has
-// joined with it, or is new and the token is unused.
+// checkWitness checks a peer that has authenticated with a witness token. It accepts the member that has joined with
+// the token, or a new node if the token is unused. Otherwise it returns a refusal code and an explanation.
 func (v *View) checkWitness(peer wire.Hello) (wire.RefusalCode, string) {
 	holder, _ := replica.TokenHolder(&v.Membership, peer.Self.WitnessToken)
 	id, isNew := peer.Self.NodeID, peer.ClusterID.IsZero()
@@ -45,7 +45,8 @@ func (m *Member) controlWitness(peer wire.Hello, req wire.Request, reply func(wi
 			reply(r)
 		})
 	case c != nil && listed && m.witnesses.allow(self.ID, c.Request):
-		// A witness whose log is torn needs an entry that changes nothing; see replica.Doubt.
+		// Replace the request with a no-op update. A witness that has lost the end of its log needs a new entry before
+		// it votes normally again; see replica.Doubt.
 		steps := []wire.Step{{Op: wire.OpUpdate, Member: self}}
 		m.control(peer, wire.Request{Change: &wire.Change{Request: c.Request, Steps: steps}}, reply)
 	case c != nil:
@@ -62,8 +63,8 @@ type witnessLimiter struct {
 	next   uint64 // tick from which a request with another ID is accepted
 }
 
-// witnessRequestTimeouts is the minimum time between two such requests, in election timeouts. The membership stores the
-// results of only the most recent requests. Frequent ones would evict a result that an operator's retry needs.
+// witnessRequestTimeouts is the minimum time between two log entries that witnesses request, in election timeouts. The
+// membership stores only the latest results of requests, so a flood would evict one that an operator's retry needs.
 const witnessRequestTimeouts = 30
 
 // allow reports whether to accept the witness's request with the given ID now, and remembers an accepted ID.
