@@ -19,7 +19,7 @@ type MemberLog struct {
 	Addr string         `json:"addr"`
 	Log  LogSummary     `json:"log"`
 
-	Witness bool `json:"witness,omitempty"` // the log has no commands, so the cluster can't continue from it
+	NoData bool `json:"witness,omitempty"` // the log has no commands, so the cluster can't continue from it
 }
 
 // maxMemberLogs limits the number of members whose logs a [Divergence] describes.
@@ -52,18 +52,18 @@ func compareEnds(a, b LogSummary) int {
 }
 
 // Keep returns the log from which the cluster should continue: the most up-to-date log that still has the committed
-// entries that other members have lost. If only a witness, which stores no commands, has them, Keep chooses among the
+// entries that other members have lost. If only a member without data has them, Keep chooses among the
 // other logs. d must not be empty.
 func (d Divergence) Keep() MemberLog {
 	best := d.WithLostEntries()
-	if withData := slices.DeleteFunc(slices.Clone(d), func(x MemberLog) bool { return x.Witness }); best.Witness && len(withData) > 0 {
+	if withData := slices.DeleteFunc(slices.Clone(d), func(x MemberLog) bool { return x.NoData }); best.NoData && len(withData) > 0 {
 		return withData.WithLostEntries()
 	}
 	return best
 }
 
 // WithLostEntries returns the most up-to-date log that still has the committed entries that other members have lost. It
-// returns a witness's log only if no other log has them. d must not be empty.
+// returns the log of a member without data only if no other log has them. d must not be empty.
 func (d Divergence) WithLostEntries() MemberLog {
 	// Don't just pick the highest term: members that have lost entries elect a new leader, and so look more up to date.
 	best := d.original()
@@ -71,7 +71,7 @@ func (d Divergence) WithLostEntries() MemberLog {
 	for _, x := range d {
 		// A log that has the last committed entry also has all earlier ones (Raft thesis, section 3.5).
 		have, want := x.Log.Through(committed.Commit).Last(), committed.Last()
-		better := !x.Witness && (best.Witness || compareEnds(x.Log, best.Log) > 0)
+		better := !x.NoData && (best.NoData || compareEnds(x.Log, best.Log) > 0)
 		if have.Last == want.Last && have.Term == want.Term && committed.DiffersAt(x.Log) == 0 && better {
 			best = x
 			best.Log.Commit = max(best.Log.Commit, committed.Commit)

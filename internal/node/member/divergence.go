@@ -94,7 +94,7 @@ func (dv *divergence) found(d *replica.Diverged) {
 }
 
 func memberLog(node wire.Identity, log wire.LogSummary) wire.MemberLog {
-	return wire.MemberLog{ID: node.NodeID, Name: node.Name, Addr: node.PeerAddr, Log: log, Witness: !node.NodeRole.StoresData()}
+	return wire.MemberLog{ID: node.NodeID, Name: node.Name, Addr: node.PeerAddr, Log: log, NoData: !node.NodeRole.StoresData()}
 }
 
 // halt takes this member out of Raft because the members have different committed entries. It saves the summaries of
@@ -173,7 +173,7 @@ func (dv *divergence) why() []event.Reason {
 	}
 	slices.Sort(names)
 	why := diagnose.ConflictLogsDiffer(keep.Name, index, keep.Log.Commit, names, theirs, dv.cfg.Cluster)
-	if complete.Witness {
+	if complete.NoData {
 		why = diagnose.ConflictLogsDifferWitness(complete.Name, index, complete.Log.Commit, dv.cfg.Cluster)
 	}
 	return []event.Reason{diagnose.About(keep.ID, keep.Addr, why)}
