@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/server/cli/internal/exit"
@@ -64,7 +63,7 @@ func TestRefusedClientCanWriteAndThenReadTheAlert(t *testing.T) {
 		startServe(t, client, "--name", "n1", "--single", "--data-dir", filepath.Join(t.TempDir(), "d"), "--peer-listen", nobody(t),
 			"--tls-cert", own.Cert, "--tls-key", own.Key, "--tls-ca", ca.File, "--tls-client-auth")
 		awaitOutput(t, "written", "put", "a", "b", "--endpoint", client, "--cacert", ca.File, "--cert", own.Cert, "--key", own.Key)
-		plain, err := address.NetworkOf(t.Context()).Dial(t.Context(), "tcp", client)
+		plain, err := bubble.Dial(t, client)
 		if err != nil {
 			t.Fatal(err)
 		}

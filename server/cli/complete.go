@@ -159,7 +159,7 @@ func listValues(p *process.Process, cmd *cobra.Command, word string) (values []s
 		return []string{word}
 	}
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	c := client.New(flags)
+	c := client.New(flags, p.Network)
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		value := f.Value.String()
 		if list, ok := f.Value.(pflag.SliceValue); ok {

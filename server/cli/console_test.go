@@ -9,7 +9,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/exit"
@@ -24,12 +23,12 @@ func TestConsoleKeepsItsUserLoggedIn(t *testing.T) {
 			t.Errorf("with a wrong password: exit %d, %s", code, stderr)
 		}
 		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-		c := client.New(flags)
+		c := client.New(flags, bubble.Network(t))
 		if err := c.Complete(flags, map[string]string{"MUSTER_ENDPOINT": e, "MUSTER_USER": "ann:ann"}, nil, io.Discard); err != nil {
 			t.Fatal(err)
 		}
-		ctx := address.WithHost(t.Context(), bubble.Network(t))
-		send, closeIdle := c.Forwarder(ctx) //nolint:bodyclose // send is a function, not a response
+		ctx := t.Context()
+		send, closeIdle := c.Forwarder() //nolint:bodyclose // send is a function, not a response
 		defer closeIdle()
 		for _, pause := range []time.Duration{0, 6 * time.Minute} { // the login token expires
 			time.Sleep(pause)

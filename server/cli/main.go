@@ -17,7 +17,6 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/grpclog"
 
-	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/container"
@@ -62,7 +61,7 @@ func execute(p *process.Process, newRoot func(*process.Process) *cobra.Command, 
 	root.SetErr(p.Err)
 	cmd, err := checkCommand(root, args)
 	if err == nil {
-		cmd, err = root.ExecuteContextC(address.WithHost(ctx, p.Network))
+		cmd, err = root.ExecuteContextC(ctx)
 	}
 	if err = out.Check(err); err == nil {
 		return exit.OK

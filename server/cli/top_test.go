@@ -8,7 +8,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/server/cli/internal/client"
 	"github.com/musterhq/muster/server/cli/internal/exit"
@@ -44,7 +43,7 @@ func TestPollerSendsThePasswordOnce(t *testing.T) {
 		e := servingAlone(t)
 		guard(t, e)
 		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-		c := client.New(flags)
+		c := client.New(flags, bubble.Network(t))
 		if err := c.Complete(flags, map[string]string{"MUSTER_ENDPOINT": e, "MUSTER_USER": "root:root"}, nil, io.Discard); err != nil {
 			t.Fatal(err)
 		}
@@ -56,7 +55,7 @@ func TestPollerSendsThePasswordOnce(t *testing.T) {
 			}
 			return send(req)
 		}
-		ctx := address.WithHost(t.Context(), bubble.Network(t))
+		ctx := t.Context()
 		for range 3 {
 			if _, err := top.Get(ctx, poller, top.Query{Sort: top.ByLoad, Limit: 1}); err != nil {
 				t.Fatal(err)

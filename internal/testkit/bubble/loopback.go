@@ -14,9 +14,8 @@ import (
 
 // Loopback is like [Run], but also replaces 127.0.0.1 by a network in memory. Files stay real.
 //
-// test gets a t whose context carries that network, so the client ports of servers and commands use it. So do the
-// other functions in this file. With any other t they use the system's network, so that tests with real sockets can
-// share the same helpers.
+// [Network] and the other functions in this file use that network when they get the t that test receives. With any
+// other t they use the system's network, so that tests with real sockets can share the same helpers.
 func Loopback(t *testing.T, test func(t testing.TB)) {
 	t.Helper()
 	Run(t, func(t *testing.T) { test(onNetwork{t, transport.NewMemory().Node("127.0.0.1")}) })
@@ -31,7 +30,7 @@ type onNetwork struct {
 type networkKey struct{}
 
 func (t onNetwork) Context() context.Context {
-	return context.WithValue(address.WithHost(t.TB.Context(), t.network), networkKey{}, t.network)
+	return context.WithValue(t.TB.Context(), networkKey{}, t.network)
 }
 
 // Network returns the test's network, for muster.Config.Network. It returns nil for the system's network.
@@ -76,7 +75,7 @@ func Dial(t testing.TB, addr string) (net.Conn, error) {
 
 // Dialer returns the function for http.Transport.DialContext. It returns nil for the system's network.
 func Dialer(t testing.TB) func(ctx context.Context, network, addr string) (net.Conn, error) {
-	return address.NetworkOf(t.Context()).Dial
+	return address.Dialer(Network(t))
 }
 
 // DialOption returns the option with which a gRPC client uses the test's network.

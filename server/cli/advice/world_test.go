@@ -348,6 +348,7 @@ func (e allWhy) Error() (text string) {
 func (w *world) try(at, args string) (string, error) {
 	var out bytes.Buffer
 	p := &process.Process{Out: &out, Err: &out, Env: map[string]string{"MUSTER_ENDPOINT": at + ":2379"}}
+	p.Network = w.net.Node(servertest.ClientHost)
 	if w.clientTLS(at) != nil && !strings.HasPrefix(args, "cert renew") { // a certificate renews itself
 		p.Env["MUSTER_TOKEN"] = w.token(at)
 	}
@@ -365,7 +366,7 @@ func (w *world) try(at, args string) (string, error) {
 	root.SetArgs(strings.Fields(args))
 	root.SetOut(&out)
 	var err error
-	execute := func() { err = root.ExecuteContext(w.kit.Context()) }
+	execute := func() { err = root.ExecuteContext(w.t.Context()) }
 	if strings.HasPrefix(args, "recover quorum") {
 		w.await(execute) // it waits for a restart
 	} else {

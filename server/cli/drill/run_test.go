@@ -56,7 +56,7 @@ type run struct {
 
 func newRun(t *testing.T, c *servertest.Cluster, seed uint64, reached *situations) *run {
 	r := &run{Cluster: c, t: t, dice: dice{rand.New(rand.NewPCG(seed, 0))}, reached: reached, blocks: map[[2]string]int{}}
-	r.ctx, r.cancel = context.WithCancel(c.Context())
+	r.ctx, r.cancel = context.WithCancel(t.Context())
 	r.recording, r.stopRecording = context.WithCancel(r.ctx)
 	r.regions = drawRegions(seed)
 	r.degraded.until = map[string]time.Time{}

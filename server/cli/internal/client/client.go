@@ -42,6 +42,8 @@ type Client struct {
 	// ExplicitTLS restricts TLS to endpoints that begin with https://. If it is false, setting
 	// a certificate flag also enables TLS for endpoints without a scheme.
 	ExplicitTLS bool
+	// Network, if not nil, replaces the operating system's network.
+	Network address.Host
 
 	given        []string // the initial value of Endpoints
 	etcdctl      etcdctlFlags
@@ -54,9 +56,9 @@ type Client struct {
 	tlsVariables []string        // the environment variables that have set a flag for TLS
 }
 
-// New returns a Client and registers its command-line flags in flags.
-func New(flags *pflag.FlagSet) *Client {
-	c := &Client{}
+// New returns a Client and registers its command-line flags in flags. network may be nil.
+func New(flags *pflag.FlagSet, network address.Host) *Client {
+	c := &Client{Network: network}
 	c.Do = c.do
 	flags.StringSliceVar(&c.Endpoints, "endpoint", []string{"127.0.0.1:2379"},
 		"client address of a member; of several, the first that has a quorum is used (also --endpoints; env MUSTER_ENDPOINT)")
@@ -182,7 +184,7 @@ func (c *Client) send(endpoint string, req *http.Request) (_ *http.Response, err
 
 // request sends a request, and explains why it has failed.
 func (c *Client) request(endpoint string, req *http.Request) (*http.Response, error) {
-	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls, DialContext: address.NetworkOf(req.Context()).Dial}
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls, DialContext: address.Dialer(c.Network)}
 	resp, err := (&http.Client{Transport: cmp.Or(c.transport, transport)}).Do(req)
 	if err != nil {
 		failure := requestError(req, endpoint, err)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"strings"
 
@@ -16,7 +15,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
@@ -42,10 +40,8 @@ func (c *Client) connect(ctx context.Context, endpoint string, token *loginToken
 		grpc.WithNoProxy(), grpc.WithTransportCredentials(security), grpc.WithPerRPCCredentials(token),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<31 - 1)),
 	}
-	if dial := address.NetworkOf(ctx).Dial; dial != nil {
-		options = append(options, grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
-			return dial(ctx, "tcp", addr)
-		}))
+	if c.Network != nil {
+		options = append(options, grpc.WithContextDialer(c.Network.Dial))
 	}
 	conn, err := grpc.NewClient("passthrough:///"+addr, options...)
 	if err != nil {

@@ -73,9 +73,9 @@ const loginPause = 5 * time.Second
 
 // Forwarder returns a function that sends requests as [Client.Reader] does, but keeps the connections open. A request
 // without the header Authorization gets a login token of --user, or the password while no login succeeds.
-func (c *Client) Forwarder(ctx context.Context) (send func(*http.Request) (*http.Response, error), closeIdle func()) {
+func (c *Client) Forwarder() (send func(*http.Request) (*http.Response, error), closeIdle func()) {
 	base := *c
-	base.transport = &http.Transport{TLSClientConfig: c.tls, DialContext: address.NetworkOf(ctx).Dial, MaxIdleConnsPerHost: 8}
+	base.transport = &http.Transport{TLSClientConfig: c.tls, DialContext: address.Dialer(c.Network), MaxIdleConnsPerHost: 8}
 	do := base.Reader().Do
 	var mu sync.Mutex // guards token and failed
 	var token string

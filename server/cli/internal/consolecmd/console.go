@@ -47,7 +47,7 @@ BROWSER names the program that opens the link.`,
 		if ttl <= 0 {
 			return exit.Usagef("--ttl %v: must be greater than zero", ttl)
 		}
-		send, closeIdle := s.Forwarder(ctx) //nolint:bodyclose // send is a function, not a response
+		send, closeIdle := s.Forwarder() //nolint:bodyclose // send is a function, not a response
 		defer closeIdle()
 		proxy := newProxy(send, s.RequestTimeout(), time.Now().Add(ttl))
 		if err := proxy.checkAccess(ctx); err != nil {

@@ -78,7 +78,7 @@ A migration ` + usage.EndsWayBack("0.3.0") + `.
 // migrationCommand is like session.Command, but connects to muster over TLS only if the
 // endpoint begins with https://, because the certificate flags may be meant for etcd.
 func migrationCommand(p *process.Process, cmd *cobra.Command, run session.Run) *cobra.Command {
-	c := client.New(cmd.Flags())
+	c := client.New(cmd.Flags(), p.Network)
 	c.ExplicitTLS = true
 	return session.CommandWith(p, c, cmd, session.NeedsServer(run))
 }

@@ -77,7 +77,7 @@ func writeDurably(path string) error {
 func reform(
 	ctx context.Context, p *process.Process, flags *serveflags.Flags, stored *muster.Inspection,
 ) (warning string, err error) {
-	if cause := survivor.WhySplit(ctx, stored); cause != "" {
+	if cause := survivor.WhySplit(ctx, p.Network, stored); cause != "" {
 		return "", exit.WithHint(exit.Usagef("--force-new-cluster would split the cluster, because %s", cause),
 			"Start this member without the flag, or stop the others first. `muster why` explains what the cluster waits for.")
 	}

@@ -47,7 +47,7 @@ processes. If it finds none, it uses its own environment variables.`,
 		Args: usage.NoArgs,
 	}
 	remoteFlags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	remote := client.New(remoteFlags)
+	remote := client.New(remoteFlags, p.Network)
 	for _, name := range []string{"endpoint", "cacert", "cert", "key", "insecure-skip-tls-verify", "token-file"} {
 		cmd.Flags().AddFlag(remoteFlags.Lookup(name))
 	}
@@ -75,7 +75,7 @@ processes. If it finds none, it uses its own environment variables.`,
 			args, _ := container.Command("entrypoint", nil, p.Env)
 			members = []container.Member{{Args: args[1:], Env: p.Env, Dir: "."}}
 		}
-		if err := want.checkOne(ctx, members, named); err != nil {
+		if err := want.checkOne(ctx, p.Network, members, named); err != nil {
 			return err
 		}
 		fmt.Fprintln(p.Out, want.state)
@@ -93,7 +93,7 @@ func namesMember(env map[string]string, local []container.Member) bool {
 
 // checkOne checks the member at an endpoint of named, or the only local member if named is nil. It returns an error
 // if several members could be meant.
-func (p healthProbe) checkOne(ctx context.Context, local []container.Member, named *client.Client) error {
+func (p healthProbe) checkOne(ctx context.Context, host address.Host, local []container.Member, named *client.Client) error {
 	var chosen server.Config
 	var dir string
 	var addrs []string
@@ -111,7 +111,7 @@ func (p healthProbe) checkOne(ctx context.Context, local []container.Member, nam
 		if err := os.Chdir(dir); err != nil {
 			return err
 		}
-		return p.check(ctx, chosen)
+		return p.check(ctx, host, chosen)
 	case named != nil && len(named.Endpoints) == 1:
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.path, nil)
 		if err != nil {
@@ -194,12 +194,12 @@ var (
 )
 
 // check returns an error unless the local member with this configuration passes the probe.
-func (p healthProbe) check(ctx context.Context, cfg server.Config) error {
+func (p healthProbe) check(ctx context.Context, host address.Host, cfg server.Config) error {
 	network, addr, secure := healthAddress(cfg)
 	transport := &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return address.Dial(ctx, network, addr) // 0.0.0.0 means this machine
+			return address.Dial(ctx, host, network, addr) // 0.0.0.0 means this machine
 		},
 		// The certificate need not name the local address, and the request has no secret.
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},

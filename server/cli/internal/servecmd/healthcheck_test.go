@@ -44,14 +44,14 @@ func TestHealthcheckFollowsTheConfiguration(t *testing.T) {
 					t.Fatal(err)
 				}
 				eventually.NoError(t, "the check has the expected result", func() error {
-					err := readiness.check(t.Context(), cfg)
+					err := readiness.check(t.Context(), bubble.Network(t), cfg)
 					if err == nil && tt.err == "" || err != nil && tt.err != "" && strings.Contains(err.Error(), tt.err) {
 						return nil
 					}
 					return fmt.Errorf("got error %w, want %q", err, tt.err)
 				})
 				// Docker Swarm lets members find each other only after this check has passed.
-				if err := liveness.check(t.Context(), cfg); err != nil {
+				if err := liveness.check(t.Context(), bubble.Network(t), cfg); err != nil {
 					t.Error(err)
 				}
 			})
@@ -77,11 +77,11 @@ func TestHealthcheckChecksTheMemberThatIsMeant(t *testing.T) {
 		} {
 			var named *client.Client
 			if tt.endpoints != "" {
-				named = client.New(new(pflag.FlagSet))
+				named = client.New(new(pflag.FlagSet), bubble.Network(t))
 				named.Endpoints = strings.Split(tt.endpoints, ",")
 			}
 			eventually.NoError(t, "the check has the expected result", func() error {
-				if got := fmt.Sprint(readiness.checkOne(t.Context(), tt.local, named)); !strings.Contains(got, tt.want) {
+				if got := fmt.Sprint(readiness.checkOne(t.Context(), bubble.Network(t), tt.local, named)); !strings.Contains(got, tt.want) {
 					return fmt.Errorf("%+v: got %s", tt, got)
 				}
 				return nil

@@ -1,7 +1,6 @@
 package servecmd
 
 import (
-	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -15,7 +14,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
@@ -43,7 +41,7 @@ func start(t testing.TB, args ...string) {
 	}
 	cmd, done := Serve(p), make(chan error)
 	cmd.SetArgs(args)
-	go func() { done <- cmd.ExecuteContext(address.WithHost(context.Background(), p.Network)) }()
+	go func() { done <- cmd.Execute() }()
 	t.Cleanup(func() {
 		p.Signals <- os.Interrupt
 		if err := <-done; err != nil {

@@ -34,7 +34,7 @@ type Run func(ctx context.Context, s *Session, args []string) error
 // Command adds the flags for connecting to a member to cmd, and makes cmd call
 // run. The context of run ends after --timeout.
 func Command(p *process.Process, cmd *cobra.Command, run Run) *cobra.Command {
-	return CommandWith(p, client.New(cmd.Flags()), cmd, run)
+	return CommandWith(p, client.New(cmd.Flags(), p.Network), cmd, run)
 }
 
 // NeedsServer wraps the function of a command that needs the muster server. If the endpoint belongs to a

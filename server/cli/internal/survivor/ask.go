@@ -91,7 +91,7 @@ func (q *survey) probePeers(ctx context.Context, a *Asked) {
 			probe := sync.OnceFunc(func() {
 				go func() {
 					defer close(done)
-					responds = peerPortResponds(ctx, m.PeerAddr, max(q.timeout, peerProbeTimeout/2))
+					responds = peerPortResponds(ctx, q.client.Network, m.PeerAddr, max(q.timeout, peerProbeTimeout/2))
 				}()
 			})
 			q.peerResponds[m.PeerAddr] = func() bool { probe(); <-done; return responds }

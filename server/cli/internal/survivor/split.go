@@ -23,13 +23,13 @@ const peerProbeTimeout = 5 * time.Second
 
 // WhySplit checks whether forcing a new cluster from a stopped member would leave two clusters running. It asks the
 // other members, and returns why they could go on serving, or "" if nothing shows that.
-func WhySplit(ctx context.Context, stored *muster.Inspection) string {
+func WhySplit(ctx context.Context, host address.Host, stored *muster.Inspection) string {
 	responds, lists := make([]bool, len(stored.Members)), make([][]string, len(stored.Members))
 	var wg sync.WaitGroup
 	for i, m := range stored.Members {
 		if m.ID != stored.ID {
-			wg.Go(func() { responds[i] = peerPortResponds(ctx, m.PeerAddr, peerProbeTimeout) })
-			wg.Go(func() { lists[i] = memberNames(ctx, m.PeerAddr) })
+			wg.Go(func() { responds[i] = peerPortResponds(ctx, host, m.PeerAddr, peerProbeTimeout) })
+			wg.Go(func() { lists[i] = memberNames(ctx, host, m.PeerAddr) })
 		}
 	}
 	wg.Wait()
@@ -54,14 +54,14 @@ func WhySplit(ctx context.Context, stored *muster.Inspection) string {
 
 // memberNames returns the names of the members that the node at the peer address addr lists, or nil.
 // A node lists none if its peer port has TLS or a token.
-func memberNames(ctx context.Context, addr string) (names []string) {
+func memberNames(ctx context.Context, host address.Host, addr string) (names []string) {
 	ctx, cancel := context.WithTimeout(ctx, peerProbeTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/members", nil)
 	if err != nil {
 		return nil
 	}
-	transport := &http.Transport{DisableKeepAlives: true, DialContext: address.NetworkOf(ctx).Dial}
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: address.Dialer(host)}
 	resp, err := transport.RoundTrip(req) // without a proxy or redirects
 	if err != nil {
 		return nil
@@ -79,11 +79,11 @@ func memberNames(ctx context.Context, addr string) (names []string) {
 
 // peerPortResponds reports whether a node listens at addr. An accepted connection doesn't show that,
 // because a proxy may accept it. A node responds to plain HTTP even if it uses TLS, with a refusal.
-func peerPortResponds(ctx context.Context, addr string, timeout time.Duration) bool {
+func peerPortResponds(ctx context.Context, host address.Host, addr string, timeout time.Duration) bool {
 	const proxyError = "HTTP/1.1 5"
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	conn, err := address.Dial(ctx, "tcp", addr)
+	conn, err := address.Dial(ctx, host, "tcp", addr)
 	if err != nil {
 		return false
 	}

@@ -50,7 +50,7 @@ func newWorld(t *testing.T, limits server.Limits) *world {
 	}
 	t.Cleanup(func() { s.Close() })
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	c := client.New(flags)
+	c := client.New(flags, nil)
 	c.Endpoints = []string{s.ClientAddr()}
 	if err := errors.Join(s.Ready(t.Context()), flags.Set("timeout", "1m"), c.Complete(flags, nil, nil, nil)); err != nil {
 		t.Fatal(err)

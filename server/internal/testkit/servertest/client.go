@@ -15,16 +15,10 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/internal/address"
 )
 
 // ClientHost is the name of the host from which clients connect.
 const ClientHost = "client"
-
-// Context returns a context for a command that an operator runs on the host of the clients.
-func (c *Cluster) Context() context.Context {
-	return address.WithHost(c.t.Context(), c.Net.Node(ClientHost))
-}
 
 func (c *Cluster) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	return c.Net.Node(ClientHost).Dial(ctx, addr)
