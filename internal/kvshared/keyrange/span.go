@@ -7,6 +7,7 @@ import (
 	"slices"
 	"unsafe"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
@@ -132,6 +133,20 @@ func (s Spans) Intersect(t Spans) (both Spans) {
 		s = s[1:]
 	}
 	return both
+}
+
+// Granted returns the keys that the roles of u grant for reading and for writing. It skips roles that findRole doesn't
+// find. The caller must check for the root role, which permits everything without listing it.
+func Granted(u *authpb.User, findRole func(name string) (*authpb.Role, bool)) (read, write Spans) {
+	byType := map[authpb.Permission_Type][]Span{}
+	for _, name := range u.GetRoles() {
+		role, _ := findRole(name)
+		for _, p := range role.GetKeyPermission() {
+			byType[p.GetPermType()] = append(byType[p.GetPermType()], Of(p.GetKey(), p.GetRangeEnd()))
+		}
+	}
+	both := Spans(nil).With(byType[authpb.Permission_READWRITE]...)
+	return both.With(byType[authpb.Permission_READ]...), both.With(byType[authpb.Permission_WRITE]...)
 }
 
 // InKeyOrder reports whether the response to r lists its keys in ascending order.

@@ -162,21 +162,9 @@ func (s *State) Roles() []string { return slices.Sorted(maps.Keys(s.roles)) }
 // account combines the permissions of the roles of u. Roles that don't exist are
 // ignored.
 func (s *State) account(u *authpb.User) *account {
-	var read, write []keyrange.Span
-	for _, name := range u.GetRoles() {
-		for _, p := range s.roles[name].GetKeyPermission() {
-			span, kind := keyrange.Of(p.GetKey(), p.GetRangeEnd()), p.GetPermType()
-			if kind == authpb.Permission_READ || kind == authpb.Permission_READWRITE {
-				read = append(read, span)
-			}
-			if kind == authpb.Permission_WRITE || kind == authpb.Permission_READWRITE {
-				write = append(write, span)
-			}
-		}
-	}
 	root := slices.Contains(u.GetRoles(), rootName)
 	a := &account{User: u, root: root, since: s.revision}
-	a.read, a.write = a.read.With(read...), a.write.With(write...)
+	a.read, a.write = keyrange.Granted(u, s.Role)
 	if old := s.users[string(u.GetName())]; old != nil {
 		a.since = old.since
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 
-	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
@@ -23,12 +22,7 @@ type listRequest struct {
 	Flat   bool   `json:"flat"` // list all keys instead of grouping them into folders
 }
 
-func (r listRequest) keys() (key, end []byte) {
-	if end = keyrange.Prefix(r.Prefix).To; end == nil {
-		end = []byte{0}
-	}
-	return r.Prefix, end
-}
+func (r listRequest) keys() (key, end []byte) { return r.Prefix, keyrange.Prefix(r.Prefix).End() }
 
 type listResponse struct {
 	Entries []entry `json:"entries"`
@@ -58,9 +52,9 @@ func (c *Console) list(ctx context.Context, r listRequest) (listResponse, error)
 // depend on how many keys a folder has.
 func (c *Console) listPage(ctx context.Context, u user, r listRequest) (listResponse, error) {
 	resp, size := listResponse{Entries: []entry{}}, 0
-	rest := span{r.Prefix, keyrange.Prefix(r.Prefix).To}.intersect(span{From: r.From})
-	for readable := u.spans(authpb.Permission_READ); len(readable) > 0; {
-		key, err := c.firstKey(ctx, rest.intersect(readable[0]))
+	rest := keyrange.Prefix(r.Prefix).Intersect(keyrange.Span{From: r.From})
+	for readable, _ := u.permitted(); len(readable) > 0; {
+		key, err := c.firstKey(ctx, rest.Intersect(readable[0]))
 		if err != nil {
 			return resp, err
 		}
@@ -106,8 +100,8 @@ func ignoreStop(err error) error {
 
 // firstKey returns the first key in s, or nil. It stops a stream after the first part,
 // because a Range with a limit would go on to count all keys in s.
-func (c *Console) firstKey(ctx context.Context, s span) (key []byte, err error) {
-	r := &pb.RangeRequest{Key: s.From, RangeEnd: keyrange.Span{To: s.To}.End(), KeysOnly: true}
+func (c *Console) firstKey(ctx context.Context, s keyrange.Span) (key []byte, err error) {
+	r := &pb.RangeRequest{Key: s.From, RangeEnd: s.End(), KeysOnly: true}
 	err = c.Store.RangeStream(ctx, r, 1, func(part *pb.RangeResponse) error {
 		if len(part.Kvs) > 0 {
 			key = part.Kvs[0].Key
@@ -115,15 +109,4 @@ func (c *Console) firstKey(ctx context.Context, s span) (key []byte, err error) 
 		return errStop
 	})
 	return key, ignoreStop(err)
-}
-
-// intersect returns the span of the keys that are in both s and t.
-func (s span) intersect(t span) span {
-	if bytes.Compare(t.From, s.From) > 0 {
-		s.From = t.From
-	}
-	if s.To == nil || t.To != nil && bytes.Compare(t.To, s.To) < 0 {
-		s.To = t.To
-	}
-	return s
 }

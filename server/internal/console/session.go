@@ -1,13 +1,10 @@
 package console
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/kvshared/keyrange"
@@ -20,35 +17,13 @@ type user struct {
 	caller kv.Caller
 }
 
-// span is the range of keys from From up to, but not including, To.
-type span struct {
-	From []byte `json:"from"`
-	To   []byte `json:"to"` // nil: no upper end
-}
-
-// spans returns the ranges in which u has the permission READ or WRITE, sorted by their
-// first key. The ranges may overlap.
-func (u user) spans(kind authpb.Permission_Type) []span {
+// permitted returns the keys that u may read, and the keys that u may write.
+func (u user) permitted() (read, write keyrange.Spans) {
 	if u.auth.MayAdminister(u.caller) == nil {
-		return []span{{}}
+		return keyrange.Spans{{}}, keyrange.Spans{{}}
 	}
-	out := []span{}
 	account, _ := u.auth.User(u.caller.Name)
-	for _, name := range account.GetRoles() {
-		role, _ := u.auth.Role(name)
-		for _, p := range role.GetKeyPermission() {
-			if p.GetPermType() != kind && p.GetPermType() != authpb.Permission_READWRITE {
-				continue
-			}
-			s := keyrange.Of(p.GetKey(), p.GetRangeEnd())
-			if s.Single {
-				s.To = keyrange.After(s.From)
-			}
-			out = append(out, span{s.From, s.To})
-		}
-	}
-	slices.SortFunc(out, func(a, b span) int { return bytes.Compare(a.From, b.From) })
-	return out
+	return keyrange.Granted(account, u.auth.Role)
 }
 
 // quorumTimeout is how long a read waits for a read index.
@@ -79,10 +54,25 @@ type sessionResponse struct {
 	Write []span `json:"write"`
 }
 
+// span is the JSON form of a range of keys.
+type span struct {
+	From []byte `json:"from"`
+	To   []byte `json:"to"` // exclusive; nil: no upper end
+}
+
+func spansOf(keys keyrange.Spans) []span {
+	out := make([]span, len(keys))
+	for i, s := range keys {
+		out[i] = span{s.From, s.To}
+	}
+	return out
+}
+
 // session returns the sender's name and permissions.
 func (c *Console) session(ctx context.Context, _ struct{}) (resp sessionResponse, err error) {
 	_, err = c.read(ctx, func(u user) error {
-		resp = sessionResponse{u.caller.Name, u.spans(authpb.Permission_READ), u.spans(authpb.Permission_WRITE)}
+		read, write := u.permitted()
+		resp = sessionResponse{u.caller.Name, spansOf(read), spansOf(write)}
 		return nil
 	})
 	return resp, err

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/authpb"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
@@ -85,20 +84,9 @@ func permitted(auth *kv.Auth, name string) (readable, usable keyrange.Spans) {
 	if !auth.Enabled() || auth.HasRole(name, "root") {
 		return keyrange.Spans{{}}, keyrange.Spans{{}}
 	}
-	var read, write []keyrange.Span
 	user, _ := auth.User(name)
-	for _, roleName := range user.GetRoles() {
-		role, _ := auth.Role(roleName)
-		for _, p := range role.GetKeyPermission() {
-			if span := keyrange.Of(p.GetKey(), p.GetRangeEnd()); p.GetPermType() == authpb.Permission_WRITE {
-				write = append(write, span)
-			} else {
-				read = append(read, span)
-			}
-		}
-	}
-	readable = readable.With(read...)
-	return readable, readable.With(write...)
+	readable, writable := keyrange.Granted(user, auth.Role)
+	return readable, readable.With(writable...)
 }
 
 func (h handler) listQuotas(_ context.Context, r *http.Request) (any, error) {
