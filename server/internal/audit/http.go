@@ -57,12 +57,12 @@ func (l *Log) Serve(w http.ResponseWriter, r *http.Request, next http.HandlerFun
 	if class == route.Change { // the request may end the user's token
 		from.user = l.cfg.User(l.cfg.HTTPContext(r))
 	}
-	resp := &response{ResponseWriter: w, isChange: class == route.Change}
+	resp := &response{StatusWriter: route.StatusWriter{ResponseWriter: w}, isChange: class == route.Change}
 	next(resp, r.WithContext(context.WithValue(r.Context(), httpRequestKey{}, req)))
 
 	wanted := l.wants(class, resp.result(nil))
 	if class == route.Forwarded {
-		wanted = !req.passedOn.Load() && resp.status >= http.StatusBadRequest
+		wanted = !req.passedOn.Load() && resp.Status >= http.StatusBadRequest
 	}
 	if !wanted && !checked.PasswordChecked && !checked.ProofChecked {
 		return
@@ -116,7 +116,7 @@ func (l *Log) recordHTTP(from sender, checked *route.Request, r *http.Request, r
 	action := r.Method + " " + r.URL.Path
 	e := entry{sender: from, action: action[:min(len(action), maxActionBytes)], class: checked.Audit, result: resp.result(&body)}
 	if e.result != succeeded {
-		e.err, body = cmp.Or(body.Code, http.StatusText(resp.status)), reply{}
+		e.err, body = cmp.Or(body.Code, http.StatusText(resp.Status)), reply{}
 	}
 	l.record(e, func(rec *recordBuilder) {
 		rec.id("member", uint64(body.ID))
@@ -153,19 +153,9 @@ func (l *Log) ConsoleRead(ctx context.Context, key, end []byte, err error) {
 
 // response observes the response to an HTTP request.
 type response struct {
-	http.ResponseWriter
-	status   int // 0: http.StatusOK
+	route.StatusWriter
 	isChange bool
 	body     []byte // only of a change
-}
-
-// Unwrap lets handlers flush the response, and take over the connection for a WebSocket.
-func (r *response) Unwrap() http.ResponseWriter { return r.ResponseWriter }
-
-// WriteHeader implements http.ResponseWriter.
-func (r *response) WriteHeader(status int) {
-	r.status = status
-	r.ResponseWriter.WriteHeader(status)
 }
 
 // Write implements http.ResponseWriter.
@@ -179,13 +169,13 @@ func (r *response) Write(b []byte) (int, error) {
 // result returns the result of the request. body may be nil.
 func (r *response) result(body *reply) result {
 	switch {
-	case r.status < http.StatusBadRequest && (!r.isChange || r.status < http.StatusMultipleChoices):
+	case r.Status < http.StatusBadRequest && (!r.isChange || r.Status < http.StatusMultipleChoices):
 		return succeeded
-	case r.status == http.StatusUnauthorized:
+	case r.Status == http.StatusUnauthorized:
 		return unauthenticated
-	case r.status == http.StatusForbidden || r.status == http.StatusMisdirectedRequest:
+	case r.Status == http.StatusForbidden || r.Status == http.StatusMisdirectedRequest:
 		return denied
-	case r.isChange && r.status >= http.StatusInternalServerError && (body == nil || body.Outcome != admin.DidNotHappen):
+	case r.isChange && r.Status >= http.StatusInternalServerError && (body == nil || body.Outcome != admin.DidNotHappen):
 		return unknown
 	}
 	return failed

@@ -19,7 +19,7 @@ import (
 func (s *Server) CountHTTP(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	req, asCall := route.RequestOf(r.Context()), s.HTTPContext(r)
 	c := &counted{Context: r.Context(), host: s.hostOf(asCall), method: cmp.Or(req.Pattern, "HTTP"), start: time.Now()}
-	resp := &statusWriter{ResponseWriter: w}
+	resp := &route.StatusWriter{ResponseWriter: w}
 	if next(resp, r.WithContext(c)); c.forwarded.Load() {
 		return
 	}
@@ -29,11 +29,11 @@ func (s *Server) CountHTTP(w http.ResponseWriter, r *http.Request, next http.Han
 	}
 	e.Amounts[top.Calls] = 1
 	// The muster commands send root's password only when the member has asked for it.
-	challenge := resp.status == http.StatusUnauthorized && req.Permission == route.Root && r.Header.Get("Authorization") == ""
-	if resp.status >= http.StatusBadRequest && !challenge {
+	challenge := resp.Status == http.StatusUnauthorized && req.Permission == route.Root && r.Header.Get("Authorization") == ""
+	if resp.Status >= http.StatusBadRequest && !challenge {
 		e.Amounts[top.Bytes] = float64(min(max(r.ContentLength, 0), int64(s.MaxMessageBytes())))
-		e.Cause = fmt.Sprintf("HTTP %d %s", resp.status, http.StatusText(resp.status))
-		switch resp.status {
+		e.Cause = fmt.Sprintf("HTTP %d %s", resp.Status, http.StatusText(resp.Status))
+		switch resp.Status {
 		case http.StatusUnauthorized, http.StatusForbidden, http.StatusRequestEntityTooLarge, http.StatusTooManyRequests:
 			e.Amounts[top.Refusals] = 1
 		default:
@@ -46,21 +46,6 @@ func (s *Server) CountHTTP(w http.ResponseWriter, r *http.Request, next http.Han
 		e.Amounts[top.ReadTime] = max(e.Amounts[top.ReadTime], float64(c.hashTime))
 	}
 	s.recorder.Record(&e, 0)
-}
-
-// statusWriter notes the status of an HTTP response.
-type statusWriter struct {
-	http.ResponseWriter
-	status int // 0: http.StatusOK
-}
-
-// Unwrap lets handlers flush the response, and take over the connection for a WebSocket.
-func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
-
-// WriteHeader implements http.ResponseWriter.
-func (w *statusWriter) WriteHeader(status int) {
-	w.status = status
-	w.ResponseWriter.WriteHeader(status)
 }
 
 // CountingDialOptions returns the options for the connection on which handlers call their own server. With them, such

@@ -76,3 +76,18 @@ var byPattern = func() map[string]Route {
 	}
 	return routes
 }()
+
+// StatusWriter records the status of an HTTP response.
+type StatusWriter struct {
+	http.ResponseWriter
+	Status int // 0: http.StatusOK
+}
+
+// Unwrap lets handlers flush the response, and take over the connection for a WebSocket.
+func (w *StatusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// WriteHeader implements http.ResponseWriter.
+func (w *StatusWriter) WriteHeader(status int) {
+	w.Status = status
+	w.ResponseWriter.WriteHeader(status)
+}
