@@ -78,6 +78,16 @@ func ReadFile(path string) ([]byte, error) {
 	return []byte(strings.Join(lines, "\n")), nil
 }
 
+// Parse returns the certificates in a PEM text. It skips other blocks.
+func Parse(text []byte) (certs []*x509.Certificate) {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
+			certs = append(certs, cert)
+		}
+	}
+	return certs
+}
+
 // ReadKeyPair reads a certificate and its private key, both in PEM.
 func ReadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
 	cert, err := ReadFile(certFile)

@@ -2,7 +2,6 @@ package certs
 
 import (
 	"crypto/x509"
-	"encoding/pem"
 	"slices"
 )
 
@@ -27,10 +26,8 @@ func (h *Handshake) chains() [][]*x509.Certificate {
 	}
 	all := [][]*x509.Certificate{own}
 	text, _ := ReadFile(h.Files.CA) // Load has read the file, if there is one
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
-			all = append(all, []*x509.Certificate{c})
-		}
+	for _, c := range Parse(text) {
+		all = append(all, []*x509.Certificate{c})
 	}
 	return all
 }

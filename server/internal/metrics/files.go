@@ -1,8 +1,6 @@
 package metrics
 
 import (
-	"crypto/x509"
-	"encoding/pem"
 	"time"
 
 	"github.com/musterhq/muster/internal/network/certs"
@@ -18,8 +16,9 @@ func (c *collector) collectCertificates(gauge service.Gauge) {
 	expiries, _ := c.reading.Do(filesTimeout, func() map[string]time.Time {
 		expiries := map[string]time.Time{}
 		for flag, path := range c.from.Certificates {
-			if cert := firstCertificate(path); cert != nil {
-				expiries[flag] = cert.NotAfter
+			text, _ := certs.ReadFile(path) // an unreadable file has no metric
+			if chain := certs.Parse(text); len(chain) > 0 {
+				expiries[flag] = chain[0].NotAfter
 			}
 		}
 		return expiries
@@ -29,18 +28,4 @@ func (c *collector) collectCertificates(gauge service.Gauge) {
 			"When the certificate that the flag names expires, as Unix time. Not for authorities or automatic certificates.",
 			float64(t.Unix()), "flag", flag)
 	}
-}
-
-// firstCertificate returns the first certificate in a PEM file, or nil if none can be read.
-func firstCertificate(path string) *x509.Certificate {
-	data, err := certs.ReadFile(path)
-	if err != nil {
-		return nil
-	}
-	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
-		if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
-			return cert
-		}
-	}
-	return nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/shell"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/output"
@@ -91,21 +92,11 @@ No renewal is valid after the end that --max-ttl has given the certificate.`,
 // The check is needed because the client's CA file may also list the authorities of other clusters.
 func isOwnAuthority(certFile, current string) func(*x509.Certificate) bool {
 	text, _ := os.ReadFile(certFile) // after an error, a retired authority stays in the file
-	chain, authorities := parseCertificates(text), parseCertificates([]byte(current))
+	chain, authorities := certs.Parse(text), certs.Parse([]byte(current))
 	return func(authority *x509.Certificate) bool {
 		isSigned := func(cert *x509.Certificate) bool { return cert.CheckSignatureFrom(authority) == nil }
 		return slices.ContainsFunc(authorities, authority.Equal) || slices.ContainsFunc(chain, isSigned)
 	}
-}
-
-// parseCertificates returns the certificates in a PEM text. It skips other blocks.
-func parseCertificates(text []byte) (certs []*x509.Certificate) {
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
-			certs = append(certs, cert)
-		}
-	}
-	return certs
 }
 
 // replaceCertificates puts certificates, in PEM, in the place of those in a file for which outdated returns true. It
