@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
@@ -275,6 +276,7 @@ func newRigAt(t testing.TB, l net.Listener, change func(*Config)) *rig {
 	}}
 	cb := &callbacks{rangeWrites: etcdapi.NewRangeWrites(nil), metrics: metrics.New(false), guard: compare.NewGuard()}
 	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
+	deps.Of(&cfg).ClientNetwork = bubble.Network(t)
 	change(&cfg)
 	cb.addTo(&cfg.Node)
 	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, &custom{}, nil)
