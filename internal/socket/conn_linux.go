@@ -1,5 +1,3 @@
-//go:build !race
-
 package socket
 
 import (
@@ -9,7 +7,6 @@ import (
 	"os"
 	"sync"
 	"syscall"
-	"unsafe"
 )
 
 // maxCall is the most bytes of one system call. The runtime can't preempt a call that it doesn't know of.
@@ -86,7 +83,7 @@ func (d *direction) transfer(c net.Conn, b []byte) (int, error) {
 // try continues the transfer. It returns false if it has to wait until the socket is ready.
 func (d *direction) try(fd uintptr) bool {
 	for len(d.rest) > 0 {
-		n, _, errno := syscall.RawSyscall(d.trap, fd, uintptr(unsafe.Pointer(&d.rest[0])), uintptr(min(len(d.rest), maxCall)))
+		n, errno := call(d.trap, fd, d.rest[:min(len(d.rest), maxCall)])
 		switch errno {
 		case 0:
 			d.rest = d.rest[n:]

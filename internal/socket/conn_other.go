@@ -1,9 +1,8 @@
-//go:build !linux || race
+//go:build !linux
 
 package socket
 
 import "net"
 
-// Wrap returns c. Only Linux has stable system calls, and the race detector learns from package syscall that a read
-// happens after a write.
+// Wrap returns c, because only Linux has stable system calls.
 func Wrap(c net.Conn) net.Conn { return c }
