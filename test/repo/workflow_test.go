@@ -58,7 +58,7 @@ func matches(t *testing.T, file, pattern string) (groups []string) {
 
 // .ci/run names the parts of `make check` and `make check-deploy` itself, to overlap and time them.
 func TestCIRunsEveryKindOfCheck(t *testing.T) {
-	steps := matches(t, ".ci/run", `(?m)^\s*step (?:nice )?(?:make|go) ([a-z-]+)`)
+	steps := matches(t, ".ci/run", `(?m)^\s*step (?:nice )?(?:make |go |[.]ci/)([a-z-]+)`)
 	parts := matches(t, "Makefile", `(?m)\$\(MAKE\) --no-print-directory ([a-z-]+)$`)
 	parts = append(parts, strings.Fields(matches(t, "Makefile", `(?m)^check-deploy:([^#]*)`)[0])...)
 	for _, part := range parts {
