@@ -73,9 +73,10 @@ func TestGoInstallFromGit(t *testing.T) {
 	// The installation takes all dependencies from the module cache, and needs no network.
 	run(t, "go", "mod", "graph") // adds the go.mod files that a build does not need
 	cache := run(t, "go", "env", "GOMODCACHE")
-	// The flags are those of a release, whose dependencies are compiled already.
+	// The dependencies are compiled already. muster is compiled again for each commit, so it is not optimized.
 	run(t, "env", "-C", dir, "GIT_CONFIG_GLOBAL="+dir+"/gitconfig", "GOBIN="+dir, "GOPRIVATE="+module,
 		"GOMODCACHE="+dir+"/modules", "GOPROXY=file://"+cache+"/cache/download", "GOSUMDB=off", "CGO_ENABLED=0",
-		"go", "install", "-modcacherw", "-trimpath", "-tags=grpcnotrace", module+"/cmd/muster@latest")
+		"go", "install", "-modcacherw", "-trimpath", "-gcflags="+module+"/...=-N -l -dwarf=false", "-ldflags=-w",
+		module+"/cmd/muster@latest")
 	contains(t, run(t, dir+"/muster", "version"), "muster "+version, "\ncommit "+run(t, "git", "rev-parse", "HEAD")[:12], "\ndate 20")
 }
