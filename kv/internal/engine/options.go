@@ -59,12 +59,14 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 	}
 	for i := range o.Levels {
 		o.Levels[i].BlockSize = 16 << 10
-		// Compress with MinLZ, or Snappy on arm64. All releases read both. Without cgo, zstd makes reads much slower.
+		// Compress with MinLZ, or Snappy on arm64. All releases read both. zstd saves little more space, costs much more CPU time,
+		// and without cgo makes reads much slower.
 		o.Levels[i].Compression = func() *sstable.CompressionProfile { return sstable.FastestCompression }
 		o.Levels[i].IndexBlockSize = 64 << 10
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 		o.Levels[i].FilterType = pebble.TableFilter
 	}
+	// Pebble's value separation stays off, because verifying and salvaging a store don't read blob files.
 	o.Experimental.L0CompactionConcurrency = 4
 	o.Experimental.CompactionScheduler = d.scheduler
 	o.Experimental.SpanPolicyFunc = d.spanPolicy
