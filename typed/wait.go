@@ -94,7 +94,8 @@ func (m *machine[S, C, R]) wakeWaiters(result R, rejected *rejection) {
 	}
 }
 
-// anyCommand is the topic of Wait. If a program used it too, its callers would only be woken more often.
+// anyCommand is the internal topic for which [Replica.Wait] waits, and which every command wakes. If a program used the
+// same string with WaitFor, its callers would only be woken more often.
 const anyCommand = "\x00any command"
 
 // signal wakes the callers that wait for the same topic.

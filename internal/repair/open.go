@@ -24,7 +24,7 @@ type Options struct {
 	Log     raftlog.Options // Open sets FS and Accept
 	Machine statemachine.Machine
 
-	// Accept is called before the log and the state machine are opened. Its error ends Open.
+	// Accept validates the member's saved state before the log and the state machine are opened. An error aborts Open.
 	Accept func(*member.State) error
 
 	// NoScrub lets the member start on a state machine that is known to be damaged, if nothing can replace it.
@@ -62,7 +62,7 @@ type Disk struct {
 // that can't be repaired, and leaves the damaged files in place.
 func Open(path string, opt Options) (*Disk, error) {
 	dir, identityErr := datadir.Open(path, opt.Dir)
-	// Don't draw a new identity here. The log beside the damaged file belongs to the old one.
+	// If the identity file is damaged, don't generate a new identity: the existing log belongs to the old one.
 	if errors.Is(identityErr, datadir.ErrDamaged) {
 		dir, _ = datadir.OpenWithoutIdentity(path, opt.Dir) // identityErr explains a failure better
 	}
@@ -106,7 +106,7 @@ func (d *Disk) open() (err error) {
 	if d.Repairs, err = damage.Open(d.Dir); err != nil {
 		return err
 	}
-	// Check the limit before anything is repaired, or a supervisor's restarts would repair a failing disk for ever.
+	// Check the limit on repeated repairs first. Otherwise a node with a failing disk would restart and repair forever.
 	if err := d.Repairs.CheckLimits(); err != nil {
 		return err
 	}
@@ -156,7 +156,8 @@ func (d *Disk) open() (err error) {
 	return d.checkPeersFile()
 }
 
-// beginRejoin makes the node ask a re-formed cluster for a new identity; see [member.State.Rejoins].
+// beginRejoin prepares the node to join its cluster under a new ID, because the cluster was re-formed without it after
+// a lost quorum; see [member.State.Rejoins].
 func (d *Disk) beginRejoin() error {
 	d.need = needIdentity
 	d.peers, _ = member.KnownPeers(d.opt.Dir.Name, &d.state, d.Disk)
@@ -181,7 +182,8 @@ func withAdvice(path string, err error) error {
 func (d *Disk) loadState() error {
 	found, err := d.Dir.LoadState(&d.state)
 	snap := d.Snapshots.Newest()
-	// Without its state file, a member would look like a new node, and could found a second cluster.
+	// If a snapshot exists, a missing state file is damage. The member would look new, and could found a second
+	// cluster.
 	if err == nil && !found && (snap != nil || d.Snapshots.Unreadable() != nil) {
 		err = d.Dir.Verify(datadir.PartState) // the state is saved before the first snapshot
 	}
@@ -201,7 +203,7 @@ func (d *Disk) openLog() (err error) {
 	if err := d.setOldLogAside(); err != nil {
 		return err
 	}
-	// The check precedes raftlog.Open, which creates a segment with the next number.
+	// Check for a lost log segment before calling raftlog.Open, which creates a segment with the next number.
 	newest, err := raftlog.NewestSegment(fs, path)
 	switch {
 	case err != nil:
@@ -209,7 +211,7 @@ func (d *Disk) openLog() (err error) {
 	case known.Repair.LogIncomplete:
 		return member.ErrLogIncomplete
 	case d.state.Begun && newest < max(known.Segment, 1):
-		// The remaining segments would open as a valid log, without the newest votes and entries.
+		// The newest segment is lost. The others would open as a valid log that lacks the latest votes and entries.
 		return fmt.Errorf("%w: the newest file of the log in %s is gone", member.ErrCorrupt, path)
 	}
 	if d.Log, err = raftlog.Open(path, d.opt.Log); err != nil {
@@ -217,7 +219,7 @@ func (d *Disk) openLog() (err error) {
 	}
 	d.TornLog = d.Log.Torn()
 	if known.StopAfter(newest) != nil && d.Log.Doubt() != (raftlog.Doubt{}) {
-		// acceptLog has found all entries that the log had when the node stopped.
+		// No acknowledged entry is missing: acceptLog has found all entries that the log had at the clean shutdown.
 		if err := d.Log.EndDoubt(); err != nil {
 			return err
 		}
@@ -243,7 +245,7 @@ func (d *Disk) acceptLog(last uint64) error {
 			member.ErrCorrupt, d.Dir.LogPath(), stop.LastIndex, last)
 	}
 	d.openMachineEarly()
-	// Only synced entries are applied, so the missing ones were not lost in a crash.
+	// Entries are synced before they are applied, so a log that ends before the applied index is damaged.
 	if d.Opened > last {
 		return fmt.Errorf("%w: the state machine contains entries up to %d, but the log in %s ends at %d",
 			member.ErrCorrupt, d.Opened, d.Dir.LogPath(), last)
@@ -274,8 +276,8 @@ func (d *Disk) openSnapshots(path string) (*snapshot.Store, error) {
 	return snapshot.OpenChecked(path, d.Dir.FS(), check)
 }
 
-// openMachine opens the state machine. If its files are damaged, it sets them aside and opens an
-// empty one, which the member fills from the snapshot and the log.
+// openMachine opens the state machine. If its files are damaged, it moves them to the folder "damaged" and opens an
+// empty state machine, which the member rebuilds from the snapshot and the log.
 func (d *Disk) openMachine() error {
 	if d.openMachineEarly(); !d.Repairs.Record().Repair.DiscardMachine {
 		cause := d.machineErr
@@ -303,8 +305,8 @@ func (d *Disk) openMachine() error {
 	return d.tryOpenMachine()
 }
 
-// checkMachine verifies a state machine in which an earlier run has found damage that it could not repair.
-// Otherwise the member would serve, and call itself ready, until the scrub finds the damage again.
+// checkMachine verifies the state machine if unrepaired damage was found in it before the restart. Otherwise the member
+// would report itself ready and serve requests until the background check found the damage again.
 func (d *Disk) checkMachine() error {
 	machine, ok := d.Machine.(statemachine.Verifier)
 	if !ok || d.opt.NoScrub || !d.Repairs.Record().MachineDamaged {
@@ -320,7 +322,7 @@ func (d *Disk) checkMachine() error {
 	if err := d.Repairs.Found(datadir.PartMachine, cause); err != nil {
 		return err
 	}
-	// The state machine can be opened only once, so the next start rebuilds it, if the snapshot is intact by now.
+	// The state machine can be opened only once, so check the snapshot now and rebuild from it after a restart.
 	d.Opened = 0
 	if err := d.checkSnapshot(); err != nil && !errors.Is(err, errRepaired) {
 		return err
@@ -348,8 +350,8 @@ func (d *Disk) tryOpenMachine() error {
 	return nil
 }
 
-// checkPeersFile sets a damaged peers file aside. The member learns its content again when the
-// others connect.
+// checkPeersFile moves the peers file to the folder "damaged" if it is corrupt. The member rebuilds the file as the
+// other members connect.
 func (d *Disk) checkPeersFile() error {
 	cause := d.Dir.Verify(datadir.PartPeers)
 	if !reconstruct.IsDamage(cause) {
@@ -361,9 +363,9 @@ func (d *Disk) checkPeersFile() error {
 	return d.Repairs.SetAside(datadir.PartPeers)
 }
 
-// require repairs a damaged part of the data directory from the member's other files, and then returns errRepaired.
-// If those files don't suffice, it records that the repair needs n from other members. If there are no other members,
-// it returns cause with advice.
+// require repairs a damaged part of the data directory from the member's other files, and then returns errRepaired. If
+// those files don't suffice, it records n, what the repair needs from other members (a snapshot or a new identity). If
+// there are no other members, it returns cause with advice for the operator.
 func (d *Disk) require(n need, part datadir.Part, cause error) error {
 	provenAlone, err := d.repairFromOwnFiles(part, cause)
 	if err != nil {

@@ -27,7 +27,7 @@ import (
 )
 
 const (
-	// retryHeartbeats is the number of heartbeat intervals between two rounds of requests.
+	// retryHeartbeats is the number of heartbeat intervals that a repair waits before it asks the other members again.
 	retryHeartbeats = 5
 	// maxAddrs limits the number of addresses at which a repair looks for members.
 	maxAddrs = 256
@@ -75,8 +75,7 @@ func (d *Disk) FromPeers(ctx context.Context, cfg Peers) (err error) {
 	r := &remote{disk: d, cfg: cfg, clusterID: d.state.ClusterID, generation: max(d.state.Generation, d.state.Newer)}
 	r.hasNoData = !cfg.Member.Self.NodeRole.StoresData() || d.state.Emptied
 	stopped := member.StoppedView(cfg.Member, d.state)
-	// With the summary of this log in the Hello, a peer that has other committed entries refuses to send its
-	// snapshot.
+	// Describe this node's log in its handshakes, so that a peer with conflicting committed entries sends no snapshot.
 	stopped.SetStoredLog(d.Disk)
 	r.memberView.Store(stopped)
 	r.drawSuccessor()
@@ -137,14 +136,14 @@ func (r *remote) learn(addrs ...string) {
 	r.addrs = r.addrs[max(len(r.addrs)-maxAddrs, 0):]
 }
 
-// round asks each member once for what the disk needs, and reports whether the disk is repaired.
+// round asks each member once for a snapshot or to add this node's new ID. It reports whether the disk is repaired.
 func (r *remote) round(ctx context.Context) (done bool, err error) {
 	members, notes := r.findMembers(ctx)
 	if r.uncovered.Load() {
 		return false, fmt.Errorf("%w: its log may have writes that were not kept; %s",
 			member.ErrOldGeneration, diagnose.Fix(wire.RefusedOldGeneration, r.cfg.Member.Self.Name))
 	}
-	// Ask under the old identity first. The cluster would not recognise a removed member under the new one.
+	// First check under the node's old ID that it is still a member. A new ID would hide that it was removed.
 	if err := r.checkStillMember(ctx, members); err != nil {
 		return false, err
 	}
@@ -163,9 +162,8 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 				notes = append(notes, fmt.Sprintf("%s: %v", addr, err))
 			}
 		}
-		// Earlier releases send a snapshot only to a member that lacks entries. If only they respond, this node has
-		// to become a new member. Any other failure is only a reason to wait, because a new identity gives up an
-		// intact log.
+		// Earlier releases don't send a snapshot on request. If all responding members run such a release, rejoin under
+		// a new ID. After any other failure, wait and retry, because rejoining discards an intact log.
 		if unable == 0 || unable < len(members) {
 			r.cfg.Report(diagnose.DamageNeedsSnapshot(r.damage(), progress(notes)))
 			return false, nil
@@ -174,8 +172,8 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 	for _, addr := range members {
 		joined, err := r.join(ctx, addr)
 		if err == nil {
-			// The cluster has committed the addition without this disk, so its leader has every committed entry. Only
-			// now may the old log be set aside.
+			// The cluster has committed the addition of the new ID without this node's help, so its leader has every
+			// committed entry. Only now is it safe to give up the old log.
 			s := r.successor
 			id := datadir.Identity{Incarnation: s.Self.Incarnation, Name: s.Self.Name, Epoch: s.Epoch, Boots: s.Boots}
 			return true, r.disk.replaceIdentity(id, joined)
@@ -194,14 +192,14 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 	return false, nil
 }
 
-// hasMoreThan reports whether muster.Recover has re-formed the peer's cluster from a log that may lack entries of this
-// node's log. This log may then be the last copy of some writes, so a repair must not give it up.
+// hasMoreThan reports whether this node's log may have entries that the peer's cluster lost when muster.Recover
+// re-formed it. This log may then hold the last copy of some writes, so a repair must not discard it.
 func (r *remote) hasMoreThan(peer wire.Hello) bool {
 	end := r.cfg.LogEnd
 	if peer.Generation <= end.Generation || peer.Kept.Index == 0 || r.hasNoData {
 		return false
 	}
-	// After a disk was put back, a log with a higher last term may still lack committed entries.
+	// Look for conflicts too: if a disk was rolled back, a log with a higher term may still lack committed entries.
 	if r.memberView.Load().Hello().Log.Contradicts(peer.Log) {
 		return true
 	}
@@ -298,8 +296,8 @@ func (r *remote) fetch(ctx context.Context, addr string) error {
 	})
 }
 
-// join asks the member at addr to add the new identity. The error is nil once that change is
-// committed. If the cluster has declined, join returns its response too.
+// join asks the member at addr to add this node under its new ID. The error is nil once that change is committed. If
+// the cluster has refused, join also returns the response.
 func (r *remote) join(ctx context.Context, addr string) (*wire.JoinReply, error) {
 	self := r.successor.Self
 	resp, err := call(ctx, r.asSuccessor, addr, wire.Request{Join: &wire.Join{Self: self, Cluster: r.successor.Cluster}})
@@ -311,7 +309,7 @@ func (r *remote) join(ctx context.Context, addr string) (*wire.JoinReply, error)
 	case j != nil && j.Status != wire.JoinDone:
 		return j, errors.New(j.Reason)
 	case j != nil && j.Membership != nil && j.Membership.ID == r.clusterID:
-		// This response is the only ground for giving up the log, so it must show this identity in this cluster.
+		// The old log is discarded on the basis of this response, so check that it lists the new ID as a member.
 		if _, ok := j.Membership.Member(self.NodeID); ok {
 			return j, nil
 		}

@@ -13,24 +13,24 @@
 //   - The planner promotes learners until there are [Target] voters, an odd number.
 //     So one voter becomes three in one change, and three become five. All other
 //     members are learners on standby. With [Policy.AllVote] they are promoted too.
-//   - Durability comes before an odd number. A removal takes only the vote of the
-//     removed member, and may leave two or four voters. They survive no more
+//   - Durability matters more than an odd number. Removing a voter demotes no
+//     other voter, and may leave two or four voters. They survive no more
 //     failures than one or three, but store each write on one more disk.
-//   - It promotes a learner only if the learner has caught up (Raft thesis, section
+//   - The planner promotes a learner only if it has caught up (Raft thesis, section
 //     4.2.1) and has responded for a while, and if the previous voters are a
 //     majority even if the new one fails at once. From one voter to three that is
-//     impossible, and there one of the two new voters may fail.
-//     A learner that fills a vacancy is promoted as soon as it has caught up
-//     (vacancy.go).
+//     impossible, so only one of the two new voters is assumed to fail.
+//     A learner that replaces a removed or wiped voter is promoted as soon as it
+//     has caught up (vacancy.go).
 //   - At most one voter has no data, and a member votes only if its role allows it
 //     (witness.go).
 //   - It promotes only members in [Policy.VoterZones], except in place of a failed
 //     voter that is outside them too.
 //   - It never demotes the leader.
-//   - It never goes below the cluster's size, or leaves fewer voters with data than
-//     min-copies needs (size.go).
+//   - It never leaves fewer voters than the operator has asked for (the cluster's
+//     size), or fewer voters with data than [Policy.MinCopies] (size.go).
 //   - The same state gives the same change. If nothing changes from outside, the
-//     planner comes to an end and never undoes what it did.
+//     planner terminates and never undoes what it did.
 //
 // # Order
 //
@@ -52,7 +52,7 @@
 //     (remove_learner.go).
 //  7. Move leadership to a preferred zone (leader_zone.go).
 //
-// # Why the planner comes to an end
+// # Why the planner terminates
 //
 // Each change makes one of these numbers smaller, and none before it larger: the
 // number of members; of voters above the target; of dead voters; of missing voters;

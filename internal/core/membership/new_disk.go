@@ -33,8 +33,8 @@ func (v *view) mayReplace(m, old MemberState) bool {
 	return !old.Active && wiped(old, m) || replaces(m, old) && v.isDead(old)
 }
 
-// awaitsDeadAfter reports whether m has joined under the name of another member, and can't replace that member until
-// it has been silent for the policy's dead-after.
+// awaitsDeadAfter reports whether m has joined under the name of an older member, and can't replace it until the older
+// member has been unresponsive for Policy.DeadTicks.
 func (v *view) awaitsDeadAfter(m MemberState) bool {
 	old, ok := find(v.Members, m.Member.Replaces)
 	return ok && !v.mayReplace(m, old)
@@ -60,8 +60,8 @@ func blockedByPair(ms []MemberState, m MemberState, besides cluster.NodeID) bool
 }
 
 // blockedByPair reports whether learner m can't be promoted because its node is listed twice, with an old and a new
-// disk. Unlike the function of the same name, it ignores an old member that is a dead learner, which may stay listed
-// until remove-after.
+// disk. Unlike the function of the same name, it ignores the old member if that is a dead learner, because a dead
+// learner may stay listed until the remove-after timeout.
 func (v *view) blockedByPair(m MemberState, besides cluster.NodeID) bool {
 	if old, ok := find(v.learners, m.Member.Replaces); ok && v.isDead(old) {
 		m.Member.Replaces = 0
@@ -79,12 +79,12 @@ func (v *view) substitutes(out MemberState) []MemberState {
 	return atMostOneWithoutData(all)
 }
 
-// candidates returns the learners that may be promoted in place of the voter out. A learner that is paired with a voter
-// is among them only if that voter has the ID lost. Both IDs may be 0.
+// candidates returns the learners that may be promoted in place of the voter with the ID out. A learner is excluded if
+// its node is also listed as a voter with another disk, unless that voter's ID equals lost. Both IDs may be 0.
 func (v *view) candidates(out, lost cluster.NodeID) []MemberState {
 	return where(v.learners, func(m MemberState) bool {
-		// A learner that replaces a wiped voter must catch up like any other. It may take only that voter's place:
-		// beside it, the quorum would count a disk that no longer exists.
+		// A node that rejoined with a new disk must catch up like any learner, and may only replace its own old voter.
+		// If both were voters, the quorum would count a disk that no longer exists.
 		return v.promotionBlocker(m) == "" && !v.blockedByPair(m, lost) && v.mayVote(m, out)
 	})
 }

@@ -65,14 +65,14 @@ func (v *view) bestReplacement(zones zoneVotes, used []MemberState) (best swap, 
 	return best, found
 }
 
-// demoteDead demotes dead voters that no learner can replace, as far as the cluster's size allows.
-// For example, demoting two dead voters out of five lowers the quorum from three to two.
+// demoteDead demotes dead voters that no learner can replace, but keeps as many voters as the operator has asked for
+// (see Size). For example, demoting two dead voters out of five lowers the quorum from three to two.
 func (v *view) demoteDead() (Change, Why) {
 	dead := v.dead()
-	// Without this bound the quorum would shrink with each failure, until one disk acknowledged writes alone.
+	// Keep v.size voters. Otherwise the quorum would shrink with each failure, until one disk acknowledged writes.
 	n := min(len(dead), len(v.voters)-v.size)
-	// An even number of voters has the same quorum as one voter more. So a dead voter keeps its vote, with which it
-	// could help at once if it returned, until it is due for removal.
+	// Demote one voter fewer if an even number would remain: four voters need the same quorum as five. The dead voter
+	// keeps its vote until it is due for removal, so that it counts immediately if it comes back.
 	if left := len(v.voters) - n; left%2 == 0 && (left < minSize || len(where(dead, v.silentTooLong)) < len(dead)) {
 		n--
 	}

@@ -40,8 +40,7 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	case wanted == cluster.Voter:
 		return refuse(m, diagnose.NotLearnerWanted(v.label(m)))
 	}
-	// The request only makes the learner eligible. The planner's rules decide, so it can't bypass their quorum
-	// checks.
+	// The operator's request only makes the learner eligible. Run the usual rules, so that their quorum checks apply.
 	c, _ := v.nextChange()
 	if slices.Contains(c.Promote, id) {
 		return c, nil
@@ -55,13 +54,12 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	return Change{}, nil
 }
 
-// PlanLead returns the change that gives a vote to a standby, so that leadership can then be
-// transferred to it. The standby becomes an additional voter if the policy allows one more, and
-// otherwise takes the place of a follower. [Plan] doesn't lower the number of voters afterwards.
-// If the member can't get a vote now, PlanLead returns the reason and an empty change.
+// PlanLead returns the change that promotes a learner so that leadership can be transferred to it. The learner becomes
+// an additional voter if the policy allows one more, and otherwise replaces a follower. [Plan] doesn't lower the number
+// of voters afterwards. If the learner can't be promoted now, PlanLead returns an empty change and the reason.
 //
-// A single voter gets a second one, and keeps its own vote. The cluster then survives the failure
-// of neither, but no other change lets the second member lead.
+// A cluster with one voter ends up with two. It then stops if either voter fails, but no other change would let the
+// second member lead.
 func PlanLead(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	v := newView(s, p)
 	m, r := v.findForChange(id)
@@ -92,8 +90,8 @@ func PlanLead(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	return c, nil
 }
 
-// NotJoined returns the reason for refusing to promote a member that an operator has
-// announced, but whose node has not joined yet.
+// NotJoined returns the reason for refusing to promote a member that an operator has added in advance, but whose node
+// has not joined yet.
 func NotJoined(id cluster.NodeID, a cluster.Announced) *event.Reason {
 	return new(diagnose.About(id, "", diagnose.NotThere(strings.Join(a.Addrs(), " or "))))
 }

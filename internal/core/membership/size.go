@@ -9,14 +9,15 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// The size of a cluster is the number of voters that its operator has asked for: the setting floor or target-voters,
-// or else the number with which the cluster was founded. While machines are replaced, more members run for a while, and
-// the cluster may grow beyond its size. It returns to its size when they have gone, and never goes below it by itself.
+// The size of a cluster is the number of voters that its operator has asked for, in the setting "floor" or
+// "target-voters". Without those settings it is the number of voters with which the cluster was founded. While machines
+// are being replaced, the cluster may have more voters than its size. It shrinks back when the extra members have gone,
+// and never goes below its size automatically.
 
 // minSize is the smallest number of voters that survives a failure.
 const minSize = 3
 
-// Size returns the size of the cluster.
+// Size returns the number of voters that the operator has asked for, in the policy or when founding the cluster.
 func Size(m *cluster.Membership, p Policy) int {
 	counted := 0
 	for _, mem := range m.Members {
@@ -27,8 +28,8 @@ func Size(m *cluster.Membership, p Policy) int {
 	return size(m.Size, len(m.Voters()), counted, p)
 }
 
-// size returns the size of a cluster with the given [cluster.Membership.Size] and number of voters. counted is the
-// number of members that vote or are in the voter zones.
+// size implements [Size]. recorded is [cluster.Membership.Size], voters is the current number of voters, and counted is
+// the number of members that vote or are in Policy.VoterZones.
 func size(recorded, voters, counted int, p Policy) int {
 	if recorded == 0 || p.AllVote {
 		recorded = voters | 1 // no member has joined yet, or each member is meant to vote
@@ -39,11 +40,11 @@ func size(recorded, voters, counted int, p Policy) int {
 	return cmp.Or(p.MinVoters, p.TargetVoters, max(recorded, minSize))
 }
 
-// knowsSize reports whether the operator has stated the size. A single founder says nothing about the number of members
-// that will follow.
+// knowsSize reports whether the operator has indicated how many voters the cluster should have. Founding the cluster
+// with a single node is no such indication, because any number of members may join later.
 func (v *view) knowsSize() bool { return v.Size != 1 || v.policy.MinVoters > 0 }
 
-// copiesAfter returns the number of voters with data after the change c.
+// copiesAfter returns how many voters would store the data after change c. Witnesses store none.
 func (v *view) copiesAfter(c Change) int {
 	return len(where(v.Members, func(m MemberState) bool {
 		id := m.Member.ID
@@ -52,13 +53,13 @@ func (v *view) copiesAfter(c Change) int {
 	}))
 }
 
-// keepsCopies reports whether the change c leaves enough voters with data for min-copies, or at least as many as now.
+// keepsCopies reports whether change c leaves at least Policy.MinCopies voters that store data, or no fewer than now.
 func (v *view) keepsCopies(c Change) bool {
 	return v.copiesAfter(c) >= min(v.policy.MinCopies, v.copiesAfter(Change{}))
 }
 
-// CheckPolicy returns an error if a cluster with the given members could not follow voter-zones or keep min-copies
-// after a change of its policy from before to p.
+// CheckPolicy validates a change of the policy from before to p. It returns an error if the given members could not
+// satisfy the new policy's VoterZones or MinCopies.
 func CheckPolicy(members []cluster.Member, before, p cluster.Policy) error {
 	if err := checkZones(members, before, p); err != nil {
 		return err

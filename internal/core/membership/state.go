@@ -47,9 +47,8 @@ type MemberState struct {
 	// Wrong is set if the member's data differs from that of a majority. Such a member
 	// gives up leadership at once.
 	Wrong bool
-	// Stuck is set if a voter responds, but has long stored none of the entries that
-	// it lacks. It can't help to commit an entry, so Active is false, and SilentTicks
-	// is the time without progress.
+	// Stuck is set if a voter responds, but its log is behind and has not advanced for a long time. It can't help to
+	// commit an entry, so Active is false, and SilentTicks is the time without progress.
 	Stuck bool
 }
 
@@ -87,16 +86,16 @@ func newView(s State, p Policy) view {
 	}
 	counted := where(s.Members, p.counts)
 	v.size = size(s.Size, len(v.voters), len(counted), p)
-	// The minimum is lower than the size if there are too few members. Silent members count here, so that failures never
-	// lower the minimum.
+	// The minimum number of voters defaults to v.size, or less if there are too few members. Unresponsive members count
+	// here, so that failures never lower the minimum.
 	v.minVoters = cmp.Or(p.MinVoters, min(v.size, Target(countMembers(counted), p)))
 	v.standbys = v.substitutes(MemberState{})
 	return v
 }
 
-// countLiving returns the number of members from which the target number of voters is derived. Dead learners don't
-// count: they would keep the cluster waiting for more voters, and so prevent their own removal. A voter always counts,
-// so that a failure doesn't make another voter surplus.
+// countLiving returns the member count from which the target number of voters is derived. Dead learners are excluded:
+// otherwise the cluster would wait for more voters, and never remove those learners. Dead voters are included, so that
+// one voter's failure doesn't get another voter demoted.
 func (v *view) countLiving(ms []MemberState) int {
 	return countMembers(where(ms, func(m MemberState) bool {
 		return m.Member.Role == cluster.Voter || v.policy.inZones(m) && !v.isDead(m) && !v.silentTooLong(m)
@@ -126,7 +125,7 @@ func (v *view) promotionBlocker(m MemberState) string {
 		return event.CodeStopping
 	case m.Snapshotting:
 		return event.CodeReceivingSnapshot
-	// A voter can acknowledge a new entry only after all earlier ones. Commits that need it would stop until then.
+	// Don't promote a lagging learner: commits that need its acknowledgement would stall until it caught up.
 	case !m.CaughtUp:
 		return event.CodeCatchingUp
 	case m.Stalled, m.ActiveTicks < v.policy.StabilityTicks && !v.fillsVacancy(m) && !v.votesAtOnce(m):
@@ -138,9 +137,8 @@ func (v *view) promotionBlocker(m MemberState) string {
 	return ""
 }
 
-// votesAtOnce reports whether the learner m may be promoted without first being stable for some
-// time. With [Policy.AllVote], an operator who has added a voter or promoted a learner relies on
-// that member's vote in the next step.
+// votesAtOnce reports whether learner m may be promoted without waiting for Policy.StabilityTicks. With
+// [Policy.AllVote], an operator who adds a voter or promotes a learner expects the member to vote immediately.
 func (v *view) votesAtOnce(m MemberState) bool {
 	return v.policy.AllVote && m.Member.Wanted == cluster.Voter
 }

@@ -12,8 +12,8 @@ import (
 // once, or one if the number of voters is even.
 func (v *view) promoteMissing() (Change, Why) {
 	n := v.promotionStep()
-	// One more voter on top of an odd number raises the quorum and survives no more failures, so a lone standby
-	// waits. And a promotion that loses the quorum can't be undone, because the demotion would need that quorum.
+	// Promote only if all n learners are ready: an even number of voters raises the quorum but tolerates no more
+	// failures. Also keep the quorum safe: once it is lost, the promotion can't be undone.
 	if len(v.voters) >= v.target || len(v.standbys) < n || !keepsQuorum(v.voters, n) {
 		return Change{}, nil
 	}
@@ -23,9 +23,9 @@ func (v *view) promoteMissing() (Change, Why) {
 	})
 }
 
-// promoteLast promotes one standby, although the number of voters then becomes even, if min-copies needs it or
-// [Policy.AllVote] is set. It also goes from one voter to two, which no quorum survives without the new one. In both
-// cases the operator expects each write to be on both disks.
+// promoteLast promotes one learner even if the number of voters becomes even, provided that Policy.MinCopies requires
+// it or [Policy.AllVote] is set. It even goes from one voter to two, although the quorum then depends on the new voter,
+// because with either setting the operator expects each write to be on both disks.
 func (v *view) promoteLast() (Change, Why) {
 	standbys := where(v.standbys, hasData)
 	wanted := v.policy.AllVote && !v.moving() || v.copiesAfter(Change{}) < v.policy.MinCopies
@@ -49,10 +49,9 @@ func (v *view) maxVoters() int {
 
 // hasSurplus reports whether there are more voters than the operator has asked for.
 //
-// The target falls when a member is removed, but that doesn't make another voter surplus:
-// without it, writes would be stored on fewer disks than before. Only in a cluster that was
-// founded with an even number does a voter become a standby. Two voters with data always stay two.
-// Once an operator has added or promoted a voter, an even number counts as intended.
+// Removing a member lowers the target number of voters, but creates no surplus: demoting another voter would store
+// writes on fewer disks. Within Policy.TargetVoters, an even number of voters has a surplus only if the cluster was
+// founded that way, and no operator has added or promoted a voter since. Two voters that store data are always kept.
 func (v *view) hasSurplus() bool {
 	if v.hasUselessVoter() {
 		return true

@@ -11,12 +11,12 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// Only members in Policy.VoterZones gain votes. While a voter is outside these zones, a move is due. With three
-// voters, from zone E to zone W, it goes through EEE, EEW, EWW, a transfer of leadership, and WWW. The transfer comes
-// when W has a quorum, so the election needs no vote from E.
+// Only members in Policy.VoterZones are promoted. If a voter is outside these zones, the planner moves its vote into
+// them; this process is called a move. Three voters move from zone E to zone W in the steps EEE, EEW, EWW, a leadership
+// transfer, and WWW. The transfer happens once W has a quorum, so the election needs no vote from E.
 //
-// Nothing records the progress of a move. Each step follows from the members and the policy, so any leader can
-// continue the move, and another value of the setting reverses it.
+// The progress of a move is not stored. Each step follows from the members and the policy, so any leader can continue
+// the move, and changing VoterZones back reverses it.
 
 // inZones reports whether the policy lets the members in m's zone vote.
 func (p Policy) inZones(m MemberState) bool { return p.votesIn(m.Member.Zone) }
@@ -28,17 +28,18 @@ func (p Policy) votesIn(zone string) bool {
 // counts reports whether m votes, or is in a zone whose members may vote.
 func (p Policy) counts(m MemberState) bool { return m.Member.Role == cluster.Voter || p.inZones(m) }
 
-// moving reports whether a voter is outside the voter zones.
+// moving reports whether a voter is outside Policy.VoterZones, so that its vote has to move into those zones.
 func (v *view) moving() bool { return len(v.outside) > 0 }
 
-// healsOldRegion reports whether out is a silent voter outside the voter zones, and the learner m is in the zone of
-// such an outside voter. m may then replace out, because the old region must survive failures while a move waits.
+// healsOldRegion reports whether learner m may replace the voter with the ID out although m is outside
+// Policy.VoterZones. That voter must be unresponsive and outside those zones too, and m must share a zone with an
+// outside voter. This lets the old region survive failures until the votes can move to the new one.
 func (v *view) healsOldRegion(m MemberState, out cluster.NodeID) bool {
 	old, ok := find(v.outside, out)
 	return ok && !old.Active && slices.ContainsFunc(v.outside, func(o MemberState) bool { return o.Member.Zone == m.Member.Zone })
 }
 
-// destination describes the members in the voter zones during a move.
+// destination describes the members in Policy.VoterZones while votes are being moved into those zones.
 type destination struct {
 	members  []MemberState
 	voters   []MemberState // that work and have caught up
@@ -51,8 +52,8 @@ func (v *view) destination() destination {
 	d := destination{members: where(slices.Concat(v.voters, v.learners), v.policy.inZones)}
 	ready := atMostOneWithoutData(where(d.members, func(m MemberState) bool { return v.moveBlocker(m) == "" }))
 	d.voters, d.learners = without(ready, v.learners), without(ready, v.voters)
-	// The operator may move a cluster to zones with fewer members than it was founded with. Silent members count, so
-	// that a failure doesn't make the cluster smaller.
+	// Require fewer voters if the new zones have fewer members than the cluster was founded with. Unresponsive members
+	// count, so that a failure doesn't make the cluster smaller.
 	possible := min(max(v.size, minSize), Target(countMembers(d.members), v.policy))
 	d.need = min(max(v.statedSize, possible), max(len(v.voters), minSize))
 	if d.need == 2 {
@@ -62,13 +63,13 @@ func (v *view) destination() destination {
 	return d
 }
 
-// ready reports whether the voter zones could take over all votes now.
+// ready reports whether Policy.VoterZones has enough healthy members to replace all voters outside those zones.
 func (d destination) ready() bool {
 	all := slices.Concat(d.voters, d.learners)
 	return len(all) >= d.need && len(where(all, hasData)) >= d.copies
 }
 
-// moveBlocker returns the phrase that says why a move can't count on m, or "".
+// moveBlocker returns a phrase that says why m is not ready to serve as a voter in Policy.VoterZones, or "" if it is.
 func (v *view) moveBlocker(m MemberState) string {
 	switch blocker := v.leadershipBlocker(m); {
 	case blocker != "" || m.Member.Role == cluster.Voter:
@@ -85,7 +86,7 @@ func (v *view) moveBlocker(m MemberState) string {
 	return ""
 }
 
-// moveVotes returns the next step of a move.
+// moveVotes returns the next change that moves votes or leadership into Policy.VoterZones.
 func (v *view) moveVotes() (Change, Why) {
 	if !v.moving() {
 		return Change{}, nil
@@ -110,13 +111,14 @@ func (v *view) moveStep(d destination) Change {
 	leaders := where(d.voters, hasData)
 	extra := where(d.learners, func(m MemberState) bool { return v.mayVote(m, 0) })
 	switch {
-	// Once the new zones have a quorum, the leader follows even if the move has to wait. Otherwise each write would
-	// cross the link between the regions.
+	// Transfer leadership as soon as the new zones have a quorum, even if the remaining votes can't move yet. Otherwise
+	// each write would need a round trip between the regions.
 	case !v.policy.inZones(v.leader()) && len(leaders) > 0 && (done || len(d.voters) >= majority(len(v.voters))):
 		return Change{Lead: v.bestLeader(leaders).Member.ID}
 	case done && keepsQuorum(without(v.voters, v.outside), 0):
 		return v.finishMove(d)
-	// With fewer than three voters no swap is safe, so only promote. Growing to three is allowed even if the move waits.
+	// With fewer than three voters no swap is safe, so only promote. Growing to three is allowed even if the new zones
+	// are not ready to take all votes.
 	case len(v.voters) < minSize && missing > 0 && (d.ready() || len(v.voters)+len(extra) >= minSize):
 		return Change{Promote: ids(v.pickForMove(d, extra, min(missing, v.promotionStep())))}
 	case done || !d.ready():
@@ -134,8 +136,8 @@ func (v *view) moveStep(d destination) Change {
 	return Change{}
 }
 
-// finishMove demotes the voters outside the zones. If an even number of voters would remain, it demotes one more
-// unless the policy needs that voter. demoteSurplus would not do so later.
+// finishMove demotes the voters outside Policy.VoterZones. If an even number of voters would remain, it demotes one
+// more unless the policy needs that voter, because demoteSurplus would leave the even number as it is.
 func (v *view) finishMove(d destination) Change {
 	inside := without(v.voters, v.outside)
 	surplus := countZoneVotes(inside).pickDemoted(inside, v.Leader, 1-len(inside)%2)
@@ -146,8 +148,8 @@ func (v *view) finishMove(d destination) Change {
 	return c
 }
 
-// pickForMove picks at most n of the learners. Members with data come first, and the very first is in the best of the
-// leader zones, so that one transfer of leadership is enough.
+// pickForMove picks at most n learners to promote in Policy.VoterZones. It prefers members that store data, and starts
+// in the most preferred of Policy.LeaderZones, so that one leadership transfer is enough.
 func (v *view) pickForMove(d destination, learners []MemberState, n int) (chosen []MemberState) {
 	if data := where(learners, hasData); len(data) > 0 {
 		learners = data
@@ -187,9 +189,10 @@ func (v *view) whyOutside(m MemberState) event.Reason {
 	return diagnose.OutsideVoterZones(v.label(m), zoneText(m), v.voterZones())
 }
 
-// keptAsStandby reports whether the learner m stays a member however long it is silent. Removing a learner outside the
-// voter zones would hide that its copy of the data is gone. A learner inside them is kept during a move, and while the
-// cluster has too few voters. A member whose name another node has taken is not kept.
+// keptAsStandby reports whether learner m is exempt from automatic removal, however long it is unresponsive. A learner
+// outside Policy.VoterZones is kept, because removing it would hide that its copy of the data is gone. A learner inside
+// those zones is kept while votes are moving there, and while the cluster has too few voters. A member whose name
+// another node has taken is not kept.
 func (v *view) keptAsStandby(m MemberState) bool {
 	_, replaced := first(v.Members, func(o MemberState) bool { return replaces(o, m) })
 	missed := len(v.policy.VoterZones) > 0 && len(v.voters) < v.size
@@ -198,8 +201,8 @@ func (v *view) keptAsStandby(m MemberState) bool {
 
 func (v *view) voterZones() string { return strings.Join(v.policy.VoterZones, ",") }
 
-// checkZones returns an error if p has a new voter zone without a member, which may be mistyped. A move there would
-// begin by surprise, whenever members join.
+// checkZones returns an error if p adds a zone without any member to VoterZones. The name may be mistyped, and votes
+// would move there unexpectedly whenever members joined in that zone.
 func checkZones(members []cluster.Member, before, p cluster.Policy) error {
 	var zones []string
 	for _, m := range members {

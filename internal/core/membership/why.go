@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// whyUnchanged returns the reasons about members that the change c doesn't affect: why each
-// learner is not promoted, and which voters have a problem.
+// whyUnchanged explains the state of the members that change c doesn't affect: why each learner is not promoted, and
+// which voters have a problem.
 func (v *view) whyUnchanged(c Change) Why {
 	var why Why
 	for _, m := range v.learners {
@@ -108,7 +108,7 @@ func (v *view) whyNotReady(m MemberState) event.Reason {
 	return diagnose.NotActive(v.label(m), v.absence(m), restartAdvice(m), v.nameOrID(m))
 }
 
-// whyUnhealthy returns the reason for the voter m, which does not respond or has a stalled disk.
+// whyUnhealthy describes the problem of voter m, which does not respond or has a stalled disk.
 func (v *view) whyUnhealthy(m MemberState) event.Reason {
 	switch successor, replaced := v.replacementOf(m); {
 	case m.Active:
@@ -134,7 +134,7 @@ func (v *view) keptForMinimum() int {
 	return max(0, len(v.voters)-v.target)
 }
 
-// whyZoneHasHalf returns a reason if the failure of one zone would stop the cluster.
+// whyZoneHasHalf returns a warning if one zone has so many voters that its failure would stop the cluster.
 func (v *view) whyZoneHasHalf() Why {
 	z, n := v.zoneWithHalf()
 	if zones := len(v.policy.VoterZones); z == "" || zones > 0 && zones < minSize { // the operator has chosen that
@@ -160,12 +160,12 @@ func (v *view) whyLeaderZone() Why {
 	return why
 }
 
-// whyNoQuorum returns the reason that too few voters respond.
+// whyNoQuorum explains that too few voters respond to form a quorum.
 func (v *view) whyNoQuorum() event.Reason {
 	return diagnose.NoQuorum(countActive(v.voters), len(v.voters), v.votersToStart())
 }
 
-// about returns r as a reason that concerns m.
+// about returns r with m set as the member that the reason refers to.
 func about(m MemberState, r event.Reason) event.Reason {
 	return diagnose.About(m.Member.ID, m.Member.PeerAddr, r)
 }

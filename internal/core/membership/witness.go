@@ -15,8 +15,8 @@ func hasNoData(m MemberState) bool { return !hasData(m) }
 
 func hasData(m MemberState) bool { return m.Member.NodeRole.StoresData() }
 
-// mayVote reports whether the zone and the node role of the learner m let it vote in place of the voter with the ID
-// out, which may be 0.
+// mayVote reports whether learner m's zone and role (such as witness or read replica) allow it to become a voter. out
+// is the ID of the voter that m would replace, or 0.
 func (v *view) mayVote(m MemberState, out cluster.NodeID) bool {
 	if !v.policy.inZones(m) && !v.healsOldRegion(m, out) {
 		return false
@@ -47,7 +47,7 @@ func voteCost(m MemberState) int {
 	return 0
 }
 
-// whyTwoVoters returns a reason if the cluster has two voters with data, and no member that could become a third.
+// whyTwoVoters returns a warning if the cluster has two voters, neither a witness, and no candidate for a third.
 func (v *view) whyTwoVoters() Why {
 	if len(v.voters) != 2 || v.memberCount != 2 || slices.ContainsFunc(v.voters, hasNoData) {
 		return nil
@@ -58,8 +58,8 @@ func (v *view) whyTwoVoters() Why {
 // isCurrentCopy reports whether the voter m works and has all acknowledged writes.
 func isCurrentCopy(m MemberState) bool { return hasData(m) && m.Active && !m.Lacking }
 
-// whyDegraded returns a reason if the voters with current data are no quorum, or are too few for min-copies.
-// It serves only [Forecast]. For the actual state of the cluster, package replica computes the same reason.
+// whyDegraded returns a warning if the voters with up-to-date data are fewer than a quorum or than Policy.MinCopies.
+// Only [Forecast] uses it. For the real cluster, package replica computes the same warning.
 func (v *view) whyDegraded() []event.Reason {
 	quorum, copies, least := majority(len(v.voters)), len(where(v.voters, isCurrentCopy)), v.policy.MinCopies
 	if countActive(v.voters) < quorum || copies == 0 || copies >= max(quorum, least) {

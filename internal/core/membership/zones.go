@@ -43,9 +43,9 @@ func (v *view) promotionsDone() bool {
 // the new voter fails. It returns false if no such swap is an improvement.
 func (v *view) bestZoneSwap() (best swap, found bool) {
 	zones := countZoneVotes(v.voters)
-	// The leader keeps its vote, so that a better spread never costs an election.
+	// Never demote the leader, so that balancing the voters across zones causes no election.
 	for _, out := range without(v.voters, []MemberState{v.leader()}) {
-		// A better spread is optional, and must not make the quorum depend on a learner that was just promoted.
+		// Balancing the zones is optional, so skip a swap that would make the quorum depend on the new voter.
 		if !keepsQuorum(without(v.voters, []MemberState{out}), 1) {
 			continue
 		}
@@ -65,8 +65,8 @@ func (v *view) bestZoneSwap() (best swap, found bool) {
 	return best, found
 }
 
-// improvesZones reports whether the voters would be spread more evenly over the zones
-// if the learner m replaced a voter that min-copies doesn't need.
+// improvesZones reports whether swapping learner m with some voter would spread the voters more evenly over the zones,
+// without violating Policy.MinCopies.
 func (v *view) improvesZones(m MemberState) bool {
 	zones := countZoneVotes(v.voters)
 	_, ready := find(v.standbys, m.Member.ID)

@@ -19,8 +19,8 @@ type Span struct {
 	Single bool   // only the key From; To is ignored
 }
 
-// Of returns the keys that key and range_end of a request select. As in etcd, no
-// range_end stands for a single key, and the range_end "\x00" for no upper end.
+// Of returns the span that a request's key and range_end select. As in etcd, an empty range_end means a single key, and
+// "\x00" means no upper bound.
 func Of(key, end []byte) Span {
 	switch {
 	case len(end) == 0:

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// Files names the files of a port. Only Cert and Key are required.
+// Files holds the paths of the TLS files for a peer or client port. Only Cert and Key are required.
 type Files struct {
 	Cert, Key             string // in PEM
 	ClientCert, ClientKey string // replace Cert and Key on connections that the member dials
@@ -47,7 +47,7 @@ func (f Files) LoadWith(
 	return c, nil
 }
 
-// pair returns the files of the member's own certificate for a usage.
+// pair returns the paths of the certificate and key that this member presents as a client or as a server.
 func (f Files) pair(usage x509.ExtKeyUsage) (cert, key string) {
 	if usage == x509.ExtKeyUsageClientAuth && f.ClientCert != "" {
 		return f.ClientCert, f.ClientKey

@@ -5,9 +5,8 @@ import (
 	"slices"
 )
 
-// SharesAuthority reports whether an authority signs certificates that both h and other accept. A pool
-// doesn't list its authorities. So for two sources, it notices only equal pools and the authorities of
-// the ports' own certificates.
+// SharesAuthority reports whether h and other trust a common CA. An x509.CertPool can't be enumerated, so if both get
+// their credentials from a pki.Source, it detects only equal pools and the CAs of their own certificates.
 func (h *Handshake) SharesAuthority(other *Handshake) bool {
 	if h.Roots == nil || other.Roots == nil {
 		return false

@@ -29,9 +29,9 @@ type Options struct {
 	// Cluster is the expected name of the cluster. It protects against the wrong directory.
 	// "" accepts any.
 	Cluster string
-	// Outdated allows ForceNew on a member that an earlier ForceNew has excluded from the
-	// cluster. The cluster created by the earlier call is then abandoned, with all its later
-	// writes. It also allows a member whose disk was put back to an older state.
+	// Outdated allows ForceNew on a member that an earlier ForceNew has excluded from the cluster. The cluster created
+	// by the earlier call is then abandoned, with all its later writes. Outdated also allows ForceNew on a member whose
+	// disk was rolled back to an older state.
 	Outdated bool
 	// Now is the wall time, from which ForceNew derives the new term. It is zero if unknown.
 	Now time.Time
@@ -87,10 +87,10 @@ type Outcome struct {
 	LostEnd       bool
 }
 
-// Inspect reads the data directory of a stopped member. It changes neither the state nor the log,
-// because the member's next start must see whether the end of the log is damaged. If a crash has
-// interrupted an operation, the report shows the result that the start will complete. Inspect returns
-// the errors of packages datadir, raftlog and snapshot, such as [datadir.ErrInUse] if the node runs.
+// Inspect reads the data directory of a stopped member. It changes neither the state file nor the log, so that the
+// member can still detect a damaged end of the log when it starts. If a crash has interrupted an operation that the
+// member will finish at startup, the report shows the finished result. Inspect returns the errors of packages datadir,
+// raftlog and snapshot, such as [datadir.ErrInUse] if the node is running.
 func Inspect(dir string, opt Options) (Report, error) {
 	p, err := open(dir, opt)
 	if err != nil {
@@ -268,7 +268,7 @@ func (p *stopped) completeAsOf(r *Report) time.Time {
 			return time.Time{}
 		}
 	}
-	// The file may have outlived the identity, the generation or the log that it describes.
+	// Ignore the saved time if the member's ID has changed, the cluster was re-formed, or the log has lost entries.
 	if lag.Index == 0 || lag.Index > r.LastIndex || lag.Self != r.ID || lag.Generation != r.Generation ||
 		r.Damage != "" || r.Outdated != "" {
 		return time.Time{}
@@ -276,9 +276,8 @@ func (p *stopped) completeAsOf(r *Report) time.Time {
 	return lag.AsOf
 }
 
-// These are the messages with which ForceNew refuses a member that an earlier ForceNew has
-// excluded, a member whose disk was put back, and a member that lacks acknowledged writes.
-// Options.Outdated overrides these refusals.
+// These are the messages with which ForceNew refuses a member that an earlier ForceNew has excluded, a member whose
+// disk was rolled back, and a member that lacks acknowledged writes. Options.Outdated overrides these refusals.
 const (
 	outdated   = "the cluster was re-formed without it: take a member of the new one, unless that was a mistake"
 	rolledBack = "its data directory is an old copy: re-form the cluster around another member, unless this one has the most data"
@@ -335,14 +334,13 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	if err != nil {
 		return Outcome{Report: r}, err
 	}
-	// The log is opened for writing only after all checks. That drops a torn record, and a refusal must change
-	// nothing.
+	// Open the log for writing only after all checks: doing so drops a torn record, and a refusal must change nothing.
 	p.writable = true
 	if err := p.reread(); err != nil {
 		return Outcome{Report: r}, err
 	}
-	// A repeated call must not begin another generation. The member would then outrank a second survivor that was
-	// re-formed by mistake, instead of reporting the conflict.
+	// A repeated call must not increment the generation (the count of recoveries) again. If a second member was also
+	// re-formed by mistake, this one would then override it instead of reporting the conflict.
 	out := Outcome{Before: p.held.Reformed() && r.Outdated == "", LostEnd: r.LogInDoubt}
 	if out.Before && len(opt.Command) > 0 && !bytes.Equal(opt.Command, p.held.State.Reform.Command) {
 		out.Before = false // the earlier call had another command, or none

@@ -13,9 +13,9 @@ import (
 )
 
 var (
-	// ErrZones is returned if the operator has to name the zones that vote, or has named wrong ones.
+	// ErrZones is returned if the operator must specify which zones vote after the recovery, or has given invalid ones.
 	ErrZones = errors.New("can't choose the zones that vote after the recovery")
-	// ErrNotOutdated is returned by [Rejoin] for a node that knows of no re-formed cluster.
+	// ErrNotOutdated is returned by [Rejoin] if the node has not learned that its cluster was re-formed without it.
 	ErrNotOutdated = errors.New("this node doesn't know of a re-formed cluster that has left it behind; " +
 		"start it while it can reach that cluster, and try again if it stops")
 )
@@ -31,8 +31,8 @@ func (r *Report) zonesOf(counts func(cluster.Member) bool) (zones []string) {
 	return slices.Compact(zones)
 }
 
-// VoterZonesAfter returns the setting voter-zones for a cluster that is re-formed from this member. wanted is the
-// operator's choice, or empty. The zones in the setting count as one region, and all others as the second one.
+// VoterZonesAfter returns the zones whose members may vote after the cluster is re-formed from this member. wanted is
+// the operator's choice, or empty. It assumes two regions: the current voter zones, and all other zones.
 func (r *Report) VoterZonesAfter(survivors []cluster.Member, wanted []string) ([]string, error) {
 	mayVote := func(m cluster.Member) bool { return m.NodeRole.MayVote() || m.ID == r.ID }
 	survives := func(m cluster.Member) bool {
@@ -53,7 +53,8 @@ func (r *Report) VoterZonesAfter(survivors []cluster.Member, wanted []string) ([
 	case len(alive) == 0:
 	case !slices.ContainsFunc(alive, func(zone string) bool { return !r.Policy.VotesIn(zone) }):
 		return r.Policy.VoterZones, nil
-	// A standby zone without a survivor may be in the surviving region, or in a third one.
+	// Choose all non-voting zones only if no survivors are given, or each such zone has one. A zone without a survivor
+	// might be in a third region.
 	case len(survivors) == 0,
 		slices.Equal(alive, r.zonesOf(func(m cluster.Member) bool { return isStandby(m) && m.NodeRole.StoresData() })):
 		return r.zonesOf(isStandby), nil
@@ -62,7 +63,7 @@ func (r *Report) VoterZonesAfter(survivors []cluster.Member, wanted []string) ([
 		r.Policy.Get("voter-zones"), strings.Join(r.zonesOf(mayVote), ","), strings.Join(alive, ","))
 }
 
-// recoveryPolicy returns the settings that the re-forming entry changes, or nil if the cluster has no voter zones.
+// recoveryPolicy returns the policy settings to change when the cluster is re-formed, or nil if voter-zones is unset.
 func (r *Report) recoveryPolicy(opt Options) (map[string]string, error) {
 	zones, err := r.VoterZonesAfter(opt.Survivors, opt.VoterZones)
 	if err != nil || len(r.Policy.VoterZones) == 0 {
@@ -76,8 +77,8 @@ func (r *Report) recoveryPolicy(opt Options) (map[string]string, error) {
 	return edits, err
 }
 
-// Rejoin implements muster.Rejoin. It leaves the state and the keyring in place, so the node still knows its cluster and
-// can connect to it. Package repair does the rest at the next start.
+// Rejoin implements muster.Rejoin. It keeps the state file and the cluster's secrets, so that the node still knows its
+// cluster and can connect to it. Package repair joins the cluster when the node next starts.
 func Rejoin(path string, opt Options) (kept string, err error) {
 	dir, err := datadir.OpenDamaged(path, opt.FS)
 	if err != nil {
@@ -107,7 +108,7 @@ func Rejoin(path string, opt Options) (kept string, err error) {
 	if err := dir.MoveData(kept); err != nil {
 		return "", err
 	}
-	// Until this write the node refuses to start, so no repair can delete data that was not moved yet.
+	// Save the state last. Until then the node refuses to start, so a repair can't delete data that wasn't moved yet.
 	state.Rejoins, state.Emptied = true, true
 	return kept, dir.SaveState(state)
 }

@@ -91,8 +91,8 @@ func (s *State) User(name string) (*authpb.User, bool) {
 	return nil, false
 }
 
-// Predates reports whether c was authenticated before the user of that name is known to have existed. For users that
-// were loaded or replaced, that is the revision of that time.
+// Predates reports whether c may have authenticated as an earlier, deleted user of the same name: that is, before the
+// current user was created. Users from [Load] or [Replace] count as created by that call.
 func (s *State) Predates(c Caller) bool {
 	u := s.users[c.Name]
 	return u != nil && c.Revision < u.since
@@ -102,8 +102,9 @@ func (s *State) Predates(c Caller) bool {
 // of applying commands to s. It may return false for a user who was changed and changed back.
 func SameUser(s, later *State, name string) bool { return s.users[name] == later.users[name] }
 
-// Common returns a state that permits only what both s and later permit, and accepts only the passwords that both have.
-// It has the revision of s. It is only for checking permissions, which may be fewer than its roles list.
+// Common returns the intersection of two auth states: it grants only the permissions, and accepts only the passwords,
+// that are in both. The result has the revision of s. Use it only for access checks, because its roles may list more
+// permissions than it grants.
 func Common(s, later *State) *State {
 	if !later.enabled {
 		return s
@@ -121,7 +122,7 @@ func Common(s, later *State) *State {
 	return &both
 }
 
-// common is [Common] for one user.
+// common returns an account with only the permissions and the password that u and later share; see [Common].
 func (u *account) common(later *account) *account {
 	if u == later {
 		return u
