@@ -93,8 +93,8 @@ func (x *handler) Question(ctx context.Context, peer wire.Hello, question []byte
 	return a
 }
 
-// answerWitness responds to a request from a witness with a witness token. Config.Answer might reveal data, so the node
-// itself serves the request of package admin for the status, in that package's format, and no other.
+// answerWitness responds to a request from an untrusted witness, one that joined with a witness token. It serves only
+// the status request of package admin, and doesn't call Config.Answer, which might reveal data.
 func (n *Node) answerWitness(question []byte) wire.Answer {
 	if len(question) == 0 || string(question[1:]) != "/v1/status" {
 		return wire.Answer{Verdict: wire.Failed, Body: []byte("a witness may ask only for the status; use a member with data")}

@@ -24,32 +24,35 @@ import (
 )
 
 // A command that is in the log must be applied, even if its caller has given up, and nothing can overtake it. So a
-// command is proposed only if it fits a [fair.Window]. Otherwise its caller waits in a queue, where flows take turns,
-// and which it can leave without consequences. A command is refused only when too little time is left to apply it.
+// command is proposed only if it fits a [fair.Window]. Otherwise it waits in a fair queue, where it can still be
+// cancelled. A command is refused only when too little time is left to apply it.
 //
-// The window has one of three targets. A command is a client's if its context has a [fair.Request].
+// The window aims at one of these three latency targets. A command counts as a client's if its context has a
+// [fair.Request].
 var (
-	// usualTarget only protects the state machine. It is half of maxBacklog, because the window may overestimate the
-	// speed by a factor of two.
+	// usualTarget is the default latency target, which only keeps the state machine from falling behind. It is half of
+	// maxBacklog, because the window may overestimate the speed by a factor of two.
 	usualTarget = fair.Target{Delay: maxBacklog / 2, Bases: 4, Growth: 32}
-	// floodTarget is for clients' commands while they exceed floodCost. It costs little throughput, and limits the
-	// delay of the first request of another client.
+	// floodTarget is the latency target for clients' commands while the pending ones exceed floodCost. It costs little
+	// throughput, and limits the delay of another client's first request.
 	floodTarget = fair.Target{Delay: 30 * time.Millisecond, Bases: 8, Growth: 32}
-	// sharedTarget makes batches small, which costs throughput. So it is for clients' commands only while a modest
-	// client gains from it: one that has few requests while those of others wait long.
+	// sharedTarget is the tightest latency target. It makes batches small, which costs throughput, so it applies to
+	// clients' commands only while a client with few requests competes with a long queue of others.
 	sharedTarget = fair.Target{Delay: 8 * time.Millisecond, Bases: 4, Growth: 2}
 )
 
 const (
-	// maxBacklog is the most work that should wait for the state machine.
+	// maxBacklog is the longest time that the state machine should need to apply all waiting commands.
 	maxBacklog = time.Second
-	// floodCost is the cost of a member's pending commands above which they are a flood: 600 small ones, or 1.2 MB.
+	// floodCost is the estimated processing time of pending commands above which a member counts as flooded. It equals
+	// 600 small commands, or 1.2 MB.
 	floodCost = 12 * time.Millisecond
-	// modestRatio is how many times fewer commands than others a flow or a member must have to count as modest.
+	// modestRatio defines a light user: a client or a member with this many times fewer commands than the others.
 	modestRatio = 4
-	// recently is how long a refusal, or a request of a modest client, affects the target.
+	// recently is how long the latency target stays lowered after a refused command, or a request from a light user.
 	recently = time.Second
-	// minWait is the wait below which a command is not refused: its deadline is short, but the node is not overloaded.
+	// minWait is how long a command must have waited to be refused as overload. Before that, its deadline is merely
+	// short.
 	minWait = 10 * time.Millisecond
 )
 
@@ -77,7 +80,7 @@ type backlog struct {
 
 const noTimeout = math.MaxInt64
 
-// caller is a call of Propose that needs room in the window.
+// caller is a call of Propose that waits until the limit on in-flight commands admits it.
 type caller struct {
 	fair.Waiter[*caller] // its cost is 0 unless it is a client's
 
@@ -117,18 +120,19 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 			t.Bases--
 		}
 	}
-	// The window grows once for each sync, so on a slow disk a burst would time out first. Clients' commands may
-	// therefore always fill the log with as much work as one sync takes, unless the growth is restricted above.
+	// Always admit as much client work as one sync takes, unless the window's growth was restricted above. The window
+	// grows only once per sync, so on a slow disk a burst would otherwise time out.
 	if r != nil && t.Growth > sharedTarget.Growth {
 		t.Least = b.window.SyncTime()
 	}
 	return t
 }
 
-// longWait returns the wait that shows an overload.
+// longWait returns the queueing time above which the node counts as overloaded.
 func (b *backlog) longWait() time.Duration { return 3 * b.window.Time(floodTarget) }
 
-// noteModest records that a flow or a member has few commands, if the next caller has waited for longer than wait.
+// noteModest records that a client or a member with few commands is competing with a heavy load. It does nothing unless
+// the first queued proposal has waited for longer than wait.
 func (b *backlog) noteModest(now time.Time, wait time.Duration) {
 	if first := b.callers.First(); first != nil && now.Sub(first.Since) > wait {
 		b.modestAt = now
@@ -183,7 +187,7 @@ func (b *backlog) enqueue(c *caller) (margin time.Duration) {
 	return min(2*b.window.Time(b.target(c.request, c.timeout, now)), c.timeout/2)
 }
 
-// await returns nil when c is admitted, or an error when c has left the queue for another reason.
+// await blocks until c may propose its command, and returns nil. It returns an error if c leaves the queue unadmitted.
 func (b *backlog) await(ctx context.Context, c *caller, margin time.Duration) (err error) {
 	var late <-chan time.Time
 	if c.timeout != noTimeout {
@@ -227,8 +231,8 @@ func (b *backlog) leave(c *caller, err error) error {
 	return err
 }
 
-// lateErr returns ErrOverloaded for a caller whose deadline is near. It returns nil if the caller waits for something
-// other than commands, such as a quorum.
+// lateErr returns ErrOverloaded for a queued proposal whose deadline is near. It returns nil if the delay is not caused
+// by other commands, but for example by a missing quorum.
 func (b *backlog) lateErr(c *caller) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -248,7 +252,7 @@ func (b *backlog) notProposed(ctx context.Context) error {
 	return err
 }
 
-// release returns the share of a command. err is nil if the command was applied.
+// release frees the capacity that admit reserved for a command. err is nil if the command was applied.
 func (b *backlog) release(r *fair.Request, share fair.Share, err error) {
 	now := time.Now()
 	took := now.Sub(share.Taken)
@@ -276,7 +280,7 @@ func (b *backlog) release(r *fair.Request, share fair.Share, err error) {
 	b.admitWaiting(now)
 }
 
-// admitWaiting lets as many waiting callers proceed as fit the window. The caller must hold b.mu.
+// admitWaiting admits as many queued proposals as the limit on in-flight commands allows. The caller must hold b.mu.
 func (b *backlog) admitWaiting(now time.Time) {
 	for b.callers.Len() > 0 {
 		if c := b.callers.First().Value; !b.window.HasRoom(b.target(c.request, c.timeout, now)) {
@@ -309,7 +313,8 @@ func (b *backlog) tick(interval time.Duration) {
 			delete(b.committed, id)
 		}
 	}
-	// The commands in the window may have been lost on their way to the leader, and only a later command reveals that.
+	// Admit one more proposal if nothing has been applied lately. The commands in flight may have been lost on their
+	// way to the leader, and only a later command reveals that.
 	if b.callers.Len() > 0 && b.unapplied() == 0 && now.Sub(b.appliedAt) > 2*interval {
 		b.admitFirst(now)
 	}
@@ -356,7 +361,7 @@ func (b *backlog) countCommitted(entries []*raftpb.Entry) {
 	b.window.Committed(commands, bytes, len(b.live.View().Membership.Members))
 }
 
-// synced records that the appender has finished jobs in the time took.
+// synced records how long writing and syncing the given log appends took.
 func (b *backlog) synced(jobs []member.AppendJob, took time.Duration) {
 	bytes := 0
 	for _, j := range jobs {
@@ -371,7 +376,7 @@ func (b *backlog) synced(jobs []member.AppendJob, took time.Duration) {
 	}
 }
 
-// waitingCallers describes the queue.
+// waitingCallers returns a summary of the proposals that wait for admission to the log.
 func (b *backlog) waitingCallers() fair.Waiting {
 	b.mu.Lock()
 	defer b.mu.Unlock()

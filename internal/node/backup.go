@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// writeGrace is how long a backup that has to end waits for a Write in flight.
+// writeGrace is how long a cancelled backup waits for a Write in flight.
 const writeGrace = 250 * time.Millisecond
 
 // Backup writes a snapshot with everything that was committed before the call to w. It returns
@@ -67,7 +67,7 @@ func (n *Node) intactSnapshot(ctx context.Context, index uint64) (*snapshot.Snap
 		if err = cmp.Or(err, fault); !n.scrubber.SuspectSnapshot(err) {
 			return snap, err
 		}
-		// The scrub now replaces the damaged snapshot by one with a higher index.
+		// Wait for a snapshot with a higher index, with which the scrubber now replaces the damaged one.
 		index = snap.Index + 1
 	}
 }
@@ -97,7 +97,8 @@ func (c *contextWriter) Write(p []byte) (int, error) {
 		return n, err
 	case <-c.ctx.Done():
 	}
-	// The caller may use w as soon as Backup returns, so the Write should have ended by then.
+	// Wait briefly for the pending Write, and then interrupt it with a deadline if possible. The caller may use w as
+	// soon as Backup returns.
 	if d, ok := c.w.(interface{ SetWriteDeadline(time.Time) error }); !closedWithin(done, writeGrace) && ok {
 		if d.SetWriteDeadline(time.Now()) == nil {
 			closedWithin(done, writeGrace)

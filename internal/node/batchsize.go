@@ -13,7 +13,7 @@ const (
 	minBatch     = 16
 )
 
-// batchSize limits the number of commands in a batch of the applier, by the duration of the previous batch.
+// batchSize limits how many commands are applied in one batch, based on the duration of the previous batch.
 type batchSize struct {
 	fixed      time.Duration // an upper bound of the time that every batch needs, as for a sync
 	perCommand atomic.Int64  // nanoseconds in the previous batch; any goroutine may read it

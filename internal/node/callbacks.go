@@ -11,12 +11,12 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// The node calls the program's functions on goroutines that it waits for. If such a callback
-// waited for the node in turn, both would hang. No argument tells Close or Propose that the caller
-// is a callback, so the node recognizes its own goroutines by their IDs.
+// The node calls the program's callbacks on goroutines that it waits for. If a callback in turn waited for the node,
+// both would deadlock. Close and Propose can't tell from their arguments that the caller is a callback, so the node
+// recognizes its own goroutines by their IDs.
 //
-// That is too slow for each proposal and read. They begin unchecked, and check their goroutine only
-// if they still wait when the applier has been in one batch for a whole tick.
+// Looking up the ID is too slow for every proposal and read. These check it only if they are still waiting after the
+// state machine has spent a whole tick on one batch.
 
 // callbacks tracks the calls that the node is making into the program.
 type callbacks struct {
@@ -108,7 +108,7 @@ func (n *Node) checkRequest(ctx context.Context) error {
 		return outcome.ErrInApplier
 	}
 	if n.live.View().AboutToFound {
-		// The caller reports a node that has stopped.
+		// Ignore the error: if the node has stopped, the caller reports that.
 		_ = n.live.Wait(ctx, func(v *member.View) bool { return !v.AboutToFound })
 	}
 	err := ctx.Err()

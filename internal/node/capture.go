@@ -53,7 +53,7 @@ func (cs *captures) Wait() {
 	}
 }
 
-// Use is like start, but stops the node if use fails.
+// Use calls use in a new goroutine, and then closes state. It stops the node if use fails.
 func (cs *captures) Use(state io.Closer, use func() error) {
 	cs.start(state, func(context.Context) error {
 		if err := use(); err != nil {
@@ -93,7 +93,7 @@ func (cs *captures) checkpoint(dir string) (wait func() error, err error) {
 	return cs.start(state, func(ctx context.Context) error { return state.Checkpoint(ctx, dir) }).wait, nil
 }
 
-// interrupt interrupts the use of a captured state and waits until the state is closed. It is
+// interrupt cancels the work on a point-in-time view of the state machine, and waits until that view is closed. It is
 // called before a received snapshot replaces the state.
 func (cs *captures) interrupt() {
 	if c := cs.last; c != nil {

@@ -106,7 +106,7 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 		if !ok {
 			continue
 		}
-		// Invalid settings must not make the cluster require the feature.
+		// Validate the settings first, so that an invalid request doesn't make the cluster require the feature.
 		m := n.live.View().Membership
 		_, err := m.Policy.Edited(edits)
 		if err == nil && !m.Features.Has(feature) {
@@ -115,7 +115,7 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 		if err != nil {
 			return n.cfg.RefusedError(event.CodeInvalid, err.Error())
 		}
-		// The feature comes first, because a member of an earlier release would not enforce the setting.
+		// Require the feature before storing the setting, because a member of an earlier release would not enforce it.
 		if err := n.Features.Require(ctx, feature); err != nil {
 			return err
 		}
@@ -124,8 +124,8 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 	return err
 }
 
-// requireVoterZones runs on a node whose configuration sets voter zones. It makes the cluster require the feature, after
-// which the replica stores the setting. That needs a response from every member.
+// requireVoterZones makes the cluster require support for voter zones, which needs a response from every member. After
+// that, the leader stores its configured zones in the policy. It runs on nodes that configure voter zones.
 func (n *Node) requireVoterZones() {
 	for warned := false; n.live.Wait(n.ctx, func(v *member.View) bool { return v.Status.Leader != 0 }) == nil; warned = true {
 		ctx, cancel := context.WithTimeout(n.ctx, 3*member.CallTimeout)
@@ -187,7 +187,7 @@ func (n *Node) Remove(ctx context.Context, id cluster.NodeID, belowFloor bool) e
 		n.call(func() { n.m.Left(reply.Index) })
 		return nil
 	}
-	// A leader that removes itself leads until the change is complete. Then the node stops.
+	// Wait for the node to stop. A leader that removes itself keeps leading until the change is complete.
 	select {
 	case <-n.ctx.Done():
 		return nil

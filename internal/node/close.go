@@ -82,13 +82,14 @@ func (n *Node) awaitClosed(closed <-chan error) error {
 	}
 }
 
-// failRequests ends all proposals and reads with ErrStopped. left holds those that the event loop has
-// not taken.
+// failRequests fails all proposals and reads with ErrStopped. left holds the requests that never reached the event
+// loop.
 func (n *Node) failRequests(left inputs) {
 	stopped := n.live.StoppedErr()
-	// The event loop owns n.reading, and may still add waiters, which nobody would finish after the drain below.
+	// Wait for the event loop to end. It owns n.reading, and could otherwise add proposals after the drain below, which
+	// nobody would finish.
 	<-n.loopEnded
-	// The member has never seen these commands, so they have certainly not happened.
+	// These commands never reached Raft, so they will certainly not be applied.
 	for _, p := range left.proposals {
 		p.Finish(nil, stopped)
 	}
@@ -98,7 +99,7 @@ func (n *Node) failRequests(left inputs) {
 	for _, r := range n.reading {
 		r.finish(0, stopped)
 	}
-	// These commands may be in a log, and the other members can commit them without this node.
+	// The outcome of these commands is unknown: they may be in a log, and others can commit them without this node.
 	for _, p := range n.waiters.drain() {
 		p.Finish(nil, fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, stopped))
 	}
@@ -111,7 +112,7 @@ func (n *Node) closeAll(cause error) error {
 	left := n.in.close()
 	n.live.Go(func() { n.failRequests(left) }) // at once, because a callback may wait for a request
 	_ = n.tr.Close()                           // ends all calls of the handler
-	// No file may be closed before this returns: the appender, the applier and the scrub still use them.
+	// Wait for all goroutines before closing any file: the log writer, the applier and the scrubber still use them.
 	n.live.Join()
 	n.m.Close()
 	// An idle node, which only stands in while the data directory is repaired, has no files to close. They belong to
@@ -125,7 +126,8 @@ func (n *Node) closeAll(cause error) error {
 	disk := n.cfg.Disk
 	errs := []error{disk.Machine.Close(), n.hashes.Close()}
 	n.writing.start()
-	// The commit index only speeds up the next start. It is not written after a failure, which may be the log's.
+	// Save the commit index only on a clean close. It merely speeds up the next start, and after a failure the log
+	// itself may be broken.
 	if hs := n.m.UnsavedHardState(); hs != nil && errors.Is(cause, live.ErrClosed) {
 		errs = append(errs, disk.Log.Append([]raftlog.Batch{{HardState: hs}}))
 	}

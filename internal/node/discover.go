@@ -32,7 +32,7 @@ func (n *Node) discover() {
 				if s.record(n.cfg.Self.PeerAddr, addrs, err) {
 					n.log.Warn("discovery failed; trying again", "source", s.String(), "err", err)
 				}
-				// A failed attempt doesn't show that an address is gone, unless DNS says that the name has no records.
+				// Keep the previous addresses after a failed lookup, unless DNS says that the name has no records.
 				if dns, ok := errors.AsType[*net.DNSError](err); err == nil || len(addrs) > 0 || ok && dns.IsNotFound {
 					listed := slices.Clone(addrs)
 					n.call(func() { n.discovered(s, listed) })

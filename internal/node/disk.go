@@ -52,8 +52,8 @@ func (d *diskMonitor) checkSpace(dir string) {
 	}
 }
 
-// waitWhenFull makes the log and the data directory wait while the disk is full. When the node
-// has to stop, all waits end, also those of the state machine.
+// waitWhenFull makes writes to the log and the data directory block while the disk is full. When the node has to stop,
+// all blocked writes return, including those of the state machine.
 func (d *diskMonitor) waitWhenFull() {
 	context.AfterFunc(d.live.Context(), func() {
 		d.room.Close()

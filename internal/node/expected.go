@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 )
 
-// A member of another cluster may dial this node in place of one of its own members. This file finds out
-// what the member package needs to tell a wiped member from a node that has only reused the address.
+// A member of another cluster may dial this node, expecting one of its own members at this address. This file gathers
+// the facts from which package member decides whether this node is that member with a wiped disk, or has only reused
+// its address.
 
 // age returns the time since this node's identity was created, or 0 if that is unknown.
 func (n *Node) age() time.Duration {

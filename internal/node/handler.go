@@ -48,8 +48,8 @@ func (x *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 
 // Messages implements transport.Handler.
 func (x *handler) Messages(peer wire.Hello, b *wire.Batch) error {
-	// After the handshake, the peer may have turned out to be rolled back, or this member may have halted. Raft must
-	// not count the peer's votes and acknowledgements then.
+	// Check the peer again. Since the handshake, its disk may have turned out to be rolled back, or this member may
+	// have left Raft for good. Raft must then not count the peer's votes and acknowledgements.
 	if r := x.live.View().RecheckPeer(peer); r != nil {
 		return r
 	}
@@ -110,7 +110,7 @@ func (n *Node) roundTrip(to cluster.NodeID, took time.Duration) {
 // peerName returns the name of a member, for transport.Config.PeerName.
 func (n *Node) peerName(id cluster.NodeID) string { return n.live.View().Name(id) }
 
-// linkChanged passes an event on the connections to a peer to the member.
+// linkChanged notifies the member that the state of its connections to a peer has changed.
 func (n *Node) linkChanged(id cluster.NodeID, e wire.LinkEvent) {
 	n.call(func() { n.m.LinkChanged(id, e) })
 }
@@ -128,7 +128,7 @@ func (n *Node) tlsFailed(x transport.TLSFailure) {
 	n.peerRefused(0, "", x.Addr, x.Refusal, x.ByPeer)
 }
 
-// plainHello passes a Hello that was refused for its lack of TLS to the member.
+// plainHello notifies the member that a peer's handshake was refused because the peer doesn't use TLS.
 func (n *Node) plainHello(peer wire.Hello) {
 	if peer.ToSecure {
 		n.call(func() { n.m.DialledInPlainText(peer) })

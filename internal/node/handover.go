@@ -24,7 +24,7 @@ func (n *Node) HandOver(ctx context.Context) {
 	var reason string
 	for ctx.Err() == nil && n.ctx.Err() == nil {
 		leader := n.live.View().Status.Leader
-		// A request to a leader that has failed may get no response.
+		// Limit each attempt, because a leader that has failed may never respond.
 		try, cancel := context.WithTimeout(ctx, 2*n.live.ElectionTimeout)
 		reply := n.awaitReply(try, n.m.HandOver)
 		cancel()
@@ -32,7 +32,8 @@ func (n *Node) HandOver(ctx context.Context) {
 		case wire.ChangeRefused:
 			return
 		case wire.ChangeApplied:
-			// The change may still need this member's vote. The leader refuses the next request when it is complete.
+			// Keep asking, because the configuration change may still need this member's vote. Once the change is
+			// complete, the leader refuses the request, which ends the loop.
 			n.log.Info("this member has given up its vote")
 			continue
 		}

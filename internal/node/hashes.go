@@ -53,7 +53,7 @@ func (h hashedNode) SendHash(own wire.StateHash) {
 	}
 }
 
-// respond handles the request that another member's SendHash has sent.
+// respond handles a state hash that another member has sent with SendHash.
 func (h hashedNode) respond(peer wire.Hello, theirs wire.StateHash) wire.Response {
 	if v := h.n.live.View(); !v.InCluster() || peer.ClusterID != v.Status.ClusterID {
 		return member.NotMemberResponse()

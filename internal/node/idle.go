@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/node/outcome"
 )
 
-// errReplaced is the cause with which an idle node ends after a successful repair.
+// errReplaced is the cause with which the placeholder node of [StartIdle] ends once the data directory is repaired.
 var errReplaced = fmt.Errorf("%w: its repair has just finished", outcome.ErrNotMember)
 
 // StartIdle starts a placeholder node that responds to the program's calls while the function repair mends the data

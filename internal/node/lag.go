@@ -32,7 +32,8 @@ func (l *lag) of(id cluster.NodeID) (c replica.Complete, ok bool) {
 	return c, ok
 }
 
-// addTo sets the lags in s. They are computed now, so that they grow even while the event loop is blocked.
+// addTo fills in the members' replication lags in s. They are computed at the time of the call, so that they grow even
+// while the event loop is blocked.
 func (l *lag) addTo(s *cluster.Status) {
 	if len(s.Policy.VoterZones) == 0 {
 		return
@@ -46,7 +47,7 @@ func (l *lag) addTo(s *cluster.Status) {
 	s.Zones = cluster.Zones(s.Members)
 }
 
-// lagRecord converts this node's result c to the wall clock.
+// lagRecord converts c, the time up to which this node has all writes, to a record with a wall-clock time.
 func (n *Node) lagRecord(c replica.Complete) member.LagRecord {
 	return member.LagRecord{
 		Self:       n.cfg.Self.NodeID,

@@ -31,17 +31,16 @@ func (n *Node) Lead(ctx context.Context, work func(ctx context.Context, term uin
 func (n *Node) leadTerm(ctx context.Context, term uint64, work func(context.Context, uint64)) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	// The context ends a moment after the term. So it also carries the term: otherwise a command that work proposes
-	// in that moment would be forwarded to the next leader.
+	// Store the term in the context, because the cancellation comes a moment after the term has ended. A command
+	// proposed in that moment would otherwise be forwarded to the next leader.
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, termKey{n}, term))
 	defer cancel()
 	watching.Go(func() {
 		defer cancel()
 		_ = n.live.Wait(ctx, func(v *member.View) bool { return live.LedTerm(v) != term }) // an error ends the work too
 	})
-	// A new leader may not have applied all that its predecessor has committed. Work that
-	// began earlier would decide from an old state. A leader's read fails only if the term or
-	// the node has ended, so no term is left without its work.
+	// Apply all entries of earlier terms before calling work, which would otherwise act on stale state. On a leader,
+	// ReadIndex fails only if the term or the node has ended, so no retry is needed.
 	if _, err := n.ReadIndex(ctx); err == nil && ctx.Err() == nil {
 		work(ctx, term)
 	}

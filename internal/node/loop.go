@@ -27,15 +27,15 @@ func (n *Node) loop() {
 			ticked = true
 		case <-n.in.wake:
 			if len(n.reading)+n.waiters.count() > 1 && !n.backlog.sharing.Load() {
-				// Go runs a woken goroutine next. Let the other runnable callers add
-				// their requests first, so that they share one round of messages. During an
-				// overload, each step of a write would wait for the handlers of the flood.
+				// Yield, because Go schedules a woken goroutine next. Other runnable callers can then add their
+				// requests, and share one round of messages. This is skipped under overload, where each step of a write
+				// would wait for many request handlers.
 				goruntime.Gosched()
 			}
 		}
 		in := n.in.take()
-		// Functions run before the proposals and reads of the same batch. So a cancellation can overtake its request;
-		// cancelProposal and cancelRead leave a mark for that case.
+		// Queued functions run before the proposals and reads of the same batch, so a cancellation can overtake its
+		// request. cancelProposal and cancelRead then mark the request as cancelled.
 		for _, f := range in.funcs {
 			f()
 		}
@@ -50,8 +50,8 @@ func (n *Node) loop() {
 		n.read(in.reads)
 		n.in.recycle(in)
 		n.m.Drive()
-		// The next three calls must follow Drive, which passes new entries to the preview. Before it, the preview may
-		// hold an overwritten entry at a committed index, and they would take that entry for committed.
+		// The next three calls must follow Drive, which passes new log entries to n.preview. Until then, n.preview may
+		// hold an overwritten entry at a committed index, which these calls would treat as committed.
 		n.preview.advanceCommit(n.m.HeldSnapshot())
 		n.finishCommits()
 		n.preview.commitKeyrings()
@@ -76,7 +76,7 @@ func (n *Node) recoverLogPanic() {
 	}
 }
 
-// step passes finished jobs and received messages to the member.
+// step passes the results of log writes and applies, and the received messages, to the member.
 func (n *Node) step(in inputs) {
 	for _, j := range in.appended {
 		n.m.Appended(j)

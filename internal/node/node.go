@@ -84,7 +84,7 @@ type Config struct {
 
 // Node is a running node.
 type Node struct {
-	// The parts that package muster calls directly.
+	// The components of the node that package muster calls directly.
 	Features *features.Gate
 	Keyring  *keyring.Keeper
 	TLSMove  *keyring.TLSMove
@@ -140,7 +140,7 @@ type Node struct {
 	loopEnded chan struct{} // closed when the event loop has returned
 }
 
-// newNode returns a node that has no member yet, and no goroutines.
+// newNode returns a Node whose member.Member is not created yet. It starts no goroutines.
 func newNode(cfg Config) *Node {
 	n := &Node{
 		cfg:       cfg,

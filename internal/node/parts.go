@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// connectParts creates the parts of the node. It starts no goroutine.
+// connectParts creates the node's components and wires them together. It starts no goroutine.
 func (n *Node) connectParts() {
 	cfg, m := &n.cfg, (*memberOnLoop)(n)
 	n.backlog.live, n.backlog.callbacks = n.live, &n.callbacks

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// This file acts on entries of the log before they are applied, because one command can keep the applier busy for long.
+// This file processes log entries before they are applied, because one slow command can delay applying for a long time.
 
 // preview is what the node knows about the entries of its log that are not applied.
 type preview struct {
@@ -65,14 +65,14 @@ func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
 	return n.awaitRead(ctx, !n.preview.incomplete.Load())
 }
 
-// addStored previews the entries that an earlier process has left in the log. snapshot is the index up to which
-// the membership is known, and opened the index up to which the state machine contains the entries.
+// addStored inspects the unapplied entries that are in the log at startup. snapshot is the index up to which the
+// membership is known, and opened is the index up to which the state machine has applied the log.
 func (p *preview) addStored(log *raftlog.Log, snapshot, opened uint64) {
 	after := max(snapshot, opened)
 	p.opened = opened
 	if p.own != nil {
-		// The trust record is part of the membership, which is replayed from the snapshot even if the state machine
-		// is ahead.
+		// Scan from the snapshot on to find keyring changes. The keyring is part of the membership, which is replayed
+		// from the snapshot even if the state machine is further ahead.
 		after = snapshot
 	} else if p.machine == nil {
 		return
@@ -190,7 +190,8 @@ func (n *Node) finishCommits() {
 		case n.waiters.get(seq) == nil: // the call has already returned
 		case c.index != 0 && c.index <= committed:
 		case c.index == 0 && c.term != 0 && c.term != st.Term:
-			// The command may have been lost with its leader, and the replica would find that out only by applying the log.
+			// The term has changed and the command is not in the log, so it may have been lost with the old leader.
+			// Give up now, because the replica would find out only by applying the log.
 			err = outcome.ErrUnknownOutcome
 			if n.m.CancelProposal(seq) {
 				err = errRejected
@@ -224,7 +225,7 @@ func (p *preview) commitKeyrings() {
 	}
 }
 
-// publishKeyrings updates p.logged.
+// publishKeyrings stores a copy of the keyring changes in the log in p.logged, for other goroutines to read.
 func (p *preview) publishKeyrings() {
 	if len(p.keyrings) > 0 {
 		p.logged.Store(new(slices.Clone(p.keyrings)))
@@ -237,7 +238,7 @@ func (p *preview) publishKeyrings() {
 // the newer versions are committed, so a client's credentials must be valid in all of them. The node must have a
 // cluster token.
 func (n *Node) Keyrings() []*trust.Keyring {
-	// A change moves from logged to keyring, and then takes effect. Reading in that order misses none.
+	// Read p.logged, then p.keyring, then p.own. A keyring change moves through them in that order, so none is missed.
 	p, later := &n.preview, []loggedKeyring(nil)
 	if logged := p.logged.Load(); logged != nil {
 		later = slices.Clip(*logged)

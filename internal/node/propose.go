@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// ProposalOverhead is the size in bytes that a pending command counts in addition to its own.
+// ProposalOverhead is the number of bytes added to each command's size when the pending commands are totalled.
 const ProposalOverhead = 64
 
 // proposal is a command whose caller waits for the result.
@@ -79,7 +79,7 @@ func (n *Node) CommitAll(ctx context.Context, cmds [][]byte) (last uint64, err e
 					n.cancelProposal(p)
 				}
 			})
-			// Even if p has certainly not happened, the other commands may have.
+			// The overall outcome is unknown: even if p was certainly not committed, the other commands may have been.
 			return 0, outcome.WithContext(ctx, outcome.ErrUnknownOutcome)
 		}
 		index, _ := p.result.(uint64)
@@ -149,14 +149,14 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 // was not applied and never will be.
 var errRejected = fmt.Errorf("%w: leadership moved", outcome.ErrNotLeader)
 
-// releaseShare returns the share of the window that a proposal has used. err is the proposal's error.
+// releaseShare frees the in-flight capacity that a proposal has reserved. err is the proposal's error.
 func (n *Node) releaseShare(client *fair.Request, share fair.Share, err error) {
 	if !errors.Is(err, outcome.ErrUnknownOutcome) {
 		n.backlog.release(client, share, err)
 		return
 	}
-	// The command is probably in the log. If its share were free at once, a client with short deadlines could fill
-	// the log.
+	// The command is probably in the log, so keep its capacity reserved until it is applied. Otherwise a client with
+	// short deadlines could fill the log.
 	n.call(func() { // on the event loop, Go can't race with Close
 		n.live.Go(func() {
 			ctx, cancel := context.WithTimeout(n.ctx, maxBacklog)
@@ -169,7 +169,7 @@ func (n *Node) releaseShare(client *fair.Request, share fair.Share, err error) {
 	})
 }
 
-// proposeOnce proposes a command that was admitted, and waits for the result.
+// proposeOnce proposes a command that has passed admission control, and waits for the result.
 func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early bool) (statemachine.Result, error) {
 	p, ok := n.spareProposals.Get().(*proposal)
 	if !ok {
@@ -255,7 +255,8 @@ func (n *Node) propose(ps []*proposal) {
 			n.preview.expectCommit(p.seq)
 		}
 	}
-	// The waiters are added before the next Drive, so the applier can't reach a command before its waiter exists.
+	// Register the proposals before Raft's output is next processed, so that no command is applied before its waiter
+	// exists.
 	n.waiters.add(ps)
 	for _, p := range ps {
 		if p.canceled {
@@ -273,7 +274,7 @@ func (n *Node) cancelProposal(p *proposal) {
 	if n.waiters.get(p.seq) != p {
 		return // p is finished, or the applier is about to finish it
 	}
-	// The command has certainly not happened only if the replica has neither proposed nor forwarded it.
+	// The command is certain never to be applied only if the replica has neither proposed nor forwarded it.
 	if n.m.CancelProposal(p.seq) {
 		n.waiters.take(p.seq)
 		p.Finish(nil, errGivenUp)

@@ -62,7 +62,8 @@ func (n *Node) awaitRead(ctx context.Context, ahead bool) (uint64, error) {
 	if n.ended.Err() != nil { // a stalled disk blocks the event loop, which should have finished r
 		return 0, n.live.StoppedErr()
 	}
-	// r is not reused. The event loop may still finish it, which would release a later read with an old index.
+	// Don't return r to the pool. The event loop may still finish r, which would complete a later read with a stale
+	// index.
 	n.call(func() { n.cancelRead(r) })
 	if n.callbacks.inApplier() {
 		return 0, outcome.ErrInApplier
@@ -154,7 +155,8 @@ func (n *Node) Ready(ctx context.Context) error {
 		_, err = n.ReadIndex(ctx)
 	}
 	if err == nil {
-		// While the witness votes in place of this member, this member could not take over from the leader.
+		// Also wait while the witness acknowledges writes in place of this member, which could not replace the leader
+		// then.
 		err = n.live.Wait(ctx, func(v *member.View) bool { return !v.Status.Degraded.Lacks(n.cfg.Self.NodeID) })
 	}
 	if err != nil && ctx.Err() != nil {

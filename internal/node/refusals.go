@@ -69,8 +69,8 @@ func (r *refusals) put(k refusalKey, name string, x *wire.Refusal, now time.Time
 	return true
 }
 
-// accepted records that this node has accepted the node that advertises addr, so that earlier
-// refusals are no longer reported. They are kept, so that a repeated one is not logged again.
+// accepted records that this node has accepted a connection from the node that advertises addr, so that earlier
+// refusals are no longer reported. The refusals stay stored, so that a repeated one is not logged again.
 func (r *refusals) accepted(addr string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -82,7 +82,7 @@ func (r *refusals) accepted(addr string) {
 	}
 }
 
-// own returns the recent refusals by this node, sorted by address.
+// own returns the connections that this node has recently refused, sorted by address.
 func (r *refusals) own(now time.Time) (out []diagnose.Refusal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -81,8 +81,8 @@ func (b *runtime) After(d time.Duration, done func()) {
 
 // Changed implements member.Watcher.
 func (b *runtime) Changed(v *member.View) {
-	// Switch before the view is published. The view wakes the keyring's Keeper, which closes the connections without
-	// a token only if the keyring is exclusive by then.
+	// Make the keyring require tokens before publishing the view. Publishing wakes keyring.Keeper, which closes the
+	// connections without a token only if tokens are required by then.
 	if b.cfg.Keyring != nil && v.TokenOnly && !b.idle {
 		b.cfg.Keyring.SetExclusive()
 	}
@@ -132,8 +132,8 @@ func (b *runtime) Unknown(seq uint64) {
 func (b *runtime) ReadDone(r replica.ReadDone) {
 	if x := b.reading[r.Token]; x != nil {
 		delete(b.reading, r.Token)
-		// Update the preview before the caller wakes. Otherwise a caller of ReadAhead could miss a command or a
-		// revocation that was committed before its read.
+		// Publish the commit index and committed keyring changes before waking the reader. Otherwise a caller of
+		// ReadAhead could miss a command or a revocation that was committed before its read.
 		b.preview.advanceCommit(b.m.HeldSnapshot())
 		b.preview.commitKeyrings()
 		x.finish(r.Index, nil)

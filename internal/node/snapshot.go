@@ -202,7 +202,8 @@ func (n *Node) serveFetch(ctx context.Context, peer wire.Hello, conn net.Conn) {
 	release := func() {}
 	defer func() { release() }()
 	err := snapshot.Serve(ctx, conn, func(index uint64) (*snapshot.Snapshot, error) {
-		// A snapshot holds all data, and nodes that were never admitted can connect too.
+		// Check that the peer is a member: a snapshot holds all data, and nodes that were never admitted can connect
+		// too.
 		m, ok := n.live.View().Membership.Member(peer.Self.NodeID)
 		if !ok || m.Incarnation != peer.Self.Incarnation || !m.NodeRole.StoresData() {
 			return nil, errors.New("only members with data may ask for a snapshot")

@@ -26,7 +26,8 @@ func (n *Node) TakeSnapshot(ctx context.Context) error {
 	if n.live.Applied.Load() == 0 {
 		return outcome.ErrNotMember
 	}
-	// The applied index may be too low: Propose returns before the event loop learns that its command is applied.
+	// Use the commit index. The applied index may be too low, because Propose returns before the event loop learns that
+	// its command is applied.
 	index, err := onLoop(ctx, n, func() uint64 { _, committed := n.m.Indexes(); return committed })
 	if err != nil {
 		return err

@@ -24,8 +24,8 @@ func (n *Node) appender() {
 			start := time.Now()
 			written, err := w.RunBatch(jobs)
 			n.writing.stop()
-			// Stop instead of retrying: the kernel may have dropped the data, and a second sync could succeed without
-			// it.
+			// Stop the node instead of retrying. The kernel may have dropped the data, and a second sync could still
+			// succeed.
 			if err != nil {
 				n.live.Stop(err)
 				return
@@ -52,7 +52,7 @@ func (n *Node) restore(snap *snapshot.Snapshot) error {
 
 // applier calls the state machine until the node ends.
 func (n *Node) applier(a *member.Applier) {
-	// Other goroutines read this field only after they have seen applying set, so it needs no lock.
+	// This field needs no lock: other goroutines read it only after they have seen the flag n.callbacks.applying set.
 	n.callbacks.applier = live.GoroutineID()
 	defer func() {
 		// The applier has taken these proposals from n.waiters, so failRequests can't finish them.
@@ -104,7 +104,8 @@ func (n *Node) applyBatch(a *member.Applier, jobs []member.ApplyJob) (finished i
 	}
 	n.backlog.queued.Add(-int64(batch.Commands))
 	n.tracer.recordApplies(jobs[:finished], start)
-	// This advances the applied index and releases reads, so it must follow the check of the replay.
+	// Report completion only after CheckReplay has verified the state: this advances the applied index and unblocks
+	// reads.
 	n.in.put(func(in *inputs) { in.completed = append(in.completed, done...) })
 	if batch.HashPoint {
 		err = n.hashes.AtHashPoint(a.Through())

@@ -19,15 +19,15 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 )
 
-// Raft needs no synchronized clocks, but certificates and everybody who compares logs do. So a
-// clock that differs from this node's is reported. For the time of commands, see CommandTime.
+// Settings for comparing the members' clocks. Raft needs no synchronized clocks, but certificates and log timestamps
+// do, so a clock that differs from this node's is reported. For the time of commands, see CommandTime.
 const (
 	clockInterval = 5 * time.Second        // time between two comparisons, each with the next peer
 	clockSkew     = 500 * time.Millisecond // smallest difference that is reported
 	clockExpiry   = 3 * time.Minute        // how long a comparison is valid
 )
 
-// Monitor compares the clocks on behalf of one node. Any goroutine may use it.
+// Monitor compares this node's wall clock with those of the other members. It is safe for concurrent use.
 type Monitor struct {
 	Live      *live.State
 	Cluster   Cluster
@@ -48,7 +48,7 @@ type Monitor struct {
 	fallback clock.Reading           // replaces this node's clock while a jump is delayed
 }
 
-// Cluster reaches the leader of the node's cluster.
+// Cluster has the node's methods that send requests to the cluster's leader.
 type Cluster interface {
 	ReadIndex(context.Context) (uint64, error)
 }
@@ -59,7 +59,7 @@ type Transport interface {
 	Peers() []transport.PeerStatus
 }
 
-// Machine is a state machine that keeps a time; see statemachine.Timekeeper.
+// Machine is a state machine that keeps a replicated clock; see statemachine.Timekeeper.
 type Machine interface {
 	ReplicatedTime() time.Time
 }
@@ -112,8 +112,8 @@ func (c *Monitor) compareClocks() {
 	}
 }
 
-// forgetAbsent drops the clocks of removed members, and the expired ones of members that are down. The clock of a
-// connected peer stays: if this node's clock is far off, certificates seem invalid, and no new reading succeeds.
+// forgetAbsent drops the clock readings of removed members, and the expired readings of members that are down. It keeps
+// those of connected peers: if this node's clock is far off, certificates seem invalid, and no new reading succeeds.
 func (c *Monitor) forgetAbsent(peers []transport.PeerStatus) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -131,7 +131,7 @@ func (c *Monitor) compareClock(p transport.PeerStatus) {
 	}
 }
 
-// read reads the clock of a member, which may be this one. It records the clock of a peer.
+// read reads the clock of a member, which may be this one. For a peer, it also records the clock skew.
 func (c *Monitor) read(ctx context.Context, addr string, id cluster.NodeID) clock.Reading {
 	if id == c.Live.Self {
 		return clock.Reading{Wall: c.wallTime(), At: time.Now()}

@@ -10,10 +10,11 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 )
 
-// pollWait is how long after the start of a poll ClusterTime waits for it. It is also the least time between two polls.
+// pollWait is how long ClusterTime waits for a poll of the members' clocks, counted from the start of the poll. It is
+// also the minimum time between two polls.
 const pollWait = 500 * time.Millisecond
 
-// agree reports whether two clocks confirm each other.
+// agree reports whether two clock readings are within a second of each other.
 func agree(a, b time.Time) bool { return a.Sub(b).Abs() <= time.Second }
 
 // ClusterTime returns the time on which most clocks agree; see muster.Node.ClusterTime.
@@ -38,7 +39,8 @@ func (c *Monitor) isUnread(p transport.PeerStatus) bool {
 	return p.Connected && c.skews[p.ID].At.IsZero() && !c.ignores(p.ID)
 }
 
-// ignores reports whether id is a remote peer. Its clock doesn't count, because reading it would delay commands.
+// ignores reports whether id is a learner outside the voter zones. Such a distant member's clock is not used, because
+// reading it would delay commands.
 func (c *Monitor) ignores(id cluster.NodeID) bool {
 	all := &c.Live.View().Membership
 	m, _ := all.Member(id)

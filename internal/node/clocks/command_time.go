@@ -67,7 +67,8 @@ func (c *Monitor) replicatedTime() time.Time {
 func (c *Monitor) CommandTime(ctx context.Context) time.Time {
 	t, checked := c.tryCommandTime(ctx)
 	if !checked {
-		// The command would wait for a quorum too. It would then be applied with the time from before the outage.
+		// Wait for a quorum and try again. Otherwise the command itself would wait for the quorum, and then be applied
+		// with a time from before the outage.
 		if _, err := c.Cluster.ReadIndex(ctx); err == nil {
 			t, _ = c.tryCommandTime(ctx)
 		}
@@ -75,11 +76,13 @@ func (c *Monitor) CommandTime(ctx context.Context) time.Time {
 	return t
 }
 
-// tryCommandTime is like CommandTime, but polls at most once. checked is false if too few members have responded.
+// tryCommandTime is like CommandTime, but polls the members' clocks at most once. checked is false if too few members
+// have responded.
 func (c *Monitor) tryCommandTime(ctx context.Context) (t time.Time, checked bool) {
 	t, checked = c.wallTime(), true
 	var unused *event.Reason
-	// A clock within the tolerance advances the replicated time by at most that much, so it needs no poll.
+	// Poll the other clocks only if this clock is more than timeTolerance ahead of the state machine's time. Otherwise
+	// it can advance that time by at most timeTolerance.
 	if isAhead(t, c.replicatedTime()) {
 		p, err := c.awaitPoll(ctx)
 		if err != nil {
@@ -98,7 +101,8 @@ func (c *Monitor) tryCommandTime(ctx context.Context) (t time.Time, checked bool
 func (c *Monitor) chooseTime(p *clockPoll) (time.Time, *event.Reason) {
 	own, replicated := c.watchClock(), c.replicatedTime()
 	if !p.enough {
-		// The replicated time is always safe: a later command can advance it, but none can take it back.
+		// Fall back to the state machine's time, which is always safe: a later command can advance it, whereas a jump
+		// ahead can't be undone.
 		return replicated, new(diagnose.ClockUnchecked())
 	}
 	clocks := []time.Time{own}
@@ -112,7 +116,7 @@ func (c *Monitor) chooseTime(p *clockPoll) (time.Time, *event.Reason) {
 	if len(clocks) == 1 {
 		return c.delayJump(own, replicated)
 	}
-	// A majority of the clocks has reached the lower median.
+	// Compare with the lower median, the latest time that a majority of the clocks has reached.
 	if majority := clocks[(len(clocks)-1)/2]; isAhead(own, majority) {
 		return majority, new(diagnose.ClockOutvoted(formatTime(own), formatTime(majority)))
 	}
@@ -156,7 +160,8 @@ func (c *Monitor) watchClockLocked() time.Time {
 
 // awaitPoll returns a recent poll of the members' clocks, after waiting for its end.
 func (c *Monitor) awaitPoll(ctx context.Context) (*clockPoll, error) {
-	// After a start the membership is that of the snapshot, in which this node may still be alone.
+	// Catch up before concluding that this node is the only member. Just after a start, the membership comes from the
+	// snapshot and may be outdated.
 	if !c.caughtUp.Load() && len(c.Live.View().Membership.Members) <= 1 {
 		if _, err := c.Cluster.ReadIndex(ctx); err != nil {
 			return nil, err
@@ -172,7 +177,8 @@ func (c *Monitor) awaitPoll(ctx context.Context) (*clockPoll, error) {
 	return p, err
 }
 
-// currentPoll returns the last poll. It starts a new one if there is none, or if the last one is outdated.
+// currentPoll returns the latest poll of the members' clocks. It starts a new poll if there is none, or if the latest
+// is outdated.
 func (c *Monitor) currentPoll(outdated func(*clockPoll) bool) *clockPoll {
 	c.mu.Lock()
 	if p := c.poll; p != nil && !outdated(p) {
@@ -226,7 +232,7 @@ func (c *Monitor) pollClocks(v *member.View, p *clockPoll) {
 		if agree(c.wallTime(), r.Wall) && !overflows(r.Wall) {
 			agreeing++
 		}
-		// The remaining clocks can't outvote this node's any more.
+		// Stop early if a majority agrees with this node's clock, because the remaining responses can't change that.
 		if p.enough && 2*agreeing > len(asked) {
 			return
 		}
@@ -239,7 +245,7 @@ type clockResponse struct {
 	clock.Reading
 }
 
-// Why returns the reasons about this node's clock and the replicated time.
+// Why returns diagnostics about this node's clock and the state machine's time.
 func (c *Monitor) Why() (out []event.Reason) {
 	if r := c.unused.Load(); r != nil {
 		out = append(out, diagnose.About(c.Live.Self, "", *r))

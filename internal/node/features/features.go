@@ -1,4 +1,5 @@
-// Package features makes a cluster require a feature, after all members have confirmed and recorded it.
+// Package features enables a new command or format for a whole cluster, after all members have confirmed that they
+// support it and have recorded it on disk.
 package features
 
 import (
@@ -15,7 +16,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// Gate checks and requires features on behalf of one node. All fields must be set. Any goroutine may use it.
+// Gate checks which features the members support, and makes the cluster require them. All fields must be set. It is
+// safe for concurrent use.
 type Gate struct {
 	Live         *live.State
 	Cluster      Cluster
@@ -26,7 +28,7 @@ type Gate struct {
 	RefusedError func(code, reason string) error
 }
 
-// Cluster reaches the leader of the node's cluster.
+// Cluster has the node's methods that send requests to the cluster's leader.
 type Cluster interface {
 	ReadIndex(context.Context) (uint64, error)
 	Change(context.Context, wire.Change) (wire.ChangeReply, error)
@@ -38,9 +40,9 @@ type Transport interface {
 	Disconnect(cluster.NodeID)
 }
 
-// Member is this node's member.
+// Member saves required features in this node's data directory.
 type Member interface {
-	// RecordFeature returns when the data directory durably requires the feature.
+	// RecordFeature durably records in the data directory that only a program with the feature may open it.
 	RecordFeature(context.Context, cluster.Feature) (wire.Response, error)
 }
 
@@ -66,8 +68,8 @@ func (g *Gate) Require(ctx context.Context, f cluster.Feature) error {
 	return nil
 }
 
-// tryRequire requires f of the current members. It is refused with wire.CodeNotRecorded if a
-// member is added meanwhile.
+// tryRequire makes one attempt to have all current members require the feature f. The attempt is refused with
+// wire.CodeNotRecorded if a member is added meanwhile.
 func (g *Gate) tryRequire(ctx context.Context, f cluster.Feature) error {
 	v := g.Live.View()
 	if v.Membership.Features.Has(f) {
@@ -93,7 +95,7 @@ func (g *Gate) tryRequire(ctx context.Context, f cluster.Feature) error {
 	if _, err := g.Cluster.Change(ctx, wire.Change{Require: &r, Why: "asked for"}); err != nil {
 		return err
 	}
-	// The change is committed even if this wait fails.
+	// Wait until this node has applied the change. Ignore the error, because the change is committed anyway.
 	_ = g.Live.Wait(ctx, func(v *member.View) bool { return v.Membership.Features.Has(f) })
 	return nil
 }
@@ -132,7 +134,8 @@ func (g *Gate) RequireOfRunning(ctx context.Context, f cluster.Feature) error {
 			majority++
 		}
 	}
-	// Without a majority, Require names the members that are down.
+	// Fall back to Require if all members are running. Also do so without a leader or a majority: Require then fails
+	// with an error that names the members that are down.
 	if _, leaderDown := down.Load(v.Status.Leader); allRun || leaderDown || majority <= 0 {
 		return g.Require(ctx, f)
 	}
@@ -143,7 +146,8 @@ func (g *Gate) RequireOfRunning(ctx context.Context, f cluster.Feature) error {
 		return g.Record(ctx, m, f)
 	})
 	if err == nil {
-		// Features are checked when a connection is opened, and a member that has only paused keeps its connections.
+		// Disconnect the members that didn't respond. Features are checked only when a connection is opened, and a
+		// member that has merely paused would keep its connections.
 		for id := range down.Range {
 			g.Transport.Disconnect(id.(cluster.NodeID))
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// This file creates the first authority of a cluster, and retires the previous one after a rotation.
+// This file creates the first certificate authority of a cluster, and retires the previous one after a rotation.
 
 // createAuthority makes sure that the cluster has a certificate authority, and that this node has the newest trust
 // record (the cluster's tokens and authorities). If the cluster was founded without a cluster token, it first waits
@@ -40,13 +40,15 @@ func (k *Keeper) createAuthority() {
 // tryCreateAuthority is one attempt of createAuthority. It returns false if another is needed.
 func (k *Keeper) tryCreateAuthority(ctx context.Context) (done bool) {
 	keyring := k.Keyring
-	// Catch up first. An old membership may lack the newest trust record, or a member that has no token.
+	// Catch up first. An outdated membership may lack the newest tokens and authorities, or omit a member that has no
+	// cluster token.
 	if _, err := k.Cluster.ReadIndex(ctx); err != nil {
 		return false
 	}
 	v := k.Live.View()
 	if v.Membership.KeyringVersion > 0 {
-		// This member may not have recorded the feature yet, if a leader failed during the move.
+		// Record on disk that the cluster uses tokens. This member may have missed that step if a leader failed while
+		// the cluster was switching to a token.
 		if k.Features.Record(ctx, v.Status.Self, wire.FeatureToken) != nil {
 			return false
 		}
@@ -54,8 +56,7 @@ func (k *Keeper) tryCreateAuthority(ctx context.Context) (done bool) {
 			k.waits.Store(new(diagnose.TokenUnknownLocked()))
 			return true // only a restart with another token helps
 		}
-		// Only now is a token that is missing in the trust record known to be invalid, and not just newer than the
-		// record.
+		// The keyring has caught up. Only from now on is an unknown token certainly invalid, rather than newly added.
 		keyring.SetUpToDate()
 		k.waits.Store(nil)
 		return true
@@ -63,14 +64,14 @@ func (k *Keeper) tryCreateAuthority(ctx context.Context) (done bool) {
 	var err error
 	switch leads := live.LedTerm(v) > 0; {
 	case !keyring.Exclusive():
-		// Once a member has recorded the feature, it refuses nodes without its token. So every member
-		// must first prove that it has the same token.
+		// Check that all members have the same cluster token first. Once a member has recorded that tokens are
+		// required, it refuses nodes without its token.
 		if err = live.ForEachMember(ctx, v, k.checkToken); err == nil && leads {
 			err = k.Features.Require(ctx, wire.FeatureToken)
 		}
 	case leads:
-		// This node may have joined during the move. Creating the authority now would shut out
-		// the members that have no token yet. A member that is down is ignored, so that a new cluster
+		// This node may have joined while the cluster was switching to a token. Creating the certificate authority now
+		// would shut out the members that have no token yet. A member that is down is ignored, so that a new cluster
 		// gets its authority even if a founder has failed.
 		err = live.ForEachMember(ctx, v, k.checkNotTokenless)
 	}
@@ -82,7 +83,7 @@ func (k *Keeper) tryCreateAuthority(ctx context.Context) (done bool) {
 		k.waits.Store(nil)
 	}
 	if live.LedTerm(v) > 0 {
-		// If two leaders try this, the second change is refused.
+		// Propose version 1 of the keyring. If two leaders both do so, the second proposal is refused.
 		first := &wire.KeyringUpdate{Version: 1, Sealed: keyring.First()}
 		_, _ = k.Cluster.Change(ctx, wire.Change{Keyring: first, Why: "the first authority"})
 	}
@@ -123,7 +124,8 @@ func (k *Keeper) RetireAuthority(ctx context.Context) error {
 		if r.HasLastingToken() {
 			return true, nil
 		}
-		// A member that has missed the rotation could not connect any more.
+		// Wait until every member uses the new certificate authority. A member that has missed the rotation could no
+		// longer connect.
 		err := live.ForEachMember(ctx, k.Live.View(), func(ctx context.Context, m cluster.Member) error {
 			return k.awaitIssuer(ctx, m, r.NewestIssuer())
 		})

@@ -20,7 +20,7 @@ import (
 // ListCertificate runs edit, which signs a client certificate and lists it in the cluster's replicated trust record.
 // Unlike Edit, it combines concurrent calls into one change of that record.
 func (k *Keeper) ListCertificate(ctx context.Context, edit trust.Edit) error {
-	// Without a quorum, this returns an error that says so.
+	// Sync first, so that a missing quorum is reported as such.
 	if err := k.Sync(ctx); err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (k *Keeper) ListCertificate(ctx context.Context, edit trust.Edit) error {
 		}
 		return r.Err
 	case <-ctx.Done():
-		// The edit may already be part of a change that is in flight.
+		// The outcome is unknown, because the edit may already have been proposed.
 		return fmt.Errorf("%w: %w", outcome.ErrUnknownOutcome, ctx.Err())
 	}
 }
@@ -55,7 +55,8 @@ func (k *Keeper) RevokeCertificates(ctx context.Context, why string, edit trust.
 	return k.Edit(ctx, why, edit)
 }
 
-// ListLimitedCertificate is like ListCertificate for a certificate with an end, or without a user.
+// ListLimitedCertificate is like ListCertificate for a certificate with a final expiry that renewals can't extend, or
+// without a user name.
 func (k *Keeper) ListLimitedCertificate(ctx context.Context, edit trust.Edit) error {
 	const refusal = "nothing was issued, because a member of release 0.4.0 or earlier would ignore the certificate's limits: "
 	if err := k.requireFor(ctx, edit, wire.FeatureCertificateLimits, refusal); err != nil {
@@ -64,10 +65,10 @@ func (k *Keeper) ListLimitedCertificate(ctx context.Context, edit trust.Edit) er
 	return k.ListCertificate(ctx, edit)
 }
 
-// requireFor requires a feature without which a member would ignore the result of edit. It doesn't commit the edit.
-// refusal begins the error if a member lacks the feature.
+// requireFor makes the running members require the feature f, without which a member would ignore the result of edit.
+// It doesn't commit the edit. If a member lacks f, the error text begins with refusal.
 func (k *Keeper) requireFor(ctx context.Context, edit trust.Edit, f cluster.Feature, refusal string) error {
-	// A request that is refused anyway must not keep the members from going back to an earlier release.
+	// Do a dry run of the edit first. Requiring the feature prevents a downgrade, which a refused request must not do.
 	err := k.Edit(ctx, "", func(r *trust.Record) (bool, error) {
 		_, err := edit(r)
 		return false, err
@@ -78,14 +79,14 @@ func (k *Keeper) requireFor(ctx context.Context, edit trust.Edit, f cluster.Feat
 	// Don't wait for members that are down, because a stolen certificate must be revoked at once. watchFeature later
 	// makes the whole cluster require the feature.
 	if err := k.Features.RequireOfRunning(ctx, f); err != nil {
-		// Some members may have recorded the feature, but the outcome of the edit is known.
+		// Report a refusal: some members may have recorded the feature, but the edit was certainly not made.
 		return k.RefusedError(string(wire.RefusedFeature), refusal+joinErrors(err))
 	}
 	return nil
 }
 
-// watchRevocations makes the cluster require the features that its revoked and its limited certificates need. It runs
-// until the node ends.
+// watchRevocations makes the cluster require support for revoked certificates, and for certificates with a final expiry
+// or no user, once such certificates exist. It runs until the node ends.
 func (k *Keeper) watchRevocations() {
 	k.Live.Go(func() {
 		k.watchFeature(wire.FeatureCertificateLimits, k.Keyring.HasLimited, "a member may ignore the limits of client certificates")
@@ -93,7 +94,8 @@ func (k *Keeper) watchRevocations() {
 	k.watchFeature(wire.FeatureRevocation, k.Keyring.HasRevoked, "a member may still accept the client certificates that were revoked")
 }
 
-// watchFeature makes the cluster require f once used returns true. It logs warning if that fails.
+// watchFeature makes the cluster require the feature f once the function used returns true. If that fails, it logs the
+// given warning.
 func (k *Keeper) watchFeature(f cluster.Feature, used func() bool, warning string) {
 	for warned := false; wait.Sleep(k.Live.Context(), checkInterval) == nil; {
 		if !used() || k.Live.View().Membership.Features.Has(f) {
@@ -142,7 +144,8 @@ func (k *Keeper) RevokeAnonymous(ctx context.Context, open func(address string) 
 	return err
 }
 
-// Review revokes the certificates and tokens that have lost a user on which they depend; see muster.Authority.Review.
+// Review revokes the certificates and tokens that depend on a user who was deleted, or who lacks the role root; see
+// muster.Authority.Review.
 func (k *Keeper) Review(ctx context.Context, users func() trust.Users) error {
 	due := false
 	if k.Keyring.Version() > 0 {
@@ -157,7 +160,8 @@ func (k *Keeper) Review(ctx context.Context, users func() trust.Users) error {
 	const msg = "revoked the certificates of deleted users, and credentials that were obtained without the role root"
 	var stale error
 	err := k.revokeAndLog(ctx, msg, func(r *trust.Record) ([]string, bool) {
-		// The trust record may be ahead of the state machine. A user who was just added would then look deleted.
+		// Let the state machine catch up first. The list of certificates may be ahead of it, and a user who was just
+		// added would then look deleted.
 		if _, stale = k.Cluster.ReadIndex(ctx); stale != nil {
 			return nil, false
 		}
@@ -179,8 +183,8 @@ func (k *Keeper) RevokeUser(ctx context.Context, name string) error {
 	})
 }
 
-// revokeAndLog commits an edit that returns the serial numbers and token IDs that it has revoked, and logs them. Like
-// RevokeAnonymous, it doesn't wait until all members enforce revocations.
+// revokeAndLog commits edit, and logs the revoked serial numbers and token IDs that edit returns. Like RevokeAnonymous,
+// it doesn't wait until all members enforce revocations.
 func (k *Keeper) revokeAndLog(ctx context.Context, msg string, edit func(*trust.Record) ([]string, bool)) error {
 	var revoked []string
 	err := k.Edit(ctx, "", func(r *trust.Record) (changed bool, _ error) {

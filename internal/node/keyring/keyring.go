@@ -35,13 +35,13 @@ type Keeper struct {
 	Dir          Dir
 	RefusedError func(code, reason string) error
 
-	// WithCommitted returns the membership with the newest committed trust record, which may not be applied yet.
+	// WithCommitted returns the membership with the newest committed keyring, which may not be applied yet.
 	WithCommitted func(cluster.Membership) cluster.Membership
 
 	waits atomic.Pointer[event.Reason] // why the node can't use the cluster's authority yet, or nil
 }
 
-// Cluster reaches the leader of the node's cluster.
+// Cluster has the node's methods that send requests to the cluster's leader.
 type Cluster interface {
 	ReadIndex(context.Context) (uint64, error)
 	Change(context.Context, wire.Change) (wire.ChangeReply, error)
@@ -55,7 +55,7 @@ type Transport interface {
 	SpareError(addr string) error
 }
 
-// Features checks and requires features; see features.Gate.
+// Features checks which features the members support, and makes the cluster require them; see features.Gate.
 type Features interface {
 	SupportedBy(context.Context, cluster.Member) (cluster.Features, error)
 	Record(context.Context, cluster.Member, cluster.Feature) error
@@ -84,14 +84,15 @@ func (k *Keeper) Start() {
 	k.Live.Go(k.trackExposed)
 }
 
-// follow adopts each new trust record of the cluster, and closes the connections that are no longer
-// valid, until the node ends.
+// follow updates this node's keyring whenever the cluster's tokens or certificates change, and closes the connections
+// whose credentials are no longer valid. It runs until the node ends.
 func (k *Keeper) follow() {
 	own, warned := k.Keyring.Own().ID(), false
 	for k.Live.Context().Err() == nil {
 		seen := k.Live.View()
 		_ = k.adopt(seen) // Why reports the error
-		// Why doesn't report an invalid token, which is normal for a member that has joined with a short-lived one.
+		// Log an invalid token once. [Keeper.Why] doesn't report it, because it is normal for a member that joined with
+		// a short-lived token.
 		if v := k.Keyring.Verdict(own); !warned && seen.InCluster() && (v == trust.Expired || v == trust.Revoked) {
 			warned = true
 			k.Live.Logger.Warn("this member's token is no longer valid; the member keeps running, "+
@@ -114,8 +115,7 @@ func (k *Keeper) follow() {
 	}
 }
 
-// adopt updates and saves this node's keyring if the membership in v, or a committed entry, has a newer
-// trust record.
+// adopt updates and saves this node's keyring if the membership in v, or a committed entry, has a newer version of it.
 func (k *Keeper) adopt(v *member.View) error {
 	m := v.Membership
 	if k.Keyring.Version() > 0 { // the first record takes effect together with the feature that it requires
@@ -128,7 +128,8 @@ func (k *Keeper) adopt(v *member.View) error {
 	return err
 }
 
-// Update adopts the newest committed trust record that this node knows, if follow has not done so yet.
+// Update brings this node's keyring up to the newest version known to be committed, without waiting for the background
+// goroutine to do so.
 func (k *Keeper) Update() {
 	if v := k.Live.View(); k.WithCommitted(v.Membership).KeyringVersion > k.Keyring.Version() {
 		_ = k.adopt(v) // Why reports the error
@@ -138,7 +139,7 @@ func (k *Keeper) Update() {
 // joinErrors returns the text of an error of live.ForEachMember on one line.
 func joinErrors(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
-// Why returns the reasons that concern the tokens of this node and of witnesses.
+// Why returns diagnostics about the tokens of this node and of witnesses.
 func (k *Keeper) Why() []event.Reason { return append(k.whyOwnToken(), k.whyWitnesses()...) }
 
 func (k *Keeper) whyOwnToken() []event.Reason {
@@ -158,8 +159,8 @@ func (k *Keeper) Sync(ctx context.Context) error {
 	if k.Keyring.Own().IsWitnessToken() {
 		return outcome.ErrWitness
 	}
-	// A script asks for its first certificate as soon as it has started the nodes. If the cluster is not
-	// founded by then, ReadIndex returns the error.
+	// Wait briefly for the cluster to be founded, because scripts request a certificate right after starting the nodes.
+	// If the wait times out, ReadIndex returns the error.
 	founding, cancel := context.WithTimeout(ctx, 2*k.Live.ElectionTimeout)
 	defer cancel()
 	_ = k.Live.Wait(founding, (*member.View).InCluster)
@@ -178,8 +179,8 @@ func (k *Keeper) Sync(ctx context.Context) error {
 	return nil
 }
 
-// Edit changes the cluster's trust record with edit, which may be called several times. An error
-// of edit is returned as a refusal. The text why, if any, is logged if the trust record has changed.
+// Edit changes the trust record (the cluster's tokens, authorities and certificates) with edit, which may be called
+// several times. An error of edit is returned as ErrRefused. The text why, if any, is logged after a change.
 func (k *Keeper) Edit(ctx context.Context, why string, edit func(*trust.Record) (changed bool, err error)) error {
 	var refusal error // of the last attempt
 	var tried uint64  // the version of that attempt
@@ -190,8 +191,8 @@ func (k *Keeper) Edit(ctx context.Context, why string, edit func(*trust.Record) 
 		if k.Keyring.Version() < tried {
 			return refusal // the record is unchanged, so no concurrent change has caused the refusal
 		}
-		// The change replaces the whole trust record, and is accepted only as the successor of the version that was
-		// edited. So it can't undo a concurrent change, such as a revocation.
+		// The change is a compare-and-swap of the whole keyring, based on its version. So it can't undo a concurrent
+		// change, such as a revocation.
 		sealed, version, err := k.Keyring.Edit(edit)
 		if err != nil {
 			return k.RefusedError(event.CodeInvalid, err.Error())

@@ -17,9 +17,9 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// TLSMove ends the move of a running cluster from plain text to TLS; see [transport.Move]. Each member ends
-// its own part, when it has reached all other members with TLS. The log is not involved, so the members
-// that still speak plain text may run an earlier release.
+// TLSMove completes the rolling switch of a cluster from plain text to TLS; see [transport.Move]. Each member stops
+// accepting plain text once it has reached all other members with TLS. The Raft log is not involved, so the members
+// that still use plain text may run an earlier release.
 type TLSMove struct {
 	Live      *live.State
 	Keyring   *trust.Keyring // nil without a token
@@ -32,9 +32,10 @@ type TLSMove struct {
 	waits atomic.Pointer[event.Reason] // why the move has not ended, or nil
 }
 
-// Member is this node's member.
+// Member saves this node's TLS mode in its data directory.
 type Member interface {
-	// RecordPeerMode saves the mode in the data directory, and reports whether the mode is durable.
+	// RecordPeerMode saves in the data directory whether peers use plain text or TLS, and reports whether that
+	// succeeded.
 	RecordPeerMode(member.PeerMode) bool
 }
 
@@ -56,8 +57,8 @@ func (t *TLSMove) Run() {
 	if t.Active() {
 		t.Live.Logger.Warn("the cluster is moving to TLS: this member also accepts plain text until all members have TLS")
 	}
-	// Only a leader proves that the cluster speaks plain text. A member of a cluster with TLS that was
-	// started without TLS by mistake must not accept plain text at its next start.
+	// Wait for a leader before recording plain-text mode: only that proves that the cluster uses plain text. A member
+	// of a TLS cluster that was started without TLS by mistake must not accept plain text at its next start.
 	if t.Live.Wait(t.Live.Context(), live.HasLeader) != nil ||
 		!t.Member.RecordPeerMode(member.PlainPeers) || !t.UsesTLS {
 		return
@@ -67,7 +68,7 @@ func (t *TLSMove) Run() {
 			return
 		}
 	}
-	// The mode is durable first, so that a restart can't accept plain text that was refused before.
+	// Save the TLS-only mode before enforcing it, so that a restart can't accept plain text that was refused before.
 	if t.Member.RecordPeerMode(member.TLSPeers) {
 		t.Move.End()
 		t.Transport.CloseOutdated()
@@ -79,11 +80,12 @@ func (t *TLSMove) Run() {
 func (t *TLSMove) allHaveTLS() bool {
 	ctx, cancel := context.WithTimeout(t.Live.Context(), 2*member.CallTimeout)
 	defer cancel()
-	// A member that lags may not know of a new member that speaks plain text.
+	// Catch up first, because a lagging member may not know of a new member that uses plain text.
 	if _, err := t.Cluster.ReadIndex(ctx); err != nil {
 		return false
 	}
-	// A member refuses plain text only once all have had TLS. So those that are down need not be waited for.
+	// If some member already refuses plain text, it has seen all members use TLS. In that case, don't wait for members
+	// that are down.
 	v := t.Live.View()
 	ended := slices.ContainsFunc(v.Membership.Members, func(m cluster.Member) bool { return t.Move.RefusesPlain(m.PeerAddr) })
 	err := live.ForEachMember(ctx, v, func(ctx context.Context, m cluster.Member) error { return t.checkTLS(ctx, m, ended) })
@@ -108,14 +110,15 @@ func (t *TLSMove) checkTLS(ctx context.Context, m cluster.Member, mayBeDown bool
 	case !hello.TLS:
 		return fmt.Errorf("member %s runs without TLS", m.Name)
 	}
-	// The first call may have used plain text. If the certificates don't match, ending the move would cut m off.
+	// Call again with TLS only, because the first call may have used plain text. If the certificates don't match,
+	// refusing plain text would cut m off.
 	if _, _, err := t.Transport.Call(transport.TLSOnly(ctx), m.PeerAddr, m.ID, probe); err != nil {
 		return fmt.Errorf("member %s can't be reached with TLS (%w)", m.Name, err)
 	}
 	return nil
 }
 
-// Why returns the reason for which the move to TLS has not ended, if there is one.
+// Why explains why the switch from plain text to TLS is not complete, if there is a known reason.
 func (t *TLSMove) Why() []event.Reason {
 	if r := t.waits.Load(); r != nil && t.Active() {
 		return []event.Reason{*r}

@@ -18,7 +18,8 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// This file manages witness tokens. Such a token ends when it is revoked, or when its witness is removed.
+// This file manages witness tokens, each of which lets one witness join. Such a token becomes invalid when it is
+// revoked, or when its witness is removed.
 
 // hasEnded reports whether the witness that has joined with the token t was removed.
 func hasEnded(v *member.View, t pki.TokenInfo) bool {
@@ -26,7 +27,7 @@ func hasEnded(v *member.View, t pki.TokenInfo) bool {
 	return removed
 }
 
-// witnessTokens returns the witness tokens that have not ended.
+// witnessTokens returns the witness tokens that are not revoked, and whose witness has not been removed.
 func (k *Keeper) witnessTokens(v *member.View) []pki.TokenInfo {
 	return slices.DeleteFunc(k.Keyring.WitnessTokens(), func(t pki.TokenInfo) bool { return hasEnded(v, t) })
 }
@@ -40,8 +41,8 @@ func (k *Keeper) Trust() pki.Trust {
 	return out
 }
 
-// PrepareWitness returns an error if t is a witness token with which no node could join. Otherwise it makes sure that
-// no member takes t for a cluster token.
+// PrepareWitness returns an error if t is a witness token with which no node could join. Otherwise it ensures that all
+// members support witness tokens, so that none mistakes t for a cluster token with full access.
 func (k *Keeper) PrepareWitness(ctx context.Context, t trust.Token) error {
 	if !t.IsWitnessToken() {
 		return nil
@@ -61,7 +62,8 @@ func (k *Keeper) PrepareWitness(ctx context.Context, t trust.Token) error {
 	return k.Features.Require(ctx, wire.FeatureWitnessToken)
 }
 
-// RevokeReplaced revokes the witness tokens in r that have ended, and the unused ones that the new token t replaces.
+// RevokeReplaced revokes, in r, the tokens of removed witnesses and the unused witness tokens that the new token t
+// replaces.
 func (k *Keeper) RevokeReplaced(r *trust.Record, t trust.Token) {
 	w, v := t.Witness(), k.Live.View()
 	r.RevokeWitnessTokens(func(old pki.TokenInfo) bool {

@@ -31,8 +31,8 @@ func (s *State) StoppedErr() error {
 	return outcome.ErrStopped
 }
 
-// Go calls f in a new goroutine that the node owns. A goroutine of the program must not call Go, because Join may
-// have returned already.
+// Go calls f in a new goroutine that Join waits for. It must not be called from a goroutine of the embedding program,
+// because Join may have returned already.
 func (s *State) Go(f func()) { s.group.Go(func() { s.RunOwned(f) }) }
 
 // Join waits until all goroutines that Go has started have ended.

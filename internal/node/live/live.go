@@ -1,5 +1,5 @@
-// Package live holds the state that all goroutines of one node share: the view that the event loop has published last,
-// and whether the node has to stop. The parts of a node depend on this package, and not on the node.
+// Package live holds the state that all goroutines of one node share: the status and membership that the event loop has
+// published last, and whether the node has to stop. A node's components depend on this package, not on the node.
 package live
 
 import (
@@ -59,10 +59,12 @@ func (s *State) Publish(v *member.View) {
 	s.changed = make(chan struct{})
 }
 
-// Wait waits until ok returns true for the current view. It returns an error if ctx ends or the node stops first.
+// Wait waits until ok returns true for the node's published status and membership. It returns an error if ctx ends or
+// the node stops first.
 func (s *State) Wait(ctx context.Context, ok func(*member.View) bool) error {
 	for {
-		// Take the channel before the view. In the other order, a view that is published in between would be missed.
+		// Get the notification channel before loading the view. In the other order, an update in between would be
+		// missed.
 		s.mu.Lock()
 		changed := s.changed
 		s.mu.Unlock()

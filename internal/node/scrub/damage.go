@@ -38,9 +38,9 @@ func (s *Scrubber) found(part datadir.Part, cause error) bool {
 	return err == nil
 }
 
-// repaired finishes the pending repair, unless the node has ended before.
+// repaired marks the pending repair of the data directory as complete, unless the node is stopping.
 func (s *Scrubber) repaired() {
-	// The member's Replace methods also return when the node stops. The repair must then stay pending.
+	// Leave the repair pending if the node is stopping, because the member's Replace methods then return early.
 	if s.Live.Context().Err() != nil || !s.Repairs.Record().Pending() {
 		return
 	}
@@ -83,12 +83,12 @@ func (s *Scrubber) RecordStop(cause error) error {
 	return cmp.Or(err, s.Repairs.Found(part, cause), fmt.Errorf("%w; %w", cause, damage.ErrNeedsRepair))
 }
 
-// Why returns the reasons about damage and its repair.
+// Why returns diagnostics about damaged files and their repair.
 func (s *Scrubber) Why() []event.Reason {
 	if r := s.waiting.Load(); r != nil {
 		return []event.Reason{*r}
 	}
-	// Closing may take long, and Err returns nil until it has finished.
+	// Report damage that is stopping the node now. Closing may take long, and Node.Err returns nil until then.
 	if cause := context.Cause(s.Live.Context()); damagedPart(cause) != "" {
 		return []event.Reason{diagnose.DataDamagedRepairable(cause.Error())}
 	}

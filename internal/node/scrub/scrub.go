@@ -42,8 +42,8 @@ type Config struct {
 	Emit      func(event.Event)
 }
 
-// Member is the node's member. Each Replace method returns when the part of the data directory has been written
-// anew, or the node has stopped.
+// Member rewrites damaged parts of the data directory. Each Replace method returns when its part has been rewritten, or
+// the node has stopped.
 type Member interface {
 	CurrentSnapshot() (*snapshot.Snapshot, error)
 	ReplaceDocuments()
@@ -61,7 +61,7 @@ type Snapshots interface {
 	Verify(*snapshot.Snapshot, snapshot.Pace) error
 }
 
-// Scrubber finds and records the damage of one node. Any goroutine may use it.
+// Scrubber finds and records damaged files in one node's data directory. It is safe for concurrent use.
 type Scrubber struct {
 	Config
 
@@ -130,7 +130,7 @@ func (s *Scrubber) finishStartRepair() bool {
 	if s.Live.Wait(s.Live.Context(), func(v *member.View) bool { return v.InCluster() && v.Status.Applied > 0 }) != nil {
 		return false
 	}
-	// The replay may still run into damage, so the repair counts as finished only after it.
+	// Wait until the committed entries are applied before finishing the repair: replaying them may reveal more damage.
 	committed := s.Live.Committed.Load()
 	if s.Live.Wait(s.Live.Context(), func(v *member.View) bool { return v.Status.Applied >= committed }) != nil {
 		return false
@@ -142,7 +142,7 @@ func (s *Scrubber) finishStartRepair() bool {
 	return s.Live.Context().Err() == nil
 }
 
-// scrubPace returns the function that slows down one pass of the scrub.
+// scrubPace returns the function that limits the read rate of one verification pass over the files.
 func (s *Scrubber) scrubPace() snapshot.Pace {
 	read := 0
 	return func(bytes int) error {
@@ -160,7 +160,7 @@ func (s *Scrubber) scrubPace() snapshot.Pace {
 	}
 }
 
-// scrubDocuments verifies the files identity, state and peers. If one is damaged, it writes them again from memory.
+// scrubDocuments verifies the files "identity", "state" and "peers". If one is damaged, it rewrites them from memory.
 func (s *Scrubber) scrubDocuments() error {
 	for _, part := range []datadir.Part{datadir.PartIdentity, datadir.PartState, datadir.PartPeers} {
 		cause := s.Dir.Verify(part)
@@ -198,9 +198,9 @@ func (s *Scrubber) scrubSnapshot(pace snapshot.Pace) error {
 	if snap == nil {
 		return err
 	}
-	// The snapshot is not acquired, so that a slow pass does not keep its files on disk.
+	// Verify without holding a reference to the snapshot, so that a slow verification doesn't keep its files on disk.
 	cause := s.Snapshots.Verify(snap, pace)
-	// A snapshot that was replaced meanwhile may have been deleted, and its missing files are no damage.
+	// Ignore the result if the snapshot was replaced meanwhile, because its files may have been deleted on purpose.
 	if now, err := s.Member.CurrentSnapshot(); now != snap {
 		return err
 	}
@@ -211,8 +211,8 @@ func (s *Scrubber) scrubSnapshot(pace snapshot.Pace) error {
 	if !s.found(datadir.PartSnapshot, cause) {
 		return nil
 	}
-	// The state machine may share the damaged file. A new snapshot would show that too, but it needs a
-	// new entry, and therefore a quorum. Until then, this node would run on damaged data.
+	// Verify the state machine now, because it may share the damaged file. Taking a new snapshot would reveal that too,
+	// but needs a new log entry and thus a quorum. Until then, this node would run on damaged data.
 	if err := s.scrubMachine(snapshot.Until(s.Live.Context())); errors.Is(err, statemachine.ErrDamaged) {
 		return err
 	}
@@ -233,12 +233,13 @@ func (s *Scrubber) scrubLog(pace snapshot.Pace) error {
 		s.Member.ReplaceLog()
 		s.repaired()
 	}
-	// If the newest segment is lost, the others still form a valid log. Only its recorded number reveals the loss.
+	// Record the number of the newest log segment. If that segment is lost, the others still form a valid log, so only
+	// this number reveals the loss.
 	newest, err := raftlog.NewestSegment(s.Dir.FS(), s.Dir.LogPath())
 	if err != nil || newest <= s.Repairs.Record().Segment {
 		return err
 	}
-	// The name of a segment must be durable before its number is.
+	// Sync the log directory first, so that the recorded number never refers to a segment that a crash can remove.
 	if err := fsys.SyncDir(s.Dir.FS(), s.Dir.LogPath()); err != nil {
 		s.Live.Stop(fmt.Errorf("%w: %w", datadir.ErrFailed, err))
 	} else if err := s.Repairs.Update(func(r *damage.Record) { r.Segment = newest }); err != nil {

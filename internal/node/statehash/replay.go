@@ -31,11 +31,11 @@ import (
 // ErrReplayDiffers means that a replay of the log has not led to the state that the member had before.
 var ErrReplayDiffers = errors.New("replaying the log has changed acknowledged results")
 
-// maxStopHash limits the delay of Close: if the last hash took longer, the state is not hashed at a stop. A Summarizer
-// has no such limit, because the check of an upgrade relies on its last summary.
+// maxStopHash limits the delay of Close: if the last hash took longer, the state is not hashed when the node stops. The
+// limit doesn't apply to a Summarizer, whose final hashes are needed to verify the replay after an upgrade.
 const maxStopHash = time.Second
 
-// hashFile is the document that datadir.Dir.SaveHashes saves.
+// hashFile is the content of the file in which a node keeps its state hashes; see datadir.Dir.SaveHashes.
 type hashFile struct {
 	// The hashes are valid only while these two fields stay the same.
 	Self       cluster.NodeID `json:"self"`
@@ -46,7 +46,8 @@ type hashFile struct {
 	Features cluster.Features `json:"features"`
 
 	Hashes []savedHash `json:"summaries"` // sorted by index
-	// OldHashes is the list of 0.4.0. It is only read, because that release would compare sums of different methods.
+	// OldHashes holds the hashes that release 0.4.0 saved. It is never written, because that release would compare
+	// hashes that were computed in different ways.
 	OldHashes []savedHash `json:"hashes,omitzero"`
 }
 
@@ -144,7 +145,7 @@ func (h *Hashes) newHashFile() hashFile {
 	}
 }
 
-// loadHashes finds the saved hashes that a replay from start will reach.
+// loadHashes loads the saved state hashes whose log indexes the replay at startup will reach.
 func (h *Hashes) loadHashes(start *member.Start) {
 	r, own := &h.replay, h.newHashFile()
 	if _, err := h.cfg.Dir.LoadHashes(&r.file); err != nil {
@@ -172,8 +173,9 @@ func (h *Hashes) loadHashes(start *member.Start) {
 	r.kept = slices.Clone(r.pending)
 }
 
-// CheckReplay compares the state with a saved hash, if there is one for its index. The applier calls it after each
-// batch, which began with job. It must come before the batch is reported as applied, because that releases reads.
+// CheckReplay compares the state with the hash that was saved for the same log index, if any. The applier calls it
+// after each batch, with the batch's first job. The call must precede reporting the batch as applied, which unblocks
+// reads.
 func (h *Hashes) CheckReplay(a *member.Applier, job member.ApplyJob) error {
 	r := &h.replay
 	if r.finished.Load() || !h.Enabled() {
@@ -201,7 +203,8 @@ func (h *Hashes) CheckReplay(a *member.Applier, job member.ApplyJob) error {
 
 const notCompared = "the replayed state could not be compared with the state before this start"
 
-// compareSaved compares the state with the first pending hash, and removes that hash.
+// compareSaved compares the replayed state with the next hash saved before the restart, and removes that hash from the
+// pending list.
 func (h *Hashes) compareSaved() error {
 	r, features := &h.replay, programFeatures(h.cfg.Features)
 	saved := r.pending[0]
@@ -238,11 +241,11 @@ func (h *Hashes) compareSaved() error {
 	return nil
 }
 
-// Advice says how to fix a program that replays old commands to another state.
+// Advice tells the developer how to fix a program that reaches a different state when it replays old commands.
 const Advice = "apply old commands as before, and change only those of a higher Config.AppVersion " +
 	"(with package typed, test Info.Version; if the state changes on purpose, add a Migration)"
 
-// causes says what can make a replay differ.
+// causes returns a text that lists why replaying the log may have produced a different state.
 func causes(upgraded bool) string {
 	changed := "The program has changed Apply or Hash without a new application version"
 	if upgraded {
@@ -320,8 +323,8 @@ func (h *Hashes) saveHashes() {
 	r.file = file
 }
 
-// hashesToSave returns the newest agreed hash, and a newer hash if there is one. It returns none if the members
-// have differed lately: no replay would reproduce the hashes of a program that is not deterministic.
+// hashesToSave returns the newest state hash on which the members agreed, and a newer hash if there is one. It returns
+// none if the members' hashes have recently differed: no replay would reproduce those of a nondeterministic program.
 func (h *Hashes) hashesToSave() []savedHash {
 	r, alone := &h.replay, len(h.cfg.Node.Status().Members) == 1
 	h.rounds.mu.Lock()

@@ -27,18 +27,19 @@ type rounds struct {
 	mu       sync.Mutex
 	byIndex  map[uint64]*round
 	findings compare.Findings
-	// These describe the last rounds that have added to findings.Wrong and findings.Undecided.
+	// wrongAt and undecidedAt are the log indexes of the last comparisons that added to findings.Wrong and
+	// findings.Undecided.
 	wrongAt, undecidedAt uint64
 	majority             []string // names of the members that agreed at wrongAt
 }
 
-// round holds the hashes at one index, of the members that have the same features as this one.
+// round holds the members' state hashes at one log index. It includes only members with the same features as this one.
 type round struct {
 	summaries map[cluster.NodeID]statemachine.Summary
 	hashed    time.Time // when this member finished its hash; zero if it has none
 }
 
-// sums returns the sums that can be compared with that of the member self.
+// sums returns the members' state hashes that were computed by the same method as the hash of the member self.
 func (r *round) sums(self cluster.NodeID) map[cluster.NodeID]uint64 {
 	sums := map[cluster.NodeID]uint64{}
 	for id, s := range r.summaries {
@@ -102,7 +103,7 @@ func (rs *rounds) judge(members []cluster.MemberStatus) (index uint64, complete 
 	return 0, false
 }
 
-// why returns a reason if the members are known to differ.
+// why returns a diagnostic if the members' states are known to differ.
 func (rs *rounds) why(members []cluster.MemberStatus) []event.Reason {
 	rs.judge(members)
 	rs.mu.Lock()

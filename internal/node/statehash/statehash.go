@@ -28,9 +28,9 @@ import (
 )
 
 const (
-	// hashFactor is the least time between two rounds, as a multiple of the time for a hash.
+	// hashFactor is the minimum time between two state comparisons, as a multiple of the time that hashing takes.
 	hashFactor = 100
-	// idleRounds is the number of intervals between two rounds while nothing is written.
+	// idleRounds is the factor by which the interval between state comparisons grows while nothing is written.
 	idleRounds = 30
 )
 
@@ -40,7 +40,7 @@ type Node interface {
 	Status() cluster.Status
 	// Term returns the term of an entry in the node's log.
 	Term(index uint64) (uint64, error)
-	// ProposeHashPoint begins a round.
+	// ProposeHashPoint proposes a log entry at which all members hash their state.
 	ProposeHashPoint()
 	// SendHash sends a hash to all other members in the background, and passes their responses to [Hashes.Receive].
 	SendHash(own wire.StateHash)
@@ -49,9 +49,9 @@ type Node interface {
 // Captures runs work on point-in-time views of the state machine in the background, one at a time. Only the applier
 // calls its methods.
 type Captures interface {
-	// Busy reports whether a captured state is in use.
+	// Busy reports whether a point-in-time view of the state machine is in use.
 	Busy() bool
-	// Wait waits until no captured state is in use.
+	// Wait waits until no point-in-time view of the state machine is in use.
 	Wait()
 	// Use calls use in a new goroutine, and then closes state. An error stops the node.
 	Use(state io.Closer, use func() error)
@@ -133,7 +133,8 @@ func (h *Hashes) NoteHashPoints(entries []*raftpb.Entry) {
 	}
 }
 
-// AtHashPoint hashes the state, which is at the hash point with the given index. It is called by the applier.
+// AtHashPoint hashes the state. The applier calls it on reaching a log entry that tells all members to hash; index is
+// that entry's index.
 func (h *Hashes) AtHashPoint(index uint64) error {
 	if !h.Enabled() || h.replay.closedByMachine || index < h.newest.Load() {
 		return nil // a member that is catching up takes part only in the last round
@@ -161,8 +162,8 @@ func (h *Hashes) AtHashPoint(index uint64) error {
 	return nil
 }
 
-// hashError returns the error with which a failed hash stops the node. It returns nil if the node only goes without
-// this hash.
+// hashError returns the error with which the node must stop after hashing has failed. It returns nil if the node can
+// skip this hash and continue.
 func hashError(index uint64, err error) error {
 	if err == nil || errors.Is(err, statemachine.ErrUnsavable) {
 		return nil
@@ -170,7 +171,7 @@ func hashError(index uint64, err error) error {
 	return fmt.Errorf("state machine: hash the state at index %d: %w", index, err)
 }
 
-// hashJob is a hash that has been begun.
+// hashJob is a computation of the state's hash that has started but not finished.
 type hashJob struct {
 	began     time.Time
 	summarize func() (statemachine.Summary, error)
@@ -216,7 +217,7 @@ func (h *Hashes) Receive(from cluster.NodeID, features cluster.Features, hash wi
 	return h.record(from, hash.Index, statemachine.Summary{Sum: hash.Sum, Method: hash.Method, Compatible: hash.Compatible})
 }
 
-// record adds the summary of a member to a round. It returns this member's hash in that round, or the zero value.
+// record stores a member's state hash for a log index. It returns this member's hash at that index, or the zero value.
 func (h *Hashes) record(from cluster.NodeID, index uint64, summary statemachine.Summary) wire.StateHash {
 	own := h.rounds.add(from, index, summary)
 	h.rounds.judge(h.cfg.Node.Status().Members)

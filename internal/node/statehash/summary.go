@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// Summarize calls the method Summarize of m. It returns nil if m has no summaries.
+// Summarize calls the method Summarize of m, which hashes the state part by part. It returns nil if m doesn't support
+// that.
 func Summarize(m statemachine.Machine) func() (statemachine.Summary, error) {
 	s, ok := m.(statemachine.Summarizer)
 	if !ok {
@@ -27,7 +28,7 @@ func Summarize(m statemachine.Machine) func() (statemachine.Summary, error) {
 	}
 }
 
-// SumOnly returns a function that puts the hash of state in a summary without a method and without parts.
+// SumOnly returns a function that hashes state, and returns a Summary that holds only the overall hash.
 func SumOnly(state statemachine.Hasher) func() (statemachine.Summary, error) {
 	return func() (statemachine.Summary, error) {
 		sum, err := state.Hash()
@@ -35,7 +36,7 @@ func SumOnly(state statemachine.Hasher) func() (statemachine.Summary, error) {
 	}
 }
 
-// sameMethod reports whether the sums of a and b were computed in the same way.
+// sameMethod reports whether the state hashes in a and b were computed in the same way.
 func sameMethod(a, b statemachine.Summary) bool {
 	return a.Method == b.Method || a.Method == "" && b.Compatible || b.Method == "" && a.Compatible
 }
@@ -47,7 +48,7 @@ func toWire(index uint64, s statemachine.Summary) wire.StateHash {
 // Paths lists parts of a state, such as "state.Jobs[].Owner".
 type Paths []string
 
-// String names the first few parts.
+// String lists the first few paths.
 func (p Paths) String() string {
 	const shown = 5
 	if len(p) > shown {
@@ -56,7 +57,7 @@ func (p Paths) String() string {
 	return strings.Join(p, ", ")
 }
 
-// wholeState stands in Paths for a difference that belongs to no known part.
+// wholeState is the entry in [Paths] for a difference that can't be attributed to any part of the state.
 const wholeState = "the state"
 
 // Comparison is the result of [Compare].
@@ -67,7 +68,7 @@ type Comparison struct {
 	Skipped   Paths // the parts that have no hash, or whose method has changed
 }
 
-// Compare compares the summary of a replayed state with the one that was saved at the same log index. upgraded says
+// Compare compares the hashes of a replayed state with those that were saved at the same log index. upgraded says
 // whether the application version or the program's features have changed in between.
 func Compare(saved, replayed statemachine.Summary, upgraded bool) Comparison {
 	var c Comparison
@@ -86,7 +87,7 @@ func Compare(saved, replayed statemachine.Summary, upgraded bool) Comparison {
 	return c
 }
 
-// addParts compares the parts that lie below path.
+// addParts compares the saved and replayed hashes of the state's parts below path, and records the differences in c.
 func (c *Comparison) addParts(path string, saved, replayed statemachine.HashPart, upgraded bool) {
 	for _, part := range replayed.Parts {
 		name := path + "." + part.Name
@@ -109,7 +110,8 @@ func (c *Comparison) addParts(path string, saved, replayed statemachine.HashPart
 			continue
 		}
 		if part.Sum != earlier.Sum {
-			// A program's own hash of an empty value need not be 0.
+			// A new part (i < 0) may differ even if it is empty, because a program's own hash of an empty value need
+			// not be 0.
 			c.addDifference(name, (part.Versioned || earlier.Versioned) && (upgraded || i < 0))
 		}
 		c.addParts(name, earlier, part, upgraded)
