@@ -11,7 +11,8 @@ const (
 	maxPrefixBytes = 100 // keys may be as long as a request
 )
 
-// Flow identifies the requests that share a turn in a [Queue]. The zero Flow is that of the member itself.
+// Flow is the fair-queuing key of a request: its client, key prefix and connection. The zero Flow is used for the
+// member's own requests.
 type Flow struct {
 	User   string // empty without authentication
 	Host   string // it tells clients apart only if User is empty
@@ -19,7 +20,8 @@ type Flow struct {
 	Conn   any    // the client's connection; it must be comparable
 }
 
-// Prefix returns the part of a key that belongs to its flow: the first levels that end with a slash.
+// Prefix returns the part of a key by which requests are grouped for fair queuing: its first few path segments, each
+// ending in a slash.
 func Prefix(key []byte) []byte {
 	key = key[:min(len(key), maxPrefixBytes)]
 	n := 0
@@ -33,19 +35,19 @@ func Prefix(key []byte) []byte {
 	return key[:n]
 }
 
-// Request is what a server tells its node and its store about a client's request. Only the goroutine that handles
-// the request may change it.
+// Request carries the fair-queuing state of a client's request from the server to the node and the store. Only the
+// goroutine that handles the request may change it.
 type Request struct {
 	Handler
 	Cost   time.Duration // the estimated time to apply its command, in addition to what the command's size suggests
 	Waited time.Duration // how long it has waited in queues
 
-	// RangeCost returns a further cost, whose estimate may change while the request waits. It may be nil. Any
-	// goroutine may call it.
+	// RangeCost returns an estimated apply time to add to Cost. Unlike Cost, the estimate may change while the request
+	// waits. RangeCost may be nil. Any goroutine may call it.
 	RangeCost func() time.Duration
 }
 
-// CommandCost returns the cost of the request's command, which has the given size. r may be nil.
+// CommandCost returns the estimated processing time of the request's command, which has the given size. r may be nil.
 func (r *Request) CommandCost(size int) time.Duration {
 	if r == nil {
 		return CostOf(1, size)
@@ -57,11 +59,11 @@ func (r *Request) CommandCost(size int) time.Duration {
 	return cost
 }
 
-// Handler is the server's side of a [Request].
+// Handler has the methods that the server implements for each [Request].
 type Handler interface {
-	// Flow returns the request's flow. It is called only if the request may have to wait.
+	// Flow returns the request's fair-queuing key. It is called only if the request may have to wait.
 	Flow() Flow
-	// Yield lets other flows use the processor, if it is their turn.
+	// Yield pauses the request if fair queuing gives the processor to other requests first.
 	Yield()
 }
 
@@ -74,11 +76,11 @@ func RequestOf(ctx context.Context) *Request {
 	return r
 }
 
-// First returns a context whose commands count as the member's own, and so go before those of clients.
+// First returns a context whose commands are treated as internal to the member, and so take priority over clients'.
 func First(ctx context.Context) context.Context { return context.WithValue(ctx, RequestKey{}, nil) }
 
-// Yield is called often during a long read. It pauses the read while other flows have their turn, and returns the
-// error of ctx. The caller must hold no lock that another read needs.
+// Yield pauses a long read if fair queuing gives the processor to other requests first, and returns the error of ctx.
+// The read should call it often, and must hold no lock that another read needs.
 func Yield(ctx context.Context) error {
 	if r := RequestOf(ctx); r != nil {
 		r.Yield()

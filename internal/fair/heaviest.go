@@ -11,15 +11,16 @@ type Waiting struct {
 	Requests int
 	Longest  time.Duration // how long the oldest has waited
 	Stalled  bool          // no request is being served, so no flow is the cause
-	// Heaviest is the client whose requests cost the most, with the longest prefix that has two thirds of that cost.
+	// Heaviest identifies the client whose waiting requests cost the most, and the longest key prefix that accounts for
+	// two thirds of that cost.
 	Heaviest   Flow
 	OfHeaviest int // the number of its requests with that prefix
 }
 
-// Noticeable reports whether a request has waited long enough to tell operators.
+// Noticeable reports whether a request has waited so long that operators should be informed.
 func (w Waiting) Noticeable() bool { return w.Longest >= 300*time.Millisecond }
 
-// Waiting describes the waiters. It takes time in proportion to their number.
+// Waiting returns a summary of the queued requests. Its running time is linear in their number.
 func (q *Queue[T]) Waiting() Waiting {
 	st := Waiting{Requests: q.Len()}
 	if st.Requests == 0 {

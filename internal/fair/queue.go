@@ -8,10 +8,11 @@ import (
 )
 
 const (
-	// Levels is the number of levels on which flows differ: the client, each level of the prefix, and the connection.
+	// Levels is the depth of the fair-queuing hierarchy: the client, each segment of the key prefix, and the
+	// connection.
 	Levels = prefixLevels + 2
-	// maxPrefixes limits how many prefixes take turns within one group. The requests for further prefixes share the
-	// turn of their connection.
+	// maxPrefixes limits how many key prefixes get their own subqueue under one parent. Requests for further prefixes
+	// are queued by connection only.
 	maxPrefixes = 32
 )
 
@@ -44,7 +45,8 @@ type groupKey struct {
 	conn       any
 }
 
-// group holds the waiters of a client, of a prefix or of a connection. Only the last kind has no children.
+// group is a node in the fair-queuing tree. It holds the waiting requests of a client, a key prefix or a connection.
+// The groups of connections are the leaves.
 type group[T any] struct {
 	key      groupKey
 	parent   *group[T]
@@ -83,7 +85,7 @@ func (g *group[T]) keyOf(f *Flow) groupKey {
 	return groupKey{name: g.prefix(), leaf: true, conn: f.Conn}
 }
 
-// prefix returns the prefix that all waiters of g have. g must not be the root.
+// prefix returns the key prefix that all waiting requests in g share. g must not be the root.
 func (g *group[T]) prefix() string {
 	if g.parent.parent == nil {
 		return ""
@@ -107,7 +109,8 @@ func (q *Queue[T]) Add(w *Waiter[T]) {
 	g.count(w, 1)
 }
 
-// AddFront adds w before the other waiters of its flow. It is for a request that needs another turn.
+// AddFront adds w ahead of the other waiters with the same [Flow]. It is for a request that was already served once,
+// and needs to continue.
 func (q *Queue[T]) AddFront(w *Waiter[T]) {
 	g := q.groupOf(&w.Flow)
 	w.group, w.place = g, g.waiters.PushFront(w)
@@ -188,9 +191,9 @@ func (g *group[T]) count(w *Waiter[T], sign int64) {
 	}
 }
 
-// NewAt returns the first level, counted from 0, on which f differs from the flows of all waiters. others is the
-// average number of waiters of the groups with which f would take turns there. ok is false if a request of f would wait
-// behind another one.
+// NewAt returns the level of the fair-queuing tree, counted from 0, at which a request of f would start a new subqueue.
+// others is the average number of waiters in the sibling subqueues. ok is false if the request would instead wait
+// behind another in an existing subqueue.
 func (q *Queue[T]) NewAt(f *Flow) (level, others int, ok bool) {
 	for g := &q.root; !g.key.leaf; level++ {
 		key := g.keyOf(f)

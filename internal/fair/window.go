@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// The cost of a command is the time that a fast cluster needs for it. Only the ratios must be about right, because a
-// Window measures the real speed.
+// A command's cost is the estimated time that a fast cluster needs to process it. Only the ratios of these constants
+// must be about right, because a Window measures the real speed.
 const (
 	commandCost = 20 * time.Microsecond
 	byteCost    = 10 * time.Nanosecond
-	// FreeOps is the number of operations that the cost of a command covers.
+	// FreeOps is the number of operations in a command that are included in the command's base cost.
 	FreeOps = 8
-	// OpCost is the cost of each further operation.
+	// OpCost is the estimated processing time of each operation in a command beyond the first FreeOps.
 	OpCost = 4 * time.Microsecond
 )
 
-// CostOf returns the cost of commands that have the given size in total.
+// CostOf returns the estimated time to process the given number of commands with the given total size.
 func CostOf(commands, bytes int) time.Duration {
 	return time.Duration(commands)*commandCost + time.Duration(bytes)*byteCost
 }
@@ -27,8 +27,8 @@ func CostOf(commands, bytes int) time.Duration {
 type Target struct {
 	Delay time.Duration
 	Bases int
-	// Growth is the largest factor by which the window may exceed the load that was measured. A few cheap commands
-	// must not let a large burst of expensive ones into the log.
+	// Growth is the largest factor by which the limit on in-flight commands may exceed the measured load. It keeps a
+	// few cheap commands from opening the log to a large burst of expensive ones.
 	Growth int
 	// Least and Most are the minimum and the maximum size of the window, in the unit of [CostOf]. They override the
 	// measured speed. If Most is 0, there is no maximum.
@@ -36,25 +36,27 @@ type Target struct {
 }
 
 const (
-	// spareCost is the size of the room outside the window; see [Window.TakeSpare].
+	// spareCost is the extra capacity, beyond the window, for clients with no queued requests; see [Window.TakeSpare].
 	spareCost = time.Millisecond
-	// baseRounds is the number of consecutive rounds with a light load from which the base time is measured.
+	// baseRounds is the number of consecutive, lightly loaded measurement rounds from which the latency of an idle
+	// cluster is estimated.
 	baseRounds = 4
-	// maxSlowdown is how many times longer than its cost a load is assumed to take at most; see [Window.IsSmall].
+	// maxSlowdown is the largest assumed ratio of commands' real duration to their estimated cost; see
+	// [Window.IsSmall].
 	maxSlowdown = 10
 )
 
-// Window limits the cost of a member's commands that are proposed but not applied. It is the only estimator of
-// the cluster's speed.
+// Window limits the total cost (estimated processing time) of a member's commands that are proposed but not applied. It
+// is the only estimator of the cluster's speed.
 //
-// The load of a command is its own cost plus that of the member's earlier commands in the log. When the command is
-// applied, so is its whole load, which shows a speed. The window is that speed times a [Target], as in TCP's BBR. The
-// commands of other members lower the speed, so the members share the log without exchanging messages.
+// The load of a command is its own cost plus that of the member's earlier commands in the log. Dividing the load by the
+// command's latency gives a speed. The window is that speed times a [Target], as in TCP's BBR. The commands of other
+// members lower the speed, so the members share the log without exchanging messages.
 //
 // The zero value is ready to use. A Window is not safe for concurrent use.
 type Window struct {
-	// Distance is a known lower bound of the base time. Without it, a window that is in use must shrink to one command
-	// to find out that the quorum has moved far away.
+	// Distance is a known lower bound on a command's latency, such as the round trip to distant voters. Without it, a
+	// busy window would have to shrink to one command to detect that the quorum has moved far away.
 	Distance time.Duration
 
 	used   time.Duration // by commands that were admitted in turn
@@ -65,7 +67,7 @@ type Window struct {
 	committed tally // the commands of all members, since the start
 	members   int
 
-	// A round ends when a command that was proposed during that round is applied.
+	// rounds counts measurement rounds. A round ends when a command that was proposed during it is applied.
 	rounds        uint64
 	current, last round
 
@@ -78,7 +80,7 @@ type Window struct {
 // tally counts commands and their bytes.
 type tally struct{ commands, bytes int }
 
-// round is what a [Window] has measured for the commands that were applied in one round.
+// round holds the measurements of a [Window] for one round trip, from proposing a command to applying it.
 type round struct {
 	load, took time.Duration // of the command with the highest load
 	allLoad    time.Duration // the highest load if the commands of all members are counted
@@ -104,39 +106,40 @@ func (w *Window) WasCrowded(s Share) bool {
 	return s.cost > spareCost && CostOf(0, w.committed.bytes-s.applied.bytes) > s.cost*3/2
 }
 
-// Used returns the cost of the commands in the log.
+// Used returns the estimated processing time of this member's commands that are proposed but not applied.
 func (w *Window) Used() time.Duration { return w.total }
 
-// Time returns the duration of t at the current base time.
+// Time returns the latency that t allows, given the current estimate of an idle cluster's latency.
 func (w *Window) Time(t Target) time.Duration { return t.Delay + time.Duration(t.Bases)*w.BaseTime() }
 
 // SyncTime returns the estimated duration of a sync on this member. A single slow sync doesn't raise it.
 func (w *Window) SyncTime() time.Duration { return min(w.syncs[0], w.syncs[1]) }
 
-// BaseTime returns the base time; see [Target].
+// BaseTime returns the estimated latency of one command in an idle cluster; see [Target].
 func (w *Window) BaseTime() time.Duration { return max(w.base, w.SyncTime(), w.Distance) }
 
-// HasRoom reports whether another command may be proposed. The command may be larger than the room.
+// HasRoom reports whether another command may be proposed. That command may exceed the remaining capacity.
 func (w *Window) HasRoom(t Target) bool {
 	if w.current.load == 0 || w.used < t.Least {
 		return w.used < max(CostOf(t.Growth, 0), t.Least)
 	}
-	// Only the time beyond the base time depends on the load.
+	// Subtract the idle latency when sizing the window, because only the rest of the latency depends on the load.
 	size := func(r round) float64 {
 		return float64(r.load) * min(float64(w.Time(t)-w.BaseTime())/float64(max(r.took-w.BaseTime(), 1)), float64(t.Growth))
 	}
 	return w.hasMinimalRoom() || float64(w.used) < max(size(w.current), size(w.last)) && (t.Most == 0 || w.used < t.Most)
 }
 
-// IsSmall reports whether commands take over maxSlowdown times longer than the cost of the log suggests. Then the delay
-// has another cause, such as a disk that has become slow, and a smaller window would only cost throughput.
+// IsSmall reports whether the commands in flight are too few to explain the measured latency, even if they take
+// maxSlowdown times their estimate. The delay then has another cause, such as a slow disk, and a smaller window would
+// only cost throughput.
 func (w *Window) IsSmall() bool {
 	r := w.last
 	return float64(w.used)*float64(r.allLoad)*maxSlowdown < float64(r.load)*float64(r.took)
 }
 
-// hasMinimalRoom reports whether the smallest window has room. It holds one command, or as much as is in the spare room.
-// Otherwise the commands in the spare room could starve the waiting ones.
+// hasMinimalRoom reports whether a command fits even if the window is at its minimum size. That size is one command, or
+// as much as [Window.TakeSpare] has admitted, so that those commands can't starve the queued ones.
 func (w *Window) hasMinimalRoom() bool { return w.used <= w.total-w.used }
 
 // Take reserves room for a command that is proposed at the time now, and stores the reservation in s. unapplied is the
@@ -145,9 +148,9 @@ func (w *Window) Take(s *Share, cost time.Duration, unapplied int, now time.Time
 	w.take(s, &w.used, cost, unapplied, now, !w.hasMinimalRoom() && w.used > cost)
 }
 
-// TakeSpare is like Take, but uses room outside the window. It is for a flow that has no waiting requests, and reports
-// whether there was enough room. level is the result of [Queue.NewAt]. Each level has its own room, so a client with
-// many prefixes can't use up that for other clients.
+// TakeSpare is like Take, but uses extra capacity beyond the window, and reports whether there was enough. It is for a
+// [Flow] with no queued requests. level is the result of [Queue.NewAt]. Each level has its own extra capacity, so a
+// client with many key prefixes can't use up the capacity meant for other clients.
 func (w *Window) TakeSpare(s *Share, level int, cost time.Duration, unapplied int, now time.Time) (ok bool) {
 	if ok = w.spare[level]+cost <= spareCost; ok {
 		w.take(s, &w.spare[level], cost, unapplied, now, false)
@@ -172,7 +175,7 @@ func (w *Window) Committed(commands, bytes, members int) {
 	w.committed, w.members = tally{w.committed.commands + commands, w.committed.bytes + bytes}, members
 }
 
-// Release returns a share.
+// Release frees the capacity that Take or TakeSpare reserved for a command.
 func (w *Window) Release(s Share) {
 	*s.of -= s.cost
 	w.total -= s.cost
@@ -180,13 +183,13 @@ func (w *Window) Release(s Share) {
 
 // Synced records that this member has written and synced the given number of bytes in the time took.
 func (w *Window) Synced(bytes int, took time.Duration) {
-	// Writing the bytes takes between one and four times their cost, and the sync takes the rest. The previous estimate
-	// stays if it is in that range.
+	// Estimate the sync time as took minus the write time, which is assumed to be one to four times CostOf the bytes.
+	// Keep the previous estimate if it lies in the resulting range.
 	cost := CostOf(0, bytes)
 	w.syncs = [2]time.Duration{max(min(w.syncs[0], took-cost), took-4*cost, 0), w.syncs[0]}
 }
 
-// Measure records that the command of s has taken the given time. ofClient says whether a client has sent it.
+// Measure records the latency of the command for which s was reserved. ofClient says whether a client sent it.
 func (w *Window) Measure(s Share, took time.Duration, ofClient bool) {
 	if s.round == w.rounds {
 		w.endRound()
@@ -194,14 +197,15 @@ func (w *Window) Measure(s Share, took time.Duration, ofClient bool) {
 	took, w.oldest = max(took, 1), s.Taken
 	r := &w.current
 	if s.load >= r.load {
-		// Results are delivered in batches, so most of the load may have been applied before this command was proposed.
-		// Then took alone would show far too high a speed.
+		// Use the age of the earlier in-flight commands if it exceeds took. Results are delivered in batches, so most
+		// of those commands may have been applied before this one was proposed, and took alone would overstate the
+		// speed.
 		r.load, r.took = s.load, max(took, s.loadAge)
 	}
 	commands := w.committed.commands - s.applied.commands
 	allLoad := max(CostOf(commands, w.committed.bytes-s.applied.bytes), s.load)
-	// The commands of other members may cost as much as this one, although they are small. A command is sent, written
-	// and applied in turn, so the load takes about twice its cost.
+	// Estimate the idle latency by subtracting the time spent on all members' commands. Even small ones may cost as
+	// much as this command. Each is sent, written and applied in sequence, which takes about twice its cost.
 	alike := time.Duration(commands) * s.cost
 	base := max(took-2*max(allLoad, alike), 1)
 	allLoad = max(allLoad, min(alike, time.Duration(w.members)*s.load))
@@ -212,14 +216,15 @@ func (w *Window) Measure(s Share, took time.Duration, ofClient bool) {
 	w.base = min(w.base, took)
 }
 
-// endRound begins a new round, and raises the base time if the cluster has become slower.
+// endRound begins a new measurement round, and raises the estimated idle latency if the cluster has become slower.
 //
-// A command behind many others must not raise the base time, or a longer log would justify a larger window. If the base
-// time is too low, the windows of all members shrink until the load is light.
+// A command that waited behind many others must not raise the estimate, or a longer log would justify a larger window.
+// If the estimate is too low, the windows of all members shrink until the load is light.
 func (w *Window) endRound() {
 	r := w.current
 	w.rounds, w.last, w.current = w.rounds+1, r, round{}
-	// A round is light if this member had its smallest window, and the others had not much more in the log.
+	// Only a lightly loaded round shows the idle latency: this member's window was at its minimum, and the other
+	// members did not have much more in flight.
 	if r.load == 0 || r.grown || r.allLoad > time.Duration(max(w.members, 1))*(r.load+spareCost) {
 		w.nextBase, w.lightRounds = 0, 0
 		return
