@@ -3,7 +3,7 @@ package event
 // The values of [Reason.Code]. They don't change between releases, but a later release may add
 // codes. docs/reference/why.md has the text and the advice for each of them.
 const (
-	// Before there is a cluster.
+	// Codes for a node that has not founded a cluster yet.
 	CodeSeedUnreachable         = "seed_unreachable"
 	CodeSeedRefuses             = "seed_refuses"
 	CodeSeedRemoved             = "seed_removed"
@@ -45,7 +45,7 @@ const (
 	CodeDiscoveryFailed         = "discovery_failed"
 	CodeDiscoveryFoundNothing   = "discovery_found_nothing"
 
-	// Joining.
+	// Codes for a node that is joining a cluster.
 	CodeNoClusterFound   = "no_cluster_found"
 	CodeJoinPending      = "join_pending"
 	CodeRateLimited      = "rate_limited"
@@ -56,7 +56,7 @@ const (
 	CodeJoinsWait        = "joins_wait"
 	CodeWaitingForLeader = "waiting_for_leader"
 
-	// Members: who votes, who leaves.
+	// Codes that explain why a member is not promoted or removed.
 	CodeStandby               = "standby"
 	CodeAnnouncedLearner      = "announced_learner"
 	CodeNeedsMember           = "needs_member"
@@ -92,7 +92,7 @@ const (
 	CodeNoQuorum              = "no_quorum"
 	CodeAnnounced             = "announced"
 
-	// Planned changes.
+	// Codes for planned membership changes.
 	CodePromoting        = "promoting"
 	CodeDemoting         = "demoting"
 	CodeDemotingDead     = "demoting_dead"
@@ -107,7 +107,7 @@ const (
 	CodeLeaderZone       = "leader_zone"
 	CodeAskedFor         = "asked_for"
 
-	// Refused changes.
+	// Codes for refused membership changes.
 	CodeUnknownMember  = "unknown_member"
 	CodeAlreadyRemoved = "already_removed"
 	CodeLastVoter      = "last_voter"
@@ -119,7 +119,7 @@ const (
 	CodeNotLeader      = "not_leader"
 	CodeNoCandidate    = "no_candidate"
 
-	// No leader, and connections between members.
+	// Codes for a missing leader, and for broken connections between members.
 	CodeNoQuorumReachable = "no_quorum_reachable"
 	CodeNoLeader          = "no_leader"
 	CodeLeaderNotHeard    = "leader_not_heard"
@@ -133,7 +133,7 @@ const (
 	CodeLinkDown          = "link_down"
 	CodeClockSkew         = "clock_skew"
 
-	// Restored nodes and different histories.
+	// Codes for nodes restored from a snapshot, and for nodes whose logs have diverged.
 	CodeRestoreWaitsForSeed     = "restore_waits_for_seed"
 	CodeWaitingForRestoredNode  = "waiting_for_restored_node"
 	CodeRestoredNodeMissing     = "restored_node_missing"
@@ -153,7 +153,7 @@ const (
 	CodePrefixQuotaFull = "prefix_quota_full"
 	CodeStoreFilled     = "store_filled"
 
-	// Requests that wait.
+	// Codes for client requests that are delayed or not served.
 	CodeNotServing       = "not_serving"
 	CodeResponsesWaiting = "responses_waiting"
 	CodePasswordsWaiting = "passwords_waiting"
@@ -175,7 +175,7 @@ const (
 	CodeBackupNotSet     = "backup_not_set"
 	CodeBackupNotAllowed = "backup_not_allowed"
 
-	// Migration.
+	// Codes for a migration from etcd.
 	CodeMigrating           = "migrating"
 	CodeMigrationAborted    = "migration_aborted"
 	CodeMigrationDiffers    = "migration_differs"
@@ -239,8 +239,8 @@ const (
 	CodeStopped       = "stopped"
 )
 
-// Further codes with which a change of the membership is refused. muster.RefusedError has one of
-// these, or the code of a reason.
+// Additional codes for a refused membership change. The code of a muster.RefusedError is one of these, or a value of
+// [Reason.Code].
 const (
 	CodePeerAddrTaken = "peer_addr_taken" // another member has the address, or is announced there
 	CodeIDTaken       = "id_taken"        // the ID that was drawn for an announced member is in use

@@ -28,8 +28,8 @@ func (e TwoClusters) Text() string {
 // LogsDiffer reports that members have different committed entries, as after a disk was put back
 // to an older state. This member takes no part in the cluster until an operator re-forms it.
 type LogsDiffer struct {
-	// Keep is the name of the member whose data to keep. A member with more of the lost writes may be found later, so
-	// check the reason [CodeConflictLogsDiffer] before you act on it.
+	// Keep is the name of the member from whose data the cluster should be recovered. A member with more of the lost
+	// writes may be found later, so check the current reason [CodeConflictLogsDiffer] before recovering.
 	Keep string `json:"keep"`
 }
 
@@ -42,8 +42,8 @@ func (e LogsDiffer) Text() string {
 		"and run `muster why`", e.Keep)
 }
 
-// ReformedTwice reports that this member met a member of a cluster that was re-formed from the
-// same cluster as its own, but around another member.
+// ReformedTwice reports a split brain: the cluster was recovered from a lost quorum twice, from different surviving
+// members, and this member has met a member of the other resulting cluster.
 type ReformedTwice struct {
 	Peer cluster.NodeID `json:"peer"`
 	Name string         `json:"name"`

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// CopiesChanged reports that the cluster has become degraded, or is no longer so; see [cluster.Degraded]. Only the
-// leader emits it.
+// CopiesChanged reports that writes are now stored on fewer disks than usual, or on the usual number again; see
+// [cluster.Degraded]. Only the leader emits it.
 type CopiesChanged struct {
 	Degraded *cluster.Degraded `json:"degraded,omitempty"` // nil if writes are on the usual number of disks again
 	Lacking  []string          `json:"lacking,omitempty"`  // the names of Degraded.Lacking

@@ -7,11 +7,11 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// Reconcile corrects, in place, the advice in a member's own reasons and in its survey.
+// Reconcile corrects, in place, the advice for operators in this member's diagnostics and in those of its peers.
 //
-// A member that can't reach a peer does not know whether the peer is down, and may advise
-// giving it up. If another member's report shows that the peer runs, that advice is
-// replaced by the advice to repair the network or the peer's disk.
+// A member that can't reach a peer does not know whether the peer is down, and may advise giving it up. If another
+// member's report shows that the peer runs, that advice is replaced by the advice to repair the network or the peer's
+// disk.
 func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey) {
 	running := map[cluster.NodeID]bool{status.Self.ID: true}
 	for _, w := range survey.Members {
@@ -43,23 +43,24 @@ func adviseDisk(member event.MemberReport, reports []event.MemberReport) {
 	}
 }
 
-// addRunning adds the members that a report shows to be running: its sender, and the peers
-// that are in contact with the sender. The report may be nil.
+// addRunning adds to running the members that a connectivity report proves to be alive: the report's sender, and the
+// peers that are in contact with the sender. The report may be nil.
 func addRunning(running map[cluster.NodeID]bool, report *cluster.Reach) {
 	if report == nil {
 		return
 	}
 	running[report.Self] = true
 	for _, l := range report.Links {
-		// Just after a peer has stopped, one of the two directions may still seem to work.
+		// Count a one-way connection only if it has lasted a while. Just after a peer has stopped, one direction may
+		// still seem to work.
 		if l.Connected && l.Hears() || (l.Connected || l.Hears()) && l.For >= reportDelay {
 			running[l.Peer] = true
 		}
 	}
 }
 
-// adviseRepair replaces the advice about members that run, but have no working connection
-// with the member that has given the reasons. reporter is the name of that member.
+// adviseRepair changes the advice to "repair the network" for members that are running, but have no working connection
+// with the member named reporter, from which the reasons come.
 func adviseRepair(status *cluster.Status, reporter string, reasons []event.Reason, running map[cluster.NodeID]bool) {
 	disconnected := map[cluster.NodeID]bool{}
 	for _, r := range reasons {
@@ -100,16 +101,17 @@ func AfterElection(reasons []event.Reason) {
 	}
 }
 
-// IsConflict reports whether r means that nodes of one cluster name hold different histories.
-// Only an operator can end such a conflict.
+// IsConflict reports whether r means that nodes with the same cluster name have diverged, as in a split brain. Only an
+// operator can resolve such a conflict.
 func IsConflict(r Reason) bool {
 	return slices.Contains([]string{event.CodeConflictAcceptedGenesis, event.CodeConflictTwoClusters, event.CodeConflictFoundedAgain,
 		event.CodeConflictSnapshotsDiffer, event.CodeConflictRestoredNode, event.CodeConflictReformedTwice,
 		event.CodeConflictLogsDiffer}, r.Code)
 }
 
-// Halted reports whether the reasons say that the members' logs differ, or that this member's cluster is a
-// duplicate. The caller must then show only conflicts, because other advice may discard the last copy of some writes.
+// Halted reports whether the reasons say that the members' committed logs differ, or that the cluster was founded a
+// second time. The caller must then show only the reasons for which [IsConflict] is true, because following other
+// advice may discard the last copy of some writes.
 func Halted(reasons []Reason) bool {
 	return has(reasons, event.CodeConflictLogsDiffer) || has(reasons, event.CodeConflictFoundedAgain)
 }

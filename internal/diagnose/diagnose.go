@@ -1,13 +1,14 @@
 // Package diagnose explains what a node or a cluster waits for, and what ends the wait.
 //
-// Each explanation is an [event.Reason]: a code, a text, and advice for the operator. The files
-// table_*.go define a function for each message, so the compiler checks its name and its
-// arguments. A test writes the lists in docs/reference/why.md from those files.
+// Each explanation is an [event.Reason]: a code, a text, and advice for the operator. The files table_*.go define a
+// function for each message, so the compiler checks its name and its arguments. A test writes the lists in
+// docs/reference/why.md from those files.
 //
-// A way out names settings and commands through package wording. A text names none, because other nodes quote it.
+// The advice names settings and commands through package wording. The text must not name any, because other nodes quote
+// it.
 //
-// The packages in internal/core already know why they wait, and call these functions. [Why]
-// and [Survey] derive further reasons from the [State] of a node.
+// The packages in internal/core already know why they wait, and call these functions. [Why] and [Survey] derive further
+// reasons from the [State] of a node.
 package diagnose
 
 import (

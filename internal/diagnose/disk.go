@@ -11,8 +11,7 @@ import (
 // slowSnapshot is the time after which an unfinished snapshot is reported.
 const slowSnapshot = time.Minute
 
-// whyStalled returns the reasons about a stalled disk, a stalled state machine and a slow
-// snapshot.
+// whyStalled returns diagnostics for a stalled disk, a stalled state machine and a slow snapshot.
 func whyStalled(s *State) (out []event.Reason) {
 	if s.DiskFull != nil {
 		return nil // see whyDisk
@@ -33,8 +32,7 @@ func whyStalled(s *State) (out []event.Reason) {
 	return out
 }
 
-// whyDisk returns the reasons about a disk that is full or almost full, and about a snapshot
-// that could not be taken.
+// whyDisk returns diagnostics for a disk that is full or almost full, and for a snapshot that could not be taken.
 func whyDisk(s *State) (out []event.Reason) {
 	switch low := s.DiskLow; {
 	case s.DiskFull != nil:
@@ -48,7 +46,7 @@ func whyDisk(s *State) (out []event.Reason) {
 	return out
 }
 
-// Transfer is a snapshot that this node sends or receives, or has failed to.
+// Transfer describes a snapshot transfer to or from this node that is in progress or has failed.
 type Transfer struct {
 	Peer        cluster.NodeID
 	Incoming    bool
@@ -62,10 +60,10 @@ type Transfer struct {
 	Age     time.Duration // of Err
 }
 
-// failureExpiry is how long a failed transfer is reported. The leader soon tries again.
+// failureExpiry is how long a failed snapshot transfer is reported. The leader soon tries again.
 const failureExpiry = time.Minute
 
-// whyTransfers returns a reason for each transfer that is in progress or has failed lately.
+// whyTransfers returns a diagnostic for each snapshot transfer that is in progress or has recently failed.
 func whyTransfers(s *State) (out []event.Reason) {
 	for _, t := range s.Transfers {
 		if t.Age < failureExpiry {

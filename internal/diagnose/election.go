@@ -89,7 +89,8 @@ func lostVoters(s *State) (names []string) {
 			continue
 		}
 		replaced := slices.ContainsFunc(s.Membership.Members, func(o cluster.Member) bool { return o.Replaces == m.ID })
-		// A node that was refused for its old disk ends, so only the refusal remains of it.
+		// Check the refused connections too. A node that is refused because its disk was rolled back stops, and leaves
+		// no other evidence.
 		outdated := slices.ContainsFunc(s.Refusals, func(r Refusal) bool { return r.ID == m.ID && r.Code == wire.RefusedRolledBack })
 		if replaced || outdated || slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.Peer == m.ID && lostData(s, p) }) {
 			names = append(names, m.Name)
@@ -107,8 +108,8 @@ func lostData(s *State, p Peer) bool {
 	case p.Refusal == nil:
 		return false
 	case otherNodeThere(p):
-		// If another voter responds there, the members may only have exchanged addresses. If an
-		// unknown member of some cluster responds, that cluster may be working without this node.
+		// Assume data loss only if the node at p's address is a learner or is in no cluster. Another voter may just
+		// have swapped addresses with p, and an unknown member may belong to a cluster that works without this node.
 		there, _ := s.Membership.Member(p.Refusal.From.NodeID)
 		return p.Refusal.Member.IsZero() || there.Role == cluster.Learner
 	}

@@ -12,7 +12,7 @@ type Backlog struct {
 	Cost     time.Duration // time for one command
 }
 
-// whyMachine returns the reasons about a state machine that is slow, or differs between members.
+// whyMachine returns diagnostics for a state machine that is slow, or whose state differs between members.
 func whyMachine(s *State) (out []event.Reason) {
 	out = append(out, s.Differences...)
 	if b := s.Backlog; b != nil && s.ApplyStalled == 0 && s.DiskFull == nil {

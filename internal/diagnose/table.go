@@ -1,6 +1,6 @@
 package diagnose
 
-// Texts that several reasons share.
+// Texts that several diagnostic messages share.
 const (
 	transferSlow = "wait for the transfer; if it is too slow, check the network and the disks of both members"
 	askThatNode  = "wait; if it takes long, run `muster why` on {name}"
@@ -26,7 +26,8 @@ const (
 		"before. Or start {name} with " + emptyAndJoin
 	forceNew = "run `muster recover force-new --data-dir DIR --cluster {cluster name}` on it, start it, and start each " +
 		"of the others with " + emptyAndJoin
-	// A member doesn't know what the others have, so this advice names no member. The command compares them.
+	// reform is the advice for recovering from a lost quorum. It names no member to keep, because a member doesn't know
+	// the others' logs; the command compares them.
 	reform = "start each member that still has its data, also learners, and run `muster recover quorum --cluster {cluster name}`" +
 		" (without that flag, it is a dry run), which compares them and re-forms the cluster from the best one" +
 		"; writes that it lacks are lost"

@@ -5,7 +5,7 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// The reasons about the alarms of the etcd API.
+// Diagnostic messages about the alarms of the etcd API.
 var (
 	AlarmNoSpace = reason[func(member string) Reason](event.CodeAlarmNoSpace,
 		"no member takes puts: {member} has reached its quota, or its disk is short of space (alarm NOSPACE)",

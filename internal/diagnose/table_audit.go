@@ -2,7 +2,7 @@ package diagnose
 
 import "github.com/musterhq/muster/event"
 
-// The reasons about the audit log.
+// Diagnostic messages about the audit log.
 var (
 	AuditFailing = reason[func(cause string, count int) Reason](event.CodeAuditFailing,
 		"the audit log can't be written ({cause}), and has lost {count:record} since this member started; requests are still served",

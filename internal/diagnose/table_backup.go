@@ -2,7 +2,7 @@ package diagnose
 
 import "github.com/musterhq/muster/event"
 
-// The reasons about backups.
+// Diagnostic messages about backups.
 var (
 	BackupFailing = reason[func(member, task, cause string) Reason](event.CodeBackupFailing,
 		"backups fail, because {member} can't {task}: {cause}; requests are still served",

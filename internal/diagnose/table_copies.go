@@ -9,7 +9,7 @@ const (
 	unblock      = "start the missing member, or a new one with " + emptyAndJoin + allowFewer
 )
 
-// The reasons about writes that are on fewer disks than usual, or are refused for it.
+// Diagnostic messages about writes that are stored on fewer disks than usual, or refused for lack of copies.
 var (
 	FewerCopies = reason[func(copies int, lacking []string) Reason](event.CodeDegraded,
 		"each write is on only {copies:disk}: the witness votes in place of {lacking}", startLacking)
@@ -29,8 +29,8 @@ var (
 		"writes are refused: they would be on only {copies:disk}, and the policy wants {min copies}", addData+allowFewer)
 )
 
-// Degraded returns the reason for a cluster whose writes are on few disks, or refused. lacking names the voters that
-// don't store them.
+// Degraded returns the diagnostic for a cluster that stores writes on fewer disks than usual, or refuses them for that
+// reason. lacking names the voters that don't store the writes.
 func Degraded(copies int, lacking []string, refused bool, minCopies int) Reason {
 	switch {
 	case refused && len(lacking) == 0:

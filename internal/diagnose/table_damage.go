@@ -10,7 +10,7 @@ import (
 const saveStopped = "stop this node and run `muster snapshot save saved.db --data-dir DIR`, which saves what is intact " +
 	"and lists what is missing"
 
-// The reasons about damaged files.
+// Diagnostic messages about damaged files.
 var (
 	DamageRepairing = reason[func(err string) Reason](event.CodeDamageRepairing,
 		"this node is repairing damage in its data directory: {error}", "wait; the repair may need a leader")

@@ -2,7 +2,7 @@ package diagnose
 
 import "github.com/musterhq/muster/event"
 
-// The reasons about a process that is short of file descriptors.
+// Diagnostic messages about a process that is short of file descriptors.
 var (
 	DescriptorsForClients = reason[func(limit, room int) Reason](event.CodeDescriptorLimit,
 		"this process may use {limit} file descriptors, which leaves {room} for connections of clients, and these are "+

@@ -6,7 +6,7 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// The reasons about snapshots and the disk.
+// Diagnostic messages about snapshots and the disk.
 var (
 	SnapshotSending = reason[func(name string, index uint64, progress string) Reason](event.CodeSnapshotSending,
 		"this node is sending {name} the snapshot at index {index}: {progress}", transferSlow)

@@ -4,7 +4,7 @@ import "github.com/musterhq/muster/event"
 
 const logsInDoubt = "the newest log record of {doubtful} was incomplete or damaged, and may have held acknowledged writes"
 
-// The reasons about members that have dropped the end of their log.
+// Diagnostic messages about members that have dropped the end of their log, and may lack acknowledged entries.
 var (
 	LogInDoubt = reason[func(missing, doubtful []string, clusterName string) Reason](event.CodeLogInDoubt,
 		"no leader is elected without {missing}: "+logsInDoubt,

@@ -6,11 +6,11 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// Advice that several reasons about the state machine share.
+// findNondeterminism is advice that several diagnostic messages about the state machine share.
 const findNondeterminism = "fix what makes Apply, Save or Load depend on more than the commands, such as a clock, " +
 	"the order of a map, or a change of the state outside Apply; "
 
-// The reasons about the state machine.
+// Diagnostic messages about the state machine.
 var (
 	ApplySlow = reason[func(time string, commands int) Reason](event.CodeApplySlow,
 		"the state machine of this node has been too slow for the load, so commands were delayed or refused as overloaded: "+

@@ -2,7 +2,7 @@ package diagnose
 
 import "github.com/musterhq/muster/event"
 
-// The reasons about a migration from etcd.
+// Diagnostic messages about a migration from etcd.
 var (
 	Migrating = reason[func(endpoints string) Reason](event.CodeMigrating,
 		"no member takes writes: the cluster follows etcd at {endpoints}",

@@ -6,7 +6,7 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// The reasons about elections and the network between members.
+// Diagnostic messages about elections and the network between members.
 var (
 	NoQuorumReachable = reason[func(leaderless time.Duration, term uint64, reached, voters, quorum int,
 		missing string, more int, clusterName string) Reason](event.CodeNoQuorumReachable,

@@ -2,7 +2,7 @@ package diagnose
 
 import "github.com/musterhq/muster/event"
 
-// The reasons about the space and the quotas of prefixes.
+// Diagnostic messages about the space and the quotas of key prefixes.
 var (
 	PrefixQuotaFull = reason[func(prefix, percentage string) Reason](event.CodePrefixQuotaFull,
 		"{prefix} uses {percentage} of its quota; writes that would exceed the quota are refused, and other keys are not affected",

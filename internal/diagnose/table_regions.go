@@ -2,7 +2,7 @@ package diagnose
 
 import "github.com/musterhq/muster/event"
 
-// The reasons about the setting voter-zones.
+// Diagnostic messages about the setting voter-zones.
 var (
 	OutsideVoterZones = reason[func(member, zone, voterZones string) Reason](event.CodeStandby,
 		"{member} is a standby, as intended: it is in {zone}, and voter-zones is {voter zones}",

@@ -6,7 +6,7 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// The reasons about requests of clients that wait for their turn.
+// Diagnostic messages about client requests that wait in a queue.
 var (
 	ResponsesWaiting = reason[func(used, limit string, count int, time time.Duration, client, held string) Reason](event.CodeResponsesWaiting,
 		"memory for responses is short ({used} of {limit} in use), which has delayed {count:request} by up to "+

@@ -5,7 +5,7 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// The reasons about restored nodes and different histories.
+// Diagnostic messages about nodes restored from a snapshot, and nodes whose logs have diverged.
 var (
 	RestoreWaitsForSeed = reason[func(node, err string) Reason](event.CodeRestoreWaitsForSeed,
 		"this node was restored from a snapshot, and has to know what each seed holds before it serves; {node} does not respond: {error}",

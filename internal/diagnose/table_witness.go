@@ -7,7 +7,7 @@ const (
 	giveUpUnstored = reform + ". If a backup has a later state, restore that instead"
 )
 
-// The reasons about witnesses, read replicas, and clusters of two members.
+// Diagnostic messages about witnesses, read replicas, and clusters of two members.
 var (
 	TwoVoters = reason[func(members []string) Reason](event.CodeTwoVoters,
 		"{members} both vote and store each write, so no write is lost with one of them; but the cluster stops if either fails",
