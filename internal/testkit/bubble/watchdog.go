@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// maxStandstill is the real time after which a virtual clock that stands still ends the process. It is long,
-// because the clock also stands while the servers compute on a busy machine.
+// maxStandstill is how long, in real time, the virtual clock may stand still before the process is aborted. It is long,
+// because that clock also stands still while the servers compute on a busy machine.
 const maxStandstill = 90 * time.Second
 
 // watchdog runs outside a bubble, and panics if the clock in the bubble stops. Without it, such a test would

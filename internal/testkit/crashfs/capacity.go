@@ -47,7 +47,7 @@ func (f *FS) used() (bytes, inodes int64) {
 	return bytes, int64(len(nodes))
 }
 
-// named returns the files and directories that have a name.
+// named returns the files and directories that are still linked into the directory tree.
 func (f *FS) named() map[*node]bool {
 	nodes := map[*node]bool{}
 	var add func(*node)

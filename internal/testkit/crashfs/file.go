@@ -134,7 +134,7 @@ func (f *file) Stat() (fs.FileInfo, error) {
 	return newInfo(path.Base(f.name), f.node), nil
 }
 
-// info holds a node's attributes at the time of a call of Stat.
+// info holds the attributes of a file or directory at the time of a call of Stat.
 type info struct {
 	name string
 	size int64

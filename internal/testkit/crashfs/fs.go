@@ -35,8 +35,7 @@ type FS struct {
 
 var _ fsys.FS = (*FS)(nil)
 
-// New returns an empty file system. Its modification times only count the changes, so that a simulation can be
-// repeated.
+// New returns an empty file system. Its modification times come from a counter, so that simulations are repeatable.
 func New() *FS {
 	return &FS{root: &node{dir: true, mode: 0o755}, locks: map[*node]bool{}, files: map[*file]bool{}}
 }
@@ -70,7 +69,7 @@ func split(name string) []string {
 // Slashed returns name without the drive and the backslashes that package filepath adds on Windows.
 func Slashed(name string) string { return filepath.ToSlash(name[len(filepath.VolumeName(name)):]) }
 
-// walk returns the node at a path.
+// walk returns the file or directory at a path.
 func (f *FS) walk(op, name string) (*node, error) {
 	n := f.root
 	for _, part := range split(name) {
@@ -114,7 +113,7 @@ func (f *FS) change(op Op, do func() error) error {
 
 func (f *FS) id() int64 { f.next++; return f.next }
 
-// rebind returns a change that makes a name refer to n.
+// rebind returns a directory change that makes name refer to the file or directory n.
 func (f *FS) rebind(name string, n *node) change {
 	return change{id: f.id(), set: []dirent{{name, n}}}
 }
@@ -285,7 +284,7 @@ func (f *FS) rename(oldname, newname string) error {
 	return nil
 }
 
-// MkdirAll implements fsys.FS. Each new directory is an operation.
+// MkdirAll implements fsys.FS. Each new directory is a separate operation, which can fail or precede a crash.
 func (f *FS) MkdirAll(name string, perm os.FileMode) error {
 	at := "/"
 	for _, part := range split(name) {

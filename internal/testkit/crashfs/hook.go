@@ -96,9 +96,8 @@ func (f Fault) String() string {
 	return f.Err.Error()
 }
 
-// Faults returns the faults that tests try at operation n: an I/O error and a full
-// disk, each before the operation and in the middle of a write. At reduced
-// depth it returns only one of them, depending on n.
+// Faults returns the faults that tests inject at operation n: an I/O error and a full disk, each before the operation
+// and in the middle of a write. In quick test runs (see [depth.Reduced]) it returns only one of them, chosen by n.
 func Faults(n int) []Fault {
 	all := []Fault{{syscall.EIO, false}, {syscall.EIO, true}, {syscall.ENOSPC, false}, {syscall.ENOSPC, true}}
 	if depth.Reduced() {

@@ -13,7 +13,7 @@ type Delay struct {
 	Duration       time.Duration
 	BytesPerSecond int // limits each direction of each connection of Relay; 0 means no limit
 
-	// Suspended switches the delay off while it is true. The limit on bytes stays.
+	// Suspended switches the delay off while it is true. The bandwidth limit still applies.
 	Suspended atomic.Bool
 
 	count, waited, bytes atomic.Int64
@@ -34,7 +34,7 @@ func (d *Delay) Reset() Totals {
 // Mean returns the mean of the actual delays, or 0 if there were none.
 func (t Totals) Mean() time.Duration { return t.Waited / time.Duration(max(t.Count, 1)) }
 
-// wait returns d.Duration after the time begin.
+// wait sleeps until d.Duration has passed since begin.
 func (d *Delay) wait(begin time.Time) {
 	if d.Suspended.Load() {
 		return

@@ -97,7 +97,8 @@ func (d *Delay) serve(listener syscall.RawConn) {
 		}
 		return false
 	}
-	// Read also fails after a POLLERR (see readable). Control fails only if the listener is closed.
+	// Use Control to detect a closed listener, its only cause of failure. Read also fails after a POLLERR; see
+	// readable.
 	for listener.Control(func(fd uintptr) { receive(fd) }) == nil {
 		_ = listener.Read(receive)
 	}

@@ -13,7 +13,7 @@ const (
 	maxChunks  = 256
 )
 
-// maxCatchUp is the most unused time for which a limited link makes up.
+// maxCatchUp limits the burst of a rate-limited connection: it may use at most this much of its past unused time.
 const maxCatchUp = 20 * time.Millisecond
 
 // Relay forwards the connections of l to the TCP address target, and delays each direction by d.Duration.
@@ -68,13 +68,13 @@ func (d *Delay) forward(dst, src net.Conn) {
 	}
 }
 
-// carry waits until the link has carried n bytes, and returns that time. previous is the result of the last call. The
-// relay doesn't read meanwhile, so the sender notices the limit.
+// carry waits as long as n bytes take at the bandwidth limit, and returns the time at which they are sent. previous is
+// the result of the last call. The relay doesn't read meanwhile, which slows the sender down.
 func (d *Delay) carry(n int, previous time.Time) time.Time {
 	if d.BytesPerSecond == 0 {
 		return previous
 	}
-	// A busy machine wakes the relay late. The link makes up for a little of that, but not for idle time.
+	// Allow a burst of at most maxCatchUp. That compensates for late wake-ups on a busy machine, but not for idle time.
 	if earliest := time.Now().Add(-maxCatchUp); previous.Before(earliest) {
 		previous = earliest
 	}
@@ -83,7 +83,7 @@ func (d *Delay) carry(n int, previous time.Time) time.Time {
 	return end
 }
 
-// Limit returns a connection whose writes wait for a link of d.BytesPerSecond. Unlike a relay, it adds no buffer.
+// Limit returns a connection whose writes are limited to d.BytesPerSecond. Unlike [Delay.Relay], it adds no buffer.
 func (d *Delay) Limit(c net.Conn) net.Conn { return &limitedConn{Conn: c, link: d} }
 
 type limitedConn struct {

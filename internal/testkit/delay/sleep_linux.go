@@ -14,7 +14,7 @@ type timer struct {
 	file *os.File // closes fd when it is garbage
 }
 
-// timers returns nil if no timer can be created.
+// timers is a pool of timerfd timers. Its Get returns nil if no timer can be created.
 var timers = sync.Pool{New: func() any {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {

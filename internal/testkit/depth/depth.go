@@ -13,14 +13,14 @@ import (
 	"github.com/musterhq/muster/internal/testkit/race"
 )
 
-// Variable is the environment variable that selects the full depth, if it is not empty.
+// Variable is the environment variable that, if not empty, makes tests run exhaustively.
 const Variable = "TEST_DEEP"
 
-// Full reports whether tests run at full depth. Call it while a test runs: go test's cache
-// does not notice a variable that is read earlier.
+// Full reports whether tests run exhaustively, as TEST_DEEP requests. Call it while a test runs: go test's cache does
+// not notice a variable that is read earlier.
 func Full() bool { return os.Getenv(Variable) != "" }
 
-// Pick returns quick by default, and full at full depth.
+// Pick returns full if TEST_DEEP is set, and otherwise quick.
 func Pick[T any](quick, full T) T {
 	if Full() {
 		return full

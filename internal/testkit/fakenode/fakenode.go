@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// Node is the member n1 with ID 1, which leads a cluster of voters. Its methods may be called concurrently.
+// Node is a fake leader, named n1 and with ID 1, of a cluster of voters. Its methods may be called concurrently.
 type Node struct {
 	Live *live.State
 
@@ -107,8 +107,8 @@ func (n *Node) Change(_ context.Context, c wire.Change) (wire.ChangeReply, error
 	return wire.ChangeReply{Status: wire.ChangeApplied}, nil
 }
 
-// Call returns the Hello of a running peer. If the request asks the peer to record a feature, Call adds "record" to the
-// actions that [Node.Steps] returns.
+// Call returns the handshake message of a running peer. If the request asks the peer to record a feature, Call adds
+// "record" to the actions that [Node.Steps] returns.
 func (n *Node) Call(_ context.Context, _ string, to cluster.NodeID, req wire.Request) (wire.Response, wire.Hello, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

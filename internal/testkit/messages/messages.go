@@ -1,5 +1,5 @@
-// Package messages reads the definitions of reasons and advice from the source of package
-// diagnose. Tests use it to write docs/reference/why.md, and to check that each piece of advice is followed.
+// Package messages reads the definitions of diagnostic messages and advice from the source of package diagnose. Tests
+// use it to write docs/reference/why.md, and to check that each piece of advice is followed.
 package messages
 
 import (
@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// Message is the definition of a reason or of a piece of advice.
+// Message is the definition of a diagnostic message or of a piece of advice, as found in package diagnose.
 type Message struct {
 	Name         string   // the variable, or the constant that is the key in the map of fixes
 	File         string   // the name of the source file
@@ -23,7 +23,8 @@ type Message struct {
 	IsAdvice     bool     // the function returns only the way out
 }
 
-// Read returns all messages in the words of program p, in the order of the source. root is the module's directory.
+// Read returns all diagnostic messages in source order, with settings named as program p names them. root is the
+// module's directory.
 func Read(root string, p wording.Program) ([]Message, error) {
 	paths, err := filepath.Glob(filepath.Join(root, "internal/diagnose/table*.go"))
 	if err != nil {

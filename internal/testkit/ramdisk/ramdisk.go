@@ -17,8 +17,8 @@ const (
 	minFree = 4 << 30
 )
 
-// Use points TMPDIR at a file system in memory, if the machine has one. It does nothing at
-// full depth, or if TMPDIR is set. TestMain calls it.
+// Use points TMPDIR at a file system in memory, if the machine has one. It does nothing if TEST_DEEP or TMPDIR is set.
+// TestMain calls it.
 func Use() {
 	if !depth.Full() && os.Getenv("TMPDIR") == "" && usable(dir) {
 		_ = os.Setenv("TMPDIR", dir) // fails only for an invalid name

@@ -142,8 +142,8 @@ func (f *Fake) RefuseWrites(on bool) { f.locked(func() { f.readOnly = on }) }
 // Intercept passes all later requests to i. A nil i removes the interceptor.
 func (f *Fake) Intercept(i Interceptor) { f.locked(func() { f.intercept = i }) }
 
-// Hang sets whether the server accepts requests without reading or answering them. When that ends,
-// also by Stop, their connections break.
+// Hang sets whether the server accepts requests without reading or answering them. Hang(false) and Stop break the
+// connections of the hanging requests.
 func (f *Fake) Hang(on bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -188,5 +188,5 @@ func (s *Server) send(method, key string, query url.Values, body []byte) ([]byte
 	return response, err
 }
 
-// ownAgent marks the requests of this package, which the faults of a [Fake] don't affect.
+// ownAgent is the User-Agent of this package's own requests, into which a [Fake] injects no faults.
 const ownAgent = "s3test"

@@ -42,7 +42,7 @@ func StartWeed(t testing.TB) *Server {
 		_, httpPort, _ := net.SplitHostPort(addrs[2*i])
 		_, grpcPort, _ := net.SplitHostPort(addrs[2*i+1])
 		args = append(args, "-"+name+".port="+httpPort, "-"+name+".port.grpc="+grpcPort)
-		// No flag moves these sockets.
+		// Remove the sockets that SeaweedFS leaves in /tmp. It has no flag to put them elsewhere.
 		t.Cleanup(func() { _ = os.Remove("/tmp/seaweedfs-" + name + "-grpc-" + grpcPort + ".sock") })
 	}
 	if err := os.WriteFile(identities, fmt.Appendf(nil, weedIdentities, AccessKey, SecretKey), 0o600); err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/pki"
 )
 
-// Credentials returns the certificate of p with a as the only root. The certificates of
-// the remaining pairs are revoked.
+// Credentials returns TLS credentials with the certificate of p, and this authority as the only root. They list the
+// certificates in revoked as revoked.
 func (a *Authority) Credentials(p Pair, revoked ...Pair) pki.Credentials {
 	a.t.Helper()
 	load := func(p Pair) tls.Certificate {

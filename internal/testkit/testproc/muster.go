@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 )
 
-// programs is the directory of the built muster. It is set while RunTests runs.
+// programs is the directory that holds the built muster binary. It is set while RunTests runs.
 var programs string
 
 // RunTests runs the tests of a package that uses Muster and returns the exit

@@ -37,7 +37,8 @@ var Releases = []Release{V01, V02, V03, V04}
 // every data directory and every cluster that requires one.
 var ReleasesWithoutFeatures = []Release{V01, V02}
 
-// ReleasesWithFeatures lists the other releases. They also have cluster tokens, backups and package typed.
+// ReleasesWithFeatures lists the releases that support required features. They also have cluster tokens, backups and
+// package typed.
 var ReleasesWithFeatures = Releases[len(ReleasesWithoutFeatures):]
 
 // Muster returns the path of muster as the release builds it, without
