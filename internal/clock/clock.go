@@ -18,7 +18,7 @@ func (c Clock) Now() time.Time {
 	return c()
 }
 
-// Reading is what a wall clock has shown at one moment of this process's monotonic clock.
+// Reading pairs the time of a wall clock with the moment, on this process's monotonic clock, at which it was read.
 type Reading struct {
 	Wall, At time.Time
 	Took     time.Duration // the clock may have shown Wall up to this long before At

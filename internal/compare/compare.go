@@ -39,10 +39,11 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// Unknown stands for the wrong member if no majority shows which it is. etcd's alarms use the same ID for that.
+// Unknown is the ID that is reported as corrupt if the members' hashes differ and none has a majority. etcd's alarms
+// use the same ID in that case.
 const Unknown cluster.NodeID = 0
 
-// Verdict is the result of one comparison. Members of different releases exchange it as JSON.
+// Verdict is the result of comparing the members' hashes once. Members of different releases exchange it as JSON.
 type Verdict struct {
 	Compared []cluster.NodeID `json:"compared"` // the members that had a hash
 	Wrong    []cluster.NodeID `json:"differ"`   // empty if the hashes are equal; only Unknown if none has a majority
@@ -51,7 +52,8 @@ type Verdict struct {
 // Undecided reports whether the hashes differ and none has a majority.
 func (v Verdict) Undecided() bool { return slices.Contains(v.Wrong, Unknown) }
 
-// Agreeing returns the members that were compared and are not in doubt.
+// Agreeing returns the compared members whose hashes match. It returns nil if the hashes differ and none has a
+// majority.
 func (v Verdict) Agreeing() []cluster.NodeID {
 	if v.Undecided() {
 		return nil
@@ -59,8 +61,8 @@ func (v Verdict) Agreeing() []cluster.NodeID {
 	return without(v.Compared, v.Wrong)
 }
 
-// Judge applies the package's rule to hashes that were taken at the same point of the log. It ignores the hashes of
-// nodes that are not among members.
+// Judge compares hashes that were taken at the same log position. A member is wrong if its hash differs from the
+// majority's; see the package comment. Judge ignores the hashes of nodes that are not among members.
 func Judge(members []cluster.MemberStatus, hashes map[cluster.NodeID]uint64) Verdict {
 	voters := countingMembers(members)
 	var votes []uint64
@@ -127,14 +129,15 @@ func without(ids, excluded []cluster.NodeID) []cluster.NodeID {
 	return slices.DeleteFunc(slices.Clone(ids), func(id cluster.NodeID) bool { return slices.Contains(excluded, id) })
 }
 
-// Findings holds the differences that comparisons have found and no later one has settled.
+// Findings holds the hash mismatches between members that no later comparison has resolved.
 type Findings struct {
 	Wrong     []cluster.NodeID // the members that differ from a majority
 	Undecided []cluster.NodeID // members that differ among themselves, without a majority
 }
 
-// Update merges a verdict into f. Silence settles nothing: a member stays wrong until it agrees with a majority or
-// leaves the cluster. Otherwise a wrong member could lead again whenever a sound one is down.
+// Update merges the result of a hash comparison into f. A member stays marked as wrong until it agrees with a majority
+// or leaves the cluster. If missing responses cleared the mark, a member with wrong data could lead again whenever a
+// healthy one is down.
 func (f *Findings) Update(members []cluster.MemberStatus, v Verdict) {
 	hasLeft := func(id cluster.NodeID) bool {
 		return !slices.ContainsFunc(members, func(m cluster.MemberStatus) bool { return m.ID == id })

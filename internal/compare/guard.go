@@ -12,35 +12,35 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// ErrWrong is the error with which a wrong member refuses to copy its data.
+// ErrWrong is returned by a member that refuses to copy its data, because the data differs from the majority's.
 var ErrWrong = errors.New("this member's state differs from that of the majority")
 
-// Guard keeps a wrong member from spreading its data. New and lagging members copy the leader's data, so the data of a
-// wrong leader could become the majority's. A wrong member therefore gives up leadership, and the node calls
-// [Guard.Check] before it sends a snapshot or writes a backup.
+// Guard keeps a wrong member, one whose data differs from the majority's, from spreading that data. New and lagging
+// members copy the leader's data, so the data of a wrong leader could become the majority's. A wrong member therefore
+// gives up leadership, and the node calls [Guard.Check] before it sends a snapshot or writes a backup.
 type Guard struct {
 	wrong   atomic.Pointer[[]cluster.NodeID]
 	changed chan struct{}
 }
 
-// NewGuard returns a Guard that knows of no wrong member.
+// NewGuard returns a Guard in which no member is marked as having wrong data.
 func NewGuard() *Guard {
 	g := &Guard{changed: make(chan struct{}, 1)}
 	g.wrong.Store(new([]cluster.NodeID))
 	return g
 }
 
-// SetWrong replaces the list of the members that are known to be wrong.
+// SetWrong replaces the list of members whose data is known to differ from the majority's.
 func (g *Guard) SetWrong(ids []cluster.NodeID) {
 	if old := g.wrong.Swap(new(slices.Clone(ids))); !slices.Equal(*old, ids) {
 		wait.Notify(g.changed)
 	}
 }
 
-// IsWrong reports whether a member is known to be wrong.
+// IsWrong reports whether a member's data is known to differ from the majority's.
 func (g *Guard) IsWrong(id cluster.NodeID) bool { return slices.Contains(*g.wrong.Load(), id) }
 
-// Check returns ErrWrong if this member, whose ID is self, is known to be wrong.
+// Check returns ErrWrong if the data of this member, whose ID is self, is known to differ from the majority's.
 func (g *Guard) Check(self cluster.NodeID) error {
 	if g.IsWrong(self) {
 		return ErrWrong
@@ -54,7 +54,7 @@ type Node interface {
 	Transfer(ctx context.Context, to cluster.NodeID) error
 }
 
-// Run transfers leadership whenever the node leads and is wrong, until ctx ends.
+// Run transfers leadership away whenever this node leads with data that differs from the majority's, until ctx ends.
 func (g *Guard) Run(ctx context.Context, node Node, electionTimeout time.Duration, log *slog.Logger) {
 	for attempt := 0; ; attempt++ {
 		var again <-chan time.Time
@@ -77,8 +77,8 @@ func (g *Guard) Run(ctx context.Context, node Node, electionTimeout time.Duratio
 	}
 }
 
-// successors returns the voters that may lead in place of a wrong leader. If the choice were left to the node, two
-// wrong members could pass leadership back and forth.
+// successors returns the voters that may replace a leader with wrong data. If the node chose freely, two members with
+// wrong data could pass leadership back and forth.
 func (g *Guard) successors(st *cluster.Status) (ids []cluster.NodeID) {
 	for _, m := range st.Members {
 		if m.Role == cluster.Voter && m.NodeRole.MayLead() && m.Active && m.DiskStalled == 0 && m.ApplyStalled == 0 {

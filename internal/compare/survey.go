@@ -91,8 +91,8 @@ func askingOrder(st *cluster.Status) []cluster.NodeID {
 	return slices.Concat(followers, leader, rest)
 }
 
-// Finish judges this member's hash. If the members that were asked first don't confirm it, Finish asks all the others.
-// Each of the two steps waits no longer than the timeout.
+// Finish compares this member's hash with the responses. If the members that were asked first don't confirm the hash,
+// Finish asks all the others. Each of the two phases waits no longer than the timeout.
 func (s *Survey) Finish(own uint64, timeout time.Duration) Verdict {
 	v := s.await(own, timeout, s.isConfirmed)
 	if len(s.unasked) == 0 || missingVotes(s.st.Members, v.Agreeing()...) == 0 {
@@ -114,7 +114,7 @@ func (s *Survey) Close() {
 	s.asking.Wait()
 }
 
-// ask requests n more hashes. In place of a member that has none, the next member is asked.
+// ask requests hashes from n more members. If a member supplies no hash, the next member is asked instead.
 func (s *Survey) ask(n int) {
 	s.inFlight += n
 	for range n {
@@ -130,8 +130,8 @@ func (s *Survey) ask(n int) {
 	}
 }
 
-// await waits for the requests in flight or for the timeout, and judges the hashes that have arrived. It returns
-// earlier if a verdict is enough for the caller.
+// await waits for the requests in flight or for the timeout, and compares the hashes that have arrived. It returns
+// early once the function enough accepts the verdict so far.
 func (s *Survey) await(own uint64, timeout time.Duration, enough func(Verdict) bool) Verdict {
 	s.hashes[s.st.Self.ID] = own
 	for expired := time.After(timeout); s.inFlight > 0 && !enough(Judge(s.st.Members, s.hashes)); s.inFlight-- {

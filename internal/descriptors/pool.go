@@ -60,18 +60,19 @@ func (p *Pool) Join() (leave func()) {
 }
 
 const (
-	// forProcess is the reserve for standard streams, listeners, logs and the runtime.
+	// forProcess is the number of descriptors reserved for standard streams, listeners, logs and the runtime.
 	forProcess = 16
-	// forMember is a member's reserve besides its tables: for the connections of about six peers, segments
-	// of the log, snapshots, compactions and backups.
+	// forMember is the number of descriptors reserved for a member, apart from its sstables: for connections to about
+	// six peers, log segments, snapshots, compactions and backups.
 	forMember = 64
-	// maxStrangers is the maximum number of connections of the kind Stranger. Each member adds four to it.
+	// maxStrangers limits the connections to peer ports that have not yet identified themselves as peers. Each running
+	// member raises the limit by four.
 	maxStrangers = 512
-	// minRoom is the smallest share of each kind of connection.
+	// minRoom is the minimum number of descriptors that each kind of connection may use.
 	minRoom = 8
 )
 
-// Tables returns how many tables a store may keep open. The maximum is Pebble's default.
+// Tables returns how many sstables a store may keep open. The maximum is Pebble's default.
 func (p *Pool) Tables() int { return min(max(p.limit()/8, 8), 1000) }
 
 // CopyTables is like Tables for a temporary copy of a store, such as a snapshot that is being verified.
@@ -97,7 +98,7 @@ const reportTime = 10 * time.Second
 
 func isRecent(t time.Time) bool { return !t.IsZero() && time.Since(t) < reportTime }
 
-// Shortage describes the use of a file descriptor pool.
+// Shortage describes the limits of a file descriptor pool, and which of them have been reached.
 type Shortage struct {
 	Limit int // descriptors of the process
 	Room  int // connections that clients may have

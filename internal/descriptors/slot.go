@@ -35,8 +35,8 @@ type Slot struct {
 	streams int
 }
 
-// spare returns how many file descriptors of a share are kept for short-lived connections, such as health probes and
-// commands.
+// spare returns how many of the given number of file descriptors are reserved for short-lived connections, such as
+// health probes and CLI commands.
 func spare(room int) int { return min(max(room/8, 16), room/2, 256) }
 
 // grace returns how long a connection may be idle before it may be closed to make room for another. With fewer file
@@ -47,9 +47,10 @@ func grace(places int) time.Duration {
 }
 
 const (
-	// maxStay is how long a connection in a spare place is safe from being replaced while it is in use.
+	// maxStay is how long a busy connection may hold a descriptor reserved for short-lived connections, before it may
+	// be closed to make room.
 	maxStay = time.Second
-	// admitInterval is the time between two attempts to find a place.
+	// admitInterval is the time between two attempts to find a free slot for a new connection.
 	admitInterval = 5 * time.Millisecond
 )
 
@@ -99,7 +100,8 @@ func (p *Pool) choose(kind Kind) *Slot {
 	places := p.room(kind)
 	newest := places
 	if kind == Client {
-		// If streams have taken all other places, half of the spare ones stay with the earliest clients.
+		// Of the clients that have sent requests, only the newest may be evicted. Even if streams hold all regular
+		// slots, the earliest clients keep half of the slots that are reserved for short-lived connections.
 		places = spare(places)
 		newest = min(places, max(p.slots[kind].Len()-p.streaming-places/2, 1))
 	}
@@ -131,8 +133,8 @@ func (p *Pool) choose(kind Kind) *Slot {
 	return idle.best
 }
 
-// candidates counts connections that could be closed to free a descriptor, and remembers the one that has been in its
-// state longest.
+// candidates counts the connections in one state (unused, idle or busy) that could be closed to free a descriptor, and
+// remembers the one that has been in that state longest.
 type candidates struct {
 	count   int
 	best    *Slot // nil if none may be closed yet

@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// Overridden is the warning of a member whose configuration has no effect.
+// Overridden is the warning that a member logs if a setting stored in the cluster overrides its configuration.
 const Overridden = "the cluster's setting overrides this member's configuration"
 
 // Overrides warns of the settings in which a cluster overrides a member's configuration, once for each

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/units"
 )
 
-// Portable returns a copy of edits to the policy that every release reads: a duration such as 7d becomes 168h.
-// Other values, also invalid ones, stay as they are.
+// Portable returns a copy of the policy edits in a form that every release can parse: a duration such as 7d becomes
+// 168h. Other values, including invalid ones, are unchanged.
 func Portable(edits map[string]string) map[string]string {
 	edits = maps.Clone(edits)
 	for key, value := range edits {

@@ -26,11 +26,12 @@ type Step struct {
 	Start, End  time.Time
 }
 
-// keptSteps is how many steps of each kind are kept. A busy member needs several seconds
-// for that many.
+// keptSteps is how many timings are kept for each stage, such as writing or applying. A busy member produces that many
+// in several seconds.
 const keptSteps = 8192
 
-// Steps holds the most recent steps of one kind. Its methods are safe for concurrent use.
+// Steps holds the most recent timings of one stage, such as writing or applying log entries. Its methods are safe for
+// concurrent use.
 type Steps struct {
 	mu    sync.Mutex
 	ring  [keptSteps]Step
@@ -45,13 +46,14 @@ func (s *Steps) Add(step Step) {
 	s.added++
 }
 
-// Find returns the latest step for the entry with the given index. It returns false if
-// the step has not happened yet, or is no longer kept.
+// Find returns the latest timing of this stage for the log entry with the given index. It returns false if the entry
+// has not passed the stage yet, or if the timing is no longer kept.
 func (s *Steps) Find(index uint64) (Step, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for age := range min(s.added, keptSteps) {
-		// A write replaces all entries from its first index on, so earlier steps don't count.
+		// Stop at the newest range that starts at or before index: a log write replaces all entries from its first
+		// index on.
 		if step := s.ring[(s.added-1-age)%keptSteps]; step.First <= index {
 			return step, index <= step.Last
 		}

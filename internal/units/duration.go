@@ -46,7 +46,7 @@ func FindUnit(text string) *Unit {
 	return nil
 }
 
-// Times returns n units in words.
+// Times formats n of this unit in words, such as "3 days".
 func (u *Unit) Times(n int64) string {
 	if n == 1 {
 		return "1 " + u.Name
@@ -79,7 +79,7 @@ func ParseDuration(text string) (time.Duration, error) {
 		if part == nil || FindUnit(part[2]) == nil {
 			return 0, fmt.Errorf("%q is not a duration; write it as in 10s, 15m, 1h30m, 7d or 4w", text)
 		}
-		// Package time knows no unit above the hour.
+		// Look up the unit here, because package time knows no unit larger than the hour.
 		u := FindUnit(part[2])
 		symbol, factor := u.symbols[0], time.Duration(1)
 		if u.Length >= day {

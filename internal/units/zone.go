@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// zoneFields are the words of a time that name its zone. Some programs print more than one.
+// zoneFields holds the parts of a timestamp's text that name its time zone. Some programs print more than one.
 type zoneFields struct {
 	offset       *time.Location // such as +01:00 or UTC
 	name         string         // such as Europe/Berlin
@@ -48,7 +48,7 @@ func (z *zoneFields) setOffset(seconds int) error {
 	return nil
 }
 
-// location returns the location that the words name, or local.
+// location returns the time zone that z names, or local if z names none.
 func (z *zoneFields) location(local *time.Location) (*time.Location, error) {
 	switch {
 	case z.offset != nil:
@@ -66,7 +66,7 @@ func (z *zoneFields) location(local *time.Location) (*time.Location, error) {
 // resolve returns the time at which the clocks in a location show the date and time of day of wall.
 // wall must be in UTC.
 func (z *zoneFields) resolve(wall time.Time, location *time.Location) (time.Time, error) {
-	// If the clocks are changed near this time, the offsets of the day before and the day after differ.
+	// Try the UTC offsets of the day before and the day after. They differ near a change of daylight saving time.
 	var all, valid []time.Time
 	for _, near := range []time.Time{wall.Add(-day), wall.Add(day)} {
 		_, offset := near.In(location).Zone()

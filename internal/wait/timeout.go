@@ -8,15 +8,16 @@ import (
 )
 
 // Timeouts creates contexts for requests that nearly always end long before their timeout. Such a context behaves like
-// one of [context.WithTimeout], but starts its timer only when its method Done is called. Code that waits for every
-// request calls the function [Done] instead, and saves the cost of the timer.
+// one of [context.WithTimeout], but starts its timer only when its method Done is called. Hot paths call the function
+// [Done] instead, and save the cost of the timer.
 type Timeouts struct {
 	Timeout time.Duration
 
 	period atomic.Pointer[period]
 }
 
-// period is a span of time, shorter than the timeout, that all contexts created in it share.
+// period is a time span shorter than the timeout. All contexts created during it share one channel that signals its
+// end.
 type period struct {
 	end   time.Time
 	ended chan struct{}
@@ -60,7 +61,8 @@ type lazyTimeout struct {
 	stopTimer context.CancelFunc
 }
 
-// early reports whether only the parent can have ended c so far.
+// early reports whether c is not cancelled, has no timer and can't have timed out yet, so that only its parent can have
+// ended it.
 func (c *lazyTimeout) early() bool {
 	select {
 	case <-c.recheck:
@@ -72,7 +74,7 @@ func (c *lazyTimeout) early() bool {
 	return !c.canceled && c.timed == nil
 }
 
-// withTimer returns the equivalent context of package context.
+// withTimer returns a standard context, backed by a real timer, that is equivalent to c.
 func (c *lazyTimeout) withTimer() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,7 +108,7 @@ func (c *lazyTimeout) Err() error {
 	return c.withTimer().Err()
 }
 
-// Value implements context.Context. Package context uses Value to find the cause of the end, so it must reach c.timed.
+// Value implements context.Context. It must delegate to c.timed, because context.Cause finds the cause through Value.
 func (c *lazyTimeout) Value(key any) any {
 	c.mu.Lock()
 	ctx := c.timed

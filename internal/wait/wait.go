@@ -1,5 +1,4 @@
-// Package wait has a sleep that a context can end, the pauses between retries and cheap timeouts, and wakes
-// goroutines that wait on a channel.
+// Package wait provides cancellable sleeps, backoff between retries, cheap timeouts, and non-blocking notifications.
 package wait
 
 import (
@@ -9,8 +8,8 @@ import (
 
 // Sleep waits for d. If ctx ends first, it returns the error of ctx.
 func Sleep(ctx context.Context, d time.Duration) error {
-	// A timer that is due at once is run by its own goroutine. If two goroutines of a synctest bubble do that at the
-	// same time, the race detector of Go 1.26 crashes.
+	// Avoid a timer that is already due. It would run on the calling goroutine, and the race detector of Go 1.26
+	// crashes if two goroutines of a synctest bubble do that at the same time.
 	if d <= 0 {
 		return ctx.Err()
 	}

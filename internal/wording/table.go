@@ -1,6 +1,6 @@
 package wording
 
-// names are the names of one setting in each program.
+// names holds what one setting is called in each kind of program, such as a flag or a Config field.
 type names struct {
 	flag  string // for Serve, and in braces for templates; a word before the flag only distinguishes rows
 	field string // for Embedder; Config is muster.Config
@@ -13,7 +13,7 @@ const (
 	variable = "variable" // --etcd-flags accepts only muster's environment variable
 )
 
-// settings lists the settings that messages name.
+// settings lists the settings that error messages and advice may refer to.
 var settings = []names{
 	{"--name", "Config.Name", same},
 	{"--data-dir", "Config.DataDir", same},
@@ -109,8 +109,8 @@ var settings = []names{
 	{"revoke --unlisted", "the argument unlisted of Authority.RevokeSerial (`muster cert revoke --unlisted`)", same},
 }
 
-// calls lists the commands in templates for which an embedder has a Go call. The first match counts.
-// Commands that only a server supports, such as `muster backup`, work with an embedded server too.
+// calls maps the CLI commands in message templates to the Go calls that an embedding program uses instead. The first
+// match wins. Server-only commands, such as `muster backup`, need no entry: they work with an embedded server too.
 var calls = []struct{ command, call string }{
 	{"run `muster why`", "call Node.Why"},
 	{"`muster why`", "Node.Why"},
@@ -141,7 +141,8 @@ var calls = []struct{ command, call string }{
 	{"`muster token new` prints", "muster.NewToken returns"},
 	{"`muster token create` prints", "muster.NewToken with Authority.AddToken creates"},
 
-	// These keep the command. It shows the arguments, and works if the program uses package admin or server.
+	// These entries name both the Go call and the CLI command. The command shows the arguments, and works if the
+	// program uses package admin or server.
 	{"run `muster plan`", "call Node.Plan or run `muster plan`"},
 	{"run `muster remove ", "call Node.Remove or run `muster remove "},
 	{"with `muster remove ", "with Node.Remove or `muster remove "},

@@ -37,10 +37,10 @@ func Expand(template string) string { return Program(current.Load()).Expand(temp
 // Braces that name no setting stay as they are.
 func (p Program) Expand(template string) string { return replacers[p].Replace(template) }
 
-// Sprintf is like [fmt.Sprintf], but expands format first.
+// Sprintf is like [fmt.Sprintf], but first replaces settings such as {--seeds} in format; see [Expand].
 func Sprintf(format string, args ...any) string { return Errorf(format, args...).Error() }
 
-// Errorf is like [fmt.Errorf], but expands format first.
+// Errorf is like [fmt.Errorf], but first replaces settings such as {--seeds} in format; see [Expand].
 func Errorf(format string, args ...any) error {
 	if false {
 		_ = fmt.Errorf(format, args...) // makes go vet check the callers' arguments
@@ -48,7 +48,8 @@ func Errorf(format string, args ...any) error {
 	return fmt.Errorf(Expand(format), args...)
 }
 
-// OwnFlag names a flag of `muster serve` that etcd doesn't have. It is for a name that is known only at run time.
+// OwnFlag returns how a message should refer to a flag of `muster serve` that etcd doesn't have. Use it if the flag's
+// name is known only at run time.
 func OwnFlag(name string) string {
 	return names{flag: "--" + name, etcd: variable}.in(Program(current.Load()))
 }
@@ -56,14 +57,14 @@ func OwnFlag(name string) string {
 // Name is a template that names a setting, such as "{--seeds}". It is expanded when it is printed.
 type Name string
 
-// String returns the expanded name.
+// String returns the name that the running program has for the setting.
 func (n Name) String() string { return Expand(string(n)) }
 
 // Error is an error whose text is a template. Use it for package-level variables, which are
 // initialized before [SetProgram] is called.
 type Error string
 
-// Error returns the expanded text.
+// Error returns the text, with each setting named as the running program names it.
 func (e Error) Error() string { return Expand(string(e)) }
 
 var replacers = [...]*strings.Replacer{Embedder.replacer(), Serve.replacer(), EtcdFlags.replacer()}
