@@ -104,7 +104,7 @@ func (w *harness) askSecondProcess(timeout time.Duration) (report clockReport, e
 	return report, json.Unmarshal(b, &report)
 }
 
-// atDifferentTimes applies the test log in bubbles with different clocks.
+// atDifferentTimes applies the test log in synctest bubbles whose clocks show different times.
 func (w *harness) atDifferentTimes() clockReport {
 	// Use the machine once outside a bubble: its packages may start goroutines at their first use, and
 	// these must not belong to a bubble.
@@ -124,7 +124,8 @@ func (w *harness) atDifferentTimes() clockReport {
 	}
 	early, late := runs[0], runs[1]
 	report.Difference = w.difference(early[0], late[0])
-	// The files of a machine on disk may vary by themselves, or hold the time of the last write.
+	// Compare the files of an on-disk state machine only if they are reproducible. They may vary by themselves, or hold
+	// the time of the last write.
 	constant := func(all []trace) bool {
 		return !slices.ContainsFunc(all, func(t trace) bool { return !sameBytes(all[0], t) })
 	}
@@ -134,7 +135,7 @@ func (w *harness) atDifferentTimes() clockReport {
 	if report.Difference == "" {
 		report.Difference = w.difference(early[0], w.recordWithPauses())
 	}
-	// If machines also differ at the same time, the cause is not the clock. Other rules report that.
+	// If two state machines also differ with the same clock, the clock is not the cause. Other subtests report that.
 	for i := 0; i < 32 && report.Difference != ""; i++ {
 		w.inBubble(func() {
 			if w.difference(early[0], w.record(1, oneAtATime)[0]) != "" {
@@ -157,7 +158,7 @@ func oneAtATime(s *subject, through uint64) { s.apply(through, 1, true) }
 // recordWithPauses lets more and more time pass between two entries. This finds a machine that
 // measures durations, for example to let keys expire.
 func (w *harness) recordWithPauses() (t trace) {
-	// A long pause takes real time if the machine has a ticker.
+	// Stop pausing after 200 ms of real time. A long virtual pause takes real time if the state machine has a ticker.
 	var late atomic.Bool
 	defer time.AfterFunc(200*time.Millisecond, func() { late.Store(true) }).Stop()
 	w.inBubble(func() {

@@ -80,8 +80,7 @@ func New(t testing.TB, opt Options) *Cluster {
 	return c
 }
 
-// cleanup closes all running members. It reports an error if two journals
-// differ.
+// cleanup closes all running members. It reports an error if the commands in two members' [Journal] machines differ.
 func (c *Cluster) cleanup() {
 	var wg sync.WaitGroup
 	for _, name := range c.Running() {

@@ -60,7 +60,7 @@ func TestMachine(t *testing.T, x MachineTest) {
 	}
 }
 
-// harness runs the test of one contract rule.
+// harness tests a state machine against one rule of the [statemachine.Machine] contract.
 type harness struct {
 	MachineTest
 	t        *testing.T
@@ -126,7 +126,7 @@ func (w *harness) run(t *testing.T, r rule) (err error) {
 	return nil
 }
 
-// subject is an open machine, with a record of what was applied to it.
+// subject is an open state machine under test, with a record of what was applied to it.
 type subject struct {
 	statemachine.Machine
 	w       *harness

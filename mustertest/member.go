@@ -45,14 +45,14 @@ func (m *Member) listen(next func(event.Event)) func(event.Event) {
 	}
 }
 
-// Events returns the events since this start, oldest first.
+// Events returns the events that the member has emitted since it was started, oldest first.
 func (m *Member) Events() []event.Event {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.events)
 }
 
-// Saw reports whether an event of the given kind has occurred since this start.
+// Saw reports whether the member has emitted an event of the given kind since it was started.
 func (m *Member) Saw(kind string) bool {
 	return slices.ContainsFunc(m.Events(), func(e event.Event) bool { return e.Kind() == kind })
 }

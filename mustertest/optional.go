@@ -104,7 +104,7 @@ func (w *harness) hashShowsDifferences() {
 	if w.State != nil || !allEqual(hashes) {
 		return
 	}
-	// The commands may have changed nothing.
+	// The hash never changed. That is a fault only if the commands really changed the state, so check that first.
 	a, b := w.fresh(half), w.fresh(0)
 	withoutCommands(b, half)
 	dir := a.checkpoint()
@@ -117,8 +117,8 @@ func (w *harness) hashShowsDifferences() {
 	}
 }
 
-// checkCommandsAreValid fails if the result of every command is an error. All other rules would
-// then pass without testing anything.
+// checkCommandsAreValid fails if the result of every command is an error. All other subtests would then pass without
+// testing anything.
 func (w *harness) checkCommandsAreValid() {
 	results, err := w.fresh(0).Apply(lastIndex, w.entries(0, lastIndex, true))
 	check(err, "Apply")
@@ -128,15 +128,15 @@ func (w *harness) checkCommandsAreValid() {
 	}
 }
 
-// captured holds the checkpoint and the hash that a capture has produced.
+// captured holds the checkpoint and the hash of a point-in-time view from a [statemachine.Capturer].
 type captured struct {
 	dir    string
 	hash   uint64
 	hashed bool // the capture is a Hasher
 }
 
-// capture captures the state of s. Another goroutine waits until begin is closed, then hashes
-// and writes the capture, and closes it. The returned function waits for that goroutine.
+// capture takes a point-in-time view of the state of s. Once begin is closed, another goroutine hashes, writes and
+// closes that view. The returned function waits for that goroutine.
 func (s *subject) capture(begin <-chan struct{}) func() captured {
 	c, err := require[statemachine.Capturer](s).Capture()
 	check(err, "Capture")
@@ -161,7 +161,7 @@ func (s *subject) capture(begin <-chan struct{}) func() captured {
 	}
 }
 
-// captureNow writes a capture of s, and returns when it is closed.
+// captureNow takes a point-in-time view of the state of s, writes it, and returns once the view is closed.
 func (s *subject) captureNow() captured {
 	begin := make(chan struct{})
 	close(begin)
@@ -184,8 +184,8 @@ func (w *harness) verify(c captured, what string) {
 	got.sameFuture(want, what)
 }
 
-// captureRestores checks that a captured state can be restored if it is written at once. The machine has been captured
-// before: a node may close a capture without writing it, or cancel the write.
+// captureRestores checks that a point-in-time view from Capture can be restored if it is written at once. It first
+// takes and abandons other views, because a node may close a view without writing it, or cancel the write.
 func (w *harness) captureRestores() {
 	s := w.fresh(firstIndex + 2)
 	cancelled, cancel := context.WithCancel(context.Background())
@@ -204,9 +204,9 @@ func (w *harness) captureRestores() {
 	s.sameFuture(w.fresh(half), "with and without captures")
 }
 
-// captureIsIsolated writes a capture after later calls of Apply, and then one during them. The
-// second part finds data races if the test runs with the race detector. It comes last because
-// it ends the process if the capture shares a map with the machine.
+// captureIsIsolated checks that later calls of Apply don't change a point-in-time view from Capture. It writes one view
+// after such calls, and another concurrently with them, for the race detector. The concurrent case comes last, because
+// it crashes the process if the view shares a map with the machine.
 func (w *harness) captureIsIsolated() {
 	for _, when := range []string{"after", "during"} {
 		s, begin := w.fresh(half), make(chan struct{})

@@ -101,8 +101,8 @@ func (w *harness) difference(a, b trace) string {
 
 const differentCheckpoints = "the checkpoints hold different data (set MachineTest.State if that data is not part of the state)"
 
-// repeatable applies the same commands to many machines, because two machines often iterate over
-// a small map in the same order.
+// repeatable checks that the same commands always produce the same state. It uses many state machines, because two
+// often iterate over a small map in the same order by chance.
 func (w *harness) repeatable() {
 	// A machine that is slow to open gets fewer runs.
 	const minRuns, diskLimit, memoryLimit = 16, 2 * time.Second, 20 * time.Second
@@ -140,7 +140,8 @@ func (w *harness) textsDiffer(a, b, empty trace) bool {
 	for i, x := range a.points {
 		differ = differ || w.checkpointsDiffer(x.dir, b.points[i].dir, x.index)
 	}
-	// The files may hold an ID of the machine, or the time of the last write.
+	// Trust the difference only if runs without commands write equal files. The files may hold an instance ID, or the
+	// time of the last write.
 	return differ && sameBytes(empty, w.record(1, withoutCommands)[0])
 }
 
@@ -172,7 +173,7 @@ var equalities = []func(a, b reloaded) bool{
 	func(a, b reloaded) bool { return !a.inMemory || a.exact == b.exact },
 	func(a, b reloaded) bool { return a.counts == b.counts },
 	func(a, b reloaded) bool {
-		// A machine with channels may have goroutines that change its fields.
+		// Skip the deep comparison for a state machine with channels, whose goroutines may be changing its fields.
 		t := memoryType(a.Machine)
 		return t == nil || containsType(t, isChan) || reflect.DeepEqual(a.Machine, b.Machine)
 	},

@@ -81,8 +81,7 @@ func (c *Cluster) Others(names ...string) []string {
 	return slices.DeleteFunc(c.Running(), func(n string) bool { return slices.Contains(names, n) })
 }
 
-// compareJournals returns an error unless each journal is a prefix of the
-// longest one.
+// compareJournals returns an error unless the commands in each member's [Journal] are a prefix of the longest list.
 func (c *Cluster) compareJournals() error {
 	c.mu.Lock()
 	all := slices.DeleteFunc(slices.Collect(maps.Values(c.members)), func(m *Member) bool { return m.Journal() == nil })
