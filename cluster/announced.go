@@ -33,7 +33,7 @@ func (a Announced) Addrs() []string {
 	return out
 }
 
-// Expects reports whether the member was announced at addr.
+// Expects reports whether addr is one of the peer addresses given to `member add` for this member.
 func (a Announced) Expects(addr string) bool {
 	return slices.ContainsFunc(a.Addrs(), func(own string) bool { return sameAddr(own, addr) })
 }

@@ -13,12 +13,13 @@ type Lag struct {
 	// Seconds is an upper bound: the member has stored every write that was acknowledged longer ago than this.
 	// It grows while the member is cut off, even if nothing is written.
 	Seconds float64 `json:"seconds"`
-	// Unknown is set if there is no such bound, as after a restart or a change of leader. Seconds is then how long
-	// there has been none, and the data may be much older.
+	// Unknown is set if the member's lag can't be bounded, as after a restart or a change of leader. Seconds is then
+	// how long the lag has been unknown, and the data may be much older.
 	Unknown bool `json:"unknown,omitempty"`
 }
 
-// Less reports whether l is a smaller bound than o. Any lag is less than nil, and a known one is less than an unknown.
+// Less reports whether l is a smaller lag than o. Any lag is less than nil, and a known lag is less than an unknown
+// one.
 func (l *Lag) Less(o *Lag) bool {
 	switch {
 	case l == nil || o == nil:
@@ -41,7 +42,7 @@ func (l Lag) String() string {
 	return "unknown for " + span
 }
 
-// ZoneStatus is the state of the members with data in one zone.
+// ZoneStatus summarizes the state of one zone's members, counting only those that store data.
 type ZoneStatus struct {
 	Zone    string `json:"zone"`    // "" for the members without a zone
 	Standby bool   `json:"standby"` // none of these members votes

@@ -165,21 +165,21 @@ const MaxOutcomes = 1024
 // Deprecated: Only muster itself can use it and its methods: no function of the public
 // API accepts or returns a Membership. [Status] lists the members.
 type Membership struct {
-	// A new field that needs no required feature must also be listed in sentMembership, in package member.
+	// When adding a field that is not gated by a required feature, also add it to sentMembership in package member.
 
 	Cluster string    `json:"cluster"` // name of the cluster
 	ID      ClusterID `json:"id"`
 	// Generation is the number of times that the cluster was re-formed after it
 	// had lost a majority for good. See Reform.
 	Generation uint64 `json:"generation,omitempty"`
-	// ReformedBy is the member that remained when the cluster was last
-	// re-formed.
+	// ReformedBy is the surviving member from which the cluster was rebuilt in its last recovery from a lost quorum.
 	ReformedBy NodeID `json:"reformed_by,omitempty"`
-	// Rejoin is zero unless the survivors were compared when the cluster was last re-formed.
+	// Rejoin says which members may return automatically after the last recovery from a lost quorum. It is zero unless
+	// that recovery compared the logs of the surviving members.
 	Rejoin Rejoin `json:"rejoin,omitzero"`
 
-	// Size is the number of voters before the first node joined. A removal that leaves fewer voters lowers it.
-	// It is 0 until a node joins. Releases before 0.5.0 don't keep it.
+	// Size is the number of voters that the cluster had before the first additional node joined, or 0 until then. Size
+	// is lowered when a removal leaves fewer voters. Releases before 0.5.0 don't store it.
 	Size int `json:"size,omitempty"`
 
 	Members  []Member    `json:"members"`            // sorted by ID, no duplicates
@@ -192,35 +192,40 @@ type Membership struct {
 
 	Features Features `json:"features,omitempty"` // the features that the cluster requires, oldest first
 
-	// Keyring holds the authorities and the cluster tokens of a cluster with a token, encrypted. KeyringVersion counts
-	// its changes.
+	// Keyring holds the cluster's certificate authorities and cluster tokens, encrypted, if the cluster uses a token.
+	// KeyringVersion counts the changes to Keyring.
 	Keyring        string `json:"keyring,omitempty"`
 	KeyringVersion uint64 `json:"keyring_version,omitempty"`
 }
 
-// Rejoin says which of the members that a re-formed cluster has dropped come back by themselves, as new members.
+// Rejoin says which of the members that were dropped in a recovery from a lost quorum return automatically, as new
+// members.
 //
 // Deprecated: Only muster itself can use it: it is a part of [Membership].
 type Rejoin struct {
-	// Kept is the end of the log from which the cluster was re-formed. A member may discard its own log if Kept
-	// covers it; see [LogEnd.Covers].
+	// Kept is the end of the log from which the cluster was rebuilt after losing its quorum. A member may discard its
+	// own log if Kept is at least as up to date; see [LogEnd.Covers].
 	Kept KeptLog `json:"kept"`
-	// Index is the log index of the entry that has re-formed the cluster.
+	// Index is the index of the log entry that records the recovery from a lost quorum.
 	Index uint64 `json:"index"`
-	// Approved has the peer addresses of the survivors that were compared, by name. They need no approval to join.
+	// Approved maps names to peer addresses for the surviving members whose logs the quorum recovery compared. These
+	// members may rejoin without an operator's approval.
 	Approved map[string]string `json:"approved,omitempty"`
 }
 
-// KeptLog describes the log from which a cluster was re-formed, for the members that have to compare theirs with it.
+// KeptLog describes the log from which a cluster was rebuilt after losing its quorum. The other members compare their
+// own logs with it.
 //
 // Deprecated: Only muster itself can use it: it is a part of [Membership].
 type KeptLog struct {
 	LogEnd
 	Committed uint64 `json:"committed,omitempty"` // index up to which the old cluster has the same entries
 	Revision  int64  `json:"revision,omitempty"`  // see RecoverOptions in package muster
-	// ReformedBy is [Membership.ReformedBy] of that log. It tells apart two clusters of the same generation.
+	// ReformedBy is [Membership.ReformedBy] in the surviving log. It distinguishes two clusters that have separately
+	// gone through the same number of quorum recoveries.
 	ReformedBy NodeID `json:"reformed_by,omitempty"`
-	// Members is set if the other members were kept too, as learners. That needs [Policy.VoterZones].
+	// Members is set if the quorum recovery kept the other members as learners instead of removing them, which requires
+	// [Policy.VoterZones].
 	Members bool `json:"members,omitempty"`
 }
 
@@ -239,8 +244,8 @@ func (e LogEnd) Compare(o LogEnd) int {
 	return cmp.Or(cmp.Compare(e.Generation, o.Generation), cmp.Compare(e.Term, o.Term), cmp.Compare(e.Index, o.Index))
 }
 
-// Covers reports whether e is known, and at least as up to date as o. A log of an earlier generation is not covered,
-// because it may have writes that no later generation has.
+// Covers reports whether e is known, and at least as up to date as o. Both logs must have gone through the same number
+// of quorum recoveries, because an older log may hold writes that a recovery lost.
 func (e LogEnd) Covers(o LogEnd) bool {
 	return e.Index > 0 && e.Generation == o.Generation && e.Compare(o) >= 0
 }
@@ -354,7 +359,7 @@ func (m *Membership) Voters() []NodeID {
 	return ids
 }
 
-// Record adds an outcome. Above [MaxOutcomes] it drops the oldest.
+// Record stores the outcome of a membership request. It drops the oldest outcome if there are more than [MaxOutcomes].
 func (m *Membership) Record(o Outcome) {
 	if n := len(m.Outcomes) - MaxOutcomes + 1; n > 0 {
 		m.Outcomes = slices.Delete(m.Outcomes, 0, n)

@@ -18,11 +18,12 @@ const (
 	DataNode NodeRole = ""
 	// ReadReplica stores the data and serves clients, but never votes.
 	ReadReplica NodeRole = "replica"
-	// Witness stores no data and never leads. It votes if the data nodes need one more vote, as two of them do.
+	// Witness stores no data and never leads. It votes when the data nodes need a tie-breaker, as in a cluster with two
+	// data nodes.
 	Witness NodeRole = "witness"
 )
 
-// capabilities is a row of the table of roles.
+// capabilities says what a node with a given [NodeRole] can do. It is a row of the table nodeRoles.
 type capabilities struct {
 	role       NodeRole
 	storesData bool
@@ -42,8 +43,9 @@ var nodeRoles = [...]capabilities{
 	{role: Witness, mayVote: true, feature: featureNodeRoles},
 }
 
-// unknownRole is the row for all other roles. No such node may start or join, but a tool can meet one in the status or
-// the data directory of a later release. The tool must neither count on the node's vote nor take its disk for empty.
+// unknownRole holds the capabilities of roles that this release doesn't know. No such node may start or join, but a
+// tool can find one in the status or the data directory of a later release. The tool must assume that the node stores
+// data and doesn't vote.
 var unknownRole = capabilities{storesData: true, feature: featureNodeRoles}
 
 // row returns the capabilities of r. It runs for each Raft message, so it must not allocate.

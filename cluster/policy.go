@@ -52,8 +52,8 @@ type Policy struct {
 	// confidential (see Config.Confidential in package muster) and the node has not shown a
 	// token or a certificate that only members get. See also ListedOnly.
 	Join JoinPolicy `json:"join,omitempty"`
-	// MinCopies is the number of voters with data that writes need. Writes are refused while the cluster has
-	// fewer, or while a witness votes in place of so many that fewer remain. The default is 1.
+	// MinCopies is the minimum number of voters that must store each write. Writes are refused while the cluster has
+	// fewer voters with data, not counting those in whose place a witness votes. The default is 1.
 	MinCopies int `json:"min_copies,omitempty"`
 
 	// AllVote gives every member a vote, as in etcd, even if the number of voters is then even.
@@ -79,9 +79,9 @@ type JoinPolicy string
 const (
 	// JoinOpen adds every node that may connect to the peer port.
 	JoinOpen JoinPolicy = "open"
-	// JoinApproved adds a node that was announced, or has the name and address of a member.
-	// Until a member is removed, it also adds the nodes at the leader's seeds. A token or a
-	// certificate doesn't replace the approval.
+	// JoinApproved admits only a node that was announced with `member add`, or has the name and address of a member.
+	// Until the first removal of a member, it also admits the nodes at the leader's seed addresses. A token or a
+	// certificate alone is not enough.
 	JoinApproved JoinPolicy = "approved"
 )
 

@@ -13,7 +13,7 @@ type Reach struct {
 	Links    []Link   `json:"links"` // sorted by peer
 }
 
-// Link returns the link to a peer.
+// Link returns the state of the connections to a peer.
 func (r *Reach) Link(peer NodeID) (Link, bool) {
 	for _, l := range r.Links {
 		if l.Peer == peer {

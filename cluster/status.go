@@ -34,9 +34,10 @@ type Status struct {
 	Features  Features    `json:"features,omitempty"`  // the features that the cluster requires
 	Degraded  *Degraded   `json:"degraded,omitempty"`  // nil unless writes are on fewer disks than usual, or are refused
 
-	// AvoidWrites is set while a voter with data is away, and no command has been written since it left or since the
-	// last election. After the next command, that voter can't lead with the witness until it has caught up. So periodic
-	// commands that can wait should wait. With a witness, it is also set in a leader's first election timeout.
+	// AvoidWrites advises the program to postpone periodic commands that can wait. It is set while a voter with data is
+	// absent, and nothing has been written since that voter left or since the last election. After the next write, the
+	// witness's vote can't elect that voter until it has caught up. In a cluster with a witness, AvoidWrites is also
+	// set during a leader's first election timeout.
 	AvoidWrites bool `json:"avoid_writes,omitempty"`
 
 	// Transferring is set during the election that follows a leadership transfer, for at most one election timeout.
@@ -64,8 +65,9 @@ type Glance struct {
 	// while Self knows a leader or is no member. A stalled disk doesn't count as the loss of the leader.
 	Leaderless time.Duration
 
-	// Duplicate is set if a founder of Self's cluster had lost its disk, and its first cluster still expects it.
-	// Self then takes no part in Raft, and the program must not serve clients from its state machine.
+	// Duplicate is set if Self's cluster was founded by mistake: one of its founders had lost its disk, and is still a
+	// member of an older cluster. Self then takes no part in Raft, and the program must not serve clients from its
+	// state machine.
 	Duplicate bool
 }
 
@@ -100,8 +102,8 @@ type MemberStatus struct {
 	// removed or lost its disk. Until then, stopping another voter may cost the quorum.
 	DueToVote bool `json:"due_to_vote,omitempty"`
 
-	// Lag is set for members with data while Policy.VoterZones is set. The leader has it for all of them; another
-	// member has only its own, even while it is cut off.
+	// Lag says how stale the member's data may be. It is set for members with data while Policy.VoterZones is set. The
+	// leader knows every member's lag; any other member knows only its own, even while it is cut off.
 	Lag *Lag `json:"lag,omitempty"`
 }
 
