@@ -102,7 +102,8 @@ func (r *Routes) newHandler(node *muster.Node) http.Handler {
 		},
 	})
 	r.handler.Store(h)
-	// A program's HTTP server may outlive its node, whose status then names an outdated leader.
+	// Return ErrStopped once the node has stopped, except for the routes that explain the stop. The HTTP server may
+	// outlive the node, whose status would then name an outdated leader.
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		reason := node.Err()
 		explains := req.URL.Path == "/v1/events" || req.URL.Path == "/v1/why" && reason != nil

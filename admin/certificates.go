@@ -42,8 +42,8 @@ type Certificate struct {
 type Revocation struct {
 	Done    string              `json:"done"` // what was done, for people
 	Revoked pki.CertificateInfo `json:"revoked"`
-	// Certificates and Tokens were obtained with the revoked certificate, and stay valid. They hold serial
-	// numbers and IDs.
+	// Certificates and Tokens list the credentials that were obtained with the revoked certificate, and that stay
+	// valid: certificates by serial number, and cluster tokens by ID.
 	Certificates []string `json:"certificates,omitempty"`
 	Tokens       []string `json:"tokens,omitempty"`
 }
@@ -64,15 +64,16 @@ const ProofHeader = "Muster-Token-Proof"
 func senderOf(ctx context.Context) muster.Caller {
 	c, known := CallerOf(ctx)
 	out := muster.Caller{Certificate: c.Certificate, TokenID: c.TokenID, User: c.User}
-	// Only the server's clients in its own process are trusted without credentials.
+	// Record the local address, so that credentials issued to an anonymous caller can be revoked later. Clients in the
+	// server's own process are exempt: only they are trusted without credentials.
 	if local, ok := ctx.Value(http.LocalAddrContextKey).(net.Addr); ok && known && local.Network() != "in-process" {
 		out.Address = local.String()
 	}
 	return out
 }
 
-// originWarning returns a warning if a new certificate or cluster token may be revoked because of its origin, and
-// otherwise "".
+// originWarning returns a warning if a new certificate or cluster token may later be revoked because of who requested
+// it. Otherwise it returns "".
 func originWarning(o pki.Origin) string {
 	switch {
 	case o.Anonymous():

@@ -51,7 +51,8 @@ func (c *Client) send(ctx context.Context, method, path string, body []byte, res
 	if err != nil {
 		return err
 	}
-	// Reading usually needs no user. Anybody may ask why a node waits, but a server tells root more.
+	// Send the user's credentials with changes, but not with reads, which rarely need them. The exception is /v1/why,
+	// where the server shows more details to root.
 	withUser := method != http.MethodGet || path == whyPath
 	if c.User != "" && withUser {
 		req.SetBasicAuth(c.User, c.Password)

@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// diskTimeout is how long a request waits for a measurement. It is below the default of Config.PeerTimeout.
+// diskTimeout is how long a request waits for the disk usage to be measured. It is below the default of
+// Config.PeerTimeout.
 const diskTimeout = 800 * time.Millisecond
 
 // DiskUsage is the response to GET /v1/disk. It is not part of the status, because measuring can block

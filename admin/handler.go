@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// Node has the methods of *muster.Node that a [Handler] uses. More may be added, so a program that
-// changes some of them should embed the node in its type.
+// Node has the methods of *muster.Node that a [Handler] uses. Later releases may add methods, so a custom
+// implementation should embed *muster.Node.
 type Node interface {
 	Explains
 	ReadIndex(ctx context.Context) (uint64, error)
@@ -44,7 +44,7 @@ type Config struct {
 
 	// Authority is the result of [muster.Node.Authority]. Without it, the routes under /v1/trust are refused.
 	Authority *muster.Authority
-	// Protection describes this member's ports for the status of the cluster. Default: they are unknown.
+	// Protection reports how this member's ports are secured, for the cluster status. Default: reported as unknown.
 	Protection func() Protection
 
 	// RequestType is the type of the requests that the members' handlers send each other. Register

@@ -61,7 +61,7 @@ func (h *Handler) remove(ctx context.Context, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A removal can't be undone, so don't guess between a member and its replacement.
+	// Refuse a name that two members share, such as a member and its replacement: a removal can't be undone.
 	for _, other := range h.node.Status().Members {
 		if other.Name == r.PathValue("id") && other.ID != m.ID {
 			return nil, fmt.Errorf("%w: the members %s and %s are both named %s; use the ID that `muster members` shows",

@@ -50,7 +50,8 @@ func (h *Handler) Answer(ctx context.Context, _ cluster.NodeID, request []byte) 
 func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) (body T, err error) {
 	timeout := h.cfg.PeerTimeout
 	if st := h.node.Status(); st.InOtherRegion(m.Zone) {
-		// The other region may be unreachable for days, so fail at once. If it is reachable, allow for its round trips.
+		// Fail at once if the connection to the other region is known to be down, because that may last for days.
+		// Otherwise double the timeout to allow for the longer round trips.
 		if link, _ := st.Member(m.ID); !link.Connected && link.Err != "" {
 			return body, noAnswer(m.PeerAddr, timeout, errors.New(strings.TrimPrefix(link.Err, m.PeerAddr+": ")))
 		}
@@ -97,8 +98,8 @@ func noAnswer(addr string, timeout time.Duration, err error) error {
 	return fmt.Errorf("%w at %s: %s", errNoAnswer, addr, strings.TrimPrefix(err.Error(), muster.ErrUnreachable.Error()+": "+addr+": "))
 }
 
-// askAll sends a GET request for a path to all other members at once, and calls own for this one. The results are in
-// the order of st.Members. id returns the member that a response is from.
+// askAll sends a GET request for a path to all other members concurrently, and calls the function own for the local
+// member. The results are in the order of st.Members. The function id extracts the sender from a response.
 func askAll[T any](
 	ctx context.Context, h *Handler, st *cluster.Status, path string, own func() T, id func(T) cluster.NodeID,
 ) ([]T, []error) {

@@ -48,8 +48,8 @@ func NodeProtection(cfg muster.Config, node ProtectedNode) PortProtection {
 	return PortProtection{ModeMoving, "moving to TLS; until all members have it: " + PeerProtection(cfg, nil).Text}
 }
 
-// PeerProtection is like [NodeProtection], but doesn't know of a move from plain text to TLS. authority is
-// the result of [muster.Node.Authority].
+// PeerProtection is like [NodeProtection], but ignores a rolling switch from plain text to TLS that is in progress.
+// authority is the result of [muster.Node.Authority].
 func PeerProtection(cfg muster.Config, authority *muster.Authority) PortProtection {
 	if authority != nil && authority.Trust().Exclusive {
 		return PortProtection{ModeToken, "mutual TLS with the cluster's certificates, needs the token"}
@@ -87,7 +87,8 @@ func (h *Handler) protection() Protection {
 	return h.cfg.Protection()
 }
 
-// summarize describes one port of all members. If the members differ, the text names them.
+// summarize describes how one port, such as the peer port, is protected across all members. If the members differ, the
+// description names them.
 func summarize(members []MemberLine, port func(Protection) PortProtection) PortProtection {
 	var kinds []PortProtection
 	names := map[PortProtection][]string{}

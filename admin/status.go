@@ -30,7 +30,8 @@ type ClusterStatus struct {
 	Degraded *cluster.Degraded `json:"degraded,omitempty"` // see cluster.Status
 
 	Zones []cluster.ZoneStatus `json:"zones,omitempty"` // all zones with data, while the policy has voter zones
-	// MovingTo has the policy's voter zones while a member outside them still votes.
+	// MovingTo lists the zones to which the votes are moving: the policy's voter zones, as long as a member outside
+	// these zones still votes.
 	MovingTo []string `json:"moving_to,omitempty"`
 
 	Protection Protection `json:"protection,omitzero"` // of all members
@@ -69,7 +70,8 @@ type MemberLine struct {
 	// Inactive is for how many milliseconds the leader has seen no response or no progress.
 	Inactive int64 `json:"inactive_ms,omitempty"`
 
-	// Lag is the smaller of the bounds that the member and the leader have. See cluster.MemberStatus.
+	// Lag is an upper bound on how stale the member's data is: the smaller of the values that the member and the leader
+	// report. See cluster.MemberStatus.
 	Lag *cluster.Lag `json:"lag,omitempty"`
 
 	Protection Protection `json:"protection,omitzero"` // zero if the member does not report it

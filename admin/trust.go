@@ -119,8 +119,8 @@ func revokeToken(ctx context.Context, r *http.Request, a *muster.Authority) (any
 	return Done{Done: "the token " + r.PathValue("id") + " was revoked"}, a.RevokeToken(ctx, r.PathValue("id"))
 }
 
-// Rotate creates a new authority, and keeps the old one trusted. See [muster.Authority.Rotate].
-// It is refused while an earlier rotation is unfinished.
+// Rotate creates a new certificate authority, and keeps the old one trusted. See [muster.Authority.Rotate]. It is
+// refused while an earlier rotation is unfinished.
 func (c *Client) Rotate(ctx context.Context) (Done, error) {
 	return c.Post(ctx, "/v1/trust/rotate", nil)
 }

@@ -20,8 +20,8 @@ type WhyAnswer struct {
 	State     string            `json:"state"`
 	Reasons   []event.Reason    `json:"reasons"`
 
-	// The next three fields are about the reasons that the leader reports. Only the leader
-	// knows why members are or aren't promoted or removed. They are empty if this node leads.
+	// The next three fields hold the leader's explanations, because only the leader knows why members are or aren't
+	// promoted or removed. The fields are empty if this node is the leader.
 	Leader        string         `json:"leader,omitempty"` // its name
 	LeaderReasons []event.Reason `json:"leader_reasons,omitempty"`
 	LeaderErr     string         `json:"leader_err,omitempty"` // why its reasons are missing
