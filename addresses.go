@@ -122,8 +122,8 @@ func (c Config) addressFaults(fault func(string, ...any)) {
 	}
 }
 
-// checkHost calls fault if the host of a has a character that no host name has, as "*" and
-// "$(HOST)" do. A program with its own Network may use any name.
+// checkHost calls fault if a.Host contains a character that is invalid in a host name, as in "*" and "$(HOST)". A
+// program with its own Network may use any name.
 func (c Config) checkHost(fault func(string, ...any), what wording.Name, a address.Address) {
 	invalid := func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune(".-_", r)

@@ -34,7 +34,7 @@ func (n *Node) Authority() *Authority {
 // Trust returns the authorities and the cluster tokens that this node knows.
 func (a *Authority) Trust() pki.Trust { return a.node.node().Keyring.Trust() }
 
-// Sync is like [Authority.Trust], but waits until the cluster has an authority, and returns all
+// Sync is like [Authority.Trust], but waits until the cluster has a certificate authority. The result reflects all
 // changes that were committed before the call.
 func (a *Authority) Sync(ctx context.Context) (pki.Trust, error) {
 	if err := a.node.node().Keyring.Sync(ctx); err != nil {
@@ -57,7 +57,8 @@ func (a *Authority) AddToken(ctx context.Context, token string) error {
 		return err
 	}
 	return keeper.Edit(ctx, "the token "+t.ID()+" was added", func(r *trust.Record) (bool, error) {
-		// The caller is checked inside the edit, so that no revocation can come between the check and the new token.
+		// Check the caller's credentials in the same atomic update that adds the token, so that they can't be revoked
+		// in between.
 		origin, err := a.origin(r)
 		if err != nil {
 			return false, err

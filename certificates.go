@@ -17,15 +17,15 @@ import (
 
 // This file has the methods of Authority for the certificates of clients.
 
-// Caller describes who asks for a certificate or adds a cluster token. If several fields are set, only the first of
-// them names the origin. The zero value stands for the program itself.
+// Caller describes who requests a certificate or adds a cluster token. If several fields are set, only the first of
+// them is recorded as the requester. The zero value stands for the program itself.
 type Caller struct {
 	Certificate *x509.Certificate // the verified client certificate
 	TokenID     string            // the result of [Authority.ProvenToken]
 	// User is the user whom the program has authenticated, and who has the role root. If it is empty, the user of
 	// Certificate is recorded in [pki.Origin.Via].
 	User string
-	// Address is the address of this member at which a caller without credentials was admitted. See
+	// Address is the local address on which this member accepted the request of an unauthenticated caller. See
 	// [Authority.RevokeAnonymous].
 	Address string
 }
@@ -58,8 +58,9 @@ func (a *Authority) Issue(ctx context.Context, user string, key crypto.PublicKey
 	return a.IssueWith(ctx, key, pki.Terms{User: user, TTL: ttl})
 }
 
-// IssueWith is like [Authority.Issue], but can give the certificate an end, or issue it for a proxy. The first such
-// certificate makes the cluster require a feature, so it is refused while a member of release 0.4.0 is running.
+// IssueWith is like [Authority.Issue], but can set a final expiry that no renewal extends, or issue the certificate for
+// a proxy. Release 0.4.0 lacks the feature that the first such certificate makes the cluster require, so the call is
+// refused while a member runs that release.
 func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Terms) ([]byte, error) {
 	refused := func(format string, args ...any) error {
 		return &RefusedError{Code: event.CodeInvalid, Reason: fmt.Sprintf(format, args...)}
@@ -81,7 +82,8 @@ func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.T
 		list = a.node.node().Keyring.ListLimitedCertificate
 	}
 	return signAndList(ctx, list, func(r *trust.Record) ([]byte, error) {
-		// The caller is checked inside the edit, so that no revocation can come between the check and the signature.
+		// Check the caller's credentials in the same atomic update that signs the certificate, so that they can't be
+		// revoked in between.
 		origin, err := a.origin(r)
 		if err != nil {
 			return nil, err
@@ -90,10 +92,10 @@ func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.T
 	})
 }
 
-// Renew is like [Authority.Issue] for a certificate with the same user, key and lifetime as old. The newest
-// authority signs it. It takes the place of old in the list, and is revoked together with old.
-// Renew is refused unless old is a valid client certificate of the cluster. If old has an end, the renewal expires
-// then at the latest; see [pki.Terms].
+// Renew is like [Authority.Issue] for a certificate with the same user, key and lifetime as old. The newest authority
+// signs the renewal, which replaces old in the cluster's list of certificates, and is revoked together with old. Renew
+// is refused unless old is a valid client certificate of the cluster. The renewal never outlives the final expiry of
+// old, if there is one; see [pki.Terms].
 func (a *Authority) Renew(ctx context.Context, old *x509.Certificate) ([]byte, error) {
 	return signAndList(ctx, a.node.node().Keyring.ListCertificate, func(r *trust.Record) ([]byte, error) {
 		return r.Renew(old, a.keyring.Clock.Now())
@@ -153,8 +155,8 @@ func (a *Authority) revoke(
 	return info, nil
 }
 
-// RevokeAll is like [Authority.Revoke] for all client certificates, listed or not, of both authorities. It
-// empties the list. Tokens stay valid.
+// RevokeAll is like [Authority.Revoke] for all client certificates, including unlisted ones and those of the previous
+// authority during a rotation. It empties the cluster's list of certificates. Cluster tokens stay valid.
 func (a *Authority) RevokeAll(ctx context.Context) error {
 	const why = "all client certificates were revoked"
 	return a.node.node().Keyring.RevokeCertificates(ctx, why, func(r *trust.Record) (bool, error) {
@@ -169,7 +171,7 @@ func (a *Authority) Revoked(cert *x509.Certificate) bool {
 	return revoked
 }
 
-// revoked is like [trust.Keyring.Revoked], but includes the changes in this node's log.
+// revoked is like [trust.Keyring.Revoked], but also considers the unapplied changes in this node's Raft log.
 func (a *Authority) revoked(cert *x509.Certificate) (revoked, certain bool) {
 	for _, k := range a.node.node().Keyrings() {
 		if revoked, certain = k.Revoked(cert); revoked {
@@ -190,8 +192,8 @@ func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (r
 	if revoked, certain := a.revoked(cert); certain {
 		return revoked, nil
 	}
-	// The certificate is either revoked, or newer than this node's list. If that can't be decided, it counts as
-	// revoked.
+	// The certificate is either revoked, or was issued too recently for this node to know it. Catch up with the leader
+	// to find out. If that fails, treat the certificate as revoked.
 	if _, err := a.node.node().ReadAhead(ctx); err != nil { // unlike Keyring.Sync, it doesn't wait for a busy state machine
 		return true, err
 	}
@@ -205,18 +207,18 @@ func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (r
 	return a.Revoked(cert), nil
 }
 
-// RevokeAnonymous revokes the certificates and cluster tokens that callers without credentials have obtained, and all
-// that were obtained with these. It keeps those that were obtained through another member that is still in the
-// cluster, and those for whose [Caller.Address] open returns true. If open is nil, it spares none. A server calls it
+// RevokeAnonymous revokes the certificates and cluster tokens that unauthenticated callers have obtained, and all
+// credentials that were obtained with these. It keeps a credential if it was obtained through another current member,
+// or if open returns true for its [Caller.Address]. If open is nil, it keeps none. A server calls RevokeAnonymous
 // periodically on each member. It returns at once if there is nothing to do.
 func (a *Authority) RevokeAnonymous(ctx context.Context, open func(address string) bool) error {
 	return a.node.node().Keyring.RevokeAnonymous(ctx, open)
 }
 
-// Review revokes the certificates and cluster tokens that have lost a user on which they depend:
+// Review revokes the certificates and cluster tokens that depend on a deleted or unauthorized user:
 //
 //   - the certificates of a user other than root who existed at an earlier call, and no longer does;
-//   - once authentication is enabled, all that goes back to a caller without the role root; see [pki.Origin].
+//   - once authentication is enabled, all credentials derived from a caller without the role root; see [pki.Origin].
 //
 // users must return the users that this node has applied. A server calls Review on each member, whenever the users or
 // [pki.Trust.Version] have changed. It returns at once if there is nothing to do.
@@ -225,13 +227,13 @@ func (a *Authority) Review(ctx context.Context, users func() pki.Users) error {
 }
 
 // Unauthorized reports whether [Authority.Review] would revoke a verified client certificate, or the cluster token that
-// has signed it, because of its origin. A server refuses such a certificate without waiting for the revocation.
+// signed it, because of who requested it. A server refuses such a certificate without waiting for the revocation.
 func (a *Authority) Unauthorized(cert *x509.Certificate, users pki.Users) bool {
 	return slices.ContainsFunc(a.node.node().Keyrings(), func(k *trust.Keyring) bool { return k.Unauthorized(cert, users) })
 }
 
-// RevokeUser revokes all certificates of a user other than root. A server calls it before it deletes the user, so that
-// they can't stand for a later user of that name.
+// RevokeUser revokes all certificates of a user other than root. A server calls it before deleting the user, so that
+// the certificates can't authenticate a later user with the same name.
 func (a *Authority) RevokeUser(ctx context.Context, name string) error {
 	return a.node.node().Keyring.RevokeUser(ctx, name)
 }

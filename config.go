@@ -262,9 +262,9 @@ type Config struct {
 	// Default: never.
 	// For servers and tools; most applications don't need it.
 	Confidential func() bool
-	// TokenSource says where Token came from, such as "the environment variable TOKEN". It is used in
-	// the warning that a member moves its cluster to the token.
-	// For servers and tools; most applications don't need it.
+	// TokenSource says where Token came from, such as "the environment variable TOKEN". It appears in the warning that
+	// is logged when a member starts to switch an existing cluster to a token. For servers and tools; most applications
+	// don't need it.
 	TokenSource string
 
 	dependencies

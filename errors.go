@@ -84,9 +84,9 @@ var (
 	// A node also stops with it to join a cluster that [Recover] has re-formed.
 	ErrNeedsRepair = damage.ErrNeedsRepair
 
-	// ErrRolledBack means that other members know a later run of this node. So its disk was put
-	// back to an older state, or copied, and may have forgotten what the member acknowledged.
-	// The directory can't be used again. Such an error is also an ErrData.
+	// ErrRolledBack means that other members have seen a later start of this node than its data directory records. The
+	// disk was therefore restored to an older state, or copied, and may lack entries that the member acknowledged. The
+	// directory can't be used again. Such an error is also an ErrData.
 	ErrRolledBack = member.ErrRolledBack
 
 	// ErrOldGeneration means that the cluster lost its majority and was re-formed without this
@@ -165,7 +165,7 @@ func classify(err error) error {
 func whyStopped(err error, name string) event.Reason {
 	withFix := func(why func(string, diagnose.Advice) event.Reason, refusal wire.RefusalCode) event.Reason {
 		fix := diagnose.Fix(refusal, name)
-		// The error ends with the same advice, for the log.
+		// Strip the advice from the end of the error text, so that the Reason doesn't show it twice.
 		return why(strings.TrimSuffix(err.Error(), "; "+string(fix)), fix)
 	}
 	switch {

@@ -11,16 +11,16 @@ import (
 type InitialState string
 
 const (
-	// StateNew is recorded in the data directory. The node then stays a founder if it is restarted with
-	// StateExisting before the cluster is founded.
+	// StateNew starts a node for a new cluster. It is recorded in the data directory, so the node stays a founder even
+	// if it is restarted with StateExisting before the cluster is founded.
 	StateNew InitialState = "new"
 	// StateExisting keeps a node from founding a cluster with [Config.Single] or [Config.Expect]. With only
 	// [Config.Seeds], the node is a founder if a majority of the seeds were started without StateExisting.
 	StateExisting InitialState = "existing"
 )
 
-// forState returns the configuration that follows from c.InitialState for a node with the given stored state.
-// StateExisting remains in it only if the node's seeds decide whether it is a founder.
+// forState returns c with its settings for founding and joining adjusted to c.InitialState and the node's stored state.
+// The result keeps StateExisting only if the seed nodes must decide whether this node founds the cluster.
 func (c Config) forState(state *member.State) Config {
 	switch {
 	case c.InitialState != StateExisting:

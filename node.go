@@ -322,7 +322,7 @@ func (n *Node) Close() error {
 		go n.Close() //nolint:errcheck // Node.Err returns the error
 		return nil
 	}
-	// Close the first runtime before looking for a second one, which a running repair could still start.
+	// Close the first internal node before looking for its replacement, which a running repair could still start.
 	err := n.run.first.Close()
 	if second := n.run.second.Load(); second != nil {
 		err = second.Close()

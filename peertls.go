@@ -56,8 +56,8 @@ type PeerTLS struct {
 	// Verify is called with each valid certificate of another node. If it returns an error, the
 	// connection is refused. It is called concurrently, also before Start returns, and must not block.
 	Verify func(*x509.Certificate) error
-	// SharedAuthority says that the authority also signs certificates for others, such as clients.
-	// A certificate then doesn't replace the approval of a new node; see [Config.Confidential].
+	// SharedAuthority says that the certificate authority also signs certificates for non-members, such as clients. A
+	// valid certificate then doesn't exempt a new node from an operator's approval; see [Config.Confidential].
 	SharedAuthority bool
 
 	// Rolling lets a running cluster move from plain text to TLS, one member at a time. Set it before
@@ -65,9 +65,9 @@ type PeerTLS struct {
 	// with TLS, it also accepts and uses plain text until it has reached all members with TLS. From
 	// then on it refuses plain text, also after a restart. See [Node.MovingToTLS].
 	Rolling bool
-	// PlainPeers says that other members may still speak plain text. With Rolling, it lets a node whose data
-	// directory doesn't say whether it uses TLS take part in the cluster's move from plain text to TLS, for example a
-	// new node. It has no effect on a member that has refused plain text before.
+	// PlainPeers says that other members may still use plain text. Together with Rolling, it lets a node with no
+	// recorded TLS mode, such as a new node, take part in the cluster's switch from plain text to TLS. It has no effect
+	// on a member that has refused plain text before.
 	PlainPeers bool
 }
 

@@ -47,13 +47,14 @@ type Inspection struct {
 	Joint   bool                `json:"joint"` // the log ends in a joint configuration
 	Policy  cluster.Policy      `json:"policy,omitzero"`
 
-	// SharedIndex is set if [Recover] has left this member behind. The re-formed cluster has this member's entries up
-	// to that index, and may lack all later ones. SharedRevision is [RecoverOptions.Revision]. Each is 0 if unknown.
+	// SharedIndex is set if [Recover] has rebuilt the cluster without this member. The new cluster has this member's
+	// entries up to that index, and may lack all later ones. SharedRevision is [RecoverOptions.Revision]. Each is 0 if
+	// unknown.
 	SharedIndex    uint64 `json:"shared_index,omitempty"`
 	SharedRevision int64  `json:"shared_revision,omitempty"`
 
-	// MissedGenerations is the number of recoveries that this member knows of, but that its log doesn't contain yet.
-	// If it is above 0, Members is outdated, and the voters listed there can't elect a leader.
+	// MissedGenerations is the number of recoveries from a lost quorum that this member has heard of, but that its log
+	// doesn't contain yet. If it is above 0, Members is outdated, and the voters listed there can't elect a leader.
 	MissedGenerations uint64 `json:"missed_generations,omitempty"`
 
 	// Outdated describes the evidence that a ForceNew on another member has excluded this
@@ -70,8 +71,8 @@ type Inspection struct {
 	// after LastIndex, which only other members still have.
 	LogInDoubt bool `json:"log_in_doubt,omitempty"`
 
-	// BestCopy is true if the cluster has stopped because other members have lost acknowledged writes, and
-	// this member is the one to keep.
+	// BestCopy is true if the cluster has stopped because other members have lost acknowledged writes, and should be
+	// recovered from this member's data.
 	BestCopy bool `json:"best_copy,omitempty"`
 
 	// CompleteAsOf is a time, by this member's clock, before which it has every acknowledged write. A recovery from this
@@ -82,8 +83,8 @@ type Inspection struct {
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
 func (r *Inspection) Role() cluster.Role { return (*recovery.Report)(r).Role() }
 
-// NeedsOutdated reports whether [ForceNew] refuses this directory for a reason, given in the field Unfit, that
-// setting [ForceNewOptions.Outdated] overrides.
+// NeedsOutdated reports whether [ForceNew] accepts this directory only with [ForceNewOptions.Outdated] set. The field
+// Unfit then says why.
 func (r *Inspection) NeedsOutdated() bool { return (*recovery.Report)(r).NeedsOutdated() }
 
 // LacksWrites reports whether the cluster has stopped because this member lacks acknowledged writes that another
@@ -121,7 +122,7 @@ func (r *Inspection) Compare(o *Inspection) int {
 	)
 }
 
-// CompareLog is like Compare, but compares only the generations, the last terms and the last indexes.
+// CompareLog is like Compare, but compares only the logs: by number of quorum recoveries, last term and last index.
 func (r *Inspection) CompareLog(o *Inspection) int {
 	end := cluster.LogEnd{Generation: r.Generation, Term: r.LastTerm, Index: r.LastIndex}
 	return end.Compare(cluster.LogEnd{Generation: o.Generation, Term: o.LastTerm, Index: o.LastIndex})
@@ -217,8 +218,8 @@ type RecoverOptions struct {
 	// VoterZones replaces [cluster.Policy.VoterZones], and is ignored if that is not set. Default: the region of the
 	// survivors; see [Inspection.VoterZonesAfter].
 	VoterZones []string
-	// Revision is an optional number by which the program identifies this member's committed state. With Survivors, the
-	// members that are left behind report it as [Inspection.SharedRevision].
+	// Revision is an optional number by which the program identifies this member's committed state. If Survivors is
+	// set, the members that the recovery excludes report it as [Inspection.SharedRevision].
 	Revision int64
 	// Command is an optional command that the state machine applies after the old cluster's last entry, and before any
 	// new command. Use it to make clients notice that writes were lost. If it is set, releases before 0.5.0 can't run

@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// Remains is what can be read of the data directory of a stopped node; see [OpenRemains].
+// Remains is the readable content of a stopped node's data directory, which may be damaged; see [OpenRemains].
 type Remains struct {
 	// MachineDir is the directory of the state machine. Open the state machine on a copy, because its Open may change
 	// the files.
@@ -30,7 +30,7 @@ type Remains struct {
 	// log is lost, and the node may have had more.
 	LastIndex uint64
 	OpenEnd   bool
-	// Alone is set if the node is the only member of its cluster. Otherwise other members may have more.
+	// Alone is set if the node is the only member of its cluster. Otherwise other members may have more log entries.
 	Alone bool
 	// BetterCopy is the name of a member that is known to hold acknowledged writes that this node lacks, or "".
 	BetterCopy string
@@ -43,7 +43,7 @@ type Remains struct {
 	read *reconstruct.Remains
 }
 
-// RemainingSnapshot is a snapshot in [Remains].
+// RemainingSnapshot is a snapshot that [OpenRemains] has found in a data directory.
 type RemainingSnapshot struct {
 	Dir    string // with the files that Checkpoint of the state machine has written; they must not be changed
 	Index  uint64

@@ -34,7 +34,8 @@ type running struct {
 	keyring *trust.Keyring // nil without a token
 	dir     *datadir.Dir
 
-	// inspectDamaged returns what the directory held before a repair that needs other members. It is nil without one.
+	// inspectDamaged describes the data directory as it was before a repair that needs other members. It is nil if
+	// there is no such repair.
 	inspectDamaged func() (recovery.Report, error)
 }
 
@@ -67,8 +68,8 @@ func (s *starting) startRepair(nc node.Config) *Node {
 		if err != nil {
 			s.undo()
 		}
-		// Store the new runtime before the idle one ends. Otherwise Done would report a stop, and Close could miss
-		// it.
+		// Store the new internal node before the placeholder ends. Otherwise Done would report a stop, and Close could
+		// miss the new node.
 		n.run.second.Store(second)
 		return err
 	})

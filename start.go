@@ -82,8 +82,8 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	return n, nil
 }
 
-// logBytesWithoutData is the most log that a member without data writes between two snapshots, and the size of its
-// log files.
+// logBytesWithoutData is how many bytes of log a member without data, such as a witness, writes at most between two
+// snapshots. It is also the size of that member's log files.
 const logBytesWithoutData = 1 << 20
 
 // slowStart is the duration after which a start that has not finished is logged.
@@ -192,10 +192,11 @@ func (s *starting) start() (*Node, error) {
 		nc.Aliases = inOtherIPVersion(nc.Listeners[0].Addr(), local)
 	}
 	nc.Self.ClientAddr, nc.Self.ClientMore, _ = strings.Cut(cfg.ClientAdvertise, ",")
-	// useStored looks this member up by the ID that setDisk sets.
+	// Call setDisk first, because it sets the ID by which useStored looks this member up.
 	s.setDisk(&nc)
 	s.useStored(&nc)
-	// This member may have lost its vote, entries or state, so it takes no part in Raft before its repair.
+	// A member with a damaged disk may have lost its vote, entries or state, so it must be repaired before it takes
+	// part in Raft.
 	if s.disk.NeedsPeers() && nc.Self.WitnessToken != "" {
 		return nil, wording.Errorf("%w: this witness can't continue with its data directory. It has no data to lose, so %s",
 			ErrData, diagnose.Fix(wire.RefusedWitness, cfg.Name))

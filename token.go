@@ -53,8 +53,8 @@ func (c Config) witnessToken() pki.TokenInfo {
 	return pki.TokenInfo{}
 }
 
-// withWitnessToken returns c with the settings that follow from a witness token, if c has one. The members accept no
-// others. Such a witness dials nobody, so it has no use for seeds.
+// withWitnessToken returns c with the settings that its witness token prescribes, if it has such a token. The members
+// refuse a witness with any other settings. Such a witness dials nobody, so it needs no seeds.
 func (c Config) withWitnessToken() Config {
 	if t := c.witnessToken(); t.ID != "" {
 		c.Cluster, c.Name, c.PeerAdvertise, c.Zone = t.Witness.Cluster, t.Witness.Name, t.Witness.Addr, t.Witness.Zone
@@ -98,7 +98,7 @@ func TokenTLS(token string) (*tls.Config, error) {
 	return t.ClientConfig(), nil
 }
 
-// minCertificateTTL is the lowest value of Config.CertificateTTL.
+// minCertificateTTL is the lowest valid value of Config.CertificateTTL.
 const minCertificateTTL = 10 * time.Second
 
 func (c Config) checkToken(fault func(string, ...any)) {
@@ -130,10 +130,12 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 	var stored trust.Stored
 	found, err := s.disk.Dir.LoadKeyring(&stored)
 	if s.state.Stage == wire.Removed && stored.Key != nil {
-		// The member has crashed before it cleared the file. Start returns ErrRemoved even if this fails.
+		// Clear the keyring of a removed member that crashed before doing so. Start returns ErrRemoved even if this
+		// fails.
 		_ = s.disk.Dir.ClearKeyring()
 	}
-	// A keyring that is left from another cluster would make this node trust that cluster's authority.
+	// Load the stored keyring only if it belongs to this cluster. One left from another cluster would make this node
+	// trust that cluster's certificate authority.
 	if found && s.state.Stage == wire.InCluster && stored.Cluster == s.state.ClusterID {
 		err = keyring.Load(stored)
 	}
@@ -143,11 +145,13 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read the keyring: %w", err)
 	}
-	// This doesn't depend on the keyring's file, so that losing the file can't let in peers without a token.
+	// Decide from the node's state, not the keyring file, whether peers need a token. Losing that file must not admit
+	// peers without one.
 	if s.state.TokenOnly() {
 		keyring.SetExclusive()
 	}
-	// An expired token stops only a node that has to join. A member has the authority in its keyring or its log.
+	// Refuse an expired token only if the node still has to join. A member already has the certificate authority in its
+	// keyring or its log.
 	if err := token.CheckExpiry(s.Clock.Now()); err != nil && keyring.Version() == 0 && !s.state.Features.Has(wire.FeatureToken) {
 		return nil, configError([]error{wording.Errorf("{--token-file}: %w", err)})
 	}

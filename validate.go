@@ -95,11 +95,11 @@ func (c Config) faults(fs fsys.FS) []error {
 }
 
 const (
-	// maxExpect is the maximum of Expect. A node must be able to know twice as many nodes, and
-	// package formation limits how many it remembers.
+	// maxExpect is the maximum of Config.Expect. A node must be able to track twice that many discovered nodes, and
+	// package formation limits how many it tracks.
 	maxExpect = 32
-	// minToken is the minimum length of a token in bytes. Somebody who has recorded the traffic
-	// can try out short ones.
+	// minToken is the minimum length of a join token in bytes. A shorter one could be brute-forced from recorded
+	// traffic.
 	minToken = 16
 	// maxName and maxList are the maximum lengths in bytes of a name or an address, and of a list
 	// of them. Those of all members together must fit in one message and in a snapshot's manifest.
@@ -133,8 +133,8 @@ func (c Config) checkPaths(fs fsys.FS, fault func(string, ...any)) {
 	}
 }
 
-// pathFault explains an error of Stat that means that nothing can be created at the path. It
-// returns "" for other errors.
+// pathFault explains an error of Stat if it shows that nothing can be created at the path. It returns "" for other
+// errors.
 func pathFault(err error) string {
 	switch {
 	case errors.Is(err, os.ErrNotExist): // on Windows, that includes ENOTDIR
@@ -192,7 +192,7 @@ func (c Config) checkDurations(fault func(string, ...any)) {
 	case c.ElectionTimeout > maxElectionTimeout:
 		fault("{--election-timeout} %v: at most %v", c.ElectionTimeout, maxElectionTimeout)
 	}
-	// Such an interval is usually a number without a unit. It would keep a processor busy.
+	// Refuse intervals below a millisecond. They usually come from a number without a unit, and would keep a CPU busy.
 	if c.HashInterval > 0 && c.HashInterval < time.Millisecond {
 		fault("Config.HashInterval %v: at least 1ms, or negative for no comparison", c.HashInterval)
 	}

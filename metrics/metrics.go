@@ -30,7 +30,7 @@ type Node interface {
 	DiskSpace() (free, total int64, err error)
 }
 
-// Recorder counts what one node reports to the callbacks of its configuration. [Attach] returns it.
+// Recorder gathers metrics from the callbacks in one node's configuration, such as OnEvent. [Attach] returns it.
 type Recorder struct {
 	node atomic.Pointer[Node] // nil until Collector is called
 

@@ -25,7 +25,7 @@ func counter(name, help string, labels ...string) metric {
 	return define(prometheus.CounterValue, name, help, labels)
 }
 
-// The node itself.
+// Metrics about the node itself.
 var (
 	version = gauge("muster_version",
 		"Which version of muster is running. 1 for the label 'version' with the current version.", "version")
@@ -61,7 +61,7 @@ var (
 		"Whether this node has met another cluster or restored snapshot with its cluster name: 1, or 0.")
 )
 
-// The log and the disk.
+// Metrics about the log and the disk.
 var (
 	firstIndex = gauge("muster_log_first_index",
 		"The first index still in the log.")
@@ -83,7 +83,7 @@ var (
 		"Times that damage in the data directory was repaired, across restarts.")
 )
 
-// The members.
+// Metrics about the cluster's members.
 var (
 	members = gauge("muster_members",
 		"Members of the cluster.")
@@ -112,7 +112,7 @@ var (
 		"Leader only: for how long the disk of the member has been stalled; 0 when it works.", "id", "name")
 )
 
-// The traffic between members.
+// Metrics about the traffic between members.
 var (
 	knownPeers = gauge("etcd_network_known_peers",
 		"1 for each member, including this one.", "Local", "Remote")

@@ -20,7 +20,7 @@ import (
 // source with both usages when it starts, and doesn't start after an error.
 type Source func(usage x509.ExtKeyUsage) (Credentials, error)
 
-// Credentials holds what a member shows and what it trusts in a TLS handshake.
+// Credentials holds the certificate that a member presents in a TLS handshake, and the authorities that it trusts.
 type Credentials struct {
 	// Certificate is the member's own certificate chain with its private key. It is required.
 	Certificate tls.Certificate

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Trust describes whom a cluster with a cluster token trusts. It holds no secret.
+// Trust lists the certificate authorities and cluster tokens that a cluster accepts. It holds no secret.
 type Trust struct {
 	// Version rises with each change of the authorities, cluster tokens and certificates. It is 0 before the first.
 	Version uint64
@@ -74,19 +74,19 @@ type Terms struct {
 	Proxy bool
 	// TTL is how long the certificate, and each renewal, is valid.
 	TTL time.Duration
-	// MaxTTL is the time from now until the certificate's end, which neither it nor a renewal passes. 0 means no end.
-	// Certificates that are obtained with this one end with it, and it can't add cluster tokens.
+	// MaxTTL is the time from now until the certificate's final expiry, which no renewal can extend. 0 means no limit.
+	// A certificate with a limit passes it on to the certificates obtained with it, and can't add cluster tokens.
 	MaxTTL time.Duration
 }
 
-// Includes reports whether the certificate with a serial number belongs to c. Serial numbers are written as
-// in c.Serial. Those of a certificate and its renewals differ only in the last 16 digits.
+// Includes reports whether serial, written as in c.Serial, identifies the certificate c or one of its renewals. Their
+// serial numbers differ only in the last 16 digits.
 func (c CertificateInfo) Includes(serial string) bool {
 	shared := len(serial) - 16
 	return shared > 0 && len(serial) == len(c.Serial) && serial[:shared] == c.Serial[:shared]
 }
 
-// Obtained reports whether the certificate or cluster token with the origin o was obtained with c.
+// Obtained reports whether c was used to obtain the certificate or cluster token whose origin is o.
 func (c CertificateInfo) Obtained(o Origin) bool {
 	serial, ok := strings.CutPrefix(o.By, "certificate ")
 	return ok && c.Includes(serial)
@@ -116,11 +116,11 @@ func (o Origin) Users() (names []string) {
 	return names
 }
 
-// Anonymous reports whether a certificate or cluster token goes back to a caller without credentials. It is then
-// revoked when o.Address no longer admits such callers.
+// Anonymous reports whether a certificate or cluster token was obtained, directly or indirectly, by an unauthenticated
+// caller. It is then revoked when o.Address no longer admits such callers.
 func (o Origin) Anonymous() bool { return o.Address != "" }
 
-// Users describes the users for whom client certificates stand, at one moment. *kv.Auth implements it.
+// Users is a point-in-time view of the users that client certificates authenticate. *kv.Auth implements it.
 type Users interface {
 	// Enabled reports whether authentication is enabled. Otherwise every certificate acts as root.
 	Enabled() bool

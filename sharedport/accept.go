@@ -14,12 +14,13 @@ import (
 const (
 	// preambleTimeout is how long a connection may take to send its preamble and to read the reply.
 	preambleTimeout = 5 * time.Second
-	// maxPending is the maximum number of connections that have not been passed to a group.
+	// maxPending is the maximum number of accepted connections that have not been passed to a Raft group yet.
 	maxPending = 512
 	// minPendingTime replaces preambleTimeout while maxPending connections are pending. It is short, so that silent
-	// clients can't keep members out. It is not zero, so that members that connect at once don't displace each other.
+	// clients can't keep members out. It is not zero, so that members that connect simultaneously don't evict each
+	// other.
 	minPendingTime = 250 * time.Millisecond
-	// backlog is the maximum number of connections that wait for the Accept of one group.
+	// backlog is the maximum number of connections that wait for one Raft group's listener to accept them.
 	backlog = 128
 )
 
@@ -72,7 +73,8 @@ func (p *Port) waitForRoom() bool {
 		if left > 0 {
 			expired = time.After(left)
 		} else {
-			// A deadline, unlike Close, can't break a connection that a group is about to accept.
+			// Evict the oldest connection with an expired deadline. Unlike Close, that can't break a connection that a
+			// Raft group is about to accept.
 			_ = oldest.SetDeadline(time.Unix(1, 0))
 		}
 		p.mu.Unlock()

@@ -53,7 +53,7 @@ func (e protocolError) isHTTP() bool {
 	return len(e) >= 3 && strings.Trim(string(e[:3]), "ABCDEFGHIJKLMNOPQRSTUVWXYZ") == ""
 }
 
-// checkName returns an error if the name of a Raft group doesn't fit into a preamble.
+// checkName returns an error if the name of a Raft group can't be sent in the header of a new connection.
 func checkName(group string) error {
 	if group == "" || len(group) > maxName {
 		return fmt.Errorf("sharedport: the name of a group must have 1 to %d bytes, not %d", maxName, len(group))

@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// run is one call of Find.
+// run tracks one call of the provider's Find method during a test.
 type run struct {
 	t      *testing.T
 	cancel context.CancelFunc
@@ -40,7 +40,7 @@ func start(ctx context.Context, t *testing.T, s Subject) *run {
 	t.Helper()
 	ctx, cancel := context.WithCancel(ctx)
 	r := &run{t: t, cancel: cancel, done: make(chan struct{}), mark: fmt.Sprintf("find-%d", runs.Add(1)), changed: make(chan struct{})}
-	// New goroutines inherit the label, so leaked ones can be found by it.
+	// Run Find with a pprof label. New goroutines inherit the label, which identifies leaked goroutines later.
 	go pprof.Do(ctx, pprof.Labels("discoverytest", r.mark), func(ctx context.Context) {
 		defer close(r.done)
 		defer r.returned.Store(true)
@@ -71,7 +71,7 @@ func (r *run) report(addrs []string, err error) {
 	r.inReport.Add(-1)
 }
 
-// check checks the arguments of one call of report.
+// check validates one result that the provider has passed to its report callback.
 func (r *run) check(addrs []string, err error) {
 	if err != nil {
 		if len(addrs) > 0 {
@@ -95,7 +95,7 @@ func (r *run) check(addrs []string, err error) {
 	}
 }
 
-// until waits until ok returns true after a report. It calls ok with mu held.
+// until waits until ok returns true after the provider has reported a result. It calls ok with mu held.
 func (r *run) until(what string, ok func() bool) {
 	r.t.Helper()
 	limit := time.After(Patience)
@@ -118,7 +118,7 @@ func (r *run) until(what string, ok func() bool) {
 	}
 }
 
-// untilFound waits until the last report has all wanted addresses.
+// untilFound waits until the provider's latest result contains all wanted addresses.
 func (r *run) untilFound(want []string) {
 	r.t.Helper()
 	r.until(fmt.Sprintf("want the addresses %v", want), func() bool {

@@ -25,7 +25,7 @@ func resolverUntil(ctx context.Context) *net.Resolver {
 func closedBy(ctx context.Context, c net.Conn) net.Conn {
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	if pc, ok := c.(net.PacketConn); ok {
-		// The resolver uses this interface to recognise UDP.
+		// Keep implementing net.PacketConn, because the resolver recognises UDP by that interface.
 		return &boundPacketConn{boundConn{c, stop}, pc}
 	}
 	return &boundConn{c, stop}

@@ -55,7 +55,7 @@ func (p *Provider) String() string { return "file " + p.Path }
 // read returns the addresses in the file, and an error for the invalid lines.
 func (p *Provider) read() ([]string, error) {
 	if info, err := os.Stat(p.Path); err == nil && !info.Mode().IsRegular() {
-		// Opening a pipe could block.
+		// Refuse anything but a regular file, because opening a pipe could block.
 		return nil, fmt.Errorf("%s is not a regular file; put a list of peers there, one host:port per line", p.Path)
 	}
 	b, err := textfile.ReadLimited(p.Path, textfile.MaxSettings)

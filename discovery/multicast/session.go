@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// session is the state of one call of Find, for one goroutine.
+// session is the state of one call of Find. It is not safe for concurrent use.
 type session struct {
 	cluster, self string
 	wanted        []string // names of the interfaces to use; none: all
