@@ -257,6 +257,10 @@ check: ## every kind of check: tests, race detector, mutants, etcd, lint, fuzz, 
 	$(MAKE) --no-print-directory build
 	$(MAKE) --no-print-directory $(IN_ONE_PIECE) -j 2 check-tests check-search
 
+.PHONY: check-changed
+check-changed: ## the checks for the files that differ from main (CHANGED=-n only lists them)
+	GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(GO) run ./test/changed $(CHANGED)
+
 .PHONY: check-deep
 check-deep: ## `make check` and `make compat-kubernetes` at full depth
 	$(MAKE) --no-print-directory check TEST_DEEP=1

@@ -1,0 +1,210 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Many tests run other programs, whose inputs Go's test cache does not see. The linter includes go vet.
+const goTest = "go test -count=1 -vet=off -timeout=30m"
+
+// A plan lists the checks for a set of files, in the order in which they run.
+type plan struct {
+	steps     []step
+	reminders []string
+}
+
+// A step is a check with the first file that selected it.
+type step struct {
+	check
+	cause string
+}
+
+// A packageSet maps the directories of packages to the first file that selected each.
+type packageSet map[string]string
+
+func (s packageSet) add(cause string, dirs ...string) {
+	for _, dir := range dirs {
+		if s[dir] == "" {
+			s[dir] = cause
+		}
+	}
+}
+
+// A picker collects checks and packages file by file, so that one command can test many packages.
+type picker struct {
+	plan
+	tree     tree
+	linted   packageSet
+	tested   packageSet // including their slow tests
+	imported packageSet // their importers get the quick tests
+}
+
+// pick returns the plan for the changed files. If linter is empty, the plan builds the linter when it needs it.
+func pick(t tree, files []string, linter string) plan {
+	p := picker{tree: t, linted: packageSet{}, tested: packageSet{}, imported: packageSet{}}
+	for _, file := range files {
+		p.addFile(file)
+	}
+	// Packages come first, because their checks find most mistakes soonest.
+	p.steps = slices.Concat(p.testSteps(), p.lintSteps(linter), slices.DeleteFunc(slices.Clone(p.steps),
+		func(s step) bool { return p.tested[s.dir] != "" })) // some tests of a package that is tested as a whole
+	if p.has(fullCheck) {
+		p.steps = slices.DeleteFunc(p.steps, func(s step) bool { return s.inFull })
+	}
+	return p.plan
+}
+
+// covered reports whether a package or a rule says how to check file.
+func covered(t tree, file string) bool {
+	return t.owner(file) != "" || slices.ContainsFunc(rules, func(r rule) bool { return r.covers(file) })
+}
+
+func (r rule) covers(file string) bool { return matchAny(r.files, file) || matchAny(r.suite, file) }
+
+// suiteOf returns the rule whose suite contains the package in dir, or nil.
+func suiteOf(dir string) *rule {
+	if i := slices.IndexFunc(rules, func(r rule) bool { return matchAny(r.suite, dir) }); i >= 0 {
+		return &rules[i]
+	}
+	return nil
+}
+
+func (p *picker) addFile(file string) {
+	cause := quote(file)
+	p.tested.add(cause, strings.Fields(alwaysTested)...)
+	if !covered(p.tree, file) {
+		p.add(cause+", which no package or rule covers", fullCheck)
+	}
+	if dir := p.tree.owner(file); dir != "" {
+		p.linted.add(cause, dir)
+		if suiteOf(dir) == nil {
+			p.tested.add(cause, dir)
+		}
+		if !isTest(file) {
+			p.imported.add(cause, dir)
+		}
+		if slices.ContainsFunc(p.tree[dir].tests, func(name string) bool { return strings.HasPrefix(name, "Fuzz") }) {
+			p.add(cause, fuzz)
+		}
+	}
+	for _, r := range rules {
+		if r.covers(file) || isSource(file) && !isTest(file) && matchAny(r.code, file) {
+			p.add(cause, r.run...)
+			p.tested.add(cause, strings.Fields(r.tests)...)
+			if r.remind != "" && !slices.Contains(p.reminders, r.remind) {
+				p.reminders = append(p.reminders, r.remind)
+			}
+		}
+	}
+	if !isSource(file) && !matchAny("go.mod go.sum", file) { // tests write modules of their own
+		p.addReaders(cause, file)
+	}
+}
+
+// addReaders adds the tests that name file, such as those that follow the steps on a page.
+func (p *picker) addReaders(cause, file string) {
+	for _, dir := range slices.Sorted(maps.Keys(p.tree)) {
+		tests := p.tree[dir].readersOf(file)
+		switch {
+		case len(tests) == 0:
+		case suiteOf(dir) != nil:
+			p.add(cause, suiteOf(dir).run...)
+		case slices.Contains(tests, ""): // any test may use the constant or helper
+			p.tested.add(cause, dir)
+		default:
+			p.add(cause, testsOf(dir, "^("+strings.Join(tests, "|")+")$"))
+		}
+	}
+}
+
+func (p *plan) add(cause string, checks ...check) {
+	for _, c := range checks {
+		if !p.has(c) {
+			p.steps = append(p.steps, step{c, cause})
+		}
+	}
+}
+
+func (p *plan) has(c check) bool {
+	return slices.ContainsFunc(p.steps, func(s step) bool { return s.dir == c.dir && slices.Equal(s.args, c.args) })
+}
+
+func (p *picker) testSteps() []step {
+	quick, vetted := packageSet{}, packageSet{}
+	for _, changed := range slices.Sorted(maps.Keys(p.imported)) {
+		for _, dir := range p.tree.importers(changed) {
+			if suiteOf(dir) != nil {
+				vetted.add(p.imported[changed], dir)
+			} else if p.tested[dir] == "" {
+				quick.add(p.imported[changed], dir)
+			}
+		}
+	}
+	test := func(env string) func(string) check {
+		return func(module string) check {
+			c := command(env + goTest)
+			if module == "test/etcd" {
+				c.args = append(c.args, "-p=1") // as in `make compat`
+			}
+			_, hasTarget := moduleTargets[module]
+			c.inFull = hasTarget || module == "."
+			return c
+		}
+	}
+	steps := append(p.perModule(p.tested, test("TEST_SLOW=1 ")), p.perModule(quick, test(""))...)
+	steps = slices.DeleteFunc(steps, func(s step) bool { return p.has(moduleTargets[s.dir]) })
+	return append(steps, p.perModule(vetted, func(string) check { return command("go vet -tags=deploy") })...)
+}
+
+func (p *picker) lintSteps(linter string) []step {
+	build := linter == ""
+	if build {
+		linter = "bin/golangci-lint"
+	}
+	steps := p.perModule(p.linted, func(module string) check {
+		if matchAny(notLinted, module) {
+			return command("go vet")
+		}
+		program := linter
+		if relative, err := filepath.Rel(module, linter); err == nil { // fails for an absolute path
+			program = relative
+		}
+		// The linter finds .golangci.yml, which sets the tag deploy, in a parent directory.
+		return check{args: []string{program, "run"}, inFull: true}
+	})
+	if build && len(steps) > 0 {
+		steps = slices.Insert(steps, 0, step{partOfFull("make " + linter), steps[0].cause})
+	}
+	return steps
+}
+
+// perModule returns a step for each module with packages in set. It appends those packages to the module's command.
+func (p *picker) perModule(set packageSet, commandFor func(module string) check) []step {
+	dirs := map[string][]string{}
+	for _, dir := range slices.Sorted(maps.Keys(set)) {
+		module := "." // if a rule names a missing package, the go command reports it
+		if pkg := p.tree[dir]; pkg != nil {
+			module = pkg.module
+		}
+		dirs[module] = append(dirs[module], dir)
+	}
+	var steps []step
+	for _, module := range slices.Sorted(maps.Keys(dirs)) {
+		s := step{commandFor(module), set[dirs[module][0]]}
+		s.dir = module
+		causes := map[string]bool{}
+		for _, dir := range dirs[module] {
+			s.args = append(s.args, strings.TrimSuffix("./"+strings.TrimPrefix(dir+"/", module+"/"), "/"))
+			causes[set[dir]] = true
+		}
+		if len(causes) > 1 {
+			s.cause += fmt.Sprintf(" and %d more", len(causes)-1)
+		}
+		steps = append(steps, s)
+	}
+	return steps
+}

@@ -1,0 +1,231 @@
+package main
+
+import "strings"
+
+// A rule selects checks that don't follow from the imports. Its lists are separated by spaces, and [match] describes
+// its patterns. All rules that match a file apply.
+type rule struct {
+	code  string // patterns that match only source files, and no tests
+	files string // patterns that match any file; such a file needs no package to be covered
+
+	// suite is a directory of tests that are slow or need other programs, and that only this rule's checks run.
+	// The rule matches the files in it, and the files that its tests name. If only an import changes, it is vetted.
+	suite string
+
+	tests  string // packages to test, including their slow tests
+	run    []check
+	remind string
+}
+
+const (
+	ownPackage = "test/changed"
+	// These packages check the whole tree.
+	alwaysTested = "test/repo " + ownPackage
+	// `make lint` leaves out these modules, so they are vetted instead.
+	notLinted = "test/etcd/apiserver test/released/apidiff"
+)
+
+var (
+	fullCheck = command("make check")
+	fuzz      = partOfFull("make fuzz") // for each package with a fuzz target
+
+	// moduleTargets has the checks that test all packages of a module.
+	moduleTargets = map[string]check{
+		"hashicorp":       partOfFull("make hashicorp-test"),
+		"test/containers": partOfFull("make containers-test"),
+		"test/etcd":       partOfFull("make compat"),
+		"bench":           partOfFull("make bench-test"),
+	}
+)
+
+var rules = []rule{
+	{ // Mutants patch the source text, and the list of reasons is generated from it.
+		code:  "**/*.go",
+		tests: "test/mutants internal/diagnose",
+	},
+	{ // founding
+		code:   "internal/core/formation internal/node/member/*form*.go",
+		run:    []check{partOfFull("make explore")},
+		remind: "if you changed how a cluster is founded, run `make explore TEST_DEEP=1`",
+	},
+	{ // the core and the runtime
+		code:   "internal/core internal/node **/sim cmd/mustersim",
+		tests:  "test/scenario",
+		run:    []check{partOfFull("make sim")},
+		remind: "if you changed the protocol, run `make sim TEST_DEEP=1`",
+	},
+	{
+		code: "internal/storage internal/testkit/crashfs", files: "test/crash.awk",
+		run: []check{command("make crash")},
+	},
+	{ // the store and etcd's API
+		code: "kv internal/kvshared server/*.go server/internal/*api server/internal/gateway " +
+			"server/internal/service/lessor",
+		files: "test/etcd/go.* test/etcd/tools bench/etcdserver",
+		run:   []check{moduleTargets["test/etcd"]},
+	},
+	{ // admission, stopping, elections and etcd's metrics
+		code: "server/admit.go server/sendaway.go server/server.go server/serving.go server/internal/gate " +
+			"server/internal/middleware server/internal/metrics internal/node/close.go internal/node/handover.go " +
+			"internal/core/replica/election.go internal/core/replica/failover.go internal/core/replica/transfer.go",
+		suite: "test/etcd/comparison",
+		run:   []check{{args: []string{"make", "comparison"}, programs: "kube-apiserver", optional: true, inFull: true}},
+	},
+	{ // features of the server
+		code: "server/*.go server/internal/service", files: "server/cli/drill",
+		run:    []check{partOfFull("make virtual-drill DRILL=-runs=64")},
+		remind: "if you added a feature to the server, extend the drill (server/cli/drill/doc.go)",
+	},
+	{ // commands and the transport
+		code: "cmd/muster server/cli internal/network internal/socket", files: "contrib/etcd",
+		tests: "test/process",
+	},
+	{ // released names and formats
+		code: "*.go admin cluster discovery event hashicorp kv metrics mustertest pki server sharedport statemachine " +
+			"typed internal/core internal/kvshared internal/network internal/node internal/storage",
+		files: "test/released/apidiff",
+		tests: "test/process test/released",
+	},
+	{ // the library's tests
+		files: "*_test.go admin/*_test.go cluster/*_test.go discovery examples hashicorp/*_test.go mustertest " +
+			"metrics/*_test.go pki/*_test.go sharedport/*_test.go statemachine/*_test.go typed/*_test.go",
+		run: []check{testsOf("test/released", "ReleasedLibrary")},
+	},
+	{ // routes
+		code: "admin server/admin.go server/*http.go server/internal/route",
+		run:  []check{testsOf("server/internal/route", "IsGenerated"), testsOf("server", "EveryRequest")},
+	},
+	{ // repair and replacement
+		code:   "repair.go internal/repair internal/node/scrub internal/storage/reconstruct internal/core/membership",
+		tests:  "test/etcd/drill",
+		remind: "if you changed repair or replacement, run `make drill DRILL='-for 10m'`",
+	},
+	{ // migration and snapshot files
+		code: "internal/kvshared/*snap* internal/kvshared/migrationstate server/internal/etcddata " +
+			"server/internal/etcddir server/internal/snapshot server/internal/service/migration " +
+			"server/cli/internal/migratecmd server/cli/internal/snapshot*",
+		tests: "test/etcd/migration",
+		run:   []check{command("make compat-releases")},
+	},
+	{
+		code: "**/backup* server/internal/archive server/internal/restore server/internal/target internal/testkit/s3test",
+		run:  []check{installed("make backup-test", "rclone weed")},
+	},
+	{ // the witness, and lengths that are read from files
+		code: "**/witness* internal/storage",
+		run:  []check{installed("make arm-test", "qemu-arm")},
+	},
+	{ // etcd's flags, and who votes
+		code:  "server/internal/etcdflags server/cli/internal/serve* internal/core/membership cluster/node_role.go",
+		tests: "test/etcd/procedures test/etcd/flags",
+	},
+	{ // the commands of etcdctl
+		code: "server/cli/*.go server/cli/internal/*cmd server/cli/internal/client server/cli/internal/lock " +
+			"server/cli/internal/output",
+		run: []check{testsOf("test/etcd/ctl", "Swapped")},
+	},
+	{ // certificates
+		code: "authority.go certificates.go peertls.go *token.go pki internal/network/certs internal/network/trust " +
+			"internal/node/keyring server/*tls.go",
+		run: []check{command("TEST_DEEP=1 go test -count=1 -timeout=15m -run=OneTokenUnderLoad ./test/process")},
+	},
+	{ // Flags, settings, metrics and reasons. The test of each generated page imports the page's source.
+		code:   "**/metrics **/*flags internal/setting internal/diagnose server/internal/route",
+		remind: "if a test finds a generated page out of date, run `make docs`",
+	},
+	{ // the advice of a reason
+		code: "internal/diagnose **/why.go",
+		run:  []check{command("TEST_DEEP=1 go test -count=1 -timeout=1h -run=Advi|Screens ./server/cli ./server/cli/advice")},
+	},
+	{
+		code:   "server/internal/console server/cli/internal/consolecmd",
+		files:  "server/internal/console/page test/console",
+		run:    []check{installed("make console-test", "npm chromium")},
+		remind: "`npm run format` in test/console formats the console's files",
+	},
+	{
+		code: "**/metrics", files: "contrib/monitoring", suite: "test/deploy/monitoring",
+		run: []check{installed("make monitoring-test", "prometheus promtool")},
+	},
+	{ // the sources of `make manifests`; start.go has the version
+		code: "start.go", files: "contrib/monitoring",
+		run:    []check{asRoot("go test -count=1 -tags=deploy -run=Generated ./test/deploy/chart", "helm kube-apiserver")},
+		remind: "if you changed the version or the monitoring files, run `make manifests`",
+	},
+	{ // fair queuing, prefix quotas, and moves between regions
+		code: "internal/fair kv/internal/prefixquota server/heavyclients.go server/internal/gate " +
+			"server/internal/service/prefixes " + regions,
+		suite: "test/deploy/controlplane",
+		run:   []check{asRoot("make controlplane-test", "kube-apiserver")},
+	},
+	{code: regions, run: []check{command("TEST_DEEP=1 go test -count=1 -timeout=30m ./server/test/regions")}},
+	{
+		code: "server/cli/internal/statefulset", files: "contrib/helm contrib/kubernetes", suite: "test/deploy/chart",
+		run:    []check{asRoot("make chart-test", "helm kubectl kube-apiserver")},
+		remind: "if you changed the chart, run `make manifests`",
+	},
+	{
+		files: "contrib/etcd tools/release/image", suite: "test/deploy/kubeadm",
+		run: []check{asRoot("make kubeadm-test", "kubeadm containerd")},
+	},
+	{ // packages and the image
+		code:  "server/cli/internal/container server/cli/internal/systemd",
+		files: ".goreleaser.yaml tools/release contrib/compose contrib/package contrib/systemd",
+		suite: "test/deploy/release",
+		run:   []check{asRoot("make release-test QUICK=1", "goreleaser syft helm podman systemd-nspawn")},
+	},
+	{suite: "test/etcd/kubernetes", run: []check{installed("make compat-kubernetes", "kube-apiserver")}},
+	{suite: "test/etcd/apiserver", run: []check{command("make compat-apiserver")}},
+	{code: "statemachine", files: "hashicorp", run: []check{moduleTargets["hashicorp"]}},
+	{code: "typed", files: "test/containers", run: []check{moduleTargets["test/containers"]}},
+	{files: "bench/go.* bench/etcdserver", run: []check{moduleTargets["bench"]}},
+	{files: "bench/results bench/README.md docs/figures.svg", tests: "bench/figures"},
+	{
+		files: "go.* hashicorp/go.* test/containers/go.*",
+		run:   []check{command("go -C hashicorp mod tidy -diff"), command("go -C test/containers mod tidy -diff")},
+	},
+	{ // test/module/run compiles the code of these pages.
+		files: "go.* hashicorp/go.* test/module docs/library/README.md docs/library/hashicorp-raft.md docs/try/testing.md",
+		run:   []check{partOfFull("make module")},
+	},
+	{
+		files:  "test/mutants",
+		run:    []check{partOfFull("make mutants-fast")},
+		remind: "try a new or changed mutant with `go run ./test/mutants -all -only NAME`",
+	},
+	{
+		code: "kv internal/core/replica internal/node/*.go internal/network/transport internal/socket " +
+			"internal/storage/raftlog server/internal/etcdapi",
+		remind: "if you changed a fast path, run `make bench-etcd` or `make bench-lib` before and after",
+	},
+	{files: ".golangci.yml tools/go.*", run: []check{partOfFull("make lint")}},
+	{files: "go.* Makefile .ci", run: []check{fullCheck}},
+	{files: ".ci/install", run: []check{asRoot("make check-deploy QUICK=1", "helm kubeadm podman chromium")}},
+	// These files need only test/repo, and the tests that name them.
+	{files: "*.md docs LICENSE .gitignore .github"},
+}
+
+const regions = "**/*regions.go internal/core/membership/*zone*.go"
+
+// command returns the check for a command line whose words contain no spaces. It may begin with NAME=value.
+func command(line string) check { return check{args: strings.Fields(line)} }
+
+// partOfFull returns a check that `make check` includes.
+func partOfFull(line string) check { return check{args: strings.Fields(line), inFull: true} }
+
+// installed returns a check that needs programs of .ci/install.
+func installed(line, programs string) check {
+	return check{args: strings.Fields(line), programs: programs}
+}
+
+// asRoot returns a check that needs root, and programs of .ci/install.
+func asRoot(line, programs string) check {
+	return check{args: strings.Fields(line), programs: programs, root: true}
+}
+
+// testsOf returns a check that runs those tests of the package in dir that match pattern, including slow ones.
+func testsOf(dir, pattern string) check {
+	c := partOfFull("TEST_SLOW=1 " + goTest + " -run=" + pattern + " .")
+	c.dir = dir
+	return c
+}
