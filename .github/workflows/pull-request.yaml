@@ -1,0 +1,73 @@
+# Runs the checks that test/changed picks for the files of a pull request.
+name: pull-request
+
+on: pull_request
+
+permissions:
+  contents: read
+
+concurrency:
+  group: pull-request-${{ github.event.pull_request.number }}
+  cancel-in-progress: true
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  changed:
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    # .ci/install needs root on Debian. The tests of deployments create namespaces and containers,
+    # whose files can't be on the container's own overlay file system.
+    container:
+      image: buildpack-deps:bookworm
+      options: --privileged --init --shm-size 4g
+      volumes: [/tmp, /var/lib/containers]
+    env:
+      GOCACHE: /cache/build
+      GOMODCACHE: /cache/modules
+      LINT_CACHE: /cache/lint
+      GOFLAGS: -trimpath -count=1 # as in .ci/run
+      CGO_ENABLED: "0"
+    steps:
+      # This checks out a merge commit, whose first parent is the target branch.
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the compatibility tests build earlier releases
+          persist-credentials: false
+      - run: chown -R root:root . # git refuses a repository of another user
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false # it would be saved only when go.sum changes
+      - id: cache
+        uses: actions/cache/restore@v4
+        with:
+          path: /cache
+          key: changed-${{ github.sha }}
+          restore-keys: changed-
+      - id: pick
+        run: |
+          go run ./test/changed -base HEAD^ -n
+          install=$(go run ./test/changed -base HEAD^ -needs-install)
+          echo "install=$install" >>"$GITHUB_OUTPUT"
+      - if: steps.pick.outputs.install == 'true'
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - if: steps.pick.outputs.install == 'true'
+        run: |
+          .ci/install
+          {
+            echo "LINTER=$PWD/bin/tools/bin/golangci-lint"
+            echo MUSTER_REQUIRE_ROOT_TESTS=1
+            echo MUSTER_REQUIRE_CLIENTS=1
+          } >>"$GITHUB_ENV"
+      - run: make check-changed CHANGED='-base HEAD^'
+      - if: ${{ !cancelled() && steps.cache.outputs.cache-hit != 'true' }}
+        uses: actions/cache/save@v4
+        with:
+          path: /cache
+          key: changed-${{ github.sha }}
