@@ -168,6 +168,7 @@ func (d *driver) usePartialBatches(step func(bytes int) error) {
 // No batch may exceed the limit, and watches must receive all events in one
 // revision, in order.
 func TestPartialBatches(t *testing.T) {
+	depth.Slow(t)
 	for _, tt := range large {
 		t.Run(tt.name, func(t *testing.T) {
 			d, other := newDriverWithKeys(t, vfs.NewMem()), newDriverWithKeys(t, vfs.NewMem())

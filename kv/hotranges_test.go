@@ -7,10 +7,13 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // Lists of keys with many versions may come from memory. Gets of single keys never do.
 func TestRepeatedListsAgreeWithGets(t *testing.T) {
+	depth.Slow(t)
 	const keys = 12
 	d, rnd := newDriver(t), newRand(1)
 	check := func(from, to int, rev int64) {

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/journal"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/bulk"
 )
 
@@ -61,6 +62,7 @@ func (d *driver) expectImage(fs vfs.FS, dir string, opt FoundingOptions, limit i
 }
 
 func TestLoadNeedsNoRoomForCompactedHistory(t *testing.T) {
+	depth.Slow(t)
 	for _, noHistory := range []bool{false, true} {
 		d := newDriver(t)
 		d.setJournal(journal.Command{On: true})
@@ -92,6 +94,7 @@ func TestLoadNeedsNoRoomForCompactedHistory(t *testing.T) {
 }
 
 func TestMarkCompactedRemovesTheHistoryOfASnapshot(t *testing.T) {
+	depth.Slow(t)
 	d := newDriver(t)
 	d.churn(100, 200_000)
 	file, plain, compacted := exportFile(t, d.Store), t.TempDir(), t.TempDir()

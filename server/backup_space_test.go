@@ -115,6 +115,7 @@ func (c *backedUp) expectSmall() {
 func withSmallQuota(h *servertest.Host) { h.Config.Limits.QuotaBytes = 3 << 20 }
 
 func TestHeldHistoryDoesNotCountForTheQuota(t *testing.T) {
+	depth.Slow(t)
 	for _, members := range []int{1, 3} {
 		if members > 1 && depth.Quick() {
 			break
@@ -145,6 +146,7 @@ func TestHeldHistoryDoesNotCountForTheQuota(t *testing.T) {
 }
 
 func TestRunbookWorksAtOnceWithBackups(t *testing.T) {
+	depth.Slow(t)
 	withEachTarget(t, 1, withSmallQuota, func(c *backedUp, _ string) {
 		for range 2 {
 			if accepted := putUntilRefused(c.t, c.client, 1, 100_000); accepted < 2<<20 || accepted > 3<<20 {
@@ -164,6 +166,7 @@ func TestRunbookWorksAtOnceWithBackups(t *testing.T) {
 }
 
 func TestHeldHistoryYieldsToTheReserve(t *testing.T) {
+	depth.Slow(t)
 	smallDisk := func(h *servertest.Host) { h.SetCapacity(32<<20, 0) }
 	for _, members := range []int{1, 3} {
 		if members > 1 && depth.Quick() {

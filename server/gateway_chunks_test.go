@@ -16,6 +16,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
@@ -59,6 +60,7 @@ func openChunks(t testing.TB, addr string, secure *tls.Config, path, body string
 
 // Clients such as etcd3gw decode each chunk of a stream by itself.
 func TestEachResponseOfAStreamIsOneChunk(t *testing.T) {
+	depth.Slow(t)
 	ca := testcert.New(t, "ca")
 	own := ca.Issue("server", -time.Hour, time.Hour)
 	for _, secure := range []*tls.Config{nil, clientConfig(t, ca.File, nil)} {

@@ -7,11 +7,13 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
 )
 
 // A large store would otherwise fail its probes.
 func TestHealthCheckDoesNotScanTheKeys(t *testing.T) {
+	depth.Slow(t)
 	r := newRig(t)
 	for i := range 20_000 {
 		command, _ := kv.EncodePut(&pb.PutRequest{Key: fmt.Append(nil, i)})

@@ -135,6 +135,7 @@ func restartHost(t *testing.T, c *servertest.Cluster, h *servertest.Host) {
 }
 
 func TestRunbookWorksWhenHistoryFillsTheDisk(t *testing.T) {
+	depth.Slow(t)
 	const size = 24 << 20
 	for _, tc := range []struct {
 		name             string
@@ -212,6 +213,7 @@ func takeFreeSpace(t *testing.T, h *servertest.Host, inodes bool) (free func()) 
 }
 
 func TestRunbookWorksAfterAnotherProgramTookTheFreeSpace(t *testing.T) {
+	depth.Slow(t)
 	for _, tc := range []struct{ inodes, restart bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
 		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
 			if tc.inodes || !tc.restart {

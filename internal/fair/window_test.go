@@ -3,6 +3,8 @@ package fair
 import (
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 var testTarget = Target{Delay: 12 * time.Millisecond, Bases: 3, Growth: 2}
@@ -41,6 +43,7 @@ func (c *cluster) flood(batches int) (size int) {
 }
 
 func TestWindowShrinksOnlyIfThatShortensTheDelay(t *testing.T) {
+	depth.Slow(t)
 	for name, c := range map[string]struct {
 		perBatch, perCommand time.Duration
 		least, most          int

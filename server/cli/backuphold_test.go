@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
 
@@ -18,6 +19,7 @@ func (o backupUser) putAndBackUp(value string, pause time.Duration) {
 }
 
 func TestAShorterRetentionShowsWhatExpiresAndSparesHolds(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		to := t.TempDir()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/cli/internal/exit"
 	"github.com/musterhq/muster/server/cli/internal/process"
 )
@@ -26,6 +27,7 @@ func allCommands(t *testing.T) map[string]*cobra.Command {
 }
 
 func TestMistypedCommandsFail(t *testing.T) {
+	depth.Slow(t)
 	for path, cmd := range allCommands(t) {
 		lines := []string{"help" + path + " backup.db"}
 		if cmd.HasSubCommands() || !cmd.Runnable() {

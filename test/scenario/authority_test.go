@@ -309,6 +309,7 @@ func TestClusterOutlivesItsCertificatesAndTokens(t *testing.T) {
 // TestChangesOfTrustFailNoWrite renews certificates, revokes the founding token and replaces the
 // authority while every member writes.
 func TestChangesOfTrustFailNoWrite(t *testing.T) {
+	depth.Slow(t)
 	inVirtualTime(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := startTokenCluster(t)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 var clientKey, _, _ = ed25519.GenerateKey(nil)
@@ -105,6 +106,7 @@ func TestCertificateIssuedAfterRevokeAllWorksAtOnce(t *testing.T) {
 }
 
 func TestManyClientsRenewAtTheSameTime(t *testing.T) {
+	depth.Slow(t)
 	const clients = 600
 	inVirtualTime(t, func(t *testing.T) {
 		c := startTokenCluster(t)

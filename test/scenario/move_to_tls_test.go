@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // movingCluster is a cluster of three that has started in plain text, and may move to TLS.
@@ -170,6 +171,7 @@ func TestNewNodeAfterTheMoveDoesNotWaitForAMemberThatIsDown(t *testing.T) {
 }
 
 func TestMoveWaitsForAMemberThatIsDown(t *testing.T) {
+	depth.Slow(t)
 	inVirtualTime(t, func(t *testing.T) {
 		c := newMovingCluster(t)
 		c.Start()

@@ -338,6 +338,7 @@ func expectThree(name string, cfg *muster.Config) {
 }
 
 func TestNodesWithRevokedTokenFoundNothing(t *testing.T) {
+	depth.Slow(t)
 	inVirtualTime(t, func(t *testing.T) {
 		c := newTokenCluster(t)
 		c.more = expectThree

@@ -17,6 +17,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 func must(t *testing.T, err error) {
@@ -126,6 +128,7 @@ func TestOpenNamesTheCause(t *testing.T) {
 
 // Without a checksum, damage may go unnoticed. But it must not crash the reader.
 func TestRandomDamageGivesOneLine(t *testing.T) {
+	depth.Slow(t)
 	path, _, _ := sample(t)
 	db, err := os.ReadFile(path)
 	must(t, err)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -99,6 +100,7 @@ func TestUnlistedCertificatesCanBeRevoked(t *testing.T) {
 
 // The record is part of the membership, which must fit into one message between members.
 func TestFullListFitsIntoAMessage(t *testing.T) {
+	depth.Slow(t)
 	now := time.Now()
 	origin := pki.Origin{By: "certificate " + newSerial(nil).String(), Member: "0123456789abcdef", Address: "192.168.100.100:2379"}
 	for _, user := range []string{"application-with-a-long-name", strings.Repeat("<", 255)} {

@@ -138,6 +138,7 @@ func (h *history) checkScan(rnd *rand.Rand, span keyrange.Span, rev int64, write
 
 // A queue and a lock delete keys for ever. What the summary keeps of them must not grow.
 func TestSummaryOfDeletedKeysStaysSmall(t *testing.T) {
+	depth.Slow(t)
 	for name, key := range map[string]func(int) string{
 		"ascending": func(i int) string { return fmt.Sprintf("%08d", i) },
 		"scattered": func(i int) string { return fmt.Sprintf("%08x", uint32(i)*2654435761) },

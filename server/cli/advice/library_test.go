@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/server/cli/internal/statuscmd"
 	"github.com/musterhq/muster/statemachine"
@@ -19,6 +20,7 @@ import (
 // the library.
 
 func TestAdviceAboutTheStateMachine(t *testing.T) {
+	depth.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		var stalls, fails atomic.Bool
 		repaired := make(chan struct{})

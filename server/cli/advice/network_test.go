@@ -154,6 +154,7 @@ var connectionAdvice = []adviceCase{
 // No member may then advise giving up a member that it knows to be running, or a step that
 // needs a leader if there is none.
 func TestAdviceInEachPartition(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	links := [][2]string{{"n1", "n2"}, {"n2", "n1"}, {"n1", "n3"}, {"n3", "n1"}, {"n2", "n3"}, {"n3", "n2"}}
 	inWorld(t, func(w *world) {

@@ -76,6 +76,7 @@ func (c *cluster) readAt(t *testing.T, read func()) {
 }
 
 func TestAWrongClockNeverGivesAWrongState(t *testing.T) {
+	depth.Slow(t)
 	for _, offset := range []time.Duration{-aYear, -time.Hour, -15 * time.Second, 15 * time.Second, time.Hour, aYear} {
 		for who, clocks := range map[string][2]time.Duration{
 			"uploader": {offset, 0}, "proposer": {0, offset}, "only member": {offset, offset},

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/target"
 )
 
@@ -39,6 +40,7 @@ func (c *cluster) removeCopies() {
 }
 
 func TestMergedFilesRestoreTheSameMoments(t *testing.T) {
+	depth.Slow(t)
 	c := newCluster(t, newFolder(t), 1)
 	c.encrypt()
 	c.full()

@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -45,6 +46,7 @@ func TestOldestKeyHoldsOrBlocksALock(t *testing.T) {
 }
 
 func TestLockWithTooManyKeysNamesNoHolder(t *testing.T) {
+	depth.Slow(t)
 	s := newStore(t, nil)
 	s.putLeased("a/1", 1)
 	for i := range int64(scanBytes >> 18) {

@@ -9,12 +9,15 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // TestWatchInParts: a revision that is too large for one response is sent as fragments
 // without other responses in between, even if the client did not ask for fragments.
 // etcd's client joins them.
 func TestWatchInParts(t *testing.T) {
+	depth.Slow(t)
 	r := newRig(t)
 	ctx := t.Context()
 	kvs := pb.NewKVClient(r.conn(t))

@@ -255,6 +255,7 @@ func (m *member) check(what string) (started bool, r salvage.Report) {
 var kindsOfDamage = []string{"flip", "header", "zero", "truncate", "delete"}
 
 func TestAnyDamageOfAnOnlyMember(t *testing.T) {
+	depth.Slow(t)
 	for i := range 4 {
 		snapshots, killed := i&1 != 0, i&2 != 0
 		t.Run(fmt.Sprintf("snapshots=%t,killed=%t", snapshots, killed), func(t *testing.T) {

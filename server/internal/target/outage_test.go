@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/s3test"
 )
 
@@ -51,6 +52,7 @@ func hang(_ http.ResponseWriter, r *http.Request) {
 }
 
 func TestReadsWaitOutAnOutage(t *testing.T) {
+	depth.Slow(t)
 	s3test.StartFake(t).Setenv(t)
 	data := random(1000)
 	for name, fail := range map[string]http.HandlerFunc{

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
 )
 
@@ -77,6 +78,7 @@ func TestLastingOverloadOfLargePutsKeepsTheThroughput(t *testing.T) {
 }
 
 func TestRefusedRequestDoesNotWaitForTheFounding(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		c.Log = io.Discard
 		limit := debug.SetMemoryLimit(64 << 20) // the server reads it at its start

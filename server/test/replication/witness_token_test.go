@@ -29,6 +29,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/testkit/servertest"
@@ -161,6 +162,7 @@ func TestWitnessTokenWorksForOneDataDirectory(t *testing.T) {
 
 // Other members are told to rejoin with an empty directory and --join-only. That doesn't work with a used witness token.
 func TestWitnessThatCannotContinueIsToldToGetANewToken(t *testing.T) {
+	depth.Slow(t)
 	faults := map[string]func(s *site, w *servertest.Host){
 		"old disk": func(s *site, w *servertest.Host) {
 			old := w.Disk().Kill()
@@ -350,6 +352,7 @@ func (x *thief) tryAll(ctx context.Context, m, other cluster.Member) (responses 
 }
 
 func TestStolenWitnessCanOnlyVote(t *testing.T) {
+	depth.Slow(t)
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		s := newSite(t, c)
 		ctx, members, before := t.Context(), s.members(), s.Leader().Server().Status()

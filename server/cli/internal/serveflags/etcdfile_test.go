@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/server/internal/etcdflags"
 )
@@ -31,6 +32,7 @@ func differences(path string, got, want, defaults reflect.Value) (list []string)
 
 // Package server has its own list of the fields that etcd's settings change.
 func TestServerReadsEtcdsFileAsTheCommandDoes(t *testing.T) {
+	depth.Slow(t)
 	t.Chdir(t.TempDir())
 	const secure = `
 listen-client-urls: https://127.0.0.1:2379

@@ -20,6 +20,7 @@ func (b *bucket) Clean(ctx context.Context, folder string, age time.Duration) er
 
 // bench/README.md has the figures of this test with TEST_DEEP=1, which runs until backups expire and are deleted.
 func TestMonthlyCostOfAnIdleCluster(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, func(_ *cluster, cfg *server.Config) { cfg.Node.HeartbeatInterval = time.Second })

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
 )
@@ -88,6 +89,7 @@ func TestDamageIsReportedAgainAfterAReturnToTheTarget(t *testing.T) {
 
 // Only the catalog tells a restore the names of the holds.
 func TestALostCatalogIsWrittenAgain(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)

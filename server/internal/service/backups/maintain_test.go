@@ -17,6 +17,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -146,6 +147,7 @@ func (c *cluster) takeFulls(n int) (names []string) {
 }
 
 func TestExpiredFilesStayForTheGracePeriodOfRunningTime(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)
@@ -245,6 +247,7 @@ func TestAHoldOutlivesRetentionAndAChangeOfTheTarget(t *testing.T) {
 }
 
 func TestSmallFilesAreMergedAndThenDeleted(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		c := newCluster(t, 1, nil)

@@ -50,6 +50,7 @@ func TestFound(t *testing.T) {
 // TestSameTranscript checks that a random seed always gives the same run. It runs each seed in this process, and in
 // other processes with different GOMAXPROCS and GOGC and without the race detector.
 func TestSameTranscript(t *testing.T) {
+	depth.Slow(t)
 	const from = 100
 	n := depth.Pick[uint64](1, 8)
 	bin := filepath.Join(t.TempDir(), "mustersim")
