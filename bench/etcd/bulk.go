@@ -14,8 +14,8 @@ import (
 const (
 	megabyte  = 1_000_000
 	bulkValue = 10_000
-	// etcd keeps up to 15,000 log entries in memory, whatever their size. With larger transactions, a large
-	// store would be all in its log.
+	// bulkBatch is the number of puts in a transaction. It is small because etcd keeps up to 15,000 log entries in
+	// memory, whatever their size, and would otherwise hold a whole large store there.
 	bulkBatch   = 4
 	bulkWriters = 32
 
@@ -26,7 +26,7 @@ const (
 	compactions        = 3
 )
 
-// bulkObjects returns objects whose values have the given size in all.
+// bulkObjects returns a set of keys whose values add up to the given size.
 func bulkObjects(megabytes int) objects {
 	return objects{prefix: "/registry/pods/", keys: megabytes * (megabyte / bulkValue), valueBytes: bulkValue}
 }
@@ -64,9 +64,8 @@ func (s settings) bulk() suite {
 // fillTime estimates how long bulkFill takes.
 func fillTime(megabytes int) time.Duration { return time.Duration(megabytes) * 60 * time.Millisecond }
 
-// bulkFill writes the given number of values through all members, unless the objects exist. It puts each key
-// once, in random order, and then overwrites keys. It returns when the members have finished their
-// background work.
+// bulkFill writes the given number of values through all members, unless the keys of o exist already. It puts each key
+// once in random order, then overwrites keys, and returns when the members have finished their background work.
 func (r *rig) bulkFill(ctx context.Context, srv *servers, o objects, values int) (w measure.Window, err error) {
 	if resp, err := r.conns[0].Get(ctx, o.key(0)); err != nil || len(resp.Kvs) > 0 {
 		return w, err

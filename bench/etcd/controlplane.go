@@ -100,7 +100,7 @@ func runControlPlane(ctx context.Context, r *rig, srv *servers, sample *measure.
 	return nil
 }
 
-// roll rolls the Deployments for one measurement. The window's operations are the requests to the store.
+// roll measures one period of Kubernetes rollouts. Each request to the store counts as one operation in the result.
 func (r *rig) roll(ctx context.Context, work *kubeload.Load, timer *callTimer) (measure.Window, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.plane.duration+readyTimeout)
 	defer cancel()
@@ -137,7 +137,7 @@ func startControlPlane(ctx context.Context, srv *servers, store []string) (*test
 		Kubeconfig: filepath.Join(srv.dir, "kubeconfig"),
 		Port:       port,
 		Store:      store,
-		// The reconciler refuses a loopback address. A reserved port can only be bound with SO_REUSEADDR.
+		// Turn off the endpoint reconciler, which rejects loopback addresses. The reserved port needs SO_REUSEADDR.
 		APIServer: []string{"--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--permit-address-sharing"},
 		// The default of 20 requests a second would delay the rollouts of a larger cluster.
 		ControllerManager: []string{"--kube-api-qps=200", "--kube-api-burst=300"},

@@ -20,7 +20,7 @@ var sampledKeys = regexp.MustCompile(
 	`^/registry/(configmaps|deployments|endpointslices|events|leases/[^/]+|minions|pods|replicasets|services/[^/]+)/` +
 		`(` + kubeload.NamespacePrefix + `|` + kubeload.NodePrefix + `)`)
 
-// recordObjects writes the sample of the package kubeobjects to a file.
+// recordObjects writes Kubernetes objects from the store to a file, as sample data for package kubeobjects.
 func recordObjects(ctx context.Context, store *clientv3.Client, file string) error {
 	resp, err := store.Get(ctx, "/registry/", clientv3.WithPrefix())
 	if err != nil {

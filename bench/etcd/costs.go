@@ -28,7 +28,7 @@ type task struct {
 	check func(context.Context) error // checks the store after the measurement; may be nil
 }
 
-// prepareFunc writes the keys that a load needs, unless they exist, and returns its task.
+// prepareFunc writes the keys that a workload needs, unless they exist, and returns the workload ready to run.
 type prepareFunc func(context.Context, *clientv3.Client) (task, error)
 
 func repeat(do measure.Do) task { return task{Work: measure.Work{Do: do}} }
@@ -144,7 +144,7 @@ func (l costLoad) run(ctx context.Context, r *rig, srv *servers, sample *measure
 		})
 	}
 	err = once()
-	// The first run of a repeated load is its warm-up, unless one operation took the whole time.
+	// Treat the first run of a timed workload as a warm-up and run it again, unless one operation took the whole time.
 	if err == nil && t.Ops == 0 && sample.Ops > 1 {
 		t.Do = skip(t.Do, sample.Ops)
 		err = once()
@@ -155,7 +155,7 @@ func (l costLoad) run(ctx context.Context, r *rig, srv *servers, sample *measure
 	return err
 }
 
-// skip returns a function that carries out the operations of do from number first on.
+// skip returns a function that calls do with the operation number increased by first.
 func skip(do measure.Do, first int) measure.Do {
 	return func(ctx context.Context, worker, n int) error { return do(ctx, worker, first+n) }
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// delays returns the suite that runs the loads of fixedRates with the disks and the network of a cloud.
+// delays returns the suite that runs the fixed-rate workloads with the simulated disk and network latency of a cloud.
 func (s settings) delays() suite {
 	u := s.fixedRates()
 	plain := u.loads
@@ -24,7 +24,8 @@ func (s settings) delays() suite {
 	return u
 }
 
-// delayed returns the load l on the cluster c. It fails unless the delays of c are in effect.
+// delayed returns the workload l, set to run on the cluster c. The workload fails if the disk and network delays that c
+// specifies are not in effect.
 func delayed(l load, name string, c cluster) load {
 	run := l.run
 	l.name, l.cluster = l.name+", "+name, c
@@ -37,7 +38,7 @@ func delayed(l load, name string, c cluster) load {
 	return l
 }
 
-// startRelays puts a relay on the peer address of each member, which then listens on another one.
+// startRelays starts a proxy on the peer address of each member. The member itself then listens on another address.
 func (s *servers) startRelays() error {
 	addrs, err := s.ports.ReserveAny(len(s.members))
 	if err != nil {
@@ -85,7 +86,7 @@ func checkDelays(ctx context.Context, r *rig, srv *servers) error {
 	})
 }
 
-// actualDelays describes the delays since the last call. It returns "" if nothing was delayed.
+// actualDelays describes the latency that was actually injected since the last call, or returns "" if there was none.
 func (s *servers) actualDelays() string {
 	if t := s.syncs.Reset(); t.Count > 0 {
 		return fmt.Sprintf("%d syncs waited for %v on average", t.Count, t.Mean().Round(time.Microsecond))

@@ -19,8 +19,8 @@ const (
 	otherPutsRate  = 200 // per second
 )
 
-// expiry returns the suite that measures how fast leases are revoked that end together. The rate and the
-// seconds count from the end of the first lease to the last event. The latencies are those of other puts.
+// expiry returns the suite that measures how fast many leases are revoked when they expire together. It measures from
+// the first expiry to the last watch event, and reports the latencies of unrelated puts during that time.
 func (s settings) expiry() suite {
 	return suite{
 		name: "expiry",

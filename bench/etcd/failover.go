@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
-// probeInterval is the time between two puts after a kill, and so the precision of a pause.
+// probeInterval is the time between two puts after the leader is killed, and so the precision of the measured outage.
 const probeInterval = 5 * time.Millisecond
 
 // failover returns the suite that measures how long writes pause when the leader is killed.
@@ -60,7 +60,7 @@ func killLeader(ctx context.Context, srv *servers, n int) (time.Duration, error)
 	if _, err := waitForLeader(ctx, srv, probes); err != nil {
 		return 0, err
 	}
-	// A member may behave differently during its first election timeout.
+	// Wait for one election timeout, because a member that has just started may behave differently.
 	time.Sleep(election)
 	leader, err := waitForLeader(ctx, srv, probes)
 	if err != nil {

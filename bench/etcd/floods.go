@@ -16,7 +16,7 @@ import (
 
 const floodPrefix = "/registry/events/"
 
-// scanned describes the keys that floods of reads visit.
+// scanned is the set of keys that the flooding client reads.
 var scanned = objects{prefix: floodPrefix, keys: 20_000, valueBytes: 256}
 
 // flood is the load of a client that sends as much as it can.
@@ -33,7 +33,7 @@ type floodFunc = func(ctx context.Context, c *clientv3.Client, worker int) error
 
 func allFloods() []flood {
 	anyPrefix := func(int) string { return fmt.Sprintf("/%d/%d/key", rand.IntN(1000), rand.IntN(10)) }
-	// The filter matches every key, but the sort must see them all.
+	// This request returns one key, but its filter and sort order make the server scan them all.
 	scan := clientv3.OpGet(floodPrefix, append(clientv3.WithLastRev(), clientv3.WithMinModRev(1))...)
 	batch := make([]clientv3.Op, 128)
 	for i := range batch {
@@ -81,8 +81,8 @@ func replayHistory(ctx context.Context, c *clientv3.Client, _ int) error {
 	return awaitEvents(w.Watch(ctx, floodPrefix, clientv3.WithPrefix(), clientv3.WithRev(1)), scanned.keys)
 }
 
-// floods returns the suite that measures how much one client delays another. The latencies and failures are those
-// of the modest client.
+// floods returns the suite that measures how much a client that floods the cluster delays a client with a light load.
+// The reported latencies and failures are those of the light client.
 func (s settings) floods() suite {
 	u := suite{
 		name: "floods",
@@ -99,8 +99,8 @@ func (s settings) floods() suite {
 	return u
 }
 
-// run measures the flood alone, and then beside the modest client. Each gets a new cluster, because the speed of a
-// store changes as it fills.
+// run measures the flooding client alone, and then together with a client that has a light load. Each measurement gets
+// a new cluster, because the speed of a store changes as it fills.
 func (f flood) run(ctx context.Context, r *rig, srv *servers, sample *measure.Sample) error {
 	var alone float64
 	err := r.withServers(ctx, srv.dir, sample.System, srv.cluster, func(other *servers, conns []*clientv3.Client) error {
@@ -133,8 +133,8 @@ func (f flood) run(ctx context.Context, r *rig, srv *servers, sample *measure.Sa
 	})
 }
 
-// during runs the flood for the time warmUp and then during step, and returns its requests per second during step.
-// conns has one connection to each member.
+// during starts the flood of requests, waits for warmUp, and calls step. It returns the flood's requests per second
+// while step ran. conns has one connection to each member.
 func (f flood) during(
 	ctx context.Context, conns []*clientv3.Client, leader int, warmUp time.Duration, step func() error,
 ) (float64, error) {

@@ -32,7 +32,7 @@ type largeStore struct {
 	values  int // in all versions
 }
 
-// large returns the suite that times what an operator does with a large store.
+// large returns the suite that times maintenance operations on a large store.
 func (s settings) large() suite {
 	filling := fillTime((s.largeMB + s.largeEtcdMB) / 2)
 	largeStep := func(name string, takes time.Duration, step largeFunc) load {
@@ -108,7 +108,7 @@ func (l largeStore) fill(ctx context.Context, sample *measure.Sample) error {
 	return l.record(ctx, l.srv, sample, func() (measure.Window, error) { return l.bulkFill(ctx, l.srv, l.objects, l.values) })
 }
 
-// updater fills the store unless an earlier step has, and returns an updater that has warmed up.
+// updater fills the store if necessary, and returns a warmed-up client that updates its keys.
 func (l largeStore) updater(ctx context.Context) (*updater, error) {
 	if _, err := l.bulkFill(ctx, l.srv, l.objects, l.values); err != nil {
 		return nil, err
@@ -128,8 +128,8 @@ func (l largeStore) update(ctx context.Context, sample *measure.Sample) error {
 	return l.record(ctx, l.srv, sample, func() (measure.Window, error) { return u.run(ctx, largeRate, l.duration) })
 }
 
-// onFollower returns a step that calls f with the follower that has no watch, while the other members get
-// updates. It writes no profiles, since f may end a process.
+// onFollower returns a benchmark step that calls f with the follower that serves no watch, while updates are sent to
+// the other members. The step writes no CPU profiles, since f may stop a process.
 func onFollower(f func(largeStore, context.Context, *testproc.Member) error) largeFunc {
 	return func(l largeStore, ctx context.Context, sample *measure.Sample) error {
 		u, err := l.updater(ctx)
@@ -164,7 +164,7 @@ func (l largeStore) replace(ctx context.Context, m *testproc.Member) (err error)
 	if l.srv.memberFlags[m], err = l.srv.system.rejoin(ctx, l.conns[l.srv.leader], m); err != nil {
 		return err
 	}
-	// etcd exits if it asks a member that has not applied the change yet.
+	// Make a follower catch up first: a joining etcd exits if it contacts a member with an outdated membership.
 	if _, err := revision(ctx, l.conns[(l.srv.leader+1)%len(l.conns)]); err != nil {
 		return err
 	}
@@ -267,7 +267,7 @@ func (l largeStore) restore(ctx context.Context, sample *measure.Sample, file st
 	return l.check(ctx, m)
 }
 
-// runToEnd runs a program as p, and returns the last reading of its usage.
+// runToEnd runs a program in the process p until it exits, and returns its last measured CPU time and memory.
 func runToEnd(ctx context.Context, p *testproc.Process, program string, args []string) (last measure.Usage, err error) {
 	if err := p.Start(program, args...); err != nil {
 		return last, err

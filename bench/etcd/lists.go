@@ -85,7 +85,7 @@ func concurrentLists(ctx context.Context, r *rig, srv *servers, sample *measure.
 	return err
 }
 
-// listAtOnce reads all of o in one request, on a connection of its own.
+// listAtOnce reads all keys of o in one request, over a new connection.
 func listAtOnce(ctx context.Context, m *testproc.Member, o objects) error {
 	conn, err := dialWithoutRetries(m)
 	if err != nil {

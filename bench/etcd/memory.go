@@ -16,7 +16,7 @@ func memory() []load {
 	watches := of("1000 watches, each with puts of its key", "puts", 1000, func(ctx context.Context, r *rig, n int) (job, error) {
 		return ownKeys(ctx, r, n, false)
 	})
-	// In a fixed time, the faster system stores more data.
+	// sameWork fixes the number of operations, because in a fixed time the faster system would store more data.
 	sameWork := func(l load) load {
 		l.name, l.ops = l.name+", 100,000 in all", 100_000
 		return l

@@ -83,7 +83,7 @@ func (m *mix) do(ctx context.Context, worker, n int) error {
 	}
 }
 
-// update compares and puts key number i.
+// update writes key number i with a compare-and-swap transaction.
 func (m *mix) update(ctx context.Context, i int, value string) error {
 	key := m.key(i)
 	resp, err := m.c.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", m.revisions[i])).

@@ -34,7 +34,7 @@ func (m modestClient) run(ctx context.Context, conns []*clientv3.Client) (measur
 	}, measure.For(m.Duration))
 }
 
-// runAsProcess runs the client in a process of its own. In this process, it would wait for the goroutines of a flood.
+// runAsProcess runs the client in a separate process, so that the flooding client's goroutines don't delay it.
 func (m modestClient) runAsProcess(ctx context.Context) (w measure.Window, err error) {
 	self, selfErr := os.Executable()
 	settings, err := json.Marshal(m)

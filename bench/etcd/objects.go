@@ -44,20 +44,20 @@ func (o objects) value(i, version int) string {
 	return objectValue(o.valueBytes, uint64(version*o.keys+i))
 }
 
-// end returns an end of the range of all keys. It differs for each n, so that a server can't
-// reuse its response to an earlier request.
+// end returns a range end that lies after all keys of o. It differs for each n, so that a server can't reuse its
+// response to an earlier request.
 func (o objects) end(n int) string { return fmt.Sprintf("%s~%d", o.prefix, n) }
 
 // objectValue returns value number n, which is cut from real Kubernetes objects and compresses as they do.
 func objectValue(size int, n uint64) string { return string(kubeobjects.Value(n, size)) }
 
-// order returns the numbers of the keys in the random order in which one version of their values is written.
+// order returns the key numbers in the random order in which to write them. Each version has its own order.
 func (o objects) order(version int) []int {
 	return rand.New(rand.NewPCG(uint64(version), 0)).Perm(o.keys)
 }
 
-// write returns the work of putting the given number of different keys, in transactions of as
-// many puts as fit. Each version has other values.
+// write returns a workload that puts the given number of distinct keys, with as many puts per transaction as fit.
+// version selects the values.
 func (o objects) write(c *clientv3.Client, version, keys int) measure.Work {
 	order, batch := o.order(version), min(fillBatch, largeValue/o.valueBytes)
 	// The first transaction runs alone, so that firstCreated knows which keys are the oldest.
@@ -90,8 +90,8 @@ func (o objects) fill(ctx context.Context, c *clientv3.Client) error {
 	return err
 }
 
-// read reads the range of all keys in request number n. It returns an error unless the
-// response counts all keys, and holds the first keys of them with values of valueBytes.
+// read sends the n-th range request for all keys of o. It returns an error unless the response has the right count, and
+// holds the given number of keys from the start of the range, each with a value of valueBytes.
 func (o objects) read(ctx context.Context, c *clientv3.Client, n, keys, valueBytes int, opts ...clientv3.OpOption) error {
 	resp, err := c.Get(ctx, o.prefix, append(opts, clientv3.WithRange(o.end(n)))...)
 	if err != nil {
@@ -103,8 +103,8 @@ func (o objects) read(ctx context.Context, c *clientv3.Client, n, keys, valueByt
 	return expectValues(resp, valueBytes, valueBytes)
 }
 
-// list reads the keys with numbers from from up to to, in pages at one revision. end is the
-// end of their range. Their values must have between o.valueBytes and maxBytes.
+// list reads the keys numbered [from, to) in pages, at one revision, with end as the range end. It checks that each
+// value has between o.valueBytes and maxBytes bytes.
 func (o objects) list(ctx context.Context, c *clientv3.Client, from, to int, end string, maxBytes int) error {
 	var rev int64
 	for start := o.key(from); from < to; from += pageKeys {
@@ -150,7 +150,7 @@ func expectValues(resp *clientv3.GetResponse, minBytes, maxBytes int) error {
 	return nil
 }
 
-// The methods below prepare the loads of the suite costs.
+// The methods below prepare the workloads of the benchmark suite "costs".
 
 func (o objects) create(_ context.Context, c *clientv3.Client) (task, error) {
 	return task{Work: o.write(c, 0, o.keys), check: func(ctx context.Context) error {

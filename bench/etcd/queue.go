@@ -18,13 +18,13 @@ const (
 	queueLength = 10 // items that remain in the queue
 )
 
-// queue is a queue and a lock that have been used for long without a compaction. Each has
-// the given number of deleted keys.
+// queue describes the keys of a work queue and of a lock after long use without a compaction. deletes is the number of
+// deleted keys that each has left in the history.
 type queue struct{ deletes int }
 
 func queueKey(i int) string { return fmt.Sprintf("%s%08d", queuePrefix, i) }
 
-// fill puts and deletes the keys, and puts the remaining items, unless they exist.
+// fill creates the history of deleted keys, and then the queue's remaining items, unless those exist already.
 func (q queue) fill(ctx context.Context, c *clientv3.Client) error {
 	if resp, err := c.Get(ctx, queueKey(q.deletes)); err != nil || len(resp.Kvs) > 0 {
 		return err
@@ -44,8 +44,7 @@ func (q queue) fill(ctx context.Context, c *clientv3.Client) error {
 	return nil
 }
 
-// putAndDelete puts the items with numbers from from up to to, and as many keys of the lock.
-// Then it deletes them.
+// putAndDelete puts the queue items numbered [from, to) and the same number of lock keys, and then deletes them all.
 func putAndDelete(ctx context.Context, c *clientv3.Client, from, to int) error {
 	leases := rand.New(rand.NewPCG(uint64(from), 0))
 	var puts, deletes []clientv3.Op
@@ -95,7 +94,7 @@ func (q queue) lock(ctx context.Context, c *clientv3.Client) (task, error) {
 		}
 		return own.Unlock(ctx)
 	})
-	// Mutex.Lock would also succeed on a wrong, empty response, so its success proves nothing.
+	// Check that the lock excludes a second client, because Mutex.Lock also succeeds on a wrongly empty response.
 	t.check = func(ctx context.Context) error {
 		if err := own.Lock(ctx); err != nil {
 			return err

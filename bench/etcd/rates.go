@@ -18,7 +18,7 @@ var updated = objects{prefix: "/registry/pods/", keys: 20_000, valueBytes: 4 << 
 var writeRates = measure.WriteColumns(measure.P50, measure.P99, measure.P999, measure.Failed, measure.CPUPerOp,
 	measure.CPUShare, measure.Memory, measure.Device, measure.WriteBytes)
 
-// fixedRates returns the suite that measures updates far below saturation, as most clusters have them.
+// fixedRates returns the suite that measures updates at rates far below saturation, which is how most clusters run.
 func (s settings) fixedRates() suite {
 	u := suite{
 		name: "rates",
@@ -61,8 +61,8 @@ func (r *rig) prepareUpdates(ctx context.Context, srv *servers, o objects) (*upd
 	return u, measure.WaitIdle(ctx, quietAfterWrites, srv.usage)
 }
 
-// during calls step, and calls write at a fixed rate meanwhile. The window has the duration of the step,
-// and the latencies of the writes.
+// during calls step, and meanwhile calls write at a fixed rate. It returns the duration of step and the latencies of
+// the writes.
 func during(ctx context.Context, rate int, write func(context.Context, int) error, step func() error) (measure.Window, error) {
 	var (
 		g    errgroup.Group

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
-// record calls f, and stores its window in sample, with the resources that the members used during the call.
-// It profiles the members if -profile is set. If f restarts a member, only its new process is counted.
+// record calls f, and stores its measurements in sample, with the resources that the members used during the call. It
+// profiles the members if -profile is set. If f restarts a member, only the new process is counted.
 func (r *rig) record(ctx context.Context, srv *servers, sample *measure.Sample, f func() (measure.Window, error)) error {
 	return withProfile(ctx, srv, r.profileFile(srv, r.load, sample.Round), func() (err error) {
 		srv.actualDelays() // discards those of the preparation
@@ -19,13 +19,13 @@ func (r *rig) record(ctx context.Context, srv *servers, sample *measure.Sample, 
 	})
 }
 
-// counters holds the totals of one process since its start.
+// counters holds the resources that one process has used since it started.
 type counters struct {
 	measure.Usage
 	dirtied int64
 }
 
-// counters returns the totals of the running members, by process ID, and resets their peak memory.
+// counters returns the total resource usage of each running member, by process ID, and resets its peak memory.
 func (s *servers) counters() (map[int]counters, error) {
 	all := map[int]counters{}
 	for _, m := range s.members {
@@ -42,7 +42,7 @@ func (s *servers) counters() (map[int]counters, error) {
 	return all, nil
 }
 
-// withResources calls f, and adds the resources that the members used to its window.
+// withResources calls f, and returns its measurements together with the resources that the members used meanwhile.
 func (s *servers) withResources(f func() (measure.Window, error)) (w measure.Window, err error) {
 	deviceBefore, deviceErr := measure.DeviceBytes(s.dir)
 	ownBefore, ownErr := measure.Self()

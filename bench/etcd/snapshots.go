@@ -77,7 +77,7 @@ func (l largeStore) timeStep(ctx context.Context, sample *measure.Sample, f func
 	return errors.Join(err, beforeErr, afterErr)
 }
 
-// timeCommands measures commands of muster that talk to the member.
+// timeCommands measures how long the given muster CLI commands take against the running member.
 func (l largeStore) timeCommands(ctx context.Context, sample *measure.Sample, commands ...[]string) error {
 	return l.timeStep(ctx, sample, func() (cpu time.Duration, _ error) {
 		for _, args := range commands {
@@ -102,7 +102,8 @@ func (l largeStore) saveNative(ctx context.Context, sample *measure.Sample) erro
 	return l.timeCommands(ctx, sample, []string{"snapshot", "save", l.nativeFile(), "--format=native"})
 }
 
-// saveCompacted measures the worst case of the native format, in which compacted values are spread over all tables.
+// saveCompacted measures saving a snapshot in muster's native format in the worst case: every SSTable holds some
+// compacted values.
 func (l largeStore) saveCompacted(ctx context.Context, sample *measure.Sample) error {
 	current, err := revision(ctx, l.conns[0])
 	if err != nil {
@@ -117,8 +118,8 @@ func (l largeStore) saveCompacted(ctx context.Context, sample *measure.Sample) e
 	return l.saveNative(ctx, sample)
 }
 
-// copyNative measures the least that a save or a restore must do: it reads the file once, computes its SHA-256, and
-// writes a durable copy.
+// copyNative measures a lower bound for saving or restoring a snapshot: it reads the snapshot file once, computes its
+// SHA-256, and writes a durable copy.
 func (l largeStore) copyNative(ctx context.Context, sample *measure.Sample) error {
 	from, err := os.Open(l.nativeFile())
 	if err != nil {
@@ -136,7 +137,8 @@ func (l largeStore) copyNative(ctx context.Context, sample *measure.Sample) erro
 	return errors.Join(err, to.Close(), os.Remove(to.Name()))
 }
 
-// firstBackup switches backups on, which starts one. `backup now` waits for it, and at most adds an unchanged one.
+// firstBackup measures the first full backup, which starts when backups are switched on. `backup now` serves to wait
+// for that backup, and at worst adds a backup of the same data.
 func (l largeStore) firstBackup(ctx context.Context, sample *measure.Sample) error {
 	target := filepath.Join(l.srv.dir, "backups")
 	if err := os.Mkdir(target, 0o700); err != nil {

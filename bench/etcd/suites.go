@@ -39,8 +39,7 @@ type load struct {
 	only    string // the one system that has this load; "": all
 	// start prepares a steady load for n clients.
 	start func(ctx context.Context, r *rig, n int) (job, error)
-	// run, if not nil, is called instead of start. It measures the load in its own way, and
-	// needs about the duration takes.
+	// run, if not nil, is called instead of start, and does its own measuring. The field takes estimates its duration.
 	run   runFunc
 	takes time.Duration
 }
@@ -48,8 +47,8 @@ type load struct {
 // runFunc measures a load, and stores the results in the sample.
 type runFunc = func(context.Context, *rig, *servers, *measure.Sample) error
 
-// scenario returns a load on three members that run measures. Its rig has one connection to each member, in
-// the order of the members.
+// scenario returns a workload for three members that is measured by calling run. run gets one connection to each
+// member, in the order of the members.
 func scenario(name, unit string, takes time.Duration, run runFunc) load {
 	return load{name: name, unit: unit, targets: []string{toAll}, clients: []int{1}, takes: takes, run: run}
 }
@@ -62,7 +61,7 @@ type job struct {
 	stop    func() // releases the job's resources; may be nil
 }
 
-// rig holds the settings, the connections and the value that a load uses.
+// rig holds what a workload needs: the settings, the client connections and the value to write.
 type rig struct {
 	settings
 	load  string             // the name

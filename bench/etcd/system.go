@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// system is a kind of server.
+// system describes how to run one of the compared servers, etcd or muster.
 type system struct {
 	name   string
 	module string // directory of the module to build it in, relative to bench/

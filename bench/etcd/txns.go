@@ -67,7 +67,7 @@ func readOnly(ctx context.Context, _ *rig, c *clientv3.Client, _ int, _ []int64)
 }
 
 func several(ctx context.Context, r *rig, c *clientv3.Client, worker int, _ []int64) error {
-	// A key may be put once in a transaction; a worker's own four differ.
+	// Each worker uses four distinct keys, because a transaction may put a key only once.
 	key := func(i int) string { return fmt.Sprintf("txn/%04d/%04d", worker, i) }
 	at := rand.IntN(1000)
 	_, err := c.Txn(ctx).Then(

@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// updater compares and puts random objects as kube-apiserver does, and verifies the events of one watch with
-// previous values.
+// updater updates random objects with compare-and-swap transactions, as kube-apiserver does. It also watches the
+// objects, and verifies each event and its previous value.
 type updater struct {
 	objects
 	conns []*clientv3.Client // used in turn
@@ -117,7 +117,8 @@ func (u *updater) update(ctx context.Context, n int) error {
 	return err
 }
 
-// compareAndPut returns the revision of the put. It tries again if a failed update was applied after all.
+// compareAndPut updates key with a compare-and-swap, and returns the new revision. It retries if an earlier update that
+// seemed to fail was applied after all.
 func (u *updater) compareAndPut(ctx context.Context, c *clientv3.Client, key, value string, state keyState) (int64, error) {
 	for {
 		resp, err := c.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", state.revision)).

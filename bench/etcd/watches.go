@@ -120,7 +120,7 @@ const watchedPrefixes = 10_000
 
 func watchedPrefix(i int) string { return fmt.Sprintf("/registry/secrets/namespace-%05d/", i) }
 
-// watchPrefixes returns the work of opening a watch for each element of chans. The watches end with ctx.
+// watchPrefixes returns a workload that opens a watch for each element of chans. The watches end with ctx.
 func watchPrefixes(ctx context.Context, c *clientv3.Client, chans []clientv3.WatchChan) measure.Work {
 	return measure.Work{Workers: manyClients, Ops: len(chans), Do: func(_ context.Context, _, n int) (err error) {
 		chans[n], err = watch(ctx, c, watchedPrefix(n), clientv3.WithPrefix())

@@ -29,7 +29,7 @@ func (r results) columnTables() map[string]string {
 // cellFunc formats one metric of one load.
 type cellFunc func(*measure.Report, measure.Column) string
 
-// columnTable has a row for each report.
+// columnTable returns a table with the given columns and one row for each report.
 func columnTable(reports []*measure.Report, cell cellFunc, columns ...measure.Column) string {
 	lines := [][]string{{"muster / etcd"}}
 	for _, c := range columns {
@@ -63,7 +63,7 @@ func withRatio(r *measure.Report, c measure.Column) string {
 	return medians(r, c) + " (" + costRatio(compared.Ratio) + ")"
 }
 
-// floodTable has the latencies of the modest client, and the throughput of the flood.
+// floodTable returns a table with the throughput of a flooding client and the latencies of a light client beside it.
 func floodTable(reports []*measure.Report) string {
 	kept := measure.Column{Heading: "% of alone", Of: func(w measure.Window) float64 { return 100 * w.Flood / max(w.FloodAlone, 0.1) }}
 	about := reports[0].About
@@ -71,7 +71,7 @@ func floodTable(reports []*measure.Report) string {
 		columnTable(reports, medians, measure.P50, measure.P99, measure.Failed, measure.Flood, kept, measure.MemberPeak)
 }
 
-// saveTable has the times of saving and restoring. Some steps exist only for muster.
+// saveTable returns a table of the times to save and restore a snapshot. Some rows exist only for muster.
 func saveTable(reports []*measure.Report) string {
 	cell := func(r *measure.Report, c measure.Column) string {
 		if len(r.Systems) == 1 {
@@ -85,7 +85,8 @@ func saveTable(reports []*measure.Report) string {
 		columnTable(reports, cell, measure.Seconds, measure.CPUSeconds, measure.MemberPeak)
 }
 
-// largeTable has no ratios of times, because the two stores differ in size. It leaves snapshots to saveTable.
+// largeTable returns the table of operations on a large store, except for snapshots (see saveTable). It shows no ratios
+// of times, because the stores of etcd and muster differ in size.
 func largeTable(reports []*measure.Report) string {
 	reports = slices.DeleteFunc(slices.Clone(reports), func(r *measure.Report) bool { return strings.Contains(r.Title, "snapshot") })
 	steady := slices.IndexFunc(reports, func(r *measure.Report) bool { return strings.Contains(r.Title, "steady") })

@@ -10,13 +10,13 @@ import (
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
-// group is a part of the picture whose rows have one metric.
+// group is a section of the README's bar chart whose rows show the same metric.
 type group struct {
 	title string
 	rows  []row
 }
 
-// typical lists the rows that the picture shows even if muster is ahead.
+// typical lists the workloads that the README's bar chart always shows. Others appear if muster does worse than etcd.
 var typical = []string{
 	"puts, 1 client",
 	"puts, 100 clients",
@@ -29,7 +29,7 @@ var typical = []string{
 	"pause of writes after kill -9 of the leader",
 }
 
-// groups returns the rows of the picture: the typical ones, and each one in which muster is behind.
+// groups returns the rows of the bar chart: the typical workloads, and all in which muster does worse than etcd.
 func (r results) groups() []group {
 	shown := func(rows []row) []row {
 		rows = slices.DeleteFunc(rows, func(r row) bool { return r.Ratio <= 1 && !slices.Contains(typical, r.label) })

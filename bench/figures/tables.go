@@ -50,7 +50,7 @@ func costTable(title string, rows []row) string {
 	return table(lines)
 }
 
-// listTable shows for each system the round with the median peak.
+// listTable returns the table for large range requests. For each system it shows the run with the median peak memory.
 func listTable(reports []*measure.Report) string {
 	r := reports[slices.IndexFunc(reports, func(r *measure.Report) bool { return strings.Contains(r.Title, "lists") })]
 	lines := [][]string{{r.Title, "succeeded", "peak memory"}}
@@ -67,7 +67,7 @@ func listTable(reports []*measure.Report) string {
 	return table(lines)
 }
 
-// throughputTable has the rate of each library, and for muster's the ratio to the fastest peer.
+// throughputTable returns a table of each library's throughput, with muster's ratio to the fastest other library.
 func throughputTable(r *measure.Report) string {
 	lines := [][]string{{"commands per second, by proposers"}}
 	for _, clients := range r.Clients() {
@@ -121,7 +121,7 @@ func number(v float64) string {
 	return fmt.Sprintf("%.0f", v)
 }
 
-// costRatio and rateRatio format a ratio, in bold if muster is behind after rounding.
+// costRatio and rateRatio format a ratio, in bold if the rounded value shows that muster does worse.
 func costRatio(ratio float64) string { return boldIf(ratio > 1.005, formatRatio(ratio)) }
 func rateRatio(ratio float64) string { return boldIf(ratio < 0.995, formatRatio(ratio)) }
 

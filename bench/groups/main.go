@@ -39,7 +39,7 @@ type settings struct {
 	dataDir, profile  string
 }
 
-// size describes the Raft groups that one measurement runs.
+// size is the number of Raft groups in one measurement, with their heartbeat interval.
 type size struct {
 	Groups    int
 	Heartbeat time.Duration
@@ -76,7 +76,7 @@ func parse(args []string) (settings, error) {
 	return s, nil
 }
 
-// run measures all sizes. A size at which a step fails is a result: its remaining rows stay empty.
+// run measures each configured number of groups. A failed step is not an error: it leaves the remaining rows empty.
 func run(ctx context.Context, args []string, out io.Writer) error {
 	s, err := parse(args)
 	if err != nil {
@@ -107,8 +107,8 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	return writeTable(out, columns)
 }
 
-// column holds the results for one size of the benchmark. All columns have the same rows in the same order, but may end
-// early.
+// column holds the results for one number of groups. All columns have the same rows in the same order, but a column may
+// end early.
 type column []struct{ row, value string }
 
 func (c *column) add(row, format string, args ...any) {

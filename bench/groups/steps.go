@@ -68,7 +68,7 @@ func (p *process) kill() {
 	_ = p.cmd.Wait()
 }
 
-// bench holds the state of the benchmark while it measures one size.
+// bench holds the state of the benchmark while it measures one number of groups.
 type bench struct {
 	settings
 	size    size
@@ -143,7 +143,7 @@ func cores(responses []response) (total float64) {
 }
 
 func (b *bench) form(context.Context) error {
-	// A forming node sends its requests at a multiple of the heartbeat interval, so this keeps their rate the same.
+	// Scale the concurrent starts with the heartbeat interval, so that starting nodes send requests at the same rate.
 	starts := max(1, int(time.Duration(b.starts)*b.size.Heartbeat/(100*time.Millisecond)))
 	req := request{Step: stepForm, Size: b.size, Starts: starts, Duration: b.timeout}
 	for _, p := range b.running {

@@ -69,8 +69,8 @@ type worker struct {
 	emptyRSS int64
 }
 
-// serveIfWorker returns only if this process is no worker. A worker prints its peer address, and then responds to
-// requests until its standard input ends.
+// serveIfWorker runs this process as a worker if it was started as one, and otherwise returns. A worker prints its peer
+// address, and then responds to requests until its standard input ends.
 func serveIfWorker() {
 	dir := os.Getenv(workerEnv)
 	if dir == "" {
@@ -180,7 +180,7 @@ func (w *worker) write(req request) (measure.Window, error) {
 	}, measure.Self)
 }
 
-// waitForLeaders waits until each node has seen a leader that is not at the address killed.
+// waitForLeaders waits until each node knows a leader outside the killed process, whose address is given.
 func (w *worker) waitForLeaders(ctx context.Context, killed string) error {
 	hasLeader := func(n *muster.Node) bool {
 		s := n.Status()

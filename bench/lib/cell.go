@@ -28,11 +28,11 @@ type cellSpec struct {
 }
 
 const (
-	// startTimeout is how long a cluster may take to build its states and to elect a leader.
+	// startTimeout is how long a cluster may take to initialize its state machines and to elect a leader.
 	startTimeout = time.Minute
 	// proposeTimeout bounds one proposal.
 	proposeTimeout = 30 * time.Second
-	// snapshotTimeout is how long the snapshots may take after the last one was due.
+	// snapshotTimeout limits the wait for the members' snapshots, counted from when the last one should start.
 	snapshotTimeout = 2 * time.Minute
 )
 

@@ -157,7 +157,7 @@ func (c *hashicorpCluster) Propose(ctx context.Context, command []byte) error {
 	}
 	err := c.leader.Load().Apply(command, timeout).Error()
 	if errors.Is(err, raft.ErrNotLeader) {
-		// The other libraries forward commands to a new leader.
+		// Find the new leader. Unlike the other libraries, hashicorp/raft doesn't forward commands.
 		return errors.Join(err, c.findLeader(ctx))
 	}
 	return err

@@ -103,7 +103,7 @@ func (m musterMemory) Save(w io.Writer) error { return m.state.Save(w) }
 // Load implements statemachine.Memory.
 func (m musterMemory) Load(r io.Reader) error { return m.state.load(r) }
 
-// musterCapturer is a musterMemory that can be captured.
+// musterCapturer is a musterMemory that can copy its state quickly, so that snapshots are written in the background.
 type musterCapturer struct{ musterMemory }
 
 // Capture implements statemachine.MemoryCapturer.

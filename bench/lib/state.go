@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 )
 
-// page is the unit in which a state is copied. It has no pointers, so the garbage collector
-// doesn't read it, and a large state doesn't make collections slow.
+// page is the unit in which the state machine is copied on write. It has no pointers, so the garbage collector doesn't
+// scan it, and a large state doesn't make collections slow.
 type page [16 << 10]byte
 
 // state is the state machine of all systems: an array of pages that are copied on write.
@@ -58,7 +58,7 @@ func (s *state) capture() *state {
 	return c
 }
 
-// stateHeaderBytes is the size of the number of commands, with which a saved state begins.
+// stateHeaderBytes is the size of a snapshot's header, which holds the number of applied commands.
 const stateHeaderBytes = 8
 
 // Save writes the state.

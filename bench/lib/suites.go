@@ -89,9 +89,9 @@ func (s settings) snapshotsSuite() suite {
 
 // measureSnapshots proposes at a fixed rate until each member has taken a snapshot.
 //
-// muster takes its first snapshot within s.SnapshotEvery commands, and the next one only after
-// as much log as the state is large. The other libraries have no such rule. So that they take
-// one snapshot too, and not all at the same time, they get requests at even intervals.
+// muster takes its first snapshot within s.SnapshotEvery commands, and the next only when the log has grown as large as
+// the state. The other libraries have no such rule, so the benchmark requests one snapshot from each of their members,
+// at even intervals.
 func (s cellSpec) measureSnapshots(ctx context.Context, c cluster, propose measure.Do) (measure.Window, error) {
 	runtime.GC() // finish the collection that building the states has started
 	pace := measure.Pace{PerSecond: s.PerSecond, Workers: s.Proposers, Timeout: proposeTimeout}
@@ -120,15 +120,14 @@ func (s cellSpec) measureSnapshots(ctx context.Context, c cluster, propose measu
 	return w, err
 }
 
-// waitForSnapshot waits until a member has saved its state more often than before, and has a
-// complete snapshot on disk that is at least as large as the state. It requests the snapshot if
-// the library needs that.
+// waitForSnapshot waits until a member's count of snapshots exceeds before, and its disk holds a complete snapshot that
+// is at least as large as the state. It requests the snapshot if the library needs a request.
 func (s cellSpec) waitForSnapshot(ctx context.Context, c cluster, member, before int) error {
 	if r, ok := c.(snapshotRequester); ok {
 		if err := sleep(ctx, s.Duration*time.Duration(member+1)/members); err != nil {
 			return err
 		}
-		// A member refuses if it has applied nothing since its start, or since it received a snapshot.
+		// Retry, because a member refuses until it has applied a command since it started or received a snapshot.
 		for err := r.RequestSnapshot(ctx, member); err != nil; err = r.RequestSnapshot(ctx, member) {
 			if sleep(ctx, 50*time.Millisecond) != nil {
 				return err

@@ -50,14 +50,14 @@ func (o options) memberDir(i int) string { return filepath.Join(o.Dir, memberNam
 
 func memberName(i int) string { return fmt.Sprintf("n%d", i+1) }
 
-// system is a library with certain settings.
+// system is a Raft library in one of the configurations that the benchmark compares.
 type system struct {
 	// start founds a cluster, and returns once it has a leader that takes commands.
 	start func(context.Context, options) (cluster, error)
 	peer  bool // whether it is another library than muster
 }
 
-// systems holds what can be measured, by name.
+// systems holds the Raft libraries and configurations that can be measured, by name.
 var systems = map[string]system{
 	"hashicorp":         {start: startHashicorpDefault, peer: true},
 	"hashicorp-tuned":   {start: startHashicorpTuned, peer: true},

@@ -68,12 +68,12 @@ func (c *typedCluster[C]) Propose(ctx context.Context, command []byte) error {
 	return err
 }
 
-// typedState is the benchmark's state machine as a value of package typed. Such a value begins as zero, so state is nil
-// until the first command.
+// typedState adapts the benchmark's state machine to package typed. That package starts from the zero value, so the
+// field state is nil until the first command.
 type typedState struct{ state *state }
 
-// use makes s refer to the member's own state, whose counters the benchmark reads. If s was
-// decoded from a snapshot, own gets its content.
+// use points s at own, the state machine whose counters the benchmark reads. If s was decoded from a snapshot, its
+// content is moved to own first.
 func (s *typedState) use(own *state) {
 	if s.state != nil && s.state != own {
 		own.pages, own.shared = s.state.pages, s.state.shared

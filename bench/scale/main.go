@@ -78,7 +78,7 @@ func run(ctx context.Context, args []string) error {
 	defer func() { _ = os.RemoveAll(dir) }()
 	if s.muster == "" {
 		s.muster = filepath.Join(dir, "muster")
-		// A module of its own: muster is built with its own dependencies.
+		// Build muster in its own module, so that the benchmark's dependencies don't affect it.
 		if err := release.Build(ctx, "..", s.muster); err != nil {
 			return fmt.Errorf("%w; run this inside bench/", err)
 		}
@@ -93,7 +93,7 @@ func run(ctx context.Context, args []string) error {
 	return b.run(ctx)
 }
 
-// bench is a run with one member and a client for it.
+// bench holds the member under test and its client.
 type bench struct {
 	settings
 	dir    string

@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// member is the process of the member, which may have ended.
+// member is the muster process under test, which may have exited.
 type member struct {
 	testproc.Process
 	ports loopback.Ports

@@ -33,7 +33,7 @@ func newApp(i int) *app {
 	}
 }
 
-// manager returns the query that names the app's installer in the managed fields.
+// manager returns the URL query that sets Kubernetes' fieldManager to the app's installer, Helm or kubectl.
 func (a *app) manager() string {
 	if a.helm {
 		return "?fieldManager=helm"
@@ -56,7 +56,7 @@ func (a *app) labels() object {
 	return labels
 }
 
-// withMetadata adds the metadata that the app's installer would send to o, and returns o.
+// withMetadata adds to o the metadata that Helm or kubectl would set for the app, and returns o.
 func (a *app) withMetadata(o object) object {
 	meta := object{"name": a.name, "namespace": a.namespace, "labels": a.labels()}
 	o["metadata"] = meta

@@ -7,7 +7,8 @@ import (
 
 const (
 	renewalPeriod = 10 * time.Second // the kubelet's default
-	// A kubelet reports its node's status every five minutes, and after each change, such as a new image.
+	// statusPeriod is the time between two status reports of a node. A real kubelet reports every five minutes, and
+	// also after each change, such as a new image.
 	statusPeriod = time.Minute
 
 	asKubelet  = "?fieldManager=kubelet"

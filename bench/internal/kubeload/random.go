@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// random generates the parts in which objects differ.
+// random generates the random content of Kubernetes objects.
 type random struct{ *rand.Rand }
 
 // seeded returns a generator whose output depends only on the arguments.

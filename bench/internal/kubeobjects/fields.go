@@ -13,7 +13,7 @@ const (
 	nameLetters = "bcdfghjklmnpqrstvwxz2456789"
 )
 
-// varintBytes are the bytes of a protobuf varint before its last.
+// varintBytes holds the byte values that can occur in a protobuf varint before its last byte.
 var varintBytes = func() string {
 	var all [128]byte
 	for i := range all {
@@ -22,15 +22,15 @@ var varintBytes = func() string {
 	return string(all[:])
 }()
 
-// field is a part of the sample that would be different in another object.
+// field is a range of the recorded Kubernetes objects that varies between objects, such as a UID.
 type field struct {
 	start, end int
 	alphabet   string
 	checksum   uint32 // of the recorded text
 }
 
-// vary overwrites text, except for its separators. Fields that are equal in the sample get equal texts for one
-// seed, since an object repeats its name and its owner's UID.
+// vary overwrites text with random characters, and keeps its separators. For one seed, fields that were equal stay
+// equal, because a real object repeats its name and its owner's UID.
 func (f field) vary(text []byte, seed uint64) {
 	state := mix(seed ^ uint64(f.checksum))
 	for i, c := range text {
@@ -52,8 +52,8 @@ func findFields(data []byte) (fields []field) {
 	return fields
 }
 
-// matchField returns the bounds and the alphabet of the field with which b begins, or zeros. A regular expression
-// would take seconds for the whole sample.
+// matchField returns the bounds and the character set of a variable field, such as a UID, at the start of b, or zero
+// values if there is none. A regular expression would take seconds for all the sample data.
 func matchField(b []byte) (start, end int, alphabet string) {
 	switch hex := span(b, hexDigits); {
 	case hex == 8 && span(b, hexDigits+"-") >= 36: // a UID

@@ -19,7 +19,7 @@ import (
 //go:embed sample.zst
 var compressed []byte
 
-// sample returns the recorded objects, and their fields in the order of their positions.
+// sample returns the recorded Kubernetes objects, and their variable fields, such as UIDs, sorted by offset.
 var sample = sync.OnceValues(func() ([]byte, []field) {
 	decoder, err := zstd.NewReader(nil)
 	if err != nil {
@@ -30,7 +30,7 @@ var sample = sync.OnceValues(func() ([]byte, []field) {
 	if err != nil {
 		panic(err)
 	}
-	// With a prime length, values of any size begin at every position before one position is used again.
+	// Make the length prime, so that values of any size start at every offset before an offset repeats.
 	for !big.NewInt(int64(len(data))).ProbablyPrime(0) {
 		data = data[:len(data)-1]
 	}
@@ -57,7 +57,7 @@ func Value(n uint64, size int) []byte {
 		}
 		rest = rest[len(piece):]
 	}
-	// A piece may have no field. Its last bytes still make it differ from all other values.
+	// Make the last bytes unique, in case this piece of the sample contains no variable field.
 	for i := range min(size, 8) {
 		value[size-1-i] = byte(seed >> (8 * i))
 	}

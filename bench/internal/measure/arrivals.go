@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// Arrivals is an open-loop load: each operation starts when it is due, however many are in flight. As in a
-// Pace, its latency counts from that time. An operation that fails is counted, and not retried.
+// Arrivals is an open-loop load: each operation starts at its scheduled time, however many are in flight, and its
+// latency counts from that time. An operation that fails is counted, and not retried.
 type Arrivals struct {
 	PerSecond int
 	Timeout   time.Duration       // of one operation, from the time at which it was due
 	Sleep     func(time.Duration) // [Sleep], or time.Sleep in virtual time
 }
 
-// Run starts operations until more returns false for the time at which the next one is due, counted from the
-// start. Then it waits for the operations in flight. It returns an error only if ctx has ended.
+// Run starts operations until more returns false, and then waits for those in flight. more receives the scheduled time
+// of the next operation, relative to the start. Run returns an error only if ctx has ended.
 func (a Arrivals) Run(
 	ctx context.Context, do func(ctx context.Context, n int) error, more func(time.Duration) bool,
 ) (Window, error) {

@@ -31,7 +31,7 @@ var (
 	WriteBytes = mebibytes("write_bytes", func(w Window) int64 { return w.WriteBytes })
 )
 
-// The columns for the server that has the highest value.
+// These columns show the maximum over all servers.
 var (
 	MemberPeak = mebibytes("member's peak", func(w Window) int64 { return w.MemberPeak })
 	MemberDisk = mebibytes("member's disk", func(w Window) int64 { return w.MemberDisk })
@@ -43,7 +43,7 @@ var (
 	Writes   = Column{"writes", "%.0f", func(w Window) float64 { return float64(w.Writes) }}
 )
 
-// The columns for the requests per second of a flood, beside the measured client and without it.
+// These columns show the throughput of a flooding client, with and without the measured client running.
 var (
 	Flood      = Column{"flood/s", "%.0f", func(w Window) float64 { return w.Flood }}
 	FloodAlone = Column{"alone/s", "%.0f", func(w Window) float64 { return w.FloodAlone }}
@@ -57,8 +57,8 @@ func failedPercent(w Window) float64 {
 	return 100 * float64(w.Errors) / float64(max(w.Ops+w.Errors, 1))
 }
 
-// WriteColumns returns a function that writes a table for each report: the medians of each system, and the
-// medians of the rounds' ratios.
+// WriteColumns returns a function that writes a table for each report. The table shows each system's medians, and the
+// median ratio between the systems over all rounds.
 func WriteColumns(columns ...Column) func(io.Writer, []*Report) error {
 	return func(w io.Writer, reports []*Report) error {
 		for _, r := range reports {

@@ -2,7 +2,7 @@ package measure
 
 import "slices"
 
-// Comparison is one metric of one load, for a system and its peer.
+// Comparison holds one metric of one workload for two competing systems.
 type Comparison struct {
 	System, Peer float64 // medians of the rounds
 	Ratio        float64 // median of the rounds' ratios of the system to the peer

@@ -88,7 +88,7 @@ func (w Work) Cost(ctx context.Context, quiet time.Duration, usage func() (Usage
 // Go's scavenger use up to 2 %.
 const idleShare = 0.03
 
-// maxBusy is longer than the background work after any load.
+// maxBusy limits the wait for servers to become idle. The background work of every workload ends sooner.
 const maxBusy = 15 * time.Minute
 
 // WaitIdle waits until the servers have been idle for the duration quiet. It fails after maxBusy.

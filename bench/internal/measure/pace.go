@@ -18,10 +18,9 @@ type Pace struct {
 	Timeout   time.Duration // of one operation, with its retries
 }
 
-// Run runs the load until wait returns, and then completes the operations that are overdue.
-// It retries an operation that fails, and counts each failure in Window.Errors. Run returns an
-// error if wait does, or if an operation has not succeeded within p.Timeout. The context of
-// wait ends in the latter case.
+// Run runs the load until wait returns, and then completes the operations that are overdue. It retries an operation
+// that fails, and counts each failure in Window.Errors. Run fails if wait fails. If an operation has not succeeded
+// within p.Timeout, Run cancels the context of wait and fails too.
 func (p Pace) Run(ctx context.Context, do Do, wait func(context.Context) error) (Window, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

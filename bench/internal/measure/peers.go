@@ -84,7 +84,7 @@ func (r *Report) bestPeer(c cell) string {
 	return best
 }
 
-// opsPerSnapshot formats the number of operations for each snapshot of a member, over all samples.
+// opsPerSnapshot formats the average number of operations between two snapshots of a member.
 func opsPerSnapshot(ss []Sample) string {
 	ops, snapshots := 0, 0
 	for _, s := range ss {

@@ -17,7 +17,7 @@ type Sample struct {
 	Round   int    `json:"round"`
 	Window
 	Note string `json:"note,omitempty"` // anything unusual, such as a change of leader
-	// KilledOver is the bound in bytes that the server's resident memory passed, or 0.
+	// KilledOver is the memory limit in bytes if the server was killed for exceeding it, and otherwise 0.
 	KilledOver int64 `json:"killed_over_bytes,omitempty"`
 }
 
@@ -36,7 +36,7 @@ type Report struct {
 	Failed  []string `json:"failed,omitempty"` // cells without a sample, and why
 }
 
-// cell identifies a group of lines in the table.
+// cell identifies a group of rows in the result table, by the number of clients and the members that they connect to.
 type cell struct {
 	clients int
 	target  string

@@ -35,8 +35,7 @@ func WriteCosts(w io.Writer, reports []*Report) error {
 	return flush(t, w, reports)
 }
 
-// writeCost writes a row of WriteCosts. smaller has the same load at the previous size, or
-// no samples.
+// writeCost writes a row of WriteCosts. smaller is the report for the next smaller size, and may have no samples.
 func (r *Report) writeCost(t io.Writer, smaller *Report) {
 	fmt.Fprintf(t, "%s\t%s\t%s", r.Title, r.Size, r.Unit)
 	for _, s := range r.Systems {
@@ -106,8 +105,8 @@ func (r *Report) peers() []string {
 	return slices.DeleteFunc(slices.Clone(r.Systems), func(s string) bool { return s == r.Subject })
 }
 
-// Median returns the median of the metric f over the samples of a system, or 0 if there are
-// none. The report must have at most one cell.
+// Median returns the median of the metric f over the samples of a system, or 0 if there are none. All samples must have
+// the same number of clients and the same target.
 func (r *Report) Median(system string, f func(Window) float64) float64 {
 	for _, c := range r.cells() {
 		if ss := r.of(c, system); len(ss) > 0 {
@@ -117,8 +116,8 @@ func (r *Report) Median(system string, f func(Window) float64) float64 {
 	return 0
 }
 
-// ratioRange formats the median of the rounds' ratios, and their range if there are several.
-// The report must have at most one cell.
+// ratioRange formats the median ratio of r.Subject to peer over all rounds, and the range if there are several rounds.
+// All samples must have the same number of clients and the same target.
 func (r *Report) ratioRange(peer string, f func(Window) float64) string {
 	var qs []float64
 	for _, c := range r.cells() {

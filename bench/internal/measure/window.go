@@ -40,7 +40,7 @@ type Window struct {
 	Writes   int64 `json:"writes,omitempty"` // new revisions of the store
 }
 
-// Latencies returns a window of the given length whose operations took the given times.
+// Latencies returns the statistics for a measured period of the given length, from the latencies of its operations.
 func Latencies(took []time.Duration, length time.Duration) Window {
 	return collect([]worker{{took: took}}, edges{length: length})
 }
