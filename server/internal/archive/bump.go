@@ -30,9 +30,9 @@ func (s *Series) Bump(others ...*Series) int64 {
 	return ((max(newest-oldest, 0)+BumpUnit/2)/BumpUnit + 1) * BumpUnit
 }
 
-// Overtakes reports whether a cluster that is restored from the backup series source, with bump added to its revision,
-// could reuse revisions of the cluster that wrote the series s. That is so if staying far above the revisions in s
-// needs more than both bump and the default; see [Series.Bump].
+// Overtakes reports whether the revisions in the backups s are so high that a cluster restored from the backups source
+// could reuse them. bump is the number that the restore adds to the revision. The result is true if [Series.Bump],
+// given s, exceeds both bump and the default.
 //
 // Such high revisions suggest that the cluster of s was itself restored from source. The files don't record where a
 // cluster came from, so an unrelated cluster counts too, unless its backups ended before those of source began.
@@ -42,9 +42,9 @@ func (s *Series) Overtakes(source *Series, bump int64) bool {
 		(slices.ContainsFunc(s.Fulls, later) || slices.ContainsFunc(s.Changes, later))
 }
 
-// MayBeginAt reports whether the cluster that wrote the backup series s may have begun at the given revision after a
-// restore. A restore marks its first revision as compacted, and the oldest full backup shows that mark unless the
-// cluster had compacted again. While s has no full backup, the result is true.
+// MayBeginAt reports whether the cluster that wrote the backups s may have been restored at the given revision. A
+// restore marks its first revision as compacted, so the oldest full backup has that compaction revision unless the
+// cluster had compacted again. If s has no full backup, the result is true.
 func (s *Series) MayBeginAt(ctx context.Context, t target.Target, revision int64) (bool, error) {
 	if len(s.Fulls) == 0 {
 		return true, nil

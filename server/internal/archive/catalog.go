@@ -30,7 +30,7 @@ const (
 	Archived   Health = "archived"   // see target.ErrArchived
 )
 
-// Bad reports whether the backup file may be lost. An archived file is not lost.
+// Bad reports whether the backup file is damaged, missing or unreadable. A file in cold storage is not bad.
 func (h Health) Bad() bool { return h == Damaged || h == Missing || h == Unreadable }
 
 // State is what the [Catalog], the list of all backup files, records about one file. Its durations are points in time,
@@ -41,7 +41,7 @@ type State struct {
 	Checked time.Duration `json:"checked_ns,omitempty"` // when the file was last read back
 	Expired time.Duration `json:"expired_ns,omitempty"` // when its grace period began
 	Locked  bool          `json:"locked,omitempty"`     // the target has refused to delete the file
-	// OnlyFull is set for a full backup if the changes around it have expired, or were not meant to be uploaded.
+	// OnlyFull is set for a full backup if the incremental backups around it have expired, or were switched off.
 	OnlyFull bool `json:"only_full,omitempty"`
 }
 
@@ -64,9 +64,9 @@ func (s *Series) Hold(name string) (Hold, bool) {
 	return Hold{}, false
 }
 
-// Catalog lists the files of a backup series with their states. It saves readers from listing large folders, and tells
-// the next uploading member which files must exist. A restore works without it. The zero value means that there is
-// none.
+// Catalog is an index of a cluster's backup files and their states. It saves readers from listing large folders, and
+// tells the next uploading member which files must exist. A restore works without it. The zero value stands for a
+// missing catalog.
 type Catalog struct {
 	Format int       `json:"format"`
 	Time   time.Time `json:"time"` // when the listing began
@@ -78,8 +78,8 @@ type Catalog struct {
 	Jumps  Jumps         `json:"jumps,omitzero"`
 	// Encrypted is set if the catalog's writer encrypts its backups. Release 0.4.0 never sets it.
 	Encrypted bool `json:"encrypted,omitempty"`
-	// Files lists the backup files, by names relative to the folder of the series. It omits the files that an intact
-	// merged file contains.
+	// Files lists the backup files, by names relative to the cluster's backup folder. It omits files that have been
+	// merged into a larger, intact file.
 	Files []CatalogEntry `json:"files"`
 }
 
@@ -157,8 +157,8 @@ type CatalogID struct {
 // NewWriter returns a random ID for a process that writes backup catalogs.
 func NewWriter() string { return randomHex(8) }
 
-// NameIn returns the name of the backup catalog's file. The newest generation sorts first, so one page of a listing
-// finds it.
+// NameIn returns the file name of the backup catalog in the folder series. Newer catalogs sort first, so the first page
+// of a listing has the newest.
 func (id CatalogID) NameIn(series string) string {
 	return path.Join(series, catalogFolder, fmt.Sprintf("%016x-%s.json.zst", ^id.Generation, id.Writer))
 }
@@ -194,8 +194,8 @@ func WriteCatalog(ctx context.Context, t target.Target, series string, id Catalo
 // KeptCatalogs is the number of catalogs that a backup series keeps, in case the newest is damaged or is being read.
 const KeptCatalogs = 2
 
-// ReadCatalog returns the first of the backup catalogs that can be read, or the zero value. It fails only if the target
-// does.
+// ReadCatalog returns the first readable backup catalog among ids, or the zero value. It returns an error only if the
+// backup storage fails.
 func ReadCatalog(ctx context.Context, t target.Target, series string, ids []CatalogID) (Catalog, error) {
 	for _, id := range ids[:min(len(ids), KeptCatalogs)] {
 		file, err := target.Read(ctx, t, id.NameIn(series), 0, maxCatalogBytes)

@@ -21,9 +21,8 @@ type Point struct {
 type Window struct {
 	First Point `json:"first"`
 	Last  Point `json:"last"`
-	// OnlyFull reports that only full backups exist between this restorable period and the next, because the
-	// incremental ones have expired or were never uploaded. If it is false, the changes in between are missing; see
-	// [Gap].
+	// OnlyFull is set if the incremental backups between this window and the next have expired or were switched off. If
+	// it is false, they should exist but are missing; see [Gap].
 	OnlyFull bool `json:"only_full,omitempty"`
 }
 
@@ -48,14 +47,14 @@ func Gaps(windows []Window) (gaps []Gap) {
 type chains struct {
 	series  *Series
 	changes []*File // the files that have entries, sorted by To.Seq
-	// until maps a position in the store's history to the latest time at which the store was still in that state. The
-	// empty backup files of an idle cluster contribute only to this map, through their names. They are never opened,
-	// because the cluster may delete them while a restore runs.
+	// until maps a position in the store's history to the latest time at which the store was still in that state. An
+	// idle cluster records such times in the names of empty backup files. Those files are never opened, because the
+	// cluster may delete them while a restore runs.
 	until map[journal.Position]time.Time
 
 	unusable map[string]bool // names of damaged and missing files
-	// contains records whether a backup file that was read has an entry at a journal position. The name of a file shows
-	// only the range of Seq, and another copy of the cluster may have written different entries in that range.
+	// contains caches whether a backup file holds a given position in the store's history. The file's name shows only a
+	// range of sequence numbers, and a clone of the cluster may have written different entries in that range.
 	contains map[junction]bool
 }
 
@@ -155,10 +154,9 @@ func (c *chains) follow(s search) []*link {
 	return links
 }
 
-// endingInside looks for a chain of backup files that overlaps the file f: the chain's last entry lies in the middle of
-// f, so the rest of f may continue the chain. It returns nil if there is none. Of several such chains, it takes the
-// first if s prefers old full backups, and otherwise the last. Files at the end of the chain are dropped if f has their
-// entries too.
+// endingInside returns a chain of backup files whose last entry lies in the middle of the file f, so that the rest of f
+// may continue the chain, or nil. If there are several, it takes the first if s prefers old full backups, and otherwise
+// the last. It drops files from the end of the chain if f has their entries too.
 func (c *chains) endingInside(f *File, links []*link, s search) *link {
 	inside := func(l *link) bool {
 		at := l.file.To
@@ -197,16 +195,16 @@ func (c *chains) windows() []Window {
 		if w.Last.Time.Before(w.First.Time) {
 			w.Last.Time = w.First.Time
 		}
-		// A full backup in the middle of a file of changes belongs to the window of that file.
+		// Start a new restorable period, unless this full backup lies inside the previous one.
 		if n := len(windows); n == 0 || w.First.Position.Seq >= windows[n-1].Last.Position.Seq {
 			windows = append(windows, w)
 		} else if w.Last.Position.Seq > windows[n-1].Last.Position.Seq {
 			windows[n-1].Last = w.Last
 		}
 	}
-	// Retention deletes the oldest changes first, so only changes before the oldest remaining file can have expired.
-	// An intact file is counted from its end, because it may begin before the full backup that it continues.
-	// A damaged file is counted from its start, because its changes are a gap.
+	// Find where the remaining incremental backups begin. The oldest are deleted first, so only earlier changes can
+	// have expired. An intact file counts from its end, because it may begin before its full backup. A damaged file
+	// counts from its start, because its changes are lost, not expired.
 	oldest := uint64(math.MaxUint64)
 	for _, f := range c.series.Changes {
 		if c.unusable[f.Name] {
@@ -219,7 +217,8 @@ func (c *chains) windows() []Window {
 			oldest = min(oldest, f.From.Seq)
 		}
 	}
-	// A hold or a locked file outlives the changes after it. The catalog then shows that these have expired.
+	// Mark the periods whose changes have expired. Also consult the catalog, because a locked file or a named restore
+	// point can outlive newer changes.
 	for i := 1; i < len(windows); i++ {
 		seq := windows[i].First.Position.Seq
 		next := sort.Search(len(fulls), func(i int) bool { return fulls[i].To.Seq >= seq })

@@ -15,7 +15,7 @@ type Event struct {
 	Created bool   // the key did not exist before the put
 	Value   []byte // see LogOptions.Values
 	Bytes   int    // size of the value
-	// Lease is the lease of a put, or the lease whose end has deleted the keys. It is 0 if several ended at once.
+	// Lease is the lease of a put, or the lease whose revocation deleted the keys. It is 0 if several were revoked.
 	Lease      int64
 	LeaseEnded bool // a lease has expired or was revoked
 }

@@ -99,8 +99,8 @@ func FailedFile(err error) string {
 	return ""
 }
 
-// ConcernsOneFile reports whether other backup files of a series may be usable after an operation on one has failed
-// with err. If the error doesn't show that, ConcernsOneFile tests whether the target responds.
+// ConcernsOneFile reports whether err affects only one backup file, so that the others may still be usable. If err
+// itself doesn't tell, ConcernsOneFile tests whether the backup storage responds.
 func ConcernsOneFile(ctx context.Context, t target.Target, series string, err error) bool {
 	kinds := []error{ErrDamaged, fs.ErrNotExist, fs.ErrPermission, target.ErrArchived}
 	if slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) }) {
@@ -112,8 +112,8 @@ func ConcernsOneFile(ctx context.Context, t target.Target, series string, err er
 	return err == nil && ctx.Err() == nil
 }
 
-// prepare chooses the backup files that [Extract] will read. It reports a gap or a wrong private key early: it reads
-// little, and writes nothing.
+// prepare chooses the backup files that [Extract] will read. It reads little and writes nothing, so that missing
+// backups or a wrong private key are reported early.
 func prepare(ctx context.Context, t target.Target, s *Series, at Moment, opt ReadOptions) (*extraction, error) {
 	x := &extraction{target: t, chains: newChains(s), at: at, opt: opt}
 	return x, x.choose(ctx)
@@ -158,8 +158,8 @@ func (x *extraction) planBeyondNames(ctx context.Context) error {
 	if f == nil {
 		return nil
 	}
-	// A file can have entries that are later than its Time, especially the last file of a cluster that has
-	// lost its quorum. An entry after the moment proves that no earlier entry is missing.
+	// Look for an entry after the requested time, which proves that no earlier entry is missing. A file can have
+	// entries that are later than its Time, especially the last file of a cluster that has lost its quorum.
 	passed, err := x.scan(ctx, f, func(p Point) bool { return p.Time.After(x.at.Time) })
 	switch {
 	case err == nil && passed:
@@ -252,8 +252,8 @@ func (x *extraction) run(ctx context.Context, dir string) (Extracted, error) {
 		return Extracted{}, errors.Join(fmt.Errorf("can't restore to %s: it must be an empty directory", dir), err)
 	}
 	for {
-		// The store compresses less well than the full backup, so it needs at least that size. The changes may replace
-		// each other, so their size says nothing.
+		// Require at least the size of the full backup on disk, because the store compresses less well. Incremental
+		// backups don't count, because their changes may overwrite each other.
 		need, load := x.plan.full.Size, kv.Load
 		if x.opt.NoHistory {
 			load = kv.LoadCompacted

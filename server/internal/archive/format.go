@@ -14,8 +14,8 @@ import (
 // formatVersion is the version of the layout and of the files; see docs/internals/backup-format.md.
 const formatVersion = 1
 
-// quotaVersion is the version of a file that has quotas. Other files keep formatVersion, so that earlier releases can
-// read them.
+// quotaVersion is the format version of a backup file that contains prefix quotas. Other files keep formatVersion, so
+// that earlier releases can read them.
 const quotaVersion = 2
 
 // ErrDamaged is wrapped by errors about the content of a backup file, as opposed to a failure to read it.
@@ -49,7 +49,7 @@ type header struct {
 	Revision   int64
 	Time       int64 // Unix time in nanoseconds
 	Since, Now int64 // see ChangesOptions; 0 in a full backup
-	// AgeBytes is the length of age's header and nonce, with which the body begins. 0: not encrypted.
+	// AgeBytes is the length of the age encryption header and nonce at the start of the body, or 0 if unencrypted.
 	AgeBytes uint32
 	// CRC is the checksum of the other header fields and of the first AgeBytes bytes of the file's body. It lets a
 	// reader tell a wrong decryption key from damage without reading the whole file.
@@ -154,8 +154,8 @@ func decodeSummary(h header, trailer []byte) Summary {
 type Clocks struct {
 	Compared  bool // the writer has asked the other members, if there are any, for their clocks
 	Confirmed bool // at least two clocks, and most of those that were read, agree with the times of the file
-	// Other is how far another clock, which may be the right one, is ahead of the writer's. That is another member's
-	// clock, or the writer's own before a jump. 0: there is none.
+	// Other is how far a disagreeing clock is ahead of the clock of the member that wrote the file, or 0. That clock
+	// may be the correct one. It is another member's, or the writer's own before it jumped.
 	Other time.Duration
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/internal/units"
 )
 
-// ErrNoRestorePoint is wrapped by the error for a moment that the files of a backup series don't cover.
+// ErrNoRestorePoint is wrapped by the error for a time or revision that the backups can't restore.
 var ErrNoRestorePoint = errors.New("no such restore point")
 
 // explain returns the error for a time or revision that the backups can't restore. It names the nearest restore points.
@@ -70,7 +70,7 @@ func (c *chains) explain(at Moment) error {
 	return fail("%s is after the last restore point, which is %s", moment, show(before))
 }
 
-// DescribeLostEnd describes the changes between last, where the files end now, and known, where they once ended.
+// DescribeLostEnd describes the loss of the newest backups, which once reached known and now reach only last.
 func DescribeLostEnd(last, known Point) string {
 	return fmt.Sprintf("the changes up to %s (%s): the backups had a newer state, but its files are gone",
 		units.FormatTime(known.Time.Local()), revisionsBetween(last, known))

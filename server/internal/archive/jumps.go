@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Jumps lists the jumps of the time by which backups are dated, oldest first.
+// Jumps lists the jumps of the wall clock from which backups get their timestamps, oldest first.
 type Jumps struct {
 	All       []Jump `json:"all,omitempty"`       // every jump; these apply to times that no majority has confirmed
 	Confirmed []Jump `json:"confirmed,omitempty"` // jumps of most members' clocks; these apply to confirmed times
@@ -43,7 +43,7 @@ func AppendJump(jumps []Jump, j Jump) []Jump {
 	return jumps[1:]
 }
 
-// jumpError returns how wrong the times of l.last and l.next may be because of jumps.
+// jumpError returns the possible error, due to clock jumps, in the timestamps just before and after the restore time.
 func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
 	jumps := l.chains.series.Catalog.Jumps.All
 	if l.confirmed() {
@@ -54,10 +54,10 @@ func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
 	}
 	var previous Jump
 	for _, j := range slices.Concat(jumps, l.unrecordedJumps(ctx, jumps)) {
-		// After a jump back, the clock shows some times twice, unless it had skipped them in a jump forward.
+		// Setting a clock back makes a range of times ambiguous, unless it merely undoes the previous jump forward.
 		undoes := (previous.Back() + j.Back()).Abs() <= ClockTolerance
 		ambiguous := !undoes && l.at.Time.After(j.To) && l.at.Time.Before(j.From) && !l.isFuture(j.From)
-		// If one side of the jump is far in the future, the other side is trusted. recordedError refuses the wrong one.
+		// Ignore a jump to or from the far future, because it is clear which time is wrong. recordedError rejects it.
 		decided := !l.confirmed() && (l.isCertainlyWrong(j.From) || l.isCertainlyWrong(j.To))
 		if !decided && (l.last.Position.Seq <= j.Seq || ambiguous) {
 			d = j.addTo(d)
@@ -67,9 +67,9 @@ func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
 	return d
 }
 
-// unrecordedJumps returns a jump for each file that is dated before the previous one, unless a recorded jump explains
-// that. The catalog may be lost, or from release 0.4.0. Which times are wrong is then unknown, so such a jump applies to
-// the whole series.
+// unrecordedJumps infers a clock jump from each backup file that is dated before its predecessor, unless a recorded
+// jump explains the dates. Jumps go unrecorded if the backup catalog is lost or was written by release 0.4.0. It is
+// then unknown which timestamps are wrong, so an inferred jump applies to all files.
 func (l *locator) unrecordedJumps(ctx context.Context, recorded []Jump) (jumps []Jump) {
 	var last File // the file with the highest To.Seq so far; of several, the one with the latest time
 	for _, f := range l.chains.series.Changes {

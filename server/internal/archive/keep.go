@@ -37,8 +37,8 @@ func (p period) bucket(t time.Time) time.Time {
 	return t.UTC().Truncate(p.unit.Length) // the zero time is a Monday
 }
 
-// ParseKeep reads a policy such as 24h,7d,4w. Every moment of the first period is kept. Each further period
-// keeps one full backup for each unit in which it is written: 48h is hourly, and 2d is daily.
+// ParseKeep parses a retention policy such as 24h,7d,4w. Within the first period, any point in time can be restored.
+// Each further period keeps one full backup per unit: 48h keeps hourly backups, and 2d daily ones.
 func ParseKeep(text string) (Keep, error) {
 	fail := func(format string, args ...any) (Keep, error) {
 		return Keep{}, fmt.Errorf("can't keep backups for %q: %s", text, fmt.Sprintf(format, args...))
@@ -152,13 +152,13 @@ func (s *Series) Redundant() map[string]bool {
 func (s *Series) Unwanted(k Keep, verified string, holds []Hold) []File {
 	redundant, held := s.Redundant(), map[string]bool{}
 	s = s.withMissing().Without(func(name string) bool { return redundant[name] })
-	// A hold keeps the files that restore it now, and those that will if the damaged files are put back.
+	// For each named restore point, keep the files that it needs now, and those it needs if damaged files are repaired.
 	for _, c := range []*chains{newChains(s.Usable()), newChains(s)} {
 		for _, h := range holds {
 			p := c.plan(h.Moment())
 			for f := range s.All {
-				// If missing files keep a hold from being restored, keep every file up to the hold's position.
-				// Any of them may be needed when the missing files are put back.
+				// If a named restore point lacks files, keep every file up to its position. Any of them may be needed
+				// when the missing files are put back.
 				if p == nil && f.From.Seq <= h.Position || f.Full && f.To.Seq == h.Position && f.Time.Equal(h.Time) {
 					held[f.Name] = true
 				}
@@ -182,7 +182,7 @@ func (s *Series) MarkOnlyFull(seq uint64) {
 	}
 }
 
-// CheckMoment returns an error unless the names of the backup files show that a moment can be restored without the
+// CheckMoment returns an error if at can't be restored. It judges by the names of the backup files, and ignores the
 // files that are known to be damaged.
 func (s *Series) CheckMoment(at Moment) error {
 	c := newChains(s.Usable())

@@ -21,10 +21,10 @@ const (
 	maxRecipients = 100
 )
 
-// HasPrivateKey reports whether text contains a private key of age, which must not appear in a message.
+// HasPrivateKey reports whether text contains a private key in age's format, which must not appear in a message.
 func HasPrivateKey(text string) bool { return strings.Contains(strings.ToUpper(text), privatePrefix) }
 
-// CheckRecipients returns an error unless all are public keys of age. It never quotes a private key.
+// CheckRecipients returns an error unless all recipients are age public keys. The error never quotes a private key.
 func CheckRecipients(recipients []string) error {
 	_, err := parseRecipients(recipients)
 	return err
@@ -70,7 +70,7 @@ func describeBadRecipient(key string) string {
 	return "is not a public key of age, which begins with age1"
 }
 
-// Keys are the private keys of age with which backups are read. A nil *Keys has none.
+// Keys holds the age private keys that decrypt backups. A nil *Keys has none.
 type Keys struct{ identities []age.Identity }
 
 // ReadKeys reads files that age-keygen has written. Its errors never quote a key.

@@ -30,7 +30,7 @@ func ReadSeries(ctx context.Context, t target.Target, name string) (*Series, err
 
 // ReadSeriesWith is like [ReadSeries], but uses c instead of the stored catalog, if c exists.
 func ReadSeriesWith(ctx context.Context, t target.Target, name string, c Catalog) (*Series, error) {
-	// Ignore other errors of the marker file, which a restore doesn't need. The listing below reports an outage.
+	// Read the marker file only to check the format version. A restore doesn't need it, so ignore other errors.
 	if _, err := readMarker(ctx, t, name); errors.Is(err, errNewerFormat) {
 		return nil, err
 	}
@@ -49,8 +49,8 @@ func ReadSeriesWith(ctx context.Context, t target.Target, name string, c Catalog
 	return s.readFolders(ctx, t, c)
 }
 
-// readFolders returns s with the files that its folders have now. It takes the older files of a large folder from
-// the catalog trusted, which may be the zero value.
+// readFolders returns s with a fresh listing of its backup files. For a large folder it lists only the newer files, and
+// takes the older ones from the given catalog, which may be the zero value.
 func (s *Series) readFolders(ctx context.Context, t target.Target, trusted Catalog) (*Series, error) {
 	var files []target.File
 	partial := false
@@ -96,7 +96,7 @@ func (c Catalog) olderFiles(series, folder string) (older []target.File, after s
 	return older, path.Join(folder, last.UTC().Format(nameTime))
 }
 
-// Complete returns s with every file that is on the target. If [ReadSeries] has listed them all, that is s itself.
+// Complete returns s with a full listing of its backup files. If [ReadSeries] has listed them all, it returns s itself.
 func (s *Series) Complete(ctx context.Context, t target.Target) (*Series, error) {
 	if !s.partial {
 		return s, nil
@@ -124,8 +124,8 @@ func FindFull(ctx context.Context, t target.Target, name string) (f File, found 
 	return f, found, err
 }
 
-// FindSeries reads all backup series on a target, which may itself be the folder of one. They are sorted by name. If
-// some folders can't be read, it returns the other series together with an error.
+// FindSeries returns the backups of each cluster on t, sorted by name. t may also be the folder of a single cluster. If
+// some folders can't be read, it returns the others together with an error.
 func FindSeries(ctx context.Context, t target.Target) ([]*Series, error) {
 	top, err := t.ReadDir(ctx, "", "", 0)
 	if err != nil {

@@ -12,13 +12,14 @@ import (
 	"github.com/musterhq/muster/internal/units"
 )
 
-// ErrClocks is wrapped by the error for a time whose state depends on a clock that is not confirmed.
+// ErrClocks is wrapped by the error for a restore time that is ambiguous because a member's clock may have been wrong.
 var ErrClocks = errors.New("clocks disagree")
 
 const (
 	// ClockTolerance is the difference up to which two clocks count as agreeing.
 	ClockTolerance = time.Second
-	// maxCommitDelay is the longest delay between an entry's timestamp and its commit that is no sign of a wrong clock.
+	// maxCommitDelay is the longest plausible delay from an entry's timestamp to its commit. More suggests a wrong
+	// clock.
 	maxCommitDelay = 30 * time.Second
 	// restartMargin is added to a clock's possible error. A clock that was set back during a restart has moved further
 	// than the files show, by the duration of the restart.
@@ -50,8 +51,8 @@ func (f *fileTimes) possibleError() time.Duration {
 	return max(f.Other.Abs(), outside, time.Duration(f.Since-f.Now))
 }
 
-// locator finds the last entry before a time, and the first one after it. Only these two need reliable timestamps,
-// because the log orders all others.
+// locator finds the last backed-up entry before the requested restore time, and the first one after it. Only these two
+// need reliable timestamps, because the log orders all others.
 type locator struct {
 	*extraction
 	files          []fileTimes
@@ -60,8 +61,8 @@ type locator struct {
 	lastIn, nextIn int              // indexes in files
 }
 
-// locate replaces the time in x.plan with a position in the journal. It fails if the position depends on a clock that
-// is not confirmed.
+// locate converts the restore time in x.plan to a position in the store's history. It fails if that position depends on
+// timestamps from a clock that may have been wrong.
 func (x *extraction) locate(ctx context.Context) error {
 	p, first := x.plan, len(x.plan.changes)
 	for first > 0 && p.changes[first-1].file.Time.After(x.at.Time) {
@@ -118,8 +119,8 @@ func (x *extraction) readTimes(ctx context.Context, first int) (*locator, error)
 	return l, nil
 }
 
-// around returns p.changes[first:] with the files of changes that precede and follow them. If none follows, it adds
-// the empty file that covers the requested time. Only the files of p have their field at set.
+// around returns the incremental backups p.changes[first:], and the files before and after them. If none follows, it
+// adds the empty file that covers the requested time. junction.at is set only for the files of p.
 func (c *chains) around(p *plan, first int) []junction {
 	var before, after []junction
 	for _, f := range c.changes {
@@ -147,8 +148,8 @@ func (c *chains) around(p *plan, first int) []junction {
 	return slices.Concat(before, p.changes[first:], nearby(after))
 }
 
-// readEntries reads a file of changes, or a part of a merged file, and updates l.last and l.next. planned says
-// whether the restore needs the file.
+// readEntries searches an incremental backup, or a part of a merged one, for the entries just before and after the
+// restore time, and updates l.last and l.next. planned says whether the restore needs the file.
 func (l *locator) readEntries(r *reader, planned bool) error {
 	f, at, full := fileTimes{header: r.header}, l.at.Time, l.plan.full.To
 	if planned && f.Now <= at.UnixNano() && f.To.Seq > l.read.Seq { // the earlier entries existed by then too
@@ -163,7 +164,8 @@ func (l *locator) readEntries(r *reader, planned bool) error {
 		if d := time.Duration(en.Stamp - f.entryTime(en.Stamp)); en.Stamp != 0 {
 			f.early, f.late = max(f.early, -d), max(f.late, d)
 		}
-		// Files may overlap, and a file after the plan may follow a gap or belong to a copy of the cluster.
+		// Skip entries that were already read or that don't continue the history. Files may overlap, and a file that
+		// the restore doesn't need may follow a gap or come from a clone of the cluster.
 		follows := l.read.Next(en.Stamp, en.Revision) == en.Position || full.Next(en.Stamp, en.Revision) == en.Position
 		if en.Seq <= l.read.Seq || !planned && !follows && en.Seq > full.Seq {
 			return
@@ -185,12 +187,13 @@ func (l *locator) readEntries(r *reader, planned bool) error {
 	return err
 }
 
-// confirmed reports whether a majority of clocks has confirmed the times of l.last and l.next.
+// confirmed reports whether most members' clocks agreed on the timestamps just before and after the restore time.
 func (l *locator) confirmed() bool {
 	return len(l.files) > 0 && l.files[l.lastIn].Confirmed && l.files[l.nextIn].Confirmed
 }
 
-// recordedError returns how wrong the times of l.last and l.next may be, according to the files around them.
+// recordedError returns the possible error in the timestamps just before and after the restore time, according to the
+// clock readings in the nearby backup files.
 func (l *locator) recordedError() (d time.Duration) {
 	if l.last.Time.Sub(l.at.Time) > ClockTolerance { // the full backup is dated before its last entry
 		d = l.last.Time.Sub(l.plan.full.Time)
@@ -210,7 +213,8 @@ func (l *locator) recordedError() (d time.Duration) {
 			d = max(d, l.opt.ReaderAhead.Abs())
 		}
 		d = max(d, f.possibleError())
-		// Release 0.3.0 didn't compare clocks. A slow commit explains early timestamps in one file, but not in several.
+		// Release 0.3.0 didn't compare clocks, so infer a wrong clock if several files have timestamps that are too
+		// early. In a single file, a slow commit could be the cause.
 		if !f.Compared && f.early > ClockTolerance {
 			if slow++; slow > 1 {
 				d = max(d, f.early+time.Duration(f.Now-f.start()))
@@ -220,7 +224,7 @@ func (l *locator) recordedError() (d time.Duration) {
 	return d
 }
 
-// isFuture reports whether t has not come yet by this machine's clock, although the requested time has.
+// isFuture reports whether, by this machine's clock, t is in the future while the requested restore time is not.
 func (l *locator) isFuture(t time.Time) bool {
 	return time.Until(t) > time.Minute && time.Until(l.at.Time) <= ClockTolerance
 }

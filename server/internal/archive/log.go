@@ -20,7 +20,7 @@ import (
 type LogOptions struct {
 	Keys  *Keys
 	Match func(key []byte) bool
-	// Since and Until limit the changes, and are included. The zero Moment is no limit.
+	// Since and Until are the inclusive bounds of the period to list. The zero Moment means no bound.
 	Since, Until Moment
 	Values       bool // set Event.Value
 	// MaxDeletes is the number of deletes in one revision above which they become one event. 0: no limit.
@@ -73,10 +73,11 @@ func Log(ctx context.Context, t target.Target, s *Series, opt LogOptions) error 
 	return opt.Unlisted(Unlisted{From: newest, To: opt.Current, Pending: true})
 }
 
-// locateLimits replaces the times in opt.Since and opt.Until with positions, so that an entry with a wrong timestamp
-// between them is listed too. A time that the backups don't cover stays. The error wraps [ErrClocks].
+// locateLimits converts the times in opt.Since and opt.Until to positions in the store's history, so that an entry
+// between them is listed even if its timestamp is wrong. Times outside the backups are left unchanged. Any error wraps
+// [ErrClocks].
 func (opt *LogOptions) locateLimits(ctx context.Context, t target.Target, s *Series) error {
-	// opt.Since is included, so its position is the one that follows the state just before that time.
+	// opt.Since is inclusive, so locate the state one nanosecond earlier and take the next position.
 	for step, limit := range []*Moment{0: &opt.Until, 1: &opt.Since} {
 		if limit.Time.IsZero() {
 			continue
@@ -233,8 +234,8 @@ func (l *logReader) read(ctx context.Context, from opener, f *File) error {
 // has verified the checksum, which is at the end of the file.
 const maxHeldBytes = 8 << 20
 
-// readPart reports the changes of a file that is not merged, or of one part of a merged file. If there are too many
-// to hold, it calls verify, which reads the file separately.
+// readPart reports the key changes in an ordinary backup file, or in one part of a merged file. If there are too many
+// to buffer until the checksum is reached, it calls verify, which checks the file in a separate read.
 func (l *logReader) readPart(part *reader, verify func() error) error {
 	var (
 		held   = eventList{values: l.opt.Values, maxDeletes: l.opt.MaxDeletes}

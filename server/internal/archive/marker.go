@@ -32,7 +32,7 @@ func Mark(ctx context.Context, t target.Target, series string) (id string, err e
 	if err := t.Put(ctx, name, strings.NewReader(text), 0); err != nil {
 		return "", err
 	}
-	// Another member may have written its marker meanwhile.
+	// Read the marker file back, because another member may have written its own meanwhile.
 	if id, err = readMarker(ctx, t, series); id == "" && err == nil {
 		err = fmt.Errorf("%s was written to %s, but can't be read back", name, t)
 	}

@@ -23,9 +23,9 @@ import (
 const (
 	maxMergedBytes = 32 << 20
 	maxMergedFiles = 1000
-	// minRecentFiles is the number of files after the newest full backup that are merged at once.
+	// minRecentFiles is how many incremental backups must accumulate after the newest full backup to be merged.
 	minRecentFiles = 100
-	// minOlderFiles is the number of files between two full backups below which merging is not worth its requests.
+	// minOlderFiles is the fewest incremental backups between two full backups that are worth merging.
 	minOlderFiles = 16
 )
 
@@ -56,7 +56,7 @@ func (s *Series) Mergeable(usable func(File) bool) (groups [][]File) {
 		if f.Empty() {
 			continue
 		}
-		// The name of a merged file has only the last time, so it would hide that a clock went back.
+		// Don't merge across a backward clock jump: the merged file's name has only the last time, and would hide it.
 		wentBack := f.To.Seq > previous.To.Seq && f.Time.Before(previous.Time)
 		previous = f
 		small := f.Size <= aheadBytes

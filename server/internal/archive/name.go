@@ -22,7 +22,7 @@ type File struct {
 	Merged   bool             // a file of changes that contains several others; see Merge
 	From, To journal.Position // of the states before and after the changes; equal in a full backup
 	Revision int64            // at To
-	// Time is when a full backup was taken. A file of changes includes every write acknowledged before Time.
+	// Time is when a full backup was taken. An incremental backup covers every write acknowledged before Time.
 	Time time.Time
 }
 

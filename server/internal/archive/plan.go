@@ -28,7 +28,7 @@ func (m Moment) compare(p Point) int {
 	return +1
 }
 
-// plan lists the backup files that restore a moment. The last file may have entries after the moment.
+// plan lists the backup files that a restore must read. The last file may extend beyond the restore point.
 type plan struct {
 	at      Moment
 	full    *File
@@ -53,7 +53,7 @@ func (p *plan) bytes() int64 {
 	return size
 }
 
-// plan returns the backup files that restore a moment, or nil if there are none.
+// plan returns the backup files that restore the given time or revision, or nil if it can't be restored.
 func (c *chains) plan(at Moment) *plan {
 	s, reached := c.searchFor(at)
 	horizon := c.horizons()
@@ -106,13 +106,13 @@ func (c *chains) searchFor(at Moment) (s search, reached func(Point) bool) {
 	reached = func(p Point) bool { return at.compare(p) <= 0 }
 	switch {
 	case !at.Time.IsZero():
-		// The last files before the moment give its approximate position. Comparing positions as well as
-		// times keeps a file with a wrong time from beginning or ending the chain.
+		// Estimate the sequence number at the requested time from the last files before it. Comparing sequence numbers
+		// as well as times keeps a file with a wrong time from being chosen as the first or the last.
 		seq := max(lastSeqBefore(c.series.Fulls, at.Time), lastSeqBefore(c.series.Changes, at.Time))
 		s.begins = func(full *File) bool { return !full.Time.After(at.Time) && full.To.Seq <= seq }
 		reached = func(p Point) bool { return !p.Time.Before(at.Time) && p.Position.Seq >= seq }
 	case at.Revision != 0:
-		// Leases and users may change after the revision is reached, so go on until it is passed.
+		// Continue until the next revision, because leases and users can change while the revision stays the same.
 		s.stops = func(p Point) bool { return p.Revision > at.Revision }
 		return s, reached
 	case at.Seq == 0:

@@ -30,8 +30,8 @@ func Check(ctx context.Context, t target.Target, f File) (summary Summary, err e
 	return summary, err
 }
 
-// EndsEncrypted reports whether the newest backups of s are encrypted, according to the catalog or the newest file.
-// If that file is damaged or missing, the file before it decides; with strict, the result is true instead.
+// EndsEncrypted reports whether the newest backups of s are encrypted, according to the catalog or the newest file. If
+// that file is damaged or missing, it returns true if strict is set, and otherwise checks the previous file.
 func (s *Series) EndsEncrypted(ctx context.Context, t target.Target, strict bool) (encrypted bool, err error) {
 	if s.Catalog.Encrypted {
 		return true, nil
@@ -84,8 +84,8 @@ type reader struct {
 	file File
 	src  *bufio.Reader
 	hash hash.Hash
-	// failed is the error of the target or of ctx. It is kept here because, after it has passed through
-	// age and zstd, it can't be told from damage.
+	// failed is the error of the backup storage or of ctx. It is saved here because it looks like file damage once it
+	// has passed through decryption and decompression.
 	failed error
 	ended  bool // src has reached the end of the file
 
@@ -106,7 +106,7 @@ func newReader(ctx context.Context, src io.Reader, f File) (*reader, error) {
 	case h.Magic != magic:
 		return nil, damaged(f.Name, "it does not begin like a backup")
 	case h.Version > quotaVersion:
-		// Files of all versions end with the checksum, which tells a new version from a damaged one.
+		// Verify the checksum, which ends the file in every format version, to tell a newer format from damage.
 		_, err := r.finish()
 		return nil, cmp.Or(err, newerFormat(f.Name, int(h.Version)))
 	}

@@ -92,7 +92,7 @@ func (e *encoder) auth(a etcdsnap.Auth) {
 	encodeList(e, a.Roles, func(r *authpb.Role) { e.message(r) })
 }
 
-// quotas writes a record of quotas, unless there are none.
+// quotas writes the list of quotas to the backup file, unless the list is empty.
 func (e *encoder) quotas(list []etcdsnap.Quota) {
 	if len(list) == 0 {
 		return

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// replay is one attempt to load the backup files of a plan into a store.
+// replay is one attempt to load a chosen sequence of backup files into a store.
 type replay struct {
 	*extraction
 	disk   fsys.FS // the file system of dir
@@ -76,8 +76,8 @@ func (r *replay) applyChanges(src *reader) error {
 		if r.passed = r.plan.at.compare(next) < 0; r.passed {
 			return nil
 		}
-		// Stamps from different members may be out of order. The time of a state is the latest stamp so far,
-		// unless a clock has gone back.
+		// Timestamps from different members may be slightly out of order, so keep the latest one. A larger step back
+		// means that a clock was set back, and is accepted.
 		if lag := r.point.Time.Sub(next.Time); lag > 0 && lag <= maxCommitDelay {
 			next.Time = r.point.Time
 		}

@@ -23,7 +23,7 @@ type Series struct {
 	omitted []File // the files of changes that Without has removed
 }
 
-// newSeries returns the backup series with those of the files that belong to it.
+// newSeries returns the named backup series. It ignores the listed files that don't belong to that series.
 func newSeries(name string, listed []target.File) *Series {
 	files := make([]File, 0, len(listed))
 	for _, l := range listed {

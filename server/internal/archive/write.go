@@ -35,7 +35,7 @@ type FullOptions struct {
 	Confirm  func(Summary) error // called last; if it fails, no file appears. It may be nil.
 }
 
-// WriteFull streams a full backup of v to t. The result has no Tag.
+// WriteFull streams a full backup of v to t. The field Tag of the result is not set.
 func WriteFull(ctx context.Context, t target.Target, v journal.View, opt FullOptions) (File, Summary, error) {
 	st, err := v.State()
 	if err != nil {
@@ -70,7 +70,8 @@ func WriteFull(ctx context.Context, t target.Target, v journal.View, opt FullOpt
 // ChangesOptions configures [WriteChanges].
 type ChangesOptions struct {
 	WriteOptions
-	// From and FromRevision are the state after which the file begins. The default is the start of the journal.
+	// From and FromRevision identify the state of the store after which the incremental backup begins. By default, it
+	// begins with the oldest change that awaits backup.
 	From         journal.Position
 	FromRevision int64
 	// Since is the Time of the previous backup file, or zero. The view of the store that is backed up must have all
@@ -79,8 +80,8 @@ type ChangesOptions struct {
 	// is later.
 	Since, Until, Now time.Time
 	Clocks            Clocks
-	// MaxBytes ends the file of changes early, after the entry with which it reaches this size. The Time of such a file
-	// is just before the time of the next entry, but no later than Until. 0: no limit.
+	// MaxBytes limits the size of the file, which ends with the entry that reaches the limit. The file's Time is then
+	// just before that of the next entry, but no later than Until. 0 means no limit.
 	MaxBytes int64
 }
 
@@ -102,7 +103,7 @@ func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt Chan
 		if f.Empty() {
 			return opt.Clocks, nil
 		}
-		// The journal is trimmed after the upload, so this is the last chance to notice a wrong entry.
+		// Check that each entry follows the previous one. After the upload, the store deletes its copy of the entries.
 		at := f.From
 		err := v.Entries(ctx, f.From.Seq, f.To.Seq, func(en *journal.Entry) error {
 			if at = at.Next(en.Stamp, en.Revision); at != en.Position {
@@ -114,7 +115,7 @@ func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt Chan
 	})
 }
 
-// nextChanges returns the description from which the next file of changes gets its name, that file's size before
+// nextChanges describes the next incremental backup. It returns the fields of the file's name, its size before
 // compression, and whether it changes a quota.
 func nextChanges(
 	ctx context.Context, v journal.View, times header, opt ChangesOptions,
