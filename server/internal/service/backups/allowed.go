@@ -8,18 +8,19 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// openTarget opens a backup target if this member's configuration allows it. The service must open targets in no other
-// way: the settings may have been accepted by another member, or before this member had its list.
+// openTarget opens a backup target if this member's allowlist permits it. Always open targets this way: the backup
+// settings may have been accepted by another member, or before this member had an allowlist.
 func (s *backups) openTarget(ctx context.Context, c target.Config, opt target.Options) (target.Target, error) {
 	opt.Allowed = s.allowed
 	opt.Unreserved = func() int64 { return s.disk().Free }
 	return open(fsys.NewContext(ctx, s.Files()), c, opt)
 }
 
-// open is a variable so that tests can have buckets in virtual time.
+// open is a variable so that tests can substitute fake S3 buckets.
 var open = target.Open
 
-// warnOfUnpinnedCredentials logs a warning if the cluster's settings could send this member's credentials anywhere.
+// warnOfUnpinnedCredentials logs a warning if a change of the backup settings could make this member send its S3
+// credentials to any server.
 func (s *backups) warnOfUnpinnedCredentials(ctx context.Context) {
 	if s.allowed == nil && target.HasCredentials(ctx) {
 		s.Log.Warn(wording.Expand("this member has credentials for S3, but no {--backup-allow}: " +

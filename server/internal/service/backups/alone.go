@@ -16,11 +16,12 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// Choosing an uploader and recording its progress are writes. So when the cluster can't write, and when a member stops,
-// that member saves its data alone: it adds the files that the target lacks, and changes nothing else. A store has only
-// committed changes, so the files of several members can overlap but not contradict each other.
+// Regular backups need Raft commands, to choose the uploading member and to record its progress. So when the cluster
+// can't commit, and when a member stops, that member backs up its data alone: it uploads the missing files, and changes
+// nothing else. A store has only committed changes, so the files of several members can overlap but not contradict each
+// other.
 
-// saved is the outcome of a member's attempts to save one state of its store alone. The backup record doesn't show it.
+// saved is the outcome of a member's attempts to back up one state of its store by itself. It is not replicated.
 type saved struct {
 	version, end uint64         // identify the state: the version of the backup record, and the end of the journal
 	point        *archive.Point // where the changes on the target end; nil until an attempt has succeeded
@@ -29,19 +30,20 @@ type saved struct {
 	err          error          // why the last attempt of saveWhileStuck has failed
 }
 
-// errBehind means that a member has nothing to save.
+// errBehind means that the backups already have newer data than this member.
 const errBehind = refusal("the target already has newer data than this member; see `muster backup list --from TARGET`")
 
-// readOnly reports whether this member knows that it can't change the backup record now.
+// readOnly reports whether this member knows that the cluster can't commit writes now.
 func (s *backups) readOnly() bool { return s.Node.Glance().Leader == 0 || s.writesRefused() }
 
-// writesRefused reports whether the cluster has fewer members with data than min-copies demands.
+// writesRefused reports whether fewer members can store writes than the cluster setting min-copies requires.
 func (s *backups) writesRefused() bool {
 	d := s.Node.Status().Degraded
 	return d != nil && d.Refused
 }
 
-// savedSince returns what this member has saved alone since the backup record became st and the store last changed.
+// savedSince returns the outcome of the last backup that this member made by itself. The outcome is empty if the store
+// or the replicated backup state st has changed since then.
 func (s *backups) savedSince(st *state) saved {
 	end := s.journal.State().End.Seq
 	if own := s.saved.Load(); own != nil && own.version == st.version && own.end == end {
@@ -50,8 +52,8 @@ func (s *backups) savedSince(st *state) saved {
 	return saved{version: st.version, end: end}
 }
 
-// saveWhileStuck saves this member's data whenever the store has stopped changing, and no uploader can be expected to
-// ship its last changes.
+// saveWhileStuck backs up this member's data by itself whenever the store has stopped changing and the regular uploads
+// are stuck, for example after the loss of the quorum.
 func (s *backups) saveWhileStuck(ctx context.Context) {
 	var retry backoff
 	var last journal.State
@@ -64,7 +66,7 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 			continue
 		}
 		now := s.uploaderTime(st)
-		// An election or a short partition is not worth a full backup before its time.
+		// Don't take a full backup ahead of schedule just because of an election or a short partition.
 		mayTakeFull := s.writesRefused() || !st.nextFull(st.policy.every, now).After(now)
 		pending := st.policy.maxLoss > 0 && (!s.allShipped() || !st.LastFile.IsZero())
 		abandoned := !s.allShipped() && st.shippingIsLate(now) && !st.uploaderFails() // for example, the disks are full
@@ -79,7 +81,7 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 		own := s.savedSince(st)
 		if err == nil || errors.Is(err, errBehind) {
 			own.err = nil
-			// Keep checking the target while min-copies refuses writes, because the status can still be OK then.
+			// Keep checking the backup target while writes are refused for too few copies: the status can still be OK.
 			done, retry = !s.writesRefused(), backoff{until: time.Now().Add(maxCheckInterval)}
 		} else if ctx.Err() == nil && !errors.Is(err, context.Canceled) && !s.changedSince(st) {
 			if own.err == nil {
@@ -92,8 +94,8 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 	}
 }
 
-// saveAtStop saves the changes that this member has applied, which include all that it has acknowledged. It can't leave
-// them to the other members, because those may be about to stop too.
+// saveAtStop backs up the changes that this stopping member has applied, which include all that it has acknowledged. It
+// can't rely on the other members, because they may be about to stop too.
 func (s *backups) saveAtStop(ctx context.Context) {
 	defer s.storeLastCatalog(ctx)
 	st, end := s.current(), s.journal.State().End.Seq
@@ -133,8 +135,9 @@ func (s *backups) serveSave(_ context.Context, r *http.Request) (any, error) {
 	return response, nil
 }
 
-// saveAlone ships the changes that the target lacks. It then takes a full backup if wantsFull returns true; restorable
-// says whether the target can already restore this member's state. After a nil error, the target can restore that state.
+// saveAlone backs up this member's state without needing a quorum. It uploads the changes that the backups lack, and
+// then takes a full backup if wantsFull returns true. wantsFull is told whether the state can already be restored. If
+// saveAlone returns no error, the state can be restored.
 func (s *backups) saveAlone(ctx context.Context, wantsFull func(restorable bool) bool) (got saved, err error) {
 	err = s.saving.do(ctx, func() error {
 		st := s.current()
@@ -189,7 +192,8 @@ func (s *backups) saveAlone(ctx context.Context, wantsFull func(restorable bool)
 	return got, err
 }
 
-// openExisting opens the target and lists the series, if an uploader has begun it there. It writes nothing.
+// openExisting opens the backup target and lists this cluster's files. It writes nothing, and fails if the cluster has
+// not begun to write backups there.
 func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Series, err error) {
 	switch old, known := st.Disks[u.self.ID]; {
 	case !st.On || st.err != nil:
@@ -206,8 +210,8 @@ func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Seri
 	if err == nil && len(s.Fulls) == 0 && !archive.IsSeries(ctx, u.target, u.series) {
 		err = fmt.Errorf("%s does not have the series %s", u.target, u.series)
 	}
-	// Read the catalog only if the backup record is not enough. The record lists a limited number of damaged files.
-	// And if it has no Writers, findForeign can't notice a catalog that was written under newer settings.
+	// Read the backup catalog only if the replicated state st is not enough: st lists a limited number of damaged
+	// files, and without st.Writers, findForeign can't notice a catalog that was written under newer settings.
 	if err == nil && (len(st.Damage) > 0 || len(st.Writers[cmp.Or(st.Markers[u.self.ID], st.Marker)]) == 0) {
 		s.Catalog, err = archive.ReadCatalog(ctx, u.target, u.series, s.Catalogs)
 		s.SetCatalog(s.Catalog)
@@ -218,7 +222,7 @@ func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Seri
 	return s, err
 }
 
-// checkMissedKeys returns an error if this member would write plain text after an encrypted file.
+// checkMissedKeys returns an error if the newest backup is encrypted, but this member has no public key.
 func (u *uploader) checkMissedKeys(ctx context.Context, s *archive.Series) error {
 	if len(u.policy.Recipients) > 0 {
 		return nil
@@ -230,8 +234,9 @@ func (u *uploader) checkMissedKeys(ctx context.Context, s *archive.Series) error
 	return err
 }
 
-// lastKnownCurrent returns the latest time, up to now, at which v is known to have been the cluster's state. A command
-// follows all writes that were acknowledged before it was proposed, so each time in the journal and the record counts.
+// lastKnownCurrent returns the latest time, up to now, at which the view v is known to have had all of the cluster's
+// writes. Any timestamp in v's pending changes or in r is such a time, because a command follows all writes that were
+// acknowledged before it was proposed.
 func lastKnownCurrent(ctx context.Context, v journal.View, r *backupRecord, now time.Time) (time.Time, error) {
 	j, times := v.Journal(), []time.Time{r.shippedUntil(now), r.Inventory.Time, r.Dropped}
 	if f := r.newest(); f != nil && f.Position == j.End {
@@ -250,7 +255,8 @@ func lastKnownCurrent(ctx context.Context, v journal.View, r *backupRecord, now 
 	return now, err
 }
 
-// shipRest writes the changes of v that s lacks, and adds the new files to s. It returns the end of the last file.
+// shipRest uploads the changes of v that the backups s lack, and adds the new files to s. It returns the restore point
+// at the end of the last file.
 func (u *uploader) shipRest(
 	ctx context.Context, v journal.View, r *backupRecord, s *archive.Series, until time.Time,
 ) (end archive.Point, _ error) {

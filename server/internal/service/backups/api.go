@@ -40,7 +40,8 @@ type Status struct {
 	OK       bool      `json:"ok"`
 	Problems []Problem `json:"problems"`
 	Notes    []string  `json:"notes,omitempty"` // facts that need no action, such as a past gap
-	// ReadOnly is set if the member has no quorum, or if min-copies refuses writes. Client.Save still works then.
+	// ReadOnly is set if the member has no quorum, or if writes are refused for too few copies. Client.Save still
+	// works.
 	ReadOnly bool `json:"read_only,omitempty"`
 
 	LastFull *Full          `json:"last_full,omitempty"` // the newest verified full backup
@@ -59,7 +60,7 @@ type Status struct {
 	VerifyJob Job   `json:"verify_job,omitzero"` // see Client.Verify
 }
 
-// Problem is a fault that needs an operator's attention. Code is the code of the same reason in `muster why`.
+// Problem is a fault of the backups that needs an operator's attention. `muster why` reports it under the same Code.
 type Problem struct {
 	Code string `json:"code"`
 	Text string `json:"text"`

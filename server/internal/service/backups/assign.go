@@ -17,8 +17,8 @@ type assigner struct {
 	search   backoff   // delays the next attempt to replace an active uploader
 }
 
-// assign runs on the leader. It replaces the member that uploads the backups if that member is gone, fails, is remote,
-// or is the leader itself.
+// assign runs on the leader. It replaces the member that uploads the backups if that member is gone, fails, is in the
+// standby region, or is the leader itself.
 func (s *backups) assign(ctx context.Context, _ uint64) {
 	a := assigner{backups: s}
 	for ctx.Err() == nil {
@@ -40,7 +40,7 @@ const (
 	maxSearchPause = 5 * time.Minute
 )
 
-// step starts a new backup series or replaces the uploader, if either is needed.
+// step starts a new folder of backups, or chooses another member to upload them, if either is needed.
 func (a *assigner) step(ctx context.Context, st *state) error {
 	if a.paused() {
 		return nil
@@ -103,9 +103,9 @@ func isUsable(m cluster.MemberStatus, members *cluster.Status) bool {
 	return m.ID == members.Self.ID || m.Active && m.Connected && m.Progress != "snapshot" && !stalled
 }
 
-// candidates returns the members that could upload the backups in place of the current uploader. The list begins with
-// the next higher ID, so that the followers take turns, and ends with the leader and the remote members. All members
-// keep their history until it is uploaded, so an uploader that lags would cost them space.
+// candidates returns the members that could take over the backup uploads from current. The list begins with the next
+// higher ID, so that the followers take turns, and ends with the leader and then the standby region. An uploader that
+// lags would cost space on all members, because they keep their history until it is uploaded.
 func candidates(members *cluster.Status, current cluster.NodeID) (list []cluster.MemberStatus) {
 	var before, leader, remote []cluster.MemberStatus
 	for _, m := range members.Members {
@@ -124,7 +124,7 @@ func candidates(members *cluster.Status, current cluster.NodeID) (list []cluster
 	return slices.Concat(list, before, leader, remote)
 }
 
-// withoutRemote returns a copy of members that lacks the remote ones.
+// withoutRemote returns a copy of members without those in the standby region.
 func withoutRemote(members []cluster.MemberStatus, p cluster.Policy) []cluster.MemberStatus {
 	return slices.DeleteFunc(slices.Clone(members), func(m cluster.MemberStatus) bool { return p.IsRemote(m.Member) })
 }

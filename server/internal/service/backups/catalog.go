@@ -16,8 +16,8 @@ type catalog struct {
 
 	latest atomic.Pointer[archive.Catalog]
 
-	// exclusive is locked while the catalog is stored, files are deleted, or a hold is changed. It guards the
-	// fields below.
+	// exclusive is held while the catalog is uploaded, backup files are deleted, or a named restore point is changed.
+	// It guards the fields below.
 	exclusive mutex
 	stored    archive.Catalog // the last catalog that this uploader has stored
 	newest    uint64          // the highest generation that may be on the target
@@ -35,7 +35,7 @@ func newCatalog(s *archive.Series, uptime time.Duration) *catalog {
 	return c
 }
 
-// uptime returns the current value of archive.Catalog.Uptime, which is never 0.
+// uptime returns the total time for which backups have run, which is never 0; see archive.Catalog.Uptime.
 func (c *catalog) uptime() time.Duration { return time.Since(c.start) }
 
 // current returns the backup catalog with the latest state of each file. The caller must not modify its slices.
@@ -62,7 +62,7 @@ func (m *maintainer) updateCatalog(ctx context.Context) {
 func (m *maintainer) storeCatalog(ctx context.Context) error {
 	c := m.catalog
 	return c.exclusive.do(ctx, func() error {
-		// The newest catalog is another one if this uploader's was deleted, or if its predecessor wrote late.
+		// Force an upload if this member's last catalog was deleted, or if the previous uploader wrote a later one.
 		if ids := m.files.Catalogs; m.rewriteCatalog || len(ids) == 0 || ids[0].Writer != c.writer || ids[0].Generation < c.newest {
 			c.stored, m.rewriteCatalog = archive.Catalog{}, false
 			for _, id := range ids {
@@ -77,8 +77,8 @@ func (m *maintainer) storeCatalog(ctx context.Context) error {
 	})
 }
 
-// storeLastCatalog adds the newest files to the stored catalog, if this member is the uploader and is about to stop
-// uploading. Readers can then tell if those files get lost. A restore needs no catalog, so a failure is only logged.
+// storeLastCatalog updates the stored list of backup files (the catalog) when this member is about to stop uploading,
+// so that readers can tell if the newest files get lost. A restore needs no catalog, so a failure is only logged.
 func (s *backups) storeLastCatalog(ctx context.Context) {
 	u := s.uploader.Load()
 	if u == nil || !u.isOpen() {

@@ -11,15 +11,15 @@ import (
 	"github.com/musterhq/muster/internal/wording"
 )
 
-// None is the value of Settings.SSE, or the only element of Settings.Recipients, that ends encryption.
-// As Settings.SSEKeyID, it selects the server's default key.
+// None turns encryption off if it is the value of Settings.SSE, or the only element of Settings.Recipients. As
+// Settings.SSEKeyID, it selects the S3 server's default key.
 const None = "none"
 
 // These are groups of settings, by their names in JSON.
 var (
-	// serverOptions say how the server of a bucket is reached.
+	// serverOptions are the settings for connecting to an S3 server.
 	serverOptions = []string{"s3_endpoint", "s3_region", "s3_path_style", "s3_ca_file"}
-	// safeguards protect the backups. Leaving one out must not weaken it.
+	// safeguards are the settings for retention and encryption. A request that omits one must not weaken it.
 	safeguards = []string{"keep", "grace", "encrypt_to", "s3_sse", "s3_sse_key_id"}
 )
 
@@ -61,7 +61,7 @@ func (s Settings) differences(o Settings) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return a[name] == b[name] })
 }
 
-// with returns s with the named settings of o.
+// with returns a copy of s in which the named settings have their values from o.
 func (s Settings) with(o Settings, names ...string) Settings {
 	to, from := s.values(), o.values()
 	for _, name := range names {
@@ -73,8 +73,9 @@ func (s Settings) with(o Settings, names ...string) Settings {
 // Change is a request to change the backup settings.
 type Change struct {
 	Settings
-	// Only names the settings that change, as in JSON. An empty one gets its default, which for encryption is none.
-	// If Only is nil, all settings change, except that empty settings of retention and encryption keep their values.
+	// Only lists the JSON names of the settings to change. A listed setting with an empty value gets its default, which
+	// for encryption is off. If Only is nil, all settings change, except that empty settings of retention and
+	// encryption keep their values.
 	//
 	// Members without [Feature2] ignore Only, so Settings should also have the values that don't change.
 	Only []string `json:"only,omitzero"`
@@ -125,7 +126,7 @@ func (c Change) hasAllLimits() bool {
 	return c.Every != "" && c.Keep != "" && c.MaxLoss != "" && c.MaxPending != 0
 }
 
-// logChanges logs each difference between the settings of two records. by names the origin of the change.
+// logChanges logs each backup setting that differs between before and after. by names the origin of the change.
 func (s *backups) logChanges(by string, before, after *backupRecord) {
 	old, current := before.Settings, after.Settings.withDefaults()
 	if old.Location != "" {

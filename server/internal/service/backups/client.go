@@ -26,7 +26,7 @@ func (c Client) Status(ctx context.Context) (Status, error) {
 	return admin.Get[Status](ctx, c.Admin, "/v1/backup")
 }
 
-// Set is like [Client.Change] without Change.Only.
+// Set replaces the backup settings. It is like [Client.Change] with a nil Change.Only.
 func (c Client) Set(ctx context.Context, s Settings) (Changed, error) {
 	return c.Change(ctx, Change{Settings: s})
 }
@@ -52,7 +52,7 @@ func (c Client) Ship(ctx context.Context) error {
 	return err
 }
 
-// Hold names a restore point, and keeps it until it is released. Without a position, that is the newest full backup.
+// Hold names a restore point, and keeps it until it is released. If h has no position, it keeps the newest full backup.
 func (c Client) Hold(ctx context.Context, h archive.Hold) (Held, error) {
 	return admin.Post[Held](ctx, c.Admin, "/v1/backup/hold", h)
 }
@@ -88,7 +88,7 @@ type requested struct {
 	Request uint64 `json:"request"`
 }
 
-// List describes the files of the cluster's backup series. The timeout is that of [Client.Target].
+// List describes the cluster's backup files. See [Client.Target] for the meaning of timeout.
 func (c Client) List(ctx context.Context, timeout time.Duration) (Listing, error) {
 	r := remote{c.Admin, timeout}
 	l, err := getWithin[Listing](ctx, r, "/v1/backup/list", nil)
@@ -101,8 +101,8 @@ func (c Client) List(ctx context.Context, timeout time.Duration) (Listing, error
 	return getRetrying[Listing](ctx, r, "/v1/backup/list", nil)
 }
 
-// listInPages is like [Client.List], but sends a request for each page. A series that has no catalog yet may have too
-// many pages for one request.
+// listInPages is like [Client.List], but sends a request for each page of the listing. Backups that have no catalog
+// (index) yet may have too many files to list in one request.
 func (r remote) listInPages(ctx context.Context) (Listing, error) {
 	st, err := getRetrying[Status](ctx, r, "/v1/backup", nil)
 	if err != nil {
@@ -121,9 +121,9 @@ func (r remote) listInPages(ctx context.Context) (Listing, error) {
 	return l, nil
 }
 
-// Target returns the folder of the cluster's series as the uploading member sees it. It can only be read.
-// Each request to the cluster ends after timeout. A request that fails because a member is gone is repeated
-// for another timeout, in which the cluster can choose a new uploader.
+// Target returns read-only access to the cluster's backup folder, through the member that uploads the backups. Each
+// request ends after timeout. A request that fails because a member is gone is retried for another timeout, so that the
+// cluster can choose a new uploading member.
 func (c Client) Target(timeout time.Duration) target.Target { return remote{c.Admin, timeout} }
 
 // chunk is a part of a backup file.
@@ -150,7 +150,7 @@ func (remote) String() string                                      { return "the
 // List returns errors.ErrUnsupported. Commands list the backup files page by page, with ReadDir.
 func (remote) List(context.Context, string) ([]target.File, error) { return nil, errors.ErrUnsupported }
 
-// readRetryPause is the time between two attempts to read through the cluster.
+// readRetryPause is the time between two attempts to read backup files through a member.
 const readRetryPause = 100 * time.Millisecond
 
 // getRetrying repeats a request until it succeeds or is refused, or until r.timeout has passed since its first failure.
@@ -175,7 +175,8 @@ func isRefusal(err error) bool {
 	return ok && slices.Contains(codes, e.Code)
 }
 
-// readFailure explains the last error of a read. A read changes nothing, so its outcome is never unknown.
+// readFailure returns the error to report for a failed read of the backups. The error never says that the outcome is
+// unknown, because a read changes nothing.
 func readFailure(err error) error {
 	if e, ok := errors.AsType[*admin.Error](err); ok {
 		err = &admin.Error{Code: admin.CodeFailed, Message: e.Message, Outcome: admin.DidNotHappen}
@@ -189,7 +190,7 @@ func getWithin[Response any](ctx context.Context, r remote, path string, query u
 	return admin.Get[Response](ctx, r.admin, path+"?"+query.Encode())
 }
 
-// ReadDir returns no folders. Each request asks for one page of S3, so the timeout applies to each page.
+// ReadDir lists only files, not subfolders. It sends one request per S3 page, so the timeout applies to each page.
 func (r remote) ReadDir(ctx context.Context, folder, after string, limit int) (out target.Page, _ error) {
 	for {
 		query := url.Values{"folder": {folder}, "after": {after}, "limit": {strconv.Itoa(cmp.Or(limit, 1000))}}

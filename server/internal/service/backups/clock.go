@@ -14,15 +14,15 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// dissent is the largest disagreement between clocks that files of changes must still record. It outlasts the
-// disagreement, because the entries from that time may be shipped much later, and empty files are deleted.
+// dissent is the largest clock skew that future incremental backups must still record. It is kept after the clocks
+// agree again, because the affected entries may be uploaded much later, and because empty backup files get deleted.
 type dissent struct {
 	mu   sync.Mutex
 	size time.Duration
 	seq  uint64 // the end of the journal when clocks last disagreed
 }
 
-// noteDissent records that another clock is ahead by d.
+// noteDissent records a clock skew of d, to be noted in the next incremental backups.
 func (s *backups) noteDissent(d time.Duration) {
 	j := s.journal.State()
 	s.dissent.mu.Lock()
@@ -42,8 +42,8 @@ func (s *backups) readClock(ctx context.Context) cluster.Time {
 	return t
 }
 
-// timeOfFile returns the current time and the state of the clocks, for a file of changes that begins at from.
-// since is the time of the previous file.
+// timeOfFile returns the timestamp for an incremental backup that begins at from, and how well the members' clocks
+// agree. since is the time of the previous backup file.
 func (s *backups) timeOfFile(ctx context.Context, from journal.Position, since time.Time) (time.Time, archive.Clocks) {
 	t := s.readClock(ctx)
 	if back := since.Sub(t.Now); back > archive.ClockTolerance && !t.Confirmed { // the clock was set during a restart
@@ -57,12 +57,11 @@ func (s *backups) timeOfFile(ctx context.Context, from journal.Position, since t
 	return t.Now, archive.Clocks{Compared: true, Confirmed: t.Confirmed}
 }
 
-// correctionPeriod begins when a clock is set back during a restart. Within this period, afterRestart assumes that a
-// further restart may have corrected the clock.
+// correctionPeriod is how long after a restart that set the clock back another restart may count as correcting it.
 const correctionPeriod = 7 * 24 * time.Hour
 
-// recordJumps compares the cluster's time with the monotonic clock until ctx ends, and records each jump. shipped is
-// the last shipment before this uploader began, or nil.
+// recordJumps records each jump of the cluster's wall clock against the monotonic clock, until ctx ends. shipped is the
+// last restore point that was uploaded before this uploader began, or nil.
 func (u *uploader) recordJumps(ctx context.Context, shipped *point) {
 	var confirmed clock.Reading // the last confirmed time
 	for ; ctx.Err() == nil; _ = wait.Sleep(ctx, clockCheckInterval/2) {
@@ -95,14 +94,15 @@ func (u *uploader) recordJumps(ctx context.Context, shipped *point) {
 	}
 }
 
-// afterRestart returns the jumps after a restart, during which the time has moved from restart.From to restart.To.
+// afterRestart returns the list of clock jumps, updated for a restart during which the clock went from restart.From to
+// restart.To.
 func afterRestart(jumps []archive.Jump, restart archive.Jump) []archive.Jump {
 	if restart.Back() > archive.ClockTolerance {
 		return archive.AppendJump(jumps, restart)
 	}
 	jumps = slices.Clone(jumps)
 	for i, j := range jumps {
-		// If the clock was corrected during this stop, all timestamps since j are too early.
+		// If this restart may have undone the jump j, extend j: all timestamps since then may be too early.
 		if j.Restart && -restart.Back() >= j.Back() && restart.From.Sub(j.To) < correctionPeriod {
 			jumps[i].Seq = restart.Seq
 		}
@@ -117,8 +117,8 @@ func (s *backups) peekClock() cluster.Time {
 	return s.Node.ClusterTime(ctx)
 }
 
-// uploaderTime returns the time by which deadlines are checked. Of two clocks that disagree, it takes the one that is
-// closer to the last time that the uploader has recorded.
+// uploaderTime returns the current time for deciding whether a backup is overdue. If two clocks disagree, it uses the
+// one that is closer to the time of the last upload.
 func (s *backups) uploaderTime(st *state) time.Time {
 	if !st.On {
 		return s.Member.Clock.Now()
@@ -132,7 +132,7 @@ func (s *backups) uploaderTime(st *state) time.Time {
 	return nearest(last, t.Now.Add(t.Dissent), t.Now)
 }
 
-// notesOnClocks returns a note for the backup status if clocks disagree, and no majority decides.
+// notesOnClocks returns a note for the backup status if the members' clocks differ and no majority of them agrees.
 func (s *backups) notesOnClocks() []string {
 	d := s.peekClock().Dissent
 	if d == 0 {

@@ -43,8 +43,8 @@ func (s *backups) retryConfiguration(ctx context.Context, settings Settings) {
 	}
 }
 
-// tryConfiguration applies to the cluster what has changed in this member's configuration. The other settings
-// stay, so an operator's `muster backup set` survives a restart.
+// tryConfiguration applies the backup settings that have changed in this member's configuration to the cluster. It
+// leaves the others alone, so an operator's `muster backup set` survives a restart.
 func (s *backups) tryConfiguration(ctx context.Context, given Settings) error {
 	ctx, cancel := context.WithTimeout(ctx, s.RequestTimeout)
 	defer cancel()
@@ -142,9 +142,9 @@ func (c *configurations) update(self string, given Settings, members []cluster.M
 	return changed
 }
 
-// applicable returns the names of the backup settings that the cluster should take from a member's configuration,
-// given. changed names the settings in which given differs from previous, and current holds the cluster's settings. The
-// result is not nil.
+// applicable returns the names of the backup settings that the cluster should take from a member's configuration. given
+// is that configuration, previous is its former value, and changed names their differences. current holds the cluster's
+// settings. The result is not nil.
 func applicable(changed []string, previous, given, current Settings) []string {
 	names := []string{}
 	moved := current.Location != previous.Location && current.Location != given.Location // by `muster backup set`
@@ -156,7 +156,7 @@ func applicable(changed []string, previous, given, current Settings) []string {
 		removed := given.values()[name] == ""
 		switch {
 		case moved && (slices.Contains(serverOptions, name) || current.IsDirectory() && strings.HasPrefix(name, "s3_")):
-			// The option describes another target.
+			// Skip the option, because it describes a backup target that the cluster doesn't use.
 		case removed && (slices.Contains(overridden, name) || defaultMayWeaken(name, current)):
 		default:
 			names = append(names, name)
@@ -175,7 +175,7 @@ func defaultMayWeaken(name string, s Settings) bool {
 	return slices.Contains(safeguards, name)
 }
 
-// checksum returns the value of record.Configuration for a configuration.
+// checksum returns the hash of s that is stored in backupRecord.Configuration.
 func checksum(s Settings) string {
 	encoded, _ := json.Marshal(s) // can't fail for these types
 	return fmt.Sprintf("%x", sha256.Sum256(encoded))
@@ -211,7 +211,7 @@ func (r *backupRecord) inferConfiguration(given Settings) Settings {
 	if search(slices.Collect(maps.Keys(all))) {
 		return guess.settings()
 	}
-	// It is unknown what has changed. Only a change that can't lose or expose a backup is assumed.
+	// The changed settings are unknown, so consider only those that can't lose or expose a backup.
 	harmless := []string{"every", "max_loss", "max_pending"}
 	if len(r.Settings.Recipients) == 0 {
 		harmless = append(harmless, "encrypt_to")

@@ -94,8 +94,8 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	}
 	sameTarget := old.On && old.Settings.Config == p.Config // other settings can be changed while the target is down
 	if !sameTarget && slices.ContainsFunc(p.features(), func(f cluster.Feature) bool { return !members.Features.Has(f) }) {
-		// Requiring a feature can't be undone, so the target is probed first. This probe names no series,
-		// so that it leaves no folder behind if Require fails.
+		// Test the backup target first, because requiring a cluster feature can't be undone. The test names no backup
+		// folder, so that it leaves none behind if Require fails.
 		if err := refuseUnlessOneWrites(s.probeAll(ctx, &backupRecord{Settings: p.Settings}, members.Members, true)); err != nil {
 			return nil, err
 		}
@@ -138,7 +138,7 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	return changed, err
 }
 
-// seriesFor returns the name of the backup series that the cluster continues or begins.
+// seriesFor returns the name of the folder for the cluster's backups: the current one, or a new one.
 func (r *backupRecord) seriesFor(members *cluster.Status) string {
 	if r.Owner != ownerOf(members) {
 		return newSeriesName(members)
@@ -146,7 +146,7 @@ func (r *backupRecord) seriesFor(members *cluster.Status) string {
 	return r.Series
 }
 
-// require makes the cluster require the features that p needs.
+// require makes the cluster require of all members the features that the backup settings p need.
 func (s *backups) require(ctx context.Context, p policy) error {
 	for _, feature := range p.features() {
 		if err := s.Node.Require(ctx, feature); err != nil {
@@ -164,7 +164,8 @@ func refuseUnlessOneWrites(probes []probe) error {
 	return refusal(fmt.Sprintf("nothing was changed, because no member can write to the target: %v", probes[0].err))
 }
 
-// set switches backups on with the given settings. keysChosen says that the operator has named keys, or plain text.
+// set switches backups on with the given settings. keysChosen is true if the operator has explicitly chosen public keys
+// or no encryption.
 func (r *backupRecord) set(settings Settings, keysChosen bool, series string, members *cluster.Status, now time.Time) {
 	moved := !settings.HasAddressOf(r.Settings)
 	if series != r.Series || moved {
@@ -173,7 +174,7 @@ func (r *backupRecord) set(settings Settings, keysChosen bool, series string, me
 	if !r.On || r.Settings.MaxLoss == MaxLossOff && settings.MaxLoss != MaxLossOff {
 		r.Since = now
 	}
-	// After a change of the keys, a full backup makes the new keys sufficient for a restore.
+	// Schedule a full backup if the encryption keys change, so that a restore needs only the new keys.
 	r.FullDue = r.FullDue || !r.On || !slices.Equal(settings.Recipients, r.Settings.Recipients)
 	if !r.On || settings.Config != r.Settings.Config {
 		r.Failures = nil
@@ -186,8 +187,8 @@ func (r *backupRecord) set(settings Settings, keysChosen bool, series string, me
 		delete(r.Failures, taskShip)
 	}
 	r.Settings = settings
-	// Skip checkPrevious if the operator has chosen the keys. Also skip it after a change of the target or
-	// `backup off`, because the old series may not be found then.
+	// Skip the check of the pre-recovery backups (checkPrevious) if the operator has chosen the encryption keys. Also
+	// skip it after a change of the target or `backup off`, because those backups may not be found then.
 	if r.Previous != "" && (keysChosen || moved || !r.On) {
 		r.leavePrevious(!keysChosen)
 	}
@@ -253,7 +254,8 @@ func (s *backups) serveDismiss(ctx context.Context, _ *http.Request) (any, error
 	return done, err
 }
 
-// serveJob returns a handler that requests a job. job selects that job in the replicated backup record.
+// serveJob returns a handler that requests a full backup or a verification. job returns the matching field of the
+// replicated backup state.
 func (s *backups) serveJob(what string, job func(*backupRecord) *Job) admin.Func {
 	return func(ctx context.Context, _ *http.Request) (any, error) {
 		response := requested{Done: what + " is requested"}

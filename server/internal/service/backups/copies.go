@@ -14,12 +14,12 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// A cluster that runs on copies of the members' disks has the same record as the original. It must neither write to
-// the original's series nor delete from it. Each of these findings makes a cluster start a new series:
+// A clone, a cluster that runs on copies of the members' disks, has the same backup state as the original. It must
+// neither write to the original's backup folder nor delete from it. So a cluster moves to a new folder in these cases:
 //
-//   - Its data directories are copies in another place. A copy then never touches the series.
-//   - A catalog is from an uploader that its record doesn't have. This finds clones of whole disks, also idle ones.
-//   - A file has a state that it never had. This finds copies that run a release without catalogs.
+//   - Its data directories are copies in another place. Such a clone never touches the original's folder.
+//   - An unknown process has written a backup catalog. This detects clones of whole disks, even idle ones.
+//   - A backup file has a state that this cluster never had. This detects clones that run a release without catalogs.
 
 // diskID identifies the data directory of a member.
 type diskID struct {
@@ -68,7 +68,7 @@ func (u *uploader) checkDisks(ctx context.Context) error {
 	return u.update(ctx, func(e *edit) { e.Disks = disks })
 }
 
-// checkWriters starts a new backup series if another copy of the cluster has written to s.
+// checkWriters moves to a new backup folder if a clone of this cluster has written to the current one, s.
 func (u *uploader) checkWriters(ctx context.Context, s *archive.Series, marker string) error {
 	if err := u.readIndex(ctx); err != nil { // so that no file of this cluster is newer than the local journal
 		return err
@@ -82,8 +82,8 @@ func (u *uploader) checkWriters(ctx context.Context, s *archive.Series, marker s
 		return err
 	}
 	if u.isOpen() && len(s.Catalogs) > 0 && u.current().Epoch == u.epoch {
-		// Both copies run, and this one was first. A catalog from an unknown writer makes the other leave too,
-		// so that nobody deletes from the series.
+		// This cluster was here first, and the clone is running too. Write a catalog under an unknown writer ID, so
+		// that the clone also moves to a new folder, and neither deletes the old backups.
 		c := s.NewCatalog()
 		c.Time, c.Holds = u.Clock.Now(), u.current().Holds
 		id := archive.CatalogID{Generation: s.Catalogs[0].Generation + finalLead, Writer: archive.NewWriter()}
@@ -99,7 +99,7 @@ func (u *uploader) checkWriters(ctx context.Context, s *archive.Series, marker s
 // makes this catalog still sort as the newest when the clone next lists them.
 const finalLead = 1000
 
-// leaveSeries starts a new backup series, and returns errReplaced.
+// leaveSeries moves the cluster's future backups to a new folder, and returns errReplaced to end this uploader.
 func (u *uploader) leaveSeries(ctx context.Context, cause string) error {
 	members := u.Node.Status()
 	err := u.update(ctx, func(e *edit) {
@@ -133,7 +133,7 @@ func (r *backupRecord) addWriter(writer string, catalogs []archive.CatalogID) {
 			known = append(known, id.Writer)
 		}
 	}
-	// The writers of folders that are no longer in use stay under the empty marker.
+	// Keep the writer IDs of backup folders that are no longer in use under the key "".
 	writers := map[string][]string{}
 	for _, marker := range slices.Sorted(maps.Keys(r.Writers)) {
 		all := r.Writers[marker]
@@ -145,9 +145,9 @@ func (r *backupRecord) addWriter(writer string, catalogs []archive.CatalogID) {
 	writers[r.Marker], r.Writers = known, writers
 }
 
-// findForeign returns the first file of s that ends at a state that v never had. If there is none, it returns the newest
-// catalog if an unknown uploader wrote it, and otherwise the zero File. Unless v is out of date, such a file means that
-// the members' disks were copied or rolled back, and that the other copy of the cluster has continued the series.
+// findForeign looks in s for a backup file from another copy of the cluster. It returns the first file that ends at a
+// state that v never had, or else the newest catalog if an unknown process wrote it, or else the zero File. Unless v is
+// out of date, such a file means that the members' disks were copied or rolled back.
 func (r *backupRecord) findForeign(ctx context.Context, v journal.View, s *archive.Series, marker string) (first archive.File, err error) {
 	j := v.Journal()
 	unmatched, last := map[journal.Position]archive.File{}, j.Start.Seq
@@ -165,7 +165,8 @@ func (r *backupRecord) findForeign(ctx context.Context, v journal.View, s *archi
 			first = f
 		}
 	}
-	// The writers of all folders count, because an operator may have copied the catalog. Release 0.3.0 drops r.Writers.
+	// Accept the writer IDs of all backup folders, because an operator may have copied the catalog. Skip the check if
+	// this folder has no known writers, because release 0.3.0 drops r.Writers.
 	known := slices.Concat(slices.Collect(maps.Values(r.Writers))...)
 	for _, id := range s.Catalogs {
 		if id.Generation == s.Catalogs[0].Generation && len(r.Writers[marker]) > 0 && !slices.Contains(known, id.Writer) {

@@ -29,7 +29,7 @@ type wanted struct {
 // isIn reports whether the backup series s has the missing files again.
 func (w wanted) isIn(s *archive.Series) bool { return lastReached(s, w.After) >= w.Through }
 
-// maxDamage limits the reports in the replicated backup record. All further damage is merged into one report.
+// maxDamage limits the replicated reports of damaged backup files. All further damage is merged into one report.
 const maxDamage = 16
 
 // addDamage adds or replaces a report of a damaged backup file. Newer restore points may need the damaged file, so a
@@ -84,7 +84,7 @@ func lastReached(s *archive.Series, seq uint64) uint64 {
 // replicated backup state from before the files were listed.
 func (m *maintainer) findMissing(st *state) (found []damage) {
 	if len(m.files.Missing) > 0 {
-		// A file that has expired may have been deleted by a rule of the bucket, or by a release without catalogs.
+		// Ignore missing files that have expired. A lifecycle rule or an older release may have deleted them.
 		unwanted := namesOf(m.unwanted(st))
 		m.files.Missing = slices.DeleteFunc(m.files.Missing, func(f archive.File) bool { return unwanted[f.Name] })
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// maxCopyDelay limits how long a backup file stays after it was merged. Commands that have already listed it can
-// finish.
+// maxCopyDelay is the longest time for which a backup file is kept after it was merged into a larger one. The delay
+// lets commands finish that have already listed the file.
 const maxCopyDelay = 5 * time.Minute
 
 // deletion is a backup file that is due to be deleted.
@@ -55,11 +55,11 @@ func (m *maintainer) dueDeletions(mayExpire bool) (due []deletion) {
 	return due
 }
 
-// deleteBatch is the number of backup files that are deleted before the settings and holds are checked again.
+// deleteBatch is the number of backup files deleted between two checks of the settings and the named restore points.
 const deleteBatch = 8 * parallelFiles
 
-// deleteDue deletes the backup files that are due. A file that the target refuses to delete is not an error: buckets
-// protect young objects. It is tried again later.
+// deleteDue deletes the backup files that are due. A refused deletion is retried later, and is not an error, because a
+// bucket may lock recent objects.
 func (m *maintainer) deleteDue(ctx context.Context, mayExpire bool) (err error) {
 	refused, deleted := map[string]backoff{}, map[string]bool{}
 	due := slices.DeleteFunc(m.dueDeletions(mayExpire), func(d deletion) bool {
@@ -93,7 +93,7 @@ func (m *maintainer) deleteDue(ctx context.Context, mayExpire bool) (err error) 
 		}
 	}
 	m.files = m.files.Without(func(name string) bool { return deleted[name] })
-	// A report of damage ends only after its file is gone. Otherwise the file would be reported again.
+	// Remove damage reports only now that their files are deleted, or the files would be reported again.
 	return cmp.Or(err, fileErr, m.update(ctx, func(e *edit) {
 		e.Damage = slices.DeleteFunc(e.Damage, func(d damage) bool { return deleted[d.Name] })
 		e.Inventory.Locked = len(m.refused)
@@ -106,7 +106,7 @@ func (m *maintainer) checkMerged(
 	ctx context.Context, due []deletion, health map[string]archive.Health,
 ) (safe []deletion, err error) {
 	for _, d := range due {
-		// A bucket may refuse a deletion for weeks. Reading the merged file for each retry would cost too much.
+		// Skip the check on a retry. A bucket may refuse a deletion for weeks, and each read costs money.
 		if _, isRetry := m.refused[d.name]; d.into == nil || isRetry {
 			safe = append(safe, d)
 			continue
@@ -131,8 +131,8 @@ func (m *maintainer) checkMerged(
 
 var errNotTried = errors.New("the file was not tried")
 
-// deleteFiles deletes backup files, and returns the result for each. It first makes sure that this member still uploads
-// with the same settings and holds. It fails if the target is down.
+// deleteFiles deletes backup files, and returns the result for each. It first checks that this member is still the
+// uploader, and that the settings and the named restore points are unchanged. It fails if the target is down.
 func (m *maintainer) deleteFiles(ctx context.Context, files []deletion) ([]error, error) {
 	results := slices.Repeat([]error{errNotTried}, len(files))
 	return results, m.catalog.exclusive.do(ctx, func() error {

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// leftoverAge is the age at which the remains of an interrupted upload are deleted. It is long enough that
-// the previous uploader can't still be writing them.
+// leftoverAge is the age at which the partial files of an interrupted upload are deleted. It is long enough that the
+// previous uploader can't still be writing them.
 const leftoverAge = 10 * time.Minute
 
 // markExpired marks the backup files that the retention policy no longer needs, so that they are deleted after a grace
@@ -68,8 +68,8 @@ func (m *maintainer) unwanted(st *state) []archive.File {
 	return m.files.Unwanted(m.policy.keep, st.Verified.Name, st.Holds)
 }
 
-// markOnlyFull marks the full backups after which expired changes are about to be deleted, so that readers don't
-// take the missing changes for a gap.
+// markOnlyFull flags the full backups whose incremental backups have expired and are about to be deleted, so that
+// readers don't report those as lost.
 func (m *maintainer) markOnlyFull() {
 	var through uint64
 	for _, f := range m.files.Changes {
@@ -80,8 +80,8 @@ func (m *maintainer) markOnlyFull() {
 	m.files.MarkOnlyFull(through)
 }
 
-// hasPassed reports whether the time of a backup has come by every clock that may be right. Retention counts back
-// from that time, so a clock that is far ahead would make all older backups expire. It returns an error if the
+// hasPassed reports whether a backup's timestamp is in the past by every clock that may be right. Retention counts back
+// from that timestamp, so one far in the future would make all older backups expire. hasPassed returns an error if the
 // operator must correct a clock.
 func (s *backups) hasPassed(ctx context.Context, taken time.Time) (bool, error) {
 	const margin = 10 * time.Minute

@@ -4,7 +4,7 @@ import (
 	"slices"
 )
 
-// task is the code of a part of the uploader's work. The codes are stored in the backup record, and must never change.
+// task identifies one kind of backup work. Its values are part of the replicated state, and must never change.
 type task string
 
 const (
@@ -26,12 +26,12 @@ func (t task) String() string {
 type taskNames struct {
 	code task
 	text string // for messages
-	// legacyKey is the key under which release 0.3.0 stores a failure, or "" if that release lacks the task. It is part of
-	// the replicated format, so unlike text, it must never change.
+	// legacyKey is the key under which release 0.3.0 stores a failure of this backup task, or "" if that release lacks
+	// the task. It is part of the replicated format, so unlike the field text, it must never change.
 	legacyKey string
 }
 
-// tasks lists all tasks, the most important first.
+// tasks lists all backup tasks, the most important first.
 var tasks = []taskNames{
 	{taskOpen, "use the target", "use the target"},
 	{taskShip, "ship changes", "ship changes"},
@@ -79,7 +79,7 @@ type storedBackupRecord struct {
 	Legacy map[string]failure `json:"failures,omitempty"`
 }
 
-// withCodes returns the backup record with all its failures under their codes.
+// withCodes converts s to a backupRecord, in which failures that were stored in the legacy form are keyed by task too.
 func (s *storedBackupRecord) withCodes() *backupRecord {
 	for _, t := range tasks {
 		if f, ok := s.Legacy[t.legacyKey]; ok {

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/hashcheck"
 )
 
-// takeFull uploads a full backup, unless the last one still has the store's state.
+// takeFull uploads a full backup, unless the store has not changed since the last one.
 func (u *uploader) takeFull(ctx context.Context) error {
 	now := u.Clock.Now()
 	if err := u.readIndex(ctx); err != nil {
@@ -55,7 +55,7 @@ func (u *uploader) takeFull(ctx context.Context) error {
 		return err
 	}
 	return u.update(ctx, func(e *edit) {
-		// Damage that was found meanwhile may be in changes that follow this backup.
+		// If new damage was found meanwhile, keep a full backup due: the damaged file may be newer than this backup.
 		same := slices.EqualFunc(e.Damage, known, func(a, b damage) bool { return a.Text == b.Text })
 		e.Uploaded, e.FullDue = &taken, e.FullDue && !same
 	})
@@ -63,10 +63,10 @@ func (u *uploader) takeFull(ctx context.Context) error {
 
 const unchangedNote = "the data is unchanged, so the last full backup is reused; it was "
 
-// findCurrentFull returns the last verified full backup, if it has the store's state and is unchanged on the target.
+// findCurrentFull returns the last verified full backup, if neither the store nor the file has changed since.
 //
-// A file is reused for at most the first period of the retention. Older files expire only when a new one is verified, and
-// a rule of the bucket may delete files by their age.
+// A backup is reused for at most the first period of the retention policy, because older backups expire only when a new
+// one is verified, and a bucket's lifecycle rule may delete files by their age.
 func (u *uploader) findCurrentFull(ctx context.Context, st *state, now time.Time) (archive.File, bool) {
 	last := st.Verified
 	if last == nil || last.Position != u.journal.State().End || st.FullDue || st.Uploaded != nil || st.hasFailed(taskVerify) {
@@ -85,7 +85,7 @@ func (u *uploader) writeFull(ctx context.Context, v journal.View, at time.Time) 
 	if err != nil {
 		return taken, file, err
 	}
-	// The survey starts before the upload, because a compaction changes the other members' hashes.
+	// Ask the other members for their hashes before the upload, because a compaction would change them.
 	members, keys := u.Node.Status(), kv.KeysHash{Revision: st.Revision, Compacted: st.Compacted}
 	survey := compare.StartSurvey(ctx, members, hashcheck.KeysAt(u.Node, keys))
 	defer survey.Close()
@@ -107,9 +107,9 @@ func (f *Full) describe() string {
 	return fmt.Sprintf("%s has backed up revision %d: %s", f.Member, f.Revision, f.Checked)
 }
 
-// agreedBy returns the name of another member that has this member's hash, or "" if none has responded: a cluster
-// whose other members are down needs its backup most. It returns an error if the hashes differ, unless a majority
-// shows that this member is right.
+// agreedBy returns the name of another member whose data hash equals this member's. It fails if the hashes differ,
+// unless a majority agrees with this member. If nobody has responded, it returns "" and no error, because a cluster
+// whose other members are down needs its backup most.
 func agreedBy(members *cluster.Status, v compare.Verdict, revision int64) (string, error) {
 	otherNames := func(ids []cluster.NodeID) (names []string) {
 		for _, id := range ids {

@@ -10,16 +10,16 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// keyRequired takes the place of the public keys in a cluster whose earlier backups were encrypted to keys that it
-// doesn't know. Like a key, it stays until an operator replaces it, also on members of release 0.4.0. It is no valid
-// key, so no release can write a backup with it.
+// keyRequired is a placeholder for the public keys, in a cluster whose earlier backups were encrypted with keys that it
+// doesn't know. It stays until an operator replaces it, even on members of release 0.4.0. It is not a valid key, so no
+// release can write a backup with it.
 const keyRequired = "required"
 
-// RecordRequiringKey is the first backup record of a cluster that was restored from encrypted backups. The cluster
-// must require [Feature] and [Feature2]. All restored nodes need the same record, so it must never change.
+// RecordRequiringKey is the initial backup state of a cluster that was restored from encrypted backups. The cluster
+// must require [Feature] and [Feature2]. All restored nodes need the same value, so it must never change.
 const RecordRequiringKey = `{"settings":{"encrypt_to":["` + keyRequired + `"]}}`
 
-// CheckKeys returns an error if an operator must still choose between public keys and plain text.
+// CheckKeys returns an error if an operator must still either set public keys for the backups or turn encryption off.
 func (s Settings) CheckKeys() error {
 	if !slices.Equal(s.Recipients, []string{keyRequired}) {
 		return nil
@@ -28,9 +28,9 @@ func (s Settings) CheckKeys() error {
 		"re-formed: run `muster backup set` with `--encrypt-to KEY`, or choose plain text with `--encrypt-to none`")
 }
 
-// checkPrevious reads the series that the cluster wrote before it was re-formed. That proves that the target is
-// mounted, and shows whether the surviving member has missed an order to encrypt. If it succeeds, it begins a new epoch
-// and returns errReplaced.
+// checkPrevious reads the backups that the cluster wrote before it recovered from a lost quorum. That proves that the
+// target is mounted, and shows whether encryption was turned on without the surviving member's knowledge. On success it
+// returns errReplaced, so that the uploader restarts.
 func (u *uploader) checkPrevious(ctx context.Context, st *state) error {
 	t, err := u.openTarget(ctx, u.policy.Config, target.Options{Create: st.mayCreate(u.self.ID), Folder: st.Previous})
 	if err != nil {
@@ -48,8 +48,8 @@ func (u *uploader) checkPrevious(ctx context.Context, st *state) error {
 	return cmp.Or(u.update(ctx, func(e *edit) { e.leavePrevious(encrypted) }), errReplaced)
 }
 
-// leavePrevious lets a re-formed cluster create its new series. If needsKey is set and the settings have no
-// public key, backups wait until an operator gives one or chooses plain text.
+// leavePrevious lets a cluster start its new backup folder after recovering from a lost quorum. If needsKey is set and
+// the settings have no public key, backups wait until an operator sets one or turns encryption off.
 func (r *backupRecord) leavePrevious(needsKey bool) {
 	if needsKey && len(r.Settings.Recipients) == 0 {
 		r.Settings.Recipients = []string{keyRequired}
@@ -58,9 +58,9 @@ func (r *backupRecord) leavePrevious(needsKey bool) {
 	r.Epoch++
 }
 
-// checkRetention returns an error if a member of an earlier release could delete too much with the new settings p.
-// Release 0.4.0 ends the holds that a new target lacks, and 0.3.0 deletes expired files without a grace period.
-// Neither can serve in a cluster with voter zones.
+// checkRetention returns an error if a member of an earlier release could delete too many backups under the new
+// settings p. Release 0.4.0 drops the named restore points that a new target lacks, and 0.3.0 deletes expired files
+// without a grace period. Neither release can be a member of a cluster that sets voter-zones.
 func (s *backups) checkRetention(ctx context.Context, r *backupRecord, p policy) error {
 	old := r.Settings
 	if len(r.Holds) > 0 && !p.HasAddressOf(old) && len(s.Node.Status().Policy.VoterZones) == 0 {

@@ -34,7 +34,8 @@ func CheckHoldName(name string) error {
 
 func sameHold(a, b archive.Hold) bool { return a.Name == b.Name && a.Position == b.Position }
 
-// serveHold names a restore point and keeps it. The uploader does that, because it also deletes files.
+// serveHold handles a request to keep a named restore point. The member that uploads the backups does the work, because
+// it is also the one that deletes them.
 func (s *backups) serveHold(ctx context.Context, r *http.Request) (any, error) {
 	var h archive.Hold
 	if err := admin.ReadJSON(r, &h); err != nil {
@@ -79,7 +80,7 @@ func (s *backups) awaitUploader(ctx context.Context) *uploader {
 	}
 }
 
-// hold adds h to the replicated backup record and to the catalog, if the target has its files.
+// hold adds the named restore point h to the replicated backup state and to the catalog, if its backup files exist.
 func (s *backups) hold(ctx context.Context, h archive.Hold) (Held, error) {
 	u := s.awaitUploader(ctx)
 	if u == nil {
@@ -124,8 +125,8 @@ func (r *backupRecord) addHold(h archive.Hold) error {
 	return nil
 }
 
-// checkHolds sets r.LostHolds to the holds that s can't restore. earlier has the holds from before s was listed. Newer
-// holds are skipped, because their files may be newer than the listing.
+// checkHolds sets r.LostHolds to the named restore points that the backups s can't restore. It checks only those in
+// earlier, which existed before s was listed, because the listing may lack the files of newer ones.
 func (r *backupRecord) checkHolds(s *archive.Series, earlier []archive.Hold) {
 	r.LostHolds = nil
 	for _, h := range r.Holds {
@@ -135,7 +136,7 @@ func (r *backupRecord) checkHolds(s *archive.Series, earlier []archive.Hold) {
 	}
 }
 
-// adoptHolds adds the holds in the catalog of s, because the cluster may have returned to an earlier target.
+// adoptHolds adds the named restore points in the catalog of s to r, in case the cluster has used this target before.
 func (r *backupRecord) adoptHolds(s *archive.Series) {
 	for _, h := range s.Catalog.Holds {
 		if !slices.ContainsFunc(r.Holds, func(other archive.Hold) bool { return other.Name == h.Name }) {
@@ -159,7 +160,8 @@ func (s *backups) serveRelease(ctx context.Context, r *http.Request) (any, error
 	return admin.Done{Done: h.Name + " is released; its files now expire like all others"}, err
 }
 
-// release removes a hold, and reports whether it existed. Releasing a lost hold accepts the loss of the held file.
+// release removes a named restore point, and reports whether it existed. If the point could no longer be restored,
+// release also dismisses the damage report for its file.
 func (r *backupRecord) release(name string) bool {
 	at := slices.IndexFunc(r.Holds, func(h archive.Hold) bool { return h.Name == name })
 	if at < 0 {

@@ -7,13 +7,14 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// A bucket charges ten times as much for a write as for a read. So an idle cluster writes few empty files there. In
-// between, the shipper reads the marker to see that the target works, and advances only the time in the backup record.
+// S3 charges ten times as much for a write as for a read, so an idle cluster only rarely writes an empty backup file.
+// In between, it reads the folder's marker file to test the bucket, and advances only the replicated time of the last
+// upload.
 
 const (
-	// maxCheckInterval is the longest time between two reads of the marker.
+	// maxCheckInterval is the longest time between two test reads of the backup target in an idle cluster.
 	maxCheckInterval = 20 * time.Second
-	// checkTimeout limits such a read.
+	// checkTimeout limits a test read of the backup target.
 	checkTimeout = 4 * time.Second
 )
 
@@ -23,7 +24,7 @@ func idleInterval(maxLoss time.Duration) time.Duration {
 	return max(maxLoss/2, min(12*maxLoss, 2*time.Minute))
 }
 
-// isIdle reports whether the backup target is a bucket, and nothing has changed since this shipper wrote an empty file.
+// isIdle reports whether the backup target is a bucket, the last upload was empty, and nothing has changed since.
 func (s *shipper) isIdle() bool {
 	return !s.policy.IsDirectory() && s.last.Name != "" && s.last.Empty() && s.journal.State().End == s.last.To
 }

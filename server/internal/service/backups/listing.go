@@ -31,7 +31,7 @@ type Listed struct {
 	Archived bool      `json:"archived,omitempty"`
 	Expired  bool      `json:"expired,omitempty"`
 	Locked   bool      `json:"locked,omitempty"` // the target refuses to delete the file
-	// GraceLeft is the running time after which the file is deleted, if it has expired.
+	// GraceLeft is how much longer backups must run before the file is deleted, if it has expired.
 	GraceLeft time.Duration `json:"grace_left_ns,omitempty"`
 }
 
@@ -41,14 +41,14 @@ type ListedHold struct {
 	Damaged bool `json:"damaged,omitempty"` // files that it needs are damaged or missing
 }
 
-// Expiry summarizes backup files that have expired, or that would.
+// Expiry summarizes backup files that have expired, or that would expire under new settings.
 type Expiry struct {
 	Fulls       int       `json:"fulls"`
 	ChangeFiles int       `json:"change_files"`
 	Bytes       int64     `json:"bytes"`
 	Oldest      time.Time `json:"oldest"`
 	Newest      time.Time `json:"newest"`
-	// GraceLeft is the running time after which the first of the files is deleted.
+	// GraceLeft is how much longer backups must run before the first of the expired files is deleted.
 	GraceLeft time.Duration `json:"grace_left_ns"`
 }
 
@@ -72,7 +72,7 @@ func (e *Expiry) add(f archive.File, left time.Duration) {
 	}
 }
 
-// graceLeft returns the rest of the grace period of f, which is all of it if f has not expired yet.
+// graceLeft returns how much longer the expired backup file f is kept, or the whole grace period if f has not expired.
 func graceLeft(f archive.File, uptime, grace time.Duration) time.Duration {
 	if f.Expired == 0 {
 		return grace
@@ -80,7 +80,7 @@ func graceLeft(f archive.File, uptime, grace time.Duration) time.Duration {
 	return min(max(f.Expired+grace-uptime, 0), grace)
 }
 
-// NewListing describes s. damaged reports whether a file is known to be damaged, whatever its state says.
+// NewListing describes the backups s. The function damaged identifies damaged files beyond those that s marks.
 func NewListing(location string, s *archive.Series, damaged func(name string) bool) Listing {
 	l := Listing{Target: location, Series: s.Name, Fulls: []Listed{}}
 	usable, redundant := s.Usable().Without(damaged), s.Redundant()
@@ -113,7 +113,7 @@ type Preview struct {
 	Listed []Listed `json:"full_backups"`
 }
 
-// NewPreview returns the effect of the settings next on s, the series of a cluster with the status st.
+// NewPreview returns how changing the settings to next would affect the backups s. st is the current backup status.
 func NewPreview(s *archive.Series, st Status, next Settings) (Preview, error) {
 	p := Preview{Listed: []Listed{}}
 	before, err := st.Settings.parse()

@@ -69,8 +69,8 @@ func (m *maintainer) pass(ctx context.Context) {
 	}
 	mayExpire, expireErr := m.markExpired(ctx)
 	_ = m.step(ctx, taskMerge, m.merge)
-	// Store the catalog first, so that readers know which files will go. Delete even if that fails: the target
-	// may be full.
+	// Store the catalog first, so that readers know which files will be deleted. Delete them even if that fails,
+	// because the target may be full.
 	m.updateCatalog(ctx)
 	_ = m.step(ctx, taskExpire, func(ctx context.Context) error {
 		return cmp.Or(m.deleteDue(ctx, mayExpire), expireErr)
@@ -78,8 +78,8 @@ func (m *maintainer) pass(ctx context.Context) {
 	m.updateCatalog(ctx)
 }
 
-// step runs a step of a maintenance pass, unless it has failed only a short time ago. A failure brings the next pass
-// forward.
+// step runs one task of the periodic backup maintenance, unless it has failed only a short time ago. After a failure,
+// the next maintenance pass starts sooner.
 func (m *maintainer) step(ctx context.Context, t task, do func(context.Context) error) error {
 	retry := cmp.Or(m.retries[t], new(backoff))
 	m.retries[t] = retry
@@ -122,9 +122,9 @@ func (m *maintainer) interval() time.Duration {
 }
 
 const (
-	// stepTime is the time after which a step leaves its remaining files to the next pass.
+	// stepTime limits one step of the backup maintenance. The remaining files are left to the next pass.
 	stepTime = 30 * time.Second
-	// parallelFiles is the number of files that a step reads or deletes at a time.
+	// parallelFiles is the number of backup files that are read or deleted concurrently.
 	parallelFiles = 8
 )
 

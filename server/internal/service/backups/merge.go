@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// merge combines small files of changes. The next scrub reads the results back, like all new files. Only then may
-// deleteDue remove the small files.
+// merge combines small incremental backups into larger files. deleteDue removes the small files only after the merged
+// ones have been read back and verified.
 func (m *maintainer) merge(ctx context.Context) error {
 	groups := m.files.Mergeable(func(f archive.File) bool { return f.Health == archive.Intact && f.Expired == 0 })
 	// Earlier releases can't read merged files. A member that doesn't respond is assumed to run such a release,

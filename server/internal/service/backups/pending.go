@@ -46,7 +46,7 @@ func (s *backups) limitPending(ctx context.Context) {
 // dropPending drops the changes that are not backed up yet, if keeping them could harm the cluster. needsSpace reports
 // whether the disk needs the space of the compacted history.
 func (s *backups) dropPending(ctx context.Context, needsSpace func() bool) {
-	// A member that is catching up may see a journal that has already been trimmed.
+	// Catch up before deciding, because a lagging member may see changes as pending that were already uploaded.
 	if s.whyDrop(s.current(), s.journal.State(), needsSpace()) == "" || s.readIndex(ctx) != nil {
 		return
 	}
@@ -68,7 +68,7 @@ func (s *backups) dropPending(ctx context.Context, needsSpace func() bool) {
 	}
 }
 
-// whyDrop returns the reason to drop the backup journal j, or "" if it should be kept.
+// whyDrop returns the reason to drop j, the changes that await backup, or "" if they should be kept.
 func (s *backups) whyDrop(st *state, j *journal.State, needsSpace bool) string {
 	if !st.On || st.err != nil || j.Start == j.End {
 		return ""
@@ -76,8 +76,8 @@ func (s *backups) whyDrop(st *state, j *journal.State, needsSpace bool) string {
 	if st.policy.maxLoss == 0 {
 		return "changes are not shipped"
 	}
-	// The store keeps uncompacted history anyway. Until a compaction, the journal therefore costs only the space
-	// of its own entries.
+	// The store keeps uncompacted history anyway, so until a compaction, the changes that await backup cost only the
+	// space of the list that refers to them.
 	_, compacted := s.Store.Revision()
 	holdsHistory := j.Holds(compacted)
 	if limit := st.policy.MaxPending; j.OwnBytes > limit || holdsHistory && j.Bytes > limit {

@@ -23,7 +23,7 @@ type probeRequest struct {
 	Target target.Config `json:"target"`
 	Series string        `json:"series"` // empty: no marker is read or written
 	Create bool          `json:"create"` // see target.Options
-	// Exercise is the time within which the member also tries all other operations; 0: it only writes.
+	// Exercise, if not 0, makes the member test every operation that backups need, and limits the time for that.
 	Exercise time.Duration `json:"exercise,omitempty"`
 }
 
@@ -45,8 +45,8 @@ func (p probe) ok() bool { return p.err == nil }
 // sets backups.
 const probeTimeout = 5 * time.Second
 
-// probeAll asks members to write to the backup target and series of r. With exercise, they try every operation that
-// backups need. The results are in the order of members.
+// probeAll asks members to test writing to the backup folder that r names. If exercise is set, they try every operation
+// that backups need. The results are in the order of members.
 func (s *backups) probeAll(ctx context.Context, r *backupRecord, members []cluster.MemberStatus, exercise bool) []probe {
 	ctx, cancel := context.WithTimeout(ctx, min(probeTimeout, s.RequestTimeout*3/4))
 	defer cancel()
@@ -72,8 +72,8 @@ func (s *backups) probeAll(ctx context.Context, r *backupRecord, members []clust
 				p.err = fmt.Errorf("the member or the target %s did not respond in time", req.Target.Location)
 			}
 		})
-		// Until the marker exists, one member is asked at a time. Otherwise each could write its own marker and read
-		// it back, and a shared target would seem not to be shared.
+		// Ask one member at a time until the folder's marker file exists. Otherwise each could write and read back its
+		// own marker file, and shared storage would seem not to be shared.
 		select {
 		case <-marked:
 		case <-done:
@@ -172,11 +172,12 @@ func isShared(markers map[cluster.NodeID]string) bool {
 const notShared = "the members don't share the target: each backup is only on the member that took it, " +
 	"and is lost with that member's disk"
 
-// mayCreate reports whether a member may create the target's directory and the folder of the series. Once the series
-// has begun there, a missing folder means that a disk is not mounted, unless each member is known to have its own.
+// mayCreate reports whether a member may create the backup directory and the cluster's folder in it. Once backups have
+// been written there, a missing folder means that a disk is not mounted, unless each member is known to have its own
+// directory.
 //
 // If only one member has written to the target, a second one may still create the folder. That shows whether the two
-// share the target. The record has no flag for a begun series, because a member of release 0.4.0 would drop it.
+// share the target. r has no flag for "backups were written", because release 0.4.0 would drop it.
 func (r *backupRecord) mayCreate(id cluster.NodeID) bool {
 	begun := len(r.Markers) > 1 || r.Verified != nil || slices.Contains(r.Used, r.Settings.address())
 	return r.Markers[id] == "" && (!begun || !isShared(r.Markers))

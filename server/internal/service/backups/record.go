@@ -15,7 +15,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Feature is required before a cluster's backups are first set. It covers the journal and the replicated backup record.
+// Feature is the cluster feature that all members must support before backups are first configured. It covers the
+// store's list of changes that await backup, and the replicated backup state.
 const Feature cluster.Feature = "backup"
 
 // Feature2 is the cluster feature for the newer fields of the replicated backup state. A member that supports only
@@ -48,10 +49,10 @@ type backupRecord struct {
 	VerifyJob Job `json:"verify_job"`
 }
 
-// progress is the part of the replicated backup record that belongs to one series on one target.
+// progress is the part of the replicated backup state that is reset when the backups move to another folder or target.
 type progress struct {
-	// Markers has the ID that each member has read from the series' marker file. The IDs differ if the
-	// members don't share the target. Marker is the ID that the last uploader has read.
+	// Markers has the random ID that each member has read from the marker file in the backup folder. The IDs differ if
+	// the members don't share the storage. Marker is the ID that the last uploading member has read.
 	Markers map[cluster.NodeID]string `json:"markers,omitempty"`
 	Marker  string                    `json:"marker,omitempty"`
 
@@ -61,28 +62,28 @@ type progress struct {
 	// without an upload, as in an idle cluster. If a member of an older release drops this field, the uploader sets it
 	// again.
 	LastFile time.Time `json:"last_file,omitzero"`
-	// Dropped is when unshipped changes were last dropped; see lastKnownCurrent. An older release may omit it.
+	// Dropped is when changes were last discarded without a backup; see lastKnownCurrent. An older release may omit it.
 	Dropped time.Time `json:"dropped,omitzero"`
 	// Jumps lists the jumps of the clock, which the uploader copies to the catalog. An older release may drop this field.
 	Jumps archive.Jumps `json:"jumps,omitzero"`
-	// ChainStart is the position from which the changes up to Shipped have no gap. A restore can apply these
-	// changes only to a full backup that was taken at or after ChainStart.
+	// ChainStart is the sequence number from which the incremental backups are contiguous up to Shipped. A restore can
+	// apply them only to a full backup that was taken at or after ChainStart.
 	ChainStart uint64 `json:"chain_start,omitempty"`
 
 	Uploaded *full `json:"uploaded,omitempty"` // a full backup that is not verified yet
 	Verified *full `json:"verified,omitempty"` // the newest verified full backup
 	FullDue  bool  `json:"full_due,omitempty"` // a full backup is needed at once
 
-	// Previous names the series that the cluster wrote before it was re-formed. It is cleared when checkPrevious
-	// has found out whether that series is encrypted.
+	// Previous names the backup folder that the cluster used before it recovered from a lost quorum. It is cleared when
+	// checkPrevious has found out whether those backups are encrypted.
 	Previous string `json:"previous,omitempty"`
-	// Used lists the addresses of earlier targets that got a folder for this series or for Previous. If the cluster
-	// returns to such a target, the folder must still be there; see mayCreate.
+	// Used lists the addresses of former backup targets on which the current or the Previous folder was created. If the
+	// cluster returns to such a target, the folder must still be there; see mayCreate.
 	Used []string `json:"used,omitempty"`
 
 	Holds     []archive.Hold `json:"holds,omitempty"`      // they need Feature2
 	LostHolds []string       `json:"lost_holds,omitempty"` // names of the holds that the target can't restore
-	// Uptime is the latest value of archive.Catalog.Uptime. The catalog on the target is updated less often.
+	// Uptime is the total time for which backups have run. Its copy in archive.Catalog is updated less often.
 	Uptime time.Duration `json:"uptime_ns,omitempty"`
 
 	// These fields let the cluster detect clones that were made by copying its disks; see copies.go.
@@ -144,10 +145,10 @@ func (r *backupRecord) nextFull(every time.Duration, now time.Time) time.Time {
 	return last.Time.Add(every)
 }
 
-// maxUsed limits progress.Used.
+// maxUsed is the number of former backup targets that progress.Used remembers.
 const maxUsed = 8
 
-// startSeries discards the progress, for another series or another target.
+// startSeries resets the progress of the backups, so that they start over in another folder or on another target.
 func (r *backupRecord) startSeries(name string, st *cluster.Status, now time.Time) {
 	next := progress{Previous: r.Previous, Used: r.Used}
 	if len(r.Markers) > 0 {
@@ -165,7 +166,7 @@ func (r *backupRecord) startSeries(name string, st *cluster.Status, now time.Tim
 	r.Epoch++
 }
 
-// ownerOf identifies a cluster. A restored or re-formed cluster is a new owner.
+// ownerOf identifies a cluster as the owner of backups. The result changes after a restore or a quorum recovery.
 func ownerOf(st *cluster.Status) string { return fmt.Sprintf("%s/%d", st.ClusterID, st.Generation) }
 
 func newSeriesName(st *cluster.Status) string {
@@ -200,7 +201,7 @@ func decodeRecord(b []byte) (*backupRecord, error) {
 	return stored.withCodes(), nil
 }
 
-// state is a backup record in decoded form. It is shared, and must not be modified.
+// state is the replicated backup state in decoded form. It is shared, and must not be modified.
 type state struct {
 	*backupRecord
 	policy  policy
@@ -208,7 +209,7 @@ type state struct {
 	err     error // the record or its settings are invalid
 }
 
-// current returns the state that this member has applied.
+// current returns the replicated backup state that this member has applied.
 func (s *backups) current() *state {
 	j := s.journal.State()
 	if cached := s.cached.Load(); cached != nil && cached.version == j.Version {

@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// request is a request between members. One field is set; its comment names the type of the response.
-// The names of files are relative to the series.
+// request is a backup request between members. One field is set; its comment names the type of the response. File names
+// are relative to the cluster's backup folder.
 type request struct {
 	Probe *probeRequest `json:"probe,omitempty"` // probeResponse
 	Work  bool          `json:"work,omitempty"`  // *Work
@@ -37,11 +37,12 @@ type request struct {
 	KeepsHolds bool `json:"keeps_holds,omitempty"` // null; see checkRetention
 	Catalog    bool `json:"catalog,omitempty"`     // null; see storeLastCatalog
 
-	// Outage may be set with List, Files and File. If the target is unavailable, the response is then an outage.
+	// Outage may be set with List, Files and File. It asks for an [outage] response if the target is unavailable.
 	Outage bool `json:"outage,omitempty"`
 }
 
-// outage is a response with the text of a target.ErrUnavailable. An error sent between members loses its type.
+// outage is the response if the backup target is unavailable. It carries the text of the target.ErrUnavailable, which
+// would lose its type if it were sent between members as an error.
 type outage struct {
 	Text string `json:"outage"`
 }
@@ -138,8 +139,8 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 	return json.Marshal(resp)
 }
 
-// readTarget handles a request that reads the series. The uploader uses its open connections, and its own catalog,
-// which has the latest states of the files.
+// readTarget handles a request to list or read backup files. The member that uploads the backups uses its open
+// connections, and its catalog in memory, which has the latest states of the files.
 func (s *backups) readTarget(ctx context.Context, req request) (_ any, err error) {
 	var t target.Target
 	var latest archive.Catalog
@@ -196,8 +197,8 @@ func readChunk(ctx context.Context, t target.Target, name string, offset int64) 
 	return chunk{Data: data[:min(len(data), chunkBytes)], More: len(data) > chunkBytes}, err
 }
 
-// askReader sends a client's request for a file or folder of the series to the uploader, because other members may
-// not share its directory. ctx is that of the HTTP request, so the client decides how long a slow target may take.
+// askReader forwards a client's request to read backups to the member that uploads them, because other members may not
+// see the same directory. ctx is the HTTP request's context, so the client sets the timeout.
 func (s *backups) askReader(ctx context.Context, name string, req request) (any, error) {
 	st := s.current()
 	switch {
@@ -208,7 +209,7 @@ func (s *backups) askReader(ctx context.Context, name string, req request) (any,
 	}
 	req.Outage = true
 	reader := st.Uploader
-	// A cluster that can't write can't replace a failed uploader.
+	// Read locally if there is no uploading member, or if the cluster can't commit and so can't replace a failed one.
 	if reader == 0 || s.writesRefused() || s.readOnly() && isShared(st.Markers) {
 		reader = s.Node.Glance().Self
 	}

@@ -43,7 +43,7 @@ func (m *maintainer) scrub(ctx context.Context, all bool) error {
 		m.catalog.setFiles(m.files, m.listed)
 		return readErr
 	}
-	// The next uploader learns from the catalog which files must exist before Inventory.Seq, so that is stored first.
+	// Store the catalog before advancing Inventory.Seq: it tells the next uploader which files must exist up to there.
 	m.updateCatalog(ctx)
 	if before.Shipped == nil {
 		return nil
@@ -115,7 +115,7 @@ const minFileCost = 64 << 10
 
 // rereadRate returns the bytes per second at which unchanged backup files of the given total size are read again. A
 // directory is read within a day. A bucket charges for downloads and has checksums of its own, so it is read within a
-// month. The minimum rates make that sooner on a small target.
+// month. The rate has a minimum, so small backups are read more often.
 func (p policy) rereadRate(total float64) float64 {
 	const day = 24 * 60 * 60
 	if p.IsDirectory() {
@@ -124,7 +124,7 @@ func (p policy) rereadRate(total float64) float64 {
 	return max(total/(30*day), (512<<10)/p.every.Seconds())
 }
 
-// dueFiles returns the backup files that the scrub should read now.
+// dueFiles returns the backup files that should now be read to check for damage.
 func (m *maintainer) dueFiles(all bool) (due []*archive.File) {
 	cost := func(f *archive.File) float64 { return float64(max(f.Size, minFileCost)) }
 	st, redundant := m.current(), m.files.Redundant()

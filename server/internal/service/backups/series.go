@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// open opens the backup target, and checks that this cluster can continue its series there.
+// open opens the backup target, and checks that this cluster can continue its existing backups there.
 func (u *uploader) open(ctx context.Context) (err error) {
 	if err := u.readIndex(ctx); err != nil { // a restarted member may have been replaced long ago
 		return err
@@ -101,8 +101,8 @@ func (u *uploader) recordMarker(e *edit, marker string) {
 		}
 	}
 	e.setMarker(u.self.ID, marker)
-	// If this member has read the last uploader's marker before, the target is shared and the marker was deleted.
-	// The inventory then stays, so that the scrub reports the other missing files.
+	// Start over with a full backup if this member sees other storage than the last uploader. If both have read the
+	// same ID before, the marker file was deleted instead. Keep e.Inventory then, so that missing files are reported.
 	if marker != e.Marker && (old == "" || old != e.Marker) {
 		e.FullDue, e.Uploaded, e.Inventory = true, nil, inventory{Time: u.Clock.Now(), Seq: e.journal.Start.Seq}
 	}

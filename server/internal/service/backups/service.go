@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// backups is the service on one member.
+// backups is the backup service on one member.
 type backups struct {
 	*service.Member
 	Clock    clock.Clock // the time on which most members agree; shadows Member.Clock
@@ -53,7 +53,8 @@ func Service(m *service.Member, configured *Settings, allowed *target.Allowlist,
 			group.Go(func() { s.trackHeld(ctx) })
 			group.Go(func() { s.saveWhileStuck(ctx) })
 			if configured != nil {
-				// The configuration comes first, because it may name another target or other keys.
+				// Apply this member's configuration first, because it may change the backup target or the encryption
+				// keys.
 				applied := s.Node.Ready(ctx) == nil && s.tryConfiguration(ctx, *configured) == nil
 				group.Go(func() {
 					if !applied {
@@ -89,11 +90,11 @@ func Service(m *service.Member, configured *Settings, allowed *target.Allowlist,
 
 // The loops of the service wait for a change of the backup record, or for the time at which their next task is due.
 const (
-	// minPause is the shortest wait for such a time. It slows a loop down whose task is still due after an attempt.
+	// minPause is the shortest wait in a backup loop. It prevents spinning if a task is still due after an attempt.
 	minPause = 50 * time.Millisecond
-	// clockCheckInterval limits a wait that depends on the wall clock, because no event tells of its jumps.
+	// clockCheckInterval limits a wait that depends on the wall clock, which may jump without notice.
 	clockCheckInterval = time.Second
-	// diskCheckInterval is the time between two checks of the free disk space, which no event reports either.
+	// diskCheckInterval is the time between two checks of the free disk space.
 	diskCheckInterval = 500 * time.Millisecond
 )
 
@@ -125,7 +126,7 @@ func (s *backups) uploadWhileChosen(ctx context.Context) {
 	}
 }
 
-// runWhile calls work with a context that ends when valid returns false for the backup record.
+// runWhile calls work with a context that is canceled once valid returns false for the replicated backup state.
 func (s *backups) runWhile(ctx context.Context, valid func(*state) bool, work func(context.Context) error) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()

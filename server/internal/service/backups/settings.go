@@ -140,7 +140,7 @@ func (s Settings) parse() (p policy, err error) {
 	return p, err
 }
 
-// features returns the features that the cluster must require before it stores the settings of p.
+// features returns the cluster features that all members must support before the backup settings p are stored.
 func (p policy) features() cluster.Features {
 	if p.Grace != "" || p.SSE != "" {
 		return cluster.Features{Feature2, Feature} // if a member lacks the newer one, neither is required

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// maxFileBytes is the size of the changes at which a file ends, so that a backlog is shipped in steps.
+	// maxFileBytes limits the changes in one incremental backup, so that a backlog is uploaded in several files.
 	maxFileBytes = 64 << 20
-	// earlyBytes is the size at which pending changes are shipped without waiting for the interval. At that size
-	// the store still has them in memory; see [journal.View].
+	// earlyBytes is the size at which pending changes are uploaded without waiting for the interval. At that size the
+	// store still has them in memory; see [journal.View].
 	earlyBytes = 16 << 20
 )
 
@@ -80,10 +80,10 @@ func (u *uploader) requestShipping() {
 	u.Changes.Notify()
 }
 
-// flushTimeout limits how long a request to ship the pending changes waits for the target. A stop waits twice as long.
+// flushTimeout limits a requested upload of the pending changes. A stopping member waits twice as long.
 const flushTimeout = 2 * time.Second
 
-// askForFlush makes the uploading member call flush.
+// askForFlush asks the member that uploads the backups to upload the pending changes now.
 func (s *backups) askForFlush(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
@@ -110,7 +110,7 @@ func (s *backups) flush(ctx context.Context) error {
 // still has time to upload.
 func (s *backups) briefWait() time.Duration { return min(s.ElectionTimeout/2, flushTimeout/3) }
 
-// ship writes one file of changes, and trims the journal.
+// ship uploads one incremental backup, and removes its changes from the store's list of pending changes.
 func (s *shipper) ship(ctx context.Context) error {
 	if s.paused() {
 		return nil
@@ -138,7 +138,7 @@ func (s *shipper) write(ctx context.Context, quorumTimeout time.Duration) error 
 	})
 }
 
-// record adds s.last to the backup record, and trims the journal.
+// record notes the uploaded file s.last in the replicated backup state, and removes its changes from the pending ones.
 func (s *shipper) record(ctx context.Context) error {
 	if s.paused() {
 		return nil
@@ -149,7 +149,7 @@ func (s *shipper) record(ctx context.Context) error {
 	})
 }
 
-// startOf returns the state at the start of j, with the time of the last shipment.
+// startOf returns the restore point just before the pending changes j, with the time of the last upload.
 func (r *backupRecord) startOf(j *journal.State) archive.Point {
 	p := archive.Point{Position: j.Start, Revision: j.StartRevision}
 	if r.Shipped != nil {
@@ -166,8 +166,8 @@ func (u *uploader) writeChanges(ctx context.Context, v journal.View, after archi
 	return archive.WriteChanges(ctx, u.target, v, opt)
 }
 
-// addShipped records that a file of changes is on the target. The file may overlap the previous one: flush
-// may have shipped meanwhile, or the update for the previous file may have been applied after its timeout.
+// addShipped records that an incremental backup was uploaded. The file may overlap the previous one, if flush ran
+// concurrently, or if the command that recorded the previous file was applied after it had timed out.
 func (r *backupRecord) addShipped(file archive.File) {
 	if r.Shipped != nil && file.To.Seq < r.Shipped.Position.Seq {
 		return

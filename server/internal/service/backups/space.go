@@ -15,15 +15,15 @@ import (
 
 // Disk is the disk of a member, as the backups use it.
 type Disk interface {
-	// Usage measures the store and the disk. The reserve doesn't count as free.
+	// Usage measures the store and the disk. Space that is reserved for deletes and compactions doesn't count as free.
 	Usage() admin.DiskUsage
-	// OnShortage registers a function that gives up disk space, and reports whether there was any. The member calls
-	// it before it refuses a write for lack of space.
+	// OnShortage registers a function that frees disk space and reports whether it has freed any. The member calls that
+	// function before it refuses a write for lack of space.
 	OnShortage(yield func(context.Context) bool)
 }
 
-// yieldWait is how long a working backup target gets to take the pending changes before they are dropped for lack of
-// space. It also limits the wait for canceled work.
+// yieldWait is how long the upload of pending changes may take before they are dropped for lack of disk space. It also
+// limits the wait for canceled backup work to end.
 const yieldWait = time.Second
 
 // yield gives up the disk space that backups use on this member, and reports whether there was any.
@@ -56,12 +56,12 @@ func (s *backups) cancelWork() (canceled bool) {
 
 func diskIsLow(d admin.DiskUsage) bool { return d.Total > 0 && d.Free < min(d.Total/10, 1<<30) }
 
-// errNoSpace names the member's disk, so that nobody suspects the target.
+// errNoSpace means that the member's own disk is running out of space, as opposed to the backup target.
 var errNoSpace = fmt.Errorf("the attempt was given up, because the member's own disk was running out of space (%w)",
 	syscall.ENOSPC)
 
-// whileSpaceLasts calls work with a context that ends when the disk runs out of space, and returns errNoSpace then.
-// It is for work that takes space: a restore in a scratch directory, or an open view, whose data the store can't free.
+// whileSpaceLasts calls work, but cancels it and returns errNoSpace if the disk runs out of space. It is for work that
+// takes space: a test restore, or a long read that keeps the store from deleting old data.
 func (s *backups) whileSpaceLasts(ctx context.Context, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	done := make(chan struct{})
@@ -74,7 +74,7 @@ func (s *backups) whileSpaceLasts(ctx context.Context, work func(context.Context
 	before := s.disk()
 	watching.Go(func() {
 		for wait.Sleep(ctx, diskCheckInterval) == nil {
-			// The second condition lets a store be backed up whose disk is almost full but does not fill up.
+			// Cancel only if the free space has also halved, so that a nearly full but stable disk still gets backups.
 			if now := s.disk(); diskIsLow(now) && now.Free < before.Free/2 {
 				cancel(errNoSpace)
 			}

@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// Destination says where a cluster writes its backups, or wrote them last.
+// Destination says where a cluster writes its backups, or where it last wrote them.
 type Destination struct {
 	Target target.Config
 	Series string    // "" if backups were never set

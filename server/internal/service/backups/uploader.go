@@ -107,7 +107,7 @@ func (u *uploader) takeFulls(ctx context.Context) {
 }
 
 // attempt runs the backup task t once, and records in the replicated backup state whether it has failed. A failure
-// starts the next pause of the backoff retry, and a success resets that backoff.
+// increases the backoff in retry, and a success resets it.
 func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(context.Context) error) error {
 	before, began := u.current(), time.Now()
 	err := do(ctx)

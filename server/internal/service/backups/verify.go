@@ -94,8 +94,8 @@ func (u *uploader) awaitEarlierChanges(ctx context.Context, f full) bool {
 
 // setVerified records that the full backup f is verified, and ends the requests that f fulfills.
 func (e *edit) setVerified(f full) {
-	// A request for a backup must cover all earlier writes, and those are in the journal. If the journal has not
-	// grown since f was taken, f therefore fulfills the later requests too.
+	// A requested backup must cover all earlier writes. If there was no write since f was taken, f therefore fulfills
+	// the later requests too.
 	if e.journal.End == f.Position && !e.FullDue {
 		f.Job = e.NowJob.Requested
 	}
@@ -156,7 +156,7 @@ func (u *uploader) restoreAndCompare(
 	return v, err
 }
 
-// verifyOnRequest runs the job of `muster backup verify` for all requests in st.
+// verifyOnRequest verifies the backups once for all pending requests of `muster backup verify` in st.
 func (m *maintainer) verifyOnRequest(ctx context.Context, st *state) {
 	defer m.jobWork.Store(nil)
 	var result string
@@ -167,7 +167,7 @@ func (m *maintainer) verifyOnRequest(ctx context.Context, st *state) {
 		result, err = m.verifyNewest(ctx, st.Verified)
 		result = m.describeScrub() + " " + result
 	}
-	// The command fails if a full backup is overdue, and this job may have slowed that backup down.
+	// Wait for an overdue full backup, which this verification may have delayed. The command would fail otherwise.
 	for last := m.current(); err == nil && ctx.Err() == nil; {
 		st := m.current()
 		if !st.fullIsLate(m.Clock.Now()) || len(st.Failures) > 0 || st.affectsFilesSince(last) {
@@ -193,7 +193,7 @@ func (m *maintainer) verifyOnRequest(ctx context.Context, st *state) {
 	})
 }
 
-// describeScrub says what a scrub of all files has found.
+// describeScrub summarizes the result of checking all backup files for damage.
 func (m *maintainer) describeScrub() string {
 	count := map[archive.Health]int{}
 	for f := range m.files.All {
