@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// NoTimeout makes [Changes.Await] wait for its condition alone.
+// NoTimeout makes [Changes.Await] wait without a time limit.
 const NoTimeout = time.Duration(math.MaxInt64)
 
 // Changes lets services wait for a state of the store without polling. The zero value is ready for use.

@@ -75,7 +75,7 @@ type Service struct {
 	CheckMembers func(ctx context.Context) error
 }
 
-// Gauge reports the value of a metric. The labels are names and values in turn.
+// Gauge reports the value of a metric. labels holds alternating names and values.
 type Gauge = func(name, help string, value float64, labels ...string)
 
 // Node has the methods of *muster.Node that services use.

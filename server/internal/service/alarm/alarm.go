@@ -120,7 +120,7 @@ func propose(ctx context.Context, m *service.Member, action pb.AlarmRequest_Alar
 // member. It takes the alarms of the last call and returns the current ones.
 func logChanges(m *service.Member, last []*pb.AlarmMember, record func(kind, text string)) []*pb.AlarmMember {
 	now := m.Store.Alarms()
-	// A store that is not open returns no alarms. Check that afterwards, because the store may be closed at any time.
+	// A closed store returns no alarms. It may close at any time, so check that it is open after reading them.
 	if revision, _ := m.Store.Revision(); revision == 0 {
 		return last
 	}

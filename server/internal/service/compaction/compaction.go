@@ -17,9 +17,9 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Service returns the service that compacts the history on the same schedule as etcd. It keeps the
-// revisions of a period or, if that is 0, a number of revisions. If both are 0, it compacts nothing. If initial
-// is set, it compacts only in a cluster whose founders have called [Mark], and to which no data was migrated.
+// Service returns the service that compacts the history on the same schedule as etcd. It keeps the revisions of the
+// given period or, if period is 0, the given number of revisions. If both are 0, it compacts nothing. If initial is
+// set, it compacts only if [Mark] was called when the cluster was created, and no data was migrated into it.
 func Service(m *service.Member, period time.Duration, revisions int64, initial bool) service.Service {
 	requests := map[byte]muster.RequestHandler{
 		service.CompactionRequest: func(context.Context, cluster.NodeID, []byte) ([]byte, error) { return nil, checkMark(m) },

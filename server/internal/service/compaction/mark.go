@@ -11,26 +11,26 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// markFile returns the path of an empty file, which says that a cluster was founded without data, and with an initial
-// retention. The name has the cluster's ID, because a restore may put another cluster into the same directory. The
-// mark is not replicated state, so that members of earlier releases can serve in such a cluster.
+// markFile returns the path of an empty file whose presence says that the cluster was created without data, and
+// compacts automatically by default. The name has the cluster's ID, because a restore may put another cluster into the
+// same directory. This is a file, not replicated state, so that earlier releases can be members too.
 func markFile(dataDir string, id cluster.ClusterID) string {
 	return filepath.Join(dataDir, "compacts-"+id.String())
 }
 
-// Mark records in a data directory that a cluster was founded with an initial retention.
+// Mark records in a data directory that the cluster was created with automatic compaction as its default.
 func Mark(fs fsys.FS, dataDir string, id cluster.ClusterID) error {
 	return fsys.WriteFile(fs, markFile(dataDir, id), func(fsys.File) error { return nil })
 }
 
-// checkMark returns an error unless this member has the mark of its cluster.
+// checkMark returns an error unless this member has the file that enables compaction by default; see [Mark].
 func checkMark(m *service.Member) error {
 	_, err := m.Files().Stat(markFile(m.DataDir, m.Node.Status().ClusterID))
 	return err
 }
 
-// awaitMark waits until this member has the mark, which it copies from any other member that stores data.
-// It returns false if ctx ends first.
+// awaitMark waits until this member has the file that enables compaction by default (see [Mark]), which it copies from
+// any other member that stores data. It returns false if ctx ends first.
 func awaitMark(ctx context.Context, m *service.Member) bool {
 	for pause := 100 * time.Millisecond; checkMark(m) != nil; pause = min(2*pause, time.Minute) {
 		if m.Node.Ready(ctx) != nil || wait.Sleep(ctx, pause) != nil {

@@ -20,7 +20,7 @@ import (
 // request asks another member for the hash of its keys.
 type request struct {
 	Revision int64 `json:"revision"`
-	// Throttle is how long the member's scan may sleep in total, to serve clients. Earlier releases ignore it.
+	// Throttle is how long the hashing may sleep in total, to leave time for clients. Earlier releases ignore it.
 	Throttle time.Duration `json:"throttle,omitempty"`
 }
 
@@ -35,7 +35,7 @@ type response struct {
 type Store interface {
 	// HashKV returns the hash of the keys as of a revision; 0 stands for the current one.
 	HashKV(ctx context.Context, rev int64) (kv.KeysHash, error)
-	// HashState returns a hash of what has no revisions, and the applied index.
+	// HashState returns a hash of the state that is not versioned by revision, and the applied index.
 	HashState(ctx context.Context) (sum uint32, index uint64, err error)
 }
 
@@ -69,8 +69,8 @@ type Node interface {
 // a few seconds to catch up. A member that has compacted up to another revision than at.Compacted has no comparable hash.
 func KeysAt(node Node, at kv.KeysHash) compare.HashFunc { return keysAt(node, at, shortRetry, 0) }
 
-// A member that is behind is asked up to maxAttempts times, with one of these pauses. One member that stays behind must
-// not prevent the comparison of the others.
+// A lagging member is asked for its hash up to maxAttempts times, shortRetry or longRetry apart. The limit keeps one
+// member that stays behind from blocking the comparison of the others.
 const (
 	maxAttempts = 60
 	shortRetry  = 50 * time.Millisecond

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// stagger is the time between the turns of two members, and before the first turn.
+	// stagger separates the times at which the members start a comparison. The first member waits this long too.
 	stagger = 2 * time.Second
 	// The pause between two comparisons is pauseFactor times as long as hashing the keys
 	// takes, within these limits.
@@ -71,14 +71,14 @@ type Monitor struct {
 	keys, state compare.Findings
 }
 
-// report is the result of one comparison, as it is sent to all members.
+// report is the result of one comparison of the members' data, as it is sent to all members.
 type report struct {
 	Keys  compare.Verdict `json:"keys"`
 	State compare.Verdict `json:"state"`
 	Pause time.Duration   `json:"pause"` // until the sender compares again
 }
 
-// monitorRequest delivers a report or, if it has none, asks for a stateHash.
+// monitorRequest delivers the result of a comparison to a member. Without a result, it asks for the member's stateHash.
 type monitorRequest struct {
 	Report *report `json:"report,omitempty"`
 }
@@ -116,8 +116,8 @@ func (m *Monitor) Run(ctx context.Context) {
 	}
 }
 
-// isDue reports whether the pause after the last comparison has ended. That pause is extended if the store has grown
-// so much that the next hash will take far longer than the last one, and while this member hashes for another.
+// isDue reports whether it is time for the next comparison. The comparison is postponed if the store has grown so much
+// that hashing will take far longer than last time, and while this member computes a hash for another member.
 func (m *Monitor) isDue() bool {
 	m.mu.Lock()
 	next, compared := m.next, m.compared
@@ -153,7 +153,7 @@ func (m *Monitor) compareAndReport(ctx context.Context, p patience) {
 	if err == nil {
 		r.State, err = m.compareState(ctx)
 	}
-	// The shorter of two durations counts, so that one stall doesn't suspend the comparisons.
+	// Use the shorter of the last two hashing times, so that one stall doesn't suspend the comparisons.
 	took := m.hashTime.Load()
 	took = min(took, cmp.Or(previous, took))
 	r.Pause = min(max(pauseFactor*time.Duration(took), minPause), maxPause)
@@ -175,8 +175,8 @@ func (m *Monitor) compareAndReport(ctx context.Context, p patience) {
 	group.Wait()
 }
 
-// compareKeys compares the keys of all members at the current revision. The others get 20 times as long for their hash
-// as this member has needed, plus their pauses and the timeout.
+// compareKeys compares the keys of all members at the current revision. It waits for the other members' hashes 20 times
+// as long as its own hash took, plus their throttling and p.timeout.
 func (m *Monitor) compareKeys(ctx context.Context, p patience) (compare.Verdict, error) {
 	return confirmed(func() (compare.Verdict, error) {
 		if _, err := m.Node.ReadIndex(ctx); err != nil {

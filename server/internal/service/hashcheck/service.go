@@ -38,7 +38,7 @@ func Service(m *service.Member, monitor bool, check Schedule) service.Service {
 			}
 		},
 		Lead: func(ctx context.Context, _ uint64) {
-			// The times count from the start, so that frequent elections don't prevent all checks.
+			// Schedule from the start of the member, not of the term, so that frequent elections can't prevent checks.
 			for check.Every > 0 && wait.Sleep(ctx, check.Every-time.Since(started)%check.Every) == nil {
 				checkForAlarm(ctx, m, x, monitor)
 			}
@@ -54,8 +54,9 @@ func Service(m *service.Member, monitor bool, check Schedule) service.Service {
 	}
 }
 
-// checkForAlarm compares the keys of all members and raises the alarm CORRUPT for those that differ. If the data
-// is monitored, a wrong remote member sends its clients away, and need not stop the writes of the voting region.
+// checkForAlarm compares the keys of all members and raises the alarm CORRUPT for those that differ. If monitored is
+// set, it raises none for a member in the standby region: that member turns its clients away by itself, and an alarm
+// would stop all writes.
 func checkForAlarm(ctx context.Context, m *service.Member, x *Monitor, monitored bool) {
 	const timeout = 10 * time.Minute // each member reads its whole store
 	ctx, cancel := context.WithTimeout(ctx, timeout)

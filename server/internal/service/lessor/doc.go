@@ -42,9 +42,9 @@
 // transfer of leadership, because followers wait for longer than DefaultMaxAge before any
 // other election.
 //
-// # A busy applier
+// # Slow commands
 //
-// One command can keep the applier busy for longer than a TTL, so renewals never wait for it. The leader gets a read
+// Applying one command can take longer than a TTL, so renewals never wait for that. The leader gets a read
 // index from a quorum, but doesn't wait until that index is applied. Instead it asks the store to predict the effect
 // that the unapplied commands will have on the lease (kv.Store.LeaseOutlook). If the store can't predict it, the
 // leader extends the lease, but doesn't acknowledge the renewal yet.

@@ -10,13 +10,13 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// Expired leases are revoked in small batches at a steady pace, so that a client's write never finds much work before
-// it in the log. Work is counted in deleted keys.
+// Expired leases are revoked in small batches at a steady pace, so that client writes never queue behind much work.
+// Work is counted in deleted keys.
 const (
 	leaseWork     = 3 // the work of a revocation, without its keys
 	batchWork     = 160 * (leaseWork + 1)
 	batchInterval = 5 * time.Millisecond
-	// The next batch waits while too much work is proposed but not applied. See hasRoom for the limit between these.
+	// These bound the work of revocations that are proposed but not applied. hasRoom picks a limit between them.
 	minPendingWork = 2 * batchWork
 	maxPendingWork = 8 * batchWork
 )
@@ -39,8 +39,8 @@ type batch struct {
 	took  time.Duration
 }
 
-// run revokes leases until ctx ends. It receives the times up to which leases may be taken as expired, as values of
-// Lessor.now.
+// run revokes leases until ctx ends. For each time received from cutoffs, a value of Lessor.now, it revokes the leases
+// that had expired by then.
 func (r *revoker) run(ctx context.Context, cutoffs <-chan time.Duration) {
 	defer r.committing.Wait()
 	for {
@@ -90,12 +90,12 @@ func (r *revoker) hasRoom() bool {
 	for _, b := range r.pending {
 		work += b.work
 	}
-	// A slow disk or network delays even the fastest commit, and needs more batches in flight to keep the pace. A batch
-	// may also have to wait for the sync before its own. Any further delay means that the members are busy.
+	// Scale the limit with the fastest commit seen, because a slow disk or network needs more batches in flight. Allow
+	// twice that time, since a batch may wait for the previous fsync. Any more delay means that the members are busy.
 	return work < min(minPendingWork+int64(2*r.fastest/batchInterval)*batchWork, maxPendingWork)
 }
 
-// nextBatch returns the next leases that had expired at the cutoff, and the work of revoking them.
+// nextBatch returns the next leases that had expired at the time cutoff, and the estimated cost of revoking them.
 func (r *revoker) nextBatch(cutoff time.Duration) (ids []int64, work int64) {
 	for work < batchWork {
 		id, again, ok := r.lessor.nextExpired(cutoff)
@@ -103,7 +103,7 @@ func (r *revoker) nextBatch(cutoff time.Duration) (ids []int64, work int64) {
 			break
 		}
 		if again {
-			// A second revocation could hit a new lease with the same ID.
+			// Skip a lease whose revocation is in flight: a second one could hit a new lease with the same ID.
 			if slices.ContainsFunc(r.pending, func(b *batch) bool { return slices.Contains(b.ids, id) }) {
 				continue
 			}

@@ -22,8 +22,8 @@ const (
 	leftRequest  = 'l'
 
 	maxRenewals = 10_000 // in one request
-	// maxAskingLeft limits the leftRequests in flight. They wait for the leader's applier, and a member handles only
-	// 64 requests of a peer at a time. Without a limit, it would refuse the renewals.
+	// maxAskingLeft limits the time-to-live requests in flight to the leader. They wait until the leader has applied
+	// its log, and it handles only 64 requests per peer at a time. Without a limit, they could crowd out renewals.
 	maxAskingLeft = 32
 )
 

@@ -71,7 +71,7 @@ type Keeper struct {
 	renewed    atomic.Uint64
 }
 
-// NewKeeper returns a Keeper. It works once its [Keeper.Service] runs.
+// NewKeeper returns a Keeper, which starts working when the service from [Keeper.Service] runs.
 func NewKeeper(cfg Config) *Keeper {
 	cfg.RequestTimeout = cmp.Or(cfg.RequestTimeout, 7*time.Second)
 	if cfg.Logger == nil {
@@ -125,8 +125,8 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 			deferred = takeOver
 			k.lessor.TakeOver(term, k.cfg.Store)
 		} else if takeOver != nil {
-			// The time counts only from when this command is applied. By then, the decisions of
-			// earlier leaders are applied or will be refused.
+			// Start counting the leases' TTLs only when this command is applied. By then, the lease commands of earlier
+			// leaders are applied or will be refused.
 			if err = k.propose(ctx, takeOver); err == nil {
 				k.lessor.TakeOver(term, k.cfg.Store)
 			}
@@ -161,16 +161,16 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 	}
 }
 
-// defersTakeOver reports whether this leader counts the time of leases before it has written a command. With a witness,
-// that command would keep a member that has just stopped from leading. It needn't come first there: all releases with
-// witnesses drop the revocations of a former leader instead of forwarding them.
+// defersTakeOver reports whether a new leader starts to track lease expiry without first committing a command. It does
+// so in a cluster with a witness, where that command would keep a member that has just stopped from being elected. This
+// is safe because all releases with witnesses drop a former leader's revocations, and don't forward them.
 func (k *Keeper) defersTakeOver() bool {
 	st := k.cfg.Node.Status()
 	refused := st.Degraded != nil && st.Degraded.Refused // no lease could be revoked, so none should expire
 	return !refused && slices.ContainsFunc(st.Members, func(m cluster.MemberStatus) bool { return !m.NodeRole.StoresData() })
 }
 
-// migrating reports whether the store follows etcd. Only etcd may then renew and expire leases.
+// migrating reports whether the store is being migrated from etcd. Only etcd may then renew and expire leases.
 func (k *Keeper) migrating() bool { return k.cfg.Store.Migration().ReadOnly() }
 
 // leadership returns the member's current Raft role. Lease renewals must check it, because the context of [Keeper.lead]
@@ -186,7 +186,7 @@ func (k *Keeper) outlook(id int64) kv.LeaseOutlook {
 	return k.cfg.Store.LeaseOutlook(id, k.cfg.Node.Glance().Committed)
 }
 
-// confirm gets a read index, and doesn't wait until it is applied.
+// confirm confirms the leadership by getting a read index. It doesn't wait until that index is applied.
 func (k *Keeper) confirm(ctx context.Context) error {
 	_, err := k.cfg.Node.ReadAhead(ctx)
 	return err
@@ -197,7 +197,7 @@ func (k *Keeper) confirm(ctx context.Context) error {
 func (k *Keeper) glance() cluster.Glance {
 	g := k.cfg.Node.Glance()
 	if g.Leader == 0 {
-		// If this member has just been elected, g.Term is not the term in which it leads.
+		// Never name this member: if it has just been elected, g.Term is not the term in which it leads.
 		if leader := k.cfg.Node.Status().Leader; leader != g.Self {
 			g.Leader = leader
 		}

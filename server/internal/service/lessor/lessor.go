@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	// maxStep is the maximum time that counts between two reads of the clock.
+	// maxStep is the most that leases age between two reads of the clock, even if the process was paused for longer.
 	maxStep = time.Second
-	// maxQuorumWait is the maximum time that counts while the leader waits for a quorum.
+	// maxQuorumWait is the most that leases age while the leader waits for a quorum.
 	maxQuorumWait = 200 * time.Millisecond
-	// revokeRetry is the time after which Expired returns a lease again, as in etcd.
+	// revokeRetry is the time after which the revocation of an expired lease is retried, as in etcd.
 	revokeRetry = 3 * time.Second
 	// DefaultCheckpointInterval is the default time between two checkpoints of a
 	// lease, as in etcd. Leases with less time left get none.
@@ -47,7 +47,7 @@ type Lessor struct {
 	confirmation confirmation
 	pausedAt     time.Time // time after this doesn't count for leases; zero unless the leader waits for a quorum
 
-	// The leases with a checkpoint that were renewed in renewedTerm, before the leases were taken over.
+	// renewedEarly holds the checkpointed leases that were renewed in renewedTerm, before TakeOver was called.
 	renewedEarly map[int64]bool
 	renewedTerm  uint64
 
@@ -212,7 +212,7 @@ func (l *Lessor) addLocked(x kv.Lease, granted bool) {
 	wait.Notify(l.added)
 }
 
-// awaitLease waits while the leases are taken over but none exists, or until ctx ends.
+// awaitLease blocks while this lessor tracks expiry but has no leases, or until ctx ends.
 func (l *Lessor) awaitLease(ctx context.Context) {
 	l.mu.Lock()
 	none := l.leases != nil && len(l.leases) == 0

@@ -43,7 +43,7 @@ func (q *queue) due(now time.Duration) *lease {
 	return q.list[0]
 }
 
-// The methods of heap.Interface.
+// The following methods implement heap.Interface.
 
 func (q *queue) Len() int { return len(q.list) }
 

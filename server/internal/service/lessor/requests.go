@@ -14,7 +14,7 @@ import (
 
 const (
 	retryInterval = 50 * time.Millisecond
-	// leaderTimeout limits one attempt to ask the leader, or a quorum in advance.
+	// leaderTimeout limits one request to the leader, and one background confirmation of the leadership.
 	leaderTimeout = 3 * time.Second
 	// maxUndecided is how long Renew retries an [Undecided] lease before it returns the results of the others.
 	maxUndecided = 2 * retryInterval
@@ -26,10 +26,9 @@ const Undecided = -1
 
 var errNotLeader = errors.New("leases: this member is not the leader")
 
-// Renew renews leases. It returns the TTL of each in seconds, 0 if there is no such lease, or
-// [Undecided]. It doesn't wait for the applier of any member. If there is no leader in time, it
-// returns muster.ErrNotLeader, and during a migration kv.ErrMigrating. After an error, some leases
-// may have been renewed.
+// Renew renews leases. It returns the TTL of each in seconds, 0 if there is no such lease, or [Undecided]. It doesn't
+// wait for any member to apply its log. If there is no leader in time, it returns muster.ErrNotLeader, and during a
+// migration kv.ErrMigrating. After an error, some leases may have been renewed.
 func (k *Keeper) Renew(ctx context.Context, ids []int64) (ttls []int64, err error) {
 	if k.migrating() {
 		return nil, kv.ErrMigrating
@@ -232,7 +231,7 @@ func (k *Keeper) leftAsLeader(ctx context.Context, term uint64, id int64) (left,
 	}
 	d, granted, o := k.lessor.Remaining(term, id)
 	left = int64(d.Seconds())
-	// A new leader counts no time until its first lease command is applied, and min-copies may refuse that command.
+	// Use the stored TTL while writes are refused: a new leader can't track expiry until it has committed a command.
 	if o == Retry && k.refusesWrites() {
 		left, granted, o = k.storedLeft(id)
 	}
@@ -248,7 +247,7 @@ func (k *Keeper) storedLeft(id int64) (left, granted int64, o Outcome) {
 	return min(cmp.Or(lease.Remaining, lease.TTL), lease.TTL), lease.TTL, Found
 }
 
-// refusesWrites reports whether the cluster has fewer working copies than its policy requires for a write.
+// refusesWrites reports whether fewer members can store a write than the cluster's policy requires.
 func (k *Keeper) refusesWrites() bool {
 	d := k.cfg.Node.Status().Degraded
 	return d != nil && d.Refused

@@ -117,7 +117,7 @@ func (b *back) syncLeases(ctx context.Context, all bool) error {
 		}
 	}
 	if err = group.Wait(); errors.Is(err, errOtherTTL) {
-		// If muster has new revisions, they may delete the keys. Another round follows then.
+		// If muster has new revisions, leave the lease to the next round, because they may delete its keys.
 		if revision, err := b.muster.revision(ctx); err != nil || revision > b.copied.Load() {
 			return err
 		}

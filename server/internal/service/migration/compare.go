@@ -65,7 +65,7 @@ func (c *comparison) compareAll(ctx context.Context) error {
 			if len(part.Kvs) == 0 {
 				return nil
 			}
-			// etcd visits every key of a range, whatever the limit, so the range must be exact.
+			// End the range at the last key, because etcd visits every key of a range whatever the limit is.
 			end := keyrange.After(part.Kvs[len(part.Kvs)-1].Key)
 			var err error
 			if len(from)+len(end) <= stepBytes/16 {

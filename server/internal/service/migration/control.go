@@ -31,10 +31,9 @@ func refuseDiffering(r *migrationstate.Record) error {
 	return refusedf("%s; start all members with empty data directories, and migrate again", r.Difference())
 }
 
-// Start begins to copy the etcd cluster described by source into this cluster, which must
-// be empty. If a migration is already running or was aborted, Start continues that
-// migration with the endpoints and credentials in source. After the switch, Start can only
-// replace credentials whose key is lost.
+// Start begins to copy the etcd cluster described by source into this cluster, which must be empty. If a migration is
+// already running or was aborted, Start continues it with the endpoints and credentials in source. After the switchover
+// to muster, Start can only replace stored credentials that can no longer be decrypted.
 func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) error {
 	if len(source.Endpoints) == 0 {
 		return fmt.Errorf("%w: the source has no endpoints", muster.ErrConfig)
@@ -70,15 +69,15 @@ func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) err
 	if _, err := pb.NewAuthClient(remote.conn).RoleList(ctx, &pb.AuthRoleListRequest{}); errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
 		return refusedf("can't take a snapshot of etcd: %v", errNeedsRoot)
 	}
-	// Before a snapshot, an error doesn't show that the source is a muster. A running migration may always get new
-	// endpoints and credentials. In both cases, the status and the switch check the quotas again.
+	// Check the source's prefix quotas. Ignore errors, because the source may be an etcd, and skip the check for a
+	// running migration, which may always get new endpoints and credentials. The status and the switchover check again.
 	if !r.ReadOnly() && next.Phase != migrationstate.Finished {
 		if theirs, err := remote.listQuotas(ctx); err == nil && lacks(m.quotas(), theirs) {
 			return refusedf("%v. Move the source by replacing its members, which also keeps its other settings.\n"+
 				"Or set the same quotas here, and run this command again:%s", errQuotas, commandsToSet(m.quotas(), theirs))
 		}
 	}
-	// These steps come last, because a required feature rules out earlier releases for good.
+	// Do these steps last, because they require cluster features, which prevents a downgrade for good.
 	if next.Source, err = m.protect(ctx, r, remote.cluster); err != nil {
 		return err
 	}

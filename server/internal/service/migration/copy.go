@@ -30,7 +30,7 @@ func (s *session) withSnapshot(ctx context.Context, use func(*etcdsnap.File) err
 	return use(f)
 }
 
-// snapshot downloads a snapshot to dir. name names the cluster in messages, and the file.
+// snapshot downloads a snapshot to dir. name identifies the cluster in messages and in the file's name.
 func (r *remote) snapshot(ctx context.Context, dir, name string, report func(activity string)) (*etcdsnap.File, error) {
 	path := filepath.Join(dir, name)
 	download := snapshot.Download{Conn: r.conn, Progress: func(step string, percent int) {
@@ -52,7 +52,7 @@ func (r *remote) snapshot(ctx context.Context, dir, name string, report func(act
 func (s *session) copySnapshot(ctx context.Context, f *etcdsnap.File) error {
 	w := s.newWriter()
 	if f.Revision < max(w.last.Revision, s.revision()) {
-		// This proves no difference: a new leader may have copied more during the download.
+		// Don't report this as a difference in the data: a new leader may have copied more during the download.
 		// session.measure notices if etcd's revision has gone back.
 		return fmt.Errorf("the snapshot of etcd ends at revision %d, and muster has later ones", f.Revision)
 	}

@@ -91,7 +91,8 @@ func (s switchover) run(ctx context.Context) (final migrationstate.Summary, err 
 		if _, err := s.round(ctx, true); err != nil {
 			return final, err
 		}
-		// Users and leases change without a new revision, and users do so despite the alarm.
+		// Compare summaries too: users and leases change without a new revision, and users even while writes are
+		// stopped.
 		if final, err = s.summary(ctx); err != nil {
 			return final, err
 		}
@@ -204,7 +205,7 @@ func (s *session) stopWrites(ctx context.Context) error {
 	if s.Store.Migration().Alarmed {
 		return s.source.checkStopped(ctx)
 	}
-	// This step also proves that no other leader has ended the attempt.
+	// Record the alarm before raising it. Success also proves that no other leader has ended the switchover.
 	if err := cmp.Or(s.apply(ctx, migrationstate.Step{Alarmed: true}), s.checkDeadline(ctx)); err != nil {
 		return err
 	}

@@ -42,8 +42,8 @@ type keptLease struct {
 // run renews leases until ctx ends. It has its own connection, so that it goes on while
 // muster is unavailable.
 func (k *keeper) run(ctx context.Context, from, to migrationstate.Cluster) {
-	// Only a leader lists leases in the order of their expiry, and the endpoints may not
-	// include etcd's leader. muster's order is the next best.
+	// Take the order of expiry from muster, as a fallback. Only a leader lists leases in that order, and the endpoints
+	// may not include etcd's leader.
 	if muster := connectToLeader(ctx, from); muster != nil {
 		list, _ := muster.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
 		muster.close()
@@ -61,8 +61,8 @@ func (k *keeper) run(ctx context.Context, from, to migrationstate.Cluster) {
 	}
 }
 
-// connectToLeader connects to the leader of c, or else to another member, or returns nil.
-// A follower forwards each renewal in an HTTP request of its own, which is far slower.
+// connectToLeader connects to the leader of c, or else to another member, or returns nil. The leader is preferred
+// because a follower forwards each lease renewal in a separate HTTP request, which is far slower.
 func connectToLeader(ctx context.Context, c migrationstate.Cluster) (best *remote) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
@@ -98,7 +98,7 @@ func (r *remote) leads(ctx context.Context) bool {
 	return err == nil && st.Leader == st.Header.GetMemberId()
 }
 
-// renewThrough renews leases until an error occurs or etcd elects a leader.
+// renewThrough renews leases through the given etcd member, until an error occurs or etcd elects a new leader.
 func (k *keeper) renewThrough(ctx context.Context, etcd *remote) error {
 	var term uint64
 	for listed := (time.Time{}); ctx.Err() == nil; {

@@ -47,8 +47,8 @@ func (m *Migrator) lead(ctx context.Context, _ uint64) {
 	var upgrade sync.WaitGroup
 	defer upgrade.Wait()
 	upgrade.Go(func() {
-		// Earlier releases start migrations without the feature, or with plain credentials. Both
-		// calls fail until all members are upgraded.
+		// Upgrade a migration that an earlier release has started: require the feature, and encrypt the credentials.
+		// Both calls fail until all members are upgraded.
 		for m.awaitRecord(ctx, (*migrationstate.Record).ReadOnly) && wait.Sleep(ctx, time.Second) == nil {
 			r := m.Store.Migration()
 			if r.ReadOnly() && m.require(ctx, Feature) == nil && r.Phase == migrationstate.Following && r.Source.HasSecrets() {
@@ -64,12 +64,12 @@ func (m *Migrator) lead(ctx context.Context, _ uint64) {
 	}
 }
 
-// awaitRecord waits until the migration's record fulfills a condition. It returns false if ctx has ended.
+// awaitRecord waits until ok returns true for the migration's replicated state. It returns false if ctx has ended.
 func (m *Migrator) awaitRecord(ctx context.Context, ok func(*migrationstate.Record) bool) bool {
 	return m.Changes.Await(ctx, service.NoTimeout, func() bool { return ok(m.Store.Migration()) })
 }
 
-// require makes the cluster require a feature, unless it already does.
+// require makes the feature f mandatory for all members, unless it already is.
 func (m *Migrator) require(ctx context.Context, f cluster.Feature) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -88,7 +88,7 @@ func needsSource(c migrationstate.Control) bool {
 func (m *Migrator) runPhase(ctx context.Context, r *migrationstate.Record) {
 	m.leading.Store(r.Seq)
 	defer m.update(func(p *Progress) { *p = Progress{} })
-	// The deadline was set by another clock, so the timeout limits a finish as well.
+	// Cap the deadline of the switchover at its timeout, because another member's clock has set that deadline.
 	deadline := time.Now().Add(min(time.UnixMilli(r.Deadline).Sub(m.Clock.Now()), r.Switch.Timeout))
 	var worker sync.WaitGroup
 	defer worker.Wait()
@@ -96,7 +96,7 @@ func (m *Migrator) runPhase(ctx context.Context, r *migrationstate.Record) {
 	defer cancel()
 	worker.Go(func() {
 		defer cancel()
-		// Record a difference even if the term has ended: nobody may be able to find it again.
+		// Record a difference in the data even if the term has ended, because it may not be detectable later.
 		if s, err := m.retry(work, r, deadline); errors.Is(err, errDiffers) {
 			m.update(func(p *Progress) { p.Difference = err.Error() })
 			m.recordDifference(m.Context, s.began, err)
@@ -125,7 +125,8 @@ func (m *Migrator) recordDifference(ctx context.Context, found *migrationstate.R
 	for {
 		r := m.Store.Migration()
 		finished := r.Phase == migrationstate.Finished
-		// A former leader that has missed the switch mistakes muster's own writes for a difference.
+		// Ignore an outdated result: a former leader that missed the switchover sees muster's new writes as a
+		// difference.
 		if r.Difference() != "" || r.Returned != 0 || finished != (found.Phase == migrationstate.Finished) ||
 			finished && !m.Node.Status().Features.Has(Feature) {
 			return

@@ -48,8 +48,8 @@ func (s *session) verifyFinal(ctx context.Context, f *etcdsnap.File) error {
 	return s.compared.compareChanged(ctx, final.Revision, final.Revision)
 }
 
-// checkUnchanged returns etcd's revision. The error wraps errDiffers if etcd has changed
-// since the switch of the finished migration r.
+// checkUnchanged returns etcd's revision. The error wraps errDiffers if etcd has changed since the finished migration r
+// switched over to muster.
 func checkUnchanged(ctx context.Context, etcd *remote, r *migrationstate.Record) (int64, error) {
 	now, err := etcd.summary(ctx)
 	if err != nil {

@@ -15,10 +15,12 @@ import (
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
 
-// The source of a migration may be a muster, whose prefix quotas etcd's API doesn't show. A migration doesn't copy
-// them. It refuses to start, to agree and to switch unless the new cluster has each of them with the same limits.
+// The source of a migration may be another muster cluster, whose prefix quotas etcd's API doesn't show. A migration
+// doesn't copy them. Unless the new cluster has the same quotas, the migration refuses to start, to report that the
+// clusters agree, and to switch over.
 
-// errQuotas names no prefix, because anybody may read the status of a migration.
+// errQuotas means that the new cluster lacks prefix quotas of the source. It names no prefix, because anybody may read
+// the status of a migration.
 var errQuotas = errors.New("the source has prefix quotas that the new cluster lacks, and a migration doesn't copy them")
 
 // listQuotas asks the remote member for its prefix quotas. The error wraps errNoRoute if the server has no such route.
@@ -46,7 +48,7 @@ func (r *remote) listQuotas(ctx context.Context) (quotas []etcdsnap.Quota, err e
 
 var errNoRoute = errors.New("no such route")
 
-// quotas returns the current prefix quotas of the cluster, of which the caller must have taken a snapshot.
+// quotas returns the remote cluster's current prefix quotas. The caller must have downloaded a snapshot through r.
 func (r *remote) quotas(ctx context.Context) ([]etcdsnap.Quota, error) {
 	saved := r.savedQuotas.Load()
 	if saved == nil { // it is an etcd
@@ -74,7 +76,7 @@ func lacks(have, wanted []etcdsnap.Quota) bool {
 	return slices.ContainsFunc(wanted, func(q etcdsnap.Quota) bool { return !slices.Contains(have, q) })
 }
 
-// commandsToSet returns a line with a command for each of the first 20 wanted quotas that are not in have.
+// commandsToSet returns the commands, one per line, that set the wanted quotas that have lacks. It stops after 20.
 func commandsToSet(have, wanted []etcdsnap.Quota) (lines string) {
 	missing := slices.DeleteFunc(slices.Clone(wanted), func(q etcdsnap.Quota) bool { return slices.Contains(have, q) })
 	for _, q := range missing[:min(len(missing), 20)] {
@@ -99,8 +101,8 @@ func (m *Migrator) checkQuotas(ctx context.Context, source *remote) error {
 	return fmt.Errorf("%w; compare `muster quota list` of both", errQuotas)
 }
 
-// checkQuotas returns an error if the move back goes to another muster that lacks a prefix quota. etcd has no quotas,
-// which must not block the way back, so checkQuotas then only reports their loss if last is set.
+// checkQuotas returns an error if the destination of [Back] is a muster cluster that lacks a prefix quota. etcd has no
+// such quotas, which must not prevent a return to etcd. In that case checkQuotas only warns, and only if last is set.
 func (b *back) checkQuotas(ctx context.Context, last bool) error {
 	if b.etcd.savedQuotas.Load() == nil {
 		if saved := b.muster.savedQuotas.Load(); last && saved != nil && len(*saved) > 0 {

@@ -48,7 +48,8 @@ type remote struct {
 	tls     *tls.Config // nil without TLS
 	dialed  atomic.Bool
 
-	// savedQuotas are the prefix quotas in the last snapshot. It is nil until a snapshot shows that the cluster is a muster.
+	// savedQuotas are the prefix quotas in the last downloaded snapshot. It is nil unless that came from a muster
+	// cluster.
 	savedQuotas atomic.Pointer[[]etcdsnap.Quota]
 
 	mu    sync.Mutex // held during a login

@@ -61,7 +61,7 @@ func breaksRules(err error) bool {
 // write makes the changes in etcd with a single request. etcd does not report its limits, so
 // write tries ever shorter requests until one is accepted.
 func (b *back) write(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.ResponseHeader, error) {
-	// The request of an earlier attempt may still be in flight. The guard lets only one succeed.
+	// An earlier attempt may still be in flight, so add a comparison that lets only one of the requests succeed.
 	var guard []*pb.Compare
 	size := 0
 	for _, c := range changes {
@@ -85,7 +85,7 @@ func (b *back) write(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.Respo
 	if header, err := b.commit(ctx, guard, ops); !tooLarge(err) {
 		return header, err
 	}
-	// There is no room for the guard. A request that is applied twice shows in etcd's revision.
+	// The request is too large with the comparison, so omit it. etcd's revision will show if it is applied twice.
 	switch put := ops[0].GetRequestPut(); {
 	case len(ops) > 1:
 		return b.commit(ctx, nil, ops)

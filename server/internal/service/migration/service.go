@@ -52,7 +52,7 @@ func change[Body any](f func(context.Context, Body) error, defaults Body, done s
 	}
 }
 
-// Client calls the methods of a member's [Migrator] that have the same names.
+// Client controls a migration over HTTP. Each method calls the [Migrator] method of the same name on a member.
 type Client struct{ Admin *admin.Client }
 
 // Status returns the status of the migration.

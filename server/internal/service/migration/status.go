@@ -30,9 +30,8 @@ type Status struct {
 	Revision int64                `json:"revision"`
 	Behind   int64                `json:"behind"` // number of revisions, if SourceRevision is known
 
-	// Agrees reports that etcd and muster had the same data at the revision in the field
-	// Compared, and that etcd has just responded on the connection over which they were
-	// compared. After the switch, it also requires that neither side has changed.
+	// Agrees is set if etcd and muster had the same data at the revision in the field Compared, and the connection over
+	// which they were compared still works. After the switchover to muster, both must also be unchanged.
 	Agrees   bool  `json:"agrees"`
 	Compared int64 `json:"compared_revision"`
 
@@ -77,7 +76,8 @@ func (m *Migrator) Status(ctx context.Context) (Status, error) {
 	}
 	var leaders Status
 	err = json.Unmarshal(response, &leaders)
-	// A leader of an earlier release does not set Verified, and does not check after the switch.
+	// Derive Verified for a leader of an earlier release, which doesn't set it, and checks nothing after the
+	// switchover.
 	leaders.Verified = leaders.Verified || leaders.Agrees && leaders.Phase == migrationstate.Following
 	return m.statusWith(r, leaders.Progress), err
 }
@@ -150,7 +150,7 @@ func (m *Migrator) checkFinished(ctx context.Context, r *migrationstate.Record) 
 	return p
 }
 
-// noteProblem records that err keeps the two clusters from agreeing, unless err is nil.
+// noteProblem records err as the reason why etcd and muster are not known to have the same data. It ignores nil.
 func (p *Progress) noteProblem(err error) {
 	if err != nil {
 		p.Verified, p.Problem = false, err.Error()

@@ -90,8 +90,8 @@ func separate(ops []*pb.RequestOp, width int) (groups []*pb.RequestOp) {
 	return groups
 }
 
-// shortOps returns operations that make the changes of one revision with few bytes. It
-// reads the previous revision from etcd.
+// shortOps returns a compact list of transaction operations that reproduce the changes of one revision. It reads the
+// previous revision from etcd.
 func shortOps(ctx context.Context, etcd pb.KVClient, changes []*mvccpb.KeyValue) (ops []*pb.RequestOp, err error) {
 	s := &shortener{changes: changes, byKey: make([]int, len(changes))}
 	s.read = func(r *pb.RangeRequest) (resp *pb.RangeResponse) {
@@ -155,7 +155,7 @@ func (s *shortener) put(c *mvccpb.KeyValue) *pb.RequestOp {
 // delete returns an operation that deletes exactly keys[:n], for the largest possible n.
 // keys must be sorted.
 func (s *shortener) delete(keys []*mvccpb.KeyValue) (op *pb.RequestOp, n int) {
-	// Find the start first. Two long keys may not fit into one request, not even a read.
+	// Shorten the start of the range first, because two long keys may not fit into one request, even a read.
 	first := keys[0].Key
 	from := first[:shortestPrefix(first, func(prefix []byte) bool { return s.deletes(prefix, first, 0) })]
 	covers := func(n int) bool { return s.deletes(from, keyrange.After(keys[n-1].Key), n) }
@@ -164,7 +164,7 @@ func (s *shortener) delete(keys []*mvccpb.KeyValue) (op *pb.RequestOp, n int) {
 		n *= 2
 	}
 	n += sort.Search(min(n-1, len(keys)-n), func(i int) bool { return !covers(n + i + 1) })
-	// Counting to the end of all keys is slow, so do it only if it may help.
+	// Try an open-ended range only if it may help, because counting its keys is slow.
 	_, putLater := s.changesIn(from, keyrange.After(keys[min(n, len(keys)-1)].Key))
 	if (putLater || n == len(keys) && len(keys[n-1].Key) > shortKey) && s.deletes(from, allKeys, len(keys)) {
 		return deleteOp(from, allKeys), len(keys)
@@ -209,7 +209,7 @@ func (s *shortener) changesIn(from, end []byte) (added int, putLater bool) {
 	return added, putLater
 }
 
-// shortKey is the length up to which it is not worth further reads to find a shorter bound for a range delete.
+// shortKey is the key length that is short enough for a bound of a range delete. Shortening it costs extra reads.
 const shortKey = 16
 
 // shortestPrefix returns the length of the shortest proper prefix of key that satisfies ok,

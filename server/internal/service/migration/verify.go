@@ -15,10 +15,9 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 )
 
-// An etcd that was restored from a backup keeps its cluster ID, and reuses revisions for
-// other changes. So a comparison holds only for the connection over which it was made, and
-// each new connection begins with a comparison of everything. That takes a snapshot,
-// because no other request returns password hashes.
+// An etcd that was restored from a backup keeps its cluster ID, and reuses revisions for other changes. So a comparison
+// is valid only for the connection over which it was made, and each new connection begins with a full comparison. That
+// requires a snapshot, because no other request returns password hashes.
 
 // verify compares the keys and their history with f, a snapshot of etcd, and copies the
 // users, roles and leases of f that differ. The caller must hold s.syncing.
@@ -40,7 +39,7 @@ func (s *session) verify(ctx context.Context, f *etcdsnap.File) error {
 	if err := s.applyLeases(ctx, changed, nil); err != nil {
 		return err
 	}
-	// compareHistory can't see old keys that only etcd has, but compareChanged counts them.
+	// Also compare the number of keys, because compareHistory misses old keys that only etcd has.
 	now := s.revision()
 	if err := s.compared.compareChanged(ctx, revision, now); err != nil {
 		return err

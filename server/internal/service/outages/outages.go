@@ -41,7 +41,7 @@ type record struct {
 func (r record) Kind() string { return r.Type }
 func (r record) Text() string { return r.Message }
 
-// Log holds a member's records. It is safe for concurrent use.
+// Log holds the history of outages that a member knows. It is safe for concurrent use.
 type Log struct {
 	Member     *service.Member
 	Status     func() *cluster.Status // unlike Member's status, it lists the members without data
@@ -51,7 +51,7 @@ type Log struct {
 	records []record // oldest first
 }
 
-// Service returns the service that fills l.
+// Service returns the service that detects outages and records them in l.
 func (l *Log) Service() service.Service {
 	return service.Service{Run: l.run, Requests: map[byte]muster.RequestHandler{service.OutagesRequest: l.respond}}
 }
@@ -59,7 +59,7 @@ func (l *Log) Service() service.Service {
 // Record adds an event that happens now.
 func (l *Log) Record(kind, text string) { l.add(record{time.Now(), kind, text, l.Status().Self.Name}) }
 
-// Events returns the records together with the node's events, oldest first.
+// Events returns the recorded outages together with the node's events, oldest first.
 func (l *Log) Events() []admin.Recorded {
 	all := l.NodeEvents.Events()
 	for _, r := range l.add() {
@@ -69,7 +69,7 @@ func (l *Log) Events() []admin.Recorded {
 	return all
 }
 
-// add stores the records that l lacks, and returns all records.
+// add stores the given outage events, skipping duplicates, and returns all stored events.
 func (l *Log) add(records ...record) []record {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -112,8 +112,8 @@ func (l *Log) run(ctx context.Context) {
 	}
 }
 
-// share stores records about this member, and sends them to the other members, which don't notice a short failure.
-// From their responses it copies the records that are older than since.
+// share stores this member's own outage events, and sends them to the other members, which may not have noticed a short
+// outage. From their responses it copies the events that are older than since.
 func (l *Log) share(ctx context.Context, own []record, since time.Time) {
 	l.add(own...)
 	body, _ := json.Marshal(own) // it can't fail
@@ -144,7 +144,7 @@ func (l *Log) share(ctx context.Context, own []record, since time.Time) {
 	}
 }
 
-// respond handles the request of another member's share.
+// respond handles the request that another member's [Log.share] sends.
 func (l *Log) respond(_ context.Context, _ cluster.NodeID, body []byte) ([]byte, error) {
 	var records []record
 	if err := json.Unmarshal(body, &records); err != nil {
@@ -164,7 +164,7 @@ type link struct {
 	down       bool
 }
 
-// check records how st differs from the last check.
+// check calls record for each change in the connections to the members since the last call.
 func (ls *links) check(st *cluster.Status, record func(kind, text string)) {
 	members, voters, up := map[cluster.NodeID]link{}, 0, 0
 	for _, m := range st.Members {

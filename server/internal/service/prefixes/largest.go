@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// measureWait is how long `muster why` waits for a measurement before it uses the previous one.
+	// measureWait is how long `muster why` waits for a scan of the prefix sizes before it uses the previous result.
 	measureWait = 500 * time.Millisecond
-	// maxDepth limits the levels of prefixes that a measurement visits. Each level costs a scan.
+	// maxDepth limits how many levels deep the search for the largest prefix goes. Each level costs a scan.
 	maxDepth = 6
 	// versionOverhead is a generous estimate of the bytes that the store adds to each version of a key.
 	versionOverhead = 128
@@ -32,7 +32,8 @@ type Disk interface {
 	Filling(alarmed bool) (filling, byStore bool)
 }
 
-// Largest finds the prefix that fills a member's store. It measures in the background, and only while space is short.
+// Largest finds the key prefix that takes most of a member's store. It scans in the background, and only while space is
+// short.
 type Largest struct {
 	member *service.Member
 	quota  int64 // of the store, in bytes; 0 or less: none
@@ -55,12 +56,12 @@ type measurement struct {
 	took                time.Duration
 }
 
-// NewLargest returns a Largest for a store with a quota in bytes, or 0.
+// NewLargest returns a Largest for the member's store. quota is the store's size limit in bytes, or 0 for none.
 func NewLargest(member *service.Member, quota int64, disk Disk) *Largest {
 	return &Largest{member: member, quota: quota, disk: disk, checks: make(chan chan struct{})}
 }
 
-// Run keeps the measurement up to date until ctx ends.
+// Run keeps the measurement of the largest prefix up to date until ctx ends.
 func (l *Largest) Run(ctx context.Context) {
 	for {
 		select {
@@ -75,7 +76,7 @@ func (l *Largest) Run(ctx context.Context) {
 	}
 }
 
-// check returns a measurement if keys fill the store or its disk, and otherwise nil.
+// check returns the measurement of the largest prefix if the store or its disk is nearly full of keys, or else nil.
 func (l *Largest) check(ctx context.Context) *measurement {
 	store := l.member.Store
 	m := measurement{alarmed: slices.ContainsFunc(store.Alarms(), func(a *pb.AlarmMember) bool {
@@ -106,8 +107,8 @@ func (l *Largest) check(ctx context.Context) *measurement {
 	return &m
 }
 
-// isDueAfter reports whether m should replace the last measurement now. That doesn't depend on how often somebody
-// asks, so callers of `muster why` can't keep the member scanning.
+// isDueAfter reports whether the prefixes should be scanned again, given the store's state in m and the last scan. The
+// result doesn't depend on how often it is called, so `muster why` can't keep the member scanning.
 func (m *measurement) isDueAfter(last measurement) bool {
 	pause := time.Since(last.ended)
 	return m.alarmed && !last.alarmed ||
@@ -118,7 +119,7 @@ func (m *measurement) isDueAfter(last measurement) bool {
 // firstWord matches the common start of keys that are not grouped by slashes, such as "job-" in "job-17".
 var firstWord = regexp.MustCompile(`^/?\pL+[-_:.]?`)
 
-// scan measures the store, and then follows the largest child for as long as it has more than half of all data.
+// scan measures the store, and descends into the largest prefix for as long as that has more than half of all data.
 func (m *measurement) scan(ctx context.Context, store *kv.Store) (err error) {
 	if m.usage, err = store.Usage(ctx, nil, 1); err != nil {
 		return err
@@ -143,7 +144,8 @@ func (m *measurement) scan(ctx context.Context, store *kv.Store) (err error) {
 
 func size(u kv.Usage) int64 { return u.Bytes + u.HistoryBytes }
 
-// Why returns the reason about the prefix that fills the store, for anybody and for root. ok is false if there is none.
+// Why explains for `muster why` that one prefix fills the store. public is for any user, and named, which includes the
+// prefix, is for root. ok is false if there is nothing to report.
 func (l *Largest) Why() (public, named event.Reason, ok bool) {
 	done, timeout := make(chan struct{}), time.After(measureWait)
 	select {
@@ -172,7 +174,7 @@ func (l *Largest) Why() (public, named event.Reason, ok bool) {
 	return l.reason(m, "the keys under one prefix", "; only root sees the name"), named, true
 }
 
-// reason describes m with the advice that frees the most space.
+// reason describes the largest prefix m for `muster why`, and suggests the action that would free the most space.
 func (l *Largest) reason(m *measurement, keys, detail string) event.Reason {
 	u := m.usage.Total
 	share := Percent(min(1, float64(size(u))/float64(size(m.store))))

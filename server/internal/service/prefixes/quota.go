@@ -22,7 +22,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Feature is required before the first quota is set, and by a cluster that is restored with quotas.
+// Feature is the cluster feature that all members must support before a prefix quota is set or restored.
 const Feature cluster.Feature = "prefix-quota"
 
 const (
@@ -206,7 +206,7 @@ func (h handler) propose(ctx context.Context, prefix string, maxKeys, maxBytes i
 func (h handler) countQuotas(ctx context.Context, _ uint64) {
 	var command []byte // kept after a failed proposal, because the scan is expensive
 	for h.Changes.Await(ctx, service.NoTimeout, h.Store.NeedsQuotaCount) {
-		// An embedding program may have restored a store with quotas without requiring the feature.
+		// Require the feature, because an embedding program may have restored a store with quotas without doing so.
 		err := h.Node.Require(ctx, Feature)
 		if err == nil && command == nil {
 			command, err = h.Store.CountQuota(ctx)

@@ -14,14 +14,14 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Anybody may read reasons and metrics, so they name no prefix while authentication is enabled. The server
-// adds the names to `muster why` for root.
+// Anybody may read metrics and the output of `muster why`, so these name no key prefix while authentication is enabled.
+// The server adds the prefixes to `muster why` for root.
 
-// fullRatio is the used part of a quota from which `muster why` reports it. It is below 1 because a limit on bytes
+// fullRatio is the fraction of a quota at which `muster why` reports it as full. It is below 1 because a limit on bytes
 // refuses writes before the last byte is used.
 const fullRatio = 0.95
 
-// usedRatio returns the used part of the limit that is closer to being reached.
+// usedRatio returns the used fraction of the quota's limit on keys or on bytes, whichever is higher.
 func usedRatio(q kv.Quota) (ratio float64) {
 	if q.MaxKeys > 0 {
 		ratio = float64(q.Keys) / float64(q.MaxKeys)
@@ -48,7 +48,7 @@ func fullest(quotas []kv.Quota) (most kv.Quota) {
 	return most
 }
 
-// quote returns a name for a reason. It escapes repeated spaces, which `muster why` would print as one.
+// quote quotes a name for the output of `muster why`. It escapes repeated spaces, which would be printed as one.
 func quote(name string) string { return strings.ReplaceAll(strconv.Quote(name), "  ", ` \x20`) }
 
 func (h handler) why() []event.Reason {
@@ -56,7 +56,7 @@ func (h handler) why() []event.Reason {
 	return reasons[:min(1, len(reasons))]
 }
 
-// FullQuotas returns a reason for each full quota, fullest first. The reasons contain the prefixes only if named is set.
+// FullQuotas explains each full quota for `muster why`, fullest first. It includes the prefixes only if named is set.
 func FullQuotas(m *service.Member, named bool) (reasons []event.Reason) {
 	full := slices.DeleteFunc(m.Store.Quotas(), func(q kv.Quota) bool { return usedRatio(q) < fullRatio })
 	slices.SortStableFunc(full, func(a, b kv.Quota) int { return cmp.Compare(usedRatio(b), usedRatio(a)) })

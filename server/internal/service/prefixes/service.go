@@ -29,10 +29,10 @@ func Service(member *service.Member) service.Service {
 	}
 }
 
-// handler implements the service.
+// handler serves the requests of `muster du` and `muster quota`.
 type handler struct{ *service.Member }
 
-// Client calls the routes of the service on any member.
+// Client calls the HTTP API for prefix sizes and quotas on any member.
 type Client struct{ Admin *admin.Client }
 
 // Name is a key or a prefix in a response.

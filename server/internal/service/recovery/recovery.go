@@ -20,13 +20,13 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Path is the route of both requests.
+// Path is the HTTP path for inspecting a member, and for recovering the cluster from it.
 const Path = "/v1/recover"
 
 // meetTime is how long a member may need after its start to connect to the other members.
 const meetTime = 2 * time.Second
 
-// HoldTime is how long a survivor that has accepted the choice of a member refuses other choices.
+// HoldTime is how long a surviving member refuses other recoveries after it has agreed to recover from one member.
 const HoldTime = 30 * time.Second
 
 // Quorum says what a running member knows about the quorum of its cluster.
@@ -40,22 +40,23 @@ const (
 	Missing  Quorum = "missing"  // too few voters respond
 )
 
-// Survivor is what a member has. The fields that follow Inspection are set only if the member runs.
+// Survivor describes a member that is left after the loss of the quorum. The fields after Inspection are set only if
+// the member is running.
 type Survivor struct {
 	muster.Inspection
 	Quorum   Quorum `json:"quorum,omitempty"`
 	PeerAddr string `json:"peer_addr,omitempty"`
 	Revision int64  `json:"revision,omitempty"`
 	Backups  bool   `json:"backups,omitempty"` // the cluster takes backups
-	// MustStop is set if the member waits for a repair, and its store may lack the latest users. It can't check the
-	// permission of a [Request] then.
+	// MustStop is set if the member can't authorize a [Request], because it is waiting for a repair and its store may
+	// lack the latest users.
 	MustStop bool `json:"must_stop,omitempty"`
 }
 
 // Request asks a member to re-form the cluster from its own log.
 type Request struct {
-	// ID and Generation are those of the member when it was compared. They keep a request that is repeated, or that
-	// reaches another member, from having an effect.
+	// ID and Generation are the values that the member reported when the caller inspected it. They keep a request that
+	// is repeated, or that reaches another member, from having an effect.
 	ID         cluster.NodeID `json:"id"`
 	Generation uint64         `json:"generation"`
 
@@ -63,14 +64,15 @@ type Request struct {
 	Survivors    []cluster.Member `json:"survivors"`             // see muster.RecoverOptions
 	VoterZones   []string         `json:"voter_zones,omitempty"` // likewise
 
-	// Chosen names the member from which the caller will re-form the cluster. If it is set, the receiver only accepts
-	// that choice for [HoldTime]. Epoch must then be the receiver's, because it forgets an earlier choice when it restarts.
+	// Chosen names the member from which the caller will recover the cluster. If it is set, the receiver does nothing
+	// but refuse other choices for [HoldTime]. Epoch must then match the receiver's, which forgets choices on a
+	// restart.
 	Chosen string `json:"chosen,omitempty"`
 	Epoch  uint64 `json:"epoch,omitempty"`
 }
 
-// choice is the member from which the cluster is about to be re-formed. It keeps two commands that share a survivor
-// from creating two clusters.
+// choice records the member from which the cluster is about to be recovered. It keeps two concurrent recoveries that
+// reach the same surviving member from creating two clusters.
 type choice struct {
 	mu         sync.Mutex
 	name       string
@@ -79,7 +81,7 @@ type choice struct {
 	begun      bool // this member is the chosen one, and is stopping
 }
 
-// accept records a choice, or returns an error if another one is in effect.
+// accept records that the cluster will be recovered from the named member. It fails if another recovery is under way.
 func (c *choice) accept(name string, generation uint64, begin bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,8 +100,8 @@ type Node interface {
 	Why() []event.Reason
 }
 
-// Service returns the service. stopThen must stop the node without waiting, and call its argument when the data
-// directory is closed. The result of that call is the error with which the server ends.
+// Service returns the service behind `muster recover quorum`. stopThen must begin to stop the node without blocking,
+// and call its argument once the data directory is closed. The server exits with the error of that call.
 func Service(m *service.Member, node Node, stopThen func(func() error)) service.Service {
 	started, chosen := time.Now(), new(choice)
 	return service.Service{Routes: map[string]admin.Func{
@@ -113,8 +115,8 @@ func Service(m *service.Member, node Node, stopThen func(func() error)) service.
 			if err != nil {
 				return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
 			}
-			// A member that has just started is not connected to the others yet. It must not conclude that the quorum is
-			// lost, nor trust a caller whose credentials were revoked while it was down.
+			// Give a member that has just started time to connect to the others. It must not conclude that the quorum
+			// is lost, or trust a caller whose credentials were revoked while it was down.
 			if err := wait.Sleep(ctx, meetTime-time.Since(started)); err != nil {
 				return nil, fmt.Errorf("%w: this member has just started; try again", muster.ErrRefused)
 			}
@@ -164,7 +166,7 @@ func describe(ctx context.Context, m *service.Member, node Node) (s Survivor, er
 }
 
 func quorum(ctx context.Context, m *service.Member, node Node) Quorum {
-	// A member still reports a leader and connections for some time after they were lost. Only requests show the truth.
+	// Send real requests, because the status still shows a leader and connections for some time after they are lost.
 	ctx, cancel := context.WithTimeout(ctx, min(max(m.ElectionTimeout, time.Second), 2*time.Second))
 	defer cancel()
 	st, voters := node.Status(), 0
@@ -190,7 +192,8 @@ func quorum(ctx context.Context, m *service.Member, node Node) Quorum {
 			responding++
 		}
 	}
-	// A joint configuration also needs a quorum of the former voters, which the status doesn't list.
+	// A joint configuration also needs a quorum of the former voters. The status doesn't list them, so assume that they
+	// are missing after ten election timeouts without a leader.
 	if responding > voters/2 && (!st.Joint || m.Node.Glance().Leaderless < 10*m.ElectionTimeout) {
 		return Electing
 	}
@@ -216,8 +219,8 @@ func (s *Survivor) refusal(req *Request) string {
 	return s.Unfit
 }
 
-// reform re-forms the cluster from the stopped member. Its result is always a [muster.ErrNeedsRepair], so that the
-// member is started again.
+// reform makes the stopped member in dir the start of a recovered cluster. It always returns a [muster.ErrNeedsRepair],
+// so that the member is started again.
 func reform(dir string, opt muster.RecoverOptions) error {
 	_, err := salvage.Recover(context.Background(), dir, opt, nil)
 	if err != nil {

@@ -144,7 +144,7 @@ func Remove(fs fsys.FS, dataDir string) error {
 	return fs.RemoveAll(filepath.Join(dataDir, ballastDir))
 }
 
-// MakeRoomToStart deletes as many of the files that reserve space in dataDir as a start on a full disk needs.
+// MakeRoomToStart deletes enough of the files that reserve space in dataDir for a member to start on a full disk.
 func MakeRoomToStart(fs fsys.FS, dataDir string) {
 	const startBytes, startInodes = 512 << 10, 12
 	u, err := fs.Usage(dataDir)

@@ -34,7 +34,7 @@ func (r *Reserve) othersHaveRoom(ctx context.Context) (ok bool, roomy cluster.No
 	if st.Self.Role != cluster.Voter {
 		return true, 0
 	}
-	// A voter that lacks writes is no copy until it has caught up, however much room it has.
+	// Don't count a lagging voter until it has caught up, however much free space it has.
 	var others []cluster.NodeID
 	voters, withoutData := 0, 0
 	for _, m := range st.Members {

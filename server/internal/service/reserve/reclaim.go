@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// reclaimAttempts limits how often tables are rewritten in a row on a full disk. Each attempt continues where
-	// the previous one has failed.
+	// reclaimAttempts limits the consecutive attempts to rewrite the store's SSTables on a full disk. Each attempt
+	// continues where the previous one has failed.
 	reclaimAttempts = 4
-	// reclaimRetry is the time after which a reclaim that has failed is repeated.
+	// reclaimRetry is the pause after a failed attempt to free the space of compacted history.
 	reclaimRetry = 30 * time.Second
-	// shipWait limits how long Reclaim waits for backups to ship or drop the compacted history.
+	// shipWait limits how long Reclaim waits until backups no longer need the compacted history.
 	shipWait = 30 * time.Second
 	// stuckWait is how long Reclaim waits on a full disk while the other members have room.
 	stuckWait = 2 * time.Second
@@ -32,8 +32,8 @@ const (
 	poll       = 20 * time.Millisecond
 )
 
-// Reclaim frees the space of compacted history. It waits until that is done, unless the disk has plenty of room.
-// If ctx ends first, the work continues. The error is [muster.ErrDiskFull] if the disk is too full to follow the cluster.
+// Reclaim frees the space of compacted history. It waits until that is done, unless the disk has plenty of room. If ctx
+// ends first, the work continues. The error is [muster.ErrDiskFull] if the disk is too full for new log entries.
 func (r *Reserve) Reclaim(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -45,8 +45,8 @@ func (r *Reserve) Reclaim(ctx context.Context) error {
 	return err
 }
 
-// awaitStuck returns an error when ctx ends, or when a write has waited for space for stuckWait while the other
-// members go on. This member then can't apply the compaction that would free space.
+// awaitStuck returns an error when ctx ends, or when a full disk has blocked this member for stuckWait while the others
+// keep committing. This member then can't apply the compaction that would free space.
 func (r *Reserve) awaitStuck(ctx context.Context) error {
 	for moved := time.Now(); time.Since(moved) < stuckWait; {
 		if err := wait.Sleep(ctx, releasePause); err != nil {
@@ -166,7 +166,7 @@ func (r *Reserve) reclaim(ctx context.Context) {
 // still has hard links.
 func (r *Reserve) snapshot(ctx context.Context) {
 	defer r.snapshotRewrites.Store(r.m.Store.Files().Rewrites)
-	// A new snapshot needs a new index. This command changes nothing.
+	// Propose a command that changes nothing, because a new snapshot needs a new log index.
 	command, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: pb.AlarmRequest_GET})
 	if err == nil && r.m.Node.Glance().Leader != 0 {
 		_ = service.Propose(ctx, r.m.Node, r.m.ElectionTimeout, command) // other commands may have been applied

@@ -10,12 +10,13 @@ import (
 )
 
 const (
-	// releasePause is the minimum time between two releases of ballast. A write that waits for space is retried more
-	// often than that, so it can use one part before the next is released.
+	// releasePause is the minimum time between two releases of reserved disk space. A write that waits for space is
+	// retried more often than that, so it can use one part before the next is released.
 	releasePause = 250 * time.Millisecond
-	// growDelay is how long after a release the ballast may grow again, unless there is plenty of room.
+	// growDelay is how long released disk space stays free before it is reserved again, unless there is plenty of room.
 	growDelay = 5 * time.Second
-	// reloadInterval is how often the ballast's directory is read again, to notice files that somebody has deleted.
+	// reloadInterval is how often the files that reserve disk space are listed, to notice that somebody has deleted
+	// some.
 	reloadInterval = time.Minute
 )
 
@@ -68,8 +69,8 @@ func (r *Reserve) nextPart() (part amount) {
 	target := s.ballastTarget()
 	var keep amount
 	if !r.state.Load().refuses && len(r.m.Node.Status().Members) > 1 {
-		// The cluster goes on writing, and would soon use up all released space. So release only half of the ballast,
-		// which lets the requests in flight finish. Keep the other half for a restart or a compaction.
+		// The cluster keeps writing, and would soon use up all released space. So release only half of the reserved
+		// space, which lets the requests in flight finish. Keep the other half for a restart or a compaction.
 		keep = amount{target.bytes / 2, target.inodes / 2}
 	}
 	if s.total.inodes > 0 && s.free.inodes < marginInodes && have.inodes > keep.inodes {

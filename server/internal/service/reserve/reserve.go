@@ -53,14 +53,14 @@ type Reserve struct {
 	released   atomic.Pointer[time.Time] // when ballast was last released
 	releaseAll atomic.Bool
 
-	// Each task has its own goroutine, because the others may wait for the disk.
+	// Each background task has its own goroutine, so that a task that waits for the disk doesn't block the others.
 	checks, adjustments, snapshots, reclaims, yields, transfers *task
 
-	// Only check uses these.
+	// These fields are used only by the method check.
 	silent   map[cluster.NodeID]time.Time // since when each voter has not responded
 	failedAt time.Time                    // when the alarm last could not be raised
 
-	// Only adjustBallast uses these.
+	// These fields are used only by the method adjustBallast.
 	ballast *ballast
 	loaded  time.Time
 }
@@ -167,8 +167,8 @@ func (r *Reserve) why() []event.Reason {
 	return []event.Reason{diagnose.DiskReserveInodes(inodes(have), r.m.DataDir, inodes(need))}
 }
 
-// Filling reports whether the disk is full or nearly full, and whether the store is a main cause of that. While the alarm
-// NOSPACE is raised, more free space still counts as nearly full. Filling doesn't block, and r may be nil.
+// Filling reports whether the disk is full or nearly full, and whether the store is a main cause. If alarmed is set,
+// because the alarm NOSPACE is raised, it demands more free space. Filling doesn't block, and r may be nil.
 func (r *Reserve) Filling(alarmed bool) (filling, byStore bool) {
 	if r == nil {
 		return false, false
@@ -181,13 +181,13 @@ func (r *Reserve) Filling(alarmed bool) (filling, byStore bool) {
 	if st.total.bytes == 0 || st.headroom().bytes >= max(want.bytes, st.storeBytes/4) {
 		return st.short(), false // inodes may be short
 	}
-	// The log and the snapshots can take twice as much as the store itself.
+	// Count the store three times, because the log and the snapshots can take twice its size.
 	return true, 3*st.storeBytes >= st.total.bytes-st.available().bytes
 }
 
-// Admit reports whether a request that adds cost bytes to the store leaves the reserve intact. It may wait for a
-// measurement, or for other requests. If it returns true, the caller must call [Reserve.Done] when the request has
-// ended. The error is that of ctx.
+// Admit reports whether the store can grow by cost bytes without using the reserved disk space. It may wait for a
+// measurement of the disk, or for other requests. If it returns true, the caller must call [Reserve.Done] when the
+// request has ended. It fails only if ctx ends.
 func (r *Reserve) Admit(ctx context.Context, cost int64) (bool, error) {
 	for checked := false; ; checked = true {
 		st := r.state.Load()
@@ -237,7 +237,7 @@ func (r *Reserve) Applied() {
 	}
 }
 
-// Check measures the disk now, and asks the other voters if space is short. It returns early if ctx ends.
+// Check measures the disk now. If space is short, it asks whether the other voters have room. It stops if ctx ends.
 func (r *Reserve) Check(ctx context.Context) {
 	if r != nil {
 		_ = r.checks.await(ctx) // the last measurement remains valid
@@ -295,7 +295,7 @@ func (r *Reserve) check(ctx context.Context) {
 	}
 	becameShort := st.short() && !last.refuses && !last.spared
 	if becameShort {
-		// The steps below may take seconds. The allowance of the last check would let puts use up the ballast.
+		// Block puts during the steps below, which may take seconds. They could otherwise use up the reserved space.
 		r.holdPuts(st, last)
 	}
 	if st.tight() && st.rewrites != r.snapshotRewrites.Load() { // the snapshot keeps tables that the store has replaced
@@ -315,7 +315,7 @@ func (r *Reserve) check(ctx context.Context) {
 	if st.lacksRoom() {
 		st.spared, st.roomy = r.othersHaveRoom(ctx)
 		if st.mustReclaim() && st.ballast.bytes > 0 && r.reclaimed.Load().running {
-			// The reclaim has begun with more room, and so has kept the ballast. It may never finish without it.
+			// Release the reserved space for the running rewrite, which began with more room and may now never finish.
 			r.releaseAll.Store(true)
 			r.adjustments.wake()
 		}

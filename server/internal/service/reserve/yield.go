@@ -22,7 +22,7 @@ func (r *Reserve) backupsHold(n int64) bool {
 func (r *Reserve) yield(ctx context.Context) {
 	r.yieldBegan.Store(new(r.m.Store.Written()))
 	defer r.yieldBegan.Store(nil)
-	// The backups may also have released history a moment ago.
+	// Also reclaim space if the backups have just released history by themselves.
 	if r.yieldBackups(ctx) || r.reclaimIsDue() || r.reclaimed.Load().running {
 		_ = r.reclaims.await(ctx) // it fails only when the member stops
 	}

@@ -72,8 +72,8 @@ func (q *Quota) startMeasurement() *measurement {
 	return m
 }
 
-// measureContent returns the size of the store without compacted history, and updates the estimate. It returns 0 if
-// the store is closed or replaced meanwhile.
+// measureContent returns the size of the store without compacted history, and updates the quota's estimate of that
+// size. It returns 0 if the store is closed or replaced meanwhile.
 func (q *Quota) measureContent(ctx context.Context) int64 {
 	defer q.measure()
 	_, compacted := q.store.Revision()
@@ -88,7 +88,7 @@ func (q *Quota) isExceeded(ctx context.Context) bool {
 	if full := q.measure() >= q.limit; !full || !q.backups.WasEverOn() {
 		return full
 	}
-	// If there was a compaction during the measurement, an operator may just have made room. The measurement is
-	// repeated only once, because frequent compactions must not switch the quota off.
+	// Measure again if there was a compaction meanwhile, because an operator may just have made room. Do so only once,
+	// so that frequent compactions can't disable the quota.
 	return q.measureContent(ctx) >= q.limit && (q.minContent() >= q.limit || q.measureContent(ctx) >= q.limit)
 }

@@ -25,12 +25,11 @@ type Store interface {
 	Alarms() []*pb.AlarmMember
 }
 
-// Quota decides whether the store has room for a request. It estimates the store's size
-// as the last measurement by [Quota.Check] plus the bytes written since then. It
-// implements etcdapi.Quota.
+// Quota decides whether the store has room for a request. It estimates the store's size as the last measurement by
+// [Quota.Check] plus the bytes written since then. It implements etcdapi.Quota.
 //
-// Compacted history that backups hold doesn't count. So in a cluster with backups, the store's content is measured
-// before a request is refused or the alarm is raised.
+// Compacted history that is kept only for backups doesn't count. So a cluster with backups measures the store without
+// that history before it refuses a request or raises the alarm.
 type Quota struct {
 	limit   int64 // bytes
 	store   Store
@@ -43,7 +42,7 @@ type Quota struct {
 	mu      sync.Mutex
 	running *measurement // nil: none
 
-	// Only Check uses these.
+	// These fields are used only by the method Check.
 	reclaimed time.Time     // when Check last reclaimed space
 	pause     time.Duration // until it does so again
 	compacted int64         // revision up to which history was compacted then
@@ -134,8 +133,8 @@ func (q *Quota) Check(ctx context.Context, now time.Time) (exceeded bool) {
 	return q.isExceeded(ctx)
 }
 
-// Service returns the service that raises the alarm NOSPACE when the quota is exceeded. If q is nil, it
-// does nothing. A remote member only warns, because the alarm would stop the writes of the voting region.
+// Service returns the service that raises the alarm NOSPACE when the quota is exceeded. If q is nil, it does nothing. A
+// learner in the standby region only warns, because the alarm would stop the whole cluster's writes.
 func (q *Quota) Service(m *service.Member) service.Service {
 	return service.Service{Run: func(ctx context.Context) {
 		warning := rate.Sometimes{Interval: maxPause}

@@ -1,9 +1,8 @@
-// Package tokenhash finds out whether all members accept a login token of which the Raft log has
-// only a hash. Members of earlier releases accept only the text that is in the log.
+// Package tokenhash finds out whether all members accept login tokens that the Raft log stores as hashes. Members of
+// earlier releases accept a token only if the log has its plain text.
 //
-// A required feature would keep every cluster with users from returning to an earlier release. It is
-// not needed here: tokens are not part of the replicated state, and a client whose token is refused logs
-// in again.
+// Requiring a cluster feature instead would keep every cluster with users from downgrading. That is not needed here:
+// tokens are not part of the replicated state, and a client whose token is refused logs in again.
 package tokenhash
 
 import (
@@ -18,8 +17,8 @@ import (
 )
 
 const (
-	// validFor is how long the result of a survey is used. After that, a member may have been
-	// restarted with another release.
+	// validFor is how long the members' responses are cached. After that, a member may have been restarted with another
+	// release.
 	validFor = 250 * time.Millisecond
 	// askTimeout limits how long a member that hangs delays a login.
 	askTimeout = 200 * time.Millisecond
@@ -43,7 +42,7 @@ type Survey struct {
 // NewSurvey returns a Survey of the cluster of node.
 func NewSurvey(node Node) *Survey { return &Survey{node: node, busy: make(chan struct{}, 1)} }
 
-// Service returns the service that responds to the surveys of other members.
+// Service returns the service that tells other members that this one accepts hashed login tokens.
 func Service() service.Service {
 	accept := func(context.Context, cluster.NodeID, []byte) ([]byte, error) { return nil, nil }
 	return service.Service{Requests: map[byte]muster.RequestHandler{service.TokenHashRequest: accept}}
@@ -66,8 +65,8 @@ func (s *Survey) AllAccept() bool {
 	return true
 }
 
-// ask asks the connected members whether they accept hashed login tokens. For a member that does not respond, its last
-// response counts. If there is none, the member may run an earlier release.
+// ask asks the connected members whether they accept hashed login tokens. If a member doesn't respond, ask uses its
+// previous response. Without one, it assumes that the member doesn't accept them.
 func (s *Survey) ask() map[cluster.NodeID]bool {
 	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
 	defer cancel()

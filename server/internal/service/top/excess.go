@@ -2,14 +2,14 @@ package top
 
 import "fmt"
 
-// Excess describes a host that is past one of the limits at which `muster why` names it.
+// Excess describes a client host whose load exceeds a threshold, so that `muster why` reports it.
 type Excess struct {
 	Entry         // the host's largest row in the measure; its texts other than Host are only for root
 	What  string  // such as "holds 20000 streams"
 	By    Measure // the measure that is past its limit
 }
 
-// excessLimits apply to one host at one member. They only cause a warning.
+// excessLimits are thresholds for the load of one client host on one member. Exceeding one only causes a warning.
 var excessLimits = []struct {
 	measure Measure
 	limit   float64
@@ -25,7 +25,8 @@ var excessLimits = []struct {
 	{Calls, 500, "makes %.0f calls a second that neither read nor write keys"},
 }
 
-// Excesses returns, for each limit, the host that was furthest past it in the last step. A host occurs at most once.
+// Excesses returns, for each warning threshold, the client host that exceeded it most in the last recording interval. A
+// host occurs at most once.
 func (r *Recorder) Excesses() (found []Excess) {
 	r.stepsMu.Lock()
 	entries := r.step(max(0, r.number-1)).entries

@@ -3,9 +3,10 @@ package top
 import "sync"
 
 const (
-	// A client's first keysPerClient holdings have their own keys, and as many more have a prefix.
+	// keysPerClient is how many of a client's [Holding] counters are kept by exact key. As many more are kept by
+	// prefix.
 	keysPerClient = 64
-	// maxKeyedHoldings is the number of holdings of all clients above which new ones have no key.
+	// maxKeyedHoldings is the total number of [Holding] counters above which new ones no longer record a key.
 	maxKeyedHoldings = 4096
 	// leasesPerCheck is the number of live leases after which a search for expired ones stops.
 	leasesPerCheck = 10_000
@@ -24,7 +25,7 @@ type heldKind struct {
 	measure Measure
 }
 
-// Holding counts the things of one kind that a client holds, such as its watches of one key.
+// Holding counts a client's open resources of one kind, such as its watches of one key.
 type Holding struct {
 	all    *holdings
 	client Client
@@ -32,7 +33,7 @@ type Holding struct {
 	count  int
 }
 
-// Hold records that a client holds one more of m, which is Connections, Streams or Watches. The caller must call
+// Hold records that a client has opened a connection, a stream or a watch, as m specifies. The caller must call
 // [Holding.Release] once.
 func (r *Recorder) Hold(c Client, a Action, m Measure) *Holding {
 	r.held.mu.Lock()
@@ -49,7 +50,7 @@ func (hs *holdings) add(c Client, kind heldKind) *Holding {
 	if kind.Key != "" && own[kind] == nil && len(own) >= keysPerClient {
 		kind.Key, kind.Range = prefixOf(kind.Key, prefixLevels), true
 	}
-	// Half of the prefixes are reserved for the first level, in case the second is different in each key.
+	// Use one-level prefixes for the last counters, in case every key has a different second level.
 	if kind.Key != "" && own[kind] == nil && len(own) >= keysPerClient*3/2 {
 		kind.Key = prefixOf(kind.Key, 1)
 	}
@@ -94,7 +95,7 @@ func (r *Recorder) HoldLease(c Client, id int64) {
 	r.held.leases[id] = r.held.add(c, heldKind{Action{Method: "LeaseGrant"}, Leases})
 }
 
-// heldNow returns what the clients hold.
+// heldNow returns the resources that each client currently holds, such as connections, watches and leases.
 func (r *Recorder) heldNow() (entries []Entry) {
 	r.source.EachInFlight(func(c Client, bytes int64) {
 		entries = append(entries, Entry{Client: c, Amounts: Amounts{Memory: float64(bytes)}})

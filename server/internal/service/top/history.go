@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// The history has the totals and the heaviest rows of the last five minutes. Members of different releases must agree
-// on stepLength, and on the buckets of a histogram.
+// The history of the clients' load covers five minutes, in intervals (steps) of stepLength. Each has the totals and the
+// heaviest rows. All releases must agree on stepLength, and on the buckets of a histogram.
 const (
 	stepLength   = 2 * time.Second
 	historySteps = 150
 	rowsPerStep  = 96
 )
 
-// Point describes the requests that ended in one step of the history.
+// Point summarizes the requests that ended in one two-second interval.
 type Point struct {
 	Age  float64   `json:"age_seconds"` // relative to the newest point
 	Time time.Time `json:"time"`        // the middle of the step, by the clock of the member that was asked
@@ -29,7 +29,8 @@ type Latency struct {
 	P99    float64 `json:"p99_seconds"`
 }
 
-// step holds the calls that ended within one stepLength, and what the clients held at its end.
+// step holds the statistics of one interval of stepLength: the calls that ended in it, and the clients' open resources
+// at its end.
 type step struct {
 	number  int
 	entries []Entry // never changed
@@ -41,7 +42,7 @@ type latencies struct {
 	Writes, Reads histogram `json:",omitzero"`
 }
 
-// step returns a step that has ended, or the zero step if r doesn't have it. r.stepsMu must be held.
+// step returns the statistics of a past interval, or the zero value if r lacks them. r.stepsMu must be held.
 func (r *Recorder) step(number int) step {
 	if s := &r.steps[number%historySteps]; s.number == number {
 		return *s
@@ -49,9 +50,8 @@ func (r *Recorder) step(number int) step {
 	return step{}
 }
 
-// mergeHistories adds up the histories of several members, and returns the oldest point first. It matches steps by
-// their age, so that a wrong clock shifts a member's history by less than one step. The times are those of the first
-// activity.
+// mergeHistories adds up the load histories of several members, oldest point first. It matches intervals by age, not by
+// time, so that a wrong clock shifts a history by less than one interval. The times are those of activities[0].
 func mergeHistories(activities []activity) (points []Point) {
 	for age := historySteps - 1; age >= 0; age-- {
 		var sum step

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Measure is something that is counted for each client.
+// Measure is a quantity that is counted for each client, such as its writes or its watches.
 type Measure int
 
 // The measures; [Rates] describes them. Members exchange arrays with these indexes, so a new one must be added last.
@@ -32,8 +32,9 @@ const (
 
 var measures = [numMeasures]struct {
 	order string // the value of Query.Sort
-	// load is the weight in the order ByLoad. For a rate, it is a rough cost in nanoseconds of CPU time. Something that is
-	// held weighs at most as much as one call each second, so that a leak of hundreds outranks a modest writer.
+	// load is the measure's weight when rows are sorted by load. For a rate, it is a rough cost in nanoseconds of CPU
+	// time. An open resource, such as a watch, weighs at most as much as one call per second, so that a client that
+	// leaks hundreds ranks above a light writer.
 	load   float64
 	memory float64 // the typical number of bytes that a member needs to hold one
 }{
@@ -58,10 +59,10 @@ var measures = [numMeasures]struct {
 // String returns the value of Query.Sort that sorts by m.
 func (m Measure) String() string { return measures[m].order }
 
-// Load returns the weight of one unit of m in the order ByLoad.
+// Load returns the weight of one unit of m when rows are sorted by [ByLoad].
 func (m Measure) Load() float64 { return measures[m].load }
 
-// ByLoad is the default order of rows. It combines all measures except for waiting.
+// ByLoad is the default sort order of a [Report]. It is a weighted sum of all measures except the waiting time.
 const ByLoad = "load"
 
 // Orders returns the valid values of Query.Sort.
@@ -74,7 +75,7 @@ func Orders() []string {
 	return orders
 }
 
-// Amounts has a number for each measure.
+// Amounts holds one value for each [Measure].
 type Amounts [numMeasures]float64
 
 // add adds b, multiplied by factor, to a.
@@ -84,13 +85,14 @@ func (a *Amounts) add(b *Amounts, factor float64) {
 	}
 }
 
-// maxWeighedLeases is the number of leases above which only their memory adds to the load.
+// maxWeighedLeases caps the number of leases that count toward a client's load. More count only by their memory.
 const maxWeighedLeases = 1000
 
 // weight returns the number by which a row with the amounts a is sorted.
 func (q Query) weight(a Amounts) (sum float64) {
 	if q.Sort == ByLoad {
-		// Leases are cheap, and may outlive their client by hours. They must not hide the clients that are active.
+		// Limit the weight of leases, which are cheap and may outlive their client, so that they don't hide active
+		// clients.
 		if a[Leases] = min(a[Leases], maxWeighedLeases); a[Connections] == 0 {
 			a[Leases] = 0
 		}
@@ -106,7 +108,7 @@ func (q Query) weight(a Amounts) (sum float64) {
 	return sum
 }
 
-// share returns the largest fraction of total that a has in any measure.
+// share returns the largest ratio a[m]/total[m] over all measures m.
 func (a *Amounts) share(total *Amounts) (largest float64) {
 	for m, amount := range a {
 		if amount > largest*total[m] {
@@ -116,7 +118,7 @@ func (a *Amounts) share(total *Amounts) (largest float64) {
 	return largest
 }
 
-// Rates says what clients do per second, and what they hold.
+// Rates describes the load of clients: their operations per second, and their open resources, such as watches.
 type Rates struct {
 	Writes      float64 `json:"writes"`       // in calls that have succeeded
 	Reads       float64 `json:"reads"`        // in calls that have succeeded
@@ -130,7 +132,7 @@ type Rates struct {
 	Refusals    float64 `json:"refusals,omitempty"`      // errors because of a limit or of missing permissions
 	History     float64 `json:"history_bytes,omitempty"` // of new versions of keys
 
-	// These are numbers held, not rates.
+	// These fields count open resources, and are not rates.
 	Connections float64 `json:"connections,omitempty"`
 	Streams     float64 `json:"streams,omitempty"`
 	Watches     float64 `json:"watches,omitempty"`
@@ -154,7 +156,7 @@ func newRates(a Amounts) (r Rates) {
 	return r
 }
 
-// Amounts returns the fields of r by measure.
+// Amounts returns the fields of r as an array indexed by [Measure].
 func (r *Rates) Amounts() (a Amounts) {
 	for m, field := range r.fields() {
 		a[m] = *field

@@ -40,7 +40,7 @@ func prefixOf(key string, levels int) string {
 // parentOf returns a shorter prefix of key, which must not be empty. The prefix ends after punctuation, and before the
 // first digit of the key's last level, because an ID usually begins there.
 func parentOf(key string) string {
-	// Each parent costs a full table one more pass, so a key must have only a few.
+	// Limit the ancestors of a key, because shrinking a full table takes one pass for each.
 	const maxLevels, maxWords = 6, 2
 	if strings.Count(key[1:], "/") > maxLevels {
 		return prefixOf(key, maxLevels)
@@ -60,8 +60,8 @@ func parentOf(key string) string {
 	return key[:end]
 }
 
-// choosePrefixes returns the prefix under which each usage is listed. All keys must begin with base, and the prefixes
-// are one level below it, unless base is the root. weight returns the load of a usage.
+// choosePrefixes returns the key prefix under which a report lists each element of usages. All keys must begin with
+// base. The prefixes are one level below base, unless base is the root. weight computes the load of an element.
 func choosePrefixes(usages []usage, base string, weight func(Amounts) float64) []string {
 	prefix := func(u usage, levels int) string { return base + prefixOf(string(u.Key[len(base):]), levels) }
 	depth := prefixLevels

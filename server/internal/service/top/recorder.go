@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// Source has the facts that a [Recorder] reads at the end of each step.
+// Source provides the server state that a [Recorder] samples at the end of each recording interval.
 type Source interface {
 	// HasLease reports whether the store has a lease.
 	HasLease(id int64) bool
@@ -17,7 +17,7 @@ type Source interface {
 	EachInFlight(visit func(c Client, bytes int64))
 }
 
-// Recorder keeps the accounts of one member's clients. Its methods may be called concurrently.
+// Recorder records the load that each client puts on one member. Its methods may be called concurrently.
 type Recorder struct {
 	source Source
 	epoch  time.Time // steps are numbered from here
@@ -35,7 +35,7 @@ type Recorder struct {
 
 // NewRecorder returns an empty Recorder. It keeps a history while its [Service] runs.
 func NewRecorder(source Source) *Recorder {
-	// Steps begin at the same time on members whose clocks agree. Time.Truncate would drop the monotonic clock.
+	// Align the intervals to the wall clock, so that members share them. Time.Truncate would drop the monotonic clock.
 	now := time.Now()
 	return &Recorder{
 		source: source,
@@ -44,8 +44,8 @@ func NewRecorder(source Source) *Recorder {
 	}
 }
 
-// Record adds e to the account of its client. It may change e, and keeps no reference to it. If e has reads or writes,
-// took is their latency; they are not counted if the call has failed or was refused.
+// Record adds e to the statistics of its client. It may change e, and keeps no reference to it. took is the latency of
+// the reads or writes in e, which are not counted if the call has failed or was refused.
 func (r *Recorder) Record(e *Entry, took time.Duration) {
 	e.truncate()
 	a := &e.Amounts
@@ -64,7 +64,7 @@ func (r *Recorder) Record(e *Entry, took time.Duration) {
 	r.current.add(e, 1)
 }
 
-// run ends each step on time, until ctx ends.
+// run starts a new recording interval every stepLength, until ctx ends.
 func (r *Recorder) run(ctx context.Context) {
 	for wait.Sleep(ctx, stepLength-time.Since(r.epoch)%stepLength) == nil {
 		r.stepsMu.Lock()
@@ -73,7 +73,7 @@ func (r *Recorder) run(ctx context.Context) {
 	}
 }
 
-// advance ends the current step if its time is over, and returns the time since r.epoch. r.stepsMu must be held.
+// advance ends the recording interval if its time is over, and returns the time since r.epoch. r.stepsMu must be held.
 func (r *Recorder) advance() (now time.Duration) {
 	now = time.Since(r.epoch)
 	number := int(now / stepLength)
@@ -95,18 +95,18 @@ func (r *Recorder) advance() (now time.Duration) {
 	return now
 }
 
-// period selects the steps for the lists of a report. It uses ages instead of times, because the members' clocks may
-// differ. The zero value selects the current step and the one before it.
+// period selects the recording intervals that a [Report] covers. It uses ages instead of times, because the members'
+// clocks may differ. The zero value selects the current interval and the one before it.
 type period struct {
 	Age   time.Duration // of a moment in the newest step
 	Steps int
 }
 
-// activity is what one member has recorded. Members send it to each other as JSON.
+// activity is the client load that one member has recorded. Members send it to each other as JSON.
 type activity struct {
 	AllCalls bool // false from release 0.4.0, which counts only some calls, and ignores the period
-	// Seconds is the time that Total and Usages cover. What clients hold is multiplied by it, so that all amounts can
-	// be divided by it.
+	// Seconds is the time that Total and Usages cover. Counts of open resources, such as watches, are multiplied by
+	// Seconds, so that all amounts can be divided by it alike.
 	Seconds float64
 	Total   Amounts
 	Usages  []usage
@@ -115,7 +115,7 @@ type activity struct {
 	newest time.Time // the middle of History[0]
 }
 
-// gap says what a lacks for the period p, or returns "".
+// gap explains why the member's statistics are incomplete for the period p, or returns "" if they are complete.
 func (a *activity) gap(p period) string {
 	switch has := time.Duration(len(a.History)) * stepLength; {
 	case !a.AllCalls:
@@ -132,11 +132,12 @@ type usage struct {
 	Method, Cause   string `json:",omitempty"`
 	Range           bool   `json:",omitempty"`
 	Amounts         Amounts
-	// Samples is only exchanged with release 0.4.0, which samples requests. It is their number for each measure.
+	// Samples is the number of sampled requests for each [Measure]. It is only for release 0.4.0, which uses sampling.
 	Samples []float64 `json:",omitempty"`
 }
 
-// minSamples is the number of samples below which a key from release 0.4.0 also stands for other keys.
+// minSamples is the number of samples that a key reported by release 0.4.0 needs for its load to count as its own. With
+// fewer samples, the load may come from other keys.
 const minSamples = 5
 
 // activity returns a copy of what r has recorded.

@@ -26,14 +26,14 @@ type Report struct {
 	History  []Point   `json:"history,omitempty"` // of all requests, oldest first
 }
 
-// Member is a member that was asked for its requests.
+// Member describes a cluster member from which a [Report] has requested statistics.
 type Member struct {
 	ID   cluster.NodeID `json:"id"`
 	Name string         `json:"name"`
 	Err  string         `json:"err,omitempty"` // why some or all of its requests are missing, such as "did not respond"
 }
 
-// Row is the load of one prefix, user, host, key, method or cause.
+// Row is the load of one key prefix, user, host, key, method or cause of errors.
 type Row struct {
 	// Name is escaped as in a Go string, so that it is safe to print.
 	Name string `json:"name"`
@@ -51,13 +51,13 @@ type Row struct {
 	Rates
 }
 
-// includes reports whether the lists of a report count u.
+// includes reports whether u matches the filters of q.
 func (q Query) includes(u *usage) bool {
 	return bytes.HasPrefix(u.Key, []byte(q.Prefix)) &&
 		(q.Host == "" || q.Host == string(u.Host)) && (q.User == "" || q.User == string(u.User))
 }
 
-// newReport combines the activities of several members. It doesn't set Report.Members.
+// newReport combines the load statistics of several members. It doesn't set Report.Members.
 func newReport(activities []activity, q Query) Report {
 	var total Amounts
 	var withKeys []usage
@@ -111,7 +111,7 @@ func newReport(activities []activity, q Query) Report {
 	return r
 }
 
-// group holds the usages of one row, and their sums.
+// group holds the recorded entries that make up one [Row] of a report, and their sums.
 type group struct {
 	name    string
 	usages  []*usage
@@ -119,7 +119,7 @@ type group struct {
 	last    bool // it is listed after the other groups
 }
 
-// groups holds the groups of one list, by name.
+// groups holds the data for the rows of one list in a [Report], by the name of the row.
 type groups map[string]*group
 
 func (gs groups) add(name string, u *usage) {
@@ -132,7 +132,7 @@ func (gs groups) add(name string, u *usage) {
 	g.amounts.add(&u.Amounts, 1)
 }
 
-// rows returns the heaviest groups. It truncates their names to maxBytes.
+// rows returns a [Row] for each of the groups with the highest load. It truncates their names to maxBytes.
 func (gs groups) rows(q Query, total Amounts, maxBytes int) []Row {
 	list := slices.DeleteFunc(slices.Collect(maps.Values(gs)), func(g *group) bool { return q.weight(g.amounts) == 0 })
 	slices.SortFunc(list, func(a, b *group) int {

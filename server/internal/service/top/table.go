@@ -10,14 +10,14 @@ import (
 const (
 	// maxRows is the number of rows above which a table shrinks to half that size.
 	maxRows = 1024
-	// rowsPerClient is the least average number of rows that a table leaves to its clients when it shrinks.
+	// rowsPerClient is the minimum average number of rows per client after a table has shrunk.
 	rowsPerClient = 4
 	// Longer keys, causes and names are truncated. That keeps a response to another member below its limit of 4 MiB.
 	maxKeyBytes  = 200
 	maxNameBytes = 64
-	// crowded is the number of rows that must have been merged into a prefix before it takes in new keys directly.
+	// crowded is the number of rows merged into a prefix's row after which new keys are counted directly in that row.
 	crowded = 4
-	// One in admitOneIn light calls gets its own row even in a crowded table, so that a new hot key or client is found.
+	// Even in a full table, one in admitOneIn cheap calls gets its own row, so that a new hot key or client is found.
 	admitOneIn = 128
 )
 
@@ -27,7 +27,7 @@ type Client struct {
 	Host string // empty for clients that were merged
 }
 
-// parent returns the client into which c is merged when a table has too many.
+// parent returns the less specific client into which c is merged when a table has too many clients.
 func (c Client) parent() Client {
 	if c.Host != "" {
 		return Client{User: c.User}
@@ -35,7 +35,7 @@ func (c Client) parent() Client {
 	return Client{}
 }
 
-// Action says what a client has done, or what it holds. All fields are optional.
+// Action describes a client's call, or an open resource such as a watch. All fields are optional.
 type Action struct {
 	Method string // such as "Put" or "GET /health"
 	Cause  string // of a failure or a refusal
@@ -43,7 +43,7 @@ type Action struct {
 	Range  bool // Key is the common prefix of several keys, and may be empty
 }
 
-// SetKey sets a.Key and a.Range. It copies no more of a long key than is recorded.
+// SetKey sets a.Key and a.Range. It truncates a long key before it copies it.
 func (a *Action) SetKey(key []byte, isRange bool) {
 	a.Key, a.Range = string(key[:min(len(key), maxKeyBytes+1)]), isRange
 }
@@ -61,14 +61,14 @@ func (a Action) parent() Action {
 	return a
 }
 
-// Entry is something to add to the account of a client.
+// Entry is an amount of load to record for a client, such as that of one call.
 type Entry struct {
 	Client
 	Action
 	Amounts Amounts
 }
 
-// truncate shortens the texts of e. It keeps one byte more than a report shows, so that the report can mark them.
+// truncate shortens the strings in e. It keeps one byte more than a report shows, so that truncation can be detected.
 func (e *Entry) truncate() {
 	cut := func(s *string, n int) {
 		if len(*s) > n+1 {
@@ -82,10 +82,10 @@ func (e *Entry) truncate() {
 	cut(&e.Key, maxKeyBytes)
 }
 
-// table holds the accounts of all clients for some period, in at most maxRows rows. The zero value is empty.
+// table holds the load statistics of all clients for some period, in at most maxRows rows. The zero value is empty.
 //
-// A full table drops no amounts. It merges its lightest rows into less specific ones, such as a key into its prefix.
-// So a row never shows more than has happened, and a client's total is exact unless there are hundreds of clients.
+// A full table discards nothing. It merges its smallest rows into less specific ones, such as a key into its prefix. So
+// a row never overstates the load, and a client's total is exact unless there are hundreds of clients.
 type table struct {
 	accounts map[Client]*account
 	last     lastFound[Client, account]
@@ -94,7 +94,7 @@ type table struct {
 	shrunk   bool
 }
 
-// account holds the rows of one client.
+// account holds the load statistics of one client, with a row for each [Action].
 type account struct {
 	total  Amounts
 	rows   map[Action]*row
@@ -141,8 +141,8 @@ func getOrAdd[K comparable, V any](m *map[K]*V, k K) *V {
 
 // add adds the amounts of e, multiplied by factor.
 //
-// Once the table has been full, a light call goes directly to the row into which its own would soon be merged. That
-// makes a flood of distinct keys or clients cheap.
+// Once the table has been full, a cheap call is counted directly in a less specific row, such as that of its prefix,
+// where it would soon be merged anyway. That makes a flood of distinct keys or clients cheap to record.
 func (t *table) add(e *Entry, factor float64) {
 	t.total.add(&e.Amounts, factor)
 	light := t.shrunk && e.Amounts[Calls] <= 1 && e.Amounts.share(&t.total) < 2.0/maxRows && rand.N(admitOneIn) > 0
@@ -167,8 +167,8 @@ func (t *table) add(e *Entry, factor float64) {
 	}
 }
 
-// crowdedPrefix returns the row of a prefix of the action's key into which many rows were merged, or nil. A shorter
-// prefix needs more of them, because it says less about the key.
+// crowdedPrefix returns the row for a prefix of action.Key if many rows have been merged into it, or nil. The threshold
+// is higher for a shorter prefix, which says less about the key.
 func (a *account) crowdedPrefix(action Action) *row {
 	for needed := crowded; action.Key != ""; needed = min(2*needed, maxRows/4) {
 		action = action.parent()
@@ -210,7 +210,7 @@ func (t *table) shrink(n int) {
 // All chains of parents must end at the same key.
 func mergeLightest[K comparable, V any](m map[K]*V, n int, weight func(*V) float64, parent func(K) K, merge func(to, from *V)) {
 	for len(m) > n {
-		// A quarter of the room is left for new parents. An element that has just become a parent is weighed again.
+		// Shrink to three quarters of n, to leave room for new parents. Skip elements that have grown in this pass.
 		for _, e := range lightestFirst(m, weight)[:len(m)-n*3/4] {
 			if p := parent(e.key); p != e.key && weight(e.value) == e.weight {
 				delete(m, e.key)

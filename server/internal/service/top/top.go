@@ -1,9 +1,9 @@
-// Package top keeps an account for each client: its calls, and what it holds. `muster top`, `muster why` and the console
-// read these accounts.
+// Package top records the load of each client: its calls, and its open resources such as watches. `muster top`, `muster
+// why` and the console read these statistics.
 //
-// The [Recorder] of each member adds up the calls of the current two seconds in a table of a limited size, and keeps
-// the heaviest rows of each such step for five minutes. The member that is asked for a [Report] collects the rows from
-// all members, and only then groups them.
+// The [Recorder] of each member adds up the calls of each two-second interval, called a step, in a table of a limited
+// size, and keeps the heaviest rows of each step for five minutes. The member that is asked for a [Report] collects the
+// rows from all members, and only then groups them.
 package top
 
 import (
@@ -26,7 +26,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// Service returns the service that reports what the recorders of all members have seen. r is this member's recorder.
+// Service returns the service that reports the clients' load on all members. r is this member's recorder.
 func Service(m *service.Member, r *Recorder) service.Service {
 	get := func(ctx context.Context, req *http.Request) (any, error) {
 		q, err := parseQuery(req.URL.Query())
@@ -47,7 +47,7 @@ func Service(m *service.Member, r *Recorder) service.Service {
 	}
 }
 
-// respond returns the activity for which another member asks.
+// respond handles another member's request for this member's load statistics.
 func (r *Recorder) respond(_ context.Context, _ cluster.NodeID, request []byte) ([]byte, error) {
 	var p period
 	if len(request) > 0 {
@@ -64,7 +64,7 @@ func (r *Recorder) respond(_ context.Context, _ cluster.NodeID, request []byte) 
 	return json.Marshal(a)
 }
 
-// askOthers returns the activity of the other members that respond, and a list of all members.
+// askOthers returns the load statistics of the other members that respond, and a list of all members.
 func askOthers(ctx context.Context, m *service.Member, p period, ownGap string) (activities []activity, members []Member) {
 	st := m.Node.Status()
 	var others []cluster.NodeID
