@@ -17,10 +17,11 @@ type Backups struct {
 	At     archive.Moment
 	Read   archive.ReadOptions // must have no Prefix
 
-	// Config is the configuration of Target. If it is set, the restore looks for an [EarlierRestoreError].
+	// Config is the configuration of Target. If it is set, the restore checks whether another cluster was restored from
+	// these backups before; see [EarlierRestoreError].
 	Config target.Config
-	// Warn must be set with Config. It receives an *EarlierRestoreError that doesn't stop the restore, or the
-	// error of the search for one.
+	// Warn must be set if Config is. It is called with an *EarlierRestoreError that doesn't stop the restore, and when
+	// the search for earlier restores fails.
 	Warn func(error)
 }
 
@@ -36,7 +37,7 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 	if err := b.checkNeighbors(ctx, j, expected); err != nil {
 		return err
 	}
-	// The restored files may be older than the public key, so the newest backups count too.
+	// Also check whether the newest backups are encrypted, because the restored files may predate encryption.
 	endsEncrypted, err := b.Series.EndsEncrypted(ctx, b.Target, b.Read.Keys != nil)
 	if err != nil {
 		return err
@@ -47,7 +48,7 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 	r, got := &j.result, &archive.Extracted{}
 	r.Source, r.FromBackups = KindBackups, got
 	for {
-		// These values determine the state, regardless of which files were read.
+		// Identify the restored state by values that don't depend on which backup files were read.
 		at := expected.Position
 		id := fmt.Sprintf("position %d-%016x %d %t", at.Seq, at.Sum, r.BumpRevision, r.MarkCompacted)
 		err := j.create(ctx, id, func(files string) (_ uint64, err error) {

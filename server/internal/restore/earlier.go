@@ -89,7 +89,7 @@ func (b Backups) findNeighbors(ctx context.Context, revision, bump int64) (same,
 			if !s.Overtakes(b.Series, bump) {
 				continue
 			}
-			// If the file can't be read, s counts as another restore.
+			// If the backup can't be read, assume that its cluster was restored to a different state.
 			if begins, _ := s.MayBeginAt(ctx, t, revision+bump); begins {
 				same = append(same, s)
 			} else {
@@ -119,8 +119,8 @@ func (b Backups) neighborFolders() []string {
 	return []string{named} // a whole bucket
 }
 
-// explainOccupied wraps the error for a data directory that is not empty, if the directory belongs to another
-// cluster than the one that wrote the series. The user is probably about to delete an earlier restore.
+// explainOccupied adds advice to the error for a non-empty data directory, if the directory's cluster is not the one
+// that wrote the backups. The user is then probably about to delete the result of an earlier restore.
 func (b Backups) explainOccupied(j *job, at archive.Point, occupied error) error {
 	if b.Config.Location == "" || j.opt.BumpRevision != nil {
 		return occupied

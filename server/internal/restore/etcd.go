@@ -49,7 +49,8 @@ func (e Etcd) restore(ctx context.Context, j *job) (err error) {
 	})
 }
 
-// convert replaces the directory files by a prepared store, and returns the values that [job.create] needs.
+// convert converts etcd's data to a muster store in the directory files, which it empties first. It returns the log
+// index and the ID for [job.create].
 func (e Etcd) convert(ctx context.Context, j *job, files string) (index uint64, id string, err error) {
 	if err := cmp.Or(j.fs.RemoveAll(files), j.fs.MkdirAll(files, 0o700)); err != nil {
 		return 0, "", err
@@ -60,8 +61,8 @@ func (e Etcd) convert(ctx context.Context, j *job, files string) (index uint64, 
 	if index, err = j.prepare(files); err != nil {
 		return 0, "", err
 	}
-	// The ID can't be a hash of etcd's file, which differs between members even if they were restored from
-	// one snapshot.
+	// Derive the ID from the store's content. etcd's file differs between members, even if they were restored from the
+	// same snapshot.
 	err = kv.ReadSnapshot(storefs.For(j.fs), files, func(s *kv.Store) error {
 		sum, revision, err := s.Hash(ctx)
 		id = fmt.Sprintf("etcd %d %08x", revision, sum)

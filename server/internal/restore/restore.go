@@ -42,8 +42,8 @@ const (
 type Options struct {
 	Name, Cluster, Seeds string // see muster.RestoreOptions
 
-	// BumpRevision and MarkCompacted are those of kv.FoundingOptions. If they are nil, [Backups] raises the
-	// revision and compacts, and the other sources do neither, like etcdutl.
+	// BumpRevision and MarkCompacted are as in kv.FoundingOptions. If they are nil, a restore from [Backups] raises the
+	// revision and compacts. Other restores do neither, like etcdutl.
 	BumpRevision  *int64
 	MarkCompacted *bool
 
@@ -64,8 +64,8 @@ type Result struct {
 	BumpRevision  int64 `json:"bump_revision"`
 	MarkCompacted bool  `json:"mark_compacted"`
 	StartRevision int64 `json:"start_revision"` // of the new cluster
-	// NextBump is the number that another restore from this source must add to the revision after clients have used the
-	// new cluster.
+	// NextBump is the value of BumpRevision to use if this source is restored again after clients have used the new
+	// cluster.
 	NextBump int64 `json:"next_bump_revision"`
 
 	Alarms []string `json:"alarms"` // the kinds of alarms that are raised in the new cluster
@@ -80,8 +80,8 @@ type Result struct {
 	FromMember  *salvage.Report    `json:"-"` // set for [Member]
 }
 
-// Run creates dir as the data directory of a founder of a new cluster. After an error it can be called again;
-// see [muster.RestoreFrom].
+// Run restores a source into dir, the data directory of an initial member of a new cluster. After an error it can be
+// called again; see [muster.RestoreFrom].
 func Run(ctx context.Context, from Source, dir string, opt Options) (Result, error) {
 	j := &job{dir: dir, opt: opt, fs: fsys.FromContext(ctx), result: Result{Backups: "off", Missing: []string{}}}
 	j.chooseRevisions(0)

@@ -31,7 +31,7 @@ func (s Snapshot) restore(ctx context.Context, j *job) error {
 		return err
 	}
 	j.result.Source, file.NoHistory = KindSnapshot, j.result.MarkCompacted
-	// Pebble's files differ between two restores, but the state depends only on these values.
+	// Identify the restored state by its inputs, because Pebble's files differ between two restores.
 	id := fmt.Sprintf("%x %d %t", file.Sum, j.result.BumpRevision, j.result.MarkCompacted)
 	return j.create(ctx, id, func(files string) (uint64, error) {
 		if err := file.Extract(ctx, files); err != nil {

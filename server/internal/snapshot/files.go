@@ -15,9 +15,9 @@ const tempPrefix = "muster-snapshot-"
 // syncBytes is how much a fileWriter writes between two syncs.
 const syncBytes = 32 << 20
 
-// fileWriter writes a large file beside a running member. It syncs after every [syncBytes], because
-// gigabytes of unwritten pages could delay the syncs of a Raft log on the same disk. Once the file
-// exceeds its expected size, fileWriter fails before the disk is full.
+// fileWriter writes a large file without disturbing a member that runs on the same disk. It syncs after every
+// [syncBytes], because gigabytes of dirty pages could delay the syncs of the Raft log. If the file outgrows its
+// expected size, fileWriter fails before the disk is full.
 type fileWriter struct {
 	fs       fsys.FS
 	dir      string // the directory of the file

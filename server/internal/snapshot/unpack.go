@@ -81,7 +81,7 @@ func unpack(ctx context.Context, r io.Reader, opt Options, use func(snapshot io.
 	}
 	source := &errorRecorder{r: contextReader{ctx, r}}
 	err := s.walk(item{Reader: source, file: reopenable(fsys.FromContext(ctx), r)})
-	// A directory fails at the first read.
+	// If no snapshot was found, say what the input is instead. That includes a directory, whose first read fails.
 	if len(s.found) == 0 && ctx.Err() == nil && (err == nil || len(s.head) == 0) {
 		if other := s.nameOtherKind(r); other != nil {
 			other.Err = cmp.Or(source.err, etcdsnap.ErrForeign)
@@ -120,7 +120,7 @@ type search struct {
 	other *filekind.Error // describes the first packed file that has another of muster's formats
 }
 
-// nameOtherKind describes the input r, which has no snapshot. It returns nil if r has none of muster's formats.
+// nameOtherKind returns an error that says which other kind of muster file r is, or nil if r is not one.
 func (s *search) nameOtherKind(r io.Reader) *filekind.Error {
 	text := filekind.DescribeInput(fsys.FromContext(s.ctx), r, s.head,
 		filekind.Packed, filekind.Tar, filekind.Snapshot, filekind.NativeSnapshot)

@@ -130,11 +130,11 @@ func (a *Allowlist) checkBucket(c Config) error {
 	case !slices.ContainsFunc(a.buckets, allows):
 		return a.refuse(c.Location + " at " + cmp.Or(server, "the invalid endpoint of the environment"))
 	case c.CAFile != "" && !isSamePath(c.CAFile, a.own.CAFile) && !isSamePath(c.CAFile, env("AWS_CA_BUNDLE")):
-		// Another authority could sign a certificate for the allowed endpoint.
+		// Refuse other CA files, because their authority could sign a certificate for the allowed endpoint.
 		return wording.Errorf("the CA file %s is not allowed: with {--backup-allow}, it must be the member's own "+
 			"{--backup-s3-ca-file} or AWS_CA_BUNDLE", c.CAFile)
 	case c.Region != a.own.Region && (strings.Contains(c.Region, ".") || strings.HasPrefix(strings.ToLower(c.Region), "s3")):
-		// The region becomes part of the host name to which a web identity is sent.
+		// Refuse the region, because it becomes part of the STS host name to which a web identity token is sent.
 		return wording.Errorf("the region %s is not allowed: with {--backup-allow}, such a name must be the member's own "+
 			"{--backup-s3-region}", c.Region)
 	}

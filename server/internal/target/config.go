@@ -24,7 +24,8 @@ type Config struct {
 }
 
 var (
-	// schemePattern also matches the typos s3// and s3;//. It does not match one letter, which is a Windows drive.
+	// schemePattern matches a URL scheme, and the typos s3// and s3;//. A single letter is a Windows drive, not a
+	// scheme.
 	schemePattern = regexp.MustCompile(`^([A-Za-z][A-Za-z0-9+.-]+):|^([sS]3);?//`)
 	bucketPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]$`)
 	regionPattern = regexp.MustCompile(`^[A-Za-z0-9._-]*$`)
@@ -147,7 +148,7 @@ func (c Config) bucketAndPrefix() (bucket, prefix string, err error) {
 	bucket, prefix, _ = strings.Cut(rest, "/")
 	_, query, _ := strings.Cut(rest, "?")
 	switch {
-	// A secret key can contain slashes, so the @ can be anywhere.
+	// Reject credentials in the URL. A secret key can contain slashes, so the @ may be in the prefix.
 	case strings.Contains(bucket, "@") || strings.Contains(bucket, ":") && strings.Contains(prefix, "@"):
 		return "", "", errors.New("the target must not contain credentials: " + useEnvironment)
 	case strings.Contains(query, "="):

@@ -17,7 +17,7 @@ import (
 const (
 	// fetchTimeout limits a request for temporary credentials, or the program that prints them.
 	fetchTimeout = 20 * time.Second
-	// maxRoles limits a chain of source profiles.
+	// maxRoles limits the length of a chain of source_profile references in AWS's config files.
 	maxRoles = 8
 )
 

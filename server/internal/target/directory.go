@@ -270,7 +270,7 @@ func (d *directory) ReadDir(ctx context.Context, folder, after string, limit int
 	var entries []File // those of the page, and at least one more if another page follows
 	var lastFolder string
 	wanted := func(name string) bool {
-		// The file a.b is read after the folder a, but sorts before a/.
+		// Keep reading past the last folder: the file "a.b" is read after the folder "a", but sorts before "a/".
 		complete := limit > 0 && len(entries) > limit && name > lastFolder
 		return !complete && follows(name+"/", after)
 	}

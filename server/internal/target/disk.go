@@ -14,7 +14,7 @@ import (
 const (
 	// diskTimeout is how long a disk may take for one step, such as a write or an fsync.
 	diskTimeout = time.Minute
-	// cancelGrace is how long a caller whose context has ended still waits for the step that is running.
+	// cancelGrace is how long a caller whose context has ended still waits for the running file operation.
 	cancelGrace = 250 * time.Millisecond
 	// maxAbandoned limits the calls that still hang after their caller has given up, because each occupies
 	// a thread. At the limit, new calls wait.
@@ -61,8 +61,8 @@ func (d disk) start(ctx context.Context, f func() error) <-chan error {
 	return result
 }
 
-// finish waits for the result of a call, until cancelGrace after ctx has ended. So unless the disk hangs, no file
-// changes after the caller has returned.
+// finish waits for the result of a file operation, for at most cancelGrace after ctx has ended. So unless the disk
+// hangs, no file changes after the caller has returned.
 func finish(ctx context.Context, result <-chan error) error {
 	select {
 	case err := <-result:

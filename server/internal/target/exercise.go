@@ -49,7 +49,7 @@ func Exercise(ctx context.Context, t Target, name string, deadline time.Time) (w
 	} else if err != nil {
 		warnings = append(warnings, "the parts of interrupted uploads will stay, because they can't be listed or aborted")
 	}
-	// The file has two parts. The first has the real size, because a proxy may limit the size of requests.
+	// Test a multipart upload with two parts. The first has the usual size, in case a proxy limits request sizes.
 	content := io.MultiReader(bytes.NewReader(make([]byte, usualPartSize)), strings.NewReader(TestContent))
 	err := t.Put(limited, large, content, 0)
 	if err == nil {

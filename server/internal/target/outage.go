@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// ErrUnavailable means that the target can't be reached, is overloaded or doesn't respond. Unlike other errors,
-// it says nothing about the file, and may pass by itself.
+// ErrUnavailable means that the backup target can't be reached, is overloaded or doesn't respond. Unlike other errors,
+// it says nothing about the requested file, and may be temporary.
 var ErrUnavailable = errors.New("the target is unavailable")
 
 // unavailable makes an error match [ErrUnavailable], and keeps its text.

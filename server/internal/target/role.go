@@ -15,8 +15,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
-// stsEndpoint returns the URL of the server that issues the credentials of roles. It is never the target's
-// endpoint, which the cluster's settings choose.
+// stsEndpoint returns the URL of the STS server, which issues the credentials of roles. It never uses the backup
+// target's endpoint, because that comes from the cluster's settings, not from this machine's.
 func (s *keySource) stsEndpoint(all profiles) (string, error) {
 	host := "sts." + s.region + ".amazonaws.com"
 	if strings.HasPrefix(s.region, "cn-") {
@@ -91,7 +91,7 @@ func inContainer() bool {
 	return env("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") != "" || env("AWS_CONTAINER_CREDENTIALS_FULL_URI") != ""
 }
 
-// metadataKeys asks the agent of a container, or else the metadata service of an instance. It uses no proxy.
+// metadataKeys returns AWS credentials from the container's endpoint, or else from instance metadata. It uses no proxy.
 func metadataKeys() keys {
 	iam := &credentials.IAM{Client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}}
 	if inContainer() {

@@ -56,7 +56,7 @@ func openBucket(ctx context.Context, c Config, opt Options) (Target, error) {
 	return b, nil
 }
 
-// configure applies c, and the environment or the profile where c has no value. It sends no request.
+// configure sets b up from c, with defaults from the environment and the AWS profile. It sends no request.
 func (b *bucket) configure(ctx context.Context, c Config, allowed *Allowlist) error {
 	all, err := readProfiles(ctx)
 	p := all.selected()

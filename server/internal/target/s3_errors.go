@@ -37,7 +37,7 @@ func response(err error) minio.ErrorResponse {
 	return r
 }
 
-// lockedPattern matches the codes and messages with which stores protect an object. They have no common code.
+// lockedPattern matches the errors with which S3 servers refuse to change a locked object. There is no standard code.
 var lockedPattern = regexp.MustCompile(`(?i)object.?lock|\bWORM\b|retention|immutable|legal.?hold|UnderActiveHold`)
 
 // isRefusal reports whether a response says that a permission is missing, or that an object is locked.
@@ -55,7 +55,7 @@ type connectionError struct{ error }
 
 func (e connectionError) Unwrap() error { return e.error }
 
-// isTransient reports whether the failure of a request may pass by itself.
+// isTransient reports whether the failure of a request may be temporary.
 func isTransient(err error) bool {
 	if r := response(err); r.StatusCode != 0 {
 		return r.StatusCode >= 500 && r.StatusCode != http.StatusNotImplemented && r.StatusCode != http.StatusInsufficientStorage ||
@@ -69,7 +69,7 @@ func isTransient(err error) bool {
 	}
 	_, broken := errors.AsType[connectionError](err)
 	_, fromClient := errors.AsType[*url.Error](err) // the client replaces some errors of the transport
-	// net/http has no type for the response of a server with another protocol.
+	// Match the text, because net/http has no error type for a server that doesn't speak HTTP.
 	return (broken || fromClient) && !strings.Contains(err.Error(), "malformed HTTP") || errors.Is(err, ErrUnavailable)
 }
 

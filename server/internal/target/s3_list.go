@@ -13,7 +13,7 @@ var errEndlessListing = errors.New("the server's listing does not advance to the
 
 func (b *bucket) List(ctx context.Context, folder string) ([]File, error) {
 	files, _, err := b.list(ctx, folder, "", "", 0)
-	// Other programs create objects that stand for folders.
+	// Drop the placeholder objects that other programs create for folders.
 	files = slices.DeleteFunc(files, func(f File) bool { return strings.HasSuffix(f.Name, "/") })
 	return sortByName(files), b.wrap("list", folder, err)
 }
@@ -25,7 +25,7 @@ func (b *bucket) ReadDir(ctx context.Context, folder, after string, limit int) (
 	return page, b.wrap("list", folder, err)
 }
 
-// list returns the objects and common prefixes below a folder. It may stop when it has the first limit of them.
+// list returns the objects and common prefixes below a folder. It may stop after limit entries.
 func (b *bucket) list(ctx context.Context, folder, delimiter, after string, limit int) (entries []File, more bool, _ error) {
 	below, err := folderPrefix(folder)
 	if err != nil {

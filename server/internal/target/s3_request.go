@@ -26,7 +26,7 @@ const (
 	dialTimeout = 6 * time.Second
 	// maxAttempts is how often the client sends a request, within about three seconds.
 	maxAttempts = 6
-	// joinBytes is how much of an upload a server must assemble within one timeout, during which it may be silent.
+	// joinBytes scales the timeout for completing a multipart upload: the server gets one timeout per joinBytes.
 	joinBytes = 128 << 20
 	// maxDocument limits the size of a response that is not a file. A page of a listing has at most
 	// 1000 keys of 1024 bytes, which encoding can triple.
@@ -92,7 +92,7 @@ func (b *bucket) do(ctx context.Context, f func(*call) error) error {
 		if err != nil {
 			return err
 		}
-		// By default the client would use other host names than AWS's own tools, which firewalls may not allow.
+		// Use dual-stack host names only on request, as AWS's tools do. Firewalls may not allow them.
 		c.client.SetS3EnableDualstack(strings.Contains(b.endpoint.Host, ".dualstack."))
 		c.ctx, c.fail = context.WithCancelCause(ctx)
 		err = cause(c.ctx, f(c))
@@ -111,7 +111,7 @@ func (b *bucket) do(ctx context.Context, f func(*call) error) error {
 	}
 }
 
-// cause returns why ctx has ended in place of err, unless err is nil or ctx has not ended.
+// cause returns context.Cause(ctx) if err is not nil and ctx has ended, and otherwise err.
 func cause(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -170,7 +170,7 @@ func (c *call) RoundTrip(req *http.Request) (*http.Response, error) {
 	default:
 		return nil, err
 	}
-	// minio-go would retry the request after any error, but not after this status.
+	// Fake the status 400 to stop minio-go, which would retry the request after any error.
 	return &http.Response{StatusCode: http.StatusBadRequest, Body: http.NoBody, Request: req}, nil
 }
 
@@ -179,7 +179,7 @@ func (c *call) RoundTrip(req *http.Request) (*http.Response, error) {
 func (c *call) send(ctx context.Context, req *http.Request, timeout time.Duration) (*http.Response, error) {
 	ctx, dog := newWatchdog(ctx, timeout)
 	if req = req.WithContext(ctx); req.Body != nil {
-		// After a failure the transport may still read the body, while the client rewinds it for the next attempt.
+		// Close the body on return, or the transport could still read it while minio-go rewinds it for a retry.
 		source := &uploadSource{ctx: ctx, r: req.Body}
 		defer func() { _ = source.close() }()
 		req.Body = requestBody{io.NopCloser(source), dog}

@@ -12,7 +12,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
-// usualPartSize is also the size of the largest file that is sent in one request.
+// usualPartSize is the default part size of a multipart upload. Files up to this size are sent in one request.
 const usualPartSize = 8 << 20
 
 // partSize returns the part size for a multipart upload, such that the 10,000 parts that S3 allows hold four times the

@@ -28,12 +28,12 @@ type Target interface {
 	Put(ctx context.Context, name string, r io.Reader, sizeHint int64) error
 	// Open reads a file from an offset on. If the file is missing, the error wraps fs.ErrNotExist.
 	Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error)
-	// List returns the whole files at any depth below a folder, sorted by name. "" is the target itself.
-	// A missing folder is empty. A missing target is an error that does not wrap fs.ErrNotExist.
+	// List returns the completely written files at any depth below a folder, sorted by name. "" is the root. A missing
+	// folder is empty. A missing target is an error that does not wrap fs.ErrNotExist.
 	List(ctx context.Context, folder string) ([]File, error)
-	// ReadDir returns the files and folders directly in a folder whose names sort after the name after: the
-	// first limit of them, or all if limit is 0. Missing folders are as in List.
-	// Up to 1000 usually cost one request, but a server that does not sort by name has to list the whole folder.
+	// ReadDir lists the files and subfolders of a folder, starting after the given name. It returns up to limit
+	// entries, or all if limit is 0. A missing folder is treated as in List. Up to 1000 entries usually cost one
+	// request, but a server that does not sort by name has to list the whole folder.
 	ReadDir(ctx context.Context, folder, after string, limit int) (Page, error)
 	// Delete removes a file. A missing file is no error.
 	Delete(ctx context.Context, name string) error
@@ -70,7 +70,7 @@ type Options struct {
 	// Unreserved, if not nil, returns the free bytes on the file system of DataDir, minus those that the member
 	// reserves for its own data.
 	Unreserved func() int64
-	// Allowed makes Open refuse other targets, before it reads or writes anything.
+	// Allowed lists the permitted targets. Open refuses any other before it reads or writes anything.
 	Allowed *Allowlist
 	// Wait, if not nil, makes ReadDir and reads wait up to two minutes while the target is unavailable. It is
 	// called with messages for the user, by the goroutines that wait.
@@ -107,7 +107,7 @@ func Read(ctx context.Context, t Target, name string, offset, limit int64) ([]by
 	return io.ReadAll(io.LimitReader(r, limit))
 }
 
-// Find returns a file as a listing shows it. It doesn't list the whole folder.
+// Find returns the listing entry of one file, without listing the whole folder.
 func Find(ctx context.Context, t Target, name string) (_ File, found bool, _ error) {
 	folder, _ := path.Split(name)
 	page, err := t.ReadDir(ctx, folder, name[:len(name)-1], 100)

@@ -28,7 +28,7 @@ func newWatchdog(ctx context.Context, timeout time.Duration) (context.Context, *
 	return ctx, &watchdog{timeout, time.AfterFunc(timeout, func() { cancel(stallError(timeout)) }), cancel}
 }
 
-// restart records progress, or ends a pause.
+// restart resets the watchdog's timer, after progress or after a pause.
 func (w *watchdog) restart() { w.timer.Reset(w.timeout) }
 
 func (w *watchdog) pause() { w.timer.Stop() }
