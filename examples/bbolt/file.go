@@ -99,7 +99,7 @@ func verify(ctx context.Context, tx *bolt.Tx) (h header, err error) {
 
 // checkPages checks that each page is either in use or in the list of free pages.
 func checkPages(tx *bolt.Tx) (err error) {
-	// Check would run out of memory on a page that claims to be huge.
+	// Validate the page sizes first, because tx.Check would run out of memory on a page that claims to be huge.
 	pages := int(tx.Size() / int64(tx.DB().Info().PageSize))
 	for id := 0; id < pages; id++ {
 		page, err := tx.Page(id)

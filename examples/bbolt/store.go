@@ -102,7 +102,7 @@ func (s *store) header() (h header, err error) {
 }
 
 func (s *store) Open(dir string) (uint64, error) {
-	// A crash during Restore leaves an incomplete copy.
+	// Remove the incomplete copy that a crash during Restore may have left.
 	if err := os.RemoveAll(filepath.Join(dir, restoredFile)); err != nil {
 		return 0, err
 	}

@@ -20,7 +20,7 @@ type State struct {
 	Workers map[string]uint64 // the job that each worker runs; 0: idle
 }
 
-// Job is a task, and the result of the commands add and cancel.
+// Job is a unit of work for a worker. The commands "add" and "cancel" return the affected Job.
 type Job struct {
 	ID       uint64
 	Task     string
@@ -76,7 +76,7 @@ func (s *State) Apply(c Command, info typed.Info) (Job, error) { // glue
 	return s.Jobs[c.Job.ID], nil
 }
 
-// Topics returns the workers that may have got a job, so that a command wakes only their requests.
+// Topics returns the workers to which c may have assigned a job, so that only their waiting requests are woken.
 func (s *State) Topics(c Command, _ Job) (workers []string) {
 	for _, job := range c.Assign {
 		workers = append(workers, job.Worker)
@@ -135,8 +135,8 @@ type scheduler struct {
 	*typed.Replica[State, Command, Job] // glue
 }
 
-// lead assigns jobs while this member is the leader. What it submits with ctx is applied in this
-// term or never, so a deposed leader assigns nothing.
+// lead assigns jobs while this member is the leader. Commands that are submitted with ctx are applied in this term or
+// never, so a deposed leader assigns nothing.
 func (s scheduler) lead(ctx context.Context, term uint64) {
 	for ctx.Err() == nil {
 		assign := Command{Op: "assign"}

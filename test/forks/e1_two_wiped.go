@@ -16,8 +16,7 @@ func (st *runner) e1(dir string) {
 	a, b, c := st.nodes[0], st.nodes[1], st.nodes[2]
 	st.fill("k", e1Keys, a, b, c)
 	st.did("write %d keys; each is acknowledged", e1Keys)
-	// The writes may be acknowledged by b and c only, so a may not have them
-	// yet.
+	// Wait for node a to catch up, because the writes may have been acknowledged by b and c only.
 	st.until("a has all keys", func() bool {
 		keys, err := a.keys(st.ctx, true)
 		return err == nil && count(keys, "k", e1Keys) == e1Keys
@@ -41,8 +40,7 @@ func (st *runner) e1(dir string) {
 		st.checkSurvivor(a, id, e1Keys)
 		st.checkWiped(id, e1Keys, false, b, c)
 	})
-	// Any wrong data has been reported by now. Otherwise a may just need more
-	// time.
+	// Any wrong data has been reported by now, so give node a more time to serve its keys.
 	intact := false
 	for end := time.Now().Add(timeout); !intact && a.Running() && time.Now().Before(end); st.pause(250 * time.Millisecond) {
 		intact = st.checkSurvivor(a, id, e1Keys)

@@ -11,8 +11,7 @@ import (
 const (
 	e2Nodes  = 6
 	e2Expect = 3
-	// e2Refusal is the code of the reason for refusing to found with too many
-	// nodes.
+	// e2Refusal is the code that `muster why` reports if too many nodes try to create one cluster.
 	e2Refusal = "too_many_eligible"
 )
 

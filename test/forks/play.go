@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// timeout limits the wait for everything that must happen.
+// timeout limits each wait for an event that a scenario expects.
 const timeout = time.Minute
 
 // pace holds how long a scenario observes the cluster before concluding that nothing goes
@@ -25,7 +25,7 @@ type pace struct {
 	settling time.Duration // after the last one has come back
 }
 
-// thorough is a pace that lasts for many election timeouts of both etcd and muster.
+// thorough observes the cluster for many election timeouts of both etcd and muster.
 var thorough = pace{watching: 12 * time.Second, settling: 20 * time.Second}
 
 // runner runs one scenario.

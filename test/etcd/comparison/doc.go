@@ -1,9 +1,9 @@
-// Package comparison runs the same clients through the same events on etcd, on muster's last
-// release and on today's build, and counts what goes wrong for the clients. No count of today's
-// build may be above the lower of the other two, except as listed in differences_test.go.
+// Package comparison runs the same clients through the same events, such as a paused leader, on etcd, on muster's last
+// release and on the current build, and counts the clients' errors. The current build must do at least as well as the
+// better of the other two, except as listed in differences_test.go.
 //
-// By default it plays the regressions and one event. With TEST_DEEP=1 it plays each event under
-// each of the conditions. From the repository's root:
+// By default it runs the regression scenarios and one event. With TEST_DEEP=1 it runs every combination of an event
+// and a test condition. From the repository's root:
 //
 //	make comparison
 //	make comparison TEST_DEEP=1 COMPARISON='-run /leader-pause'
@@ -15,7 +15,7 @@
 // Three rules keep a busy machine from failing the test:
 //
 //   - A worker counts each error once for an event, however long the event lasts.
-//   - Counts that depend on where a request happened to be have an allowance.
-//   - A scenario with a difference is repeated. It fails only if the best round of today's build
+//   - Counts that depend on the timing of a request have a tolerance.
+//   - A scenario with a difference is repeated. It fails only if the best round of the current build
 //     is worse than the worst round of the other server.
 package comparison

@@ -10,7 +10,7 @@
 // The package is a separate module, to keep Kubernetes' dependencies apart.
 package kubernetes
 
-// What is tested is a dependency, for the go command to find it.
+// Import the packages under test, so that the go command keeps them as dependencies.
 import (
 	_ "k8s.io/apiserver/pkg/storage/cacher"
 	_ "k8s.io/apiserver/pkg/storage/etcd3"
