@@ -28,7 +28,7 @@ func holdCommand(p *process.Process) *cobra.Command {
 By default, the command takes a full backup and holds that. With --at or --at-revision, it
 holds an earlier moment, which it first restores in a scratch directory.
 
-A hold ` + usage.EndsWayBack("0.4.0") + `.`,
+A hold ` + usage.NoDowngrade("0.4.0") + `.`,
 		Args: usage.Args(1, 1),
 	}
 	source := (&backupsource.Source{Process: p, Flags: cmd.Flags()}).WithKeys().WithMoment().WithScratch()

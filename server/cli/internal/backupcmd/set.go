@@ -45,9 +45,9 @@ A directory and --s3-ca-file are paths on the members. Each member takes the cre
 S3 from its own environment or files, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
 A member that runs with --backup-allow refuses every target outside of that list.
 
-The first use ` + usage.EndsWayBack("0.3.0") + `,
+The first use ` + usage.NoDowngrade("0.3.0") + `,
 even if you switch backups off again. Using --s3-sse or another --grace than the default
-` + usage.EndsWayBack("0.4.0") + `.`,
+` + usage.NoDowngrade("0.4.0") + `.`,
 		Args: usage.NoArgs,
 	}
 	f := newSettingsFlags(cmd.Flags())

@@ -68,7 +68,7 @@ func (r setResult) print(w io.Writer) {
 	output.Printf(w, "%s\n\n", r.Done)
 	printSettings(w, r.Settings, r.Series)
 	if release := firstRelease(r.Settings); release > firstRelease(r.previous) {
-		output.Printf(w, "\nUsing these settings %s.\n", usage.EndsWayBack(release))
+		output.Printf(w, "\nUsing these settings %s.\n", usage.NoDowngrade(release))
 	}
 	if keep := r.Settings.Keep; keep != r.previous.Keep && monthsAsMinutes.MatchString(keep) {
 		output.Printf(w, "\nIn --keep, m means minutes. For months, write %so.\n", keep)

@@ -88,7 +88,7 @@ func policySetCommand(p *process.Process) *cobra.Command {
 value restores the default. ` + "`muster plan --if 'set KEY=VALUE'`" + ` shows the effect
 without changing anything.
 
-The setting join ` + usage.EndsWayBack("0.3.0") + `,
+The setting join ` + usage.NoDowngrade("0.3.0") + `,
 min-copies to those before 0.4.0, and voter-zones to those before 0.5.0.
 
 ` + settingsHelp(),

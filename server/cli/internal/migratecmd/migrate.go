@@ -42,7 +42,7 @@ every change, at the same revision. It serves reads and refuses writes until you
 role root. If muster uses TLS, write https:// before --endpoint. The members store the
 credentials for etcd in encrypted form. Repeat the command to replace them.
 
-A migration ` + usage.EndsWayBack("0.3.0") + `.
+A migration ` + usage.NoDowngrade("0.3.0") + `.
 
 ` + usage.WhichCommand,
 		Args: usage.NoArgs,

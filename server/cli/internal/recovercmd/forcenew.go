@@ -37,7 +37,7 @@ compares the survivors first, and leaves less to do afterwards.
 
 The revisions of lost writes are used again, so a client that resumes a watch misses
 changes without an error. Unless this member has all writes, add --bump-revision.
-That ` + usage.EndsWayBack("0.5.0") + `.
+That ` + usage.NoDowngrade("0.5.0") + `.
 
 Make sure that no other member runs before this one is started: they could still
 be a majority of the old cluster and accept writes. When they later meet the new

@@ -62,7 +62,7 @@ watch read everything again. If voter-zones is set, the surviving region gets th
 
 The command refuses while a quorum responds. It needs the role root, or access to the
 directory of the best survivor. Without --cluster or --yes it only shows what it would do.
-Raising the revision ` + usage.EndsWayBack("0.5.0") + `.
+Raising the revision ` + usage.NoDowngrade("0.5.0") + `.
 
 ` + backupCheckHelp,
 		Args: usage.NoArgs,

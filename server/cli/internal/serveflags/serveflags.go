@@ -86,7 +86,7 @@ func (f *Flags) registerIdentity(set *pflag.FlagSet) {
 	set.StringVar(&n.Cluster, "cluster", "muster", "name of the cluster; nodes of a cluster with another name are refused")
 	set.StringVar(&n.Zone, "zone", "", "failure domain of this node, such as its rack or data center")
 	set.StringVar(&f.role, "role", "data",
-		describeRoles()+" (docs/operate/members/witness.md); any role but data "+usage.EndsWayBack("0.4.0"))
+		describeRoles()+" (docs/operate/members/witness.md); any role but data "+usage.NoDowngrade("0.4.0"))
 	set.BoolVar(&f.witness, "witness", false, "the same as --role witness: be the third vote for two members, and store no keys")
 	set.StringVar(&n.PinFile, "pin-file", "",
 		"file outside --data-dir that stores the ID of the cluster, "+

@@ -99,7 +99,7 @@ the permissions of the user, who need not have a password. Deleting the user rev
 
 --ttl doesn't limit renewals; --max-ttl does. With --proxy the certificate stands for no user,
 as ` + "`etcd grpc-proxy`" + ` demands, and NAME only names the files.
-Either flag ` + usage.EndsWayBack("0.5.0") + `.`,
+Either flag ` + usage.NoDowngrade("0.5.0") + `.`,
 		Args: usage.Args(1, 1),
 	}
 	ttl := config.Duration(cmd.Flags(), "ttl", 24*time.Hour, "how long the certificate is valid, such as 12h or 7d")

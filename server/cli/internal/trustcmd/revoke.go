@@ -79,7 +79,7 @@ func certRevokeCommand(p *process.Process) *cobra.Command {
 			"as `muster cert list` shows it, or its file. Each member closes the certificate's connections within\n" +
 			"a second after it has applied the revocation. A member that is cut off does so when it returns.\n\n" +
 			"The command is refused while a member runs release 0.3.0.\n" +
-			"A revocation " + usage.EndsWayBack("0.4.0") + ".",
+			"A revocation " + usage.NoDowngrade("0.4.0") + ".",
 		Args: usage.Args(0, 1),
 	}
 	all := cmd.Flags().Bool("all", false, "revoke all client certificates, even those that are not listed")

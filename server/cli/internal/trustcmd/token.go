@@ -33,7 +33,7 @@ func Token(p *process.Process) *cobra.Command {
 Whoever has a valid cluster token can add a node, which receives all data, and acts as root with
 the flag --token-file of the other commands. Keep it as secret as root's password.
 
-Starting with a cluster token ` + usage.EndsWayBack("0.3.0") + `.`,
+Starting with a cluster token ` + usage.NoDowngrade("0.3.0") + `.`,
 	}
 	cmd.AddCommand(tokenNewCommand(p), tokenCreateCommand(p), tokenAddCommand(p), tokenListCommand(p),
 		tokenRevokeCommand(p), tokenWitnessCommand(p))
@@ -100,7 +100,7 @@ The members dial HOST:PORT; the witness opens no connection. It votes, but it ge
 secret of the cluster, and can change nothing. The token ends when the witness is removed. It
 replaces an unused token with the same name or address.
 
-The first witness token needs all members running, and ` + usage.EndsWayBack("0.5.0") + `.`,
+The first witness token needs all members running, and ` + usage.NoDowngrade("0.5.0") + `.`,
 		Args: usage.Args(2, 2),
 	}
 	zone := cmd.Flags().String("zone", "", "failure domain of the witness, such as its rack or data center")

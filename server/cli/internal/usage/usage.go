@@ -43,8 +43,8 @@ func IgnoreFlags(flags *pflag.FlagSet, names ...string) {
 // WhichCommand ends the help of the commands that are easily confused.
 const WhichCommand = "docs/operate/failures/which-command.md tells backup, snapshot, restore, recover and migrate apart."
 
-// EndsWayBack returns a phrase for help texts, which says that using a command or flag rules out a downgrade to
+// NoDowngrade returns a phrase for help texts, which says that using a command or flag rules out a downgrade to
 // releases before the given one. The caller puts the subject of the sentence in front.
-func EndsWayBack(release string) string {
-	return "ends the way back to releases before " + release + " (docs/operate/upgrading.md)"
+func NoDowngrade(release string) string {
+	return "prevents a downgrade below " + release + " (docs/operate/upgrading.md)"
 }

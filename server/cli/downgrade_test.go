@@ -8,32 +8,32 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
 
-const endsWayBack = "ends the way back to releases before "
+const noDowngrade = "prevents a downgrade below "
 
-func TestHelpSaysWhatEndsTheWayBack(t *testing.T) {
+func TestHelpSaysWhatPreventsADowngrade(t *testing.T) {
 	for command, release := range map[string]string{
 		"serve": "0.3.0", "token": "0.3.0", "migrate": "0.3.0", "policy set": "0.3.0", "backup set": "0.3.0",
 		"backup hold": "0.4.0", "cert revoke": "0.4.0",
 	} {
 		_, help, _ := runMuster(nil, strings.Fields(command+" --help")...)
-		if !strings.Contains(strings.Join(strings.Fields(help), " "), endsWayBack+release) {
+		if !strings.Contains(strings.Join(strings.Fields(help), " "), noDowngrade+release) {
 			t.Errorf("the help of %s does not name release %s:\n%s", command, release, help)
 		}
 	}
 }
 
-func TestBackupSetSaysWhenItEndsTheWayBack(t *testing.T) {
+func TestBackupSetSaysWhenItPreventsADowngrade(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {
 		endpoint, _ := alone(t, "a", t.TempDir())
 		o, set := backupUser{t, endpoint}, "backup set --to "+t.TempDir()
-		o.try(exit.OK, set+" --dry-run", endsWayBack+"0.3.0")
-		o.try(exit.OK, set, endsWayBack+"0.3.0")
+		o.try(exit.OK, set+" --dry-run", noDowngrade+"0.3.0")
+		o.try(exit.OK, set, noDowngrade+"0.3.0")
 		for _, flags := range []string{" --every 2h", " --grace 1440m --dry-run", " --grace 1440m"} {
-			if out := o.try(exit.OK, set+flags); strings.Contains(out, endsWayBack) {
+			if out := o.try(exit.OK, set+flags); strings.Contains(out, noDowngrade) {
 				t.Errorf("%s requires nothing new:\n%s", flags, out)
 			}
 		}
-		o.try(exit.OK, set+" --grace 1h", endsWayBack+"0.4.0")
+		o.try(exit.OK, set+" --grace 1h", noDowngrade+"0.4.0")
 	})
 }
