@@ -51,15 +51,8 @@ test: ## run all tests
 # Packages in which the race detector finds nothing: their code has no goroutines,
 # or they only start other programs. TestExplore has goroutines of its own.
 NO_RACES := internal/core/|server/internal/testkit/sim$$|test/
-# These tests process a lot of data or simulate a long time. The race detector makes each take up to two minutes.
-RACE_LARGE := TestHeldHistory TestHealthCheckDoesNotScan TestAShorterRetention TestReadsWaitOutAnOutage \
-	TestRunbookWorks TestEachResponseOfAStream TestWatchInParts TestTenThousandSubmissions \
-	TestMonthlyCost TestExpiredFilesStay TestALostCatalog TestMergedFilesRestore TestAWrongClockNever \
-	TestMarkCompactedRemoves TestStreamedExportEquals TestImportCaches TestPartialBatches TestRepeatedListsAgree \
-	TestSummaryOfDeletedKeys TestLoadNeedsNoRoom TestAnyDamageOfAnOnlyMember TestRandomDamageGivesOneLine \
-	TestWindowShrinksOnlyIf TestFullListFits TestServerReadsEtcdsFile TestMistypedCommandsFail
-# The quick run skips them, and the tests that repeat one story with many faults or reasons.
-RACE_SKIP := $(call depth,$(subst $() ,|,$(RACE_LARGE))|Advice|Screens|Crash|PowerLoss|Every|BitFlips|Model|Metamorphic,)
+# The quick run skips the slow tests, an example with much data, and the tests that repeat one case with many faults or reasons.
+RACE_SKIP := $(call depth,TenThousandSubmissions|Advice|Screens|Crash|PowerLoss|Every|BitFlips|Model|Metamorphic,)
 # The quick run includes only the scenarios and the tests of processes that do many things at once.
 RACE_SCENARIOS := $(call depth,Outcomes|Close|Growth|Lead|Transfer|Restarts|Compacted|NotSent|PeerTLS|Overloaded|Ask,.)
 RACE_PROCESSES := $(call depth,Load|Linearizable|Outlive,Load|Linearizable|Outlive|Restarts|Snapshot|Disk)
