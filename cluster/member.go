@@ -162,8 +162,8 @@ const MaxOutcomes = 1024
 // Membership lists the members of the cluster at one log index. It depends on
 // nothing but the log.
 //
-// Deprecated: Only muster itself can use it and its methods: no function of the public
-// API accepts or returns a Membership. [Status] lists the members.
+// Deprecated: Only muster itself needs it, except as the argument of the callback
+// muster.Config.Readvertise. [Status] lists the members.
 type Membership struct {
 	// When adding a field that is not gated by a required feature, also add it to sentMembership in package member.
 

@@ -31,7 +31,7 @@ type Waiter[T any] struct {
 // prefixes, level by level, and a prefix's share among its connections. So more prefixes or connections don't
 // increase a client's share.
 //
-// The algorithm is self-clocked fair queueing (Golestani, 1994) on each level. It keeps no state for a flow that has
+// The algorithm is self-clocked fair queuing (Golestani, 1994) on each level. It keeps no state for a flow that has
 // no waiting request. The zero value is an empty queue. A Queue is not safe for concurrent use.
 type Queue[T any] struct {
 	root  group[T]

@@ -1,5 +1,5 @@
 // Package trust holds the secrets of a cluster that is protected by a cluster token, and issues its certificates.
-// docs/operate/security.md has the threat model.
+// docs/operate/security/threat-model.md has the threat model.
 //
 // # Issuers
 //

@@ -75,7 +75,7 @@ func (t *clusterToken) load(flags *pflag.FlagSet, env map[string]string, hasCert
 }
 
 const otherToken = "Use a valid cluster token, or a certificate (--cacert, --cert and --key).\n" +
-	"`muster token create` makes another cluster token; docs/operate/security.md says what to do if all are lost."
+	"`muster token create` makes another cluster token; docs/operate/security/certificates.md says what to do if all are lost."
 
 // prove adds a header to req that shows that the client knows the cluster token. It does so only for requests for a
 // certificate or a token that are sent without TLS, whose caller the member would otherwise treat as anonymous.

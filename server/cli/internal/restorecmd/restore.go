@@ -63,8 +63,8 @@ it moves the member's files to a subdirectory.
 If the source is known to lack data, the command restores the rest and exits with 8.
 
 The new cluster has a new ID, so members of the old cluster can't connect to it.
-Keys, their history, leases, users, roles and alarms are restored; backups record no alarms.
-The settings for backups are not restored.
+Keys, their history, leases, users, roles, quotas and alarms are restored; backups record no
+alarms. The settings for backups are not restored.
 
 Clients that keep a copy of the data by watching, as Kubernetes does, may have seen
 newer revisions than the snapshot has. Use --bump-revision with a number that is
