@@ -122,9 +122,9 @@ func addCompletions(p *process.Process, cmd *cobra.Command) {
 	}
 }
 
-// complete returns the values that continue the typed word after its last comma or equals sign.
+// complete returns the shell completions for the part of typed after its last comma or equals sign.
 func complete(p *process.Process, cmd *cobra.Command, values, typed string) (words []string, then cobra.ShellCompDirective) {
-	// Other users choose the names in a cluster, and a shell may expand what it is offered.
+	// Offer only names without shell metacharacters: other users choose the names, and the shell may expand them.
 	plain := regexp.MustCompile(`^[\pL\pN_./:@+=,-]+$`)
 	before := typed[:strings.LastIndexAny(typed, ",=")+1]
 	for value := range strings.FieldsSeq(values) {
@@ -144,7 +144,7 @@ func complete(p *process.Process, cmd *cobra.Command, values, typed string) (wor
 	return slices.Compact(words), then
 }
 
-// listValues returns the values that a word of [flagValues] stands for. It ignores errors, and asks for no password.
+// listValues expands a word of [flagValues] into shell completions. It ignores errors, and asks for no password.
 func listValues(p *process.Process, cmd *cobra.Command, word string) (values []string) {
 	switch {
 	case word == "<ciphers>":

@@ -30,7 +30,7 @@ import (
 // Main runs the command line of the process, and exits.
 func Main() {
 	if os.Getenv("GRPC_GO_LOG_SEVERITY_LEVEL") == "" {
-		// gRPC's own log has a line for each client that disconnects.
+		// Discard gRPC's own log, which has a line for each client that disconnects.
 		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	}
 	p := &process.Process{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: config.Environment(os.Environ()), Exit: os.Exit}

@@ -20,8 +20,8 @@ var harmless = []string{
 	"policy", "save", "serve", "status", "timetolive", "top", "verify", "version", "watch", "why",
 }
 
-// etcdctlCommands says what to use in place of each command of etcdctl that muster lacks. Like a
-// suggestion, it names only harmless commands.
+// etcdctlCommands says what to use in place of each etcdctl command that muster lacks. It names only commands that
+// change nothing, because users may run them without reading their help.
 var etcdctlCommands = map[string]string{
 	"check":       "etcdctl's command works with muster",
 	"defrag":      "muster frees the space after a compaction by itself",

@@ -1,12 +1,12 @@
 // Package drill tests the whole server in virtual time, with all features and faults together. It has only
 // tests. It is below server/cli because it configures the servers with the flags of `muster serve`.
 //
-// A seed draws the size of a cluster, its settings, its clients, and a few episodes. An episode consists
-// of up to three faults and steps of an operator, which overlap. After each episode the cluster must heal
+// A seed determines the size of a cluster, its settings, its clients, and a few episodes. An episode consists
+// of up to three overlapping faults and operator actions. After each episode the cluster must heal
 // by itself, or when the operator follows `muster why`. The clients check each response, and more checks
 // follow at the end.
 //
-// Each list is a table, and a new feature adds a few lines to one of them:
+// Each of these files has a table, and a new feature adds a few lines to one of them:
 //
 //	settings_test.go    flags, and what is done once after the founding
 //	clients_test.go     clients that run all the time

@@ -21,8 +21,8 @@ import (
 
 func authClient(s *session.Session) pb.AuthClient { return pb.NewAuthClient(s.Etcd) }
 
-// smallCommand returns a command that uses etcd's API. It takes the arguments that the usage line use
-// names; those in brackets are optional.
+// smallCommand returns a command that uses etcd's API. The usage line, use, determines the number of arguments;
+// arguments in brackets are optional.
 func smallCommand(p *process.Process, use, short string, run session.Run) *cobra.Command {
 	most := strings.Count(use, " ")
 	return session.APICommand(p, &cobra.Command{

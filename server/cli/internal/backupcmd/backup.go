@@ -32,7 +32,7 @@ For a single file with the current state, see ` + "`muster help snapshot`.\n" + 
 	return cmd
 }
 
-// longCommand is like session.ServerCommand, but --timeout does not end the context of run.
+// longCommand is like session.ServerCommand, but --timeout does not cancel the context passed to run.
 func longCommand(p *process.Process, cmd *cobra.Command, run session.Run) *cobra.Command {
 	return session.ServerCommand(p, cmd, func(_ context.Context, s *session.Session, args []string) error {
 		return run(cmd.Context(), s, args)

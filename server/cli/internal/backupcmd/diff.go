@@ -31,7 +31,7 @@ type diffRun struct {
 	missing []string // the data that either state lacks
 }
 
-// diffSide is one of the two states that are compared.
+// diffSide is one of the two states of the store that `muster backup diff` compares.
 type diffSide struct {
 	Revision int64     `json:"revision"`
 	Time     time.Time `json:"time"`
@@ -167,7 +167,7 @@ func (d *diffRun) format(diff undo.Difference) string {
 	return fmt.Sprintf("  %s  %s  (%s)", diff.Action, shortKey(diff.Key), detail)
 }
 
-// jsonVersion is a key's version in one of the two states.
+// jsonVersion is the JSON form of a key's version on one side of `muster backup diff`.
 type jsonVersion struct {
 	ModRevision int64 `json:"mod_revision"`
 	Lease       int64 `json:"lease,omitempty"`

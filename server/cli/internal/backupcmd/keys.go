@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// shownKeys is the number of keys of each kind that are listed without --show-all.
+	// shownKeys is how many keys the output lists for each kind of change, unless --show-all is given.
 	shownKeys = 10
 	// shownKeyBytes is the length at which a key is cut off, except in JSON.
 	shownKeyBytes = 256
@@ -29,7 +29,7 @@ func newJSONKey(key []byte) jsonKey {
 	return jsonKey{KeyBytes: key}
 }
 
-// shortKey returns a key as the text of a cell, cut off if it is long.
+// shortKey formats a key for a table cell, and truncates it if it is long.
 func shortKey(key []byte) string {
 	if len(key) > shownKeyBytes {
 		return output.Cell(key[:shownKeyBytes]) + "..."
@@ -37,7 +37,7 @@ func shortKey(key []byte) string {
 	return output.Cell(key)
 }
 
-// describeValue returns the size of a value, or with show the value itself, and the lease of its key.
+// describeValue formats a value's size, or the value itself if show is true, and the key's lease.
 func describeValue(value []byte, size int, lease int64, show bool) string {
 	text := event.Bytes(int64(size))
 	if show {

@@ -106,7 +106,7 @@ func printListing(w io.Writer, l backups.Listing) {
 	output.Table(w, []string{"FULL BACKUP", "#REVISION", "#SIZE", ""}, rows)
 }
 
-// describeState returns what is unusual about a full backup, or "".
+// describeState returns a label for a full backup that is in an unusual state, or "".
 func describeState(f backups.Listed) string {
 	var notes []string
 	if f.Damaged {
@@ -123,8 +123,8 @@ func describeState(f backups.Listed) string {
 	return strings.Join(notes, ", ")
 }
 
-// describeGrace returns a text that says that the event what happens after the time left. left is the rest of the
-// grace period, for which expired backup files are kept.
+// describeGrace formats a message that an event (what) will happen when the grace period for expired backup files ends.
+// left is the remaining time.
 func describeGrace(what string, left time.Duration) string {
 	if left > time.Hour {
 		left = left.Round(time.Minute)
@@ -180,7 +180,7 @@ func printWindows(w io.Writer, windows []archive.Window) {
 	}
 }
 
-// roundGap rounds the length of a gap to seconds, or a short one to milliseconds.
+// roundGap rounds the duration of a gap in the backups to seconds, or to milliseconds if it is short.
 func roundGap(d time.Duration) time.Duration {
 	if d < time.Second {
 		return d.Round(time.Millisecond)

@@ -124,7 +124,7 @@ func (l *logRun) run(ctx context.Context) error {
 	return cmp.Or(l.printEnd(), l.incomplete)
 }
 
-// printLine prints a line of the table, or object in JSON.
+// printLine prints one row of `muster backup log`. If the output format is JSON, it prints object instead.
 func (l *logRun) printLine(p archive.Point, kind, text string, object any) (err error) {
 	if l.session.JSON() {
 		_, err = fmt.Fprintf(l.session, "%s\n", output.CompactJSON(object))

@@ -62,7 +62,7 @@ command must keep running. It exits with 8 unless a quorum confirms that data as
 	})
 }
 
-// saveAlone has one member take a full backup.
+// saveAlone asks a single member to take a full backup by itself.
 func saveAlone(ctx context.Context, p *process.Process, s *session.Session) error {
 	output.Printf(p.Err, "The cluster can't write, so one member backs up its own data.\n")
 	saved, err := backups.Client{Admin: s.Reader()}.Save(ctx)
@@ -86,7 +86,7 @@ const (
 	maxReadOnly = 10 * time.Second
 	// pollInterval is the time between two requests of a command that waits for the cluster.
 	pollInterval = 100 * time.Millisecond
-	// maxSilence is the time without any status after which such a command gives up.
+	// maxSilence is how long a waiting command goes without a status response before it gives up.
 	maxSilence = time.Minute
 )
 

@@ -188,7 +188,7 @@ func (f *settingsFlags) change(current backups.Settings) (c backups.Change, err 
 	return c, c.CheckKeys()
 }
 
-// readRecipients returns the public keys for the values of --encrypt-to. Only "none" gives an empty list.
+// readRecipients returns the public keys that --encrypt-to names. The list is empty only for the value "none".
 func readRecipients(values []string) (keys []string, _ error) {
 	if slices.Equal(values, []string{"none"}) {
 		return nil, nil

@@ -37,7 +37,7 @@ are on, a full backup was verified, and there is no problem.`,
 	})
 }
 
-// statusError returns an error unless the backups are in order.
+// statusError returns an error unless st shows that the backups are healthy.
 func statusError(st backups.Status) error {
 	switch {
 	case st.OK:
@@ -94,7 +94,7 @@ func printStatus(w io.Writer, st backups.Status) {
 	printProblems(w, st)
 }
 
-// printProblems prints the notes and the problems of a status.
+// printProblems prints the notes and the problems listed in a backup status.
 func printProblems(w io.Writer, st backups.Status) {
 	for _, note := range st.Notes {
 		fmt.Fprintln(w, output.Wrap("note         ", "             ", note))

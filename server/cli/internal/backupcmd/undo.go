@@ -87,7 +87,7 @@ Reading backups through the cluster needs the role root. Other users need --from
 			err = u.source.InScratch(func(scratch string) error { return u.run(ctx, scratch) })
 			return err
 		})
-		// Keys were written, but the error of Interruptible says that nothing was changed.
+		// Keep this error: keys were written, and the error from Interruptible would claim that nothing changed.
 		if exit.CodeOf(err) == exit.Unknown {
 			return err
 		}
@@ -110,7 +110,7 @@ func (u *undoRun) checkFlags() error {
 }
 
 func (u *undoRun) run(ctx context.Context, scratch string) error {
-	// Leases are looked up while the keys are read, and a connection serves one request at a time.
+	// Use two connections: leases are looked up while keys are read, and a Conn serves one request at a time.
 	reader, conn := u.session.Conn(), u.session.Conn()
 	defer reader.Close()
 	defer conn.Close()
@@ -164,7 +164,7 @@ func (u *undoRun) readRoom(ctx context.Context, member pb.MaintenanceClient) (ro
 	return room, cmp.Or(alarmErr, statusErr)
 }
 
-// checkRoom returns the reason why not all keys can be written, with advice, or nil.
+// checkRoom returns an error with advice if the cluster lacks the space or quota for the planned writes.
 func (u *undoRun) checkRoom(room undo.Room) error {
 	err, hint := u.plan.Fit(room), "`muster quota list` shows the quotas, and `muster quota set` raises one."
 	switch {
@@ -217,12 +217,12 @@ func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch str
 	})
 }
 
-// apply carries out the plan, and records the result in u.report. obstacle is the result of checkRoom.
+// apply writes the planned changes, and records the result in u.report. obstacle is the error from checkRoom.
 func (u *undoRun) apply(ctx context.Context, obstacle error) error {
 	progress, total := u.proc.NewStepProgress(), u.plan.Counts.Writes()
 	var missed int64 // number of keys that were not written, and that a repeated command would offer to write
 	result, err := u.plan.Apply(ctx, undo.ApplyOptions{
-		// The process may be killed before it prints the result.
+		// Print the starting revision now, in case the process is killed before it prints the result.
 		Begin:    func(revision int64) { output.Printf(u.proc.Err, "writing; the cluster is at revision %d\n", revision) },
 		Progress: func(written int64) { progress("writing: %d of %d keys", written, total) },
 		Omitted: func(s *undo.Step, reason undo.Reason) {

@@ -161,7 +161,7 @@ func (u *undoRun) reversible() bool {
 	return u.status.On && u.status.Settings.MaxLoss != backups.MaxLossOff
 }
 
-// printHowToRevert prints how to undo the undo.
+// printHowToRevert prints how to revert this run of `muster backup undo`.
 func (u *undoRun) printHowToRevert(w io.Writer) {
 	if !u.reversible() {
 		fmt.Fprintf(w, "Until a compaction, `muster get --rev %d` reads the keys as they were before this undo.\n",

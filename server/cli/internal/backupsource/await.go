@@ -98,7 +98,8 @@ func (b *Source) AwaitMoment(ctx context.Context, s *session.Session) error {
 	return nil
 }
 
-// AwaitLatest is like AwaitMoment. If b.Moment selects the newest state, it asks the cluster to upload its pending changes.
+// AwaitLatest waits until the backups cover the time or revision in b.Moment, like AwaitMoment. If b.Moment selects the
+// newest state, it asks the cluster to upload its pending changes.
 func (b *Source) AwaitLatest(ctx context.Context, s *session.Session) error {
 	if b.Moment != (archive.Moment{}) {
 		return b.AwaitMoment(ctx, s)
@@ -123,7 +124,7 @@ func (b *Source) requestShipment(ctx context.Context, s *session.Session) error 
 func (b *Source) followIdleCluster(ctx context.Context, s *session.Session) error {
 	st, statusErr := s.BackupStatus(ctx)
 	if statusErr == nil && st.Time.IsZero() && b.Direct() {
-		// A member of release 0.3.0 doesn't report idle time, but a listing through it makes the uploader write a file.
+		// Release 0.3.0 doesn't report idle time. List the backups instead, which makes it upload a new file.
 		_, _ = s.Backups().Target(s.RequestTimeout()).ReadDir(ctx, "full", "", 1)
 	}
 	if err := b.Relist(ctx); err != nil || statusErr != nil || st.Series != b.Name || st.Shipped == nil || b.shipped() {

@@ -30,7 +30,7 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// IdentityVariable names a file with private keys, unless --identity is given.
+// IdentityVariable is the environment variable that names a file of private keys if --identity is not given.
 const IdentityVariable = "MUSTER_BACKUP_IDENTITY"
 
 // Source gives a command access to the backups of one cluster (a series). It also holds the flags that select these
@@ -45,11 +45,11 @@ type Source struct {
 	hold       string
 	tempDir    string
 
-	// These are set by Parse, except that flags write directly to Moment.Revision and Moment.Seq.
+	// Parse sets these fields, except for Moment.Revision and Moment.Seq, which flags set directly.
 	Moment archive.Moment
 	Keys   *archive.Keys
 
-	// These are set by Open.
+	// Open sets these fields.
 	Target   target.Target
 	Series   *archive.Series
 	Name     string        // of the series, also if the target is the folder of the series
@@ -58,7 +58,7 @@ type Source struct {
 	clockLead time.Duration // see archive.ReadOptions.ReaderAhead; set by AwaitMoment
 }
 
-// New registers --from and the flags for S3.
+// New returns a Source, and registers --from and the S3 flags.
 func New(p *process.Process, flags *pflag.FlagSet) *Source {
 	b := &Source{Process: p, Flags: flags}
 	flags.StringVar(&b.Config.Location, "from", "", "read this directory or s3://BUCKET/PREFIX directly, instead of through the cluster")
@@ -88,7 +88,7 @@ func (b *Source) WithScratch() *Source {
 	return b
 }
 
-// Changed returns those of the named flags that are on the command line.
+// Changed returns the subset of the named flags that were set on the command line.
 func (b *Source) Changed(names ...string) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return !b.Flags.Changed(name) })
 }
@@ -196,7 +196,7 @@ func (b *Source) openTarget(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// A series without files, such as that of a cluster whose first backup has failed, is not a choice.
+	// Ignore empty backup folders, such as that of a cluster whose first backup failed.
 	isEmpty := func(s *archive.Series) bool { return len(s.Fulls)+len(s.Changes) == 0 }
 	if filled := slices.DeleteFunc(slices.Clone(all), isEmpty); len(filled) > 0 {
 		all = filled
@@ -226,7 +226,7 @@ func (b *Source) ListAll(ctx context.Context) error {
 	return err
 }
 
-// Close closes the target, if it was opened.
+// Close closes the backup storage, if it was opened.
 func (b *Source) Close() {
 	if b.Target != nil {
 		b.Target.Close()
@@ -250,7 +250,7 @@ func (b *Source) FindSeries(ctx context.Context) (all []*archive.Series, err err
 	return all, err
 }
 
-// Location returns the value of --from that selects s.
+// Location returns the value of --from that selects the backup folder s.
 func (b *Source) Location(s *archive.Series) string {
 	if s.Name == "" {
 		return b.Config.Location
@@ -316,8 +316,8 @@ func readOptions(p *process.Process) target.Options {
 	}}
 }
 
-// explainTarget returns err, the error of looking for backups in c. If c has another of muster's formats, the result
-// names that format.
+// explainTarget returns err, the error from looking for backups at the location c. If the location holds muster data in
+// another format, the returned error names that format.
 func explainTarget(ctx context.Context, c target.Config, err error) error {
 	if err == nil || ctx.Err() != nil || !c.IsDirectory() { // after a timeout, the directory may hang
 		return err

@@ -22,7 +22,7 @@ const (
 	maxQuorumWait = 2 * time.Second
 )
 
-// fitness is what a probe has found out about an endpoint. A greater value is better.
+// fitness ranks an endpoint by the result of its probe. A greater value is better.
 type fitness int
 
 const (
@@ -89,8 +89,8 @@ func (c *Client) choose(ctx context.Context, endpoints []string) (string, error)
 	return "", errors.Join(errs...)
 }
 
-// probe finds out whether the member at endpoint has a quorum. It calls responded before the step that
-// may wait for an election.
+// probe checks whether the member at endpoint has a quorum. It calls responded once the member is known to be
+// reachable, before the quorum check, which may wait for an election.
 func (c *Client) probe(ctx context.Context, endpoint string, responded func()) (fitness, error) {
 	st, err := c.Only(endpoint).Status(ctx)
 	if errors.As(err, new(*unreachableError)) {
@@ -105,7 +105,7 @@ func (c *Client) probe(ctx context.Context, endpoint string, responded func()) (
 			return responds, nil
 		}
 	}
-	// A member still reports a leader for some time after that leader has stopped. Only a read shows a quorum.
+	// Check the quorum with a linearizable read, because a member keeps reporting a stopped leader for some time.
 	req, reqErr := http.NewRequestWithContext(ctx, http.MethodGet, cluster.URL(endpoint)+"/readyz/linearizable_read", nil)
 	if reqErr != nil {
 		return unreachable, reqErr

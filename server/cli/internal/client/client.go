@@ -36,8 +36,8 @@ const maxResponseBytes = 64 << 20
 type Client struct {
 	admin.Client // its Addr is the endpoint that was tried last
 
-	// Endpoints are the members' client addresses. The first one that has a quorum is used.
-	// Once a request over HTTP has reached a member, only that member's address is left.
+	// Endpoints are the members' client addresses. The first one that has a quorum is used. Once an HTTP request has
+	// reached a member, the list is reduced to that member's address.
 	Endpoints []string
 	// ExplicitTLS restricts TLS to endpoints that begin with https://. If it is false, setting
 	// a certificate flag also enables TLS for endpoints without a scheme.
@@ -164,7 +164,7 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 	}
 }
 
-// send sends a copy of req to endpoint, below --route-prefix.
+// send sends a copy of req to endpoint, with --route-prefix prepended to its path.
 func (c *Client) send(endpoint string, req *http.Request) (_ *http.Response, err error) {
 	out := req.Clone(req.Context())
 	out.Host = ""
@@ -182,7 +182,7 @@ func (c *Client) send(endpoint string, req *http.Request) (_ *http.Response, err
 	return c.request(endpoint, out)
 }
 
-// request sends a request, and explains why it has failed.
+// request sends req to endpoint. If that fails, it returns an error that explains the failure to the user.
 func (c *Client) request(endpoint string, req *http.Request) (*http.Response, error) {
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls, DialContext: address.Dialer(c.Network)}
 	resp, err := (&http.Client{Transport: cmp.Or(c.transport, transport)}).Do(req)

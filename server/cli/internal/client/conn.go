@@ -34,7 +34,7 @@ const (
 //
 // Pass it to the constructors of package etcdserverpb. A Conn serves one request at a time.
 type Conn struct {
-	// Warn is called with the reason while Watch or KeepAlive finds no member. It may be nil.
+	// Warn, if not nil, is called with the error while Watch or KeepAlive can't find a member to serve it.
 	Warn func(error)
 	// RepeatWrites makes the Conn also retry a write whose outcome is unknown. Set it only if every write
 	// is safe to apply twice, or after later requests.
@@ -81,8 +81,8 @@ func (c *Conn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.Call
 	return nil, errors.ErrUnsupported
 }
 
-// requireLeader returns a context with which a member without a leader refuses req, unless req needs none.
-// Otherwise the member would hold the request until the timeout, and the outcome of a write would be unknown.
+// requireLeader returns a context that makes a leaderless member refuse req at once, if req needs a leader. Otherwise
+// the member would hold the request until the timeout, and the outcome of a write would be unknown.
 func requireLeader(ctx context.Context, req any) context.Context {
 	if r, ok := req.(*pb.RangeRequest); ok && r.GetSerializable() {
 		return ctx
@@ -164,13 +164,13 @@ func (c *Conn) checkQuorum(ctx context.Context) error {
 	return nil
 }
 
-// ended reports whether ctx has ended. The member may notice the deadline before ctx does.
+// ended reports whether ctx is done or past its deadline. The server may notice the deadline before ctx does.
 func ended(ctx context.Context) bool {
 	deadline, limited := ctx.Deadline()
 	return ctx.Err() != nil || limited && time.Until(deadline) <= 0
 }
 
-// endError returns the error of a request that was cancelled or has run out of time. last may be nil.
+// endError returns the error for a cancelled or timed-out request. last is the last attempt's error, or nil.
 func (c *Conn) endError(ctx context.Context, last error) error {
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.DeadlineExceeded) {
 		return cause

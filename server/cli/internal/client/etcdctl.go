@@ -43,7 +43,7 @@ func (e *etcdctlFlags) register(flags *pflag.FlagSet) {
 	flags.AddFlagSet(hidden)
 }
 
-// etcdctlVariables are the flags of etcdctl whose variables muster reads. The user comes before the password.
+// etcdctlVariables lists the etcdctl flags whose ETCDCTL_* variables muster reads. "user" must precede "password".
 var etcdctlVariables = []string{
 	"endpoints", "cacert", "cert", "key", "insecure-skip-tls-verify", "insecure-transport", "user", "password",
 	"auth-jwt-token", "command-timeout", "dial-timeout", "discovery-srv", "write-out", "hex",
@@ -86,7 +86,7 @@ func (e *etcdctlFlags) load(flags *pflag.FlagSet, env map[string]string) error {
 			}
 		}
 	}
-	// If the flag were ignored, the command would go to the default endpoint, which may belong to another cluster.
+	// Refuse --discovery-srv: ignoring it would send the command to the default endpoint, perhaps another cluster.
 	if e.discoverySRV != "" && !given(flags.Lookup("endpoint")) && env["ETCDCTL_ENDPOINTS"] == "" {
 		return exit.Usagef("--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported; name the members with --endpoints")
 	}
@@ -96,8 +96,8 @@ func (e *etcdctlFlags) load(flags *pflag.FlagSet, env map[string]string) error {
 // etcdctlSwitches are the global flags of etcdctl that take no value.
 var etcdctlSwitches = []string{"--insecure-skip-tls-verify", "--insecure-transport", "--insecure-discovery", "--debug", "--hex"}
 
-// WithSwitchValues returns args with "=true" after each global flag of etcdctl that takes no value. Scripts put
-// such flags before the command, where package cobra would take the command for their value.
+// WithSwitchValues returns args with "=true" appended to each of etcdctl's global boolean flags. Scripts put such flags
+// before the subcommand, where cobra would mistake the subcommand for the flag's value.
 func WithSwitchValues(args []string) []string {
 	if len(args) == 0 || !strings.HasPrefix(args[0], "-") {
 		return args

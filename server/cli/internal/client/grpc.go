@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
 
-// Dial connects to the best member, and logs in. Until the timeout, it waits for a member that has
-// just been started. The caller closes the connection. Unlike a [Conn], it stays with its member.
+// Dial chooses a member, connects to it and logs in. It waits up to the timeout for a member that is still starting.
+// The caller closes the connection. Unlike a [Conn], the connection never fails over to another member.
 func (c *Client) Dial(ctx context.Context) (*grpc.ClientConn, error) {
 	ctx, cancel := c.Timeout(ctx)
 	defer cancel()

@@ -49,8 +49,8 @@ func (c *Client) authenticate(ctx context.Context, conn *grpc.ClientConn) (strin
 	return resp.GetToken(), err
 }
 
-// Poller is like [Client.Reader], for one request at a time. Once a request has needed the password, it logs in, and
-// sends the login token from then on: a member needs much more CPU time to check a password.
+// Poller is like [Client.Reader], but not for concurrent use. After the first request that needs the password, it logs
+// in and sends the login token instead, which takes a member much less CPU time to check.
 func (c *Client) Poller() *admin.Client {
 	poller, token := c.Reader(), ""
 	send := poller.Do
@@ -68,11 +68,11 @@ func (c *Client) Poller() *admin.Client {
 	return poller
 }
 
-// loginPause is how long a forwarder waits after a login that has returned no login token.
+// loginPause is how long [Client.Forwarder] waits to try again after a login that returned no token.
 const loginPause = 5 * time.Second
 
-// Forwarder returns a function that sends requests as [Client.Reader] does, but keeps the connections open. A request
-// without the header Authorization gets a login token of --user, or the password while no login succeeds.
+// Forwarder returns a function that sends requests as [Client.Reader] does, but keeps the connections open. To a
+// request without an Authorization header, it adds a login token for --user, or the password if login fails.
 func (c *Client) Forwarder() (send func(*http.Request) (*http.Response, error), closeIdle func()) {
 	base := *c
 	base.transport = &http.Transport{TLSClientConfig: c.tls, DialContext: address.Dialer(c.Network), MaxIdleConnsPerHost: 8}
@@ -114,7 +114,7 @@ func (c *Client) Forwarder() (send func(*http.Request) (*http.Response, error), 
 	}, base.transport.CloseIdleConnections
 }
 
-// tryLogin returns a login token from the member at u, or "" if it gets none within a second, as without a quorum.
+// tryLogin returns a login token from the member at u, or "" after a second, for example if there is no quorum.
 func (c *Client) tryLogin(ctx context.Context, u *url.URL) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -126,7 +126,7 @@ func (c *Client) tryLogin(ctx context.Context, u *url.URL) (string, error) {
 	return c.authenticate(ctx, conn)
 }
 
-// needsLogin reports whether err refuses a request that may succeed with a new token.
+// needsLogin reports whether a request that failed with err may succeed with a new login token.
 func needsLogin(err error) bool {
 	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) || errors.Is(err, rpctypes.ErrGRPCAuthOldRevision)
 }

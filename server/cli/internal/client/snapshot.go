@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Freshness says how recent a member's store was before it was read.
+// Freshness describes how up to date a member's store was just before it was read.
 type Freshness struct {
 	Current  bool  // the member has confirmed with a quorum that it has all acknowledged writes
 	Revision int64 // 0 if unknown
@@ -48,7 +48,8 @@ func (c *Client) ReadMember(
 	return f, ReadError(err)
 }
 
-// freshness takes up to three quarters of --timeout. It uses only requests that etcd and all releases serve.
+// freshness checks how up to date a member's store is, which takes up to three quarters of --timeout. It uses only
+// requests that etcd and all muster releases support.
 func (c *Client) freshness(ctx context.Context, member grpc.ClientConnInterface) Freshness {
 	half, cancel := context.WithTimeout(requireLeader(ctx, nil), c.timeout/2)
 	defer cancel()

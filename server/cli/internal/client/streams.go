@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// stream is like retry for a read of unlimited duration. It passes receive a timer that is set to --timeout, and
-// gives up when the timer fires. receive may stop or reset the timer, but must leave it running when it fails.
+// stream is like [Conn.retry], for a read of unlimited duration. It gives up when a timer set to --timeout fires. The
+// receive callback may stop or reset that timer, but must leave it running when it returns an error.
 func (c *Conn) stream(ctx context.Context, req any, receive func(context.Context, *time.Timer) error) error {
 	ctx, cancel := context.WithCancelCause(requireLeader(ctx, req))
 	defer cancel(nil)
@@ -30,7 +30,7 @@ func (c *Conn) stream(ctx context.Context, req any, receive func(context.Context
 	return c.retry(ctx, false, func(ctx context.Context) error { return receive(ctx, timer) })
 }
 
-// persist is like stream, but once *started is true, it keeps retrying while no member can serve the request.
+// persist is like [Conn.stream], but once *started is true, it keeps retrying while no member can serve the request.
 func (c *Conn) persist(ctx context.Context, started *bool, receive func(context.Context, *time.Timer) error) error {
 	for {
 		err := c.stream(ctx, nil, receive)
@@ -64,8 +64,8 @@ func (c *Conn) Range(ctx context.Context, req *pb.RangeRequest, handle func(part
 	if len(req.GetRangeEnd()) == 0 || req.GetCountOnly() {
 		return whole(req)
 	}
-	// RangeStream reports its revision only in its last message. A broken stream can be continued on another
-	// member only if the revision is known from the start.
+	// Get the revision first. A broken stream can be resumed on another member only at a known revision, and
+	// RangeStream reports its revision only in its last message.
 	total, err := pb.NewKVClient(c).Range(ctx, &pb.RangeRequest{
 		Key: req.Key, RangeEnd: req.RangeEnd, Revision: req.Revision, Serializable: req.Serializable, CountOnly: true,
 	})
@@ -212,7 +212,7 @@ func receiveWatch(stream pb.Watch_WatchClient) (*pb.WatchResponse, error) {
 	case !resp.GetCanceled():
 		return resp, nil
 	}
-	// The reason is the text of a gRPC error.
+	// A watch's cancel reason is the text of a gRPC error.
 	reason := resp.GetCancelReason()
 	if head, text, ok := strings.Cut(reason, " desc = "); ok {
 		for code := codes.Canceled; code <= codes.Unauthenticated; code++ {

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/admin"
 )
 
-// maxExplainTime limits the time in which Explain asks the members.
+// maxExplainTime limits how long [Client.Explain] spends querying the members.
 const maxExplainTime = 4 * time.Second
 
 // Explain asks a member what the cluster waits for, if err reports a timeout or the lack of a leader. It returns
@@ -30,7 +30,7 @@ func (c *Client) Explain(ctx context.Context, err error) (endpoint string, why *
 		return "", nil
 	}
 	one := c.Only(endpoint)
-	// A silent member must not double the time that the command takes.
+	// Use a short timeout, so that an unresponsive member doesn't double the command's running time.
 	first, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	own, err := admin.Get[admin.WhyAnswer](first, one, "/v1/why")

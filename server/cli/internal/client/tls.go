@@ -87,7 +87,8 @@ func (c *Client) findTLSVariables(flags *pflag.FlagSet, env map[string]string) (
 	return variables
 }
 
-// nameTLSVariables adds the variables for TLS to err. The user may have exported them long ago, for another cluster.
+// nameTLSVariables adds the names of the TLS environment variables in effect to err. The user may have exported them
+// long ago, for another cluster.
 func (c *Client) nameTLSVariables(err error) error {
 	if len(c.tlsVariables) == 0 {
 		return err

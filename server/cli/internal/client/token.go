@@ -42,7 +42,7 @@ func (t *clusterToken) register(flags *pflag.FlagSet) {
 		"file with a cluster token; the command then uses TLS and acts as root (env MUSTER_TOKEN_FILE, or MUSTER_TOKEN)")
 }
 
-// load reads the token. If hasCertificates is true, it ignores the environment: in a member's container
+// load reads the cluster token. If hasCertificates is true, it ignores the environment: in a member's container,
 // MUSTER_TOKEN is set even if the client port uses the operator's certificates.
 func (t *clusterToken) load(flags *pflag.FlagSet, env map[string]string, hasCertificates bool) (err error) {
 	var token string
@@ -96,7 +96,7 @@ func (t *clusterToken) prove(req *http.Request) error {
 	return err
 }
 
-// TokenID returns the ID of the token that the client uses, or "".
+// TokenID returns the ID of the cluster token that the client uses, or "".
 func (c *Client) TokenID() string { return c.token.id }
 
 // explain is like explainTLS, but returns advice for a client that authenticates with a cluster token, for which some
@@ -117,8 +117,7 @@ func (t *clusterToken) explain(endpoint string, err error) error {
 	return nil
 }
 
-// isPeerPort reports whether a server has shown the certificate with which a peer port refuses callers
-// without a token.
+// isPeerPort reports whether e is about the certificate that a peer port presents to callers without a cluster token.
 func isPeerPort(e *tls.CertificateVerificationError) bool {
 	return e.UnverifiedCertificates[0].Subject.CommonName == "this cluster requires a token"
 }
@@ -154,8 +153,8 @@ func (f fixedName) Clone() credentials.TransportCredentials {
 	return fixedName{f.TransportCredentials.Clone(), f.name}
 }
 
-// ClusterFor is like [Client.Cluster]. If the client uses a token, the result has a new certificate for root,
-// which is valid for ttl.
+// ClusterFor returns the client's connection settings, like [Client.Cluster]. If the client uses a cluster token, they
+// include a newly issued certificate for the user root, which is valid for ttl.
 func (c *Client) ClusterFor(ctx context.Context, ttl time.Duration) (migrationstate.Cluster, error) {
 	out, err := c.Cluster()
 	if err != nil || c.token.tls == nil || !strings.HasPrefix(c.Addr, "https://") {
@@ -180,7 +179,7 @@ func (c *Client) IssueWithKey(ctx context.Context, t pki.Terms) (issued admin.Ce
 	return issued, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
 }
 
-// IssuedByCluster reports whether a certificate names the authority of a cluster as its issuer. It verifies nothing.
+// IssuedByCluster reports whether cert names a muster cluster's built-in CA as its issuer. It verifies nothing.
 func IssuedByCluster(cert *x509.Certificate) bool {
 	return strings.HasPrefix(cert.Issuer.CommonName, "muster authority ")
 }

@@ -1,4 +1,5 @@
-// Package consolecmd implements `muster console`, a proxy that lends the command's credentials to one browser.
+// Package consolecmd implements `muster console`, a local proxy through which one browser opens the web console with
+// the command's credentials.
 package consolecmd
 
 import (
@@ -81,7 +82,7 @@ BROWSER names the program that opens the link.`,
 	})
 }
 
-// checkAccess returns an error unless a member serves the page to this command.
+// checkAccess returns an error unless the command's credentials can load the web console from a member.
 func (p *proxy) checkAccess(ctx context.Context) error {
 	resp, err := p.request(ctx, http.MethodGet, "/console", "", nil)
 	if err != nil {

@@ -28,15 +28,16 @@ const (
 	maxBodyBytes = 64 << 20
 )
 
-// forwarded matches the requests that the page sends. No other request gets the command's credentials, so a session
-// can't obtain a certificate or a cluster token that outlasts it.
+// forwarded matches the requests that the web console sends. Only these get the command's credentials, so a browser
+// session can't obtain a certificate or a cluster token that outlives the session.
 var forwarded = regexp.MustCompile(
 	`^(GET /console(/[\w-]+\.\w+)?|(GET|POST) /console/api/[\w-]+|GET /v1/(backup|disk|du|events|quotas|top))$`)
 
-// proxy serves one session. The first browser that shows a code gets a cookie, and is redirected to a random path.
+// proxy serves the web console to one browser. The first browser that presents an access code gets a cookie, and is
+// redirected to a random path.
 //
-// Each later request needs both. The path alone is visible in the address bar and the history. A cookie without a
-// secret path would be sent to every other port of 127.0.0.1 too.
+// Each later request needs both the cookie and the path. The path alone is visible in the address bar and the history.
+// A cookie without a secret path would be sent to every other port of 127.0.0.1 too.
 type proxy struct {
 	send    func(*http.Request) (*http.Response, error)
 	timeout time.Duration
@@ -81,7 +82,7 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// hasCode reports whether r may open the session. A prefetch may not, because the browser may discard the response.
+// hasCode reports whether r has a valid access code and is not a prefetch, whose response the browser may discard.
 func (p *proxy) hasCode(r *http.Request) bool {
 	code := r.URL.Query().Get("code")
 	return r.Method == http.MethodGet && r.Header.Get("Sec-Purpose") == "" &&
@@ -124,7 +125,7 @@ func (p *proxy) forward(w http.ResponseWriter, r *http.Request, path string) err
 	return nil
 }
 
-// request sends a request to a member. loginToken is empty unless a user has signed in on the page.
+// request sends a request to a member. loginToken is empty unless a user has signed in to the web console.
 func (p *proxy) request(ctx context.Context, method, uri, loginToken string, body []byte) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, uri, bytes.NewReader(body))
 	if err != nil {

@@ -21,7 +21,7 @@ const (
 	DataDir = home + "/data"
 )
 
-// Inside reports whether env is the environment of a container of the image.
+// Inside reports whether env shows that the process runs in muster's container image.
 func Inside(env map[string]string) bool { return env["MUSTER_CONTAINER"] == "true" }
 
 // Name returns the name of a program, without its directory and without ".exe".
@@ -103,7 +103,7 @@ func FindMembers() []Member {
 	var members []Member
 	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	for _, proc := range processes {
-		// During an upgrade, a member runs another file of the same name.
+		// Compare program names, because during an upgrade the member runs a different binary of the same name.
 		sameName := readStrings(proc + "/comm")[0] == readStrings("/proc/self/comm")[0]
 		if !sameName && !sameFile(proc+"/exe", "/proc/self/exe") || !sameFile(proc+"/root", "/") {
 			continue

@@ -10,10 +10,9 @@ import (
 	"slices"
 )
 
-// The data belongs where Bitnami's image keeps it, because that is where users mount their
-// volume. But earlier releases obeyed ETCD_DATA_DIR, and ignored ETCD_CFG_... if there was a
-// configuration file. A member that they started must keep its directory: in another one, it
-// would serve an empty store.
+// The data directory defaults to that of Bitnami's image, where users mount their volume. But earlier muster releases
+// obeyed ETCD_DATA_DIR, and ignored ETCD_CFG_... if there was a configuration file. A member created by such a release
+// must keep its directory, or it would serve an empty store.
 
 // bitnamiDataDir returns the data directory for the given value of ETCD_DATA_DIR, which
 // Bitnami's image ignores. The result "" selects etcd's default.
@@ -59,7 +58,7 @@ func (s *Settings) mergeInto(file map[string]string) {
 	if s.StoredNames == nil || s.cfg["name"] == "" && s.cfg["initial-cluster-token"] == "" {
 		return
 	}
-	// A data directory opens only with the names with which it was created.
+	// Keep the stored member and cluster names, because a data directory can't be opened under other names.
 	keep := func(flag, byDefault, stored string) {
 		if v := s.cfg[flag]; v != "" && v != stored && stored == cmp.Or(unmerged[flag], byDefault) {
 			s.note("the %s %q from %s... has no effect, because this member was created with %q", flag, v, cfgPrefix, stored)
@@ -99,7 +98,7 @@ func (s *Settings) inVolume(dir string) bool {
 	return false
 }
 
-// abs returns the absolute path that dir has for the member.
+// abs returns dir as an absolute path, resolved against the member's working directory.
 func (s *Settings) abs(dir string) string {
 	if path.IsAbs(dir) {
 		return path.Clean(dir)

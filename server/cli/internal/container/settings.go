@@ -27,7 +27,7 @@ const (
 	bitnamiConf   = "/opt/bitnami/etcd/conf"
 )
 
-// Settings is the result of [EtcdSettings].
+// Settings is a container's environment, translated into etcd's settings by [EtcdSettings].
 type Settings struct {
 	Env          map[string]string // the environment, with etcd's variables in place of Bitnami's
 	RootPassword string

@@ -14,7 +14,7 @@ import (
 // addrsFile is the name of the file that lists the members of a demo.
 const addrsFile = "demo.json"
 
-// ErrDirectory is returned if the data directory has files that no demo has written.
+// ErrDirectory is returned if the data directory has files that were not created by `muster demo`.
 var ErrDirectory = errors.New("not the directory of a demo")
 
 // addrs holds the name and the addresses of a member.
@@ -24,7 +24,7 @@ type addrs struct {
 	Peer   string `json:"peer"`   // host:port
 }
 
-// loadAddrs returns the members of an earlier run, or nil if there was none.
+// loadAddrs returns the members of an earlier demo in dir, or nil if there was none.
 func loadAddrs(dir string) ([]addrs, error) {
 	path := filepath.Join(dir, addrsFile)
 	b, err := os.ReadFile(path)

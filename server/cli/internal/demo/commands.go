@@ -70,8 +70,8 @@ func cutWord(line string) (word, rest string) {
 	return word, strings.TrimSpace(rest)
 }
 
-// best returns the member to send a request to: a running one, if possible a member of the cluster
-// that has a leader. It returns nil if none runs.
+// best returns a running member to send a request to, and prefers one that has joined the cluster and has a leader. It
+// returns nil if no member is running.
 func (c *demoCluster) best() (best *member) {
 	highest := 0
 	for i, l := range c.view() {

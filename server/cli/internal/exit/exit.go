@@ -67,7 +67,7 @@ func WithHint(err error, hint string) error {
 	return &Error{Err: err, Code: CodeOf(err), Hint: hint}
 }
 
-// IfMissing returns the error of a command that has finished without the listed data, or nil if the list is empty.
+// IfMissing returns an error saying that a command's result lacks the listed data, or nil if the list is empty.
 func IfMissing(missing []string) error {
 	if len(missing) == 0 {
 		return nil

@@ -90,8 +90,8 @@ The table shortens long values; --output json has them in full.
 	})
 }
 
-// lastChange returns a function that finds the changes of one key, for decreasing revisions. It uses only etcd's API,
-// which every member serves. It stores the revision of a compaction that it meets in *compacted.
+// lastChange returns a function that walks the changes of one key from newest to oldest, using only etcd's API, which
+// every member serves. If it reaches compacted history, it stores the compaction revision in *compacted.
 func lastChange(ctx context.Context, conn *client.Conn, compacted *int64) keyhistory.LastChange {
 	var deletions []*mvccpb.KeyValue
 	return func(key []byte, rev int64) (*mvccpb.KeyValue, error) {
@@ -104,7 +104,7 @@ func lastChange(ctx context.Context, conn *client.Conn, compacted *int64) keyhis
 		case rev == 0:
 			rev = resp.GetHeader().GetRevision()
 		}
-		// Only a watch tells when a key was deleted, and up to which revision the history was compacted.
+		// Use a watch, the only request that reports when a key was deleted and what the compaction revision is.
 		if deletions == nil || err != nil {
 			if deletions, *compacted, err = conn.Deletions(ctx, key, rev); err != nil {
 				return nil, err

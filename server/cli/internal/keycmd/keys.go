@@ -109,7 +109,7 @@ type DelResult struct {
 	Previous []keyValue `json:"prev_kvs,omitempty"`
 }
 
-// rangeWarningTime is the time in which the user can interrupt the deletion of a range, as in etcdctl.
+// rangeWarningTime is how long del pauses before deleting a range, so that the user can interrupt it, as in etcdctl.
 const rangeWarningTime = 2 * time.Second
 
 // Del returns the command `muster del`.

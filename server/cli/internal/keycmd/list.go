@@ -68,7 +68,7 @@ func newGetResult(resp *pb.RangeResponse) GetResult {
 	return GetResult{resp.GetHeader().GetRevision(), resp.GetCount(), resp.GetMore(), newKeyValues(resp.GetKvs())}
 }
 
-// keyList prints the parts of a range as they arrive, and keeps none of them.
+// keyList prints the chunks of a range response as they arrive, without buffering them.
 type keyList struct {
 	*session.Session
 	notes io.Writer // for remarks, such as that the list is incomplete
@@ -80,7 +80,7 @@ type keyList struct {
 	width   [4]int // of the columns of the table
 }
 
-// add prints a part of the range.
+// add prints one chunk of a range response.
 func (l *keyList) add(part *pb.RangeResponse, last bool) error {
 	w := bufio.NewWriter(l.Printer)
 	switch {
@@ -119,7 +119,7 @@ func (l *keyList) noteEnd(part *pb.RangeResponse, last bool) {
 	}
 }
 
-// writeTable writes rows of the table. Unlike with [output.Table], the columns may grow from one part to the next.
+// writeTable writes a table row for each key. Unlike with [output.Table], columns may widen from one call to the next.
 func (l *keyList) writeTable(w io.Writer, kvs []*mvccpb.KeyValue) {
 	if l.keysOnly {
 		for _, kv := range kvs {

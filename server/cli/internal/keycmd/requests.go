@@ -14,7 +14,7 @@ import (
 
 // This file turns flags and arguments into requests, for the commands and for the lines of a transaction.
 
-// putFlags registers the flags of a put. The result returns the request for the arguments KEY [VALUE].
+// putFlags registers the flags of put, and returns a function that builds the request from KEY [VALUE].
 func putFlags(flags *pflag.FlagSet) func(args []string) (*pb.PutRequest, error) {
 	req := &pb.PutRequest{}
 	lease := flags.String("lease", "", "ID of a lease, at whose end the key is deleted")
@@ -37,7 +37,7 @@ func putFlags(flags *pflag.FlagSet) func(args []string) (*pb.PutRequest, error) 
 	}
 }
 
-// delFlags registers the flags of a delete. The result returns the request for the arguments KEY [END].
+// delFlags registers the flags of del, and returns a function that builds the request from KEY [END].
 func delFlags(flags *pflag.FlagSet) func(args []string) (*pb.DeleteRangeRequest, error) {
 	req, keys := &pb.DeleteRangeRequest{}, usage.NewRangeFlags(flags, "delete")
 	flags.BoolVar(&req.PrevKv, "prev-kv", false, "print the deleted keys and values")
@@ -57,7 +57,7 @@ var sortTargets = map[string]pb.RangeRequest_SortTarget{
 	"CREATE": pb.RangeRequest_CREATE, "MODIFY": pb.RangeRequest_MOD,
 }
 
-// getFlags registers the flags of a read. The result returns the request for the arguments KEY [END].
+// getFlags registers the flags of get, and returns a function that builds the request from KEY [END].
 func getFlags(flags *pflag.FlagSet) func(args []string) (*pb.RangeRequest, error) {
 	req, keys := &pb.RangeRequest{}, usage.NewRangeFlags(flags, "read")
 	flags.Int64Var(&req.Revision, "rev", 0, "read the keys as they were at this revision (default: the newest)")

@@ -89,7 +89,7 @@ func readTxn(in io.Reader, prompts io.Writer) (*pb.TxnRequest, error) {
 			}
 		}
 	}
-	// One empty line too many would turn the requests for success into those for failure.
+	// Reject leftover input: an extra empty line would shift the success requests into the failure branch.
 	if rest, _ := r.Peek(r.Buffered()); len(bytes.TrimSpace(rest)) > 0 {
 		return nil, fmt.Errorf("there is text after the third empty line, which is line %d", number)
 	}
@@ -168,7 +168,7 @@ func parseRequest(line string) (*pb.RequestOp, error) {
 	return nil, fmt.Errorf("want get, put or del, not %q", words[0])
 }
 
-// parseWords parses the words of a request into flags, and returns the result of request for the arguments.
+// parseWords parses the flags in words, and calls request with the remaining arguments to build a request.
 func parseWords[R any](request func(args []string) (*R, error), flags *pflag.FlagSet, words []string) (*R, error) {
 	if err := flags.Parse(words[1:]); err != nil {
 		return nil, config.FlagError(err)

@@ -113,7 +113,7 @@ func printEvents(s *session.Session, resp *pb.WatchResponse) error {
 	})
 }
 
-// runForEvent runs a command with the variables that describe an event. They are quoted as by etcdctl.
+// runForEvent runs a command with environment variables that describe a watch event, quoted as etcdctl quotes them.
 func runForEvent(p *process.Process, command []string, e *mvccpb.Event) error {
 	c := p.Subprocess(command,
 		fmt.Sprintf("ETCD_WATCH_REVISION=%d", e.GetKv().GetModRevision()),

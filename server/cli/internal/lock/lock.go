@@ -53,7 +53,7 @@ type Lock struct {
 }
 
 // Acquire waits until it has the named lock, or a signal arrives. The lock is released ttl seconds after this process
-// has stopped renewing it. The methods of the lock also receive from signals.
+// has stopped renewing it. The returned Lock's methods keep reading the signals channel.
 func Acquire(ctx context.Context, c *client.Client, name string, ttl int64, signals <-chan os.Signal) (*Lock, error) {
 	l := &Lock{client: c, conn: c.Conn(), signals: signals}
 	// All writes of a lock are safe to retry. Creating the key and revoking the lease are idempotent.
@@ -141,8 +141,8 @@ func read(r *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 }
 
-// awaitTurn sets l.Key if no key with the prefix is older than key, which has the revision created.
-// Otherwise it waits until the next older key is deleted.
+// awaitTurn takes the lock, by setting l.Key, if key is the oldest key with the prefix. Otherwise it waits until the
+// next older key is deleted. created is the create revision of key.
 func (l *Lock) awaitTurn(ctx context.Context, prefix, key []byte, created int64) error {
 	resp, err := pb.NewKVClient(l.conn).Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
 		read(&pb.RangeRequest{Key: key}),

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/exit"
 )
 
-// Hold waits for a signal. It returns an error if the lock is lost before.
+// Hold keeps the lock until a signal arrives. It returns an error if the lock is lost first.
 func (l *Lock) Hold() error {
 	if _, err := l.await(nil); err != nil {
 		return fmt.Errorf("the lock was lost: %w", err)
@@ -45,7 +45,7 @@ func (l *Lock) await(done <-chan struct{}) (os.Signal, error) {
 // Run runs cmd, passes signals on to it, and returns an error with its exit code if that is not 0. If the lock
 // is lost, Run ends the command and its children.
 func (l *Lock) Run(cmd *exec.Cmd) error {
-	// Linux kills the command when the thread that has started it ends.
+	// Stay on this thread, because Linux kills the child process when the thread that started it exits.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	isolate(cmd)
@@ -63,8 +63,8 @@ func (l *Lock) Run(cmd *exec.Cmd) error {
 		signalGroup(cmd.Process, s)
 	}
 	if lost != nil {
-		// A lease that is about to expire leaves the command time to clean up. In all other cases, another
-		// client may hold the lock already.
+		// Give the command time to clean up only if the lease has not expired yet. In all other cases, another client
+		// may already hold the lock.
 		if left := l.timeLeft() - l.grace/4; errors.Is(lost, errNotRenewed) && left > 0 {
 			signalGroup(cmd.Process, syscall.SIGTERM)
 			select {

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/server/internal/config"
 )
 
-// New returns a logger that writes to w, without cluster tokens. The format is "text" or "json".
+// New returns a logger that writes to w and redacts cluster tokens. The format is "text" or "json".
 func New(w io.Writer, level, format string) (*slog.Logger, error) {
 	var l slog.Level
 	if err := l.UnmarshalText([]byte(level)); err != nil {
@@ -52,7 +52,7 @@ type textHandler struct {
 	slog.Handler // writes attributes to out.line
 }
 
-// output is shared by a handler and those that WithAttrs and WithGroup derive from it.
+// output is the log destination that a handler shares with the handlers derived by WithAttrs and WithGroup.
 type output struct {
 	mu   sync.Mutex
 	line bytes.Buffer
@@ -112,7 +112,7 @@ func Open(outputs []string, stdout, stderr io.Writer) (w io.Writer, closeFiles f
 		case "stdout":
 			all = append(all, stdout)
 		default:
-			// With O_APPEND, log rotation may truncate the file.
+			// Use O_APPEND, so that log rotation can safely truncate the file.
 			f, err := os.OpenFile(name, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644) //nolint:gosec // umask limits who may read it
 			if err != nil {
 				closeFiles()

@@ -71,7 +71,7 @@ const (
 func gcPercent(previous, now heap) int {
 	bytesPerSecond := (now.allocated - previous.allocated) / max(now.at.Sub(previous.at), time.Millisecond).Seconds()
 	growth := max(growthPerScanned*now.scanned, bytesPerSecond*minInterval.Seconds())
-	// A collection delays requests by some milliseconds. At a moderate load, a little more memory makes that rare.
+	// At a moderate load, spend a little more memory to collect less often: each GC delays requests by milliseconds.
 	if bytesPerSecond < moderateRate {
 		growth = max(growth, min(bytesPerSecond*moderateInterval.Seconds(), moderateGrowth))
 	}

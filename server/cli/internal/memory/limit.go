@@ -82,8 +82,8 @@ func (l Limit) CacheBytes(usual int64) int64 {
 	return max(min(usual, int64(l)/8), 1<<20)
 }
 
-// ResponseBytes returns the memory for large responses: a quarter of the limit. Their garbage takes about another
-// quarter, which leaves half for the cache and everything else.
+// ResponseBytes returns the memory budget for large responses: a quarter of the limit. The garbage that they leave
+// takes about another quarter, so half remains for the cache and everything else.
 func (l Limit) ResponseBytes() int64 {
 	if l == 0 {
 		return 256 << 20

@@ -143,7 +143,7 @@ following. Until then the leader continues, even if you interrupt this command.`
 const disarmHint = "etcd may refuse writes until muster's leader resumes them. If muster stays down and no client\n" +
 	"has written to it, resume them yourself: run `etcdctl alarm disarm` against etcd."
 
-// finishError returns an error unless the status allows moving the clients to muster.
+// finishError returns an error unless the migration status shows that clients can move from etcd to muster.
 func finishError(st migration.Status) error {
 	switch {
 	case st.Phase == migration.MovedBack, st.Phase == migration.Stopped:
@@ -189,9 +189,9 @@ type migrationChange struct {
 	hint     string    // the state that the command leaves if it stops waiting
 }
 
-// changeMigration sends a request, and then prints the progress until c.done returns true.
-// It gives up on a signal, and soon after the deadline. Without a deadline, it gives up
-// after a minute in which no member responds or the leader only fails.
+// changeMigration sends a request, and then prints the progress until c.done returns true. It gives up on a signal, or
+// soon after the deadline. Without a deadline, it gives up after a minute in which no member responds or the leader
+// reports only errors.
 func changeMigration(
 	ctx context.Context, p *process.Process, s *session.Session, c migrationChange,
 ) (migration.Status, error) {

@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// MaxColumnWidth is the width of the widest cell to which the other cells of its column are padded.
-// A wider cell shifts the rest of its own row, so that it doesn't add its size to every row.
+// MaxColumnWidth is the maximum width to which a table column is padded. A wider cell shifts the rest of its own row,
+// instead of widening every row.
 const MaxColumnWidth = 64
 
 // Table prints rows below a header, and escapes their cells. Columns whose header begins with "#"

@@ -27,7 +27,7 @@ func TimeWithUTC(t time.Time) string {
 	return fmt.Sprintf("%s (%s)", t.Format(layout), t.UTC().Format(layout))
 }
 
-// TimeOr formats t, or returns none for the zero time.
+// TimeOr formats t. If t is zero, it returns the placeholder none.
 func TimeOr(t time.Time, none string) string {
 	if t.IsZero() {
 		return none

@@ -41,13 +41,13 @@ func Why(w io.Writer, endpoint string, why admin.WhyAnswer) {
 	}
 }
 
-// section is a heading with the reasons below it.
+// section is a part of the output of `muster why`: a heading and a list of reasons for waiting.
 type section struct {
 	title   string
 	reasons []event.Reason
 }
 
-// ownTitle is the heading of this node's reasons. It is omitted if there is no other section.
+// ownTitle is the heading of this node's section in `muster why`. It is omitted if there is no other section.
 const ownTitle = "This node says:"
 
 // whySections returns the sections to print, without empty ones.
@@ -116,7 +116,7 @@ func aboutLink(r event.Reason) bool {
 	return r.Code == event.CodePeerUnreachable || r.Code == event.CodeOneWayLink || r.Code == event.CodeLinkDown
 }
 
-// explainsSilence lists further codes of `muster why` entries that explain why a member does not respond.
+// explainsSilence lists codes of `muster why` entries that explain why a member does not respond.
 var explainsSilence = []string{
 	event.CodePeerJoining, event.CodePeerMoving, event.CodePeerRefuses, event.CodePeerRefused, event.CodePeerRolledBack,
 	event.CodePeerDamaged, event.CodeOtherNodeThere, event.CodeVoterWiped, event.CodeTLSCertificateExpired, event.CodeTLSFiles,
@@ -148,10 +148,10 @@ func notAsked(why admin.WhyAnswer) string {
 	return "Could not be asked: " + strings.Join(parts, ", ")
 }
 
-// textWidth is the column at which reasons are wrapped, for a terminal of 100 columns.
+// textWidth is the column at which the output of `muster why` is wrapped, for a terminal of 100 columns.
 const textWidth = 98
 
-// Reasons prints an empty line, and then each reason with its advice.
+// Reasons prints an empty line, and then each reason why the cluster is waiting, with advice for the operator.
 func Reasons(w io.Writer, reasons []event.Reason) {
 	fmt.Fprintln(w)
 	for _, r := range reasons {

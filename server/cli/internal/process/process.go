@@ -82,7 +82,7 @@ func Interruptible(ctx context.Context, run func(context.Context) error) error {
 	ctx, stop := signal.NotifyContext(ctx, signals...)
 	defer stop()
 	defer context.AfterFunc(ctx, stop)()
-	// Progress that is printed to a closed pipe must not end the process.
+	// Catch SIGPIPE, so that printing progress to a closed pipe doesn't kill the process.
 	brokenPipe := make(chan os.Signal, 1)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)

@@ -47,8 +47,8 @@ func (o *CheckedOutput) Check(err error) error {
 	return out
 }
 
-// Unchecked returns the writer below a [CheckedOutput]. It is for a log, whose failure must not stop a
-// member, and for code that needs the file itself.
+// Unchecked returns the writer that a [CheckedOutput] wraps. Use it for logging, where a failed write must not stop a
+// member, and in code that needs the underlying file.
 func Unchecked(w io.Writer) io.Writer {
 	if o, ok := w.(*CheckedOutput); ok {
 		return o.w

@@ -18,7 +18,7 @@ const (
 // waits to milliseconds.
 func RaiseTimerSlack() {
 	if currentTimerSlack() == defaultTimerSlack {
-		// New threads inherit the slack. After an error, the member only uses more CPU time.
+		// New threads inherit the timer slack. Errors are ignored, because they only cost some CPU time.
 		_, _, _ = syscall.AllThreadsSyscall(syscall.SYS_PRCTL, syscall.PR_SET_TIMERSLACK, uintptr(timerSlack), 0)
 	}
 }

@@ -28,7 +28,7 @@ type backupCheck struct {
 	timeout time.Duration
 }
 
-// newBackupCheck registers --backup-timeout, and the flags of `muster serve` that say which targets are allowed.
+// newBackupCheck registers --backup-timeout, and the flags of `muster serve` that restrict the backup locations.
 func newBackupCheck(p *process.Process, flags *pflag.FlagSet) *backupCheck {
 	c := &backupCheck{env: p.Env, serve: pflag.NewFlagSet("serve", pflag.ContinueOnError)}
 	c.flags = serveflags.New(c.serve)
@@ -42,7 +42,7 @@ func newBackupCheck(p *process.Process, flags *pflag.FlagSet) *backupCheck {
 	return c
 }
 
-// run compares the member with the backups. It fails only if a signal interrupts it.
+// run compares a stopped member's data with the backups. It fails only if a signal interrupts it.
 func (c *backupCheck) run(ctx context.Context, member *muster.Inspection) (result survivor.BackupReport, err error) {
 	err = process.Interruptible(ctx, func(ctx context.Context) error {
 		result = c.compare(ctx, member)

@@ -106,7 +106,7 @@ func proposeForceNew(ctx context.Context, p *process.Process, dir string, check 
 			event.Count(len(r.Members)-1, "other member"), r.LastIndex, forceNewFlags(&r)))
 }
 
-// forceNewFlags returns the flags with which force-new accepts the inspected member.
+// forceNewFlags returns the flags that `muster recover force-new` needs to run on the member that r describes.
 func forceNewFlags(r *muster.Inspection) string {
 	flags := "--cluster " + shell.Quote(r.Cluster)
 	switch {
@@ -118,12 +118,12 @@ func forceNewFlags(r *muster.Inspection) string {
 	return flags
 }
 
-// forceNewLine returns the command that re-forms the cluster from the inspected member.
+// forceNewLine returns the command line that rebuilds the cluster from the single member that r describes.
 func forceNewLine(r *muster.Inspection) string {
 	return fmt.Sprintf("muster recover force-new --data-dir %s %s", shell.Quote(r.Dir), forceNewFlags(r))
 }
 
-// describeBump returns the lines that say what clients notice of lost writes.
+// describeBump returns text that explains how lost writes affect clients if the revision is raised by bump.
 func describeBump(bump int64) string {
 	if bump == 0 {
 		return "The revisions of lost writes are used again: restart clients that watch or cache keys.\n"

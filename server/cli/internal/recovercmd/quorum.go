@@ -27,7 +27,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/recovery"
 )
 
-// restartTimeout is how long the command waits for a running member to come back with a leader.
+// restartTimeout is how long `muster recover quorum` waits for a member to restart and have a leader.
 const restartTimeout = time.Minute
 
 // quorumCall is one run of `muster recover quorum`. Its exported fields are the output in JSON.
@@ -139,7 +139,7 @@ func (c *quorumCall) run(ctx context.Context, p *process.Process, endpoints []st
 	return c.session.Print(c, c.printResult)
 }
 
-// checkBest returns an error unless the cluster may be re-formed from the best survivor.
+// checkBest returns an error unless the cluster may be rebuilt from the most up-to-date surviving member.
 func (c *quorumCall) checkBest() error {
 	best := c.Best()
 	if c.cluster != "" && c.cluster != best.Cluster {
@@ -184,7 +184,8 @@ func (c *quorumCall) compareBackups(ctx context.Context) (err error) {
 	return err
 }
 
-// reformRunning asks the best survivor to re-form the cluster, and waits until it has restarted and leads.
+// reformRunning asks the most up-to-date surviving member to rebuild the cluster, and waits until that member has
+// restarted and is the leader.
 func (c *quorumCall) reformRunning(ctx context.Context) error {
 	best, client := c.Best(), c.session.Client
 	requestCtx, cancel := client.Timeout(ctx)
@@ -240,7 +241,7 @@ func (c *quorumCall) printSurvey(w io.Writer) {
 	fmt.Fprintln(w)
 }
 
-// loss returns the lines that say what the recovery costs.
+// loss returns text that describes what is lost by recovering the quorum.
 func (c *quorumCall) loss() string {
 	text := "No acknowledged write is lost.\n"
 	if c.MayLoseWrites() {
@@ -251,7 +252,7 @@ func (c *quorumCall) loss() string {
 	return text + describeBump(c.BumpRevision)
 }
 
-// describeLoss returns a line that says which writes a recovery from the survivor keeps.
+// describeLoss returns a line that says which writes are kept if the cluster is rebuilt from the surviving member a.
 func describeLoss(a *survivor.Asked) string {
 	kept := fmt.Sprint("log index ", a.LastIndex)
 	if a.Revision > 0 {
@@ -291,7 +292,7 @@ func (c *quorumCall) printResult(w io.Writer) {
 		}
 	}
 	for _, u := range c.Unasked {
-		// An entry that is not committed yet may add the waiting node, which is then dropped with the other members.
+		// An empty node rejoins by itself, unless an uncommitted entry may add it: recovery would then drop it too.
 		if u.Joins && (!u.Member.NodeRole.StoresData() || best.Committed == best.LastIndex) {
 			running = append(running, u.Name)
 		} else {

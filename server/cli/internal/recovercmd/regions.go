@@ -19,7 +19,7 @@ import (
 	"github.com/musterhq/muster/server/cli/internal/survivor"
 )
 
-// printReturnSteps says what to do about the lost members of a cluster with voter zones.
+// printReturnSteps prints what to do about the lost members, if the policy restricts voters to certain zones.
 func (c *quorumCall) printReturnSteps(w io.Writer, lost []string) {
 	var old []string
 	for _, m := range c.Best().Members {
@@ -36,7 +36,7 @@ func (c *quorumCall) printReturnSteps(w io.Writer, lost []string) {
 `)
 }
 
-// missingVotes returns a line for each survivor in the voting zones that needs an operator's step to vote.
+// missingVotes returns a line for each surviving member in the voter zones that won't vote until an operator acts.
 func (c *quorumCall) missingVotes() string {
 	best, survivors := c.Best(), c.Members()
 	var lines, eligible []string

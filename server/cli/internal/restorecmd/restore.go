@@ -122,7 +122,7 @@ type restoreCall struct {
 	backups *backupsource.Source // nil with likeEtcdutl
 }
 
-// addRestore gives cmd the flags and the function of a restore.
+// addRestore registers the restore flags on cmd, and makes cmd run the restore.
 func addRestore(p *process.Process, cmd *cobra.Command, likeEtcdutl bool) {
 	flags := cmd.Flags()
 	c := &restoreCall{proc: p, flags: flags, out: output.NewPrinter(p.Out, flags), likeEtcdutl: likeEtcdutl}

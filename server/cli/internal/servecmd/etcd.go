@@ -26,7 +26,7 @@ import (
 // some have the same name as a flag of muster, but other values.
 const etcdCommand = "serve-etcd-flags"
 
-// EtcdArgs replaces `serve --etcd-flags` by the hidden command.
+// EtcdArgs replaces `serve --etcd-flags` in args by the name of the hidden command that implements it.
 func EtcdArgs(args []string) []string {
 	i := slices.Index(args, "--etcd-flags")
 	if i < 1 || args[0] != "serve" {
@@ -35,7 +35,7 @@ func EtcdArgs(args []string) []string {
 	return slices.Concat([]string{etcdCommand}, args[1:i], args[i+1:])
 }
 
-// Program returns the kind of program that a command line starts, which decides how messages name settings.
+// Program returns which style of flags, such as muster's or etcd's, messages should use for the command line args.
 func Program(args []string) wording.Program {
 	if slices.Index(EtcdArgs(args), etcdCommand) == 0 {
 		return wording.EtcdFlags
@@ -43,9 +43,8 @@ func Program(args []string) wording.Program {
 	return wording.Serve
 }
 
-// parseServe parses the arguments of `muster serve` without package cobra, and applies the
-// environment and the configuration file. The arguments are etcd's flags unless etcd is nil.
-// The notes in the result are all warnings for the log.
+// parseServe parses the arguments of `muster serve` without cobra, and applies the environment and the configuration
+// file. If etcd is not nil, args are etcd's flags. The caller should log the result's notes as warnings.
 func parseServe(args []string, env map[string]string, etcd *container.Settings) (*serveflags.Flags, *etcdflags.Result, error) {
 	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	set.ParseErrorsAllowlist.UnknownFlags = true // serve has flags that don't configure the server
@@ -56,7 +55,7 @@ func parseServe(args []string, env map[string]string, etcd *container.Settings) 
 	} else if result, err = etcd.Parse(args, set); err == nil {
 		flags.SetRootPassword(etcd.RootPassword)
 		result.Configure(flags.NodeConfig())
-		// A container of Bitnami's image adds itself to the cluster, so its users don't run `member add`.
+		// Require `member add` as etcd does, except with Bitnami's image, whose containers add themselves.
 		flags.NodeConfig().Policy.ListedOnly = !etcd.Bitnami
 		result.Notes = slices.Concat(etcd.Notes, result.Notes)
 	}

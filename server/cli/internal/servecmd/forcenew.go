@@ -57,7 +57,7 @@ func forceNewCluster(
 			}
 		}
 	}
-	// After a crash before this point, the flag acts again. No member can have been added by then.
+	// Record that --force-new-cluster was applied. A crash before this repeats it, before any member can be added.
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}

@@ -84,15 +84,15 @@ processes. If it finds none, it uses its own environment variables.`,
 	return cmd
 }
 
-// namesMember reports whether MUSTER_ENDPOINT says which member to check. A value that is set for a member's whole
-// container is meant for other commands: it may name a service that is reachable only after the check has passed.
+// namesMember reports whether MUSTER_ENDPOINT selects the member to check. The variable is ignored if it is set for the
+// member's whole container, because it may then name a service that is reachable only once the check passes.
 func namesMember(env map[string]string, local []container.Member) bool {
 	name := config.Variable("endpoint")
 	return env[name] != "" && !(container.Inside(env) && len(local) == 1 && local[0].Env[name] == env[name])
 }
 
-// checkOne checks the member at an endpoint of named, or the only local member if named is nil. It returns an error
-// if several members could be meant.
+// checkOne checks the health of the member that the client named points to or, if named is nil, of the only local
+// member. It returns an error if the choice is ambiguous.
 func (p healthProbe) checkOne(ctx context.Context, host address.Host, local []container.Member, named *client.Client) error {
 	var chosen server.Config
 	var dir string
@@ -185,7 +185,7 @@ func healthAddress(cfg server.Config) (network, addr string, secure bool) {
 	return network, addr, secure
 }
 
-// healthProbe is a health endpoint, and the state of the member that it confirms.
+// healthProbe is the path of a health endpoint, and a word for the state of a member that passes the check.
 type healthProbe struct{ path, state string }
 
 var (
@@ -201,7 +201,7 @@ func (p healthProbe) check(ctx context.Context, host address.Host, cfg server.Co
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return address.Dial(ctx, host, network, addr) // 0.0.0.0 means this machine
 		},
-		// The certificate need not name the local address, and the request has no secret.
+		// Skip verification: the certificate may not list the local address, and the request has no secret.
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 	}
 	url := "http://localhost" + p.path
@@ -238,7 +238,7 @@ func (p healthProbe) check(ctx context.Context, host address.Host, cfg server.Co
 	return p.result(addr, resp)
 }
 
-// result returns an error unless the response of the member at addr confirms the probe.
+// result returns an error unless resp shows that the member at addr passed the health check.
 func (p healthProbe) result(addr string, resp *http.Response) error {
 	if resp.StatusCode != http.StatusOK {
 		reason, err := io.ReadAll(io.LimitReader(resp.Body, 4096))

@@ -16,16 +16,16 @@ import (
 
 // mode has the steps of [runMember] that differ between a pod of a StatefulSet and any other member.
 type mode interface {
-	// prepare completes the configuration before each start. It returns errSignal if the node must not start any more.
+	// prepare completes the configuration before each start. It returns errSignal if a signal has requested a stop.
 	prepare(node *muster.Config) error
 	// supervise returns when srv has ended. If final is true, the node must not start again, whatever the error is.
 	supervise(ctx context.Context, srv *server.Server) (final bool, err error)
-	// retries reports whether the node must start again after an error of its start or of supervise.
+	// retries reports whether to restart the node after err, an error from starting it or from supervise.
 	retries(err error, node *muster.Config) bool
 }
 
-// runMember runs a server until it fails for good or receives a signal. It starts the server again if the data needs
-// a repair, which only a start can make, or if the mode asks for that.
+// runMember runs a server until it fails permanently or receives a signal. It restarts the server if m asks for a
+// restart, or if the data needs a repair, which happens only at startup.
 func runMember(ctx context.Context, m mode, cfg server.Config, log *slog.Logger) error {
 	for {
 		if err := m.prepare(&cfg.Node); errors.Is(err, errSignal) {

@@ -26,7 +26,7 @@ type standalone struct {
 	running atomic.Pointer[server.Server] // nil while the node starts
 }
 
-// serveStandalone imports etcd's files if the data directory has new ones, and runs the member.
+// serveStandalone imports any new etcd data that it finds in the data directory, and then runs the member.
 func serveStandalone(
 	ctx context.Context, p *process.Process, cfg server.Config, flags *serveflags.Flags, log *slog.Logger,
 ) error {
@@ -80,8 +80,9 @@ func (m *standalone) supervise(ctx context.Context, srv *server.Server) (final b
 	select {
 	case <-srv.Done():
 		if err := srv.Err(); m.flags.EtcdFlags && (errors.Is(err, muster.ErrRemoved) || errors.Is(err, muster.ErrDisk)) {
-			// kubeadm removes a member and empties its directory before it stops the kubelet, which would start a
-			// new node there. So end a second later, as etcd does. The node may notice the empty directory first.
+			// Exit only after a second, as etcd does. kubeadm removes a member and empties its directory before it
+			// stops the kubelet, which would start a new node there. The node may notice the empty directory before its
+			// removal.
 			select {
 			case <-time.After(time.Second):
 			case <-m.signals:

@@ -19,8 +19,8 @@ const (
 	// stopTime is how long a stopping member has to transfer leadership and to finish the
 	// requests in flight.
 	stopTime = 5 * time.Second
-	// closeTime is how long the member then has to close its files. The sum of both is less
-	// than the 10 s after which Docker kills a container.
+	// closeTime is how long a member has to close its files after stopTime. Together they are less than the 10 s after
+	// which Docker kills a container.
 	closeTime = 3 * time.Second
 	// printTime is how long exitLate waits for its error message to be written.
 	printTime = 500 * time.Millisecond
@@ -113,7 +113,7 @@ func lateError(srv *server.Server) error {
 		"ended by force, because the node did not stop within %v: %s; no acknowledged write is lost", stopTime+closeTime, cause)}
 }
 
-// stop stops a server. If another signal arrives, it doesn't wait for the end.
+// stop stops a server. If another signal arrives, it returns without waiting for the shutdown to finish.
 func stop(ctx context.Context, srv *server.Server, signals <-chan struct{}) error {
 	stopped := make(chan error, 1)
 	go func() {

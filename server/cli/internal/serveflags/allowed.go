@@ -5,7 +5,7 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// AllowedTargets returns the list of --backup-allow, for reading backups before a server runs.
+// AllowedTargets returns the backup locations that --backup-allow permits, for reading backups before a server runs.
 func (f *Flags) AllowedTargets() (*target.Allowlist, error) {
 	b := f.server.Backup
 	if f.set.Changed("backup-allow") && len(b.Allow) == 0 {

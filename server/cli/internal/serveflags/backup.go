@@ -65,7 +65,7 @@ func (f *Flags) checkBackup() error {
 	case c.To == "" && len(given) > 0:
 		return wording.Errorf("%s: no backups are taken without {--backup-to}", strings.Join(given, ", "))
 	case f.set.Changed("backup-encrypt-to") && len(c.EncryptTo) == 0:
-		// Perhaps an unset variable of a script, which must not turn encryption off.
+		// An empty key may come from an unset shell variable, and must not turn encryption off.
 		return wording.Errorf("{--backup-encrypt-to}: the key is empty")
 	case f.set.Changed("backup-s3-sse") && c.S3SSE == "":
 		return wording.Errorf("{--backup-s3-sse} is empty: want AES256, aws:kms or none")
@@ -73,8 +73,8 @@ func (f *Flags) checkBackup() error {
 	return nil
 }
 
-// period returns a kind of flag for a duration of server.Backup, in which zero means the default. If canBeZero
-// is set, the flag stores 0s as a negative value.
+// period returns a flag type for the durations in server.Backup. Because zero means the default there, an explicit 0s
+// is stored as a negative value if canBeZero is set.
 func period(parse func(string) (time.Duration, error), canBeZero bool) config.Kind[time.Duration] {
 	read := func(text string) (time.Duration, error) {
 		switch d, err := parse(text); {

@@ -233,8 +233,8 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 			"the default is half of the container's or service's memory limit, if there is one")
 }
 
-// parseRetention reads a value of --auto-compaction-retention before the mode is known. Each number of revisions
-// is valid as a number of hours too.
+// parseRetention parses --auto-compaction-retention before --auto-compaction-mode is known. That works because any
+// number of revisions also parses as a number of hours.
 func parseRetention(text string) (server.AutoCompaction, error) {
 	c, err := server.ParseAutoCompaction("periodic", text)
 	if err != nil {
@@ -369,7 +369,7 @@ func (f *Flags) nodeRole() (cluster.NodeRole, error) {
 	return role, nil
 }
 
-// NodeConfig returns the configuration of the node, for the fields that have no flag.
+// NodeConfig returns the node's configuration, so that the caller can set the fields that have no flag.
 func (f *Flags) NodeConfig() *muster.Config { return &f.server.Node }
 
 // ClientListen returns the value of --listen.

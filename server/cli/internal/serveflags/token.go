@@ -30,7 +30,8 @@ func (f *Flags) registerToken(set *pflag.FlagSet) {
 		"how long the certificates of this member are valid; they are renewed after a third of that time (default 7d)")
 }
 
-// StatefulSetTokenFile returns the file to which a pod copies the token of its Secret, or "" without --statefulset-token.
+// StatefulSetTokenFile returns the file to which a pod copies the cluster token from its Kubernetes Secret, or ""
+// without --statefulset-token.
 func (f *Flags) StatefulSetTokenFile() string {
 	if !f.podToken {
 		return ""
@@ -38,7 +39,7 @@ func (f *Flags) StatefulSetTokenFile() string {
 	return f.tokenFile
 }
 
-// applyToken sets the token in cfg, and the defaults that depend on it.
+// applyToken sets the cluster token in cfg, and the defaults that depend on it.
 func (f *Flags) applyToken(cfg *server.Config) (err error) {
 	var fromFile, direct string
 	if f.podToken { // the pod sets the token when it has read its Secret
@@ -70,7 +71,7 @@ func (f *Flags) applyToken(cfg *server.Config) (err error) {
 	if w := config.TokenFileWarning(f.tokenFile); w != "" && cfg.Node.Logger != nil {
 		cfg.Node.Logger.Warn(w)
 	}
-	// The defaults of these flags are etcd's, which allow all web pages.
+	// Drop etcd's defaults for these flags, which would allow requests from any web page.
 	if !f.set.Changed("cors") {
 		cfg.HTTP.CORS = nil
 	}

@@ -81,7 +81,7 @@ func (s *Session) PrintResponse(resp Response, v Views) error {
 	return w.Flush()
 }
 
-// PrintChange prints the response to a change that has no result, or returns err. The text is one line.
+// PrintChange prints a one-line confirmation of a write whose response has no data, or returns err.
 func (s *Session) PrintChange(resp Response, err error, format string, args ...any) error {
 	if err != nil {
 		return err
@@ -107,7 +107,7 @@ func (s *Session) Exact(b []byte) string {
 	return out.String()
 }
 
-// Text returns a key, value or name for a line of text. Only -w simple prints control characters.
+// Text formats a key, value or name for text output. Control characters are escaped, except with -w simple.
 func (s *Session) Text(b []byte) string {
 	if s.hex || s.Style == SimpleStyle {
 		return s.Exact(b)
@@ -115,8 +115,8 @@ func (s *Session) Text(b []byte) string {
 	return output.Cell(b)
 }
 
-// WriteKeys writes each key and each value on a line, or with -w fields all their fields, whose
-// names then begin with prefix. It skips nil.
+// WriteKeys writes each key and each value on its own line, and skips nil entries. With -w fields, it writes every
+// field of each entry, with prefix before the field's name.
 func (s *Session) WriteKeys(w io.Writer, prefix string, kvs ...*mvccpb.KeyValue) {
 	for _, kv := range kvs {
 		switch {
@@ -165,7 +165,7 @@ func (s *Session) WriteHeaderFields(w io.Writer, h *pb.ResponseHeader) {
 	WriteField(w, "RaftTerm", h.GetRaftTerm())
 }
 
-// WriteRangeFields writes a part of a range in the format "fields".
+// WriteRangeFields writes one chunk of a range response in etcdctl's "fields" format.
 func (s *Session) WriteRangeFields(w io.Writer, part *pb.RangeResponse, first, last bool) {
 	if first {
 		s.WriteHeaderFields(w, part.GetHeader())

@@ -47,7 +47,7 @@ newest snapshot. Later commands are in the log, and are not in the output.`,
 	}
 }
 
-// printFile prints a file from Node.Backup.
+// printFile prints the state in a snapshot file that Node.Backup wrote.
 func printFile(ctx context.Context, w io.Writer, r io.Reader) (err error) {
 	saved, err := snapshot.ReadSaved(r)
 	if err != nil {
@@ -107,7 +107,7 @@ func printCheckpoint(ctx context.Context, w io.Writer, dir string) error {
 	return printer.err
 }
 
-// statePrinter is a state machine that prints the state that it is told to load.
+// statePrinter is a stub state machine that prints a snapshot instead of loading it.
 type statePrinter struct {
 	statemachine.Memory // nil: only Load is called
 

@@ -28,7 +28,7 @@ func AddReadFlags(flags *pflag.FlagSet, opt *snapshot.Options) {
 	flags.BoolVar(&opt.SkipHashCheck, "skip-hash-check", false,
 		"don't verify the checksum; needed for a file from etcd's data directory, which has none")
 	flags.StringVar(&opt.Entry, "entry", "", "name of the snapshot in an archive that holds several")
-	// Command lines for etcdutl, and for the etcdctl of etcd 3.4, have these flags.
+	// Accept and ignore these flags, which scripts for etcdutl and etcdctl 3.4 pass.
 	usage.IgnoreFlags(flags, "timeout", "endpoints", "cacert", "cert", "key")
 }
 
@@ -83,7 +83,7 @@ func NotAFileError(path string) error {
 		path, shell.Quote(path))
 }
 
-// Describe returns the name of a file for a message, or stream if the name is "-".
+// Describe returns how messages refer to file: by its name, or by the text in stream if the name is "-".
 func Describe(file, stream string) string {
 	if file == "-" {
 		return stream

@@ -15,7 +15,7 @@ func SalvageProgress(p *process.Process) func(percent int) {
 	return func(percent int) { progress("saving: %d %%", percent) }
 }
 
-// PrintSalvage prints what was damaged. The caller reports what is missing, with exit.IfMissing.
+// PrintSalvage prints the damage found in a stopped member's data. The caller reports lost data with exit.IfMissing.
 func PrintSalvage(w io.Writer, r *salvage.Report) {
 	output.Printf(w, "source: %s at log index %d, and the log up to index %d\n", r.From, r.FromIndex, r.Index)
 	if len(r.Damage) > 0 {

@@ -35,7 +35,7 @@ func CheckName(file string, overwrite bool) error {
 // unsupportedExtensions lists the extensions of compressed formats that muster doesn't write.
 var unsupportedExtensions = []string{".7z", ".br", ".bz2", ".lz4", ".lzma", ".tbz2", ".txz", ".xz"}
 
-// WarnUncompressed prints a warning if the name of a snapshot stands for a format that muster doesn't write.
+// WarnUncompressed prints a warning if the file's extension names a compression format that muster doesn't write.
 func WarnUncompressed(p *process.Process, file string) {
 	if ext := filepath.Ext(file); slices.Contains(unsupportedExtensions, strings.ToLower(ext)) {
 		output.Printf(p.Err,
@@ -54,7 +54,7 @@ func WriteWhole(file string, write func(part string) error) error {
 	// Other errors of Lock are ignored, because some file systems have no locks. If the directory is not writable,
 	// write reports that.
 	defer func() {
-		// Remove the lock file while it is locked, because it may belong to the next command afterwards.
+		// Remove the lock file before unlocking it, because another command may lock it afterwards.
 		removed := os.Remove(part+".lock") == nil
 		if lock != nil && lock.Close() == nil && !removed { // Windows can't remove an open file
 			_ = os.Remove(part + ".lock")

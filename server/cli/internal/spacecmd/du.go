@@ -1,4 +1,4 @@
-// Package spacecmd has the commands about the space that the keys with a prefix take.
+// Package spacecmd implements `muster du` and `muster quota`, which show and limit the space used per key prefix.
 package spacecmd
 
 import (
@@ -56,8 +56,8 @@ PREFIX may be a name as this command prints it, with escapes such as \xff.`,
 
 func clientOf(s *session.Session) prefixes.Client { return prefixes.Client{Admin: &s.Client.Client} }
 
-// prefixOf returns the prefix that the optional argument names. An argument such as `CORP\tom` may be a printed name
-// with an escape, or literal, as it always was in release 0.4.0. The reading that has a quota or keys wins.
+// prefixOf returns the key prefix in the optional argument. A backslash, as in `CORP\tom`, may begin an escape, or be
+// literal as in release 0.4.0. prefixOf picks the interpretation that matches a quota or existing keys.
 func prefixOf(ctx context.Context, s *session.Session, args []string) (string, error) {
 	if len(args) == 0 {
 		return "", nil

@@ -24,7 +24,7 @@ func Quota(p *process.Process) *cobra.Command {
 	return usage.Group("quota", "Limit the number and the size of the keys with a prefix", setQuota(p), listQuotas(p), deleteQuota(p))
 }
 
-// decimal is the kind of a flag that reads 010 as ten. Package pflag would read it as eight.
+// decimal is an integer flag type that parses 010 as ten. Package pflag would parse it as octal.
 var decimal = config.Kind[int64]{
 	Name: "int",
 	Parse: func(text string) (int64, error) {

@@ -69,7 +69,7 @@ type ordinals struct{ start, replicas int }
 
 func (o ordinals) contains(n int) bool { return o.start <= n && n < o.start+o.replicas }
 
-// ordinals returns the desired pods of a StatefulSet. One that is being deleted has none.
+// ordinals returns the range of pods that a StatefulSet should have, which is empty if the set is being deleted.
 func (a *api) ordinals(ctx context.Context, name string) (ordinals, error) {
 	var set struct {
 		Metadata struct{ DeletionTimestamp string }
@@ -95,8 +95,8 @@ func (a *api) ordinals(ctx context.Context, name string) (ordinals, error) {
 // podState is what Kubernetes knows about the pod of another member.
 type podState struct{ unready, terminating bool }
 
-// podState returns the state of a pod. A pod that can't be read is unready. But if the Role
-// does not cover the pod, as in earlier charts, podState returns the zero value.
+// podState returns the state of a pod. A pod that can't be read counts as unready. But if the RBAC Role forbids reading
+// the pod, as in earlier Helm charts, podState returns the zero value.
 func (a *api) podState(ctx context.Context, name string) podState {
 	type condition struct{ Type, Status string }
 	var pod struct {

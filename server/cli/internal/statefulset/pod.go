@@ -48,8 +48,8 @@ type Pod struct {
 	zoneLabel     string
 	joinTokenFile string // where the kubelet mounts the join token of the Secret
 
-	// ClusterTokenCopy makes the pods share a [muster.Config.Token] through the Secret. It names
-	// the file on the pod's volume that holds a copy. If it is "", the token is that of the flags.
+	// ClusterTokenCopy, if set, makes the pods share a [muster.Config.Token] through a Kubernetes Secret, and names the
+	// file on the pod's volume that holds a copy. If it is empty, the cluster token comes from the flags.
 	ClusterTokenCopy string
 }
 
@@ -121,7 +121,7 @@ func (p *Pod) Prepare(ctx context.Context) (Settings, bool) {
 	}
 }
 
-// localSettings returns the settings that are known without the API, and whether the node can start with them.
+// localSettings returns the settings known without the Kubernetes API, and whether the node can start with them.
 func (p *Pod) localSettings() (Settings, bool) {
 	s := Settings{joinToken: p.localJoinToken(), clusterToken: p.localClusterToken(), zone: p.base.Zone}
 	if p.ClusterTokenCopy != "" {
@@ -144,8 +144,8 @@ func (p *Pod) readSettings(ctx context.Context) (s Settings, err error) {
 	return s, err
 }
 
-// Config returns the configuration of the node. All pods are founders. Pods that have read different numbers of
-// replicas can't found two clusters, because each cluster would need the first pod as a founder.
+// Config returns the node's configuration, which lists all pods as initial members. Pods that read different replica
+// counts can't create two clusters, because both would need the first pod as an initial member.
 func (p *Pod) Config(s Settings) muster.Config {
 	cfg := p.base
 	cfg.JoinToken, cfg.Zone = s.joinToken, s.zone
@@ -170,7 +170,7 @@ func (p *Pod) SetDataAside() error {
 		return err
 	}
 	aside := p.asideDir(old.ClusterID, old.Generation)
-	// If that directory exists, the pod has joined the same cluster since it was set aside.
+	// Data set aside earlier is safe to delete, because the pod has since rejoined the same cluster.
 	if err := os.RemoveAll(aside); err != nil {
 		return err
 	}

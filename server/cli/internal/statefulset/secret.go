@@ -31,7 +31,7 @@ type secret struct {
 
 func (p *Pod) secretName() string { return p.set + "-cluster" }
 
-// localJoinToken returns the join token as far as it is known without the API, or "".
+// localJoinToken returns the join token if it is known without the Kubernetes API, or "".
 func (p *Pod) localJoinToken() string {
 	mounted, _ := os.ReadFile(p.joinTokenFile) // missing until a pod has stored a token
 	return cmp.Or(p.base.JoinToken, string(mounted))

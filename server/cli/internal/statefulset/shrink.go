@@ -33,7 +33,7 @@ func (p *Pod) shrink(ctx context.Context, m Member) error {
 	return nil
 }
 
-// step is a transfer of leadership or a removal. The zero value means no change.
+// step is one change in scaling down: a leadership transfer or a member's removal. The zero value means no change.
 type step struct {
 	lead, remove cluster.NodeID
 	fewerVoters  bool // too few members remain to keep the number of voters
@@ -51,9 +51,8 @@ func (s step) apply(ctx context.Context, m Member) error {
 	return m.Remove(ctx, s.remove)
 }
 
-// nextStep returns the next step towards a cluster without surplus members. st is the
-// status of the leader. A removal can't be undone, so nextStep returns an error unless a
-// majority of the remaining members responds.
+// nextStep returns the next change needed to remove the members that the StatefulSet no longer includes. st is the
+// leader's status. A removal can't be undone, so nextStep fails unless a majority of the remaining members responds.
 func nextStep(st *cluster.Status, set string, want ordinals) (step, error) {
 	var leaving []cluster.MemberStatus
 	var successor cluster.NodeID

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// removalTime is how long a surplus member that the quorum does not need waits for its
-	// removal. A member that can't find out whether it is surplus waits as long.
+	// removalTime is how long a stopping member waits to be removed after a scale-down, if the quorum doesn't need it.
+	// A member that can't find out whether the StatefulSet still includes it waits equally long.
 	removalTime = 45 * time.Second
 	// quorumTime is how long a member delays its stop while the quorum needs it. The chart's
 	// terminationGracePeriodSeconds is longer.
@@ -47,7 +47,7 @@ func (p *Pod) BeforeStop(ctx context.Context, m Member, s Settings) {
 			lastLeader = time.Now()
 		}
 		if err != nil {
-			// Even 401 and 403 can be temporary, for example while an API server starts.
+			// Keep retrying after 401 and 403 too, which can be temporary, for example while an API server starts.
 			if errors.Is(err, errNotFound) || len(st.Members) == 1 || time.Since(lastResponse) >= removalTime {
 				p.log.Warn("the number of replicas is unknown, so this node remains a member", "err", err)
 				return
@@ -62,8 +62,8 @@ func (p *Pod) BeforeStop(ctx context.Context, m Member, s Settings) {
 			logWait("not stopping yet, because the other members have no quorum without this one; repair the pods that are not ready",
 				"unavailable_voters", missing, "time_left", (quorumTime - time.Since(start)).Round(time.Second))
 		case !surplus(p.set, p.base.Name, want):
-			// The upgrade that stops this pod may have emptied the Secret. If this
-			// attempt fails, the other members fill it in later.
+			// Refill the Kubernetes Secret, which the upgrade that stops this pod may have emptied. If this attempt
+			// fails, the other members refill it later.
 			if st.Leader != 0 {
 				_, _ = p.fillSecret(ctx, st.ClusterID.String(), s)
 			}
@@ -98,7 +98,7 @@ func neededForQuorum(st *cluster.Status, set string, want ordinals, podOf func(n
 		if m.Connected && (!pod.terminating || leaves || surplus(set, st.Self.Name, want)) {
 			allStop = false
 		}
-		// Of two deleted pods, the higher one stops first. Otherwise each would wait for the other.
+		// Of two terminating pods, the higher ordinal stops first. Otherwise each would wait for the other.
 		stopsFirst := pod.terminating && ordinal(set, m.Name) > ordinal(set, st.Self.Name)
 		if m.Connected && !pod.unready && !leaves && !stopsFirst {
 			available++

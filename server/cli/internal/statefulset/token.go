@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/server/internal/config"
 )
 
-// localClusterToken returns the cluster token as far as it is known without the API, or "".
+// localClusterToken returns the cluster token if it is known without the Kubernetes API, or "".
 func (p *Pod) localClusterToken() string {
 	if p.ClusterTokenCopy == "" {
 		return ""
@@ -23,10 +23,9 @@ func (p *Pod) localClusterToken() string {
 	return ""
 }
 
-// SaveToken copies the cluster token of s to the pod's volume. The commands of kubectl exec
-// read it there, because the kubelet takes a minute to mount a new key of the Secret. The copy
-// also restores a Secret that was deleted, as by `helm uninstall`. SaveToken returns an error
-// only if the Secret holds something else than a token.
+// SaveToken copies the cluster token of s to the pod's volume. Commands run with kubectl exec read it there, because
+// the kubelet takes a minute to mount a new key of a Secret. The copy also serves to restore a deleted Secret, for
+// example after `helm uninstall`. SaveToken returns an error only if the Secret's value is not a valid token.
 func (p *Pod) SaveToken(s Settings) error {
 	if p.ClusterTokenCopy == "" {
 		return nil
@@ -44,7 +43,7 @@ func (p *Pod) SaveToken(s Settings) error {
 	return nil
 }
 
-// DeleteToken deletes the copy of [Pod.SaveToken], so that the volume of a removed member holds no token.
+// DeleteToken deletes the file that [Pod.SaveToken] wrote, so that a removed member's volume holds no cluster token.
 func (p *Pod) DeleteToken() {
 	if p.ClusterTokenCopy == "" {
 		return

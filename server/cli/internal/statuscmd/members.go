@@ -42,7 +42,7 @@ func Members(p *process.Process) *cobra.Command {
 	})
 }
 
-// MemberRows returns the members of a cluster, followed by the announced ones.
+// MemberRows returns a row for each member, and then for each node that was announced but has not joined yet.
 func MemberRows(st *cluster.Status) []MemberRow {
 	list := make([]MemberRow, 0, len(st.Members)+len(st.Announced))
 	for _, m := range st.Members {

@@ -15,8 +15,8 @@ func hasReleases(st *admin.ClusterStatus) bool {
 	return slices.ContainsFunc(st.Members, func(m admin.MemberLine) bool { return m.Release != "" })
 }
 
-// addReleases completes a status from a member of 0.4.0 or earlier, which lists no releases. It asks the members at
-// their client ports. The release of a witness is known only to upgraded members.
+// addReleases fills in each member's muster version if st comes from release 0.4.0 or earlier, which omits them. It
+// queries the members' client ports. Only upgraded members can report the version of a witness.
 func addReleases(ctx context.Context, s *session.Session, st *admin.ClusterStatus) {
 	if hasReleases(st) {
 		return
@@ -36,7 +36,7 @@ func addReleases(ctx context.Context, s *session.Session, st *admin.ClusterStatu
 			group.Go(func() {
 				c := s.Only(m.ClientAddr)
 				c.User, c.Password = "", "" // the user has not named this address
-				// From this machine, the address may lead to another node.
+				// Check the ID, because the address may lead to a different node from this machine.
 				if view, err := c.Status(ctx); err == nil && view.Self.ID == m.ID {
 					views[i], st.Members[i].Release = view, releaseOf(ctx, c)
 				}

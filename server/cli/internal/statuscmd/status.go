@@ -119,7 +119,7 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 	output.Table(w, append(header, ""), rows)
 }
 
-// memberNotes returns the last column of the table: what is unusual about a member.
+// memberNotes returns the last column of `muster status`, which lists anything unusual about a member.
 func memberNotes(m admin.MemberLine, replacement string) string {
 	var notes []string
 	if replacement != "" {

@@ -75,7 +75,7 @@ with --output json. While authentication is enabled, it needs root.`,
 	})
 }
 
-// refreshTop shows report, and then the results of next, until ctx ends or the user is refused.
+// refreshTop displays report, and then each report that next returns, until ctx ends or access is denied.
 func refreshTop(
 	ctx context.Context, screen *process.Screen, report top.Report, q top.Query,
 	next func(context.Context) (top.Report, error),
@@ -105,7 +105,7 @@ func fitTop(r top.Report, q top.Query, screen *process.Screen) string {
 	}
 }
 
-// topColumn is a column of figures.
+// topColumn is a numeric column of `muster top`.
 type topColumn struct {
 	measure top.Measure
 	title   string // padded to the usual width of the cells
@@ -121,8 +121,8 @@ var topColumns = []topColumn{
 	{top.Watches, "WATCHES*", countCell}, {top.Leases, "LEASES*", countCell}, {top.Memory, "   MEMORY*", sizeCell},
 }
 
-// fitColumns returns the columns that have figures, and the width that they leave for names. If that would be too
-// little, it leaves out the columns that add least to the load.
+// fitColumns returns the non-empty columns of `muster top`, and the width that remains for names. If names would get
+// too little room, it drops the columns that contribute least to the load.
 func fitColumns(total top.Amounts, order string, width int) (columns []topColumn, nameWidth int) {
 	const minNameWidth = 26
 	importance := func(c topColumn) float64 {

@@ -17,11 +17,12 @@ import (
 	"github.com/musterhq/muster/server/internal/service/recovery"
 )
 
-// EarlierRelease is the advice for a running member that is too old to be asked.
+// EarlierRelease is the hint shown when a running member's release is too old to report its state for a recovery.
 const EarlierRelease = "If a member runs a release before 0.5.0, restart it with this one, or stop it and add its --data-dir."
 
-// Ask reads the data directories, and asks the endpoints and all members that the best survivor lists. It changes
-// nothing. It fails if a directory can't be read, if no member is found, or if the members are of different clusters.
+// Ask collects the state of the surviving members: from the data directories, the endpoints, and every member that the
+// most up-to-date survivor knows. It changes nothing. It fails if a directory can't be read, if no member is found, or
+// if the members belong to different clusters.
 func Ask(ctx context.Context, c *client.Client, endpoints, dirs []string) (*Survey, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -50,11 +51,11 @@ func Ask(ctx context.Context, c *client.Client, endpoints, dirs []string) (*Surv
 			best.Name, best.ClusterID, s.Survivors[i].Name, s.Survivors[i].ClusterID)
 	}
 	if len(best.Policy.VoterZones) > 0 {
-		// A lost region may drop all packets, and clients wait meanwhile. A member that is taken for lost by mistake
-		// remains a member, and keeps its data.
+		// Shorten the timeout: a lost region may drop all packets, and clients are waiting. A member that is wrongly
+		// considered lost remains a member, and keeps its data.
 		q.timeout /= 2
 	}
-	// A member that is found in this way may list further ones.
+	// Repeat, because each newly found member may know of further members.
 	for q.probePeers(ctx, s.Best()); q.ask(ctx, q.listedEndpoints(s.Survivors)); q.probePeers(ctx, s.Best()) {
 		s.Survivors = q.members(func(a *Asked) bool { return a.ClusterID == best.ClusterID })
 	}
@@ -70,7 +71,7 @@ func Ask(ctx context.Context, c *client.Client, endpoints, dirs []string) (*Surv
 	return s, ctx.Err()
 }
 
-// survey holds the responses so far.
+// survey holds the responses that [Ask] has collected from the members so far.
 type survey struct {
 	client *client.Client
 	nodes  []Asked
@@ -81,8 +82,8 @@ type survey struct {
 	peerResponds map[string]func() bool // by peer address; waits for the result of the probe
 }
 
-// probePeers starts to probe the peer ports of the members that a survivor lists, so that a silent member costs one
-// timeout instead of two. It skips members that respond in time, which may report the probe as a refused connection.
+// probePeers starts probing the peer ports of the members that a knows, so that an unresponsive member costs one
+// timeout instead of two. It skips members that respond in time, since they may report a probe as a refused connection.
 func (q *survey) probePeers(ctx context.Context, a *Asked) {
 	for _, m := range a.Members {
 		if q.peerResponds[m.PeerAddr] == nil {
@@ -129,7 +130,7 @@ func (q *survey) ask(ctx context.Context, endpoints []string) bool {
 	return len(endpoints) > 0
 }
 
-// AskOne asks the node at an endpoint what it has.
+// AskOne asks the node at endpoint for the state of its log and membership.
 func AskOne(ctx context.Context, c *client.Client, endpoint string) (Asked, error) {
 	ctx, cancel := c.Timeout(ctx)
 	defer cancel()
@@ -137,14 +138,15 @@ func AskOne(ctx context.Context, c *client.Client, endpoint string) (Asked, erro
 	return Asked{s, endpoint}, err
 }
 
-// Reserve makes the running survivors accept the choice of the best one, and refuse other choices for
-// [recovery.HoldTime]. All commands ask in the same order, so that one of them succeeds. Survivors that can't check the
-// caller's permission are left out: they may lack the latest users.
+// Reserve tells the running survivors which member the cluster will be rebuilt from. They then refuse any other choice
+// for [recovery.HoldTime]. Concurrent commands contact them in the same order, so that one command succeeds. Survivors
+// that can't check the caller's permission are skipped, because they may lack the latest users.
 func (s *Survey) Reserve(ctx context.Context, c *client.Client) error {
 	return s.reserve(ctx, c, s.Survivors)
 }
 
-// KeepReserved repeats Reserve until ctx ends, because the best survivor may need long to restart.
+// KeepReserved calls [Survey.Reserve] repeatedly until ctx ends, because the member from which the cluster is rebuilt
+// may take long to restart.
 func (s *Survey) KeepReserved(ctx context.Context, c *client.Client) {
 	for wait.Sleep(ctx, recovery.HoldTime/3) == nil {
 		_ = s.reserve(ctx, c, s.Survivors[1:]) // fails once the survivors restart to join
@@ -174,9 +176,9 @@ func (s *Survey) reserve(ctx context.Context, c *client.Client, survivors []Aske
 
 func byName(a, b Asked) int { return cmp.Compare(a.Name, b.Name) }
 
-// members returns the nodes that are in a cluster and for which keep is true, each once, and the best one first. Among
-// equals, a running member that can restart by itself comes first, because the operator has less to do then. The name
-// decides last, so that the choice doesn't depend on the endpoint.
+// members returns the cluster members that satisfy keep, without duplicates, and the most up-to-date first. Ties go to
+// a running member that can restart by itself, which saves the operator work, and are then broken by name, so that the
+// choice doesn't depend on the endpoint.
 func (q *survey) members(keep func(*Asked) bool) (members []Asked) {
 	for _, atOnce := range []bool{true, false} {
 		for _, a := range slices.SortedStableFunc(slices.Values(q.nodes), byName) {
@@ -205,7 +207,7 @@ func (q *survey) listedEndpoints(survivors []Asked) (endpoints []string) {
 	return endpoints
 }
 
-// explain finds out why a member has not said what it has.
+// explain records in u why that member has not reported its state.
 func (q *survey) explain(u *Unasked) {
 	m := u.Member
 	i := slices.IndexFunc(q.nodes, func(a Asked) bool {

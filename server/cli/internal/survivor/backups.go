@@ -43,9 +43,9 @@ type Comparison struct {
 // DefaultTimeout is a timeout for [CompareBackups] that doesn't hold up a recovery for long.
 const DefaultTimeout = 15 * time.Second
 
-// CompareBackups compares an inspected member with the backups on the target that is recorded in its store. It uses
-// the target only if it is allowed, and writes nothing to it. Reading the member and reading the target may each
-// take as long as timeout.
+// CompareBackups compares a stopped member with the backups at the location recorded in its store. It reads that
+// location only if allowed permits it, and never writes there. timeout applies separately to reading the member and to
+// reading the backups.
 func CompareBackups(ctx context.Context, member *muster.Inspection, allowed *target.Allowlist, timeout time.Duration) Comparison {
 	c := Comparison{Verdict: NoBackups}
 	if !member.NodeRole.StoresData() {
@@ -70,7 +70,8 @@ func CompareBackups(ctx context.Context, member *muster.Inspection, allowed *tar
 	return c
 }
 
-// readStore calls read with the state that the member will have after force-new, unless backups were never set.
+// readStore calls read with the store that the member will have after `muster recover force-new`. It doesn't call read
+// if backups were never configured.
 func readStore(ctx context.Context, member *muster.Inspection, read func(*kv.Store)) error {
 	remains, err := muster.OpenRemains(ctx, member.Dir)
 	if err != nil {

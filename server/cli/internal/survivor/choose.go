@@ -9,19 +9,19 @@ import (
 	"github.com/musterhq/muster/server/internal/service/recovery"
 )
 
-// Asked is a node that has said what it has, or whose data directory was read.
+// Asked is a node whose state is known, either from its response or from its data directory.
 type Asked struct {
 	recovery.Survivor
 	Endpoint string `json:"endpoint,omitempty"` // "" if the node is stopped
 }
 
-// Unasked is a member whose data is unknown.
+// Unasked is a member whose state could not be queried or read from disk.
 type Unasked struct {
 	Name  string `json:"name"`
 	Error string `json:"error"`
 	// Runs is set if a node responds at the member's peer address, and may have the member's data.
 	Runs bool `json:"runs,omitempty"`
-	// Joins is set if a node without data responds there, which will join the re-formed cluster.
+	// Joins is set if an empty node responds at the member's peer address. That node will join the rebuilt cluster.
 	Joins bool `json:"joins,omitempty"`
 
 	Member cluster.Member `json:"-"`
@@ -33,10 +33,10 @@ type Survey struct {
 	Unasked   []Unasked `json:"unasked"`
 }
 
-// Best returns the survivor that ranks highest.
+// Best returns the most up-to-date surviving member, from which the cluster should be rebuilt.
 func (s *Survey) Best() *Asked { return &s.Survivors[0] }
 
-// MissedGenerations returns the number of recoveries that some survivor knows of, but the best survivor's log lacks.
+// MissedGenerations returns how many earlier recoveries from a lost quorum the member with the best log has missed.
 func (s *Survey) MissedGenerations() uint64 {
 	newest := s.Best().Generation
 	for _, a := range s.Survivors {
@@ -62,7 +62,7 @@ func (s *Survey) CheckQuorum() error {
 	if i := reports(recovery.Electing); i >= 0 {
 		return fmt.Errorf("%w: %s is connected to a majority of the voters", ErrQuorum, s.Survivors[i].Name)
 	}
-	// Only a voter with data can lead, and it gets no vote from a voter without data that is ahead of it.
+	// Only a voter that stores data can lead, and a witness whose log is ahead of it won't vote for it.
 	votes := func(a *Asked) bool {
 		return a.Damage == "" && !a.LogInDoubt && a.Outdated == "" && !a.BestCopy && !a.Joint && a.Role() == cluster.Voter
 	}
@@ -78,8 +78,8 @@ func (s *Survey) CheckQuorum() error {
 	return nil
 }
 
-// countVoters returns how many of the voters that the given member lists are survivors for which counts is true, and
-// how many voters it lists.
+// countVoters looks at the voters in the given member's configuration. It returns how many of them have survived and
+// satisfy counts, and how many there are in all.
 func (s *Survey) countVoters(of *Asked, counts func(*Asked) bool) (n, all int) {
 	for _, m := range of.Members {
 		if m.Role != cluster.Voter {
@@ -92,9 +92,9 @@ func (s *Survey) countVoters(of *Asked, counts func(*Asked) bool) (n, all int) {
 	return n, all
 }
 
-// MayLoseWrites reports whether the best survivor may lack a committed entry. That is ruled out only if the whole log of
-// each voter is known, and none is ahead of the best one. A voter of each quorum is not enough: its disk may have been
-// put back to an older state, or a missing voter may have re-formed the cluster and gone on alone.
+// MayLoseWrites reports whether the most up-to-date surviving member may lack a committed entry. It returns false only
+// if every voter's whole log is known, and none is ahead. Checking one voter of each quorum is not enough: its disk may
+// have been rolled back, or a missing voter may have rebuilt the cluster and continued alone.
 func (s *Survey) MayLoseWrites() bool {
 	best := s.Best()
 	// An entry that is not known to be committed may change who the voters are.
@@ -107,7 +107,7 @@ func (s *Survey) MayLoseWrites() bool {
 	return n < all
 }
 
-// Rejoins reports whether a survivor joins by itself when the cluster is re-formed from the best one.
+// Rejoins reports whether the surviving member a rejoins by itself once the cluster is rebuilt from [Survey.Best].
 func (s *Survey) Rejoins(a *Asked) bool {
 	best := s.Best()
 	if !a.NodeRole.StoresData() {
@@ -118,7 +118,7 @@ func (s *Survey) Rejoins(a *Asked) bool {
 		a.Role() != 0
 }
 
-// Members returns the names and the peer addresses of the nodes that need no approval to join the re-formed cluster.
+// Members returns the names and peer addresses of the nodes that may join the recovered cluster without approval.
 func (s *Survey) Members() (members []cluster.Member) {
 	for _, a := range s.Survivors {
 		members = append(members, cluster.Member{Name: a.Name, PeerAddr: a.PeerAddr})

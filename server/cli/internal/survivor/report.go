@@ -27,7 +27,7 @@ func NotCompared(cause error) BackupReport {
 	return BackupReport{Comparison: Comparison{Verdict: Unchecked, Error: config.HideTokens(cause.Error())}}
 }
 
-// ReportBackups compares a member with the backups, if its flags allow their target.
+// ReportBackups compares a stopped member with the backups, if flags allow access to the backup location.
 func ReportBackups(ctx context.Context, member *muster.Inspection, flags *serveflags.Flags, timeout time.Duration) BackupReport {
 	allowed, err := flags.AllowedTargets()
 	if err != nil {
@@ -53,7 +53,7 @@ func (c *BackupReport) IsWarning() bool {
 	return c.Verdict == Newer || c.Verdict == Unchecked
 }
 
-// Print prints the verdict, and what the operator can do.
+// Print prints the result of comparing the member with the backups, and what the operator can do.
 func (c *BackupReport) Print(w io.Writer) {
 	switch c.Verdict {
 	case NoBackups:

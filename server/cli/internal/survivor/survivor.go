@@ -1,5 +1,5 @@
-// Package survivor checks members before a cluster is re-formed from one: which has the most data, whether it can
-// start, whether other members still run, and whether the backups have a newer state.
+// Package survivor checks the surviving members before a cluster that lost its quorum is rebuilt from one of them:
+// which has the most data, whether it can start, whether others still run, and whether the backups are newer.
 package survivor
 
 import (

@@ -68,7 +68,7 @@ func certRotateCommand(p *process.Process) *cobra.Command {
 		Long:  "Create a new authority, which signs from now on. Clients keep working with their files.\n\n" + afterRotation,
 		Args:  usage.NoArgs,
 	}, func(ctx context.Context, s *session.Session, _ []string) error {
-		// A member of release 0.3.0 would report success.
+		// Check for an unfinished CA rotation here, because a member of release 0.3.0 would report success.
 		trust, err := s.Trust(ctx)
 		if err != nil {
 			return err

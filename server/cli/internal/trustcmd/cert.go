@@ -59,10 +59,10 @@ type ClientFiles struct {
 	CA      string    `json:"cacert"`
 }
 
-// unsafeInFileName matches what is replaced in a user's name, to get a file name that needs no quotes.
+// unsafeInFileName matches the characters of a user name that are replaced to get a file name that needs no quoting.
 var unsafeInFileName = regexp.MustCompile(`^[.-]|[^\pL\pN_.@+-]`)
 
-// filesOf returns the names of a user's files in dir.
+// filesOf returns the paths of a user's certificate, key and CA file in dir.
 func filesOf(user, dir string) ClientFiles {
 	base := filepath.Join(dir, unsafeInFileName.ReplaceAllString(user, "_"))
 	return ClientFiles{User: user, Cert: base + ".crt", Key: base + ".key", CA: base + "-ca.crt"}
@@ -77,7 +77,7 @@ func withoutCertificate(err error) error {
 	return err
 }
 
-// warnOfAnonymous tells the user if a certificate will be revoked before it expires.
+// warnOfAnonymous warns if the certificate was issued to an anonymous caller, and so will be revoked early.
 func warnOfAnonymous(p *process.Process, issued admin.Certificate) {
 	if issued.Warning != "" {
 		output.Printf(p.Err,
@@ -135,7 +135,7 @@ Either flag ` + usage.NoDowngrade("0.5.0") + `.`,
 	})
 }
 
-// checkRenewal returns an error if one of the files exists, unless an earlier run has written them for the user.
+// checkRenewal returns an error if one of the certificate files exists, unless it was issued for the same user.
 func (f ClientFiles) checkRenewal() error {
 	text, _ := os.ReadFile(f.Cert) // a file that can't be read is not replaced
 	if cert, err := firstCertificate(text); err == nil && cert.Subject.CommonName == f.User && client.IssuedByCluster(cert) {
@@ -188,7 +188,7 @@ func (f ClientFiles) describe() string {
 	return text
 }
 
-// printUsage prints how clients use the files. endpoint is the address that has issued them.
+// printUsage prints how clients use the certificate files. endpoint is the member that issued the certificate.
 func (f ClientFiles) printUsage(w io.Writer, endpoint string) {
 	url := cluster.URL(endpoint)
 	if !strings.HasPrefix(url, "https://") {

@@ -8,14 +8,14 @@ import (
 	"syscall"
 )
 
-// copyOwner gives f the owner and the group of another file. A job that runs as root must not take a
-// file away from the service that reads it.
+// copyOwner gives f the owner and the group of another file, so that a service can still read a file that a job running
+// as root has replaced.
 func copyOwner(f *os.File, other fs.FileInfo) error {
 	stat, ok := other.Sys().(*syscall.Stat_t)
 	if !ok {
 		return nil
 	}
-	// Other users may be unable to do that. It does no harm if everybody may read the file.
+	// Chown may fail for users other than root. That is harmless if the file is world-readable.
 	if err := f.Chown(int(stat.Uid), int(stat.Gid)); err != nil && other.Mode().Perm()&0o004 == 0 {
 		return err
 	}

@@ -69,8 +69,8 @@ No renewal is valid after the end that --max-ttl has given the certificate.`,
 		}
 		files.User, files.Serial, files.Expires = leaf.Subject.CommonName, renewed.Serial, renewed.Expires
 		files.Ends = renewed.Ends
-		// The key stays, and the old certificate works with the new authority's file. So the files fit
-		// together at every moment, even if the command is killed.
+		// Replace the CA file first. The key doesn't change, and the old certificate works with the new CA file, so the
+		// files stay consistent even if the command is killed.
 		if files.CA != "" {
 			err = replaceCertificates(files.CA, renewed.CA, isOwnAuthority(files.Cert, renewed.CA))
 		}
@@ -99,8 +99,8 @@ func isOwnAuthority(certFile, current string) func(*x509.Certificate) bool {
 	}
 }
 
-// replaceCertificates puts certificates, in PEM, in the place of those in a file for which outdated returns true. It
-// keeps the file's other blocks, such as a key or another authority.
+// replaceCertificates rewrites a PEM file: the certificates for which outdated returns true are replaced by the given
+// ones. It keeps the file's other blocks, such as a key or another CA.
 func replaceCertificates(path, certificates string, outdated func(*x509.Certificate) bool) error {
 	old, err := os.ReadFile(path)
 	if err != nil {

@@ -40,7 +40,7 @@ Starting with a cluster token ` + usage.NoDowngrade("0.3.0") + `.`,
 	return cmd
 }
 
-// tokenMaker registers the flag --ttl, and returns a function that creates a token with that lifetime.
+// tokenMaker registers the flag --ttl, and returns a function that creates a cluster token with that lifetime.
 func tokenMaker(cmd *cobra.Command) func() (string, error) {
 	ttl := config.Duration(cmd.Flags(), "ttl", 0,
 		"how long the cluster token is valid, such as 1h or 7d (default: until it is revoked)")
@@ -117,7 +117,7 @@ The first witness token needs all members running, and ` + usage.NoDowngrade("0.
 	})
 }
 
-// addAndPrint makes the cluster accept a new token, and prints it.
+// addAndPrint makes the cluster accept a new cluster token, and prints the token.
 func addAndPrint(ctx context.Context, p *process.Process, s *session.Session, token string) error {
 	warnOfPlainToken(p, s)
 	done, err := s.AddToken(ctx, token)

@@ -48,7 +48,7 @@ const (
 	maxBatchBytes = 256 << 10
 	// retryTimeout is how long a transaction is retried while the cluster can't serve it.
 	retryTimeout = 30 * time.Second
-	// retryPause is the time between two such attempts.
+	// retryPause is the time between two attempts to send a transaction.
 	retryPause = 100 * time.Millisecond
 )
 
@@ -59,8 +59,8 @@ type applier struct {
 	result Result
 }
 
-// Apply writes the keys in several transactions. It never overwrites a key that was changed since the
-// comparison. After an error, a new comparison finds the keys that are left.
+// Apply writes the planned keys in several transactions. It never overwrites a key that has changed since [Compare].
+// After an error, call Compare again to plan the remaining keys.
 func (p *Plan) Apply(ctx context.Context, opt ApplyOptions) (Result, error) {
 	before, err := Revision(ctx, p.cluster, p.opt)
 	if err != nil {
@@ -72,7 +72,7 @@ func (p *Plan) Apply(ctx context.Context, opt ApplyOptions) (Result, error) {
 	return a.result, err
 }
 
-// batches calls visit with the steps of each transaction, in the order in which they are written.
+// batches groups the planned writes into transactions, and calls visit with each group in the order of writing.
 func (p *Plan) batches(visit func([]*Step) error) error {
 	var batch []*Step
 	var size int
@@ -110,7 +110,7 @@ func (p *Plan) batches(visit func([]*Step) error) error {
 	return visit(batch)
 }
 
-// effect is what a step does to the size of its key.
+// effect says how a planned write changes the space that its key uses.
 type effect int
 
 const (
@@ -132,8 +132,8 @@ func (s *Step) effect() effect {
 // size returns the bytes of keys and values that s adds to a transaction.
 func (s *Step) size() int { return 3*len(s.Key) + len(s.Value) }
 
-// write writes the steps in one transaction if it can. If the cluster refuses it, write leaves out the steps
-// whose key has changed or whose lease has ended, or splits a transaction that is too large, and tries again.
+// write tries to apply the planned writes in one transaction. If the cluster refuses it, write drops the writes whose
+// key has changed or whose lease has ended, or splits a transaction that is too large, and tries again.
 func (a *applier) write(ctx context.Context, steps []*Step) error {
 	for deadline := time.Now().Add(retryTimeout); len(steps) > 0; {
 		if err := context.Cause(ctx); err != nil {
@@ -153,7 +153,7 @@ func (a *applier) write(ctx context.Context, steps []*Step) error {
 		case isTooLarge(err):
 			return a.split(ctx, steps, err)
 		case unknown, client.Temporary(err), errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests):
-			// A retry is safe: if the first attempt is applied, the guards of the second fail.
+			// A retry is safe: if the first attempt was applied, the comparisons of the second fail.
 			if a.result.Unknown = a.result.Unknown || unknown; time.Now().Before(deadline) {
 				err = wait.Sleep(ctx, retryPause)
 			}
@@ -167,8 +167,8 @@ func (a *applier) write(ctx context.Context, steps []*Step) error {
 	return nil
 }
 
-// transaction returns a request that writes all steps if none of their keys has changed. Otherwise the
-// request reads their mod revisions. A request for a single key omits that read, to leave room for a large value.
+// transaction returns a Txn that applies the planned writes if none of their keys has changed, and otherwise reads the
+// keys' mod revisions. A Txn for a single key omits that read, to leave room for a large value.
 func transaction(steps []*Step) *pb.TxnRequest {
 	txn := &pb.TxnRequest{}
 	for _, s := range steps {
@@ -220,8 +220,8 @@ func (a *applier) omitModified(ctx context.Context, steps []*Step, resp *pb.TxnR
 // firstKey returns the first key of a response, or nil.
 func firstKey(resp *pb.RangeResponse) *mvccpb.KeyValue { return cmp.Or(resp.GetKvs()...) }
 
-// omitEndedLeases checks the leases of the steps again, and returns the steps that can still be written.
-// If all leases still exist, it returns refusal, the error of the transaction.
+// omitEndedLeases rechecks the leases of the planned writes, and returns the writes that are still possible. If all
+// leases still exist, it returns refusal, the error of the transaction.
 func (a *applier) omitEndedLeases(ctx context.Context, steps []*Step, refusal error) (rest []*Step, _ error) {
 	clear(a.leases)
 	for _, s := range steps {
@@ -253,7 +253,7 @@ func isTooLarge(err error) bool {
 	return status.Code(err) == codes.ResourceExhausted // gRPC's own limit for a message
 }
 
-// split writes each half of the steps of a transaction that was too large, and lowers the limit for later ones.
+// split retries a transaction that was too large in two halves, and lowers the size limit for later transactions.
 func (a *applier) split(ctx context.Context, steps []*Step, refusal error) error {
 	if len(steps) == 1 {
 		a.report.Omitted(steps[0], TooLarge)

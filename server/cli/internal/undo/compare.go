@@ -25,13 +25,13 @@ import (
 
 // Cluster sends requests to the running cluster. Its errors are those of a client.Conn.
 type Cluster struct {
-	// Range reads keys at one revision, in parts. Requests to Leases are sent while Range runs.
+	// Range reads keys at one revision, and passes them to handle in chunks. Leases must be usable while Range runs.
 	Range  func(ctx context.Context, req *pb.RangeRequest, handle func(part *pb.RangeResponse, last bool) error) error
 	KV     pb.KVClient
 	Leases pb.LeaseClient
 }
 
-// Store holds the earlier state. A kv.Store implements it.
+// Store holds the earlier state to which keys are reverted. A kv.Store implements it.
 type Store interface {
 	RangeStream(ctx context.Context, req *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error
 }
@@ -57,7 +57,7 @@ const (
 	Skip   Action = "skip" // the key stays as it is, because its earlier lease has ended
 )
 
-// Step is the action for one key.
+// Step is the action that an undo [Plan] takes for one key.
 type Step struct {
 	Action      Action
 	Key         []byte
@@ -95,7 +95,7 @@ type Plan struct {
 	path    string         // of the file with the steps
 	leases  map[int64]bool // whether a lease exists
 
-	// These fields decide the order of the writes; see Fit.
+	// These fields determine the order of the puts and deletes; see [Plan.Fit].
 	deletesLast           bool
 	earlyKeys, earlyBytes int64 // puts that add this many keys and bytes precede all other writes
 	// These limits of a transaction are lowered when the cluster refuses one as too large.
@@ -269,7 +269,7 @@ func (p *Plan) decide(ctx context.Context, old, current *mvccpb.KeyValue) (*Step
 	return s, nil
 }
 
-// isDone reports whether a key in the cluster is as the step would leave it. current is nil for a missing key.
+// isDone reports whether the key already has the state that s would give it. current is nil for a missing key.
 func (s *Step) isDone(current *mvccpb.KeyValue) bool {
 	if s.Action == Delete {
 		return current == nil
@@ -304,7 +304,7 @@ func (p *Plan) checkLease(ctx context.Context, s *Step) (skip bool, err error) {
 	return !exists && !p.opt.WithoutLease, nil
 }
 
-// Steps calls visit for each step, in the order of the keys, until visit fails.
+// Steps calls visit for each planned change, in key order, until visit returns an error.
 func (p *Plan) Steps(visit func(*Step) error) error {
 	file, err := os.Open(p.path)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// State calls visit for each key of a state, in order, until visit fails.
+// State is an iterator over a store's keys at one revision. It calls visit for each, in order, until visit fails.
 type State func(ctx context.Context, visit func(*mvccpb.KeyValue) error) error
 
 // StateOf returns the keys of a store that opt selects.

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/prefixes"
 )
 
-// Room describes the limits that the cluster's writes must stay within.
+// Room describes the cluster's space limits, within which the writes of a [Plan] must stay.
 type Room struct {
 	Quotas       []prefixes.Quota
 	QuotasHidden bool  // the user may not see the usage of all quotas that apply
@@ -21,10 +21,10 @@ type Room struct {
 	Alarm        bool  // NOSPACE is raised
 }
 
-// ErrStoreFull is wrapped by the error of [Plan.Fit] if the whole store lacks room, and not only a prefix.
+// ErrStoreFull is wrapped by the error of [Plan.Fit] if the whole store, rather than a prefix's quota, lacks space.
 var ErrStoreFull = errors.New("the store has no room for the earlier values")
 
-// storedSize estimates the bytes that the steps add to the store, which compresses its tables block by block. Until a
+// storedSize estimates how many bytes the planned writes add to the store, allowing for its block compression. Until a
 // compaction, even a delete makes the store grow.
 func storedSize(steps []*Step) int64 {
 	const blockBytes, versionOverhead, keyCopies = 16 << 10, 40, 3 // a key is also in the event log and in the index
@@ -39,7 +39,7 @@ func storedSize(steps []*Step) int64 {
 	return int64(size)
 }
 
-// growth returns the keys and bytes that the steps add to the usage of a prefix's quota.
+// growth returns how many keys and bytes the planned writes add to the quota usage of prefix.
 func growth(steps []*Step, prefix []byte) (keys, size int64) {
 	for _, s := range steps {
 		if bytes.HasPrefix(s.Key, prefix) {
@@ -56,8 +56,8 @@ func growth(steps []*Step, prefix []byte) (keys, size int64) {
 // Fit also chooses the order of the writes:
 //   - If no prefix quota covers the keys, the puts come first. An unexpected refusal then leaves no key deleted.
 //   - If a quota covers them, the deletes come first. Otherwise the prefix could exceed its quota on the way.
-//   - If the quotas are hidden, the first puts add as much as the whole plan does, and the deletes follow. A quota that
-//     is too small for the final state then refuses a put before any key is deleted.
+//   - If the user may not see the quotas, puts run until they have added the plan's net growth, and the deletes
+//     follow. A quota that is too small for the final state then refuses a put before any key is deleted.
 func (p *Plan) Fit(room Room) error {
 	quotas := slices.Clone(room.Quotas)
 	var netKeys, netBytes, written, needed, transactions int64

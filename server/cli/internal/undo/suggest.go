@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// Suggester finds the likely mistakes among the events of a log: the largest delete, the longest run of deletes,
-// and the last change.
+// Suggester finds likely mistakes in a history of changes: the largest delete, the longest burst of deletes, and the
+// last change.
 type Suggester struct {
 	last, deletes archive.Event // all events of the last revision, and its deletes
 	largest       archive.Event
@@ -25,14 +25,14 @@ const (
 	minRunKeys  = 3
 )
 
-// Suggestion describes the undo of one revision, or of a run of deletes.
+// Suggestion describes how to undo one revision, or a burst of deletes.
 type Suggestion struct {
 	Options
 	What     string // such as "the last change"
 	Revision int64  // of the first change; the undo goes back to the revision before it
 }
 
-// Add adds the next event.
+// Add feeds the next change of the history to s.
 func (s *Suggester) Add(e archive.Event) {
 	if e.Revision != s.last.Revision {
 		s.last, s.deletes = archive.Event{}, archive.Event{}
@@ -59,7 +59,7 @@ func (s *Suggester) extendRun(e archive.Event) {
 	}
 }
 
-// Suggestions returns at most three suggestions. Each has the longest prefix that covers its keys.
+// Suggestions returns up to three changes that the user may want to undo, each with the common prefix of its keys.
 func (s *Suggester) Suggestions() (list []Suggestion) {
 	add := func(what string, e archive.Event) {
 		prefix, _, cut := bytes.Cut(e.Key, []byte{0}) // an argument of a command can't contain this byte

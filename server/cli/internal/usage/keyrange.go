@@ -10,7 +10,7 @@ import (
 // RangeFlags are the flags that extend a key to a range.
 type RangeFlags struct{ Prefix, FromKey bool }
 
-// NewRangeFlags registers the flags. The verb is for their help.
+// NewRangeFlags registers --prefix and --from-key. verb names the command's action in their help text.
 func NewRangeFlags(flags *pflag.FlagSet, verb string) *RangeFlags {
 	r := &RangeFlags{}
 	flags.BoolVar(&r.Prefix, "prefix", false, verb+" all keys that begin with KEY")

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// ambiguousEdge matches a space that a table would hide, and a dash that would begin a flag.
+// ambiguousEdge matches a leading or trailing space, which a table hides, and a leading dash, which looks like a flag.
 var ambiguousEdge = regexp.MustCompile(`^[ -]| $`)
 
 // FormatPrefix returns a key or a prefix for a table, escaped as in a Go string. [ParsePrefix] reverses it.
@@ -16,8 +16,8 @@ func FormatPrefix(prefix string) string {
 	return ambiguousEdge.ReplaceAllStringFunc(quoted[1:len(quoted)-1], func(c string) string { return fmt.Sprintf(`\x%x`, c) })
 }
 
-// ParsePrefix returns the prefix that a table, a message or JSON prints as arg. It returns arg itself if no prefix is
-// printed that way, so that a name such as `CORP\joe` needs no escapes.
+// ParsePrefix unescapes a key prefix that was copied from muster's output. If arg is not a valid escaped prefix, it is
+// returned unchanged, so that a name such as `CORP\joe` needs no escapes.
 func ParsePrefix(arg string) string {
 	if prefix, err := strconv.Unquote(arg); err == nil && strings.HasPrefix(arg, `"`) {
 		return prefix

@@ -40,7 +40,7 @@ func IgnoreFlags(flags *pflag.FlagSet, names ...string) {
 	}
 }
 
-// WhichCommand ends the help of the commands that are easily confused.
+// WhichCommand is the last line of the help text of commands that are easily confused with each other.
 const WhichCommand = "docs/operate/failures/which-command.md tells backup, snapshot, restore, recover and migrate apart."
 
 // NoDowngrade returns a phrase for help texts, which says that using a command or flag rules out a downgrade to
