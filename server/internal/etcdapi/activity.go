@@ -12,10 +12,10 @@ import (
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
-// This file adds the keys, operations and bytes of a request to its client's account. A request that it doesn't know
-// still counts as a call; see counting.go.
+// This file adds a request's keys, operations and bytes to the per-client statistics of `muster top`. Request types
+// that are not handled here still count as calls; see counting.go.
 
-// addRequest adds a request to e. resp may be nil.
+// addRequest adds a request's operations and sizes to the usage statistics in e. resp may be nil.
 func addRequest(e *top.Entry, req, resp any, took time.Duration) {
 	switch req := req.(type) {
 	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest:
@@ -39,16 +39,16 @@ func addRequest(e *top.Entry, req, resp any, took time.Duration) {
 	}
 }
 
-// addDuration counts the whole duration of a call as work. It adds at most a second, because the work of a longer call
-// belongs to earlier steps of the history.
+// addDuration adds a call's duration to the work time in the usage statistics e. It adds at most a second, because the
+// rest of a longer call belongs to earlier sampling intervals.
 func addDuration(e *top.Entry, took time.Duration) {
 	if e.Amounts[top.Refusals] == 0 {
 		e.Amounts[top.ReadTime] += float64(min(took, time.Second))
 	}
 }
 
-// addOperation adds a range, put, delete or transaction to e. The first operation sets e.Key. result is nil if the
-// operation has not run.
+// addOperation adds a range, put, delete or transaction to the usage statistics in e. The first operation sets e.Key.
+// result is nil if the operation has not run.
 func addOperation(e *top.Entry, op, result any) {
 	var key, end []byte
 	switch op := op.(type) {
@@ -88,8 +88,8 @@ func recordedKey(key, end []byte) (_ []byte, isRange bool) {
 	return prefixOf(key, end), true
 }
 
-// addTxn adds the operations of a transaction to e. It counts the writes of both branches, because the log has to
-// store both, but only the reads that have run.
+// addTxn adds a transaction to the usage statistics in e. It counts the writes of both branches, because the log stores
+// both, but only the reads that have run.
 func addTxn(e *top.Entry, t *pb.TxnRequest, result *pb.TxnResponse) {
 	for _, c := range t.GetCompare() {
 		e.Amounts[top.Bytes] += float64(len(c.GetValue()))
@@ -155,7 +155,8 @@ func keyValueBytes(list ...*mvccpb.KeyValue) (n int) {
 	return n
 }
 
-// record records a batch of events. One random event represents the batch, so that the cost doesn't depend on its size.
+// record adds a batch of watch events to the client's usage statistics. It samples one random event, so that the cost
+// doesn't depend on the size of the batch.
 func (ws *watchStream) record(b *kv.WatchBatch) {
 	if len(b.Events) == 0 {
 		return
@@ -167,7 +168,7 @@ func (ws *watchStream) record(b *kv.WatchBatch) {
 	ws.recorder.Record(&e, 0)
 }
 
-// entry returns an entry with what c has used since the last call of entry.
+// entry returns the resources that the call has used since entry was last called, for `muster top`.
 func (c *call) entry() top.Entry {
 	e := c.counted.entry(c.user)
 	e.Amounts[top.ReadTime], e.Amounts[top.Waited] = float64(c.readTime), float64(c.Waited)
@@ -176,8 +177,8 @@ func (c *call) entry() top.Entry {
 	return e
 }
 
-// recordScan records what an unfinished call has used, so that `muster top` shows a long scan while it runs. For a
-// watch stream, it counts under the keys of the first watch.
+// recordScan records the resources that an unfinished call has used, so that `muster top` shows a long scan while it
+// runs. A watch stream's usage is attributed to the keys of its first watch.
 func (c *call) recordScan() {
 	e, req := c.entry(), c.req
 	if t, ok := req.(*pb.TxnRequest); ok {

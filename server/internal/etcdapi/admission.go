@@ -20,8 +20,8 @@ import (
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// Admission. Load makes a request wait in these stages, in this order. In each, flows take turns, and the oldest
-// request of a flow goes first.
+// This file implements admission control. Under load, a request waits in these stages, in this order. Each stage is a
+// fair queue: flows (one client's requests for one key prefix) take turns, and a flow's oldest request goes first.
 //
 //	stage              which requests                   wait for            code
 //	1. receive         above 32 KiB                     memory, unread      Server.receive, budget.Intake
@@ -31,15 +31,15 @@ import (
 //
 // A large JSON request waits for memory in the gateway instead of in stage 1, and then for a processor to decode it.
 //
-// Load has two refusals, both with etcd's "too many requests", which no client takes for a dead server. Stage 1
+// Overload is reported as etcd's "too many requests", which no client mistakes for a dead server. Stage 1
 // refuses a request that would exhaust the memory. Stages 1 and 4 refuse one that has too little time left to finish.
 // Between stages 1 and 2 come the checks that don't depend on the load; see Server.admitUnary.
 
 // copies is how many times a request is in memory while it is served: decoded, and as a command.
 const copies = 2
 
-// withIntake returns a copy of a service whose unary methods receive their requests through the intake. An interceptor
-// can't do that, because it runs only after a request has been received.
+// withIntake returns a copy of a gRPC service whose unary methods reserve memory before they receive a request. An
+// interceptor can't do that, because it runs only after the request has been received.
 func (s *Server) withIntake(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 	desc.Methods = slices.Clone(desc.Methods)
 	for i, m := range desc.Methods {
@@ -75,16 +75,16 @@ func Refuse(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.Una
 	return next(ctx, req)
 }
 
-// transportStream has the methods with which grpc-go reads a message. They are not in its public API, which can't
-// tell the size of a request before it has received all of it. Without them, all requests are received at once.
+// transportStream has grpc-go's internal methods for reading a message. The public API can't report a request's size
+// before receiving all of it. If a stream lacks these methods, its request is received without waiting for memory.
 type transportStream interface {
 	RecvCompress() string
 	ReadMessageHeader(header []byte) error
 	Read(n int) (mem.BufferSlice, error)
 }
 
-// receive counts a request in inbound, and receives it into req when there is memory. refusal is the error for
-// [Refuse]. decode is gRPC's function for receiving the request.
+// receive charges a request's memory to inbound, waits until enough is free, and reads the request into req. decode is
+// gRPC's function for reading it. If the request is refused, refusal is the error that [Refuse] will return.
 func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode func(any) error, req proto.Message) (refusal, err error) {
 	client := s.client(ctx)
 	begin := func(bytes int64) (refusal error) {
@@ -103,7 +103,7 @@ func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode fu
 		s.countUnread(ctx, size)
 		return nil, err
 	}
-	// The gateway has its requests in memory already, and one connection for all its clients.
+	// The JSON gateway's requests don't wait: they are in memory already, and all its clients share one connection.
 	if size <= budget.Small || s.relay(ctx) != nil {
 		return begin(copies * size), s.readMessage(stream, size, req)
 	}
@@ -149,7 +149,7 @@ func (s *Server) readSize(stream transportStream) (int64, error) {
 	return size, nil
 }
 
-// readMessage reads the message that follows [Server.readSize] into req.
+// readMessage reads a gRPC message into req, after [Server.readSize] has read its size.
 func (s *Server) readMessage(stream transportStream, size int64, req any) error {
 	data, err := stream.Read(int(size))
 	if err != nil {
@@ -177,8 +177,8 @@ func (s *Server) streamWindow() int64 {
 	return min(max(s.cfg.Intake.LargeBytes()/unreadRequests, minStreamWindow), maxStreamWindow)
 }
 
-// overloaded returns the error that refuses the request of ctx because of the load. It logs few lines, each with the
-// total.
+// overloaded returns the error for a request that is refused because of overload. It occasionally logs the total number
+// of such refusals.
 func (s *Server) overloaded(ctx context.Context, cause string) error {
 	total := s.refusals.Add(1)
 	s.refusedAt.Store(time.Now().UnixNano())

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/server/internal/route"
 )
 
-// A lease must be renewed while the applier is busy with a long command, or applies the log again after a restart.
-// So renewals, and the logins that they need, are not checked against the applied users. They are checked against
-// the users at a later, committed index, which the store predicts from the log.
+// Leases must be renewable while the state machine is busy with a long command, or replays the log after a restart. So
+// renewals, and the logins that they need, are not checked against the applied auth state. They are checked against the
+// auth state at a later, committed index, which the store predicts from the log.
 
 // wholeLog is an index after the end of the log.
 const wholeLog = math.MaxUint64
@@ -32,12 +32,13 @@ func (s *Server) awaitChangesOf(ctx context.Context, user string) error {
 	return s.await(ctx, func() bool { return !s.usersAhead().Affects(user) })
 }
 
-// usersInLog returns the outlook for all commands in this member's log. A member can't tell that the last ones are not
-// committed: it may have lost its commit index in a crash, or its leader may have failed before it sent that index.
-// So a member checks the requests that it serves from its own state against [kv.AuthOutlook.Common].
+// usersInLog predicts the users and roles after all commands in this member's log. The last commands may be committed
+// without the member's knowledge: it may have lost its commit index in a crash, or its leader may have failed before
+// sending that index. So requests served from local state are checked against [kv.AuthOutlook.Common], which permits
+// only what is permitted whether or not those commands are committed.
 //
-// While the store can't predict the users, usersInLog waits, unless the leader has the same users as the store. It
-// returns the node's errors.
+// While the store can't predict the users, usersInLog waits, unless the leader confirms that it has the same users.
+// Errors are not converted to gRPC errors.
 func (s *Server) usersInLog(ctx context.Context) (kv.AuthOutlook, error) {
 	o := s.cfg.Store.AuthOutlook(wholeLog)
 	if !o.Partial {
@@ -53,8 +54,8 @@ func (s *Server) usersInLog(ctx context.Context) (kv.AuthOutlook, error) {
 	return o, err
 }
 
-// access returns the users against which a request is checked, unless the state machine checks it, and the request's
-// caller; see usersInLog. The errors are etcd's.
+// access returns the auth state and the caller, for checking the permissions of a request that doesn't go through the
+// log; see usersInLog. It returns etcd's gRPC errors.
 func (s *Server) access(ctx context.Context) (*kv.Auth, kv.Caller, error) {
 	c, err := s.caller(ctx)
 	if err != nil {
@@ -69,7 +70,8 @@ func (s *Server) access(ctx context.Context) (*kv.Auth, kv.Caller, error) {
 	return o.Common, c, s.toGRPC(err)
 }
 
-// commonCaller is like callerIn for the users in o.Common. It refuses a login token that a command in the log ends.
+// commonCaller identifies the caller among the users in o.Common, like callerIn. It refuses a login token that an
+// unapplied command in the log revokes.
 func (s *Server) commonCaller(ctx context.Context, o kv.AuthOutlook) (kv.Caller, error) {
 	revision := o.Auth.Revision()
 	o.Auth = o.Common
@@ -80,7 +82,8 @@ func (s *Server) commonCaller(ctx context.Context, o kv.AuthOutlook) (kv.Caller,
 	return c, err
 }
 
-// readUsers returns the users after all changes that were committed before the call. It returns the node's errors.
+// readUsers returns the users and roles after all changes that were committed before the call. Errors are not converted
+// to gRPC errors.
 func (s *Server) readUsers(ctx context.Context) (kv.AuthOutlook, error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
@@ -127,8 +130,8 @@ func tokenIndex(ctx context.Context) uint64 {
 	return 0
 }
 
-// usersFor returns the users and roles against which a lease renewal is checked. It asks the leader unless knownUsers
-// suffices.
+// usersFor returns the users and roles against which a lease renewal is checked. It asks the leader only if this
+// member's own log doesn't determine them.
 func (s *Server) usersFor(ctx context.Context) (kv.AuthOutlook, error) {
 	if o, ok := s.knownUsers(ctx); ok {
 		return o, nil
@@ -216,7 +219,7 @@ func (s *Server) awaitRenewals(ctx context.Context) error {
 	return s.catchUpAhead(ctx, route.SinceJoin)
 }
 
-// catchUpAhead is like catchUp, but also succeeds once this member has the committed log, before it has applied it.
+// catchUpAhead is like [Server.catchUp], but needs the committed entries only to be in the log, not to be applied.
 func (s *Server) catchUpAhead(ctx context.Context, required route.State) error {
 	if s.caughtUp.Load() || s.hasLog.Load() {
 		return nil
@@ -234,8 +237,8 @@ func (s *Server) catchUpAhead(ctx context.Context, required route.State) error {
 	return nil
 }
 
-// UsersAhead describes the users as a [Server] does, but includes changes that are committed and not yet applied. Its
-// methods don't wait for the applier.
+// UsersAhead answers the same queries about users as a [Server], but includes changes that are committed and not yet
+// applied. Its methods don't wait for those changes to be applied.
 type UsersAhead struct{ Server *Server }
 
 // KnowsUsers is like [Server.KnowsUsers], but is also true if this member's log has caught up with a leader, and the
@@ -245,10 +248,10 @@ func (u UsersAhead) KnowsUsers() bool {
 	return (s.hasLocalState() || s.hasLog.Load() && s.usersAhead().Certain) && !s.awaitsAuthAhead()
 }
 
-// AuthEnabled reports whether authentication is enabled in the predicted state.
+// AuthEnabled reports whether authentication will be enabled once the committed commands are applied.
 func (u UsersAhead) AuthEnabled() bool { return u.Server.usersAhead().Auth.Enabled() }
 
-// HasUser reports whether a user exists in the predicted state.
+// HasUser reports whether a user will exist once the committed commands are applied.
 func (u UsersAhead) HasUser(name string) bool {
 	_, exists := u.Server.usersAhead().Auth.User(name)
 	return exists
@@ -270,13 +273,13 @@ func (u UsersAhead) AwaitUsers(ctx context.Context) error {
 	return s.toGRPC(err)
 }
 
-// SyncUsers waits until the predicted state includes all changes of users that were committed before the call.
+// SyncUsers waits until u reflects all changes of users that were committed before the call.
 func (u UsersAhead) SyncUsers(ctx context.Context) error {
 	_, err := u.Server.readUsers(ctx)
 	return u.Server.toGRPC(err)
 }
 
-// LoggedIn is like [Server.LoggedIn], but checks the login token against the predicted state.
+// LoggedIn is like [Server.LoggedIn], but also takes committed commands into account that are not applied yet.
 func (u UsersAhead) LoggedIn(ctx context.Context) (bool, error) {
 	s := u.Server
 	if !hasToken(ctx) {

@@ -34,7 +34,7 @@ func changeAuth[Resp response](ctx context.Context, s *authService, r proto.Mess
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	if c := s.cfg.Credentials; c != nil {
-		// The periodic review could miss a state that this change ends, such as a user's absence.
+		// Revoke outdated credentials first. After this change, the periodic check may miss that a user was absent.
 		if err := c.Review(ctx); err != nil {
 			var none Resp
 			return none, s.toGRPC(err)
@@ -81,11 +81,11 @@ func (s *authService) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (
 	return &pb.AuthStatusResponse{Header: s.header(), Enabled: auth.Enabled(), AuthRevision: auth.Revision()}, nil
 }
 
-// Authenticate implements etcd's Auth.Authenticate. It checks the password before the
-// proposal, because bcrypt is slow. If users or roles change in the meantime, it starts
-// again.
+// Authenticate implements etcd's Auth.Authenticate. It checks the password before the proposal, because bcrypt is slow.
+// If users or roles change in the meantime, it starts again.
 //
-// etcd's client logs in for each new stream, also to renew a lease. So Authenticate doesn't wait for the applier.
+// It doesn't wait for committed entries to be applied, because etcd's client logs in for each new stream, even to renew
+// a lease.
 func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	for {
 		o, err := s.readUsers(ctx)
@@ -143,16 +143,16 @@ func (s *authService) grantToken(ctx context.Context, c kv.Caller) (*pb.Authenti
 	return &pb.AuthenticateResponse{Header: s.header(), Token: token}, nil
 }
 
-// grantLocalToken returns a login token that only this member knows. So users can still read while the policy refuses
-// writes. A client whose token another member refuses logs in again.
+// grantLocalToken returns a login token that only this member knows, so that users can still log in and read while the
+// cluster refuses writes. If another member refuses the token, the client logs in again.
 func (s *authService) grantLocalToken(ctx context.Context, c kv.Caller, secret string) (*pb.AuthenticateResponse, error) {
 	applied, err := s.cfg.Node.ReadIndex(ctx)
 	if err != nil {
 		return nil, s.toGRPC(err)
 	}
 	s.cfg.Auth.Tokens.Grant(fmt.Sprintf("%s.%d", hashSecret(secret), applied), c.Name)
-	// If the user is deleted or gets a new password after Grant, the store revokes the token. If that has happened
-	// since the password was checked, the log already shows a new revision of the users.
+	// Check the auth revision, to catch a deletion or password change between the password check and Grant. After
+	// Grant, such a change makes the store revoke the token.
 	if s.cfg.Store.AuthOutlook(wholeLog).Auth.Revision() != c.Revision {
 		return nil, kv.ErrAuthOldRevision
 	}
@@ -194,8 +194,8 @@ func (s *authService) UserList(ctx context.Context, _ *pb.AuthUserListRequest) (
 	return &pb.AuthUserListResponse{Header: s.header(), Users: auth.Users()}, nil
 }
 
-// UserDelete implements etcd's Auth.UserDelete. It revokes the user's certificates first. So no member ever has a
-// later user of that name without the revocation, whenever this one crashes.
+// UserDelete implements etcd's Auth.UserDelete. It revokes the user's certificates first, so that they can never be
+// valid for a later user of the same name, even if this member crashes in between.
 func (s *authService) UserDelete(ctx context.Context, r *pb.AuthUserDeleteRequest) (*pb.AuthUserDeleteResponse, error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()

@@ -23,7 +23,7 @@ type call struct {
 	flow        fair.Flow           // zero before the first call of Flow
 	reservation *budget.Reservation // for the response; see holdUntilSent
 
-	// For the client's account.
+	// These fields feed the per-client statistics of `muster top`.
 	counted        *counted
 	resp           any
 	sentBytes      int   // of keys and values

@@ -19,8 +19,8 @@ import (
 type Authentication struct {
 	Tokens *Tokens // simple tokens; nil if JWT is set
 	JWT    *JWT    // signed tokens
-	// MayHashTokens reports whether all members accept a simple login token of which the log has only a hash. If it is
-	// nil, they do.
+	// MayHashTokens reports whether all members support storing only the hash of a simple login token in the log. A nil
+	// function counts as true.
 	MayHashTokens func() bool
 	// BcryptCost is the bcrypt cost of new passwords, from 4 to 31. The default
 	// is 10, as in etcd.
@@ -53,12 +53,12 @@ func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
 	return s.appliedCaller(ctx)
 }
 
-// appliedCaller is like caller, but ignores the changes of users that are not applied.
+// appliedCaller is like [Server.caller], but ignores changes of users that are committed and not yet applied.
 func (s *Server) appliedCaller(ctx context.Context) (kv.Caller, error) {
 	return s.identify(ctx, s.cfg.Store.Auth(), func(token string) (kv.Caller, error) { return s.callerByToken(ctx, token) })
 }
 
-// identify is like caller for the given users. It calls bySimpleToken if the request has a simple login token.
+// identify looks up the sender of a request in auth. It calls bySimpleToken if the request has a simple login token.
 func (s *Server) identify(ctx context.Context, auth *kv.Auth, bySimpleToken func(string) (kv.Caller, error)) (kv.Caller, error) {
 	if !auth.Enabled() {
 		return kv.Caller{}, nil
@@ -132,8 +132,8 @@ func (s *Server) hasRootCertificate(ctx context.Context) bool {
 func (s *Server) callerByToken(ctx context.Context, token string) (kv.Caller, error) {
 	var c kv.Caller
 	lookUp := func() (ok bool) {
-		// Read the revision first. If the token is revoked in between, the revision is
-		// then too old, and the request is refused.
+		// Read the auth revision before looking up the token. If the token is revoked in between, the revision is
+		// outdated, and the request is refused.
 		c.Revision = s.cfg.Store.Auth().Revision()
 		c.Name, ok = s.simpleUser(token)
 		return ok

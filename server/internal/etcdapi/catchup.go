@@ -22,10 +22,10 @@ func newStartState(st *cluster.Status) startState {
 }
 
 const (
-	// leaderWait is how long after its start a member waits for a leader, before it relies on its own state. Only a
-	// leader knows whether the last entries of the member's log were committed, and what was decided since then.
+	// leaderWait is how long a member that has just started waits for a leader before it relies on its own state. Only
+	// a leader knows whether the member's last log entries were committed, and what was committed after them.
 	leaderWait = time.Second
-	// replayPoll is the interval at which a waiting request reads the state of the node.
+	// replayPoll is how often a request checks whether the member has finished catching up.
 	replayPoll = 5 * time.Millisecond
 )
 

@@ -21,13 +21,13 @@ import (
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
-// This file adds each connection and each gRPC call to the account of its client, whatever the method and the outcome.
+// This file counts every connection and gRPC call in the per-client statistics, whatever its method and outcome.
 
-// Activity returns the accounts of the server's clients.
+// Activity returns the recorder of the per-client statistics that `muster top` shows.
 func (s *Server) Activity() *top.Recorder { return s.recorder }
 
-// CountingOptions returns the gRPC options that count all calls. They must come before every interceptor that may
-// refuse a call. exists reports whether the server has a method, because gRPC calls no interceptor if it hasn't.
+// CountingOptions returns the gRPC options that count all calls in the per-client statistics. They must precede every
+// interceptor that may refuse a call. exists reports whether a method is registered; unknown ones skip interceptors.
 func (s *Server) CountingOptions(exists func(method string) bool) []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(s.countUnary),
@@ -41,7 +41,7 @@ func (s *Server) CountingOptions(exists func(method string) bool) []grpc.ServerO
 	}
 }
 
-// counted is the outermost context of a gRPC call or an HTTP request.
+// counted is the context of a gRPC call or an HTTP request, with its data for the per-client statistics.
 type counted struct {
 	context.Context //nolint:containedctx // it is a context itself
 
@@ -62,7 +62,7 @@ func (c *counted) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// countedOf returns the outermost context of ctx, or an empty one.
+// countedOf returns the [counted] from which ctx is derived, or an empty one.
 func countedOf(ctx context.Context) *counted {
 	if c, ok := ctx.Value(countedKey{}).(*counted); ok {
 		return c
@@ -75,7 +75,7 @@ func (s *Server) newCounted(ctx context.Context, fullMethod string) *counted {
 	return &counted{Context: ctx, host: s.hostOf(ctx), method: method, start: time.Now()}
 }
 
-// entry returns an entry for c without amounts.
+// entry returns a statistics entry that identifies the call's client, with all counters at zero.
 func (c *counted) entry(user string) top.Entry {
 	return top.Entry{Client: top.Client{User: user, Host: c.host}, Action: top.Action{Method: c.method}}
 }
@@ -142,7 +142,7 @@ func (s *Server) countUnread(ctx context.Context, bytes int64) {
 	s.recorder.Record(&e, 0)
 }
 
-// addError adds a failure or a refusal to e, unless err is nil.
+// addError counts err as a failed or a refused request in the statistics entry e, unless err is nil.
 func addError(e *top.Entry, err error) {
 	if err == nil {
 		return
@@ -187,7 +187,7 @@ type countedStream struct {
 	request any  // the only request, unless many is set
 }
 
-// record records an entry for the stream, to which fill adds the amounts.
+// record adds an entry for the stream to the per-client statistics. fill sets the entry's counters.
 func (s *countedStream) record(fill func(*top.Entry)) {
 	e := s.counted.entry(s.user)
 	fill(&e)
@@ -233,8 +233,8 @@ func (s *Server) countWatchError(ctx context.Context, key, end []byte, err error
 	s.recorder.Record(&e, 0)
 }
 
-// CountConnection counts a new connection until closed is called. Its argument is the error of a connection that has
-// ended before its first request.
+// CountConnection counts a connection from host as open until closed is called. If the connection ended before its
+// first request, pass its error to closed.
 func (s *Server) CountConnection(host string) (closed func(error)) {
 	client := top.Client{Host: host}
 	s.recorder.Record(&top.Entry{Client: client, Amounts: top.Amounts{top.Connects: 1}}, 0)

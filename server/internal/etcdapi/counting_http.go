@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/top"
 )
 
-// CountHTTP calls next, and adds the request to the account of its client. A request that becomes a gRPC call counts
+// CountHTTP calls next, and counts the request in the per-client statistics. A request that becomes a gRPC call counts
 // only as that call. r must come from [route.With].
 func (s *Server) CountHTTP(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	req, asCall := route.RequestOf(r.Context()), s.HTTPContext(r)
@@ -28,7 +28,7 @@ func (s *Server) CountHTTP(w http.ResponseWriter, r *http.Request, next http.Han
 		e.User = s.User(asCall)
 	}
 	e.Amounts[top.Calls] = 1
-	// The muster commands send root's password only when the member has asked for it.
+	// A first 401 is not a failure: muster's commands send root's password only after this challenge.
 	challenge := resp.Status == http.StatusUnauthorized && req.Permission == route.Root && r.Header.Get("Authorization") == ""
 	if resp.Status >= http.StatusBadRequest && !challenge {
 		e.Amounts[top.Bytes] = float64(min(max(r.ContentLength, 0), int64(s.MaxMessageBytes())))
@@ -48,8 +48,8 @@ func (s *Server) CountHTTP(w http.ResponseWriter, r *http.Request, next http.Han
 	s.recorder.Record(&e, 0)
 }
 
-// CountingDialOptions returns the options for the connection on which handlers call their own server. With them, such
-// a call counts for the handler's client.
+// CountingDialOptions returns the options for the connection on which handlers call their own server. They attribute
+// such calls to the original client in the per-client statistics.
 func CountingDialOptions() []grpc.DialOption {
 	unary := func(ctx context.Context, method string, req, resp any,
 		conn *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption,

@@ -50,10 +50,11 @@ type largeMessage struct {
 	unfreed     atomic.Int64 // chunks
 }
 
-// encodeLarge encodes m, and takes over r, also if it fails. The caller must call free.
+// encodeLarge encodes m, and takes ownership of the memory reservation r, even if it fails. The caller must free the
+// result.
 //
-// It removes the keys from m as it goes, so that the message and its encoding together need
-// little more memory than one of them.
+// It removes the keys from m as it goes, so that the message and its encoding together need little more memory than
+// either alone.
 func encodeLarge(m proto.Message, r *budget.Reservation) (*largeMessage, error) {
 	var e encoder
 	if err := e.fields(m.ProtoReflect()); err != nil {
@@ -71,7 +72,7 @@ func encodeLarge(m proto.Message, r *budget.Reservation) (*largeMessage, error) 
 	return l, nil
 }
 
-// buffers returns the message for one call of SendMsg, which frees the result. ctx is that of the call's handler.
+// buffers returns the encoded message for one call of SendMsg, which frees the result. ctx is the handler's context.
 func (l *largeMessage) buffers(ctx context.Context) mem.BufferSlice {
 	l.chunks.Ref()
 	tracked := make([]trackedChunk, len(l.chunks))
@@ -225,7 +226,7 @@ func (e *encoder) value(f protoreflect.FieldDescriptor, v protoreflect.Value) er
 	return e.whole(m.Interface(), size)
 }
 
-// whole writes m, whose size [proto.Size] has just returned.
+// whole encodes m in one piece. size must come from a call of [proto.Size] just before.
 func (e *encoder) whole(m proto.Message, size int) (err error) {
 	options := proto.MarshalOptions{UseCachedSize: true}
 	if c := e.room(); size <= chunkBytes-len(*c) {
@@ -237,8 +238,8 @@ func (e *encoder) whole(m proto.Message, size int) (err error) {
 	return err
 }
 
-// keyValues writes a list of keys, and removes them from it. Such lists are most of what
-// large messages hold, so they are written without reflection.
+// keyValues encodes kvs, and clears its elements to free their memory. Key-value pairs make up most of a large message,
+// so they are encoded without reflection.
 func (e *encoder) keyValues(field protowire.Number, kvs []*mvccpb.KeyValue) {
 	const key, create, mod, version, value, lease = 1, 2, 3, 4, 5, 6 // field numbers
 	number := func(b []byte, field protowire.Number, v int64) []byte {

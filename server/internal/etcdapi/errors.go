@@ -35,7 +35,7 @@ func (s *Server) toGRPC(err error) error {
 	case is(muster.ErrOverloaded):
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	case is(muster.ErrDiskFull):
-		// This is the code of etcd's error for an exceeded quota.
+		// Use the same gRPC code as etcd does for an exceeded quota.
 		return nodeError{status.Newf(codes.ResourceExhausted, "muster: %v", err), muster.ErrDiskFull}
 	case is(muster.ErrTooFewCopies):
 		return status.Errorf(codes.Unavailable, "muster: %v; nothing was changed, `muster why` says more", muster.ErrTooFewCopies)
@@ -71,7 +71,7 @@ func (s *Server) toGRPC(err error) error {
 	return st.Err()
 }
 
-// refusedInWords returns the gRPC error for a refusal, with muster's message instead of one of etcd's.
+// refusedInWords converts the error of a refused request to a gRPC error that keeps muster's own message.
 func refusedInWords(err error) error {
 	return status.Errorf(codes.FailedPrecondition, "muster: %v", err)
 }
@@ -86,7 +86,7 @@ func (s *Server) NotMember() error {
 	return nodeError{status.New(codes.Unavailable, "muster: this node is in no cluster yet: "+why), muster.ErrNotMember}
 }
 
-// nodeError is a gRPC error that matches an error of the node.
+// nodeError is a gRPC error for which errors.Is also matches the original error of package muster.
 type nodeError struct {
 	status *status.Status
 	cause  error

@@ -16,8 +16,8 @@ import (
 const (
 	// foundingPoll is the interval at which a waiting request checks whether this node is a member.
 	foundingPoll = 25 * time.Millisecond
-	// maxResponseTime limits how long before the client's deadline a waiting request is released, so that
-	// its response arrives in time.
+	// maxResponseTime is the most time that is set aside before a client's deadline for the response to reach the
+	// client.
 	maxResponseTime = 250 * time.Millisecond
 )
 
@@ -75,7 +75,8 @@ func (s *Server) withHoldDeadline(ctx context.Context, method string) (context.C
 	return context.WithCancel(ctx)
 }
 
-// ErrDuplicate is why a member serves nothing while Duplicate in its Glance is set.
+// ErrDuplicate is returned by a member that refuses all requests, because it belongs to a second cluster that a node
+// founded after losing its data.
 var ErrDuplicate error = wording.Error("it is in a second cluster, which a node founded after losing its data; run `muster why` on it")
 
 // ClusterExists reports whether r, a reason why this node is not a member yet, shows that the cluster has

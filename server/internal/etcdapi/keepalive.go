@@ -27,9 +27,9 @@ type renewal struct {
 	arrived time.Time
 }
 
-// LeaseKeepAlive implements etcd's Lease.LeaseKeepAlive. It responds in the order of the requests. A client renews
-// all its leases on one stream, so requests that arrive while others are in flight are handled together. For the same
-// reason, later requests overtake a renewal whose outcome the leader can't tell yet.
+// LeaseKeepAlive implements etcd's Lease.LeaseKeepAlive. A client renews all its leases on one stream, so requests that
+// arrive while others are in flight are batched. Responses are in request order, except that a renewal that the leader
+// can't confirm or refuse yet doesn't hold up later ones.
 func (s *leaseService) LeaseKeepAlive(stream keepAliveStream) error {
 	ctx := stream.Context()
 	requests, received := make(chan renewal, maxKeepAlives), make(chan error, 1)

@@ -97,8 +97,8 @@ func (s *kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.C
 	return resp, err
 }
 
-// awaitPurged waits until the compacted history is durably deleted. On a full disk, it tries again while the
-// reserve makes room.
+// awaitPurged waits until the compacted history is durably deleted. If the disk is full, it retries for as long as
+// reserved disk space can be released.
 func (s *kvService) awaitPurged(ctx context.Context) error {
 	for first := time.Now(); ; {
 		err := s.cfg.Store.Purged(ctx)

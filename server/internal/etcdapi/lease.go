@@ -20,8 +20,7 @@ type Leases interface {
 	// Renew renews leases. It returns the TTL of each in seconds, 0 if there is no
 	// such lease, or a negative number if the caller must ask again for this lease.
 	Renew(ctx context.Context, ids []int64) (ttls []int64, err error)
-	// RenewAtOnce renews a lease if no other member has to be asked. Otherwise ok
-	// is false.
+	// RenewAtOnce renews a lease if that is possible without contacting another member. Otherwise ok is false.
 	RenewAtOnce(id int64) (ttl int64, ok bool)
 	// Left returns the remaining and the granted TTL in seconds. ok is false if
 	// there is no such lease.
@@ -45,8 +44,8 @@ func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) 
 	return write[*pb.LeaseGrantResponse](ctx, s.Server, grant, kv.EncodeLeaseGrant)
 }
 
-// LeaseRevoke implements etcd's Lease.LeaseRevoke. The state machine checks the permission. But the lease can't be
-// renewed while a revocation waits for the applier, so a revocation that will be refused must not enter the log.
+// LeaseRevoke implements etcd's Lease.LeaseRevoke. It checks the permission before proposing, although the state
+// machine checks it too: a revocation in the log blocks renewals until it is applied, even if it is then refused.
 func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
 	err := s.mayUseLeases(ctx, (*kv.Auth).MayWrite, r.GetID())
 	if errors.Is(err, kv.ErrPermissionDenied) {
@@ -74,7 +73,7 @@ func (s *leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiv
 	return resp, s.toGRPC(err)
 }
 
-// The memory of a slice without its elements, and of one lease in a list.
+// These are the sizes in memory of a slice header, and of one lease in a list of leases.
 const sliceBytes, listedLeaseBytes = 24, 64
 
 func (s *leaseService) timeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
@@ -160,7 +159,7 @@ func (s *Server) mayReadLeases(ctx context.Context, leases ...int64) error {
 // keyCheck is [kv.Auth.MayRead] or [kv.Auth.MayWrite].
 type keyCheck func(a *kv.Auth, c kv.Caller, key, end []byte) error
 
-// mayUseLeases is like mayUseKeysOf for the caller and the users that access returns.
+// mayUseLeases checks that the request's caller has the given permission for all keys attached to the leases.
 func (s *Server) mayUseLeases(ctx context.Context, may keyCheck, leases ...int64) error {
 	auth, c, err := s.access(ctx)
 	if err != nil {
@@ -187,7 +186,8 @@ func (s *Server) mayUseKeysOf(ctx context.Context, auth *kv.Auth, c kv.Caller, m
 	return s.eachLeaseKey(ctx, leases, func(key []byte) error { return may(auth, c, key, nil) })
 }
 
-// eachLeaseKey visits the keys of the leases. A unary call takes turns with other scans, but a keep-alive doesn't wait.
+// eachLeaseKey calls visit for each key attached to the leases. A unary call queues for CPU time with other long reads,
+// but a keep-alive doesn't wait.
 func (s *Server) eachLeaseKey(ctx context.Context, leases []int64, visit func(key []byte) error) error {
 	if c := callOf(ctx); c != nil && len(leases) > 0 {
 		if err := c.beginScan(); err != nil {

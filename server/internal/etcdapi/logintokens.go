@@ -104,10 +104,10 @@ func indexOf(text string) (index uint64, ok bool) {
 	return index, found && err == nil
 }
 
-// hashPrefix marks the hash of a secret. No secret begins with it.
+// hashPrefix marks a login token's secret as hashed. No unhashed secret begins with it.
 const hashPrefix = "sha256:"
 
-// hashSecret returns the text that stands for the secret of a login token in the log.
+// hashSecret returns the hash that is stored in the log in place of a login token's secret.
 func hashSecret(secret string) string {
 	sum := sha256.Sum256([]byte(secret))
 	return hashPrefix + hex.EncodeToString(sum[:])

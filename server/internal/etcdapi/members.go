@@ -72,7 +72,7 @@ func (s *clusterService) MemberRemove(ctx context.Context, r *pb.MemberRemoveReq
 	if err := s.retryRefused(ctx, remove, s.standbyNotReady); err != nil {
 		return nil, s.toGRPC(err)
 	}
-	// This member may not have applied the change yet.
+	// Filter out the removed member, because this member may not have applied the removal yet.
 	left := slices.DeleteFunc(s.members(), func(m *pb.Member) bool { return m.ID == removed })
 	return &pb.MemberRemoveResponse{Header: s.headerWithoutRevision(), Members: left}, nil
 }
@@ -222,8 +222,8 @@ func isLearner(st *cluster.Status, m cluster.Member) bool {
 	return m.Awaits() || !m.NodeRole.MayVote() || outsideVotingRegion(st, m)
 }
 
-// outsideVotingRegion reports whether m is remote, or is a learner in voter zones to which no vote has moved yet. Such
-// a move may wait for a long time, and clients should stay with the voters meanwhile.
+// outsideVotingRegion reports whether m is a learner outside the policy's voter zones, or inside them while all voters
+// are still elsewhere. Moving the votes may take long, and clients should stay with the voters meanwhile.
 func outsideVotingRegion(st *cluster.Status, m cluster.Member) bool {
 	votesInside := func(o cluster.MemberStatus) bool {
 		return o.Role == cluster.Voter && o.NodeRole.StoresData() && st.Policy.VotesIn(o.Zone)

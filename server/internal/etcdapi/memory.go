@@ -20,8 +20,8 @@ import (
 // saves several copies.
 type Relay interface {
 	Client() budget.Client
-	// Deliver takes over m and r, also if it fails. The caller must then send an empty message
-	// of the same type, which stands for m.
+	// Deliver takes ownership of the response m and its memory reservation r, even if it fails. The caller must then
+	// send an empty message of the same type through gRPC, as a placeholder for m.
 	Deliver(ctx context.Context, m proto.Message, r *budget.Reservation) error
 }
 
@@ -48,15 +48,14 @@ func (s *Server) client(ctx context.Context) budget.Client {
 	return budget.NewClient(p.LocalAddr, p.Addr.String())
 }
 
-// Account opens an account of the memory budget for the request of ctx, which reads the keys
-// from key to end.
+// Account returns a [budget.Account] that reserves response memory for a request that reads from key to end.
 func (s *Server) Account(ctx context.Context, kind budget.Kind, key, end []byte) *budget.Account {
 	c, _ := s.appliedCaller(ctx) // the name is only for the log
 	return s.cfg.Budget.Open(budget.Request{Client: s.client(ctx), Kind: kind, User: c.Name, Prefix: string(prefixOf(key, end))})
 }
 
-// prefixOf returns at most the first 100 bytes of the prefix that all keys from key to end
-// have. It is the same for all pages of a list.
+// prefixOf returns the common prefix of the keys from key to end, truncated to 100 bytes. It is the same for all pages
+// of a paginated read.
 func prefixOf(key, end []byte) []byte {
 	n := len(key)
 	if len(end) > 0 {
@@ -114,8 +113,7 @@ func (s *Server) prepareLarge(ctx context.Context, m proto.Message, r *budget.Re
 	return l.buffers(ctx), nil
 }
 
-// sendCharged sends a message that is in memory already, and charges its size to the account
-// until it is sent.
+// sendCharged sends a message that is already built, and counts its size against the memory budget until it is sent.
 func (s *Server) sendCharged(stream grpc.ServerStream, a *budget.Account, m proto.Message, size int64) error {
 	if size <= budget.Small {
 		return stream.SendMsg(m)

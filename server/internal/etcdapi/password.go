@@ -24,7 +24,7 @@ func newPasswordSlots() *budget.Slots { return budget.NewSlots(max(1, runtime.GO
 // WaitingForPasswords describes the requests that wait for a password to be hashed.
 func (s *Server) WaitingForPasswords() fair.Waiting { return s.passwords.Waiting() }
 
-// runHash waits for a slot, and calls hash. Its duration counts for the client of ctx.
+// runHash calls hash within the limit on concurrent password hashing, and adds the time to the client's statistics.
 func (s *Server) runHash(ctx context.Context, hash func()) error {
 	return s.passwords.Run(ctx, s.client(ctx), func() {
 		began := time.Now()

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/server/internal/route"
 )
 
-// admitUnary checks that there is a leader if the client requires one, the permission of
-// the caller, and the space for the request.
+// admitUnary is the interceptor that checks that there is a leader if the client requires one, that the caller has
+// permission, and that the store has space for the request.
 func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if s.cfg.Exempt(info.FullMethod) {
 		return next(ctx, req)
@@ -56,8 +56,8 @@ func (s *Server) admitStream(srv any, stream grpc.ServerStream, info *grpc.Strea
 	return next(srv, stream)
 }
 
-// readmittedStream checks the caller again when the only request of a stream arrives. A client may open the
-// stream while it has the permission, and send the request after it has lost it.
+// readmittedStream checks the caller's permission again when the request of a server-streaming call arrives. A client
+// could otherwise open the stream early, and send the request after losing the permission.
 type readmittedStream struct {
 	grpc.ServerStream
 	admit func() error
@@ -112,12 +112,12 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 	return nil
 }
 
-// AdmitHTTP returns an error unless this member has the given state, and the sender of a plain HTTP request may act as
-// root. While authentication is enabled, the sender is identified by name and password (Basic), a login token, or the
-// client certificate. The errors are etcd's. A route with the permission [route.User] admits any user.
+// AdmitHTTP returns an error unless this member has caught up as far as required, and the sender of an HTTP request may
+// act as root. A route with the permission [route.User] admits any user. While authentication is enabled, the sender is
+// identified by name and password (Basic), a login token, or the client certificate. The errors are etcd's.
 //
-// The caller must already have refused cross-origin requests, because browsers attach passwords and certificates
-// to those too. It must also have read the body, because the result is true only now.
+// The caller must already have refused cross-origin requests, because browsers attach passwords and certificates to
+// those too. It must also have read the body, because permissions may change while the body arrives.
 func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 	ctx := s.HTTPContext(r)
 	if required >= route.SinceJoinOrCertificate && s.hasRootCertificate(ctx) {
@@ -168,7 +168,7 @@ func mayUseRoute(r *http.Request, auth *kv.Auth, c kv.Caller) error {
 	return nil
 }
 
-// usersForPassword is like access for an HTTP request with the name and the password of a user.
+// usersForPassword returns the auth state against which the Basic credentials of an HTTP request are checked.
 func (s *Server) usersForPassword(ctx context.Context, name string) (*kv.Auth, error) {
 	if err := s.awaitChangesOf(ctx, name); err != nil {
 		return nil, s.toGRPC(err)
@@ -193,7 +193,7 @@ func (s *Server) checkRootPassword(r *http.Request) error {
 	if !ok {
 		return kv.ErrUserEmpty
 	}
-	// The check takes as long as on a member, so that guessing is no faster here.
+	// Hash the password as a member would, so that guessing is no faster on a node without users.
 	ctx, right := s.HTTPContext(r), false
 	compare := func() {
 		right = name == rootName && bcrypt.CompareHashAndPassword(s.rootHash(), []byte(password)) == nil

@@ -15,7 +15,7 @@ import (
 // Quota limits the size of a member's store.
 type Quota interface {
 	// Admit reports whether a write of cost bytes fits. If the store's files have reached the limit, it may wait
-	// briefly for a measurement of their content.
+	// briefly while the live data in them is measured.
 	Admit(cost int64) bool
 	// Limit returns the maximum size in bytes.
 	Limit() int64
@@ -43,8 +43,8 @@ func (s *Server) admitGrowth(ctx context.Context, req any) (reserved int64, err 
 	if err := s.checkQuota(ctx, cost); err != nil || s.cfg.Reserve == nil {
 		return 0, err
 	}
-	// The store would refuse the request too, but only after it has taken space in the log of each member. The read
-	// index shows whether the alarm was disarmed a moment ago.
+	// Refuse the write early under NOSPACE: the store would refuse it only after it has used space in every member's
+	// log. The read index catches an alarm that was disarmed a moment ago.
 	if s.isOutOfSpace() && s.readIndex(ctx) == nil && s.isOutOfSpace() {
 		return 0, rpctypes.ErrGRPCNoSpace
 	}
@@ -63,8 +63,8 @@ func (s *Server) isOutOfSpace() bool {
 	return len(alarms) > 0 && !slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.GetAlarm() != pb.AlarmType_NOSPACE })
 }
 
-// checkQuota returns an error if the quota has no room for cost bytes. It then also
-// raises the alarm NOSPACE, which makes all members refuse writes, unless this member is remote.
+// checkQuota returns an error if the quota has no room for cost bytes. It then also raises the alarm NOSPACE, which
+// makes all members refuse writes, unless this member is a learner outside the voter zones.
 func (s *Server) checkQuota(ctx context.Context, cost int64) error {
 	if s.cfg.Quota == nil || s.cfg.Quota.Admit(cost) {
 		return nil

@@ -35,7 +35,7 @@ func (s *Server) readRange(ctx context.Context, r *pb.RangeRequest) (resp *pb.Ra
 	return resp, err
 }
 
-// guessBytes returns memory that is probably enough for the response to r, or 0.
+// guessBytes guesses how many bytes are enough for the response to r. It returns 0 if it has no guess.
 func (s *Server) guessBytes(r *pb.RangeRequest) int64 {
 	most, limit := s.cfg.Budget.Limit()/16*3, r.GetLimit() // the budget can spare this twice
 	if maxResponse := s.cfg.Budget.MaxResponse; maxResponse > 0 {
@@ -56,8 +56,8 @@ func (s *Server) guessBytes(r *pb.RangeRequest) int64 {
 	return 0
 }
 
-// readInSpareMemory reads a range in at most n bytes. It returns nil and no error if the budget
-// can't spare them, or if they are too few.
+// readInSpareMemory reads a range using at most n bytes of memory. It returns nil, nil if the memory budget can't spare
+// n bytes, or if the response needs more.
 func (s *Server) readInSpareMemory(ctx context.Context, r *pb.RangeRequest, n int64) (*pb.RangeResponse, error) {
 	held := s.Account(ctx, budget.Unary, r.GetKey(), r.GetRangeEnd()).TryReserve(n)
 	if held == nil {

@@ -60,8 +60,8 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 // reserveForStream reserves the memory that the store needs to read the messages of a RangeStream call. The memory
 // stays reserved until the stream ends, because the store holds the next value even between two messages.
 func (s *Server) reserveForStream(ctx context.Context, r *pb.RangeRequest) (*budget.Reservation, error) {
-	// A part ends with the value that fills it. A range in another order than that of the
-	// keys is read completely before the first part.
+	// A message may exceed streamedBytes by one value. A range that is not sorted by key is read completely before the
+	// first message is sent.
 	onePart := int64(streamedBytes + s.cfg.MaxRequestBytes)
 	inKeyOrder := keyrange.InKeyOrder(r)
 	bulk := s.Account(ctx, budget.Bulk, r.GetKey(), r.GetRangeEnd())

@@ -62,7 +62,7 @@ type keyRange interface {
 	GetRangeEnd() []byte
 }
 
-// eachOperation visits the operations and comparisons of a transaction, or any other request itself.
+// eachOperation calls visit for each operation and comparison if req is a transaction, and otherwise for req itself.
 func eachOperation(req any, visit func(op any)) {
 	t, ok := req.(*pb.TxnRequest)
 	if !ok {
@@ -94,7 +94,7 @@ type RangeWrites struct {
 	lines rate.Sometimes
 	seed  maphash.Seed
 
-	// costs is indexed by a hash of the kind, the user and the flow's prefix. A collision only makes an estimate worse.
+	// costs holds estimated apply times, by a hash of request kind, user and key prefix. Collisions only cost accuracy.
 	costs [1024]atomic.Int64
 
 	mu            sync.Mutex
@@ -102,7 +102,7 @@ type RangeWrites struct {
 	current, slow SlowWrite
 }
 
-// pendingWrites are equal writes whose callers wait at this member.
+// pendingWrites tracks identical range writes that clients of this member are waiting for.
 type pendingWrites struct {
 	host  string // of the first caller
 	count int
@@ -145,7 +145,7 @@ func (r *RangeWrites) add(w RangeWrite, host string) (cost func() time.Duration)
 	}
 }
 
-// remove undoes add.
+// remove records that a client no longer waits for the write w.
 func (r *RangeWrites) remove(w RangeWrite) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

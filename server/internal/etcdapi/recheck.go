@@ -50,9 +50,9 @@ func (s *recheckedStream) check() error {
 		err = s.may(now, c)
 	}
 	if err != nil {
-		// After Unavailable, etcd's client logs in again and resumes each watch that is still permitted.
-		// Don't cancel single watches instead: etcd's Go client closes their channels without an error, and panics
-		// if a progress response arrives right after the cancellation.
+		// End the stream with Unavailable, so that etcd's client logs in again and resumes the watches that are still
+		// permitted. Don't cancel single watches instead: etcd's Go client closes their channels without an error, and
+		// panics if a progress response arrives right after the cancellation.
 		return status.Errorf(codes.Unavailable, "muster: the caller's permissions have changed: %s", status.Convert(err).Message())
 	}
 	s.checked, s.user = now, c.Name

@@ -62,8 +62,8 @@ func (s *Server) awaitConnected(ctx context.Context) {
 	}
 }
 
-// requireLeaderUnary returns an error if the client requires a leader and this member knows none. Otherwise it
-// calls next, and ends that call if the leader is lost. A write that may be in a log then fails as after a timeout.
+// requireLeaderUnary returns an error if the client requires a leader and this member knows none. Otherwise it calls
+// next, and cancels that call if the leader is lost. A write that may already be in the log then gets a timeout error.
 func (s *Server) requireLeaderUnary(ctx context.Context, method string, req any, next func(context.Context) (any, error)) (any, error) {
 	if !requiresLeader(ctx) {
 		return next(ctx)
@@ -74,8 +74,8 @@ func (s *Server) requireLeaderUnary(ctx context.Context, method string, req any,
 	}
 	rule := route.OfRPC(method, req)
 	if rule.Permission == route.ByRequest && rule.State == route.AnyState {
-		// A lock or an election calls this member through etcd's client, and those calls require a leader too. The
-		// client's error must be converted back to that of the server.
+		// The Lock and Election services call this member through etcd's client library, and those calls require a
+		// leader too. Convert that library's "no leader" error back to its gRPC form.
 		resp, err := next(ctx)
 		if errors.Is(err, rpctypes.ErrNoLeader) {
 			err = rpctypes.ErrGRPCNoLeader
@@ -130,11 +130,11 @@ const firstLeaderTimeouts = 4
 
 // awaitLeader waits until hasLeader returns true, for as long as an election may take.
 //
-// "No leader" ends a watch of etcd's client for good, and Kubernetes then lists all objects again. The clients of a
-// crashed leader reconnect at once, and muster notices the crash at once too. So they arrive during the election.
+// The clients of a crashed leader reconnect at once, and muster notices the crash at once too, so they arrive during
+// the election. A "no leader" error would end their watches for good, and make Kubernetes list all objects again.
 //
-// All calls share one deadline, so later calls fail at once if the cluster has no quorum. It counts from the loss of the
-// leader. On a member that has just started, it counts from the first call that had to wait.
+// All calls share one deadline, so later calls fail at once if the cluster has no quorum. The wait is measured from the
+// loss of the leader or, on a member that has just started, from the first call that had to wait.
 func (s *Server) awaitLeader(ctx context.Context, method string, hasLeader func() bool) {
 	if hasLeader() || !s.isMember() {
 		return
@@ -166,7 +166,7 @@ func (s *Server) waitUntilReady(ctx context.Context) error {
 	return s.toGRPC(err)
 }
 
-// StreamWithContext is a stream with another context.
+// StreamWithContext wraps a gRPC stream to replace its context.
 type StreamWithContext struct {
 	grpc.ServerStream
 	Ctx context.Context
@@ -183,8 +183,8 @@ func lostLeader(ctx context.Context) bool {
 const (
 	// checksPerTimeout is how often in an election timeout a member checks that it has a leader.
 	checksPerTimeout = 4
-	// maxLeaderless is the number of checks in a row without a leader after which calls end. That leaves time for
-	// an election. A member needs up to two election timeouts to notice a loss, so calls end within five.
+	// maxLeaderless is how many consecutive checks must find no leader before calls that require one are cancelled. It
+	// allows for an election. Noticing the loss takes up to two election timeouts, so calls end within five.
 	maxLeaderless = 10
 )
 
@@ -199,8 +199,8 @@ type ledCalls struct {
 	checking bool // check is scheduled
 }
 
-// begin adds a call. It returns a context that also ends when hasLeader has been false for too long. The caller
-// must call end.
+// begin registers a call that requires a leader. The returned context is cancelled when hasLeader has been false for
+// too long. The caller must call end.
 func (c *ledCalls) begin(ctx context.Context, interval time.Duration, hasLeader func() bool) (_ context.Context, end func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	c.mu.Lock()

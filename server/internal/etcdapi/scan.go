@@ -13,10 +13,10 @@ import (
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// A scan is a read that may take long. Go's scheduler would run each scan for 10 ms at a time. A write passes through
-// several goroutines, and each of them would wait behind all scans. So a scan needs a slot, and there is one slot for
-// each processor. After each time slice, the scan lets other goroutines and flows run. A scan that waits for the disk
-// keeps no other scan waiting; see [budget.NewProcessors].
+// A scan is a read that may take long. Go's scheduler would run each scan for 10 ms at a time, and each of the
+// goroutines that a write passes through would wait behind all scans. So a scan needs a CPU slot, of which there is one
+// per processor, and yields to other goroutines and clients after each time slice. A scan that waits for the disk
+// doesn't block other scans; see [budget.NewProcessors].
 const (
 	scanSlice = 500 * time.Microsecond
 	shortScan = 100 * time.Microsecond // the cost of a scan's first turn; a shorter scan doesn't yield
@@ -27,7 +27,7 @@ const (
 // WaitingForScans describes the reads that wait for a processor.
 func (s *Server) WaitingForScans() fair.Waiting { return s.scans.Waiting() }
 
-// rangeWithin waits for a scan slot, and then calls the store's RangeWithin. A small read of one key needs no slot.
+// rangeWithin calls the store's RangeWithin within the limit on concurrent scans. A small read of one key never waits.
 func (s *Server) rangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
 	if len(r.GetRangeEnd()) == 0 && maxBytes <= budget.Small {
 		return s.cfg.Store.RangeWithin(ctx, r, maxBytes)
@@ -35,7 +35,7 @@ func (s *Server) rangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes i
 	return inTurn(ctx, func() (*pb.RangeResponse, error) { return s.cfg.Store.RangeWithin(ctx, r, maxBytes) })
 }
 
-// inTurn waits for a scan slot, calls scan, and frees the slot. ctx must belong to a [call].
+// inTurn waits until the limit on concurrent long reads allows another, and calls scan. ctx must belong to a [call].
 func inTurn[T any](ctx context.Context, scan func() (T, error)) (none T, _ error) {
 	c := callOf(ctx)
 	if err := c.beginScan(); err != nil {
@@ -45,9 +45,9 @@ func inTurn[T any](ctx context.Context, scan func() (T, error)) (none T, _ error
 	return scan()
 }
 
-// pollInTurn returns the next batch of watch events. A stream that reads a long history takes turns with other scans.
+// pollInTurn returns the next batch of watch events. Reading a long history queues for CPU time like other long reads.
 func (ws *watchStream) pollInTurn() (b *kv.WatchBatch, more bool, err error) {
-	// PollWithin can't be interrupted, so the stream's turn is charged with the duration of the previous call.
+	// PollWithin can't be interrupted, so use the previous call's duration as its cost in the fair queue.
 	if ws.pollTime > 0 && ws.scan.resumeScan(ws.pollTime) == nil { // after an error, the stream ends
 		defer ws.scan.recordScan()
 		defer ws.scan.endScan()
@@ -60,7 +60,7 @@ func (ws *watchStream) pollInTurn() (b *kv.WatchBatch, more bool, err error) {
 	return b, more, err
 }
 
-// beginScan waits for a processor. Until it calls endScan, the caller must not wait for memory or for its client.
+// beginScan waits for a CPU slot for a long read. Until endScan, the caller must not wait for memory or for its client.
 func (c *call) beginScan() error {
 	if !c.server.scans.TryAcquire() {
 		return c.nextSlice(c.server.scans.Acquire, shortScan)
@@ -69,11 +69,11 @@ func (c *call) beginScan() error {
 	return nil
 }
 
-// resumeScan is like beginScan, for a scan that has paused to send a part of its response. cost is the expected length
-// of its turn.
+// resumeScan reacquires a CPU slot for a long read that has paused to send a part of its response. cost is how long the
+// read expects to hold the slot.
 func (c *call) resumeScan(cost time.Duration) error { return c.nextSlice(c.server.scans.Resume, cost) }
 
-// nextSlice calls await to get a slot, counts the wait, and starts a time slice unless await has failed.
+// nextSlice calls await to get a CPU slot, records the time waited, and starts a time slice unless await has failed.
 func (c *call) nextSlice(await func(context.Context, fair.Flow, time.Duration) error, cost time.Duration) error {
 	began := time.Now()
 	err := await(c, c.Flow(), cost)
@@ -95,7 +95,7 @@ func (c *call) Yield() {
 	}
 }
 
-// endScan frees the call's processor, if it has one.
+// endScan releases the CPU slot that the call holds for a long read, if any.
 func (c *call) endScan() {
 	if !c.sliceStart.IsZero() {
 		c.endSlice()

@@ -78,12 +78,12 @@ const (
 	// 1000 clients took 10 to 20 % less CPU time than with 32 or none. 1024 workers
 	// needed the same time and 25 MiB more memory.
 	streamWorkers = 256
-	// maxStreamWindow and connWindow are how many bytes a client may send ahead. With fixed
-	// windows, gRPC does not measure the bandwidth, which costs a ping for each request
-	// of a single client. gRPC widens the window of a stream for a larger message.
+	// maxStreamWindow and connWindow are the HTTP/2 flow-control windows in bytes. Fixed windows turn off gRPC's
+	// bandwidth estimation, which costs a lone client a ping per request. gRPC still widens a stream's window for a
+	// larger message.
 	maxStreamWindow = 256 << 10
 	connWindow      = 16 << 20
-	// With little memory, the window is smaller, so that this many unread requests fit.
+	// unreadRequests is how many unread requests must fit in memory. The stream window shrinks if necessary.
 	unreadRequests  = 512
 	minStreamWindow = 64 << 10 // the minimum of gRPC
 )
@@ -135,7 +135,7 @@ type Config struct {
 	Budget *budget.Budget
 	// Intake is the memory for requests. The default has [budget.DefaultLimit] bytes, and refuses nothing.
 	Intake *budget.Intake
-	// Log gets a warning about refusals. Optional.
+	// Log receives warnings about requests that are refused because of overload. Optional.
 	Log *slog.Logger
 	// RangeWrites measures the writes of the store. Without it, all range writes count as expensive.
 	RangeWrites *RangeWrites
@@ -143,8 +143,8 @@ type Config struct {
 	// Optional.
 	Relay func(context.Context) Relay
 
-	// RelayedTLS returns the TLS state of the client for which a relay has made a call, if the client's
-	// certificate stands for a user. Otherwise it returns nil. Optional.
+	// RelayedTLS returns the original client's TLS state for a call from the JSON gateway, if that client's certificate
+	// identifies a user. Otherwise it returns nil. Optional.
 	RelayedTLS func(context.Context) *tls.ConnectionState
 
 	// Exempt reports whether a gRPC method belongs to another service on the same server. Its calls need

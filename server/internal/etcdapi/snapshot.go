@@ -27,8 +27,8 @@ const (
 	maxSnapshots = 4
 	// defaultSnapshotTimeout is how long a client may take to receive one message.
 	defaultSnapshotTimeout = 5 * time.Minute
-	// The timeout is divided by noSpaceSpeedup while the alarm NOSPACE is raised, because a snapshot that is being
-	// sent keeps compacted history on the disk.
+	// noSpaceSpeedup divides the timeout for sending a snapshot while the alarm NOSPACE is raised, because a snapshot
+	// that is being sent keeps compacted history on the disk.
 	noSpaceSpeedup = 10
 )
 
@@ -131,7 +131,7 @@ func (w *snapshotWriter) Write(b []byte) (n int, err error) {
 		}
 		w.left -= int64(len(chunk))
 		remaining := uint64(max(0, w.left-snapshot.ChecksumLen)) // as in etcd, the checksum does not count
-		// The caller reuses b. Send encodes the message before it returns, and no stats handler reads the blob.
+		// No copy is needed although the caller reuses b: Send encodes it at once, and no stats handler reads it.
 		if err := w.send(&pb.SnapshotResponse{RemainingBytes: remaining, Blob: chunk, Version: storageVersion}); err != nil {
 			return n, err
 		}

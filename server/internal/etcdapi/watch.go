@@ -182,7 +182,7 @@ func (ws *watchStream) cancel(id int64) error {
 	return ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(0), WatchId: id, Canceled: true})
 }
 
-// forget removes a watch from ws.watches, and from the account of its client.
+// forget removes a watch from ws.watches, and from its client's statistics.
 func (ws *watchStream) forget(id int64) {
 	if w := ws.watches[id]; w != nil {
 		w.held.Release()
@@ -219,9 +219,9 @@ func (ws *watchStream) sendBatch(ctx context.Context) (more bool, err error) {
 	return more, err
 }
 
-// sendEvents sends a batch to each of its watches. A revision that comes in parts is
-// sent as fragments, even if the client did not ask for them. Otherwise the client
-// would take the parts for several revisions. It takes over held, which may be nil.
+// sendEvents sends a batch of events to each of its watches. A revision that spans several batches is sent as
+// fragments, even if the client did not ask for them, so that the client doesn't mistake it for several revisions.
+// sendEvents takes ownership of the memory reservation held, which may be nil.
 func (ws *watchStream) sendEvents(b *kv.WatchBatch, held *budget.Reservation) error {
 	ws.record(b)
 	h := ws.headerAt(b.Revision)

@@ -26,7 +26,7 @@ type batchMemory struct {
 	granted chan *budget.Reservation // receives that memory; nil while no watch is paused
 }
 
-// pausedWatches wait for the memory for their next revision. Meanwhile, the stream serves its
+// pausedWatches are watches that wait for enough memory to send their next revision. Meanwhile, the stream serves its
 // other watches and its requests.
 type pausedWatches struct {
 	ids   []int64

@@ -35,7 +35,7 @@ func write[Resp response, Req any](ctx context.Context, s *Server, r Req, encode
 	return writeAs[Resp](ctx, s, c, r, encode)
 }
 
-// writeAs is write for a caller that is already known. ctx must have a deadline.
+// writeAs is like [write], for a caller that has already been identified. ctx must have a deadline.
 func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller, r Req, encode func(Req) ([]byte, error)) (Resp, error) {
 	var none Resp
 	cmd, err := encode(r)
@@ -102,8 +102,8 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 	return result, err
 }
 
-// goesFirst reports whether a write skips the queue because root may be using it to end an overload. Examples are a
-// compaction and the removal of a user. Many applications run as root, so only one range delete each second goes first.
+// goesFirst reports whether a write skips the queue because root may be using it to end an overload, for example a
+// compaction or a user's removal. Only one range delete per second may skip it, as many applications run as root.
 func (s *Server) goesFirst(caller kv.Caller, req any) bool {
 	switch r := req.(type) {
 	case *pb.PutRequest, *pb.TxnRequest, *pb.LeaseGrantRequest, *pb.LeaseRevokeRequest:

@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// writeWithValues is write for a request whose response may hold keys and values. The
-// state machine can't wait for memory, so the response is estimated and reserved before the
-// request is proposed. size is the method of estimate for this type of request.
+// writeWithValues is like [write], for a request whose response may hold keys and values. The state machine can't wait
+// for memory, so memory for the response is reserved before the request is proposed. size estimates how much this type
+// of request needs.
 func writeWithValues[Resp response, Req any](
 	ctx context.Context, s *Server, r Req, encode func(Req) ([]byte, error), size func(*estimate, Req) int64,
 ) (resp Resp, err error) {
@@ -22,8 +22,8 @@ func writeWithValues[Resp response, Req any](
 	if err != nil {
 		return resp, s.toGRPC(err)
 	}
-	// Most such writes return at most one key, as a compare-and-swap does. Looking it up would
-	// cost them a tenth more CPU time.
+	// Avoid measuring the response if possible. Most writes return at most one key, as a compare-and-swap does, and
+	// looking it up would cost 10% more CPU time.
 	var unmeasured int64
 	defer func() { s.cfg.Budget.EndUnmeasured(unmeasured) }()
 	e := estimate{measure: func(r *pb.RangeRequest) int64 {
