@@ -27,7 +27,7 @@ import (
 	"github.com/musterhq/muster/server/internal/snapshot"
 )
 
-// exportDir is the subdirectory in which Export prepares etcd's files. Export holds the lock of a node on it.
+// exportDir is the subdirectory in which Export prepares etcd's files. Export locks it like a node's data directory.
 const exportDir = "etcd-export.tmp"
 
 // checkNoExport returns an error if [Export] is running on a data directory.
@@ -50,10 +50,10 @@ type ExportOptions struct {
 
 // Exported describes the data directory that [Export] has made.
 type Exported struct {
-	// Unchanged is set if the directory was etcd's already. The other fields are then not set.
+	// Unchanged is set if the directory already was an etcd data directory. The other fields are then not set.
 	Unchanged bool `json:"unchanged,omitempty"`
-	// Original is set if the node had never served, so that the directory has etcd's own files again. Only MovedTo is
-	// then set too.
+	// Original is set if etcd's original files were put back, because the muster node had never served. Of the other
+	// fields, only MovedTo is then set.
 	Original bool `json:"original,omitempty"`
 
 	Name      string   `json:"name,omitempty"`
@@ -66,11 +66,11 @@ type Exported struct {
 	MovedTo   string   `json:"moved_to,omitempty"` // the subdirectory with the node's files
 }
 
-// Export turns the directory of a stopped node into a data directory of etcd with the node's current data. It moves the
-// node's files to a subdirectory. After a crash, the next call continues.
+// Export converts the directory of a stopped node into an etcd data directory with the node's current data. It moves
+// the node's files to a subdirectory. After a crash, the next call continues.
 //
-// etcd's cluster ID is a hash of the data and of the voters. So only members with the same data serve together, and
-// they need a majority of the node's voters, one of which has every acknowledged write.
+// The new etcd cluster ID is a hash of the data and the voters, so only members with identical data form a cluster.
+// They need a majority of the former voters, and any such majority includes one with every acknowledged write.
 func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, err error) {
 	if err := checkNoExport(dir); err != nil {
 		return out, err
@@ -148,8 +148,8 @@ func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, e
 	}, nil
 }
 
-// undoImport puts back the files from which a node was imported. They are current, because no cluster can have been
-// founded with this node.
+// undoImport puts back the etcd files from which a node was imported. They are still up to date, because the node has
+// never been part of a cluster.
 func undoImport(dir string, r *memberRecord, now memberDir) (Exported, error) {
 	if err := os.RemoveAll(filepath.Join(dir, r.EtcdFiles, markFile)); err != nil {
 		return Exported{}, err
@@ -158,8 +158,8 @@ func undoImport(dir string, r *memberRecord, now memberDir) (Exported, error) {
 	return Exported{Original: true, MovedTo: movedTo}, err
 }
 
-// handOver moves the node's files away, and returns where they are. If from is not "", handOver also replaces the
-// subdirectory "member" by the one in from. now describes the current subdirectory "member".
+// handOver moves muster's files out of etcd's way, and returns their new location. If from is not "", it also replaces
+// the subdirectory "member" by the one in from. The argument now describes the current "member".
 func handOver(dir string, r *memberRecord, now memberDir, from string) (string, error) {
 	var next memberRecord
 	switch {

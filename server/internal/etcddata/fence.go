@@ -11,11 +11,11 @@ import (
 	"github.com/musterhq/muster/server/internal/etcddir"
 )
 
-// stagingDir is the subdirectory in which fence prepares the next subdirectory "member".
+// stagingDir is the subdirectory in which [Start.fence] prepares the replacement for etcd's subdirectory "member".
 const stagingDir = "etcd-fence.tmp"
 
-// fence replaces etcd's files by the stub, and keeps them in a subdirectory. Otherwise an etcd that is started by
-// mistake, as kubeadm does at an upgrade, would serve them without the node's writes. fence updates r.
+// fence moves etcd's files to a subdirectory, leaves a stub file in place of the database, and updates r. Otherwise an
+// etcd that is started by mistake, as kubeadm does at an upgrade, would serve data that lacks muster's writes.
 func (s Start) fence(r *memberRecord) error {
 	dir, staging := s.Node.DataDir, filepath.Join(s.Node.DataDir, stagingDir)
 	node, err := lockNode(dir)
@@ -52,9 +52,8 @@ func (s Start) fence(r *memberRecord) error {
 	return nil
 }
 
-// swapMember carries out r.Swap, and saves r. After a crash, the next call continues. If etcd has run meanwhile,
-// swapMember leaves its files where they are, because they may have new writes. It also does nothing if
-// the next subdirectory was deleted.
+// swapMember replaces the subdirectory "member" as r.Swap describes, and saves r. After a crash, the next call
+// continues. It moves nothing if the replacement was deleted, or if etcd has run meanwhile and may have new writes.
 func (r *memberRecord) swapMember(dir string) error {
 	planned := r.Swap
 	in, out := filepath.Join(dir, planned.In), filepath.Join(dir, planned.Out)
@@ -99,7 +98,7 @@ func moveMember(from, to string) error {
 	return cmp.Or(fsys.SyncDir(fsys.OS, to), fsys.SyncDir(fsys.OS, from))
 }
 
-// unfenced adds advice to an error of moving the subdirectory "member".
+// unfenced adds advice for the operator to an error from moving etcd's subdirectory "member".
 func unfenced(dir string, err error) error {
 	if diskio.IsFull(err) {
 		return err

@@ -37,7 +37,8 @@ func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, 
 	source, err := inspectMember(from)
 	files, missing := from, []string{}
 	if err == nil && source.hasStub() {
-		// Until the node has founded its cluster, etcd's fenced files are current, and the import may be repeated.
+		// The import may be repeated until the node has founded its cluster, as etcd's old files are up to date until
+		// then.
 		r, _ := loadRecord(from)
 		if files = filepath.Join(from, r.EtcdFiles); r.EtcdFiles == "" || HasServed(from) || !hasNode(from) && !r.Importing {
 			return restore.Result{}, s.refuseStub()
@@ -68,7 +69,7 @@ func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, 
 	return out, nil
 }
 
-// checkTarget returns an error if dir has a node that an import of from must not replace.
+// checkTarget returns an error if dir holds a muster node that importing the etcd directory must not overwrite.
 func checkTarget(from, dir string) error {
 	if !hasNode(dir) {
 		return nil

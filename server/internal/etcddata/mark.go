@@ -50,17 +50,16 @@ const markNote = "muster keeps this member's current data beside this directory.
 type mark struct {
 	Note    string `json:"note"`
 	DataDir string `json:"data_dir"`
-	// ID is random, and changes at each start. A copy that overwrites files keeps their creation
-	// times, so only the ID shows that the files are now those of another member or an earlier start.
+	// ID is random, and changes each time the node starts. Copying over existing files keeps their creation times, so
+	// only the ID reveals that "member" was overwritten with another member's files or an older copy.
 	ID string `json:"id"`
-	// Sum is the checksum that etcd's database had when this mark was written; see [memberDir]. If etcd's database
-	// has another sum now, etcd has run on it or it was replaced, and the mark doesn't apply to it.
+	// Sum is the checksum that etcd's database had when markFile was written; see [memberDir]. A different checksum
+	// means that etcd has run on the database or that it was replaced, and markFile is then ignored.
 	Sum string `json:"sum,omitempty"`
 }
 
-// loadMark reads markFile, which shows that muster has used the subdirectory "member". now describes that
-// subdirectory. loadMark returns the zero mark if the file is missing, or etcd's database has changed since it was
-// written.
+// loadMark reads markFile, which shows that muster has used etcd's subdirectory "member". The argument now describes
+// that subdirectory. The result is zero if the file is missing, or if etcd's database has changed since it was written.
 func loadMark(dir string, now memberDir) (m mark, err error) {
 	b, err := os.ReadFile(filepath.Join(dir, markFile))
 	switch {
@@ -88,7 +87,7 @@ func renewMark(dir string) error {
 	if err != nil {
 		return err
 	}
-	// The record accepts both marks while the file is replaced, because a crash may leave either.
+	// Accept both the old and the new ID while markFile is replaced, because a crash may leave either.
 	r.Member, r.Marks = now, []string{now.mark.ID, next.ID}
 	if err := r.save(dir); err != nil {
 		return err
@@ -118,7 +117,7 @@ func writeStub(dir string) error {
 	return r.save(dir)
 }
 
-// createStub writes the stub in a data directory. It also creates an empty member/wal, for which k3s tests.
+// createStub writes a stub file at the path of etcd's database. It also creates an empty member/wal, which k3s checks.
 func createStub(dir string) error {
 	return cmp.Or(os.MkdirAll(filepath.Join(dir, "member", "wal"), 0o700), writeText(etcddir.Database(dir), stubText))
 }

@@ -1,19 +1,17 @@
-// Package etcddata lets a node start on a data directory that etcd has used, or that scripts for
-// etcd manage.
+// Package etcddata lets a node start on a data directory that etcd has used, or that scripts for etcd manage.
 //
-// etcd keeps everything in the subdirectory "member". Scripts replace that subdirectory to restore a
-// snapshot, and remove it to wipe a member. muster keeps its files beside it. So a record describes the
-// subdirectory that the node's files belong to, and each start checks whether it is still the same. If a
-// node is started with etcd's flags and has no subdirectory "member", muster creates one with a
-// placeholder file, so that it can notice a removal there too.
+// etcd keeps everything in the subdirectory "member". Scripts replace that subdirectory to restore a snapshot, and
+// remove it to wipe a member. muster keeps its files beside "member", so it stores a description of "member" in a file
+// (recordFile), and checks at startup whether that still matches. If a node is started with etcd's flags and has no
+// "member", muster creates one with a placeholder file, so that it can notice a removal there too.
 //
-// Other scripts copy or move only that subdirectory, which doesn't have the node's data. So muster leaves
-// a mark in it, and refuses to start where the mark is without the node's files. Installers of etcd test
-// for its database to see whether a member exists. So a stub takes the database's place as soon as the
-// node has founded or joined a cluster, or was restored.
+// Other scripts copy or move only "member", which doesn't have the node's data. So muster leaves a marker file in it
+// (markFile), and refuses to start if it finds the marker without the node's files. Installers of etcd test for etcd's
+// database to see whether a member exists. So muster puts a stub file at that path as soon as the node has founded or
+// joined a cluster, or was restored.
 //
-// etcd must not serve files that lack the node's writes. So before a node starts, the stub also takes the place of
-// etcd's files. Neither etcd's files nor a node's files are ever deleted, only moved to a subdirectory.
+// etcd must not serve files that lack the node's writes. So before a node starts, etcd's files are fenced: they are
+// replaced by the stub. Neither etcd's files nor a node's files are ever deleted, only moved to a subdirectory.
 package etcddata
 
 import (
@@ -33,7 +31,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service/reserve"
 )
 
-// Start describes the start of a node.
+// Start describes a node that is about to start, for [Prepare].
 type Start struct {
 	Node      *muster.Config
 	EtcdFlags bool   // the node is started with etcd's flags
@@ -41,10 +39,10 @@ type Start struct {
 	Log       *slog.Logger
 }
 
-// Prepare imports the subdirectory "member" if it has new files of etcd, and moves the node's files away
-// if that subdirectory was replaced or removed. If neither is safe, it returns an error that says what
-// the operator can do. Otherwise it fences etcd's files. Prepare may change how s.Node finds its cluster, and wrap
-// its OnEvent. After a crash, the next call continues.
+// Prepare readies a data directory before a node starts. It imports the subdirectory "member" if that has new etcd
+// files, and moves the node's files away if "member" was replaced or removed. If neither is safe, it returns an error
+// with advice for the operator. Otherwise it moves etcd's files so that etcd can't serve them. Prepare may change how
+// s.Node finds its cluster, and wrap its OnEvent. After a crash, the next call continues.
 func Prepare(ctx context.Context, s Start) error {
 	dir := s.Node.DataDir
 	if err := checkNoExport(dir); err != nil {
@@ -121,15 +119,14 @@ func KeepsNode(dir string) bool {
 		(r.describes(now) || r.Member.Content == nothing && !now.hasEtcdFiles()) && hasNode(dir)
 }
 
-// LacksNode reports whether dir has the subdirectory "member" of a node, but not that node's files.
+// LacksNode reports whether dir has a subdirectory "member" that a muster node has used, but not that node's data.
 // [Prepare] refuses such a directory.
 func LacksNode(dir string) bool {
 	r, now, err := load(dir)
 	return err == nil && !hasNode(dir) && r.isSeparated(now)
 }
 
-// withEtcdFiles prepares a start when the subdirectory "member" has etcd's files. If it imports them, it
-// updates r.
+// withEtcdFiles implements [Prepare] if the subdirectory "member" has etcd's files. If it imports them, it updates r.
 func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir) error {
 	dir := s.Node.DataDir
 	switch {
@@ -146,8 +143,8 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 		return s.explain(err)
 	}
 	defer etcd.Close()
-	// etcd's files replace the node's data only if etcdutl has restored them after the node's last start.
-	// Files with a mark are a copy of files that a node has imported before.
+	// etcd's files replace the node's data only if etcdutl restored them after the node last started. If they include
+	// markFile, they are a copy of files that muster has imported before.
 	isNew := !r.Member.hasEtcdFiles() || r.copied || r.isReplacedBy(now)
 	if r.Member.Content == nothing {
 		isNew = now.Created.After(muster.LastStart(dir))
@@ -174,8 +171,7 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 	return err
 }
 
-// withoutEtcdFiles prepares a start when the subdirectory "member" is missing, or muster has created it.
-// It updates r.
+// withoutEtcdFiles implements [Prepare] if the subdirectory "member" is missing or was made by muster. It updates r.
 func (s Start) withoutEtcdFiles(r *memberRecord, now memberDir) error {
 	dir := s.Node.DataDir
 	switch {
@@ -196,19 +192,18 @@ func (s Start) withoutEtcdFiles(r *memberRecord, now memberDir) error {
 	return r.adopt(dir, now)
 }
 
-// adopt notes in recordFile that the node's files belong to the current subdirectory "member", which now describes.
-// If that subdirectory is missing or empty, adopt first creates placeholderFile in it, so that a later removal can be
-// noticed.
+// adopt records in recordFile that the node's files belong to the current subdirectory "member". If that is missing or
+// empty, adopt first creates placeholderFile in it, so that a later removal can be noticed.
 func (r *memberRecord) adopt(dir string, now memberDir) (err error) {
 	member, statErr := os.Stat(filepath.Join(dir, "member"))
 	if isFile := statErr == nil && !member.IsDir(); now.Content == nothing && !isFile {
-		// A record must exist first: a placeholder without one is taken for a copy.
+		// Write recordFile first. Without it, the placeholder file would look like a copy from another node.
 		r.Member = now
 		if err := cmp.Or(r.save(dir), os.RemoveAll(filepath.Join(dir, markFile))); err != nil {
 			return err
 		}
-		// The placeholder must be durable before the record describes it. If a crash lost it, the next
-		// start would take that for a wipe.
+		// The placeholder file must be durable before recordFile describes it. If a crash lost the placeholder, the
+		// next startup would conclude that the member was wiped.
 		if err := writeText(filepath.Join(dir, placeholderFile), placeholderText); err != nil {
 			return err
 		}
@@ -223,8 +218,8 @@ func (r *memberRecord) adopt(dir string, now memberDir) (err error) {
 // wipe moves the node's files away, because the subdirectory "member" was removed.
 func (s Start) wipe(r *memberRecord) error {
 	dir := s.Node.DataDir
-	// An operator may have removed the subdirectory just to free the space of etcd's imported files. That must not
-	// lead to an empty cluster, even if it was done on all members.
+	// An operator may have removed "member" just to free the space of etcd's imported files. Then only allow joining,
+	// so that no empty cluster is founded even if that was done on all members.
 	joinOnly := r.hadEtcdFiles()
 	if joinOnly && (len(s.Node.Seeds) == 0 || isAlone(dir)) {
 		return s.refuseWipe()
@@ -256,8 +251,8 @@ func beforeRestore(dir string, log *slog.Logger) error {
 	return err
 }
 
-// confirm saves now in recordFile as the current state of the subdirectory "member". It does so only after an import
-// of etcd's data, which it marks as finished, or if the data directory was copied.
+// confirm saves the current state of the subdirectory "member" in recordFile. It does so only after an import of etcd's
+// data, which it marks as finished, or if the data directory was copied.
 func (r *memberRecord) confirm(dir string, now memberDir) error {
 	if !r.Importing && !r.copied {
 		return nil
@@ -271,7 +266,7 @@ func (r *memberRecord) confirm(dir string, now memberDir) error {
 func replaceNode(dir string, r *memberRecord, next memberRecord, log *slog.Logger) error {
 	next.Retired = r.Retired
 	if hasNode(dir) {
-		// The record of a running node must stay as it is.
+		// Don't change recordFile while a node is running.
 		if err := checkStopped(dir); err != nil {
 			return err
 		}
@@ -299,7 +294,7 @@ func resumeRecord(dir string, log *slog.Logger) (memberRecord, error) {
 	return r, err
 }
 
-// retire moves the files of the previous node to r.Retiring, and saves r.
+// retire moves the files of the node that is being replaced to the subdirectory r.Retiring, and saves r.
 func (r *memberRecord) retire(dir string, log *slog.Logger) error {
 	moved, err := muster.Retire(dir, r.Retiring)
 	if err != nil {
@@ -316,8 +311,8 @@ func (r *memberRecord) retire(dir string, log *slog.Logger) error {
 // hasNode reports whether a data directory has the files of a node.
 func hasNode(dir string) bool { return !muster.LastStart(dir).IsZero() }
 
-// hasServed returns false only if the node in dir was restored, and has not been a member of a cluster
-// since. A node that is running or damaged counts as one that has served. hasServed reads the whole log.
+// hasServed reports whether the node in dir may have served clients. It is false only for a restored node that has not
+// been in a cluster since, and true for a running or damaged node. It reads the whole log.
 func hasServed(dir string) bool {
 	stored, _ := muster.Inspect(dir)
 	return !stored.Restored

@@ -52,13 +52,14 @@ type memberDir struct {
 // hasStub reports whether the subdirectory "member" has muster's stub file in the place of etcd's database.
 func (m memberDir) hasStub() bool { return m.Sum == stubSum }
 
-// hasEtcdFiles reports whether the subdirectory has a database of etcd.
+// hasEtcdFiles reports whether the subdirectory "member" holds a real etcd database.
 func (m memberDir) hasEtcdFiles() bool { return m.Content == database && !m.hasStub() }
 
-// isMusters reports whether muster has created the subdirectory.
+// isMusters reports whether muster, rather than etcd, has created the subdirectory "member".
 func (m memberDir) isMusters() bool { return m.Content == placeholder || m.hasStub() }
 
-// memberRecord is the content of recordFile. It says which subdirectory "member" the node's files belong to.
+// memberRecord is the content of recordFile. It identifies the instance of etcd's subdirectory "member" that goes with
+// muster's data, so that a script's removal or replacement of "member" can be detected.
 type memberRecord struct {
 	Member memberDir `json:"member"`
 	// Created is the time at which recordFile was created. If the file has another time now, the whole
@@ -68,7 +69,7 @@ type memberRecord struct {
 	// replaced. Release 0.3.0 drops the list when it saves recordFile, and any ID is then accepted.
 	Marks []string `json:"marks,omitempty"`
 
-	// Importing is set until the node's files are complete.
+	// Importing is set while etcd's data is being imported, until the node's files are complete.
 	Importing bool `json:"importing,omitempty"`
 	// Retiring is the subdirectory to which the files of the previous node have yet to be moved, or "".
 	Retiring string `json:"retiring,omitempty"`
@@ -78,7 +79,7 @@ type memberRecord struct {
 	EtcdFiles string `json:"etcd_files,omitempty"`
 	// Imported is set if the node was imported from etcd's files in this data directory.
 	Imported bool `json:"imported,omitempty"`
-	// Retired lists the previous nodes, oldest first.
+	// Retired lists the nodes that used this data directory before and whose files were moved away, oldest first.
 	Retired []retiredNode `json:"retired,omitempty"`
 
 	// FixedFounders is set if etcd's list of members has priority over the configured seeds.
@@ -121,7 +122,7 @@ func (r *memberRecord) earlierData(dir string, now memberDir) string {
 	return ""
 }
 
-// hadEtcdFiles reports whether the node has taken the place of etcd's files.
+// hadEtcdFiles reports whether the data directory held etcd's data before the node took it over.
 func (r *memberRecord) hadEtcdFiles() bool { return r.Member.hasEtcdFiles() || r.EtcdFiles != "" }
 
 // wasRemoved reports whether the subdirectory "member" that r describes has been removed.
@@ -130,14 +131,14 @@ func (r *memberRecord) wasRemoved(dir string) bool {
 	return err == nil && r.Member.Content != nothing && now.Content == nothing
 }
 
-// isReplacedBy reports whether the subdirectory "member" was replaced: its current files, which now describes, have
-// another creation time than r has recorded. It returns false if the whole data directory was copied.
+// isReplacedBy reports whether the subdirectory "member" was replaced, that is, whether now.Created differs from the
+// creation time in r. It returns false if the whole data directory was copied.
 func (r *memberRecord) isReplacedBy(now memberDir) bool {
 	return !r.copied && !r.Member.Created.Equal(now.Created)
 }
 
-// describes reports whether the subdirectory "member", whose current state is now, is still the one that r has
-// recorded, with the same content.
+// describes reports whether the subdirectory "member" is still the one that r has recorded, with the same content. The
+// argument is its current state.
 func (r *memberRecord) describes(now memberDir) bool {
 	if now.mark.ID != "" && len(r.Marks) > 0 {
 		if !slices.Contains(r.Marks, now.mark.ID) {
@@ -150,8 +151,8 @@ func (r *memberRecord) describes(now memberDir) bool {
 	return r.Member.Content == now.Content && r.Member.Sum == now.Sum && !r.isReplacedBy(now)
 }
 
-// isSeparated reports whether the subdirectory "member", which now describes, belongs to a muster node but was copied
-// or moved without that node's files. Call it only if the data directory has no node.
+// isSeparated reports whether the subdirectory "member" belongs to a muster node, but was copied or moved without that
+// node's files. Call it only if the data directory has no node.
 func (r *memberRecord) isSeparated(now memberDir) bool {
 	switch {
 	case now.hasStub():

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/server/internal/etcddir"
 )
 
-// ErrCluster is the kind of the [Refusal] for the directory of one of several members of etcd.
+// ErrCluster is the Kind of the [Refusal] for a data directory from an etcd cluster with several members.
 var ErrCluster = fmt.Errorf("%w: it belongs to one of several members of an etcd cluster", muster.ErrData)
 
 // Refusal is an error with advice for the operator.
