@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// peerTimeout is how long a member waits for the status of another. Tests raise it.
+// peerTimeout is how long a member waits for another member's status. Tests raise it.
 var peerTimeout = time.Second
 
 // newAdmin returns the handler of the routes under /v1/.
@@ -45,8 +45,7 @@ func (s *Server) diskUsage() admin.DiskUsage {
 	return d
 }
 
-// clientOf returns a client for the client port of another member. Releases up to 0.2.0 tell their
-// status only there.
+// clientOf returns a client for another member's client port. Releases up to 0.2.0 serve their status only there.
 func (s *Server) clientOf(m cluster.Member) (*admin.Client, error) {
 	if m.ClientAddr == "" {
 		return nil, fmt.Errorf("%s has no client address", m.Name)

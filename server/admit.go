@@ -50,7 +50,7 @@ func (s *Server) newHandlers(metrics http.Handler) (clients, monitoring http.Han
 	return clients, monitoring
 }
 
-// serveRecorded calls next, and records the request in its client's account and in the audit log.
+// serveRecorded calls next, and records the request in the per-client statistics and in the audit log.
 func (s *Server) serveRecorded(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	s.api.CountHTTP(w, r, func(w http.ResponseWriter, r *http.Request) { s.audit.Serve(w, r, next) })
 }
@@ -74,7 +74,7 @@ func (s *Server) serveProgram(w http.ResponseWriter, r *http.Request, web *middl
 var errNotOwnCertificate = status.Error(codes.Unauthenticated,
 	"muster: "+gate.NeedsCertificate+" for this request; send it to an address whose certificate comes from the cluster")
 
-// admit calls next if the sender of a request has the permission that its route needs. Otherwise it responds.
+// admit calls next if the caller has the permission that the request's route needs, or else responds with an error.
 func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	req := route.RequestOf(r.Context())
 	if s.refusesWithoutStore(w, r, req.Rule) {
@@ -82,7 +82,7 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 	}
 	restricted := req.Permission == route.Root || req.Permission == route.Certificate || req.Permission == route.User
 	if restricted {
-		// Otherwise a client could pass the checks now, and send the body when it has lost its permission.
+		// Read the body first, so that a client can't pass the checks now and send it after losing its permission.
 		if err := readBody(r, req); err != nil {
 			e := admin.Error{Code: admin.CodeInvalid, Message: "read the body: " + err.Error(), Outcome: admin.DidNotHappen}
 			admin.WriteJSON(w, http.StatusBadRequest, e)
@@ -99,7 +99,7 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 		return
 	}
 	if err != nil {
-		// With Basic, a browser would open its own dialog in front of the console's.
+		// Ask for Bearer authentication. Basic would make a browser show its own login dialog over the console's.
 		refuse(w, err, "Bearer", "")
 		return
 	}
@@ -126,8 +126,8 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 	next(w, r)
 }
 
-// checkKeyring returns an error if r has a client certificate, and this node waits for a repair without its keyring.
-// The certificate then stands for the node's own cluster token, which the cluster may have revoked.
+// checkKeyring refuses client certificates while this node awaits a repair and lacks its keyring, the list of trusted
+// issuers. The certificate was then verified only against the node's own cluster token, which may have been revoked.
 func (s *Server) checkKeyring(r *http.Request) error {
 	if s.gate == nil || r.TLS == nil || len(r.TLS.VerifiedChains) == 0 || s.authority.Trust().Version > 0 {
 		return nil
@@ -138,8 +138,8 @@ func (s *Server) checkKeyring(r *http.Request) error {
 	return nil
 }
 
-// admitCertificate returns an error unless the sender of r has a certificate of the cluster that is valid in the
-// cluster's latest state.
+// admitCertificate returns an error unless r has a cluster-issued client certificate that is still valid according to
+// the cluster's latest state.
 func (s *Server) admitCertificate(r *http.Request) error {
 	if s.gate == nil || r.TLS == nil || len(r.TLS.VerifiedChains) == 0 {
 		return errNotOwnCertificate
@@ -179,7 +179,7 @@ func (b consoleBackend) Invoke(ctx context.Context, method string, req, resp any
 // for the audit log.
 func (s *Server) callerOf(r *http.Request) admin.Caller {
 	c := admin.Caller{User: cmp.Or(route.RequestOf(r.Context()).User, s.api.User(s.api.HTTPContext(r)))}
-	// Authentication may have been enabled since the request was admitted. Its user was then not checked.
+	// Check the role again: authentication may have been enabled after the request was admitted without a check.
 	if route.RequestOf(r.Context()).Permission == route.Root && !s.store.Auth().HasRole(c.User, "root") {
 		c.User = ""
 	}
@@ -205,7 +205,7 @@ func readBody(r *http.Request, req *route.Request) (err error) {
 	return err
 }
 
-// refuseNonRoot responds to a request that needs root or another user, and for which the etcd API has returned err.
+// refuseNonRoot writes the error response for a request that failed the check for root or a logged-in user with err.
 func refuseNonRoot(w http.ResponseWriter, r *http.Request, err error) {
 	message := ""
 	if r.Header.Get("Authorization") == "" {
@@ -218,8 +218,8 @@ func refuseNonRoot(w http.ResponseWriter, r *http.Request, err error) {
 	refuse(w, err, scheme, message)
 }
 
-// refuse responds to a request whose checks have returned the gRPC error err. If the sender lacks valid credentials,
-// the response asks for the given scheme of authentication, and has the message unless that is empty.
+// refuse writes the HTTP response for err, the gRPC error of an access check. If the caller lacks valid credentials,
+// the response asks for the given authentication scheme, and includes message if it is not empty.
 func refuse(w http.ResponseWriter, err error, scheme, message string) {
 	st := status.Convert(err)
 	e := admin.Error{Message: strings.TrimPrefix(st.Message(), "muster: "), Outcome: admin.DidNotHappen}

@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// While authentication is disabled, an address in plain text lets anybody issue certificates and add tokens. A
-// running cluster has such addresses while it moves to the token. What an anonymous caller gets there lasts only as long
-// as the address admits that caller anyway.
+// While authentication is disabled, anybody can issue certificates and add cluster tokens through a listener without
+// TLS. A running cluster has such listeners while it adopts a cluster token. Credentials obtained that way are revoked
+// once the listener stops admitting anonymous callers.
 
 // admitsAnonymous reports whether a caller without credentials acts as root at a local address, while
 // authentication is disabled.
@@ -22,7 +22,7 @@ func (s *Server) admitsAnonymous(local string) bool {
 	})
 }
 
-// accepts reports whether the listener at an address accepts connections to the address local.
+// accepts reports whether a socket bound to the address listener receives connections to the address local.
 func accepts(listener, local string) bool {
 	l, err1 := netip.ParseAddrPort(listener)
 	a, err2 := netip.ParseAddrPort(local)

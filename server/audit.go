@@ -23,11 +23,11 @@ type Audit struct {
 	// With "-", the program should ignore SIGPIPE. Otherwise that signal ends the program when the
 	// reader of its output has exited.
 	File string
-	// NoReads omits reads, unless the caller is refused. Watches and snapshots are still recorded.
+	// NoReads leaves reads out of the audit log, unless access is denied. Watches and snapshots are still recorded.
 	NoReads bool
 }
 
-// check returns an error if the file can't be opened.
+// check returns an error if the audit log's file can't be opened.
 func (a Audit) check(disk fsys.FS, dataDir string) error {
 	dir, _ := filepath.Abs(filepath.Dir(a.File))
 	dataDir, _ = filepath.Abs(dataDir)

@@ -49,8 +49,7 @@ func autoTLS(disk fsys.FS, dataDir string, hosts []string, now time.Time) (cert,
 	}
 	keyDER, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	err = cmp.Or(err, disk.MkdirAll(dir, 0o700))
-	// If the process ends between these two writes, the pair doesn't match and is
-	// replaced at the next start.
+	// A crash between these two writes leaves a mismatched key and certificate, which the next start replaces.
 	if err == nil {
 		err = writePEM(disk, key, &pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}, 0o600)
 	}

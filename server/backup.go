@@ -19,13 +19,13 @@ type Backup struct {
 	To string
 	// S3Endpoint is the URL of an S3-compatible server. Default: the environment, or AWS.
 	S3Endpoint string
-	// S3Region is the region of the bucket. Default: the environment, or what the server says.
+	// S3Region is the region of the bucket. Default: from the environment, or as reported by the S3 server.
 	S3Region string
 	// S3PathStyle puts the bucket in the path of requests, not in the host name.
 	S3PathStyle bool
-	// S3CAFile is a PEM file, on every member, with the authority of the server's certificate.
+	// S3CAFile is a PEM file with the CA that signed the S3 server's certificate. It must exist on every member.
 	S3CAFile string
-	// S3SSE is the server-side encryption: "AES256" or "aws:kms". "none" ends it. Default: as the bucket says.
+	// S3SSE is the server-side encryption: "AES256" or "aws:kms". "none" clears it. Default: the bucket's setting.
 	S3SSE string
 	// S3SSEKeyID is the key for "aws:kms". "none" returns to the default, which is the server's own key.
 	S3SSEKeyID string
@@ -35,14 +35,14 @@ type Backup struct {
 	// Keep is the retention policy. Default: "24h,7d,4w", which keeps every moment of 24 hours, one backup
 	// for each of 7 days, and one for each of 4 weeks.
 	Keep string
-	// Grace is the running time for which an expired file stays on the target. If it is negative, expired
-	// files are deleted at once. Default: 24 h.
+	// Grace is how long an expired backup file is kept before it is deleted, not counting the cluster's downtime. If it
+	// is negative, expired files are deleted at once. Default: 24 h.
 	Grace time.Duration
-	// MaxLoss is the time within which a change reaches the target. If it is negative, only full backups
+	// MaxLoss is the time within which a write is backed up. If it is negative, only full backups
 	// are taken. Default: 10 s.
 	MaxLoss time.Duration
-	// MaxPendingBytes limits the size of the compacted changes that the members keep while the target is
-	// unavailable. Above it, the changes are dropped and the backups have a gap. Default: 1 GiB.
+	// MaxPendingBytes limits how much compacted history the members keep for later upload while the backup target is
+	// unavailable. Above the limit, that history is dropped and the backups have a gap. Default: 1 GiB.
 	MaxPendingBytes int64
 	// EncryptTo lists public keys of age (age-encryption.org). Any one of the matching private keys can
 	// restore the backups. The single entry "none" ends encryption. Default: no encryption.

@@ -71,7 +71,7 @@ func (c *callbacks) addTo(cfg *muster.Config) {
 	}
 }
 
-// markNewCluster makes the node record an initial retention when it founds a cluster without data.
+// markNewCluster makes the node store an initial history retention setting when it founds an empty cluster.
 func (c *Config) markNewCluster(fs fsys.FS, node *muster.Config) {
 	next := node.OnEvent
 	node.OnEvent = func(e event.Event) {

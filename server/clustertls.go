@@ -16,14 +16,14 @@ import (
 	"github.com/musterhq/muster/server/internal/gate"
 )
 
-// clusterTLS reports whether the cluster's own authority issues the certificate of the client port.
+// clusterTLS reports whether the cluster's built-in CA issues the certificate of the client port.
 func (c Config) clusterTLS() bool { return c.Node.Token != "" && !c.TLS.on() }
 
-// forClusterServer returns the configuration for one connection of a client, with a certificate of the
-// cluster's authority for f.Names.
+// forClusterServer returns the TLS configuration for one client connection, with a server certificate for f.Names from
+// the cluster's built-in CA.
 func (f TLS) forClusterServer(authority *muster.Authority, hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	hosts := f.Names
-	// The machine may have got this address after the start.
+	// Add the connection's local IP address, which the machine may have acquired after the server started.
 	if local, ok := hello.Conn.LocalAddr().(*net.TCPAddr); ok && local.IP != nil && !slices.Contains(hosts, local.IP.String()) {
 		hosts = append(slices.Clip(hosts), local.IP.String())
 	}
@@ -78,7 +78,7 @@ func (c Config) clusterHosts(endpoints []*endpoint, advertised string) (out []st
 
 var dnsName = regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*\.?$`)
 
-// isHost reports whether a certificate can be valid for a host.
+// isHost reports whether host is an IP address or a DNS name that a certificate can list.
 func isHost(host string) bool { return net.ParseIP(host) != nil || dnsName.MatchString(host) }
 
 // newGate returns the checker of client credentials for the addresses whose certificate the cluster issues, or nil if
@@ -97,9 +97,9 @@ func (s *Server) newGate() *gate.Gate {
 	return g
 }
 
-// relayedTLS returns the TLS state of the HTTP request that the JSON gateway has turned into the call of ctx. It
-// returns nil for other calls. It also returns nil if the cluster doesn't issue the client certificates, because the
-// gateway accepts no other certificate as the identity of a user.
+// relayedTLS returns the TLS state of the original HTTP request if ctx belongs to a call from the JSON gateway, and nil
+// otherwise. It also returns nil unless the cluster issues the client certificates, because the gateway accepts only
+// those as a user's identity.
 func (s *Server) relayedTLS(ctx context.Context) *tls.ConnectionState {
 	if call := s.gateway.Call(ctx); call != nil && s.gate != nil {
 		return call.TLS()

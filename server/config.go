@@ -26,11 +26,10 @@ import (
 // Config configures a server. A field with the zero value has the default that its
 // comment states.
 type Config struct {
-	// Node configures the member. The server sets ClientAdvertise and Confidential itself. Answer
-	// gets only the requests whose first byte is 0x80 or more; the other types are the server's.
-	// The default of PeerHTTP answers GET /members and GET /version, as etcd's peer port does.
-	// MaxPendingBytes limits the memory of the requests above 32 KiB that are being served; further ones
-	// wait. Its default is an eighth of GOMEMLIMIT, from 8 to 160 MiB.
+	// Node configures the member. The server sets ClientAdvertise and Confidential itself. The Answer callback gets
+	// only peer requests whose first byte is 0x80 or more; lower values are reserved for the server. By default,
+	// PeerHTTP serves GET /members and GET /version, as etcd's peer port does. MaxPendingBytes limits the memory of
+	// in-flight requests above 32 KiB; further ones wait. Its default is an eighth of GOMEMLIMIT, from 8 to 160 MiB.
 	Node muster.Config
 
 	// Listen is the address for clients, host:port. Several addresses are separated by
@@ -91,7 +90,7 @@ type Config struct {
 	Audit Audit
 	// Backup configures the cluster's backups. Default: they stay as `muster backup set` has left them.
 	Backup Backup
-	// Etcd configures how the server takes the place of an etcd.
+	// Etcd configures how the server takes over the data directory of an etcd member that it replaces.
 	Etcd Etcd
 
 	// RequestTimeout bounds how long a request waits for a leader and a quorum.
@@ -196,8 +195,8 @@ type Limits struct {
 	// sent. Further requests for such responses wait. A response that is larger by itself is
 	// sent alone. Default: a quarter of GOMEMLIMIT, or 256 MiB if that is not set.
 	ResponseBytes int64
-	// MaxResponseBytes is the memory that one response may need. A request for a larger one is
-	// refused. With 0 or less there is no maximum.
+	// MaxResponseBytes is the maximum memory for a single response. A request that needs more is refused. With 0 or
+	// less there is no maximum.
 	MaxResponseBytes int64
 	// QuotaBytes is the maximum size of this member's store. When it is reached, the
 	// alarm NOSPACE is raised, and no member accepts puts until the alarm is cleared.
@@ -219,8 +218,9 @@ type AutoCompaction struct {
 	// Revisions is the number of revisions that are kept. As in etcd, compaction runs
 	// every five minutes.
 	Revisions int64
-	// Initial limits the setting to a cluster that was founded with it, and without data. An older, restored,
-	// imported or migrated cluster keeps its history. So Initial suits a default that also reaches existing installations.
+	// Initial applies auto-compaction only to a cluster that was created empty and with this setting. An older,
+	// restored, imported or migrated cluster keeps its history. Use it for a default that existing installations also
+	// receive.
 	Initial bool
 }
 
@@ -294,7 +294,7 @@ func (c Config) commandBytes() int {
 	return max(4<<20, c.Limits.RequestBytes+64<<10)
 }
 
-// monitoredCertificates returns the files that the metrics report on, by flag.
+// monitoredCertificates returns the certificate files that the metrics report on, keyed by flag name.
 func (c Config) monitoredCertificates() map[string]string {
 	return map[string]string{
 		"tls-cert": c.TLS.CertFile, "tls-client-cert": c.TLS.ClientCertFile,

@@ -11,11 +11,11 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// A restarted member may need a long time to catch up, or be unable to, as with a full disk. It can still serve
-// serializable reads and snapshots if nothing that decides about access has changed. It asks the leader for that.
+// A restarted member may be slow or unable to catch up, for example with a full disk. It can still serve serializable
+// reads and snapshots if the leader confirms that no users, roles, tokens or certificates have changed.
 
-// credentialsVersion returns a text that changes with the users, roles, tokens and certificates of this member.
-// Members of different releases compare it, so its form must stay the same.
+// credentialsVersion returns a value that changes whenever this member's users, roles, tokens or certificates change.
+// Members of different releases compare it, so its format must stay the same.
 func (s *Server) credentialsVersion() []byte {
 	var trust uint64
 	if s.authority != nil {
@@ -47,12 +47,12 @@ func (s *Server) leaderAgrees(ctx context.Context) bool {
 	return err == nil && bytes.Equal(current, s.credentialsVersion())
 }
 
-// usersInterval is the minimum time between two flushes for changes of users.
+// usersInterval is the minimum time between two flushes of the store that are caused by changes to users.
 const usersInterval = 250 * time.Millisecond
 
-// followUsers acts on each change of the store's users, until ctx ends. It has idle streams checked again, and flushes
-// the store. Without the flush, a member that is started alone after a crash might not know that the change was
-// committed. It would accept only what both states permit, and so neither the old nor the new password of root.
+// followUsers rechecks the permissions of idle streams and flushes the store whenever users change, until ctx ends.
+// Without the flush, a member that restarts alone after a crash might not know that the change was committed. It would
+// then permit only what both the old and the new state permit, and refuse both of root's passwords.
 func (s *Server) followUsers(ctx context.Context) {
 	for seen := s.store.Auth(); s.services.Changes.Await(ctx, service.NoTimeout, func() bool { return s.store.Auth() != seen }); {
 		seen = s.store.Auth()

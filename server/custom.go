@@ -39,8 +39,8 @@ type customService struct {
 	impl any
 }
 
-// newCustom collects the program's services and handlers, and returns an error if they conflict with each
-// other or with those of the server. gRPC would end the process, and package http would panic.
+// newCustom collects the embedding program's gRPC services and HTTP handlers. It returns an error if they conflict with
+// each other or with the server's own, which would otherwise make gRPC exit or package http panic.
 func newCustom(cfg Config) (*custom, error) {
 	c := &custom{services: map[string]customService{}, builtinServices: builtinServices, builtinPaths: builtinPaths}
 	if cfg.GRPC.Reflection {

@@ -33,14 +33,14 @@ const (
 	Unknown      = admin.Unknown
 )
 
-// Explain returns what a node waits for.
+// Explain returns the reasons why a node is waiting, as shown by `muster why`.
 //
 // Deprecated: Use [admin.Explain].
 func Explain(ctx context.Context, n Explains, all bool) WhyAnswer { return admin.Explain(ctx, n, all) }
 
-// WhyAlarms returns a reason for each alarm: what the alarm prevents, and how to clear it.
+// WhyAlarms explains each alarm for `muster why`: what the alarm prevents, and how to clear it.
 //
-// Deprecated: [Server.Why] includes these reasons.
+// Deprecated: [Server.Why] includes these explanations.
 func WhyAlarms(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
 	return alarm.Why(st, alarms)
 }

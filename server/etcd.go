@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/server/internal/etcdflags"
 )
 
-// ErrEtcdCluster is returned by [Start] for the data directory of one of several members of etcd, which only [Restore]
-// imports. It is a [muster.ErrData].
+// ErrEtcdCluster is returned by [Start] if the data directory belongs to an etcd cluster with several members. Only
+// [Restore] can import such a directory. The error matches [muster.ErrData].
 var ErrEtcdCluster = etcddata.ErrCluster
 
 // Etcd configures a server that takes the place of an etcd. The zero value is valid.
@@ -83,7 +83,7 @@ func ConfigFromEtcdFile(ctx context.Context, path string) (Config, error) {
 // command checks that both give the same configuration.
 func (c *Config) etcdFlags() *pflag.FlagSet {
 	n, peer, tls, trace := &c.Node, &c.Node.PeerTLS, &c.TLS, &c.Tracing
-	// Package etcdflags replaces an invalid value by the flag's default.
+	// Set the defaults, because package etcdflags falls back to a flag's default if its value is invalid.
 	c.Limits.TxnOps, c.Limits.RequestBytes = kv.MaxTxnOps, etcdapi.DefaultMaxRequestBytes
 	n.HeartbeatInterval, n.ElectionTimeout = 100*time.Millisecond, time.Second
 	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
@@ -140,8 +140,8 @@ func (c *Config) etcdFlags() *pflag.FlagSet {
 	return set
 }
 
-// prepareEtcdData imports and fences etcd's files in the data directory, if there are any. It may change how c.Node
-// finds its cluster.
+// prepareEtcdData imports any etcd files in the data directory, and moves them so that etcd can't serve them again. It
+// may change how c.Node finds its cluster.
 func (c *Config) prepareEtcdData(ctx context.Context) error {
 	log := cmp.Or(c.Node.Logger, slog.New(slog.DiscardHandler))
 	for _, w := range c.Etcd.Warnings {

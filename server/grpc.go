@@ -39,8 +39,7 @@ func (g GRPC) withDefaults() GRPC {
 	return g
 }
 
-// http2 returns the same settings for package http, which has no minimum time
-// between pings.
+// http2 converts g to the HTTP/2 settings of package http, which has no minimum time between pings.
 func (g GRPC) http2() *http.HTTP2Config {
 	return &http.HTTP2Config{
 		MaxConcurrentStreams: int(min(g.MaxConcurrentStreams, math.MaxInt32)), // package http replaces larger values by its default

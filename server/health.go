@@ -75,8 +75,8 @@ func (s *Server) readyChecks() (checks []check) {
 	return checks
 }
 
-// checkHealth returns an error if a condition that the caller selects keeps the member from serving, or if a read
-// fails.
+// checkHealth returns an error if the member can't serve requests, or if a test read fails. counts selects which of the
+// conditions that prevent serving are considered.
 func (s *Server) checkHealth(ctx context.Context, serializable bool, counts func(obstacle) bool) error {
 	if err := s.obstacles().first(counts); err != nil {
 		return err

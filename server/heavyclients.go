@@ -25,19 +25,19 @@ import (
 
 // This file tells operators which clients make requests wait, and which keys fill the store.
 
-// minQueueDelay is the wait for a turn above which `muster why` names the heaviest flow.
+// minQueueDelay is the queuing delay above which `muster why` names the client that causes the most load.
 const minQueueDelay = 50 * time.Millisecond
 
-// namesRule is the rule for seeing the names of users and keys in `muster why`.
+// namesRule is the access rule for seeing the names of users and keys in `muster why`.
 var namesRule = route.Rule{Permission: route.Root, State: route.SinceStart}
 
-// clientReason is a reason that is about a client, in two forms. Members send it to each other.
+// clientReason is a `muster why` entry about a client, with and without user and key names. Members exchange it.
 type clientReason struct {
 	Public event.Reason `json:"public"` // names only the host
 	Named  event.Reason `json:"named"`  // also names the user and the keys
 }
 
-// heavyClientsService returns the service that reports the queues of this member.
+// heavyClientsService returns the service that reports which clients cause requests to queue on this member.
 func (s *Server) heavyClientsService() service.Service {
 	respond := func(context.Context, cluster.NodeID, []byte) ([]byte, error) { return json.Marshal(s.clientReasons()) }
 	return service.Service{
@@ -53,7 +53,7 @@ func (s *Server) heavyClientsService() service.Service {
 	}
 }
 
-// queue describes the requests of one kind that wait for their turn.
+// queue describes the requests that are waiting for one resource, such as memory or CPU.
 type queue struct {
 	kind string
 	fair.Waiting
@@ -65,10 +65,10 @@ func (s *Server) queues() []queue {
 	return []queue{{"write", s.callbacks.backlog.Waiting()}, {"read", s.api.WaitingForScans()}, {"large request", unread}}
 }
 
-// clientReasons returns the reasons of this member whose names only root may see.
+// clientReasons returns this member's `muster why` entries that contain user or key names, which only root may see.
 func (s *Server) clientReasons() []clientReason {
 	reasons := s.heavyClients()
-	// With the alarm CORRUPT or a conflict, deletes and compactions could discard the last copy of some writes.
+	// Don't advise deletes or compaction while members' data or logs conflict: that could lose a write's last copy.
 	if public, named, ok := s.largest.Why(); ok && !slices.ContainsFunc(s.node.Why(), func(r event.Reason) bool {
 		return r.Code == event.CodeAlarmCorrupt || diagnose.IsConflict(r)
 	}) {
@@ -77,7 +77,7 @@ func (s *Server) clientReasons() []clientReason {
 	return reasons
 }
 
-// heavyClients returns the reasons about the clients that cause waits or unusual load on this member.
+// heavyClients returns `muster why` entries about the clients that cause waits or unusual load on this member.
 func (s *Server) heavyClients() (reasons []clientReason) {
 	for _, q := range s.queues() {
 		if f := q.Heaviest; q.Longest >= minQueueDelay && !q.Stalled {
@@ -140,7 +140,7 @@ func (s *Server) serveWhy(w http.ResponseWriter, r *http.Request) {
 	admin.WriteJSON(w, http.StatusOK, s.explain(r, all))
 }
 
-// explain is like [admin.Explain], but adds the reasons about heavy clients.
+// explain is like [admin.Explain], but also reports the clients that cause heavy load.
 func (s *Server) explain(r *http.Request, all bool) admin.WhyAnswer {
 	var why admin.WhyAnswer
 	var group sync.WaitGroup
@@ -181,7 +181,8 @@ func (s *Server) explain(r *http.Request, all bool) admin.WhyAnswer {
 	return why
 }
 
-// heavyClientsByMember returns the reasons about heavy clients of this member, or of all members that respond.
+// heavyClientsByMember returns the `muster why` entries about clients that cause heavy load: on this member or, if all
+// is true, on every member that responds.
 func (s *Server) heavyClientsByMember(ctx context.Context, all bool) map[cluster.NodeID][]clientReason {
 	if !s.cfg.storesData() {
 		return nil // the reasons contain keys
@@ -202,7 +203,7 @@ func (s *Server) heavyClientsByMember(ctx context.Context, all bool) map[cluster
 			heavy[resp.From] = reasons
 		}
 	}
-	// All members apply a slow write, but only one knows its caller.
+	// Drop duplicates: every member reports a slow write, but only the member that received it knows the client.
 	known := false
 	for _, reasons := range heavy {
 		known = known || slices.ContainsFunc(reasons, func(c clientReason) bool { return c.Public.Addr != "" })

@@ -40,7 +40,7 @@ func versions() Versions {
 	return Versions{version.Versions{Server: EtcdVersion, Cluster: etcdClusterVersion, Storage: etcdClusterVersion}, muster.Version}
 }
 
-// newHTTP returns a server that isn't running yet.
+// newHTTP returns an HTTP server for h, without starting it.
 func (s *Server) newHTTP(h http.Handler) *http.Server {
 	protocols := &http.Protocols{}
 	protocols.SetHTTP1(true)
@@ -127,7 +127,7 @@ func (s *Server) monitoringRoutes(metrics http.Handler) *http.ServeMux {
 	return mux
 }
 
-// routes returns the server's own handlers, without any checks. Package route has the rule for each pattern.
+// routes returns the server's own HTTP handlers, without access checks. Package route has each pattern's access rule.
 func (s *Server) routes(metrics http.Handler) *http.ServeMux {
 	mux := s.monitoringRoutes(metrics)
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
@@ -206,7 +206,7 @@ func (s *Server) addProfiles(mux *http.ServeMux) {
 	s.log.Info("serving profiles of this process", "path", path)
 }
 
-// serveCommandLine is like [pprof.Cmdline], but leaves out the token.
+// serveCommandLine is like [pprof.Cmdline], but redacts the cluster token.
 func (s *Server) serveCommandLine(w http.ResponseWriter, _ *http.Request) {
 	line := strings.Join(os.Args, "\x00")
 	if token := strings.TrimSpace(s.cfg.Node.Token); token != "" {

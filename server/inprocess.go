@@ -33,7 +33,7 @@ const inProcessBuffer = 256 << 10
 // contexts end. A restarted server needs a new client.
 func (s *Server) DialOptions() []grpc.DialOption {
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
-		// A call such as Defragment names a member by its endpoint, and must not go to another member.
+		// Refuse other addresses: a call such as Defragment is meant for the member at the dialled endpoint.
 		if addr != InProcess && addr != inProcessAddr {
 			return nil, fmt.Errorf("muster: an in-process client can't reach %s; its only endpoint is server.InProcess", addr)
 		}
@@ -46,9 +46,8 @@ func (s *Server) DialOptions() []grpc.DialOption {
 	return []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials())}
 }
 
-// Node is the node of a server. It has all methods of [muster.Node], except that it refuses Propose, Commit and
-// CommitAll. The server stops when its node does. Requests of an etcd client are not limited to the term of
-// [muster.Node.Lead].
+// Node is the server's [muster.Node], except that it refuses Propose, Commit and CommitAll. The server stops when its
+// node does. etcd client requests made inside [muster.Node.Lead] may still succeed after that leadership has ended.
 type Node struct{ *muster.Node }
 
 // Node returns the server's node.

@@ -50,23 +50,23 @@ func (n instrumentedNode) checkData() error {
 	return n.services.CheckData()
 }
 
-// Propose passes the command to the node, and counts failed proposals in the metrics. While backups are on,
-// it adds the time to the command. That time lies between the client's request and the response, so a restore
-// to a moment has every write that was acknowledged before it, and none that was sent after it.
+// Propose passes the command to the node, and counts failed proposals in the metrics. While backups are on, it adds a
+// timestamp to the command. The timestamp lies between the client's request and the response, so a point-in-time
+// restore has every write that was acknowledged before that time, and none that was sent after it.
 func (n instrumentedNode) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
 	r, err := n.member.Propose(ctx, n.stamp(ctx, command))
 	n.countFailure(err)
 	return r, err
 }
 
-// Commit is like Propose for [muster.Node.Commit].
+// Commit wraps [muster.Node.Commit] with the same metrics and timestamps as Propose.
 func (n instrumentedNode) Commit(ctx context.Context, command []byte) (uint64, error) {
 	index, err := n.member.Commit(ctx, n.stamp(ctx, command))
 	n.countFailure(err)
 	return index, err
 }
 
-// CommitAll is like Propose for [muster.Node.CommitAll].
+// CommitAll wraps [muster.Node.CommitAll] with the same metrics and timestamps as Propose.
 func (n instrumentedNode) CommitAll(ctx context.Context, commands [][]byte) (uint64, error) {
 	if j := n.services.Store.Journal(); j.State().On {
 		now, stamped := n.services.StampTime(ctx).UnixNano(), make([][]byte, len(commands))
@@ -102,7 +102,7 @@ func (n instrumentedNode) ReadIndex(ctx context.Context) (uint64, error) {
 	return i, err
 }
 
-// instrumentedStore measures reads.
+// instrumentedStore wraps the store to record the duration of reads in the metrics.
 type instrumentedStore struct {
 	*kv.Store
 	metrics *metrics.Metrics

@@ -71,7 +71,7 @@ func (s *port) drain(ctx context.Context) {
 		return s.httpBytes.Sent.Load(), s.inProcess.Busy() || s.inFlight.Load() > 0
 	})
 	s.closeHTTP()
-	// A client dials again as soon as it gets GOAWAY. If that succeeded, it would send requests that nobody serves.
+	// Close the listener first. A client redials as soon as it gets GOAWAY, and would send requests that nobody serves.
 	_ = s.listener.Close() // errors of closed connections don't matter
 	go func() {
 		defer close(grpcDone)

@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/admin"
 )
 
-// protection returns how the two ports of this member are protected now.
+// protection describes the current encryption and authentication of this member's client and peer ports.
 func (s *Server) protection() admin.Protection {
 	clients, _, _ := s.cfg.endpoints() // Start has checked them
 	return admin.Protection{
@@ -16,7 +16,7 @@ func (s *Server) protection() admin.Protection {
 	}
 }
 
-// clientProtection describes the addresses for clients. users says whether authentication is enabled.
+// clientProtection describes how the client addresses are secured. users says whether authentication is enabled.
 func (c Config) clientProtection(endpoints []*endpoint, users bool) admin.PortProtection {
 	if len(endpoints) == 0 {
 		return admin.PortProtection{Mode: admin.ModeClosed, Text: "no port"}

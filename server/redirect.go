@@ -134,7 +134,7 @@ func (r *redirect) decide(ctx context.Context) error {
 	}
 	var members []cluster.NodeID
 	for _, m := range st.Members {
-		// The clients of the voting region don't know the remote members.
+		// Don't redirect from the voter zones to a member outside them, which the clients there don't know.
 		usable := m.Connected && (!st.Policy.IsRemote(m.Member) || st.Policy.IsRemote(st.Self))
 		if m.ID != st.Self.ID && usable && (askAll || m.ID == st.Leader) {
 			members = append(members, m.ID)
@@ -204,7 +204,7 @@ func askEarlierRelease(ctx context.Context, m *service.Member, id cluster.NodeID
 }
 
 // decideOutsideCluster decides whether to redirect clients while this node is founding, joining or being repaired. It
-// sends clients away only after the cluster has existed for maxLag. Until then, requests wait.
+// redirects them only after the cluster has existed for maxLag. Until then, requests wait.
 func (r *redirect) decideOutsideCluster() error {
 	switch {
 	case !r.clusterExists():

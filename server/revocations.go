@@ -22,15 +22,15 @@ func (r revocations) Review(ctx context.Context) error {
 	return r.Authority.Review(ctx, func() pki.Users { return r.store.Auth() })
 }
 
-// CheckRevoked implements gate.Revocations. It includes what the next review will revoke because of its origin,
-// even if the command that enables authentication is only in this member's log.
+// CheckRevoked implements gate.Revocations. It also reports a certificate that [muster.Authority.Review] is about to
+// revoke because of who obtained it, even if the command that enables authentication is not applied yet.
 func (r revocations) CheckRevoked(ctx context.Context, cert *x509.Certificate) (bool, error) {
 	revoked, err := r.Authority.CheckRevoked(ctx, cert)
 	return revoked || r.Unauthorized(cert, r.store.AuthOutlook(math.MaxUint64).Common), err
 }
 
 // reviewCredentials calls [muster.Authority.Review] after each change of users or credentials, until ctx ends. That
-// covers a crash, a migration, and requests to a member of an earlier release.
+// makes up for revocations that were missed in a crash, in a migration, or by a member of an earlier release.
 func (s *Server) reviewCredentials(ctx context.Context) {
 	type state struct {
 		users *kv.Auth

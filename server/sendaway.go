@@ -26,7 +26,7 @@ var notSent = status.Error(codes.Unavailable, "there is no connection available"
 
 var errJoining = errors.New("it has not received the cluster's data yet")
 
-// whyTrailer is the trailer in which a client that gets notSent finds the cause.
+// whyTrailer is the gRPC trailer that tells a client why it was redirected to another member.
 const whyTrailer = "muster-why-bin"
 
 // options returns the interceptors that redirect clients to other members while this one can't serve.
@@ -49,8 +49,9 @@ func (r *redirect) keeps(rule route.Redirect) bool {
 	}
 }
 
-// refusesAsDuplicate reports whether this member's cluster is a duplicate, and a request is not one with which an
-// operator looks at the member or saves its data. Clients would take their endpoints from the list of members.
+// refusesAsDuplicate reports whether to refuse a request because this member is in an accidental second cluster. Only
+// requests that inspect the member or save its data are served. MemberList is refused too, because clients would take
+// their endpoints from it.
 func (r *redirect) refusesAsDuplicate(method string, rule route.Redirect) bool {
 	return (rule != route.Keep || method == pb.Cluster_MemberList_FullMethodName) && r.s.node.Glance().Duplicate
 }
@@ -116,8 +117,7 @@ func (r *redirect) isJoining() bool {
 	return !g.ClusterID.IsZero() && g.Applied == 0 && g.Leader != g.Self
 }
 
-// awaitVerdict gives a member whose disk is full, or about to fill up, the time to find a member to which it can
-// redirect its clients.
+// awaitVerdict waits for the decision whether to redirect clients, on a member whose disk is full or about to fill up.
 func (r *redirect) awaitVerdict(ctx context.Context) {
 	v := r.verdict.Load()
 	if v.cause != nil || len(r.s.node.Status().Members) < 2 {
@@ -131,8 +131,8 @@ func (r *redirect) awaitVerdict(ctx context.Context) {
 	}
 }
 
-// stream refuses new streams while clients are redirected to other members, and ends the watches, which would get no
-// more events.
+// stream is an interceptor that refuses new streams while clients are redirected to other members. It also ends open
+// watches, which would get no more events.
 func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	rule := route.OfRPC(info.FullMethod, nil).Redirect
 	if r.refusesAsDuplicate(info.FullMethod, rule) {
@@ -159,8 +159,8 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 		}
 	})()
 	err := next(srv, etcdapi.StreamWithContext{ServerStream: stream, Ctx: ctx})
-	// This node may have begun to join a cluster while the stream waited. etcd's client would not retry a renewal
-	// after a timeout.
+	// Redirect the client if this node began to join a cluster while the stream waited. etcd's client would not retry a
+	// lease renewal after a timeout.
 	if rule == route.KeepWithData && status.Code(err) == codes.Unavailable && r.isJoining() {
 		return cannotServe(errJoining)
 	}

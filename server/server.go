@@ -366,8 +366,7 @@ func (s *Server) stopWithNode() {
 	close(s.done)
 }
 
-// stopThen begins to stop the server. When all files are closed, the server calls the function then, and
-// [Server.Err] returns its result.
+// stopThen begins to stop the server. The callback runs once all files are closed, and [Server.Err] returns its result.
 func (s *Server) stopThen(then func() error) {
 	s.afterStop.Store(&then)
 	go s.node.Close() //nolint:errcheck // the function then opens the directory, and reports damage
@@ -395,22 +394,21 @@ func (s *Server) WaitForVoters(ctx context.Context, voters int) error {
 // [muster.Node.Alive].
 func (s *Server) Alive(ctx context.Context) error { return s.node.Alive(ctx) }
 
-// Stop stops the server. The node transfers leadership, and requests in flight may
-// finish until ctx ends. Idle streams, and responses that clients don't read, are
-// ended within a second. Requests to Config.HTTPHandlers get at most
-// Config.RequestTimeout. While backups are on, the member takes up to four seconds to ship
-// the last changes. The node remains a member.
+// Stop stops the server. The node transfers leadership, and requests in flight may finish until ctx ends. Idle streams,
+// and responses that clients don't read, are ended within a second. Requests to Config.HTTPHandlers get at most
+// Config.RequestTimeout. While backups are on, the member takes up to four seconds to back up the last changes. The
+// node remains a member.
 func (s *Server) Stop(ctx context.Context) error {
 	s.leaving.Store(true)
-	// Hand over before requests are refused, so that clients lose no time. If that takes long, the node goes on with it
-	// after the requests have finished.
+	// Transfer the leadership before refusing requests, so that clients see no delay. A slow transfer continues after
+	// the pending requests have finished.
 	first, cancel := ctx, context.CancelFunc(func() {})
 	if deadline, ok := ctx.Deadline(); ok {
 		first, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
 	}
 	s.node.HandOver(first)
 	cancel()
-	// A request that waits for a quorum, or a long download, can use up ctx. The last changes must not wait for that.
+	// If draining is slow, back up the last changes meanwhile: a stuck request or a long download may outlast ctx.
 	flushed := make(chan struct{})
 	early := time.AfterFunc(2*idleTimeout, func() {
 		defer close(flushed)
@@ -455,7 +453,7 @@ func (s *Server) Err() error {
 // Status returns the member's current view of the cluster.
 func (s *Server) Status() *cluster.Status { return s.node.Status() }
 
-// Why returns what the member waits for.
+// Why returns the reasons why the member is waiting, as shown by `muster why`.
 func (s *Server) Why() []event.Reason { return s.node.Why() }
 
 // ClientAddr returns the address for clients: host:port, or https://host:port if the

@@ -25,15 +25,15 @@ type obstacle struct {
 	alarm bool
 	err   error
 
-	// local is set if other members may not have this obstacle, and requests would fail here. Clients are then sent
-	// to another member, if one can serve them.
+	// local is set if the condition makes requests fail on this member, but may not affect the others. Clients are then
+	// redirected to another member, if one can serve them.
 	local bool
 	// unexplained is set if nothing else in the output of `muster why` describes this condition. servingService then
 	// adds an entry for it.
 	unexplained bool
 }
 
-// The names of the health checks that an obstacle can fail. An alarm's check has the name of the alarm.
+// These are the names of the health checks that fail while a member can't serve. An alarm's check has the alarm's name.
 const (
 	checkStopping     = "not_stopping"
 	checkData         = "data_corruption"
@@ -48,7 +48,7 @@ const (
 // obstacles lists the conditions that keep a member from serving, in the order in which they are reported.
 type obstacles []obstacle
 
-// first returns the error of the first obstacle for which counts returns true, or nil.
+// first returns the error of the first condition in the list that satisfies the predicate, or nil.
 func (all obstacles) first(counts func(obstacle) bool) error {
 	if i := slices.IndexFunc(all, counts); i >= 0 {
 		return all[i].err
@@ -56,12 +56,12 @@ func (all obstacles) first(counts func(obstacle) bool) error {
 	return nil
 }
 
-// obstacles returns why this member can't serve now, or nothing if it can. All health checks, `muster why`, the metric
-// muster_serving and the client port follow from it. It does not block.
+// obstacles returns the conditions that keep this member from serving now, if any. The health checks, `muster why`, the
+// metric muster_serving and the redirection of clients all use this list. It does not block.
 func (s *Server) obstacles() obstacles {
 	all := s.obstaclesOf(s.node.Status())
-	// redirect notices the end of an obstacle only at its next check. Until then it still sends clients away, so the
-	// member must not report itself healthy.
+	// Report the member as unhealthy for as long as it redirects clients. After the cause has gone, that continues
+	// until the next periodic check.
 	if s.redirect.sendsAway() && all.first(isLocal) == nil {
 		err := errors.New("it has just recovered, and still sends its clients to the other members")
 		all = append(all, obstacle{check: checkLinearizable, err: err, unexplained: true})
@@ -99,7 +99,7 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 		add(obstacle{check: checkSerializable, err: etcdapi.ErrDuplicate})
 	}
 
-	// A stall is reported until the disk has been quick for a while. Clients are sent away only while the member lags.
+	// Report a disk stall until the disk has been fast for a while, but redirect clients only while the member lags.
 	switch {
 	case slices.ContainsFunc(why, diagnose.IsDiskFull):
 		add(obstacle{check: checkDisk, err: errors.New("the disk of this member is full"), local: true})
@@ -140,7 +140,7 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	if self.DueToVote || st.Joint && self.Replaces != 0 {
 		add(obstacle{check: checkVote, err: errors.New("this member replaces a voter, and doesn't vote yet"), unexplained: true})
 	}
-	// The same holds for a member that has missed writes, because it can't take over from the leader.
+	// A member that has missed writes is not ready either, because it can't take over from the leader.
 	if st.Degraded.Lacks(st.Self.ID) {
 		err := errors.New("this member lacks the latest writes, and the cluster needs its copy")
 		add(obstacle{check: checkVote, err: err, unexplained: true})
@@ -157,9 +157,9 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	return out
 }
 
-// makesUnready reports whether clients should use another member because of o. That is not so for the alarm NOSPACE:
-// it affects all members alike, and clients must still connect to free space and clear it. Nor is it so while
-// the policy refuses writes.
+// makesUnready reports whether clients should use another member because of o. It is false for the alarm NOSPACE, which
+// affects all members alike, and during which clients must still connect to free space. It is also false if the
+// cluster's policy refuses writes.
 func (o obstacle) makesUnready() bool {
 	return o.check != pb.AlarmType_NOSPACE.String() && o.check != checkCopies
 }
@@ -179,8 +179,9 @@ func (s *Server) isCaughtUp() bool {
 	}
 }
 
-// keepConnections keeps the connections for requests to other zones open while the cluster has voter zones. Opening
-// one to a new leader in the other region takes up to three round trips, in which a client may give up a short lease.
+// keepConnections keeps connections to the members in other zones open, if the policy restricts voters to some zones.
+// Connecting to a new leader in another region takes up to three round trips, in which a client may give up a short
+// lease.
 func (s *Server) keepConnections(ctx context.Context) {
 	for s.cfg.storesData() && wait.Tick(ctx, 2*time.Second) == nil {
 		st := s.services.Node.Status()

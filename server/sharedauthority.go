@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// This file protects the peer port if the members' authority signs for clients too. A valid certificate
-// then doesn't show that a node belongs to the cluster.
+// This file protects the peer port if the CA that signs members' certificates also signs those of clients. A valid
+// certificate then doesn't show that a node belongs to the cluster.
 
 var errUserCertificate error = wording.Error("it belongs to a user, and the same authority signs for clients and members; " +
 	"if it is a member's certificate, list the members' names in {--peer-cert-allowed-cn}")
@@ -64,7 +64,7 @@ func (c *Config) sharedPeerCredentials() *certs.Handshake {
 	if c.TLS.Auto { // its own certificate may not exist yet, and only its authorities matter here
 		clients.Files.Cert, clients.Files.Key, clients.Files.ClientCert = p.CertFile, p.KeyFile, ""
 	}
-	// If the credentials can't be compared, the safe assumption is that the authority is shared.
+	// If the certificates can't be loaded, assume to be safe that clients and members share a CA.
 	if loaded, err := clients.Load(x509.ExtKeyUsageServerAuth); err == nil && !peers.SharesAuthority(loaded) {
 		return nil
 	}

@@ -152,7 +152,7 @@ func (f TLS) warning() string {
 		strings.Join(weak, ", "))
 }
 
-// check returns an error if the files or the source can't be used.
+// check returns an error if the certificate files or f.Source can't be used.
 func (f TLS) check() error {
 	if !f.on() || f.Auto { // with Auto, the files don't exist yet
 		return nil
@@ -182,9 +182,9 @@ func (f TLS) withProtocols(c *tls.Config) *tls.Config {
 	return c
 }
 
-// forClient returns the configuration for requests to the client port of another member.
-// The responses are shown to people, and no decision depends on them. If this member has
-// authorities, one of them must have signed the other member's certificate.
+// forClient returns the TLS configuration for requests to another member's client port. The responses are only
+// displayed, and no decision depends on them. If this member has CAs configured, one of them must have signed the other
+// member's certificate.
 func (f TLS) forClient() (*tls.Config, error) {
 	if !f.on() {
 		return &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true}, nil //nolint:gosec // there is no authority

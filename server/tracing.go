@@ -45,7 +45,7 @@ func (t Tracing) validate() error {
 	return nil
 }
 
-// newTracer returns the tracer for a node that records its work in times. log may be nil.
+// newTracer returns a tracer that builds spans from the timestamps that the node records in times. log may be nil.
 func (t Tracing) newTracer(
 	ctx context.Context, node tracing.Node, times *timeline.Timeline, log *slog.Logger,
 ) (*tracing.Tracer, error) {

@@ -23,7 +23,7 @@ func (l Limits) responseBytes() int64 {
 	return budget.DefaultLimit
 }
 
-// waitingBytes returns the memory that large requests may hold. Further ones stay unread.
+// waitingBytes returns the memory limit for large requests in flight. Beyond it, further requests stay unread.
 func (c Config) waitingBytes() int64 {
 	const least, most = 8 << 20, 160 << 20
 	return cmp.Or(c.Node.MaxPendingBytes, max(min(debug.SetMemoryLimit(-1)/8, most), least, 3*int64(c.commandBytes())))

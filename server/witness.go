@@ -38,7 +38,7 @@ func (s *Server) servicesWithoutStore() []service.Service {
 	}
 }
 
-// logSize returns the size of the log in place of that of the store.
+// logSize returns the size of the Raft log, which a member without a store reports as its database size.
 func (s *Server) logSize() (total, used int64) {
 	size := s.node.Status().LogBytes
 	return size, size

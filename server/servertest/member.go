@@ -33,7 +33,7 @@ func (m *Member) Server() *server.Server { return m.host.Server() }
 // its data directory. Kill does nothing if the member is down. It may be called from any goroutine.
 func (m *Member) Kill() {
 	m.host.KillAndWait()
-	// Until a client has noticed the crash, it may send the test's next write there, and would not repeat it.
+	// Wait until the clients notice the crash. Otherwise the test's next write could go to this member and fail.
 	for began := time.Now(); m.conns.Load() > 0 && time.Since(began) < eventually.Timeout; {
 		time.Sleep(time.Millisecond)
 	}

@@ -59,8 +59,8 @@ func (a appender) Write(b []byte) (int, error) {
 	return a.WriteAt(b, info.Size())
 }
 
-// file appends lines to the file that has a given name at the time of the write. So the file may be
-// renamed, removed or truncated without a signal to this process.
+// file appends lines to a named file, and reopens it when the name refers to a different file. So log rotation can
+// rename, remove or truncate the file without signalling this process.
 type file struct {
 	disk    fsys.FS
 	name    string // empty for standard output
@@ -79,8 +79,8 @@ func newFile(disk fsys.FS, name string) *file {
 	return &file{disk: disk, name: name}
 }
 
-// Write appends whole lines. If it fails within a line, it removes that part from the file. Where that
-// is not possible, the next write begins with a line break. Without lines, Write only opens the file.
+// Write appends whole lines. If it fails in the middle of a line, it removes the partial line or, failing that, begins
+// the next write with a line break. If lines is empty, Write only opens the file.
 func (w *file) Write(lines []byte) (int, error) {
 	if err := w.open(); err != nil || len(lines) == 0 {
 		return 0, err

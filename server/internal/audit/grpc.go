@@ -104,7 +104,7 @@ func afterChecks(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grp
 	return resp, err
 }
 
-// stream records the requests of a streaming call. Handlers respond to requests in their order.
+// stream writes audit records for the requests of a streaming call. It relies on responses being in request order.
 type stream struct {
 	grpc.ServerStream
 	call
@@ -202,7 +202,8 @@ func (s *stream) setHiddenError(err error) {
 	s.hiddenErr = err
 }
 
-// end records the request that the handler was serving when it returned err, or that the stream was refused.
+// end is called when the stream's handler returns err. It writes an audit record for the request that was being served,
+// or for the refusal of the stream itself.
 func (s *stream) end(err error) {
 	req := s.takeRequest()
 	s.mu.Lock()

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// maxActionBytes limits the method and the path of a request together.
+	// maxActionBytes limits the combined length of the HTTP method and path in an audit record.
 	maxActionBytes = 1 << 10
 	// maxResponseBytes is how much of a response under /v1/ is examined.
 	maxResponseBytes = 64 << 10
@@ -41,7 +41,7 @@ func httpRequestOf(ctx context.Context) *httpRequest {
 	return r
 }
 
-// Serve calls next, and records the request if the rule of its route says so. r must come from [route.With].
+// Serve calls next, and writes an audit record if the request's route calls for one. r must come from [route.With].
 func (l *Log) Serve(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	if l == nil {
 		next(w, r)
@@ -151,7 +151,7 @@ func (l *Log) ConsoleRead(ctx context.Context, key, end []byte, err error) {
 	}
 }
 
-// response observes the response to an HTTP request.
+// response wraps a ResponseWriter to capture the outcome of an HTTP request for the audit log.
 type response struct {
 	route.StatusWriter
 	isChange bool

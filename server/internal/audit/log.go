@@ -40,8 +40,8 @@ const (
 	pause = 2 * time.Millisecond
 	// closeTimeout is how long a member that stops waits for pending records.
 	closeTimeout = time.Second
-	// reportTime is the duration above which a write is reported as hanging. It is also the time for
-	// which a loss is reported.
+	// reportTime is how long a write to the audit log may take before it is reported as hanging. It is also how long
+	// lost audit records continue to be reported.
 	reportTime = 5 * time.Second
 )
 
@@ -113,7 +113,7 @@ func (g *gap) add(other gap) {
 	g.count += other.count
 }
 
-// New returns a running log, or nil if cfg.File is empty. The Close function of [Log.Service] ends it.
+// New returns a running audit log, or nil if cfg.File is empty. To stop it, close the result of [Log.Service].
 func New(cfg Config) *Log {
 	if cfg.File == "" {
 		return nil

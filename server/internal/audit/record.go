@@ -16,7 +16,7 @@ const (
 	// maxRecordBytes is the size at which a record is truncated. It is enough for a request of the default
 	// maximum size in which each byte is escaped, so that a long key can't hide the keys after it.
 	maxRecordBytes = 12 << 20
-	// maxRefusedBytes is that size for a request that had no effect. Anybody can send such requests.
+	// maxRefusedBytes limits the audit record of a request that had no effect, because anybody can send those.
 	maxRefusedBytes = 16 << 10
 )
 
@@ -137,8 +137,8 @@ func (r *recordBuilder) verbatim(name, s string) {
 	r.b = append(b, '"')
 }
 
-// keys adds a key or a range of keys to the audit record, as etcd's requests give them. Keys are never changed, so that
-// no choice of a key hides it from the log.
+// keys adds a key and an optional range end to the audit record. Keys are never redacted, so a client can't hide a key
+// from the log by making it look like a secret.
 func (r *recordBuilder) keys(key, end []byte) {
 	r.verbatim("key", string(key))
 	r.verbatim("range_end", string(end))

@@ -39,7 +39,7 @@ func withoutCredentials(location string) string {
 		prefix, rest = scheme+"://", after
 	}
 	authority, _, _ := strings.Cut(rest, "/")
-	// A password may contain a slash, and then ends at an @ in what looks like the path.
+	// A password may contain a slash, so look for its closing @ in the path too.
 	switch at, hasColon := strings.LastIndex(rest, "@"), strings.Contains(authority, ":"); {
 	case strings.Contains(authority, "@"):
 		rest = rest[strings.LastIndex(authority, "@")+1:]

@@ -88,7 +88,7 @@ type entry struct {
 
 // record adds the audit record of a request, to which details adds the fields that depend on the action.
 func (l *Log) record(e entry, details func(*recordBuilder)) {
-	// Reads and requests without effect get half of the queue, so that a flood of them can't displace changes.
+	// Reads and failed requests may fill only half of the queue, so that they can't crowd out the records of writes.
 	size, queue := maxRefusedBytes, maxPending/2
 	if e.result == succeeded || e.result == started || e.result == unknown {
 		size = maxRecordBytes

@@ -30,7 +30,7 @@ func newSender(via, addr string, state *tls.ConnectionState) sender {
 	if state != nil && len(state.VerifiedChains) > 0 {
 		chain := state.VerifiedChains[0]
 		s.cert, s.serial = chain[0].Subject.String(), fmt.Sprintf("%X", chain[0].SerialNumber.Bytes())
-		// A client with a token signs its own certificate, so only the end of the chain identifies it.
+		// Record the root of the chain, because a client with a cluster token signs its own certificate.
 		s.authority = chain[len(chain)-1].Subject.String()
 	}
 	return s
@@ -59,8 +59,8 @@ func (l *Log) senderOf(ctx context.Context) (sender, bool) {
 	return newSender("grpc", p.Addr.String(), nil), true
 }
 
-// forward returns the context for a call of this process to itself. If an HTTP request has caused the
-// call, the context names its sender.
+// forward returns the context for a gRPC call that this process sends to itself. If the call serves an HTTP request,
+// the context identifies that request's client for the audit log.
 func (l *Log) forward(ctx context.Context) context.Context {
 	var s sender
 	if r := httpRequestOf(ctx); r != nil {

@@ -1,9 +1,8 @@
 package budget
 
-// The first waiter of a share may need much more than is free, and may wait long for a slow client. Meanwhile later
-// requests that fit overtake it. If they could do so for ever, the first waiter would starve. So they may use its
-// share only while the earlier reservations alone keep it from fitting. From then on it waits only for the requests
-// that have already overtaken it.
+// The request at the head of a queue may need much more memory than is free, and wait long for a slow client. Later
+// requests that fit may overtake it. To keep the head from starving, they may use its share of the budget only while
+// older reservations would block it anyway. After that, it waits only for the requests that have already overtaken it.
 
 // place reserves memory for r, which is first in its queue. The memory comes from r's own share of the budget, or from
 // the share for large responses. place reports whether there was enough.
@@ -71,15 +70,15 @@ func (b *Budget) admit() {
 		}
 	}
 	for _, s := range b.shares() {
-		// admit runs for each chunk that is sent, so it searches a queue only if that may succeed.
+		// Search the queue only if its smallest request could fit, because admit runs for every chunk that is sent.
 		if s.queue.Len() > 1 && b.roomOutOfTurn(s.queue.least, s) != nil {
 			b.admitOutOfTurn(s)
 		}
 	}
 }
 
-// admitOutOfTurn wakes the requests in the queue of s that may get memory ahead of the first one. The order
-// of their flows doesn't change.
+// admitOutOfTurn wakes the requests in the queue of s that may get memory ahead of the first one. The fair-queuing
+// order of their clients doesn't change.
 func (b *Budget) admitOutOfTurn(s *share) {
 	waiters := s.queue.All()
 	s.queue.least = waiters[0].Value.wants.bytes

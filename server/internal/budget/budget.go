@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// Small is the size in bytes up to which a response needs no reservation. For a message
-	// above this size, gRPC's own codec would take a buffer of at least 1 MiB.
+	// Small is the size in bytes up to which a response need not reserve memory. For a larger message, gRPC's own codec
+	// would take a buffer of at least 1 MiB.
 	Small = 32 << 10
-	// DefaultLimit is the size of a budget in bytes if nothing is known about the memory.
+	// DefaultLimit is the default size of a [Budget] in bytes, for a process whose memory limit is unknown.
 	DefaultLimit = 256 << 20
 )
 
@@ -72,11 +72,11 @@ func (b *Budget) Limit() int64 { return b.limit }
 // Close ends all waits with [ErrClosed], now and later. It may be called more than once.
 func (b *Budget) Close() { b.close() }
 
-// StartUnmeasured reports whether a request may skip computing the size of its response in advance. n is the largest
-// possible size in bytes; the actual size is usually small. The result is true while the unused part of the budget
-// covers the largest sizes of all such requests together. These requests make no other request wait.
+// StartUnmeasured reports whether a request may build its response without first measuring it and reserving memory. n
+// is the largest possible size in bytes; the actual size is usually small. The result is true while the free memory
+// covers the sum of n over all such requests. These requests never make others wait.
 //
-// If the result is true, the caller must charge a response that turns out to be large, and then call
+// If the result is true, the caller must pass a response that turns out to be large to [Account.Charge], and then call
 // [Budget.EndUnmeasured].
 func (b *Budget) StartUnmeasured(n int64) bool {
 	b.mu.Lock()
@@ -106,7 +106,7 @@ const (
 	Bulk              // reserves little, but keeps it while it sends a large response in parts
 )
 
-// Request describes a request or a stream.
+// Request describes the request or stream for which an [Account] reserves memory.
 type Request struct {
 	Client
 	Kind   Kind
@@ -124,7 +124,7 @@ type Account struct {
 	deadline time.Time     // while sending > 0, the client counts as stalled after this time
 }
 
-// Open returns an account for r. It need not be closed.
+// Open returns an Account through which the request r reserves memory. It need not be closed.
 func (b *Budget) Open(r Request) *Account { return &Account{budget: b, request: r} }
 
 // SetPrefix sets the key prefix that log messages show for the account's request.
@@ -146,9 +146,9 @@ func (a *Account) shareFor(n int64) *share {
 	}
 }
 
-// Reserve waits until n bytes are reserved. The errors are [ErrClosed], [ErrTooLarge] and that of ctx.
-// All other reservations of the account must be released or being sent. Reserve first waits
-// until those are sent, so a client that does not read gets no more memory.
+// Reserve waits until n bytes are reserved, or returns [ErrClosed], [ErrTooLarge] or the error of ctx. The account's
+// earlier reservations must be released, or belong to responses that are being sent. Reserve first waits for those
+// responses, so a client that does not read gets no more memory.
 func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
 	if most := a.budget.MaxResponse; most > 0 && n > most && a.request.Kind == Unary {
 		return nil, wording.Errorf("%w: it needs %d bytes, and {--max-response-bytes} is %d", ErrTooLarge, n, most)
@@ -187,7 +187,7 @@ func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
 	return nil, err
 }
 
-// whenIdle returns a channel that is closed when the account has no response in flight, or nil if that is so now.
+// whenIdle returns a channel that is closed once a has no response in flight, or nil if it has none now.
 func (a *Account) whenIdle() <-chan struct{} {
 	a.budget.mu.Lock()
 	defer a.budget.mu.Unlock()
@@ -197,7 +197,7 @@ func (a *Account) whenIdle() <-chan struct{} {
 	return a.idle
 }
 
-// wait returns nil when c is closed, or an error if ctx or the budget ends first.
+// wait returns nil when c is closed, or an error if ctx ends or b is closed first.
 func (b *Budget) wait(ctx context.Context, c <-chan struct{}) error {
 	select {
 	case <-c:
@@ -236,19 +236,19 @@ func (a *Account) Charge(n int64) *Reservation {
 	return r
 }
 
-// Fit calls build until its result fits into the memory that is reserved for it, and
-// returns the reservation. The reservation is nil if the result is small.
+// Fit calls build until its result fits into the memory that is reserved for it, and returns the reservation. The
+// reservation is nil if the result is small.
 //
-// The function build gets the number of bytes that it may keep, and returns the number
-// that its result needs. If that is more, it must keep nothing.
+// build receives the number of bytes allowed, and returns the number that its result needs. If it needs more than
+// allowed, it must discard the result.
 func Fit(ctx context.Context, open func() *Account, build func(allowed int64) (needed int64, err error)) (*Reservation, error) {
 	needed, err := build(Small)
 	if err != nil || needed <= Small {
 		return nil, err
 	}
 	a := open()
-	// The result may grow during the wait. Each new wait is for twice as much, so that a
-	// result that keeps growing is not put back into the queue for ever.
+	// The result may grow during the wait for memory. Double the reservation on each retry, so that a growing result is
+	// not queued again forever.
 	for allowed := needed + needed/16; ; allowed = max(needed+needed/16, 2*allowed) {
 		if most := a.budget.MaxResponse; most > 0 {
 			allowed = max(needed, min(allowed, most))
@@ -269,7 +269,7 @@ func Fit(ctx context.Context, open func() *Account, build func(allowed int64) (n
 
 func (b *Budget) shares() [3]*share { return [...]*share{&b.large, &b.medium, &b.watches} }
 
-// Totals are counted from the creation of a memory budget.
+// Totals holds the cumulative counters of a memory budget.
 type Totals struct {
 	Waits   uint64        // reservations that had to wait
 	Waited  time.Duration // the sum of the waits that have ended

@@ -20,8 +20,8 @@ func (b *Budget) scheduleCheck() {
 	}
 }
 
-// check runs at intervals while requests wait for memory. It disconnects the stalled clients that they wait for, and
-// writes to the log.
+// check runs periodically while requests wait for memory. It disconnects stalled clients that hold that memory, and
+// logs the waits.
 func (b *Budget) check() {
 	b.mu.Lock()
 	now, st := time.Now(), b.stats()
@@ -54,8 +54,8 @@ func (b *Budget) check() {
 }
 
 // takeStalled releases the memory that stalled clients hold and that other requests wait for, and returns the
-// connections to close. Closing the connection is the only way to make gRPC drop a message that it has queued. Some
-// request must be waiting.
+// connections to close. Closing the connection is the only way to make gRPC drop a queued message. Call takeStalled
+// only while a request is waiting.
 func (b *Budget) takeStalled(now time.Time) map[Conn]*usage {
 	stalled := map[Conn]*usage{}
 	for r := range b.held {

@@ -21,7 +21,7 @@ func (c Client) Host() string {
 	return c.Addr
 }
 
-// Flow returns the flow of the client's requests for a key.
+// Flow returns the fair-queuing key for this client, user and key prefix.
 func (c Client) Flow(user string, key []byte) fair.Flow {
 	return fair.Flow{User: user, Host: c.Host(), Prefix: string(fair.Prefix(key)), Conn: c.Conn}
 }

@@ -7,9 +7,9 @@
 //
 //   - A request that waits holds no reservation that only it can release, so there is no
 //     deadlock. The transport releases the messages that it has queued.
-//   - Flows take turns. A request that fits overtakes the first waiter, but uses the same share only while
-//     earlier responses keep that waiter from fitting anyway. So neither a large request nor a client with few
-//     requests starves.
+//   - Clients are queued fairly. A request that fits may overtake the head of the queue, but may use the memory that
+//     the head waits for only while earlier responses would block the head anyway. So neither a large request nor a
+//     client with few requests starves.
 //   - Large responses, medium ones and watches have separate shares of the budget. The
 //     latter two may also use the share of large responses on the same terms.
 //   - A response that is larger than its share is admitted when the share is unused.

@@ -13,7 +13,7 @@ import (
 const (
 	// callBytes is the memory that a request in flight needs besides its message, mostly for its goroutine.
 	callBytes = 16 << 10
-	// connParts limits the requests that one connection receives at a time to 1/connParts of the memory.
+	// connParts limits one connection to 1/connParts of the memory for receiving large requests.
 	connParts = 4
 	// maxReceiveTime is the time after which a request that is still being received counts as slow.
 	maxReceiveTime = 200 * time.Millisecond
@@ -54,9 +54,9 @@ type Inbound struct {
 	bytes, large int64
 }
 
-// Begin adds the request to in. bytes is the memory that the request's message holds, apart from that of
-// [Inbound.Reserve]. ok is false if the request must be refused: the memory is exhausted, and its connection holds at
-// least the average. The caller must call [Inbound.End] in either case.
+// Begin charges a new request to the Intake. bytes is the memory of its message, excluding what [Inbound.Reserve]
+// reserves. ok is false if the request must be refused, because memory is exhausted and its connection uses at least as
+// much as the average connection. The caller must call [Inbound.End] in either case.
 func (r *Inbound) Begin(in *Intake, conn Conn, bytes int64) (ok bool) {
 	*r = Inbound{intake: in, conn: conn, bytes: callBytes + bytes}
 	in.mu.Lock()
@@ -80,7 +80,7 @@ func (r *Inbound) Reserve(ctx context.Context, flow fair.Flow, n int64) (receive
 		in.conns[r.conn] = c
 	}
 	in.mu.Unlock()
-	// A client interleaves the requests that are being received. With too many, none would arrive in time on a slow link.
+	// Limit concurrent receives per connection: a client interleaves them, so on a slow link all could time out.
 	n, onConn := min(n, in.largeBytes), min(n, connBytes)
 	if err := c.receiving.Acquire(ctx, onConn); err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (r *Inbound) Reserve(ctx context.Context, flow fair.Flow, n int64) (receive
 		c.receiving.Release(onConn)
 		return nil, err
 	}
-	// Clients that send slowly, or have vanished, must not stop the large requests of all others.
+	// Move a slow receive to a separate memory pool, so that a slow or vanished client can't block other clients.
 	isSlow := make(chan bool, 1)
 	timer := time.AfterFunc(maxReceiveTime, func() {
 		ok := in.slow.TryAcquire(n)
@@ -127,7 +127,7 @@ func (r *Inbound) End() {
 	}
 }
 
-// Waiting describes the large requests that wait for memory, without those that wait behind others of their connection.
+// Waiting describes the large requests that wait for memory, except those queued behind their own connection's limit.
 func (in *Intake) Waiting() fair.Waiting { return in.large.Waiting() }
 
 // LargeBytes returns the memory for large requests.

@@ -20,8 +20,8 @@ type queue struct {
 	least int64 // no waiter wants fewer bytes
 }
 
-// add adds a waiter for r. All waiters have the same cost, so that a new waiter never becomes the first in the queue.
-// The budget is already keeping memory free for the first waiter.
+// add queues a waiter for r. All waiters get the same fair-queuing cost, so that a new one never displaces the head of
+// the queue, for which memory is already being kept free.
 func (q *queue) add(r *Reservation) *waiter {
 	req := r.account.request
 	w := &waiter{admitted: make(chan struct{}), wants: r}
@@ -41,7 +41,7 @@ func (q *queue) first() *waiter {
 	return nil
 }
 
-// admitFirst removes and wakes the first waiter, and gives the turn to the next flow.
+// admitFirst removes and wakes the first waiter, and advances the fair queue to the next client.
 func (q *queue) admitFirst() { close(q.Serve().Value.admitted) }
 
 // wake removes and wakes w.

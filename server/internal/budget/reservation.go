@@ -16,7 +16,7 @@ const (
 	maxCredit         = 15 * time.Second
 )
 
-// Reservation is a number of bytes of a memory budget.
+// Reservation is memory that one response has reserved from a [Budget].
 type Reservation struct {
 	account  *Account
 	share    *share // nil while it is not held
@@ -67,8 +67,8 @@ func (r *Reservation) release() {
 	r.stopSending()
 }
 
-// StopSending undoes [Reservation.StartSending]. It is for a stream that waits for the member between two messages, so
-// that its client doesn't count as stalled.
+// StopSending undoes [Reservation.StartSending]. A stream calls it while the server prepares the next message, so that
+// the client is not considered stalled.
 func (r *Reservation) StopSending() {
 	b := r.account.budget
 	b.mu.Lock()
@@ -120,8 +120,7 @@ func (r *Reservation) resize(n int64) {
 	b.admit()
 }
 
-// TryGrow raises the reservation to n bytes on the terms of [Account.TryReserve], and
-// reports whether it did.
+// TryGrow grows the reservation to n bytes unless memory is scarce, as in [Account.TryReserve]. It reports success.
 func (r *Reservation) TryGrow(n int64) bool {
 	b := r.account.budget
 	b.mu.Lock()
@@ -162,7 +161,7 @@ func (r *Reservation) Sent(n int) {
 	a.deadline = now.Add(min(credit, maxCredit))
 }
 
-// Track returns a writer that passes the response on to w, and reports the progress.
+// Track returns a writer that writes to w, and reports the bytes written to [Reservation.Sent].
 func (r *Reservation) Track(w io.Writer) io.Writer { return trackedWriter{w, r} }
 
 type trackedWriter struct {

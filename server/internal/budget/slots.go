@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/socket"
 )
 
-// Slots limits how many requests do some work at the same time. Waiting flows take turns, and none is refused. Its
-// methods are safe for concurrent use.
+// Slots is a semaphore with fair queuing: waiting clients take turns, and no request is refused. Its methods are safe
+// for concurrent use.
 type Slots struct {
 	processors bool // see NewProcessors
 
@@ -70,8 +70,8 @@ func (s *Slots) Acquire(ctx context.Context, f fair.Flow, cost time.Duration) er
 	return s.wait(ctx, newSlotWaiter(f, int64(cost), 1), s.queue.Add, 0)
 }
 
-// Yield gives up the caller's slot, and waits for the next turn of its flow. The caller goes before the other requests
-// of that flow, so that a flow has few unfinished ones. If ctx ends first, Yield returns the error of ctx, and the
+// Yield gives up the caller's slot, and waits for one again. The caller goes before other requests with the same
+// fair-queuing key f, so that few of them are half finished. If ctx ends first, Yield returns the error of ctx, and the
 // caller has no slot.
 func (s *Slots) Yield(ctx context.Context, f fair.Flow, cost time.Duration) error {
 	return s.wait(ctx, newSlotWaiter(f, int64(cost), 1), s.queue.AddFront, 1)
@@ -86,7 +86,7 @@ func newSlotWaiter(f fair.Flow, cost, slots int64) *fair.Waiter[slotWaiter] {
 	return &fair.Waiter[slotWaiter]{Flow: f, Cost: cost, Since: time.Now(), Value: slotWaiter{slots, make(chan struct{})}}
 }
 
-// wait queues w with the function add, frees held slots, and returns nil when w is admitted.
+// wait calls add to queue w, frees the slots that the caller holds, and returns nil once w has been given a slot.
 func (s *Slots) wait(ctx context.Context, w *fair.Waiter[slotWaiter], add func(*fair.Waiter[slotWaiter]), held int64) error {
 	s.mu.Lock()
 	add(w)

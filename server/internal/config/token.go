@@ -13,14 +13,14 @@ import (
 	"github.com/musterhq/muster/internal/textfile"
 )
 
-// tokenPattern matches a token, also if it is cut short or mistyped.
+// tokenPattern matches a cluster token or a witness token, even if it is truncated or mistyped.
 var tokenPattern = regexp.MustCompile(`(?i)muster1-(?:witness-)?[a-z0-9]{24,}`)
 
-// HideTokens returns text without the tokens in it. A token that was given in the wrong place, for example as
-// a file name, would otherwise appear in the error message.
+// HideTokens redacts the cluster tokens in text. A token that was given in the wrong place, for example as a file name,
+// would otherwise appear in the error message.
 func HideTokens(text string) string { return tokenPattern.ReplaceAllString(text, "muster1-...") }
 
-// ReadToken returns the token in a file. It returns an error if the file holds anything else.
+// ReadToken returns the cluster token in a file. It returns an error if the file holds anything else.
 func ReadToken(path string) (string, error) {
 	f, err := os.Open(path)
 	if err != nil && tokenPattern.MatchString(path) {
@@ -63,7 +63,7 @@ func DecodeToken(r io.Reader) (string, error) {
 	return CheckToken(text)
 }
 
-// CheckToken returns a token without the white space around it, or an error that says what is wrong with it.
+// CheckToken validates a cluster token, and returns it without surrounding white space.
 func CheckToken(token string) (string, error) {
 	if _, err := muster.ParseToken(token); err != nil {
 		if found := tokenPattern.FindAllString(token, 2); len(found) == 1 {

@@ -13,7 +13,7 @@ import (
 
 // This file defines flags whose values have a unit. Package units reads and prints the values.
 
-// Kind describes the values of a flag.
+// Kind is a flag type: it says how the flag's values are parsed and printed.
 type Kind[T any] struct {
 	Name   string // shown in the help: duration, size, periods or ttl
 	Parse  func(string) (T, error)
@@ -80,8 +80,7 @@ func TTL(flags *pflag.FlagSet, name string, seconds int64, usage string) *int64 
 	return &seconds
 }
 
-// Text returns a kind of flag whose value is checked by parse, but kept as it was typed. An empty value is
-// not checked.
+// Text returns a flag type that validates its value with parse, but stores it as typed. An empty value is not checked.
 func Text[T any](name string, parse func(string) (T, error)) Kind[string] {
 	check := func(text string) (_ string, err error) {
 		if text != "" {
@@ -112,7 +111,7 @@ func ValueError(err error) error {
 	return fmt.Errorf("%q is not a whole number, such as 3 or 1000", number.Num)
 }
 
-// FlagError returns an error of the command line, with the cause that [ValueError] gives.
+// FlagError rewrites an error from parsing the command line, so that it gives the plainer cause from [ValueError].
 func FlagError(err error) error {
 	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		return fmt.Errorf(`invalid argument %q for "--%s" flag: %w`, invalid.GetValue(), invalid.GetFlag().Name, ValueError(err))

@@ -74,7 +74,7 @@ type Console struct {
 
 // readRequest is a request that reads keys from the store.
 type readRequest interface {
-	// keys returns the keys as a request of the etcd API would name them.
+	// keys returns the range that the request reads, as a key and a range end of the etcd API.
 	keys() (key, end []byte)
 }
 
@@ -137,7 +137,7 @@ func handle[Req, Resp any](c *Console, f func(context.Context, Req) (Resp, error
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
-		// Writing fails when the client has disconnected.
+		// Write errors are ignored, because they mean that the client has disconnected.
 		switch encoded, held, err := call(w, r); {
 		case err != nil:
 			w.WriteHeader(httpStatus(err))

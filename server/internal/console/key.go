@@ -51,7 +51,7 @@ type getResponse struct {
 	Diff     string `json:"diff"` // replaces the value if the request has Against
 }
 
-// comparing lets one comparison run at a time, because each may need tens of megabytes.
+// comparing lets only one diff of two values run at a time, because each may need tens of megabytes.
 var comparing sync.Mutex
 
 // get returns the state of a key at a revision.

@@ -9,11 +9,11 @@ import (
 const (
 	// tableRows is the number of rows in one page of a table of leases or locks.
 	tableRows = 50
-	// maxCountedKeys is where the list of leases stops counting the keys of a lease.
+	// maxCountedKeys is the maximum number of keys that the web console counts for each lease.
 	maxCountedKeys = 1000
 )
 
-// table is one page of a list in the views of leases and locks.
+// table is one page of the web console's list of leases or locks.
 type table struct {
 	Rows       []row `json:"rows"`
 	Total      int   `json:"total"`           // the number of rows in all pages

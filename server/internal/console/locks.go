@@ -88,7 +88,7 @@ func (c *Console) listLocks(ctx context.Context, t *table, r locksRequest) error
 	return nil
 }
 
-// queue holds all keys with a lock's prefix. A client waits for every older one, even if no client has written it.
+// queue holds all keys with a lock's prefix. A lock's client waits for all older keys, even those of ordinary puts.
 type queue struct {
 	prefix   []byte
 	keys     []*mvccpb.KeyValue // oldest first, without values; nil if the queue is too long

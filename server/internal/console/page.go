@@ -56,7 +56,7 @@ func redirectToPage(w http.ResponseWriter, _ *http.Request) {
 	w.WriteHeader(http.StatusFound)
 }
 
-// refusalPage is a format with one argument. The page loads no files, because they would be refused too.
+// refusalPage is the HTML format string for [Refuse]. The page loads no files, because they would be refused too.
 const refusalPage = `<!doctype html>
 <html lang="en"><title>muster</title><meta name="viewport" content="width=device-width, initial-scale=1">
 <style>:root { color-scheme: light dark; font: 1rem/1.5 system-ui } main { max-width: 38rem; margin: 15vh auto; padding: 1rem }
@@ -67,7 +67,7 @@ pre { padding: 1rem; border-radius: .5rem; background: #8882; white-space: pre-w
 browser a certificate from <code>muster cert client</code>.</p></main></html>
 `
 
-// Refuse responds with a page that shows the reason, and names the command that opens the console.
+// Refuse responds with an HTML page that says why access is denied, and names the command that opens the console.
 func Refuse(w http.ResponseWriter, status int, reason string) {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'")

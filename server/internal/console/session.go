@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// user is the sender of a request, with the users and roles that apply to the request.
+// user is the caller of a web console request, with the auth state against which its permissions are checked.
 type user struct {
 	auth   *kv.Auth
 	caller kv.Caller

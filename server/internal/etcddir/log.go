@@ -91,7 +91,7 @@ func (d *Dir) interpret(l *raftLog, stored map[uint64]Member) error {
 	if known := max(d.applied, l.state.GetCommit()); known > d.LastIndex {
 		return fmt.Errorf("it ends at index %d, but etcd has committed index %d", d.LastIndex, known)
 	}
-	// The first leader has term 2, and only a restore makes a snapshot before that.
+	// The first leader has term 2, so a snapshot in term 1 can only come from `etcdutl snapshot restore`.
 	d.Restored = d.LastTerm == 1 && snap.GetIndex() > 0
 	if err := d.readSnapshot(snap, stored); err != nil {
 		return err
@@ -111,7 +111,7 @@ func (d *Dir) interpret(l *raftLog, stored map[uint64]Member) error {
 	return nil
 }
 
-// readSnapshot sets the members and d.HasV2Keys as of a snapshot.
+// readSnapshot sets d.Members and d.HasV2Keys to their values at the given Raft snapshot.
 func (d *Dir) readSnapshot(snap *walpb.Snapshot, stored map[uint64]Member) error {
 	d.Members = map[uint64]Member{}
 	if snap.GetIndex() == 0 {
@@ -156,8 +156,7 @@ func parseSnapshot(file []byte) (conf *raftpb.ConfState, hasV2Keys bool, err err
 	return snap.GetMetadata().GetConfState(), len(store.Root.Children["1"].Children) > 0, nil
 }
 
-// readEntry adds the effect of an entry to d. snapshot is the index as of which readSnapshot has
-// set the members.
+// readEntry applies a log entry to d. snapshot is the index of the Raft snapshot from which d.Members was loaded.
 func (d *Dir) readEntry(e *raftpb.Entry, snapshot uint64, stored map[uint64]Member) error {
 	method, path, v2 := parseV2(e.Data)
 	switch {

@@ -21,7 +21,7 @@ import (
 // the lower 56 bits and, if the top bit is set, the size of the padding in the next 3 bits. A record's checksum covers
 // the data of all records up to it. A length of 0 ends a file.
 
-// The types of records.
+// These are the types of records in etcd's WAL.
 const (
 	metadataRecord int64 = iota + 1
 	entryRecord
@@ -113,13 +113,13 @@ func isTorn(frame []byte, offset int64) bool {
 	return false
 }
 
-// segment builds the first file of a log.
+// segment builds the first file of a new etcd WAL.
 type segment struct {
 	file []byte
 	crc  uint32
 }
 
-// add appends a record.
+// add appends a WAL record to the segment.
 func (s *segment) add(kind int64, data []byte) {
 	s.crc = crc32.Update(s.crc, castagnoli, data)
 	record := marshal(&walpb.Record{Type: &kind, Crc: &s.crc, Data: data})
@@ -130,7 +130,7 @@ func (s *segment) add(kind int64, data []byte) {
 	s.file = slices.Concat(binary.LittleEndian.AppendUint64(s.file, header), record, make([]byte, padding))
 }
 
-// marshal encodes a message that has no strings, which can't fail.
+// marshal encodes m, which must have no string fields. Encoding such a message can't fail.
 func marshal(m proto.Message) []byte {
 	b, _ := proto.Marshal(m)
 	return b

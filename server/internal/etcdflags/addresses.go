@@ -186,10 +186,10 @@ func (t *translator) peers() {
 	}
 }
 
-// plainPeers implements [muster.PeerTLS.PlainPeers]: it reports whether the flags say that members speak
-// plain text. A new node believes --initial-cluster only if the list has https for the node itself.
-// Otherwise the list is older than the move to TLS, and etcd would not start with it. A node that has
-// data never believes the list, because nobody keeps it up to date after the first start.
+// plainPeers implements [muster.PeerTLS.PlainPeers]: it reports whether the flags say that other members don't use TLS.
+// A new node relies on --initial-cluster only if that lists an https URL for the node itself. Otherwise the list
+// predates the switch to TLS, and etcd would not start with it. A node that has data ignores the list, because nobody
+// updates it after the first start.
 func (t *translator) plainPeers() bool {
 	var othersPlain, ownSecure bool
 	for _, part := range split(t.given["initial-cluster"]) {

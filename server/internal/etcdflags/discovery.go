@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// restartDiscoveryTimeout limits discovery at a restart, when a node needs the result only if it has not
-// become a member yet.
+// restartDiscoveryTimeout is the timeout for discovery when a node restarts. It is short, because the result is needed
+// only if the node has not become a member yet.
 const restartDiscoveryTimeout = 2 * time.Second
 
 // planDiscovery sets t.Discover, and returns true, if a flag for discovery replaces --initial-cluster.

@@ -40,14 +40,14 @@ type Result struct {
 	NoCluster error
 	// ForceNew is the value of --force-new-cluster.
 	ForceNew bool
-	// Discover finds the initial members, and sets the flags for them. It is nil without etcd's flags for
-	// discovery. It calls report with what it waits for, and may change the other fields.
+	// Discover finds the initial members, and sets the flags for them. It is nil unless one of etcd's discovery flags
+	// is set. It calls report with progress messages, and may change the other fields of the Result.
 	Discover func(ctx context.Context, report func(string)) error
 	// Configure sets the fields of the node's configuration that have no flag.
 	Configure func(*muster.Config)
 }
 
-// translator sets the flags of `muster serve`.
+// translator translates etcd's flags into the flags of `muster serve`.
 type translator struct {
 	given    map[string]string // values of etcd's flags, by name
 	sources  map[string]string // the variable or the line of the file that gave each value; "" for the command line
@@ -95,7 +95,7 @@ func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func
 	}
 	file := set.String("config-file", env["ETCD_CONFIG_FILE"], "")
 	version := set.Bool("version", false, "")
-	// These are not flags of etcd, but muster's messages advise them.
+	// etcd lacks these flags. Accept them anyway, because muster's error messages recommend them.
 	joinOnly, witness := set.Bool("join-only", false, ""), set.Bool("witness", false, "")
 	err := set.Parse(args)
 	switch {
@@ -205,7 +205,7 @@ func (t *translator) configure(c *muster.Config) {
 	}
 }
 
-// copyGiven calls copy for each named flag that has a value.
+// copyGiven copies the value of each named etcd flag, if it is set, to its equivalent in `muster serve`.
 func (t *translator) copyGiven(names ...string) {
 	for _, name := range names {
 		if t.given[name] != "" {

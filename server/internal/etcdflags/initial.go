@@ -35,7 +35,7 @@ func hasStarted(dir string) bool {
 	})
 }
 
-// hasData reports whether dir has a snapshot, as the directory of every member has, or etcd's files.
+// hasData reports whether dir has etcd's files or a muster snapshot, which every member's directory has.
 func hasData(dir string) bool {
 	return slices.ContainsFunc([]string{"snapshot", "member/snap"}, func(name string) bool {
 		entries, err := os.ReadDir(filepath.Join(dir, name))

@@ -13,11 +13,11 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// A new node waits a second before it founds a cluster, in case it is a member whose disk was wiped; see
-// [muster.Config.Single]. This file skips that wait for the flags of test frameworks, such as envtest.
+// A new node waits a second before it founds a cluster, in case it is an existing member whose disk was wiped; see
+// [muster.Config.Single]. This file skips that wait if the flags look like those of a test framework, such as envtest.
 
-// isSolitary reports whether the flags describe a member that etcd could not have in a cluster with others. Such a
-// member has no name and advertises etcd's default peer URL, but listens on another port, and only on this machine.
+// isSolitary reports whether the flags would work in etcd only for a single-member cluster. Such a member has no name
+// and advertises etcd's default peer URL, but listens on another port, and only on this machine.
 func (t *translator) isSolitary() bool {
 	for _, flag := range []string{"name", "initial-cluster", "initial-advertise-peer-urls", "discovery-srv", "discovery-token"} {
 		if t.given[flag] != "" {
@@ -29,10 +29,11 @@ func (t *translator) isSolitary() bool {
 	})
 }
 
-// foundAtOnce configures a solitary member with the given peer port to found its cluster without a wait.
+// foundAtOnce makes a single node found its cluster without first waiting to hear from an existing one.
 //
-// Unlike etcd, muster advertises that port, so an operator can add members after all. The member records that outside
-// its data directory, and a later node with this port then waits as usual. An outdated record costs only that wait.
+// Unlike etcd, muster advertises the real peer port, so an operator can still add members. If that happens, the node
+// leaves a marker in the system's temporary directory, and later nodes with this port wait as usual. A stale marker
+// only costs that wait.
 func foundAtOnce(c *muster.Config, port string) {
 	record := filepath.Join(os.TempDir(), "muster-has-peers-"+port)
 	_, err := os.Lstat(record)

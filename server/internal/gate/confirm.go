@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/server/internal/route"
 )
 
-// The gate checks a certificate when a request arrives. The request may then wait until the member has caught up,
-// and the member may learn only now that the certificate has ended. So this file checks it again.
+// A client certificate is checked when a request arrives. While the request then waits for the member to catch up, the
+// member may learn that the certificate is no longer valid. So this file checks the certificate again.
 
 // maxStaleness is the maximum age of this member's last read index when it accepts a write from a client with a
 // certificate. It limits how long a revoked certificate can still write: the state machine checks the user of a
@@ -22,12 +22,12 @@ const maxStaleness = time.Second
 // valid. The caller must first wait until this member has caught up as far as rule requires. ctx must carry the
 // client's gRPC peer information.
 func (g *Gate) Confirm(ctx context.Context, rule route.Rule) error {
-	// The changes that only root may make have had a read index already, or need no quorum.
+	// Root-only changes don't count as writes here: they have already waited for a read index, or need no quorum.
 	isWrite := rule.Audit == route.Change && (rule.Permission == route.ByRequest || rule.Permission == route.User)
 	return g.confirm(ctx, rule, isWrite)
 }
 
-// confirm is like Confirm. If the request needs a quorum, confirm first makes sure that this member is not stale.
+// confirm checks the client certificate again. If needsQuorum is set, it first lets a stale member catch up.
 func (g *Gate) confirm(ctx context.Context, rule route.Rule, needsQuorum bool) error {
 	if g == nil || rule.Permission == route.Public {
 		return nil
@@ -91,7 +91,7 @@ func (g *Gate) confirmStream(srv any, stream grpc.ServerStream, info *grpc.Strea
 	return next(srv, confirmedStream{stream, g, rule})
 }
 
-// confirmedStream checks the certificate again when the only request of a stream arrives.
+// confirmedStream checks the client certificate again when the request of a server-streaming call arrives.
 type confirmedStream struct {
 	grpc.ServerStream
 	gate *Gate

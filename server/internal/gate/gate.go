@@ -86,8 +86,8 @@ type Gate struct {
 	Trusts      func(root *x509.Certificate) bool
 	Revocations Revocations
 	Users       HTTPUsers
-	// UsersAhead includes changes of users that are committed but not applied. It replaces Users for the gRPC methods
-	// that require [route.Predicted].
+	// UsersAhead is like Users, but includes changes that are committed and not yet applied. It is used for lease
+	// renewals and other gRPC methods that require [route.Predicted].
 	UsersAhead Users
 	Gateway    *gateway.Gateway
 	Clock      clock.Clock // decides when certificates expire
@@ -115,7 +115,7 @@ func suffices(users Users, chains [][]*x509.Certificate) bool {
 	if len(chains) == 0 {
 		return false
 	}
-	// Root exists whenever authentication is enabled. So its certificate also reaches a node that has no users yet.
+	// Root exists whenever authentication is enabled, so accept its certificate even before this node knows the users.
 	return userOf(chains) == "root" || users.KnowsUsers() && (!users.AuthEnabled() || users.HasUser(userOf(chains)))
 }
 
@@ -155,8 +155,8 @@ func (g *Gate) checkCertificate(ctx context.Context, chains [][]*x509.Certificat
 	return nil
 }
 
-// admit returns an error unless the client has a valid certificate that suffices for a request that needs the
-// permission p, or loggedIn returns true.
+// admit accepts a request that needs the permission p if the client's certificate is valid and sufficient, or if
+// loggedIn returns true. Otherwise it returns an error.
 func (g *Gate) admit(
 	ctx context.Context, users Users, conn budget.Conn, state *tls.ConnectionState, p route.Permission,
 	loggedIn func() (bool, error),
@@ -299,7 +299,7 @@ func (g *Gate) admitCall(ctx context.Context, method string) error {
 	if err != nil {
 		return err
 	}
-	// Who may change users could become root. A compaction belongs to the use of keys.
+	// Changes to users need root, since they could make the caller root. A compaction counts as ordinary key access.
 	p := rule.Permission
 	if strings.HasPrefix(method, "/"+pb.Auth_ServiceDesc.ServiceName+"/") && p == route.ByRequest {
 		p = route.Root

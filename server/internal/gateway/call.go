@@ -35,11 +35,10 @@ type largeMessage struct {
 	stop        func() bool // ends the wait for the end of the call
 }
 
-// callKey is the key of a call's ID in its gRPC metadata. The ID is random, so that no client
-// can name the call of another.
+// callKey is the gRPC metadata key for a [Call]'s ID. The ID is random, so that no client can guess another's.
 const callKey = "muster-gateway-call"
 
-// Call returns the call to which the context of a gRPC handler belongs, or nil.
+// Call returns the JSON gateway request on whose behalf a gRPC handler runs, or nil.
 func (g *Gateway) Call(ctx context.Context) *Call {
 	ids := metadata.ValueFromIncomingContext(ctx, callKey)
 	if len(ids) == 0 {
@@ -50,8 +49,8 @@ func (g *Gateway) Call(ctx context.Context) *Call {
 	return c
 }
 
-// IsRelayed reports whether the context of a gRPC handler names a call of a gateway. Unlike [Gateway.Call], it
-// does so also after the HTTP request has ended.
+// IsRelayed reports whether a gRPC handler's context belongs to a call from the JSON gateway. Unlike [Gateway.Call], it
+// still works after the HTTP request has ended.
 func IsRelayed(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, callKey)) > 0
 }
@@ -100,7 +99,7 @@ func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 	g.json.ServeHTTP(out, r)
 }
 
-// callMetadata returns the metadata by which the gRPC server finds the call of a request.
+// callMetadata returns the gRPC metadata by which the server finds the [Call] of an HTTP request.
 func callMetadata(ctx context.Context, _ *http.Request) metadata.MD {
 	return metadata.Pairs(callKey, ctx.Value(callContextKey{}).(*Call).id)
 }
@@ -162,7 +161,7 @@ func (w *callWriter) writeLarge(b []byte) error {
 	if !w.chunks {
 		return writeInPlace(r.Track(w.ResponseWriter), b, m.Message)
 	}
-	// Package http makes a chunk of each write, so the JSON must be in memory as a whole.
+	// Buffer the whole JSON: a message must be one HTTP chunk, and package http makes a chunk of each write.
 	var line bytes.Buffer
 	line.Grow(base64.StdEncoding.EncodedLen(proto.Size(m.Message)) + 4<<10)
 	if err := writeInPlace(&line, b, m.Message); err != nil {
@@ -177,7 +176,7 @@ func (w *callWriter) writeLarge(b []byte) error {
 	return err
 }
 
-// writeInPlace writes the JSON in b to w, with m in place of the empty message.
+// writeInPlace writes the JSON in b to w, and replaces the empty placeholder message in it by m.
 func writeInPlace(w io.Writer, b []byte, m proto.Message) error {
 	before, after, _ := bytes.Cut(b, []byte("{}")) // a stream wraps each message in another object
 	out := jsonWriter{Writer: bufio.NewWriterSize(w, 32<<10)}

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// wholeBytes is the size in protobuf up to which a message is left to package protojson.
+	// wholeBytes is the protobuf size up to which a message is encoded in one piece by package protojson.
 	wholeBytes = 256
 	// base64Bytes is how many bytes are encoded at a time. It is a multiple of three, so only
 	// the last piece is padded.

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// maxReadWait is the total time for which a request may wait for more of its body before it loses its slot.
+// maxReadWait is the total time that a request may wait for its body before it gives up its CPU slot for decoding.
 const maxReadWait = 20 * time.Millisecond
 
 // copies is the approximate ratio of the memory that a request needs to the size of its JSON.
@@ -18,8 +18,8 @@ const copies = 3
 // largeBody is the body of a unary request that may be large.
 //
 // Decoding a megabyte of JSON takes milliseconds and several megabytes of memory, and happens before the request
-// reaches any queue of the gRPC server. So a large body is read only while the request has a slot. Before
-// that, it waits for memory.
+// reaches any queue of the gRPC server. So a large body is read only after the request has reserved memory, and while
+// it holds one of a limited number of CPU slots.
 type largeBody struct {
 	io.ReadCloser
 	request *http.Request
@@ -56,7 +56,7 @@ func (b *largeBody) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-// awaitTurn waits for memory, unless the request has it already, and then for a slot.
+// awaitTurn reserves memory for the request, unless it has some already, and then waits for a CPU slot for decoding.
 func (b *largeBody) awaitTurn() (err error) {
 	ctx, client := b.request.Context(), budget.HTTPClient(b.request)
 	flow := client.Flow("", nil)
@@ -72,7 +72,7 @@ func (b *largeBody) awaitTurn() (err error) {
 	return b.slots.Acquire(ctx, flow, 1)
 }
 
-// endDecoding frees the slot. The rest of the body needs none, because it is discarded.
+// endDecoding releases the request's CPU slot. The rest of the body is discarded without being decoded.
 func (b *largeBody) endDecoding() {
 	if b.hasSlot {
 		b.slots.Release()
@@ -83,7 +83,7 @@ func (b *largeBody) endDecoding() {
 	b.hasSlot, b.decoded, b.received = false, true, nil
 }
 
-// end frees all that the finished request holds.
+// end releases the memory and the CPU slot of a finished request.
 func (b *largeBody) end() {
 	b.endDecoding()
 	b.inbound.End()

@@ -60,8 +60,8 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	conn, err := websocket.Accept(w, r, &websocket.AcceptOptions{
 		Subprotocols:       []string{"Bearer"},
 		InsecureSkipVerify: true, // package middleware has checked the origin
-		// If a pong can't be sent within five seconds, the library closes the WebSocket. So
-		// none is sent while a client is slow to receive a message.
+		// Skip the pong while a message is being sent to a slow client: the WebSocket library closes the connection if
+		// a pong takes more than five seconds.
 		OnPingReceived: func(context.Context, []byte) bool { return !out.sending.Load() },
 	})
 	if err != nil {
@@ -228,7 +228,7 @@ func (w *messageWriter) Write(b []byte) (int, error) {
 	}
 }
 
-// sendPart sends the beginning of the current line if that is long.
+// sendPart sends the buffered start of the current line as a WebSocket fragment, once it has partBytes bytes.
 func (w *messageWriter) sendPart() (err error) {
 	if len(w.line) < partBytes {
 		return nil

@@ -39,7 +39,7 @@ func (c *conn) Close() error {
 // LocalAddr implements net.Conn. The result also implements budget.Conn.
 func (c *conn) LocalAddr() net.Addr { return localAddr{c} }
 
-// localAddr is the local address of a connection, by which handlers reach the connection.
+// localAddr is a net.Addr that also gives handlers access to their connection, which gRPC and package http don't.
 type localAddr struct{ conn *conn }
 
 // Network implements net.Addr.

@@ -34,7 +34,7 @@ type optionalConn struct {
 	first []byte // the byte that decide has read, until Read returns it
 }
 
-// decide waits for the first byte, and returns the connection to use.
+// decide reads the first byte to detect TLS, and returns a TLS or a plain connection accordingly.
 func (c *optionalConn) decide() net.Conn {
 	const handshakeRecord = 0x16
 	first := make([]byte, 1)

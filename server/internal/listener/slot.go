@@ -72,12 +72,12 @@ func TrackCalls() []grpc.ServerOption {
 
 type slotKey struct{}
 
-// WithSlot returns the context for the requests on c, which [TrackRequests] needs.
+// WithSlot returns a context for the requests on c, through which [TrackRequests] can mark c as in use.
 func WithSlot(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, slotKey{}, slotOf(c))
 }
 
-// TrackRequests is like [TrackCalls] for an HTTP handler.
+// TrackRequests wraps an HTTP handler to mark a connection as in use during each request, like [TrackCalls].
 func TrackRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		slot, _ := r.Context().Value(slotKey{}).(*descriptors.Slot)

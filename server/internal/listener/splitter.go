@@ -101,7 +101,7 @@ func (s *Splitter) accept(ctx context.Context, port net.Listener) {
 			s.group.Go(func() { s.sniff(ctx, c) })
 			continue
 		}
-		// Other errors probably mean that there are no file descriptors until some are closed.
+		// Pause and retry unless the listener is closed: the process has probably run out of file descriptors.
 		if errors.Is(err, net.ErrClosed) || wait.Sleep(ctx, 50*time.Millisecond) != nil {
 			return
 		}

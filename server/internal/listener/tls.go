@@ -66,7 +66,7 @@ func offersHTTP1(c net.Conn) bool {
 	return ok && o.http1
 }
 
-// Limits of awaitAlertRead.
+// These limit how long awaitAlertRead waits, and how much it reads.
 const (
 	alertTimeout      = 500 * time.Millisecond
 	maxDiscardedBytes = 4 << 20

@@ -30,7 +30,7 @@ func New(conn grpc.ClientConnInterface, onBehalf func(context.Context) context.C
 	return &Server{client: c, onBehalf: onBehalf}
 }
 
-// withoutRenewals keeps a session from opening a stream of renewals, which would stay open and belong to no client.
+// withoutRenewals keeps a concurrency.Session from opening a keep-alive stream, which would outlive the request.
 type withoutRenewals struct{ clientv3.Lease }
 
 // KeepAlive implements clientv3.Lease.
@@ -49,7 +49,7 @@ func (s *Server) Register(r grpc.ServiceRegistrar) {
 // Close ends all requests in flight. It may be called more than once.
 func (s *Server) Close() { _ = s.client.Close() } // the only error is that the client was closed
 
-// noLease is the lease of sessions that only read.
+// noLease is the lease ID for a concurrency.Session that only reads.
 const noLease = -1
 
 // session returns a session that outlives the request: the caller has to keep
@@ -59,10 +59,10 @@ func (s *Server) session(ctx context.Context, lease int64) (*concurrency.Session
 	return newSession(ctx, s.client, lease)
 }
 
-// waitingSession is like session for a request that waits for a lock or an election. The caller must call done.
+// waitingSession returns a session for a request that waits for a lock or an election. The caller must call done.
 //
-// If the wait fails, package concurrency deletes the caller's key with the context of the session's client. That
-// context outlives the request, but needs its metadata: the user, and whether to fail at once without a leader.
+// If the wait fails, package concurrency deletes the caller's key using the context of the session's client. That
+// context must outlive the request, but carry its metadata: the user, and whether a leader is required.
 func (s *Server) waitingSession(ctx context.Context, lease int64) (_ *concurrency.Session, done func(), _ error) {
 	md, _ := metadata.FromOutgoingContext(ctx)
 	cleanup, done := context.WithCancel(metadata.NewOutgoingContext(s.client.Ctx(), md))

@@ -149,7 +149,7 @@ func (p *pipe) setDeadline(e *end, t time.Time) {
 	timer = time.AfterFunc(left, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		// Stop can't cancel a call that has begun. The deadline may have changed while it waited for the lock.
+		// Ignore a stale timer: the deadline may have changed while this callback waited for the lock.
 		if e.timer == timer {
 			e.expired = true
 			p.changed.Broadcast()

@@ -39,7 +39,7 @@ type Source struct {
 	// Audit is the audit log, or nil.
 	Audit *audit.Log
 
-	// Gauges reports the metrics of the server's services.
+	// Gauges reports the metrics of the server's background services, such as backups.
 	Gauges func(service.Gauge)
 
 	EtcdVersion, EtcdClusterVersion string
@@ -70,7 +70,7 @@ func (c *collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (c *collector) Collect(out chan<- prometheus.Metric) {
-	// labels are names and values in turn.
+	// labels holds alternating names and values.
 	add := func(kind prometheus.ValueType, name, help string, value float64, labels []string) {
 		var names, values []string
 		for i := 0; i < len(labels); i += 2 {

@@ -11,7 +11,7 @@ import (
 // served while the disk is stalled.
 const filesTimeout = time.Second
 
-// collectCertificates reports the certificates whose files can be read in time.
+// collectCertificates reports the expiry time of each certificate file that can be read within filesTimeout.
 func (c *collector) collectCertificates(gauge service.Gauge) {
 	expiries, _ := c.reading.Do(filesTimeout, func() map[string]time.Time {
 		expiries := map[string]time.Time{}

@@ -110,7 +110,7 @@ func (m *Metrics) Applied(took time.Duration) {
 	}
 }
 
-// Granted counts the TTL of a new lease.
+// Granted records the TTL of a new lease in a histogram.
 func (m *Metrics) Granted(l kv.Lease) { m.leaseTTL.Observe(float64(l.TTL)) }
 
 // ReadIndex counts a request for a read index.

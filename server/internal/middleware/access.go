@@ -32,8 +32,8 @@ func NewAccess(origins, hosts []string, next http.Handler) (*Access, error) {
 	if slices.Contains(origins, "*") {
 		return a, nil
 	}
-	// A page may send a POST in plain text, even if the browser doesn't let the page
-	// read the response. So it isn't enough to set headers for the browser.
+	// Reject cross-origin requests on the server. CORS headers are not enough, because a browser sends a text/plain
+	// POST even if the page may not read the response.
 	a.protected = http.NewCrossOriginProtection()
 	for _, origin := range origins {
 		if err := a.protected.AddTrustedOrigin(origin); err != nil {
@@ -61,8 +61,8 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if protected == nil && gateway.IsWebSocket(r) && fromOtherSite(http.NewCrossOriginProtection(), r) {
-		// Browsers apply their rules for "*" to other requests, but not to WebSockets: a page
-		// of any web site must not use the browser's cookies or certificate.
+		// An origin that only "*" allows must not use the browser's cookies or client certificate. Browsers enforce
+		// this rule for other requests, but not for WebSockets.
 		r.Header.Del("Cookie")
 		if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
 			http.Error(w, wording.Sprintf("This WebSocket is opened by a page of another web site (%s), "+
@@ -88,7 +88,7 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // Check reports whether the Host header of a request is allowed, and whether the request passes the rules of
-// [Access.RefuseOtherPages]. If not, Check responds.
+// [Access.RefuseOtherPages]. If not, Check writes an error response.
 func (a *Access) Check(w http.ResponseWriter, r *http.Request) bool {
 	if host := hostOf(r); r.TLS == nil && len(a.hosts) > 0 && !slices.Contains(a.hosts, "*") && !slices.Contains(a.hosts, host) {
 		http.Error(w, wording.Sprintf("The Host header names %q, which is not in {--host-whitelist}. The list protects against\n"+

@@ -17,12 +17,11 @@ type pageRules struct {
 	names x509.Certificate // only DNSNames is set, so that names match as in the port's certificate
 }
 
-// RefuseOtherPages makes the Access refuse every request from a page of a web site that is not among its
-// origins, even a request that changes nothing. A page that only "*" allows can't use the browser's
-// client certificate.
+// RefuseOtherPages makes the Access refuse all cross-origin requests, even reads, unless their origin is allowed. An
+// origin that only "*" allows can't use the browser's client certificate.
 //
-// Without a list of hosts, RefuseOtherPages also prevents DNS rebinding: a browser must address a request in
-// plain text to an IP address or to one of names, unless the route is public. Other clients may use any name.
+// Without a list of allowed hosts, RefuseOtherPages also prevents DNS rebinding: without TLS, a browser's Host header
+// must be an IP address or one of names, unless the route is public. Other clients may use any name.
 //
 // It must be called before the first request.
 func (a *Access) RefuseOtherPages(names []string) {
@@ -41,7 +40,7 @@ func (a *Access) WithoutOtherPages(next http.Handler) http.Handler {
 // sameOrigin is a cross-origin check that trusts no other web site.
 var sameOrigin = http.NewCrossOriginProtection()
 
-// checkPage reports whether a request passes the rules of [Access.RefuseOtherPages]. If not, it responds.
+// checkPage reports whether r passes the cross-origin rules of [Access.RefuseOtherPages]. If not, it writes an error.
 func (a *Access) checkPage(w http.ResponseWriter, r *http.Request) bool {
 	if a.pages == nil {
 		return true
@@ -70,7 +69,7 @@ func (a *Access) checkPage(w http.ResponseWriter, r *http.Request) bool {
 	return false
 }
 
-// knows reports whether host is an IP address or one of this member's names. DNS rebinding needs another name.
+// knows reports whether host is an IP address or one of this member's names, which rules out DNS rebinding.
 func (p *pageRules) knows(host string) bool {
 	return net.ParseIP(strings.Trim(host, "[]")) != nil || p.names.VerifyHostname(host) == nil
 }

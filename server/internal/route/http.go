@@ -5,7 +5,7 @@ type Route struct {
 	Pattern string // as it is registered in an [http.ServeMux]
 	Rule
 
-	// OtherSites lets --cors decide whether pages of other web sites may use the route. Otherwise they never may.
+	// OtherSites allows cross-origin requests to the route, subject to --cors. Otherwise they are always refused.
 	OtherSites bool
 	// EndsCredentials is set if a request may revoke the credentials of its own connection.
 	EndsCredentials bool
@@ -25,14 +25,14 @@ type Section struct {
 }
 
 var (
-	// overview is for routes that show no keys and no secrets, and help to find faults.
+	// overview is the access rule for diagnostic routes, which show no keys and no secrets.
 	overview = Rule{Anyone, AnyState, Routine, Keep}
 	public   = Rule{Public, AnyState, Routine, Keep}
-	// rootReads is for routes that give root data or secrets.
+	// rootReads is the access rule for routes that return data or secrets, which only root may read.
 	rootReads = Rule{Root, Latest, Access, Keep}
 	// consoleKeys is for the console's key browser, whose handlers use the checks of etcd's API.
 	consoleKeys = Rule{ByRequest, AnyState, Forwarded, Keep}
-	// profiles must also work without a quorum. See [OpenProfiles].
+	// profiles is the access rule for /debug/pprof, which must work without a quorum. See [OpenProfiles].
 	profiles = Rule{Root, SinceJoinOrCertificate, Routine, Keep}
 )
 

@@ -5,8 +5,8 @@ import (
 	"net/http"
 )
 
-// Request is an HTTP request in flight: its route, and what the checks have found out. Only the goroutine that
-// serves the request may change it.
+// Request is an HTTP request in flight: its route, and the results of its access checks. Only the goroutine that serves
+// the request may change it.
 type Request struct {
 	Route
 	// Body holds the start of the request's body, if the body was read before the checks.
@@ -15,9 +15,9 @@ type Request struct {
 	PasswordChecked bool
 	// User is the user whose password was accepted.
 	User string
-	// ProofChecked is set when the proof of a cluster token in the request's header was checked.
+	// ProofChecked is set once the request header that proves knowledge of a cluster token has been checked.
 	ProofChecked bool
-	// TokenID is the ID of the cluster token whose proof was accepted.
+	// TokenID is the ID of the cluster token that the client has proved to know.
 	TokenID string
 }
 

@@ -6,7 +6,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 )
 
-// OfRPC returns the rule for a gRPC call. req is nil for streams.
+// OfRPC returns the access rule for a gRPC call. req is nil for streams.
 func OfRPC(method string, req any) Rule {
 	switch method {
 	case pb.KV_Range_FullMethodName:
@@ -42,7 +42,7 @@ func OfRPC(method string, req any) Rule {
 	case pb.Lease_LeaseKeepAlive_FullMethodName:
 		return Rule{ByRequest, Predicted, Routine, KeepWithData}
 
-	// Locks and elections send requests to the other services, which check the state.
+	// Lock and Election calls become calls to the other services, which check that the member has caught up.
 	case v3lockpb.Lock_Lock_FullMethodName, v3lockpb.Lock_Unlock_FullMethodName,
 		v3electionpb.Election_Campaign_FullMethodName, v3electionpb.Election_Proclaim_FullMethodName,
 		v3electionpb.Election_Resign_FullMethodName:

@@ -1,12 +1,12 @@
-// Package route says who may send each request to the client port, how recent the member's state must be to
-// decide that, when the request gets into the audit log, and whether a member that can't serve sends it away.
+// Package route defines the rules for each request to the client port: who may send it, how far the member must have
+// caught up to check that, when it is audited, and whether a member that can't serve redirects it.
 //
-// [Sections] is the table of HTTP routes, and [OfRPC] that of gRPC methods. All checks take their rules from
-// there, and docs/reference/api.md is generated from the first. A route or a method that is in neither has the zero
-// [Rule], which has the strictest checks.
+// [Sections] is the table of HTTP routes, and [OfRPC] that of gRPC methods. All checks take their rules from these
+// tables, and docs/reference/api.md is generated from Sections. An unlisted route or method has the zero [Rule], which
+// is the strictest.
 package route
 
-// Rule is what a route or a gRPC method requires.
+// Rule says how requests to an HTTP route or a gRPC method are authorized, audited and redirected.
 type Rule struct {
 	Permission Permission
 	State      State
@@ -41,9 +41,9 @@ const (
 	AsRPC
 )
 
-// State says how much a member must know before it checks a permission. etcd opens its port only after it has
-// caught up. A muster member accepts requests earlier, when its store may be empty or old. Such a store has no
-// users, but that doesn't mean that the cluster has none.
+// State says how far a member must have caught up before it checks a permission. etcd opens its port only after it has
+// caught up. A muster member accepts requests earlier, when its store may be empty or old, and so may lack users that
+// the cluster has.
 //
 // The states are listed from the strictest to the weakest.
 type State byte
@@ -51,16 +51,17 @@ type State byte
 const (
 	// Latest requires a member that has applied everything that was committed before the request. It needs a quorum.
 	Latest State = iota
-	// LatestOrRefusing is like Latest, but a current voter uses its own state if min-copies refuses writes and the read
-	// gets no response. The request that lowers min-copies would otherwise wait for itself.
+	// LatestOrRefusing is like Latest, but an up-to-date voter falls back to its local state if the read index times
+	// out while the setting min-copies blocks writes. Otherwise nobody could lower that setting.
 	LatestOrRefusing
 	// SinceStart requires a member that has caught up at least once since it was started.
 	SinceStart
-	// SinceJoin is like SinceStart, except that a restarted member uses the state that it had when it stopped, if
-	// the leader has the same users or no leader is found. For the leader itself, LatestOrRefusing is enough.
+	// SinceJoin requires a member that has caught up at least once since it joined. After a restart, the member may use
+	// its earlier state if the leader has the same users or no leader is found. For the leader itself, LatestOrRefusing
+	// is enough.
 	SinceJoin
-	// SinceJoinOrCertificate is like SinceJoin, but an HTTP request with root's certificate doesn't wait, although that
-	// certificate may have been revoked. The weaker states make the same exception.
+	// SinceJoinOrCertificate is like SinceJoin, but an HTTP request with root's certificate doesn't wait for the member
+	// to catch up, although the certificate may have been revoked. The states below make the same exception.
 	SinceJoinOrCertificate
 	// Predicted is like SinceJoin, but it is enough that the member has the committed entries in its log, even if it
 	// has not applied them. The handler checks the caller against the users that those entries will produce.
@@ -80,16 +81,16 @@ const (
 type Audit byte
 
 const (
-	// Change is for requests that may change something. They are always recorded.
+	// Change is for requests that may change something. They are always written to the audit log.
 	Change Audit = iota
-	// Access is for requests that change nothing, but are always recorded.
+	// Access is for requests that change nothing, but are always written to the audit log.
 	Access
-	// Read is for requests that are recorded unless reads are turned off.
+	// Read is for requests that are written to the audit log unless it is configured to omit reads.
 	Read
-	// Routine is for requests that are recorded only in the cases that hold for all requests.
+	// Routine is for requests that are audited only if the caller is refused or a password was checked.
 	Routine
-	// Forwarded is for HTTP requests that become gRPC calls or reads of the store, which get the record. The HTTP
-	// request is recorded if it fails earlier.
+	// Forwarded is for HTTP requests that become gRPC calls or reads of the store, and are audited as such. The HTTP
+	// request itself is audited if it fails before that.
 	Forwarded
 )
 
@@ -100,11 +101,11 @@ const (
 	// Keep is for requests that the member serves in any case: those about the member itself, and those with which an
 	// operator repairs a cluster.
 	Keep Redirect = iota
-	// KeepWithData is for requests that a member can serve from an old store. They are sent away only if the member
-	// has not received the cluster's state yet.
+	// KeepWithData is for requests that a member can serve from a stale store. They are redirected to another member
+	// only if this one has not received the cluster's state yet.
 	KeepWithData
-	// KeepWithLog is for requests that need a recent log, but don't wait until it is applied.
+	// KeepWithLog is for requests that a member serves itself if its log is up to date, even if it is not applied yet.
 	KeepWithLog
-	// SendAway is for requests that need a recent store or a working disk.
+	// SendAway is for requests that are redirected to another member, as they need a recent store or a working disk.
 	SendAway
 )

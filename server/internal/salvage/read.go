@@ -19,7 +19,7 @@ func Read(ctx context.Context, remains *muster.Remains, temp string, read func(*
 	})
 }
 
-// withBest rebuilds the member's best state below the directory temp, and calls use with it.
+// withBest rebuilds the newest recoverable state of the member's store below the directory temp, and passes it to use.
 func (s *saver) withBest(ctx context.Context, temp string, use func(state) error) error {
 	return scratch.Use(s.fs, temp, func(work string) error {
 		s.work = work

@@ -21,8 +21,8 @@ type Report struct {
 	// BetterCopy names a member that is known to hold acknowledged writes that the file lacks.
 	BetterCopy string `json:"better_copy,omitempty"`
 
-	// From names the starting point: the store, the snapshot or the empty state. It was at the log index FromIndex,
-	// and the log was applied to it up to Index.
+	// From says what the log was replayed onto: the store, a snapshot or an empty state. The replay began after the log
+	// index FromIndex, and ended at Index.
 	From      string `json:"from"`
 	FromIndex uint64 `json:"from_index"`
 	Index     uint64 `json:"index"`
@@ -33,7 +33,7 @@ type Report struct {
 	OpenEnd     bool                `json:"open_end,omitempty"`          // the log may have had more entries
 	Store       kv.Loss             `json:"lost_in_store,omitzero"`      // what From lacks
 
-	// WrongQuotaUsage is set if the log was applied to a store with quotas whose usage may not have matched its keys.
+	// WrongQuotaUsage is set if the log was replayed onto a store whose quota usage counters may have been wrong.
 	WrongQuotaUsage bool `json:"wrong_quota_usage,omitempty"`
 }
 
@@ -45,7 +45,7 @@ func (r *Report) isBetterThan(o *Report) bool {
 	return cmp.Or(cmp.Compare(r.Revision, o.Revision), unnamed(o)-unnamed(r), len(o.Store.Keys)-len(r.Store.Keys)) > 0
 }
 
-// Missing says what the salvaged snapshot file lacks, in one line for each fact. The result is not nil.
+// Missing describes the data that the salvaged snapshot file lacks, one line for each loss. The result is never nil.
 func (r *Report) Missing() []string {
 	lines := []string{}
 	add := func(when bool, format string, args ...any) {

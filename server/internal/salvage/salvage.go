@@ -112,8 +112,8 @@ type saver struct {
 	beforeEntry func(*kv.Store) error // if not nil, it is called before each log entry is applied
 }
 
-// explainNoStore adds to err that dir may belong to another state machine, if it has no files of a store.
-// It keeps the text of err, because a server's directory that has lost those files looks the same.
+// explainNoStore adds a hint to err if dir has no key-value store: it may belong to a program with its own state
+// machine. The text of err is kept, because a server's directory that has lost its store looks the same.
 func (s *saver) explainNoStore(dir string, err error) error {
 	if kind := filekind.OfPath(s.fs, dir); kind == filekind.LibraryDir {
 		return fmt.Errorf("%s is %s\nIf it does belong to a server: %w", dir, kind.Describe(dir), err)
@@ -246,7 +246,7 @@ func (s *saver) replay(ctx context.Context, store *kv.Store, r *Report) error {
 	// A quota still counts a lost key, even after the log has deleted it or written it again.
 	lostUsage := len(r.Store.Keys) > 0 || len(r.Store.Ranges) > 0 || r.Store.Quotas
 	r.WrongQuotaUsage = lostUsage && (hadQuotas || len(store.Quotas()) > 0)
-	// The log may have written a lost key again.
+	// A key is no longer lost if replaying the log has written it again.
 	r.Store.Keys = slices.DeleteFunc(r.Store.Keys, func(lost kv.LostKey) bool {
 		resp, rangeErr := store.Range(ctx, &pb.RangeRequest{Key: lost.Key, KeysOnly: true})
 		err = cmp.Or(err, rangeErr)

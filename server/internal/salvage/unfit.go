@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// Recover is like [muster.Recover], but refuses a member that could not start afterwards. The operator would
-// otherwise give up the other members, which may have the last intact copy. Unless inspected is nil, Recover calls it
-// before it changes anything.
+// Recover rebuilds a cluster from one member like [muster.Recover], but refuses a member that could not start
+// afterwards. The operator would otherwise discard the other members, which may have the last intact copy. Recover
+// calls inspected, if it is not nil, before it changes anything.
 func Recover(
 	ctx context.Context, dir string, opt muster.RecoverOptions, inspected func(*muster.Inspection) error,
 ) (muster.Reformation, error) {
@@ -34,7 +34,7 @@ func Recover(
 	return muster.Recover(dir, opt)
 }
 
-// UnfitError returns an error that says why the cluster can't be re-formed from the member. r.Unfit must be set.
+// UnfitError returns an error that says why the cluster can't be rebuilt from the member. r.Unfit must be set.
 func UnfitError(r *muster.Inspection) error {
 	return fmt.Errorf("%w: the cluster can't be re-formed from %s: %s", muster.ErrData, r.Name, r.Unfit)
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/server/internal/scratch"
 )
 
-// Writes calls each for the puts and deletes after a revision in the data directory of a stopped member. missing
-// describes the writes that damage or a compaction has erased.
+// Writes reads a stopped member's data directory, and passes every put and delete after the given revision to the
+// callback. missing describes the writes that damage or a compaction has erased.
 func Writes(ctx context.Context, dir string, after int64, each func(*mvccpb.Event) error) (missing []string, err error) {
 	remains, err := muster.OpenRemains(ctx, dir)
 	if err != nil {
@@ -42,8 +42,8 @@ func Writes(ctx context.Context, dir string, after int64, each func(*mvccpb.Even
 		if err != nil {
 			return err
 		}
-		// Begin with the oldest state that the log continues, to read the writes before a compaction erases them.
-		// The first source always remains: intact ones sort first, and the empty state is intact.
+		// Replay the log from the oldest possible state, to see the writes before a compaction erases them. The first
+		// source always qualifies: intact sources sort first, and the empty state is intact.
 		reach := s.reach(sources[0].Applied)
 		sources = slices.DeleteFunc(sources, func(x source) bool { return len(x.Damage) > 0 || s.reach(x.Applied) < reach })
 		last, err := s.choose(ctx, sources[len(sources)-1:])
@@ -57,8 +57,8 @@ func Writes(ctx context.Context, dir string, after int64, each func(*mvccpb.Even
 	return missing, err
 }
 
-// eachChangedKey calls each with a put for the keys that exist at the revision at, and were changed after the revision
-// after.
+// eachChangedKey passes a put event to the callback for every key that exists at revision at, and whose mod revision is
+// in the range (after, at].
 func eachChangedKey(ctx context.Context, store *kv.Store, after, at int64, each func(*mvccpb.Event) error) error {
 	for req := (&pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Revision: at, Limit: 500}); ; {
 		page, err := store.Range(ctx, req)
@@ -73,7 +73,7 @@ func eachChangedKey(ctx context.Context, store *kv.Store, after, at int64, each 
 	}
 }
 
-// eachEvent calls each for the events after a revision that is not compacted.
+// eachEvent passes every event after the given revision to the callback. That revision must not be compacted.
 func eachEvent(ctx context.Context, store *kv.Store, after int64, each func(*mvccpb.Event) error) error {
 	watches := store.NewWatches()
 	defer watches.Close()

@@ -39,7 +39,7 @@ func Use(fs fsys.FS, parent string, use func(dir string) error) (err error) {
 		defer removeAtExit(root)()
 	}
 	defer func() { _ = fs.RemoveAll(root) }() // only the lock file is left, which had to be closed first
-	// On a file system without locks, removeAbandoned can't take the lock either.
+	// Ignore a failure to lock: on a file system without locks, removeAbandoned can't lock and remove it either.
 	if lock, err := fs.Lock(filepath.Join(root, lockName)); err == nil {
 		defer lock.Close()
 	}
@@ -60,7 +60,7 @@ func removeAbandoned(fs fsys.FS, parent string) {
 	names, _ := fs.List(parent)
 	for _, name := range names {
 		root := filepath.Join(parent, name)
-		// A directory without dataName may be new, and not locked yet.
+		// Skip a directory without the subdirectory dataName, because it may be new and not locked yet.
 		if !strings.HasPrefix(name, prefix) || !isOwnDir(fs, root) || !isOwnDir(fs, filepath.Join(root, dataName)) {
 			continue
 		}

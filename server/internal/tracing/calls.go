@@ -23,7 +23,7 @@ func (t *Tracer) Options() []grpc.ServerOption {
 			otelgrpc.WithTracerProvider(t.provider),
 			otelgrpc.WithMeterProvider(noop.NewMeterProvider()),
 			otelgrpc.WithPropagators(propagation.TraceContext{}),
-			// The method becomes the name of the span, and a client may send any bytes.
+			// Don't trace invalid method names: the method becomes the span's name, and a client may send any bytes.
 			otelgrpc.WithFilter(func(i *stats.RPCTagInfo) bool { return sanitize(i.FullMethodName) == i.FullMethodName }),
 		)),
 		grpc.ChainUnaryInterceptor(t.unary),

@@ -111,7 +111,7 @@ func sanitize[S string | []byte](s S) string {
 	return strings.ToValidUTF8(string(s[:min(len(s), maxTextBytes)]), "\uFFFD")
 }
 
-// text returns an attribute whose value may consist of any bytes.
+// text returns a string attribute for a span. value may hold any bytes; it is truncated and made valid UTF-8.
 func text[S string | []byte](name string, value S) attribute.KeyValue {
 	return attribute.String(name, sanitize(value))
 }

@@ -17,9 +17,9 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// Log entries and Raft messages carry no trace context. Instead, the member that served a
-// traced write tells the others afterwards which log index belongs to which span. Each
-// member then creates its own spans from the times in its timeline.
+// Log entries and Raft messages carry no trace context. Instead, the member that served a traced write tells the others
+// afterwards which log index belongs to which span. Each member then creates its own spans from the timestamps that it
+// has recorded for that entry.
 
 const (
 	linkInterval = 200 * time.Millisecond // between requests to the other members
@@ -86,7 +86,7 @@ func (t *Tracer) Propose(ctx context.Context, command []byte) (statemachine.Resu
 	return result, err
 }
 
-// Service returns the service that links the spans of the members. If t is nil, it does nothing.
+// Service returns the background service that adds all members' spans to the trace of a write. t may be nil.
 func (t *Tracer) Service() service.Service {
 	if t == nil {
 		return service.Service{}
@@ -130,7 +130,7 @@ func (t *Tracer) sendLinks(ctx context.Context, group *sync.WaitGroup) {
 		group.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, linkTimeout)
 			defer cancel()
-			// A member without tracing refuses the request. The traces then lack its spans.
+			// Ignore errors: a member without tracing refuses the request, and the traces only lack its spans.
 			_, _ = t.node.Ask(ctx, m.ID, req)
 		})
 	}

@@ -71,7 +71,7 @@ type Cluster struct {
 	hosts []*Host
 }
 
-// Run calls test in a new bubble, with a cluster that has no hosts yet. Afterwards it kills all servers, and
+// Run calls test in a new synctest bubble, with a cluster that has no hosts yet. Afterwards it kills all servers, and
 // fails if one of their goroutines remains.
 func Run(t *testing.T, test func(t *testing.T, c *Cluster)) {
 	t.Helper()
@@ -175,7 +175,7 @@ func (c *Cluster) Found(n int, prepare func(*Host)) []*Host {
 		c.must(h.Start())
 	}
 	c.WaitReady(hosts...)
-	// The first leader proposes commands of its own. A fault that the test injects next would hit them only by chance.
+	// Let the first leader finish its own proposals, so that a fault that the test injects next can't race with them.
 	synctest.Wait()
 	return hosts
 }

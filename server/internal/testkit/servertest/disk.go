@@ -81,7 +81,7 @@ func (m mounts) OpenReadWrite(name string) (fsys.File, error) {
 	return m.wrap(name, f), err
 }
 
-// wrap returns f, as a segment if it is a file of the Raft log. f may be nil.
+// wrap wraps f to simulate slow syncs if it is a Raft log file, and otherwise returns it unchanged. f may be nil.
 func (m mounts) wrap(name string, f fsys.File) fsys.File {
 	if f == nil || path.Base(path.Dir(name)) != "log" {
 		return f

@@ -19,7 +19,7 @@ var ErrKilled = errors.New("the process was killed")
 // Host is a machine with a disk, on which one server runs at a time. Its methods may be called concurrently.
 type Host struct {
 	Name string
-	// Config is used by each start, which sets Node.Network and Fatal itself, and Node.Logger if it is nil.
+	// Config configures the host's server. Start overrides Node.Network and Fatal, and sets Node.Logger if it is nil.
 	Config server.Config
 	// OnLogSync, if not nil, is called after each sync of the Raft log with the bytes that were written since
 	// the previous one. Set it before the first start.
@@ -201,8 +201,8 @@ func (h *Host) SetDiskHook(hook func(crashfs.Op) error) { h.diskHook.Store(&hook
 // from that of the other members. The hook must not modify its argument.
 func (h *Host) SetCommandHook(hook func(command []byte) []byte) { h.commandHook.Store(&hook) }
 
-// SetApplyDelay makes each call of the store's Apply that has commands take the time d. A call that is
-// waiting already takes the new time.
+// SetApplyDelay makes the store take the time d to apply each non-empty batch of commands. The new delay also applies
+// to a batch that is already waiting.
 func (h *Host) SetApplyDelay(d time.Duration) { h.applyDelay.Store(int64(d)) }
 
 // SetSyncDelay makes each sync of the Raft log take between half of d and d.

@@ -111,7 +111,7 @@ func (h *Host) Context() context.Context {
 	return fsys.NewContext(context.Background(), mounts{&process{host: h, disk: h.disk, ctx: context.Background()}})
 }
 
-// disconnect ends the effects of the process on the network, the shared disk and the log.
+// disconnect cuts the simulated process off from the network, the shared disk and the test's log.
 func (p *process) disconnect() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

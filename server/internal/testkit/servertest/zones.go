@@ -22,7 +22,7 @@ func (c *Cluster) withZoneDelay(ctx context.Context, conn net.Conn, from *Host, 
 	return near
 }
 
-// copyDelayed starts to copy from src to dst, with many writes in flight. It closes dst after the end of src.
+// copyDelayed copies src to dst in the background, adding latency without limiting throughput. It closes dst at EOF.
 func (c *Cluster) copyDelayed(dst, src net.Conn) {
 	type packet struct {
 		data []byte
