@@ -60,7 +60,8 @@ func (storeJournal) Encode(c journal.Command) ([]byte, error) {
 // stampLen is the number of bytes that a timestamp adds to a command.
 const stampLen = 1 + 8
 
-// Stamp implements [journal.Store]. In the encoded command, the timestamp precedes the user that [EncodeAs] adds.
+// Stamp implements [journal.Store]. It puts the timestamp at the very start of the command, even before the user name
+// that [EncodeAs] has prepended.
 func (j storeJournal) Stamp(command []byte, now int64) []byte {
 	if !j.State().On {
 		return command

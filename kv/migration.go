@@ -117,7 +117,8 @@ func (a *applier) fits(step *migrationstate.Step) bool {
 	case step.Seq != r.Seq:
 		return false
 	case r.Phase == migrationstate.Finished && step.Control != nil && step.Control.Phase == migrationstate.Finished:
-		// The migration has finished and clients may write, so accept only commands that change nothing but Control.
+		// The migration has finished, and clients may be writing. Accept the command only if it imports no data, and
+		// just updates the migration's own state (step.Control).
 		return reflect.DeepEqual(step, &migrationstate.Step{Seq: step.Seq, Control: step.Control})
 	case !r.ReadOnly() && (step.Control == nil || step.Control.Phase != migrationstate.Following || a.baseRevision > 1):
 		return false

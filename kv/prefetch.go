@@ -36,7 +36,8 @@ func (a *applier) prefetchPuts(entries []statemachine.Entry) error {
 	return a.prefetch(p)
 }
 
-// prefetchTxn looks up the keys that a transaction puts if it succeeds. Usually it also compares them.
+// prefetchTxn reads in advance the metadata of the keys that a transaction's success branch puts. This usually covers
+// the keys in the transaction's comparisons too.
 func (a *applier) prefetchTxn(t *pb.TxnRequest) error {
 	p := &a.txnKeys
 	p.reset()
@@ -48,8 +49,8 @@ func (a *applier) prefetchTxn(t *pb.TxnRequest) error {
 	return a.prefetch(p)
 }
 
-// prefetch looks up the keys of p that are not cached. It sorts them, so that Pebble opens each table
-// once. In the order of the commands, it would open a table on each level for each key.
+// prefetch reads the metadata of the uncached keys in p from disk. It reads them in sorted order, so that Pebble opens
+// each table only once. In random order, each lookup would open a table on every level.
 func (a *applier) prefetch(p *prefetched) error {
 	p.keys = slices.DeleteFunc(p.keys, func(key []byte) bool {
 		_, cached := a.recent.Get(key)

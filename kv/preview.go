@@ -129,9 +129,9 @@ func (p *previewList) add(c previewed) {
 	}
 }
 
-// commands returns the unapplied commands, and the range of log indexes in which some may be missing. A caller that
-// reads the applied state afterwards misses no command, because commands are dropped only after their changes are
-// visible.
+// commands returns the unapplied commands, and the range of log indexes for which the list may be incomplete. Call it
+// before reading the applied state. A command that is applied between the two reads then appears in both, rather than
+// in neither.
 func (p *previewList) commands() ([]previewed, gap) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -300,8 +300,8 @@ func (o AuthOutlook) Login(token string) (user string, ok bool) {
 		if outdated || c.serial < max(o.allLoggedOut, o.loggedOut[name]) {
 			continue
 		}
-		// Replay the login against the predicted users. That gives the same result as at the login's own position in
-		// the log, because no later command affects whether this user can log in.
+		// Execute the unapplied login to find out which token it grants. o.Auth also includes the commands that follow
+		// the login in the log, but the check above has shown that none of them affects this login.
 		_, _, resp, err := o.Auth.Apply(c.request, c.index, nil)
 		if err == nil && resp.(*pb.AuthenticateResponse).GetToken() == token {
 			return name, true
@@ -331,7 +331,8 @@ type cachedAuthOutlook struct {
 // AuthOutlook predicts the users, roles and login tokens after the unapplied commands in the log up to the index
 // through. If the store has applied that index, the result is its current state.
 func (s *Store) AuthOutlook(through uint64) AuthOutlook {
-	// Read the unapplied logins before the unapplied changes of users, so that no change preceding a login is missed.
+	// Fetch the list of unapplied logins first, and then that of unapplied changes to users. Both lists may grow
+	// meanwhile. In the other order, a login could be seen without a change that precedes it in the log.
 	logins, missingLogins := s.preview.logins.commands()
 	changes, missingChanges := s.preview.users.commands()
 	st := s.engine.State()
@@ -391,8 +392,8 @@ func predictAuth(st *engine.State, commands []previewed) AuthOutlook {
 		if next.Revision() != o.Auth.Revision() {
 			o.revisions = append(o.revisions, c.serial)
 		}
-		// Record which earlier logins are invalid. That includes those from before authentication was enabled or their
-		// user was added, because they were refused.
+		// Record whose earlier logins are invalid after this command. Enabling authentication or adding a user counts
+		// too: a login that comes earlier in the log will be refused, and must not appear valid afterwards.
 		if next.Enabled() != o.Auth.Enabled() {
 			o.allLoggedOut = c.serial
 		} else if add, ok := c.request.(*pb.AuthUserAddRequest); ok {

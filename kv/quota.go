@@ -162,8 +162,9 @@ func (a *applier) setQuota(q etcdsnap.Quota) error {
 	return nil
 }
 
-// addQuotaCount executes a command of [Store.CountQuota]. count.Used is the usage of the prefix at the revision
-// count.Uncounted. addQuotaCount ignores a duplicate, and a count for a quota that was set again at a later revision.
+// addQuotaCount executes a command from [Store.CountQuota]: it adds the keys that already existed when a quota was set
+// to the quota's usage. It does nothing if they were added before, or if the quota has been set again at a later
+// revision.
 func (a *applier) addQuotaCount(count *prefixquota.Record) {
 	i, found := a.quotas.Find(count.Prefix)
 	if !found {

@@ -38,7 +38,8 @@ func (s *Store) Files() (out Files) {
 	return out
 }
 
-// reclaimStep is about how many bytes of tables Reclaim rewrites at once. The old tables are deleted only after a step.
+// reclaimStep is about how many bytes of Pebble tables Reclaim rewrites at once. It bounds the extra disk space needed,
+// because old tables are deleted only after their replacements are written.
 const reclaimStep = 128 << 20
 
 // Reclaim frees the space of compacted history: it waits until that is purged, then
@@ -53,9 +54,9 @@ func (s *Store) Reclaim(ctx context.Context) error {
 	}
 }
 
-// reclaimLive does the work of Reclaim on the current database. It gives up with context.Canceled if a snapshot
-// replaces that database, because the old files can't be deleted while it runs, and the disk may lack room for
-// rewriting them beside the new database.
+// reclaimLive does the work of Reclaim on the current database. If a snapshot replaces that database meanwhile,
+// reclaimLive stops and returns context.Canceled. Continuing would keep the obsolete database on disk beside the new
+// one, and could fill the disk.
 func (s *Store) reclaimLive(ctx context.Context) error {
 	if err := s.Purged(ctx); err != nil {
 		return err

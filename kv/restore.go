@@ -91,8 +91,9 @@ func ReadSnapshot(fs vfs.FS, dir string, read func(*Store) error) error {
 // newTemporary returns a store for working on a snapshot.
 func newTemporary(fs vfs.FS) *Store { return New(Options{FS: fs, CacheBytes: 8 << 20}) }
 
-// newTemporaryWriter is like newTemporary, for a store that writes keys. Each write looks up its key, which is slow
-// unless the tables' filters are cached. Pebble deducts the memtables from the cache, so it must be larger than they.
+// newTemporaryWriter is like newTemporary, but has a cache that is large enough for writing keys. Each write first
+// looks up its key, which is slow unless Pebble's bloom filters are cached. The size also allows for the memtables,
+// whose memory Pebble takes out of the cache.
 func newTemporaryWriter(fs vfs.FS) *Store { return New(Options{FS: fs, CacheBytes: 48 << 20}) }
 
 func (s *Store) prepareFounding(d *engine.Database, opt FoundingOptions) (uint64, error) {

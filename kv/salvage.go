@@ -63,9 +63,10 @@ func InspectStopped(ctx context.Context, fs vfs.FS, dir string) (*Stopped, error
 // Exists reports whether the directory has a database.
 func (s *Stopped) Exists() bool { return s.path != "" }
 
-// Copy writes all intact data to the empty directory dir, which [Store.Open] can then open. If the store is damaged,
-// the caller should first set s.Applied if it knows that index, and Copy replaces s.Damage by a list of all damage
-// that it has met.
+// Copy writes all intact data to the empty directory dir, which [Store.Open] can then open.
+//
+// A damaged store may have lost its applied index, so a caller that knows the index should set s.Applied first. Copy
+// replaces s.Damage by a list of all damage that it finds.
 func (s *Stopped) Copy(ctx context.Context, dir string) (loss Loss, err error) {
 	e := newTemporary(s.fs).engine
 	if len(s.Damage) == 0 {

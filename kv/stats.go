@@ -116,7 +116,8 @@ func (s *Store) Size() (total, used int64) {
 }
 
 // sizes returns the two results of [Store.Size], and held, the bytes of compacted history that are kept only for
-// backups. Neither used nor total includes held: etcd's tools and alerts compare total with the quota.
+// backups. Those bytes don't count towards the storage quota. They are left out of total as well as used, because
+// etcd's tools and alerts compare total with that quota.
 func (s *Store) sizes() (total, used, held int64) {
 	s.measure(func(d *engine.Database, m *pebble.Metrics) {
 		pending := d.Unflushed.Load()

@@ -37,8 +37,9 @@ type Store struct {
 	measuring     chan struct{} // has a value while Usage runs
 }
 
-// recentBytes is the size up to which the cache of recently written keys evicts nothing: about 25,000 keys of
-// Kubernetes. A memtable holds only a few thousand of their values, so most keys are flushed before their next update.
+// recentBytes is the size up to which the cache of recently written keys evicts nothing, even keys that are flushed to
+// disk. It is enough for about 25,000 Kubernetes keys. Most of those are flushed between two updates, so without this
+// minimum most updates would miss the cache.
 const recentBytes = 3 << 20
 
 // New returns a store that is not open yet.

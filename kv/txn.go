@@ -210,9 +210,9 @@ func (a *applier) checkOperations(ops []*pb.RequestOp) error {
 
 func refersToPrevious(p *pb.PutRequest) bool { return p.GetIgnoreValue() || p.GetIgnoreLease() }
 
-// checkDeletedBefore returns [ErrKeyNotFound] if a put with ignore_value or ignore_lease
-// follows a delete of its key in ops. etcd panics in this case; see checkWrites for why
-// validation allows it. The keys of such puts must exist when the transaction starts.
+// checkDeletedBefore returns [ErrKeyNotFound] if ops delete a key, and later put it with ignore_value or ignore_lease.
+// Such a transaction can pass validation (see checkWrites), and makes etcd panic. checkDeletedBefore assumes that the
+// keys of these puts exist when the transaction starts.
 func checkDeletedBefore(ops []*pb.RequestOp) error {
 	first := slices.IndexFunc(ops, func(op *pb.RequestOp) bool { return op.GetRequestDeleteRange() != nil })
 	for i := max(first, 0); first >= 0 && i < len(ops); i++ {

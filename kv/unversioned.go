@@ -179,9 +179,9 @@ func (u *unversioned) encode(b *pebble.Batch) error {
 	return nil
 }
 
-// deleteUnversionedRanges deletes all records in the ranges, with memory use proportional
-// to the number of ranges. The iterator must yield every key in these ranges that the
-// current Apply call may have written.
+// deleteUnversionedRanges deletes ranges of records that have no revisions. Its memory use depends on the number of
+// ranges, not of records. changed must yield every key in the ranges that the current Apply call may have written, so
+// that those pending writes are dropped too.
 func (a *applier) deleteUnversionedRanges(ranges []keyrange.Span, changed iter.Seq[string]) {
 	u := &a.unversioned
 	old := u.deletedRanges

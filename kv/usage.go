@@ -71,8 +71,9 @@ func (s *Store) Usage(ctx context.Context, prefix []byte, limit int) (PrefixUsag
 	return scanUsage(ctx, h.Database, h.State.Load(), prefix, limit)
 }
 
-// scanUsage measures a prefix at the revision st.Current. The caller must hold a handle of d that it has acquired before
-// it loaded st. That handle keeps a later compaction from purging the versions that the scan needs.
+// scanUsage measures the keys with a prefix at the revision st.Current. The caller must acquire the database d before
+// loading st, and hold it until scanUsage returns. Otherwise a compaction could delete key versions that the scan
+// needs.
 func scanUsage(ctx context.Context, d *engine.Database, st *engine.State, prefix []byte, limit int) (PrefixUsage, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

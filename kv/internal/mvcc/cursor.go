@@ -146,8 +146,9 @@ func (c *Cursor) step(counting bool) bool {
 		c.skipKey()
 	}
 	if c.Err = c.it.Error(); c.Err == nil && c.records() {
-		// Cache the result if the caller counts keys or most keys are deleted. A count is likely to be repeated for the
-		// same range, whereas a listing ends at an arbitrary key.
+		// This subrange has been read to its end. Cache its number of keys if the caller is counting, because the same
+		// count is likely to be requested again. If the caller is listing keys, cache the result only if most keys are
+		// deleted, so that later scans can skip them.
 		if c.tallyPurged(); counting || c.r.Summary.limits.sparse(&c.found) {
 			c.r.Summary.record(&c.found, c.part.To, c.main)
 		}
@@ -168,9 +169,9 @@ func (c *Cursor) yield() bool {
 	return c.Err == nil
 }
 
-// skipNewer skips the versions of the current key that are newer than the cursor's
-// revision. It tries Next before seeking, because during a large range delete each key
-// has only its tombstone to skip.
+// skipNewer skips the versions of the current key that are newer than the cursor's revision. Often there is only one,
+// such as the tombstone from a large delete that is in progress. So skipNewer first steps once, and seeks only if that
+// was not enough.
 func (c *Cursor) skipNewer() {
 	c.r.seek = AppendSuffix(append(c.r.seek[:0], prefixOf(c.it.Key())...), Revision{Main: c.main, Sub: Newest})
 	if c.it.Next() && bytes.Compare(c.it.Key(), c.r.seek) < 0 {

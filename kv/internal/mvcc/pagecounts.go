@@ -66,8 +66,8 @@ func (p *PageCounts) Count(s keyrange.Span, rev int64, last []byte, n int64, sca
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// Overwrite the cached count only if it is from the preceding page. A slower client that lists the same range may
-	// still need a count from an earlier page.
+	// Cache the count for the next page. If this call used the cache entry of the preceding page, overwrite that entry.
+	// Otherwise take another slot: an entry from further back may belong to a slower client that lists the same range.
 	if at < 0 || known.count-count > 1 {
 		at, p.next = p.next, (p.next+1)%len(p.lists)
 	}

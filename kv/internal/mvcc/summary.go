@@ -34,9 +34,9 @@ type SummaryLimits struct {
 	Sparse  int // keys are listed if there are this many deleted keys for each of them
 }
 
-// DefaultSummaryLimits returns the production limits for the cache of key counts. Up to about five million keys, the
-// cache need not merge its key ranges into larger ones. The limits assume that seeking to a known key costs as much
-// as stepping over 16 deleted keys.
+// DefaultSummaryLimits returns the production limits for the cache of key counts. They suffice for about five million
+// keys; in a larger store, each cached count has to cover more keys. They assume that one seek costs as much as
+// stepping over 16 deleted keys.
 func DefaultSummaryLimits() SummaryLimits {
 	return SummaryLimits{Bytes: 2 << 20, Segment: 256, Least: 32, Listed: 64, Sparse: 16}
 }
@@ -78,9 +78,10 @@ func NewSummary(rev int64, limits SummaryLimits) *Summary {
 	return s
 }
 
-// Reset drops all cached key counts. Call it instead of [Summary.Apply] if the Version fields of the written changes
-// don't show which of them created a key, so that the counts can't be updated. The database must have no version
-// above rev.
+// Reset drops all cached key counts. The database must have no version above rev.
+//
+// [Summary.Apply] updates the counts by assuming that a change with Version 1 creates a key. After writing changes for
+// which that may be false, call Reset instead.
 func (s *Summary) Reset(rev int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -285,8 +286,9 @@ func (s *Summary) record(t *tally, end []byte, rev int64) {
 	case old.since > rev && old.count != uncounted:
 		return
 	}
-	// Cache the count only if no key was created or deleted after rev. Split off the range either way, so that writes
-	// outside it don't invalidate the next scan's count too.
+	// Give the scanned range its own cache entry. If a key in the enclosing range was created or deleted after rev, the
+	// count may be stale and is left out. The entry still helps: writes outside it can't invalidate the count of the
+	// next scan.
 	found := segment{from: bytes.Clone(t.from), since: old.since, count: uncounted, deleted: t.deleted}
 	if old.since <= rev {
 		found.count = t.count

@@ -11,9 +11,9 @@ import (
 
 // Writer adds changes to Pebble batches. It reuses its buffers.
 type Writer struct {
-	// MissedDelete must be set if the next batch re-creates a key whose deletion was never
-	// stored. Write then marks no event of the batch as Created, so that the purge of
-	// compacted history still looks for the key's older versions. Write resets the field.
+	// MissedDelete must be set if the next batch creates a key again whose deletion was never stored, as can happen
+	// with imported history. Write then logs the batch's puts as Updated. Logging one as Created would say that the key
+	// has no older versions, so a compaction would leave them on disk. Write resets the field.
 	MissedDelete bool
 
 	Indexed bool // also write index entries

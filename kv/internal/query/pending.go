@@ -198,8 +198,8 @@ func (s *sortedIndexes) sort(compare func(a, b int32) int) {
 	s.sorted = len(s.indexes)
 }
 
-// truncate removes all indexes >= n. The sorted prefix stays sorted: indexes are added in ascending order, so if any is
-// removed from that prefix, the whole unsorted rest is removed too.
+// truncate removes all indexes >= n. Indexes are added in ascending order, so those that still await sorting are the
+// highest and are the first to go. No unsorted index can therefore move into the sorted part of the slice.
 func (s *sortedIndexes) truncate(n int32) {
 	s.indexes = slices.DeleteFunc(s.indexes, func(i int32) bool { return i >= n })
 	s.sorted = min(s.sorted, len(s.indexes))

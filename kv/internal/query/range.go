@@ -244,11 +244,12 @@ func (c *collector) keep(found *mvcc.Change) {
 // soon as its keys and values exceed it, before all of them are in memory.
 const MaxReplyBytes = math.MaxInt32
 
-// replyBudget returns a counter of the bytes that still fit into the reply. All ranges of
-// a transaction share the counter. The result is nil, meaning no limit, if the reply
-// omits some of the data read, as with keys_only. It is also nil while a log entry is
-// applied: only the member that serves the client executes the ranges, so a limit would
-// fail the entry on that member alone.
+// replyBudget returns a counter of the bytes that still fit into the reply, or nil for no limit. All ranges of a
+// transaction share the counter.
+//
+// There is no limit if the reply omits some of the data read, as with keys_only. Nor is there one while a log entry is
+// applied. Only the member that replies to the client executes the entry's ranges, so the entry would fail there and
+// succeed on the others.
 func (v *View) replyBudget(r *pb.RangeRequest) *int64 {
 	if v.uncommitted != nil || r.GetKeysOnly() || r.GetLimit() > 0 && fetchLimit(r) == 0 {
 		return nil

@@ -96,8 +96,8 @@ func (v *View) collectTop(ctx context.Context, s keyrange.Span, rev int64, c *co
 var errKeyVanished = errors.New("damaged store: two scans of one revision found different keys")
 
 // rank returns the position and the sort value of each key in s that passes the request's filters, and the number of
-// all keys in s. If the request exceeds its memory limit, rank also adds the largest possible size of the response to
-// the memory that the request is reported to need.
+// all keys in s. If that list alone exceeds the request's memory limit, rank adds an upper bound for the response's
+// size to v.Memory.Needed, so that the caller learns how much the whole request needs.
 func (v *View) rank(ctx context.Context, s keyrange.Span, rev int64, c *collector) (keys []rankedKey, count int64, err error) {
 	var passed, total, largest int64
 	err = v.Each(ctx, s, rev, mvcc.KeysOnly, func(found *mvcc.Change) (bool, error) {

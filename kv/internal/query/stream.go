@@ -117,8 +117,9 @@ func (st *stream) run() error {
 // Key and Value.
 const KeyOverhead = 32
 
-// sendPart sends one message of a streamed range. The cursor has opened its iterator by then, if it needs one, so the
-// deletion of compacted history need not wait for the receiver.
+// sendPart sends one message of a streamed range. Sending may block on a slow client, so sendPart first allows the
+// store to delete compacted history. That is safe because the stream's iterator is already open, and doesn't see later
+// deletions.
 func (st *stream) sendPart(p *pb.RangeResponse) error {
 	if err := st.ctx.Err(); err != nil {
 		return fmt.Errorf("range stopped after %d keys: %w", st.sent, err)

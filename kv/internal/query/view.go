@@ -36,8 +36,8 @@ var views = sync.Pool{New: func() any { return &View{} }}
 
 // Open returns a view of the current revision for a reader, who must release it.
 func Open(e *engine.Engine) (*View, error) {
-	// Acquire the database before looking up the compacted revision. The deletion of compacted history then either
-	// waits for this reader, or deletes only revisions that the reader already sees as compacted.
+	// Register as a reader before loading the compacted revision. If a compaction came earlier, this reader sees it and
+	// refuses the compacted revisions. If it comes later, it waits for this reader before deleting anything.
 	h, err := e.Acquire()
 	if err != nil {
 		return nil, err
@@ -216,8 +216,8 @@ func (c *keyCursor) skip(n int64) {
 	c.stored.Skip(n)
 }
 
-// Allowance counts the memory that a request needs. Once that exceeds the limit, the
-// request stops allocating, and only goes on counting.
+// Allowance counts the bytes of memory that a request needs. Once Needed exceeds Limit, the request stops allocating
+// but keeps counting, so that it can report how much it would have needed.
 type Allowance struct{ Limit, Needed int64 }
 
 // take counts n bytes, and reports whether the request may allocate them.

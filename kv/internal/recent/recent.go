@@ -26,7 +26,8 @@ import (
 // Entry is the metadata of a key's newest version. Its Version is 0 if the key is deleted.
 type Entry struct {
 	mvcc.Meta
-	// main and sub are the revision. The padding of an mvcc.Revision would make each entry 8 bytes larger.
+	// main and sub are the two parts of the revision. They are not stored as an mvcc.Revision, whose padding would make
+	// each entry 8 bytes larger.
 	main          int64
 	sub, valueLen uint32
 }

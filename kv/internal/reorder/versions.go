@@ -85,7 +85,8 @@ func (v *Versions) sortInFile(detail mvcc.Detail, size int64) error {
 	if v.detail, v.sorter.Scratch = detail, v.Scratch; v.Scratch.Dir == "" {
 		return syscall.ENOSPC
 	}
-	// Require three times the size: the snapshot may be saved to the same disk, and its pages may be half empty.
+	// Require free space of three times the data's size: once for the sort file, and twice for the exported snapshot,
+	// which may be saved to the same disk with half-empty pages.
 	if err := fsys.CheckSpace(v.Scratch.FS, v.Scratch.Dir, 3*size); err != nil {
 		return err
 	}

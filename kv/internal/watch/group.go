@@ -224,7 +224,8 @@ func (g *Group) PollWithin(fits func(bytes int) bool) (batch *Batch, more bool, 
 		return nil, false, err
 	}
 	if g.readAhead = 0; r.refused > 0 {
-		// Memory limits the batches, so read less of the event log next time, or most events would be read in vain.
+		// The batch was cut short for lack of memory, and the next one probably will be too. Limit the next read of the
+		// event log to about twice the events scanned now, to avoid reading events that can't be delivered.
 		g.readAhead = 2*r.scanned + 1
 		return batch, g.cutShort(ws, &r), nil
 	}

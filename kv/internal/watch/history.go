@@ -276,8 +276,8 @@ func (r *historyReader) loadVersion(e *mvcc.Event) (*event, error) {
 		return nil, err
 	}
 	if !ok || c.Revision != e.Revision {
-		// A missing key version means damage. A compaction can't be the cause: it keeps the compacted revision itself,
-		// and deletes nothing while earlier readers are active.
+		// The event log lists a put whose key version is missing, so the store is damaged. A concurrent compaction
+		// can't be the cause, because it deletes nothing until the reads that began before it have finished.
 		return nil, fmt.Errorf("damaged store: the event log lists a put of key %q at revision %d, but the version is missing",
 			e.Key, e.Main)
 	}
@@ -309,8 +309,8 @@ func (h *Hub) withPrevious(r *result, fits func(bytes int) bool, emit func(*mvcc
 				h.previousBytes.Add(int64(excess))
 			}
 		}
-		// Omit PrevKv if its revision is compacted. Check after reading, because a concurrent compaction may have
-		// deleted the previous version, and check cached versions too, which may have been compacted since.
+		// Omit PrevKv if the revision before the event is compacted. Check this only now, because a compaction may have
+		// happened while the previous version was read, or since it was cached.
 		if e.Main-1 < db.State.Load().Compacted {
 			emit(e.message())
 		} else {

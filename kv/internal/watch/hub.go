@@ -28,8 +28,9 @@ type Hub struct {
 	history chunkCache    // recently read parts of the event log
 	queued  chan struct{} // has a value if queue is not empty and the goroutine must dispatch it
 
-	// previousBytes is the size of the large PrevKv values that buffered events have cached since the last dispatch. It
-	// is charged to the changes of the next Apply call, which stay in the buffer longer than those events.
+	// previousBytes counts the memory of large PrevKv values that were attached to events already in h.tail, the buffer
+	// of recent changes. That memory must count towards the buffer's size limit. So dispatch adds it to the size of the
+	// next changes that enter the buffer, and resets the counter.
 	previousBytes atomic.Int64
 
 	deliveredEvents atomic.Uint64

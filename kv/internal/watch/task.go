@@ -117,10 +117,8 @@ func (h *Hub) dueTask(w *watcher) task {
 	return t
 }
 
-// delivered records that the watches in ws have received all revisions <= through, and
-// reports whether g has more events to deliver. It also dispatches newly committed
-// changes, which stay queued while a large revision is delivered in parts (see
-// partialWatch).
+// delivered records that the watches in ws have received all revisions <= through, and reports whether g has more
+// events to deliver. Before deciding that, it passes any newly committed changes to the watches.
 func (h *Hub) delivered(g *Group, ws []*watcher, through int64) (more bool) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -180,10 +178,9 @@ func (h *Hub) progress(ws ...*watcher) (revision int64, ok bool) {
 	return h.tail.last, len(ws) > 0
 }
 
-// partialWatch is a watch that has received only a part of the events of one
-// revision. Its group serves no other watch until it has received the rest. The
-// remaining events are always read from disk, because a revision that fits into
-// memory is not divided.
+// partialWatch is a watch that has received only some of the events of a very large revision. Its group serves no other
+// watch until the rest is delivered. The rest is read from disk: only revisions that are too large for the in-memory
+// buffer are delivered in parts.
 type partialWatch struct {
 	w    *watcher      // nil: no watch is partially served
 	next mvcc.Revision // of the first event that is not delivered
@@ -217,8 +214,8 @@ func (h *Hub) deliveredPart(w *watcher, through int64) {
 	h.setBehind(w, true)
 }
 
-// refuse drops the revision of the n-th event and all later revisions from the result, because there is no memory for a
-// batch of the given size.
+// refuse shortens a watch's result when there is no memory for r.events[n]. It drops that event's whole revision and
+// all later ones. bytes is the batch size that didn't fit.
 func (r *result) refuse(n, bytes int) {
 	revision := r.events[n].Main
 	for n > 0 && r.events[n-1].Main == revision {
