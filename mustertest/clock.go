@@ -82,7 +82,7 @@ func (w *harness) askSecondProcess(timeout time.Duration) (report clockReport, e
 	for i, name := range levels {
 		levels[i] = "^" + regexp.QuoteMeta(name) + "$"
 	}
-	// The timeout ends the new process even if this one is killed.
+	// Pass the timeout to the child process, so that the child ends even if its parent is killed.
 	args := []string{"-test.run=" + strings.Join(levels, "/"), "-test.timeout=" + timeout.String()}
 	flag.Visit(func(f *flag.Flag) {
 		if !strings.HasPrefix(f.Name, "test.") || f.Name == "test.short" {
@@ -124,8 +124,9 @@ func (w *harness) atDifferentTimes() clockReport {
 	}
 	early, late := runs[0], runs[1]
 	report.Difference = w.difference(early[0], late[0])
-	// Compare the files of an on-disk state machine only if they are reproducible. They may vary by themselves, or hold
-	// the time of the last write.
+	// For a state machine on disk, also compare the files written under the two clocks. Blame a difference on the clock
+	// only if repeated runs under one clock write equal files, and runs without commands do so under both. Otherwise
+	// the files may just contain random data or a timestamp.
 	constant := func(all []trace) bool {
 		return !slices.ContainsFunc(all, func(t trace) bool { return !sameBytes(all[0], t) })
 	}
@@ -135,7 +136,8 @@ func (w *harness) atDifferentTimes() clockReport {
 	if report.Difference == "" {
 		report.Difference = w.difference(early[0], w.recordWithPauses())
 	}
-	// If two state machines also differ with the same clock, the clock is not the cause. Other subtests report that.
+	// If a difference was found, run again without changing the clock. If the results still differ, the state machine
+	// is nondeterministic for another reason, which other subtests report.
 	for i := 0; i < 32 && report.Difference != ""; i++ {
 		w.inBubble(func() {
 			if w.difference(early[0], w.record(1, oneAtATime)[0]) != "" {

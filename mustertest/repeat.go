@@ -129,9 +129,9 @@ func (w *harness) repeatable() {
 	}
 }
 
-// textsDiffer reports whether the checkpoints of a machine on disk show that the test runs a and b reached different
-// states. Only text files can show that: the layout of a database varies by itself. empty is a run without commands
-// that was recorded before a. It reveals files that vary even if the state doesn't.
+// textsDiffer reports whether the test runs a and b left an on-disk state machine in different states, judging by its
+// checkpoints. It returns false unless the files are text, because database files can differ for equal states. empty is
+// an earlier run without commands, used to detect text files that differ in every run.
 func (w *harness) textsDiffer(a, b, empty trace) bool {
 	if slices.ContainsFunc(a.saved(), func(s saved) bool { return s.inMemory || !s.text }) || sameBytes(a, b) {
 		return false
@@ -140,8 +140,8 @@ func (w *harness) textsDiffer(a, b, empty trace) bool {
 	for i, x := range a.points {
 		differ = differ || w.checkpointsDiffer(x.dir, b.points[i].dir, x.index)
 	}
-	// Trust the difference only if runs without commands write equal files. The files may hold an instance ID, or the
-	// time of the last write.
+	// The files may differ only in an instance ID or a timestamp. To rule that out, check that two runs without
+	// commands write equal files.
 	return differ && sameBytes(empty, w.record(1, withoutCommands)[0])
 }
 
@@ -179,8 +179,8 @@ var equalities = []func(a, b reloaded) bool{
 	},
 }
 
-// variation identifies a way to compare machines (see equalities) that has wrongly reported a difference between equal
-// states at an index.
+// variation records that a comparison function in equalities is unreliable at a log index: it has reported a difference
+// between two state machines whose states were equal.
 type variation struct {
 	index    uint64
 	equality int

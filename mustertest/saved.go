@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// samples is the number of equal results after which an operation counts as independent of the
-// iteration order of maps. A map with two keys changes its order only once in eight
-// iterations, so 128 samples miss it with a probability of 4e-8.
+// samples is how often an operation must give the same result before it is assumed not to depend on map iteration
+// order. A map with two keys is iterated in the less common order only one time in eight. The chance of never seeing
+// that order in 128 tries is 4e-8.
 const samples = 128
 
 // saved summarises the content of a checkpoint.
