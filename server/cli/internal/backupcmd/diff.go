@@ -59,7 +59,8 @@ With --output json, each line is one object. The exit code is 0 also if the stat
 		d.session = s
 		err := process.Interruptible(ctx, func(ctx context.Context) error { return d.run(ctx, args) })
 		if ctx.Err() != nil { // the output has failed
-			// The temporary files are removed, so a closed pipe may now end the process silently, as `| head` expects.
+			// Write once more. If the output is a closed pipe, as with `| head`, SIGPIPE then ends the process
+			// silently. The signal was caught until now, so that the temporary files could be removed.
 			fmt.Fprintln(s)
 		}
 		return cmp.Or(ctx.Err(), err)
@@ -102,8 +103,8 @@ func (d *diffRun) load(ctx context.Context, side *diffSide, use func() error) (e
 		side.Time, side.state = time.Now().UTC(), cluster.StateAt(side.Revision, opt)
 		return use()
 	}
-	// Wait until the backups cover the requested time. OpenCurrent has waited for the cluster's latest revision, but
-	// the backups may not show yet that no write followed between that revision and the requested time.
+	// Wait until the backups cover the requested time. Having the cluster's latest revision is not enough: the backups
+	// must also show that nothing else was written up to that time.
 	if d.source.Moment = side.moment; !d.source.Direct() && !side.moment.Time.IsZero() {
 		if err := d.source.AwaitMoment(ctx, d.session); err != nil {
 			return err

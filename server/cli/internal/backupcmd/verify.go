@@ -148,8 +148,9 @@ func (v *verification) noteRestored(r archive.Verified) {
 	}
 }
 
-// compareWithCluster restores the newest backed-up state on this machine, and compares it with the cluster. If the
-// cluster has compacted its history since, it compares the newest full backup with its recorded hash.
+// compareWithCluster restores the newest backed-up state on this machine, and compares its hash with the cluster's. The
+// hashes are not comparable if the cluster has compacted its history since. In that case it restores the newest full
+// backup instead, and checks the hash that was recorded with that backup.
 func (v *verification) compareWithCluster(ctx context.Context, s *session.Session, b *backupsource.Source) error {
 	if err := b.Open(ctx, s); err != nil {
 		return err

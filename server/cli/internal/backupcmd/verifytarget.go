@@ -66,7 +66,8 @@ func (v *verification) checkFiles(ctx context.Context, b *backupsource.Source) e
 		if err != nil {
 			return err
 		}
-		// A full backup may reach the target just before the changes that precede it.
+		// A gap in the backups from the last minute may close by itself, because a full backup can be uploaded just
+		// before the changes that precede it. In that case, list the files once more.
 		recentGap := slices.ContainsFunc(archive.Gaps(b.Series.Windows()), func(g archive.Gap) bool {
 			return time.Since(g.Before.Time).Abs() < time.Minute
 		})

@@ -124,7 +124,8 @@ func (b *Source) requestShipment(ctx context.Context, s *session.Session) error 
 func (b *Source) followIdleCluster(ctx context.Context, s *session.Session) error {
 	st, statusErr := s.BackupStatus(ctx)
 	if statusErr == nil && st.Time.IsZero() && b.Direct() {
-		// Release 0.3.0 doesn't report idle time. List the backups instead, which makes it upload a new file.
+		// A cluster of release 0.3.0 doesn't report how long it has been idle. Ask it to list its backups instead: as a
+		// side effect, it uploads a new backup file.
 		_, _ = s.Backups().Target(s.RequestTimeout()).ReadDir(ctx, "full", "", 1)
 	}
 	if err := b.Relist(ctx); err != nil || statusErr != nil || st.Series != b.Name || st.Shipped == nil || b.shipped() {

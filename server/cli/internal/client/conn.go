@@ -153,9 +153,9 @@ func (c *Conn) retry(ctx context.Context, write bool, send func(context.Context)
 	}
 }
 
-// checkQuorum returns an error if a read shows that the member can't serve a write now. It is called before a write
-// is retried after "no leader". Retrying the write itself would risk that the deadline ends an attempt, which would
-// leave its outcome unknown.
+// checkQuorum sends a read, and returns an error if the member is unavailable. After a write was refused with "no
+// leader", the client polls with this read before it sends the write again. A read that times out is harmless, whereas
+// a write that times out has an unknown outcome.
 func (c *Conn) checkQuorum(ctx context.Context) error {
 	_, err := pb.NewAuthClient(c.member).AuthStatus(ctx, &pb.AuthStatusRequest{})
 	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled {

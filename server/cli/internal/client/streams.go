@@ -232,7 +232,8 @@ func (c *Conn) KeepAlive(ctx context.Context, id int64, handle func(resp *pb.Lea
 		var resp *pb.LeaseKeepAliveResponse
 		var sent time.Time
 		err := c.persist(ctx, &started, func(ctx context.Context, _ *time.Timer) error {
-			// Each renewal has its own stream, so that the member checks that it has a leader.
+			// Open a new stream for each renewal. A member without a leader refuses a new stream at once, so the client
+			// can try another member.
 			sent = time.Now()
 			stream, err := pb.NewLeaseClient(c.member).LeaseKeepAlive(ctx)
 			if err != nil {

@@ -14,8 +14,9 @@ import (
 // obeyed ETCD_DATA_DIR, and ignored ETCD_CFG_... if there was a configuration file. A member created by such a release
 // must keep its directory, or it would serve an empty store.
 
-// bitnamiDataDir returns the data directory for the given value of ETCD_DATA_DIR, which
-// Bitnami's image ignores. The result "" selects etcd's default.
+// bitnamiDataDir returns the data directory to use when muster replaces Bitnami's etcd image, or "" for etcd's default.
+// given is the value of ETCD_DATA_DIR. Bitnami's image ignores that variable, so it is obeyed only in special cases,
+// such as when the directory already holds data.
 func (s *Settings) bitnamiDataDir(given string) string {
 	hasVolume, usual := s.inVolume(bitnamiData), bitnamiData
 	if !hasVolume && s.mounted(home) {

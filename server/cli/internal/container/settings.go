@@ -54,7 +54,8 @@ func EtcdSettings(env map[string]string, mounted func(dir string) bool) (*Settin
 	if err := errors.Join(s.readFiles(), s.renameCfg()); err != nil {
 		return nil, err
 	}
-	// etcd's default data directory is relative, and must be in the user's volume.
+	// etcd's default data directory is relative to the working directory. Choose a working directory that puts the data
+	// in the volume that the user has mounted.
 	switch {
 	case !sameFile(".", home): // the user has chosen a working directory
 	case mounted(bitnamiVolume):

@@ -71,7 +71,8 @@ func (c *demoCluster) start(ctx context.Context, m *member) error {
 		}
 	}
 	if m.wiped && len(c.members) > 1 {
-		// A wiped member must only join: if it was the only founder, it would otherwise found a second cluster.
+		// Make a wiped member join the other members. If it originally created the cluster alone, its old settings
+		// would make it create a second cluster.
 		cfg.Seeds, cfg.JoinOnly = nil, true
 		for _, o := range c.members {
 			cfg.Seeds = append(cfg.Seeds, o.Peer)

@@ -114,7 +114,8 @@ func (l *Lock) acquire(ctx context.Context, name string, ttl int64) error {
 			return err
 		}
 	}
-	// If the cluster had no quorum during the wait, the lease may be about to expire. Wait for a renewal.
+	// The lock is acquired, but its lease may be about to expire if the cluster had no quorum for a while. In that
+	// case, wait until the lease has been renewed.
 	for l.timeLeft() <= l.grace {
 		if wait.Sleep(ctx, retryInterval) != nil {
 			return context.Cause(ctx)

@@ -63,8 +63,8 @@ func (l *Lock) Run(cmd *exec.Cmd) error {
 		signalGroup(cmd.Process, s)
 	}
 	if lost != nil {
-		// Give the command time to clean up only if the lease has not expired yet. In all other cases, another client
-		// may already hold the lock.
+		// If the lease could not be renewed but has not expired yet, send SIGTERM and let the command clean up in the
+		// remaining time. Otherwise kill it at once, because another client may already hold the lock.
 		if left := l.timeLeft() - l.grace/4; errors.Is(lost, errNotRenewed) && left > 0 {
 			signalGroup(cmd.Process, syscall.SIGTERM)
 			select {

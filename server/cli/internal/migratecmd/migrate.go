@@ -172,8 +172,9 @@ To use the members for something else, start them with empty data directories.`,
 	})
 }
 
-// settled reports whether a command can stop waiting for a migration's switchover: either
-// etcd or muster accepts writes, or a problem prevents etcd's writes from being re-enabled.
+// settled reports whether a command can stop waiting for the switchover from etcd to muster. That is so once the
+// switchover has finished, or has been given up and etcd accepts writes again. It is also so if a problem keeps etcd's
+// writes from being enabled again.
 func settled(st migration.Status) bool {
 	if st.Phase == migrationstate.Finished {
 		return st.Activity == "" // the leader may be comparing again

@@ -34,8 +34,8 @@ type Process struct {
 
 // TuneForLoading reduces the CPU time of loading a snapshot file, until undo is called.
 //
-// It sets GOMAXPROCS to 1, because Pebble passes each block to another goroutine, which would wake a thread each time.
-// It also allocates unused memory, because the garbage collector runs very often on a small heap.
+// Pebble passes each block to another goroutine; setting GOMAXPROCS to 1 avoids waking a thread each time. The garbage
+// collector runs very often on a small heap; allocating 32 MiB of unused memory makes it run less often.
 func (p *Process) TuneForLoading() (undo func()) {
 	if !p.OwnsRuntime {
 		return func() {}

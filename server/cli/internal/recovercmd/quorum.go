@@ -292,7 +292,9 @@ func (c *quorumCall) printResult(w io.Writer) {
 		}
 	}
 	for _, u := range c.Unasked {
-		// An empty node rejoins by itself, unless an uncommitted entry may add it: recovery would then drop it too.
+		// A node with an empty data directory normally joins the rebuilt cluster by itself. But an uncommitted log
+		// entry may already have added it as a member, and the recovery would then remove it with the other members. So
+		// list it as lost if it is meant to store data and there are uncommitted entries.
 		if u.Joins && (!u.Member.NodeRole.StoresData() || best.Committed == best.LastIndex) {
 			running = append(running, u.Name)
 		} else {

@@ -55,7 +55,8 @@ func parseServe(args []string, env map[string]string, etcd *container.Settings) 
 	} else if result, err = etcd.Parse(args, set); err == nil {
 		flags.SetRootPassword(etcd.RootPassword)
 		result.Configure(flags.NodeConfig())
-		// Require `member add` as etcd does, except with Bitnami's image, whose containers add themselves.
+		// As in etcd, a node may join only after `etcdctl member add`. Bitnami's image runs that command automatically,
+		// so don't require it when replacing that image.
 		flags.NodeConfig().Policy.ListedOnly = !etcd.Bitnami
 		result.Notes = slices.Concat(etcd.Notes, result.Notes)
 	}

@@ -57,7 +57,8 @@ func forceNewCluster(
 			}
 		}
 	}
-	// Record that --force-new-cluster was applied. A crash before this repeats it, before any member can be added.
+	// Record that --force-new-cluster was applied, so that the next start ignores the flag. After a crash before this
+	// point, the flag is applied again. That is harmless, because no member can have been added yet.
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}

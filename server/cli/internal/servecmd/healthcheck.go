@@ -84,8 +84,9 @@ processes. If it finds none, it uses its own environment variables.`,
 	return cmd
 }
 
-// namesMember reports whether MUSTER_ENDPOINT selects the member to check. The variable is ignored if it is set for the
-// member's whole container, because it may then name a service that is reachable only once the check passes.
+// namesMember reports whether the health check should use the address in MUSTER_ENDPOINT. It should not if the variable
+// is set for the member's whole container. The address may then be that of a service that routes only to healthy
+// members, so the check could never pass.
 func namesMember(env map[string]string, local []container.Member) bool {
 	name := config.Variable("endpoint")
 	return env[name] != "" && !(container.Inside(env) && len(local) == 1 && local[0].Env[name] == env[name])

@@ -65,7 +65,8 @@ func startServer(ctx context.Context, cfg server.Config, log *slog.Logger) (*ser
 	case err != nil:
 		return nil, err
 	}
-	// Scripts read the peer address from addr, and may depend on the order of the first fields.
+	// The field addr duplicates peer_addr because existing scripts read it. They may also depend on the order of the
+	// first fields, so add new ones at the end.
 	log.Info("node started", "addr", srv.PeerAddr(), "client_addr", srv.ClientAddr(), "data_dir", cfg.Node.DataDir,
 		"peer_addr", srv.PeerAddr(), "version", muster.Version)
 	return srv, nil

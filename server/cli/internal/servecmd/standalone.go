@@ -80,8 +80,9 @@ func (m *standalone) supervise(ctx context.Context, srv *server.Server) (final b
 	select {
 	case <-srv.Done():
 		if err := srv.Err(); m.flags.EtcdFlags && (errors.Is(err, muster.ErrRemoved) || errors.Is(err, muster.ErrDisk)) {
-			// Exit only after a second, as etcd does. kubeadm removes a member and empties its directory before it
-			// stops the kubelet, which would start a new node there. The node may notice the empty directory before its
+			// Wait a second before exiting, as a removed etcd member does. kubeadm removes a member, empties its data
+			// directory, and only then stops the kubelet. If the process exited at once, the kubelet would restart it
+			// as a new node. ErrDisk counts too, because the node may notice its missing files before it learns of its
 			// removal.
 			select {
 			case <-time.After(time.Second):

@@ -65,9 +65,11 @@ func (m *inPod) prepare(node *muster.Config) error {
 	return m.pod.SaveToken(settings)
 }
 
-// supervise keeps the cluster in step with the StatefulSet while srv runs. After a signal, it stops srv as soon as
-// the other members don't need it. The result final is always false, so that the caller still cleans up a member that
-// was removed meanwhile; the next call of prepare then notices the signal.
+// supervise keeps the cluster's membership in step with the StatefulSet while srv runs. After a signal, it stops srv as
+// soon as the other members don't need it.
+//
+// It returns final == false even after a signal, so that the caller still cleans up if the member was removed. The
+// caller's restart loop then ends in prepare, which sees the signal.
 func (m *inPod) supervise(ctx context.Context, srv *server.Server) (final bool, err error) {
 	settings := m.settings // BeforeStop may still run during the next start
 	running, cancel := context.WithCancel(ctx)

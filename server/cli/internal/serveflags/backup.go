@@ -73,8 +73,8 @@ func (f *Flags) checkBackup() error {
 	return nil
 }
 
-// period returns a flag type for the durations in server.Backup. Because zero means the default there, an explicit 0s
-// is stored as a negative value if canBeZero is set.
+// period returns a flag type for the durations in server.Backup. The flag accepts 0s only if canBeZero is set. It then
+// stores -1, because a zero in server.Backup selects the default.
 func period(parse func(string) (time.Duration, error), canBeZero bool) config.Kind[time.Duration] {
 	read := func(text string) (time.Duration, error) {
 		switch d, err := parse(text); {

@@ -233,8 +233,8 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 			"the default is half of the container's or service's memory limit, if there is one")
 }
 
-// parseRetention parses --auto-compaction-retention before --auto-compaction-mode is known. That works because any
-// number of revisions also parses as a number of hours.
+// parseRetention parses --auto-compaction-retention. --auto-compaction-mode may not have been parsed yet, so it assumes
+// the periodic mode. Values meant for the revision mode pass too, because a plain number is accepted as hours.
 func parseRetention(text string) (server.AutoCompaction, error) {
 	c, err := server.ParseAutoCompaction("periodic", text)
 	if err != nil {

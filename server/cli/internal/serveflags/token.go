@@ -71,7 +71,8 @@ func (f *Flags) applyToken(cfg *server.Config) (err error) {
 	if w := config.TokenFileWarning(f.tokenFile); w != "" && cfg.Node.Logger != nil {
 		cfg.Node.Logger.Warn(w)
 	}
-	// Drop etcd's defaults for these flags, which would allow requests from any web page.
+	// With a cluster token, don't use etcd's defaults for --cors and --host-whitelist, which allow requests from any
+	// web page.
 	if !f.set.Changed("cors") {
 		cfg.HTTP.CORS = nil
 	}

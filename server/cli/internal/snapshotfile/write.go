@@ -51,10 +51,11 @@ func WriteWhole(file string, write func(part string) error) error {
 	if errors.Is(err, fsys.ErrLocked) {
 		return fmt.Errorf("another command is writing %s; wait for it, or choose another name", file)
 	}
-	// Other errors of Lock are ignored, because some file systems have no locks. If the directory is not writable,
-	// write reports that.
+	// Continue without the lock after any other error, because some file systems don't support locks. If the cause is
+	// an unwritable directory, the call of write below fails too.
 	defer func() {
-		// Remove the lock file before unlocking it, because another command may lock it afterwards.
+		// Remove the lock file while it is still locked. After unlocking, this could remove a file that another command
+		// has just locked.
 		removed := os.Remove(part+".lock") == nil
 		if lock != nil && lock.Close() == nil && !removed { // Windows can't remove an open file
 			_ = os.Remove(part + ".lock")

@@ -56,8 +56,9 @@ PREFIX may be a name as this command prints it, with escapes such as \xff.`,
 
 func clientOf(s *session.Session) prefixes.Client { return prefixes.Client{Admin: &s.Client.Client} }
 
-// prefixOf returns the key prefix in the optional argument. A backslash, as in `CORP\tom`, may begin an escape, or be
-// literal as in release 0.4.0. prefixOf picks the interpretation that matches a quota or existing keys.
+// prefixOf returns the key prefix in the optional argument. An argument such as `CORP\tom` is ambiguous: \t may be an
+// escaped tab, or two literal characters as in release 0.4.0. prefixOf picks the reading for which the cluster has a
+// quota or keys.
 func prefixOf(ctx context.Context, s *session.Session, args []string) (string, error) {
 	if len(args) == 0 {
 		return "", nil

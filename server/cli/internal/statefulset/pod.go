@@ -144,8 +144,9 @@ func (p *Pod) readSettings(ctx context.Context) (s Settings, err error) {
 	return s, err
 }
 
-// Config returns the node's configuration, which lists all pods as initial members. Pods that read different replica
-// counts can't create two clusters, because both would need the first pod as an initial member.
+// Config returns the node's configuration, which lists all pods as initial members. Two pods may read different replica
+// counts, and so get different lists. They still can't create two clusters: every list includes the first pod, which
+// takes part in creating only one.
 func (p *Pod) Config(s Settings) muster.Config {
 	cfg := p.base
 	cfg.JoinToken, cfg.Zone = s.joinToken, s.zone
@@ -170,7 +171,8 @@ func (p *Pod) SetDataAside() error {
 		return err
 	}
 	aside := p.asideDir(old.ClusterID, old.Generation)
-	// Data set aside earlier is safe to delete, because the pod has since rejoined the same cluster.
+	// The directory may still hold the data from an earlier removal of this pod. That is safe to delete, because the
+	// pod has rejoined the same cluster since then.
 	if err := os.RemoveAll(aside); err != nil {
 		return err
 	}

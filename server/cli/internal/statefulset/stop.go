@@ -111,7 +111,7 @@ func neededForQuorum(st *cluster.Status, set string, want ordinals, podOf func(n
 	if allStop || available > len(voters)/2 {
 		return false, nil
 	}
-	// If the others lack a quorum although no voter is missing, the cluster has only two voters. Waiting then helps
-	// only if the StatefulSet will add a third.
+	// The other voters have no quorum without this member. Waiting helps if an unavailable voter may return. If all are
+	// available, as in a cluster of two voters, it helps only if the StatefulSet will add another.
 	return len(missing) > 0 || want.replicas > len(voters), missing
 }

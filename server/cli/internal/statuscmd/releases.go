@@ -16,7 +16,8 @@ func hasReleases(st *admin.ClusterStatus) bool {
 }
 
 // addReleases fills in each member's muster version if st comes from release 0.4.0 or earlier, which omits them. It
-// queries the members' client ports. Only upgraded members can report the version of a witness.
+// asks each member at its client port. For a member that can't be asked, such as a witness, it uses the version that an
+// already upgraded member reports.
 func addReleases(ctx context.Context, s *session.Session, st *admin.ClusterStatus) {
 	if hasReleases(st) {
 		return

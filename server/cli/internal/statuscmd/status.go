@@ -142,9 +142,9 @@ func memberNotes(m admin.MemberLine, replacement string) string {
 	return strings.Join(notes, "; ")
 }
 
-// replacementNote returns a note that marks the member id as replaced or as a replacement,
-// or "" if it is neither. The note is needed because a member that lost its disk has the
-// same name as its replacement. Only a replacement at the same address shows that a disk is lost.
+// replacementNote returns a note that explains why the member id has the same name as another member, or "". That
+// happens while a new member replaces an old one. If both also have the same address, the note says that the old member
+// has lost its disk.
 func replacementNote(id cluster.NodeID, byID map[cluster.NodeID]cluster.Member) string {
 	m := byID[id]
 	for otherID, other := range byID {

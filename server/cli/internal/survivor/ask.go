@@ -51,8 +51,9 @@ func Ask(ctx context.Context, c *client.Client, endpoints, dirs []string) (*Surv
 			best.Name, best.ClusterID, s.Survivors[i].Name, s.Survivors[i].ClusterID)
 	}
 	if len(best.Policy.VoterZones) > 0 {
-		// Shorten the timeout: a lost region may drop all packets, and clients are waiting. A member that is wrongly
-		// considered lost remains a member, and keeps its data.
+		// The cluster may have lost a whole region, whose members will all time out. Halve the timeout to shorten the
+		// outage. Mistaking a slow member for a lost one does little harm here: with voter zones, a recovery removes no
+		// member and deletes no member's data.
 		q.timeout /= 2
 	}
 	// Repeat, because each newly found member may know of further members.
@@ -82,8 +83,9 @@ type survey struct {
 	peerResponds map[string]func() bool // by peer address; waits for the result of the probe
 }
 
-// probePeers starts probing the peer ports of the members that a knows, so that an unresponsive member costs one
-// timeout instead of two. It skips members that respond in time, since they may report a probe as a refused connection.
+// probePeers schedules a probe of the peer port of each member that the survivor a lists. The probe overlaps with the
+// request to the member's client port, so a dead member costs one timeout instead of two. A member whose client port
+// responds quickly is not probed, because it might report the probe as a refused connection.
 func (q *survey) probePeers(ctx context.Context, a *Asked) {
 	for _, m := range a.Members {
 		if q.peerResponds[m.PeerAddr] == nil {
@@ -138,9 +140,10 @@ func AskOne(ctx context.Context, c *client.Client, endpoint string) (Asked, erro
 	return Asked{s, endpoint}, err
 }
 
-// Reserve tells the running survivors which member the cluster will be rebuilt from. They then refuse any other choice
-// for [recovery.HoldTime]. Concurrent commands contact them in the same order, so that one command succeeds. Survivors
-// that can't check the caller's permission are skipped, because they may lack the latest users.
+// Reserve tells the running survivors which member the cluster will be rebuilt from. They then refuse any other
+// choice for [recovery.HoldTime]. Survivors are always contacted in the same order, so that one of two concurrent
+// recoveries succeeds. A survivor that rejects the caller's credentials is skipped, because its list of users may be
+// outdated.
 func (s *Survey) Reserve(ctx context.Context, c *client.Client) error {
 	return s.reserve(ctx, c, s.Survivors)
 }

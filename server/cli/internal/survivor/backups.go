@@ -131,9 +131,9 @@ func (c *Comparison) compare(ctx context.Context, member *muster.Inspection, sto
 	return nil
 }
 
-// compareLaterSeries updates c if the cluster has begun a new series of backups, in another folder, that has a newer
-// state than the stopped member. Older series are ignored: an earlier force-new has deliberately given up their last
-// writes.
+// compareLaterSeries looks for backup folders that the cluster began after the folder that the stopped member knows. If
+// one has a newer state than the member, it records that in c. Older folders are ignored: any extra writes in them were
+// given up on purpose by an earlier `muster recover force-new`.
 func (c *Comparison) compareLaterSeries(ctx context.Context, t target.Target, to backups.Destination, member *muster.Inspection) {
 	all, _ := archive.FindSeries(ctx, t) // the folders of other clusters may be unreadable
 	all = slices.DeleteFunc(all, func(s *archive.Series) bool { return !strings.Contains(s.Name, member.ClusterID.String()) })

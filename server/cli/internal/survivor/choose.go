@@ -62,7 +62,9 @@ func (s *Survey) CheckQuorum() error {
 	if i := reports(recovery.Electing); i >= 0 {
 		return fmt.Errorf("%w: %s is connected to a majority of the voters", ErrQuorum, s.Survivors[i].Name)
 	}
-	// Only a voter that stores data can lead, and a witness whose log is ahead of it won't vote for it.
+	// Check whether the survivors could elect a leader without a recovery. The candidate is the most up-to-date intact
+	// voter that stores data. Count only the voters whose logs are not ahead of the candidate's, as that of a witness
+	// may be.
 	votes := func(a *Asked) bool {
 		return a.Damage == "" && !a.LogInDoubt && a.Outdated == "" && !a.BestCopy && !a.Joint && a.Role() == cluster.Voter
 	}
@@ -97,7 +99,8 @@ func (s *Survey) countVoters(of *Asked, counts func(*Asked) bool) (n, all int) {
 // have been rolled back, or a missing voter may have rebuilt the cluster and continued alone.
 func (s *Survey) MayLoseWrites() bool {
 	best := s.Best()
-	// An entry that is not known to be committed may change who the voters are.
+	// Assume a loss if the list of voters may be wrong, for example because an uncommitted entry may change it, or if
+	// members are already known to have lost writes.
 	if best.Joint || best.Committed < best.LastIndex || best.BestCopy || s.MissedGenerations() > 0 {
 		return true
 	}

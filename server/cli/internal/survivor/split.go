@@ -77,8 +77,9 @@ func memberNames(ctx context.Context, host address.Host, addr string) (names []s
 	return names
 }
 
-// peerPortResponds reports whether a node listens at addr. An accepted connection doesn't show that,
-// because a proxy may accept it. A node responds to plain HTTP even if it uses TLS, with a refusal.
+// peerPortResponds reports whether a node listens at addr. It sends a plain HTTP request, because a proxy may accept
+// connections even if the node behind it is down. This works for a node that uses TLS too, which responds with a
+// refusal.
 func peerPortResponds(ctx context.Context, host address.Host, addr string, timeout time.Duration) bool {
 	const proxyError = "HTTP/1.1 5"
 	ctx, cancel := context.WithTimeout(ctx, timeout)

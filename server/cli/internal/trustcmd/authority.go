@@ -68,7 +68,8 @@ func certRotateCommand(p *process.Process) *cobra.Command {
 		Long:  "Create a new authority, which signs from now on. Clients keep working with their files.\n\n" + afterRotation,
 		Args:  usage.NoArgs,
 	}, func(ctx context.Context, s *session.Session, _ []string) error {
-		// Check for an unfinished CA rotation here, because a member of release 0.3.0 would report success.
+		// Refuse to rotate the CA while an earlier rotation is unfinished. The command checks this itself, because a
+		// member of release 0.3.0 would report success in that case.
 		trust, err := s.Trust(ctx)
 		if err != nil {
 			return err

@@ -153,7 +153,8 @@ func (a *applier) write(ctx context.Context, steps []*Step) error {
 		case isTooLarge(err):
 			return a.split(ctx, steps, err)
 		case unknown, client.Temporary(err), errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests):
-			// A retry is safe: if the first attempt was applied, the comparisons of the second fail.
+			// Retry even if the transaction may have been applied. It can't be applied twice, because it compares the
+			// keys' mod revisions, which the first attempt would have changed.
 			if a.result.Unknown = a.result.Unknown || unknown; time.Now().Before(deadline) {
 				err = wait.Sleep(ctx, retryPause)
 			}

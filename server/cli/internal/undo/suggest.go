@@ -67,7 +67,8 @@ func (s *Suggester) Suggestions() (list []Suggestion) {
 		opt.KeepNew = e.Deleted && !opt.OneKey
 		list = append(list, Suggestion{opt, what, e.Revision})
 	}
-	// A large delete with a few small ones around it is not worth a second suggestion.
+	// Suggest the longest burst of deletes only if it removed at least twice as many keys as the largest single delete.
+	// Otherwise the two suggestions might be nearly the same.
 	if n := s.longestRun.Count; n >= max(minRunKeys, 2*s.largest.Count) {
 		add(fmt.Sprintf("%d deletes in a row, from the first", n), s.longestRun)
 	}
