@@ -126,8 +126,9 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request, next http.Handler
 	next(w, r)
 }
 
-// checkKeyring refuses client certificates while this node awaits a repair and lacks its keyring, the list of trusted
-// issuers. The certificate was then verified only against the node's own cluster token, which may have been revoked.
+// checkKeyring refuses client certificates while this node awaits a disk repair and has lost its list of trusted and
+// revoked cluster tokens. In that state, TLS verifies certificates only against the token in the node's configuration,
+// and the node can't tell whether that token has been revoked.
 func (s *Server) checkKeyring(r *http.Request) error {
 	if s.gate == nil || r.TLS == nil || len(r.TLS.VerifiedChains) == 0 || s.authority.Trust().Version > 0 {
 		return nil

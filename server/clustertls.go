@@ -34,7 +34,8 @@ func (f TLS) forClusterServer(authority *muster.Authority, hello *tls.ClientHell
 	if own.Roots == nil { // package tls would use the system's authorities
 		own.Roots = x509.NewCertPool()
 	}
-	// A client without a certificate may log in, or check the health. Package gate refuses its other requests.
+	// Make the client certificate optional, so that a client without one can log in with a password or run health
+	// checks. Package gate refuses other requests that have no credentials.
 	return f.withProtocols(&tls.Config{
 		Certificates:           []tls.Certificate{own.Certificate},
 		ClientAuth:             tls.VerifyClientCertIfGiven,
@@ -98,8 +99,8 @@ func (s *Server) newGate() *gate.Gate {
 }
 
 // relayedTLS returns the TLS state of the original HTTP request if ctx belongs to a call from the JSON gateway, and nil
-// otherwise. It also returns nil unless the cluster issues the client certificates, because the gateway accepts only
-// those as a user's identity.
+// otherwise. The state serves to identify the user by the client certificate. The gateway allows that only for
+// certificates from the cluster's built-in CA, so the result is also nil if that CA is not in use.
 func (s *Server) relayedTLS(ctx context.Context) *tls.ConnectionState {
 	if call := s.gateway.Call(ctx); call != nil && s.gate != nil {
 		return call.TLS()

@@ -50,9 +50,12 @@ func (s *Server) leaderAgrees(ctx context.Context) bool {
 // usersInterval is the minimum time between two flushes of the store that are caused by changes to users.
 const usersInterval = 250 * time.Millisecond
 
-// followUsers rechecks the permissions of idle streams and flushes the store whenever users change, until ctx ends.
-// Without the flush, a member that restarts alone after a crash might not know that the change was committed. It would
-// then permit only what both the old and the new state permit, and refuse both of root's passwords.
+// followUsers runs until ctx ends. Whenever users or roles change, it rechecks the permissions of idle streams and
+// flushes the store.
+//
+// The flush matters if the member crashes and restarts without a quorum. If the change were only in the log, the member
+// might not know whether it was committed, and would allow only what is valid both before and after it. After a change
+// of root's password, for example, neither password would work.
 func (s *Server) followUsers(ctx context.Context) {
 	for seen := s.store.Auth(); s.services.Changes.Await(ctx, service.NoTimeout, func() bool { return s.store.Auth() != seen }); {
 		seen = s.store.Auth()

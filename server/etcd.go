@@ -79,8 +79,8 @@ func ConfigFromEtcdFile(ctx context.Context, path string) (Config, error) {
 	return c, nil
 }
 
-// etcdFlags returns the flags of `muster serve` that package etcdflags sets, bound to the fields of c. A test of the
-// command checks that both give the same configuration.
+// etcdFlags returns copies of the `muster serve` flags to which etcd's settings are translated, bound to the fields of
+// c. A test checks that these copies give the same configuration as the command's own flags.
 func (c *Config) etcdFlags() *pflag.FlagSet {
 	n, peer, tls, trace := &c.Node, &c.Node.PeerTLS, &c.TLS, &c.Tracing
 	// Set the defaults, because package etcdflags falls back to a flag's default if its value is invalid.

@@ -24,8 +24,8 @@ type Health struct {
 const measureTimeout = 250 * time.Millisecond
 
 // serveHealth reports a member as healthy if nothing keeps it from serving and a linearizable read succeeds.
-// ?exclude=NAME ignores an alarm. With ?serializable=true, only alarms and a serializable read count: a probe that
-// restarts the member must not do so because the disk has stalled.
+// ?exclude=NAME ignores an alarm. With ?serializable=true, only alarms and a serializable read count. Liveness probes
+// use that form, so it ignores problems that a restart would not fix, such as a stalled disk.
 func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	serializable := r.URL.Query().Get("serializable") == "true"
 	if !serializable {

@@ -68,7 +68,8 @@ func (s *Server) queues() []queue {
 // clientReasons returns this member's `muster why` entries that contain user or key names, which only root may see.
 func (s *Server) clientReasons() []clientReason {
 	reasons := s.heavyClients()
-	// Don't advise deletes or compaction while members' data or logs conflict: that could lose a write's last copy.
+	// Add the entry that says which keys fill the store, unless the members' data or logs conflict. The entry advises
+	// deleting or compacting, which could then destroy the only copy of a write.
 	if public, named, ok := s.largest.Why(); ok && !slices.ContainsFunc(s.node.Why(), func(r event.Reason) bool {
 		return r.Code == event.CodeAlarmCorrupt || diagnose.IsConflict(r)
 	}) {

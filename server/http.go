@@ -167,9 +167,9 @@ func (s *Server) routes(metrics http.Handler) *http.ServeMux {
 	return mux
 }
 
-// serveGateway serves the JSON API. As in etcd, it refuses client certificates with a
-// common name while authentication is enabled, because the request would not run as that
-// user. Only certificates that the cluster has issued stand for their user here.
+// serveGateway serves the JSON API. Unlike gRPC, this API doesn't take the user from a client certificate's common
+// name. So, as in etcd, it refuses certificates that have one while authentication is enabled. Certificates from the
+// cluster's built-in CA are the exception: they are accepted, and identify their user.
 func (s *Server) serveGateway(w http.ResponseWriter, r *http.Request) {
 	if s.cfg.TLS.ClientAuth && s.store.Auth().Enabled() && r.TLS != nil {
 		for _, chain := range r.TLS.VerifiedChains {

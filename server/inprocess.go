@@ -33,7 +33,8 @@ const inProcessBuffer = 256 << 10
 // contexts end. A restarted server needs a new client.
 func (s *Server) DialOptions() []grpc.DialOption {
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
-		// Refuse other addresses: a call such as Defragment is meant for the member at the dialled endpoint.
+		// Refuse other addresses, rather than connect them to this server. Otherwise a call such as Defragment that is
+		// meant for another member would run on this one.
 		if addr != InProcess && addr != inProcessAddr {
 			return nil, fmt.Errorf("muster: an in-process client can't reach %s; its only endpoint is server.InProcess", addr)
 		}

@@ -30,26 +30,27 @@ func (s *Series) Bump(others ...*Series) int64 {
 	return ((max(newest-oldest, 0)+BumpUnit/2)/BumpUnit + 1) * BumpUnit
 }
 
-// Overtakes reports whether the revisions in the backups s are so high that a cluster restored from the backups source
-// could reuse them. bump is the number that the restore adds to the revision. The result is true if [Series.Bump],
-// given s, exceeds both bump and the default.
+// Overtakes reports whether restoring the backups source, and adding bump to the revision, could reuse revisions of the
+// cluster that wrote the backups s. This typically happens if that cluster was itself restored from source earlier. A
+// bump below the default of [Series.Bump] is treated as the default.
 //
-// Such high revisions suggest that the cluster of s was itself restored from source. The files don't record where a
-// cluster came from, so an unrelated cluster counts too, unless its backups ended before those of source began.
+// Backups don't record where their cluster came from. So an unrelated cluster with high revisions counts too, unless
+// its backups ended before those of source began.
 func (s *Series) Overtakes(source *Series, bump int64) bool {
 	later := func(f File) bool { return len(source.Fulls) > 0 && f.Time.After(source.Fulls[0].Time) }
 	return source.Bump(s) > max(bump, source.Bump()) &&
 		(slices.ContainsFunc(s.Fulls, later) || slices.ContainsFunc(s.Changes, later))
 }
 
-// MayBeginAt reports whether the cluster that wrote the backups s may have been restored at the given revision. A
-// restore marks its first revision as compacted, so the oldest full backup has that compaction revision unless the
-// cluster had compacted again. If s has no full backup, the result is true.
+// MayBeginAt reports whether the cluster that wrote the backups s may have been created by a restore at the given
+// revision. A restored cluster starts out compacted at its first revision, so MayBeginAt compares revision with the
+// compaction revision of the oldest full backup. That misses a cluster that compacted again before this backup. If s
+// has no full backup, the result is true.
 func (s *Series) MayBeginAt(ctx context.Context, t target.Target, revision int64) (bool, error) {
 	if len(s.Fulls) == 0 {
 		return true, nil
 	}
-	// The checksum is not verified, because that would read the whole file.
+	// Read only the trailer of the oldest full backup. Don't verify the checksum, which would need the whole file.
 	f := s.Fulls[0]
 	trailer, err := target.Read(ctx, t, f.Name, max(f.Size-trailerLen, 0), trailerLen)
 	if err != nil || len(trailer) < trailerLen {

@@ -154,9 +154,9 @@ func (c *chains) follow(s search) []*link {
 	return links
 }
 
-// endingInside returns a chain of backup files whose last entry lies in the middle of the file f, so that the rest of f
-// may continue the chain, or nil. If there are several, it takes the first if s prefers old full backups, and otherwise
-// the last. It drops files from the end of the chain if f has their entries too.
+// endingInside looks in links for a chain of backup files that overlaps the file f and ends in the middle of it, so
+// that the rest of f can extend the chain. It returns that chain without any trailing files that f makes redundant, or
+// nil. Of several chains, it takes the one that ends first if s.oldest is set, and otherwise the one that ends last.
 func (c *chains) endingInside(f *File, links []*link, s search) *link {
 	inside := func(l *link) bool {
 		at := l.file.To
@@ -202,9 +202,10 @@ func (c *chains) windows() []Window {
 			windows[n-1].Last = w.Last
 		}
 	}
-	// Find where the remaining incremental backups begin. The oldest are deleted first, so only earlier changes can
-	// have expired. An intact file counts from its end, because it may begin before its full backup. A damaged file
-	// counts from its start, because its changes are lost, not expired.
+	// To tell expired changes from lost ones, find the oldest sequence number that should still have an incremental
+	// backup. Files expire oldest first, so a gap before that number is expected. For an intact file use its last
+	// entry, because the file may reach back before the oldest full backup that needs it. For a damaged or missing file
+	// use its first entry, so that its changes count as lost.
 	oldest := uint64(math.MaxUint64)
 	for _, f := range c.series.Changes {
 		if c.unusable[f.Name] {
@@ -217,8 +218,9 @@ func (c *chains) windows() []Window {
 			oldest = min(oldest, f.From.Seq)
 		}
 	}
-	// Mark the periods whose changes have expired. Also consult the catalog, because a locked file or a named restore
-	// point can outlive newer changes.
+	// Mark the gaps between restorable periods that are due to expiry rather than loss. Normally those are the gaps
+	// before the oldest incremental backup. But an old file can outlive newer ones, if it is locked or a named restore
+	// point needs it. So also accept the expiry that the catalog records for the adjacent full backups.
 	for i := 1; i < len(windows); i++ {
 		seq := windows[i].First.Position.Seq
 		next := sort.Search(len(fulls), func(i int) bool { return fulls[i].To.Seq >= seq })

@@ -22,7 +22,8 @@ type ReadOptions struct {
 	Progress  func(percent int) // may be nil
 	Prefix    []byte            // Extract loads only the keys with this prefix
 	NoHistory bool              // Extract compacts the store at the moment, and needs no room for history
-	// Unencrypted is set by a caller that knows that no file is encrypted. No file is then opened just to try the keys.
+	// Unencrypted may be set if no backup file is encrypted. It skips the early check that Keys can decrypt the files,
+	// which would have to open some of them.
 	Unencrypted bool
 	// ReaderAhead is how far the caller's clock is ahead of the cluster's, if they are known to disagree.
 	ReaderAhead time.Duration
@@ -158,8 +159,9 @@ func (x *extraction) planBeyondNames(ctx context.Context) error {
 	if f == nil {
 		return nil
 	}
-	// Look for an entry after the requested time, which proves that no earlier entry is missing. A file can have
-	// entries that are later than its Time, especially the last file of a cluster that has lost its quorum.
+	// By its name, f ends before the requested time. But it can hold later entries, especially if it is the last file
+	// of a cluster that lost its quorum. If one of them is after the requested time, the backups are complete up to
+	// that time.
 	passed, err := x.scan(ctx, f, func(p Point) bool { return p.Time.After(x.at.Time) })
 	switch {
 	case err == nil && passed:
@@ -252,8 +254,8 @@ func (x *extraction) run(ctx context.Context, dir string) (Extracted, error) {
 		return Extracted{}, errors.Join(fmt.Errorf("can't restore to %s: it must be an empty directory", dir), err)
 	}
 	for {
-		// Require at least the size of the full backup on disk, because the store compresses less well. Incremental
-		// backups don't count, because their changes may overwrite each other.
+		// Fail early if the disk is too small. The restored store is at least as large as the full backup, which is
+		// compressed better. Incremental backups may only overwrite keys, so they add nothing to this lower bound.
 		need, load := x.plan.full.Size, kv.Load
 		if x.opt.NoHistory {
 			load = kv.LoadCompacted
