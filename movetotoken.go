@@ -6,9 +6,9 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 )
 
-// warnOfMoveToToken logs a warning if a member of a cluster without a cluster token starts with one. The token may
-// have come from a variable in the environment that was meant only for the command-line client. Once the whole
-// cluster has switched to the token, it can't switch back.
+// warnOfMoveToToken logs a warning if a member that has so far run without a cluster token is started with one. That
+// may be an accident, such as an environment variable meant for the command-line client. It can't be undone once all
+// members have the token.
 func (s *starting) warnOfMoveToToken() {
 	if s.cfg.Token == "" || s.state.TokenOnly() {
 		return

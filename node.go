@@ -322,7 +322,8 @@ func (n *Node) Close() error {
 		go n.Close() //nolint:errcheck // Node.Err returns the error
 		return nil
 	}
-	// Close the first internal node before looking for its replacement, which a running repair could still start.
+	// During a disk repair, n.run.first is a placeholder that starts the real node, n.run.second, when it is done.
+	// Close the placeholder first, so that no node can be started after the check below.
 	err := n.run.first.Close()
 	if second := n.run.second.Load(); second != nil {
 		err = second.Close()

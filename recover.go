@@ -249,8 +249,9 @@ func Rejoin(dir string) (kept string, err error) {
 	return kept, classify(err)
 }
 
-// recoveryTime returns the time from which a restored or re-formed cluster derives its first term. It first lets some
-// time pass, because a virtual clock may have stood still during all elections since the previous recovery.
+// recoveryTime returns the current time, from which a restored or re-formed cluster derives its first Raft term. It
+// sleeps briefly first. In a test with virtual time, the clock may not have moved since the previous recovery, and the
+// new term would then not exceed the terms used since.
 func recoveryTime(c clock.Clock) time.Time {
 	time.Sleep(time.Millisecond)
 	return c.Now()

@@ -68,8 +68,8 @@ func (s *starting) startRepair(nc node.Config) *Node {
 		if err != nil {
 			s.undo()
 		}
-		// Store the new internal node before the placeholder ends. Otherwise Done would report a stop, and Close could
-		// miss the new node.
+		// Publish the repaired node before this function returns, which ends the placeholder node that runs the repair.
+		// Otherwise Done would report that the node has stopped, and Close could miss the repaired node.
 		n.run.second.Store(second)
 		return err
 	})
@@ -104,7 +104,8 @@ func (s *starting) repairAndStart(
 	if nc.Listeners, err = s.listen(listen); err != nil {
 		return nil, err
 	}
-	// The repair may have given the node a new identity. It must not vote under the old one.
+	// Update the configuration from the repaired disk. The repair may have given the node a new identity, and the node
+	// must not vote under its old one.
 	s.setDisk(&nc)
 	return node.Start(nc)
 }
