@@ -9,9 +9,10 @@ import (
 	"github.com/musterhq/muster/server/internal/etcddata"
 )
 
-// confidential reports whether clients need credentials to read the store. It also returns true
-// while a migration stores credentials for etcd: the migration copies etcd's keys before its users,
-// and every member can decrypt the stored credentials.
+// confidential reports whether clients need credentials to read the store.
+//
+// It also returns true during a migration from an etcd that needs credentials. etcd's keys arrive before the users that
+// protect them, and any node that joins could decrypt the stored credentials for etcd.
 func (c *Config) confidential(store *kv.Store) bool {
 	if c.Auth.RootPassword != "" || store.AuthOutlook(math.MaxUint64).Common.Enabled() {
 		return true
@@ -22,9 +23,9 @@ func (c *Config) confidential(store *kv.Store) bool {
 // peerScheme returns the scheme of the members' peer URLs.
 func (c *Config) peerScheme() string { return etcddata.PeerScheme(&c.Node) }
 
-// peerPortWarning returns a warning if members use TLS, but neither a certificate nor a
-// token shows that a node belongs to the cluster. Who may join then depends on the policy,
-// which is not known at startup.
+// peerPortWarning returns a warning if members use TLS, but neither a certificate nor a token proves that a peer
+// belongs to the cluster. The warning doesn't say who may join, because that depends on the cluster's policy, which is
+// not known at startup.
 func peerPortWarning(n muster.Config) string {
 	const risk = ": whoever reaches the peer port can pose as a member. Use {--join-token-file} to prevent that"
 	switch {

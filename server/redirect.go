@@ -134,7 +134,8 @@ func (r *redirect) decide(ctx context.Context) error {
 	}
 	var members []cluster.NodeID
 	for _, m := range st.Members {
-		// Don't redirect from the voter zones to a member outside them, which the clients there don't know.
+		// The policy may restrict voters to some zones. Clients in those zones don't know the members elsewhere, so if
+		// this member is in such a zone, it can't redirect its clients to those members.
 		usable := m.Connected && (!st.Policy.IsRemote(m.Member) || st.Policy.IsRemote(st.Self))
 		if m.ID != st.Self.ID && usable && (askAll || m.ID == st.Leader) {
 			members = append(members, m.ID)
@@ -152,8 +153,10 @@ func (r *redirect) decide(ctx context.Context) error {
 }
 
 // isIdle reports whether this member has applied its whole log, and another member has recently reported the same
-// applied index. An old report doesn't count, because this member may have fallen behind since without noticing: the
-// commit index in a heartbeat never exceeds the follower's own log.
+// applied index.
+//
+// The report must be recent, because a follower can't tell by itself that it has fallen behind: the leader caps the
+// commit index in a heartbeat at the end of that follower's log.
 func (r *redirect) isIdle(st *cluster.Status) bool {
 	return st.Last == st.Applied && st.Applied == r.reported.index && time.Since(r.reported.at) < 2*r.maxLag()
 }

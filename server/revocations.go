@@ -22,8 +22,9 @@ func (r revocations) Review(ctx context.Context) error {
 	return r.Authority.Review(ctx, func() pki.Users { return r.store.Auth() })
 }
 
-// CheckRevoked implements gate.Revocations. It also reports a certificate that [muster.Authority.Review] is about to
-// revoke because of who obtained it, even if the command that enables authentication is not applied yet.
+// CheckRevoked implements gate.Revocations. A certificate also counts as revoked if whoever obtained it is no longer
+// authorized, although [muster.Authority.Review] has yet to revoke it. This check includes commands that are in the log
+// but not applied yet, such as one that enables authentication.
 func (r revocations) CheckRevoked(ctx context.Context, cert *x509.Certificate) (bool, error) {
 	revoked, err := r.Authority.CheckRevoked(ctx, cert)
 	return revoked || r.Unauthorized(cert, r.store.AuthOutlook(math.MaxUint64).Common), err

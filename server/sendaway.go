@@ -159,8 +159,8 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 		}
 	})()
 	err := next(srv, etcdapi.StreamWithContext{ServerStream: stream, Ctx: ctx})
-	// Redirect the client if this node began to join a cluster while the stream waited. etcd's client would not retry a
-	// lease renewal after a timeout.
+	// If the stream has timed out while this node is joining a cluster, replace the error with one that sends the
+	// client to another member. etcd's client would not retry a lease renewal after a timeout.
 	if rule == route.KeepWithData && status.Code(err) == codes.Unavailable && r.isJoining() {
 		return cannotServe(errJoining)
 	}
@@ -173,8 +173,11 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 	return cannotServe(errors.New("it was behind the others"))
 }
 
-// awaitMove waits until the stream of ctx should move to another member. It returns false if the stream ends first.
-// etcd's Go client reopens a watch by itself. Other clients may not, so their streams stay while the member may recover.
+// awaitMove waits until the stream of ctx should be ended, so that its client moves to another member. It returns false
+// if the stream ends first.
+//
+// For etcd's Go client, which reopens a watch by itself, it returns at once. Other clients may not reopen theirs, so
+// for them it first gives this member some time to recover.
 func (r *redirect) awaitMove(ctx context.Context) bool {
 	for !isGoClient(ctx) && !r.s.node.Glance().Duplicate {
 		v := r.verdict.Load()

@@ -408,7 +408,8 @@ func (s *Server) Stop(ctx context.Context) error {
 	}
 	s.node.HandOver(first)
 	cancel()
-	// If draining is slow, back up the last changes meanwhile: a stuck request or a long download may outlast ctx.
+	// The last changes are normally backed up after the requests in flight have ended. If that takes long, start the
+	// backup early, because a stuck request or a long download may use up all the time that ctx allows.
 	flushed := make(chan struct{})
 	early := time.AfterFunc(2*idleTimeout, func() {
 		defer close(flushed)

@@ -180,8 +180,8 @@ func (s *Server) isCaughtUp() bool {
 }
 
 // keepConnections keeps connections to the members in other zones open, if the policy restricts voters to some zones.
-// Connecting to a new leader in another region takes up to three round trips, in which a client may give up a short
-// lease.
+// If the leadership moves to another region, lease renewals can then be forwarded at once. A new connection would take
+// up to three round trips, long enough for a client to give up a short lease.
 func (s *Server) keepConnections(ctx context.Context) {
 	for s.cfg.storesData() && wait.Tick(ctx, 2*time.Second) == nil {
 		st := s.services.Node.Status()

@@ -77,9 +77,9 @@ func isRestrictedUser(auth *kv.Auth, name string) bool {
 	return auth.Enabled() && exists && !auth.HasRole(name, "root")
 }
 
-// namesMember reports whether a certificate has the name of a member, or is valid for the host of a member
-// or an announced member. A machine may use one certificate for its member and for a client. Loopback
-// addresses don't count, because many authorities put them into every certificate.
+// namesMember reports whether cert appears to belong to a member: it has a member's name, or is valid for the host of a
+// member, including one that was added but has not joined yet. This matters because a machine may use one certificate
+// both as a member and as a client. Loopback addresses don't count, because many CAs put them into every certificate.
 func namesMember(cert *x509.Certificate, st *cluster.Status) bool {
 	var addrs []string
 	for _, m := range st.Members {

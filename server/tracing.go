@@ -101,7 +101,8 @@ func (s tracedStore) ReadTxnWithin(ctx context.Context, r *pb.TxnRequest, maxByt
 	return traceRead(ctx, s.tracer, func() (*pb.TxnResponse, error) { return s.Store.ReadTxnWithin(ctx, r, maxBytes) })
 }
 
-// traceRead calls read in a span. A read that needs more memory does not count as failed.
+// traceRead calls read in a tracing span, and returns its results. If the error only says that the read needs more
+// memory, the span is not marked as failed.
 func traceRead[Resp any](ctx context.Context, t *tracing.Tracer, read func() (Resp, error)) (resp Resp, err error) {
 	_ = t.ReadStore(ctx, func() error {
 		if resp, err = read(); needsMemory(err) {

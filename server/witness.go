@@ -82,8 +82,8 @@ func (s *Server) optionsWithoutStore() []grpc.ServerOption {
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
 }
 
-// refusesWithoutStore responds to an HTTP request and returns true, if the request needs the store and this member
-// has none. That includes each request that only some users may send, because the users are in the store.
+// refusesWithoutStore responds with an error and returns true if the HTTP request needs the store, and this member has
+// none. Any request that is restricted to certain users needs the store, because the users are kept there.
 func (s *Server) refusesWithoutStore(w http.ResponseWriter, r *http.Request, rule route.Rule) bool {
 	switch {
 	case s.cfg.storesData(), rule.Permission == route.Anyone, rule.Permission == route.Public, rule.Permission == route.AsRPC:

@@ -81,7 +81,8 @@ func unpack(ctx context.Context, r io.Reader, opt Options, use func(snapshot io.
 	}
 	source := &errorRecorder{r: contextReader{ctx, r}}
 	err := s.walk(item{Reader: source, file: reopenable(fsys.FromContext(ctx), r)})
-	// If no snapshot was found, say what the input is instead. That includes a directory, whose first read fails.
+	// If no snapshot was found, try to tell the user what kind of file the input is. Do so even if the first read has
+	// failed, because the input may be a directory.
 	if len(s.found) == 0 && ctx.Err() == nil && (err == nil || len(s.head) == 0) {
 		if other := s.nameOtherKind(r); other != nil {
 			other.Err = cmp.Or(source.err, etcdsnap.ErrForeign)

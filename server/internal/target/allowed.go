@@ -134,7 +134,8 @@ func (a *Allowlist) checkBucket(c Config) error {
 		return wording.Errorf("the CA file %s is not allowed: with {--backup-allow}, it must be the member's own "+
 			"{--backup-s3-ca-file} or AWS_CA_BUNDLE", c.CAFile)
 	case c.Region != a.own.Region && (strings.Contains(c.Region, ".") || strings.HasPrefix(strings.ToLower(c.Region), "s3")):
-		// Refuse the region, because it becomes part of the STS host name to which a web identity token is sent.
+		// The region becomes part of the host name of AWS's token service (STS). Refuse a name like this one, which
+		// could send the member's web identity token to another host.
 		return wording.Errorf("the region %s is not allowed: with {--backup-allow}, such a name must be the member's own "+
 			"{--backup-s3-region}", c.Region)
 	}

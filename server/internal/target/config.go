@@ -31,7 +31,8 @@ var (
 	regionPattern = regexp.MustCompile(`^[A-Za-z0-9._-]*$`)
 )
 
-// maxPrefix leaves room for the names of files in the 1024 bytes that S3 allows for a key.
+// maxPrefix is the maximum length of the key prefix in an s3:// location. S3 allows 1024 bytes for a key, and the rest
+// is needed for the names of backup files.
 const maxPrefix = 700
 
 const useEnvironment = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment of each member instead"

@@ -270,7 +270,8 @@ func (d *directory) ReadDir(ctx context.Context, folder, after string, limit int
 	var entries []File // those of the page, and at least one more if another page follows
 	var lastFolder string
 	wanted := func(name string) bool {
-		// Keep reading past the last folder: the file "a.b" is read after the folder "a", but sorts before "a/".
+		// Even with enough entries for a page, go on until the names sort after the last folder. The page sorts the
+		// folder "a" as "a/", so the file "a.b" belongs before it, although the walk visits that file later.
 		complete := limit > 0 && len(entries) > limit && name > lastFolder
 		return !complete && follows(name+"/", after)
 	}

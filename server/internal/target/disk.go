@@ -79,7 +79,8 @@ func finish(ctx context.Context, result <-chan error) error {
 // pipe returns a pipe that breaks when ctx ends.
 func pipe(ctx context.Context) (*io.PipeReader, *io.PipeWriter) {
 	pr, pw := io.Pipe()
-	// The cause is wrapped, because a bare io.EOF would pass for the end of the file.
+	// Close the pipe when ctx ends. Wrap the cause: if it were a bare io.EOF, the reader would take the file to be
+	// complete.
 	context.AfterFunc(ctx, func() { pw.CloseWithError(fmt.Errorf("%w", context.Cause(ctx))) })
 	return pr, pw
 }

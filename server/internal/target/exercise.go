@@ -14,9 +14,9 @@ import (
 // TestContent is the content of the file with which [Exercise] is called.
 const TestContent = "muster tests whether it can write here.\n"
 
-// Exercise tries the operations that backups need, given the name of a file that was just written. It returns an
-// error if backups can't work, and warnings if they work with a drawback. The steps that have not ended by the
-// deadline also cause a warning, because the connection may only be slow.
+// Exercise tests whether t supports the operations that backups need. name is a file that the caller has just written
+// with [TestContent]. Exercise returns an error if backups can't work, and warnings if they work with a drawback.
+// Missing the deadline causes only a warning, because the connection may just be slow.
 func Exercise(ctx context.Context, t Target, name string, deadline time.Time) (warnings []string, _ error) {
 	limited, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()

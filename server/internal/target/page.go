@@ -2,8 +2,9 @@ package target
 
 import "strings"
 
-// Page is one page of a folder's listing. As in S3, a folder sorts as if its name ended with a slash. SeaweedFS sorts
-// it without the slash, so its page after the name "a.b" lacks the folder "a".
+// Page is one page of a folder's listing. As in S3, a subfolder sorts as if its name ended with a slash, so the folder
+// "a" comes after the file "a.b". The S3 server SeaweedFS uses the opposite order, so a page from it that starts after
+// "a.b" lacks the folder "a".
 type Page struct {
 	Files   []File   `json:"files"`
 	Folders []string `json:"folders,omitempty"` // relative to the target, without a slash at the end

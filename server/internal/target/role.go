@@ -15,8 +15,9 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
-// stsEndpoint returns the URL of the STS server, which issues the credentials of roles. It never uses the backup
-// target's endpoint, because that comes from the cluster's settings, not from this machine's.
+// stsEndpoint returns the URL of the STS server, which issues the credentials of roles. It never falls back to the
+// backup target's endpoint. That endpoint is a cluster-wide setting, and only this machine's own settings may decide
+// where its credentials are sent.
 func (s *keySource) stsEndpoint(all profiles) (string, error) {
 	host := "sts." + s.region + ".amazonaws.com"
 	if strings.HasPrefix(s.region, "cn-") {

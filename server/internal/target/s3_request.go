@@ -77,8 +77,9 @@ type call struct {
 	stalled sync.Map             // has the URLs of the requests that have stalled once
 }
 
-// do calls f with a new client, which is cheap to create. It calls f again if the server corrects the region.
-// The client could find the region itself, but would need the permission GetBucketLocation.
+// do runs the S3 operation f with a new minio-go client, which is cheap to create. If the server responds that the
+// bucket is in another region, do calls f again with that region. minio-go could look the region up in advance, but
+// that needs the permission GetBucketLocation.
 func (b *bucket) do(ctx context.Context, f func(*call) error) error {
 	for mayCorrect := !b.fixedRegion; ; mayCorrect = false {
 		region, _ := b.region.Load().(string)

@@ -57,8 +57,8 @@ type Tracer struct {
 	pending writeQueue // traced writes for which this member has not created its spans
 }
 
-// New returns a Tracer. It does not wait for the collector. The caller must call
-// [Tracer.Run] and [Tracer.Close].
+// New returns a Tracer. It does not wait for the collector. The caller must run the service that [Tracer.Service]
+// returns, and call [Tracer.Close] at the end.
 func New(ctx context.Context, cfg Config) (*Tracer, error) {
 	exp, err := newExporter(ctx, cfg.Address, cfg.Log)
 	if err != nil {

@@ -217,7 +217,8 @@ func (b *back) stopWrites(ctx context.Context) error {
 		return b.muster.checkStopped(ctx)
 	}
 	b.report("stopping muster's writes; if this command is killed, run it again, or resume them with `muster alarm disarm`")
-	// Wait for the response, or the request could overtake the one that clears the alarm.
+	// Wait for the response even if ctx ends. An abandoned request could arrive after a later request that clears
+	// the alarm, and stop the writes again.
 	err := b.muster.setAlarm(context.WithoutCancel(ctx), pb.AlarmRequest_ACTIVATE)
 	b.stopped, b.alarmed = true, err == nil
 	return err

@@ -83,10 +83,11 @@ func (b *back) readMinTTL(ctx context.Context) error {
 	return err
 }
 
-// syncLeases grants and revokes leases in etcd to match those in muster. Replaying watch
-// events is not enough, because a lease without keys causes no events. If all is true,
-// syncLeases also compares the TTL of the leases that both sides have; the keeper must just
-// have renewed them.
+// syncLeases grants and revokes leases in etcd to match those in muster. Replaying watch events is not enough, because
+// a lease without keys causes no events.
+//
+// If all is true, it also compares the TTLs of the leases that both sides have. b.keeper learns etcd's TTLs by renewing
+// the leases, so it must have just done so.
 func (b *back) syncLeases(ctx context.Context, all bool) error {
 	b.replaying.Lock() // a lease must not get a key just before it is revoked
 	defer b.replaying.Unlock()
@@ -117,7 +118,8 @@ func (b *back) syncLeases(ctx context.Context, all bool) error {
 		}
 	}
 	if err = group.Wait(); errors.Is(err, errOtherTTL) {
-		// If muster has new revisions, leave the lease to the next round, because they may delete its keys.
+		// A lease has the wrong TTL in etcd, and can't be replaced while it has keys. If muster has revisions that are
+		// not copied yet, they may delete those keys, so report no error and let the next call try again.
 		if revision, err := b.muster.revision(ctx); err != nil || revision > b.copied.Load() {
 			return err
 		}

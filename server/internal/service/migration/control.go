@@ -69,15 +69,17 @@ func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) err
 	if _, err := pb.NewAuthClient(remote.conn).RoleList(ctx, &pb.AuthRoleListRequest{}); errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
 		return refusedf("can't take a snapshot of etcd: %v", errNeedsRoot)
 	}
-	// Check the source's prefix quotas. Ignore errors, because the source may be an etcd, and skip the check for a
-	// running migration, which may always get new endpoints and credentials. The status and the switchover check again.
+	// Refuse a new migration if the source has prefix quotas that this cluster lacks. Ignore a failure to list them:
+	// the source may be an etcd, and the switchover checks again. A running migration skips the check, so that it can
+	// always get new endpoints and credentials.
 	if !r.ReadOnly() && next.Phase != migrationstate.Finished {
 		if theirs, err := remote.listQuotas(ctx); err == nil && lacks(m.quotas(), theirs) {
 			return refusedf("%v. Move the source by replacing its members, which also keeps its other settings.\n"+
 				"Or set the same quotas here, and run this command again:%s", errQuotas, commandsToSet(m.quotas(), theirs))
 		}
 	}
-	// Do these steps last, because they require cluster features, which prevents a downgrade for good.
+	// The next two steps enable cluster features, after which the cluster can never be downgraded. So they come only
+	// after all checks have passed.
 	if next.Source, err = m.protect(ctx, r, remote.cluster); err != nil {
 		return err
 	}

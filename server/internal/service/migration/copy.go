@@ -52,8 +52,9 @@ func (r *remote) snapshot(ctx context.Context, dir, name string, report func(act
 func (s *session) copySnapshot(ctx context.Context, f *etcdsnap.File) error {
 	w := s.newWriter()
 	if f.Revision < max(w.last.Revision, s.revision()) {
-		// Don't report this as a difference in the data: a new leader may have copied more during the download.
-		// session.measure notices if etcd's revision has gone back.
+		// The local store is ahead of the snapshot. That need not mean that the data differs: a new leader may have
+		// copied more during the download. So don't wrap errDiffers. If etcd's revision has really gone back,
+		// session.measure notices.
 		return fmt.Errorf("the snapshot of etcd ends at revision %d, and muster has later ones", f.Revision)
 	}
 	s.Log.Info("the migration copies a snapshot", "revision", f.Revision, "bytes", f.Size, "after_revision", w.last.Revision)
@@ -91,10 +92,11 @@ func (w *writer) copyThrough(ctx context.Context, f *etcdsnap.File, revision int
 	}
 }
 
-// deleteMissing deletes each key whose newest local version is missing from the snapshot
-// f. etcd has overwritten or deleted such a key, and may have compacted the tombstone
-// away. Overwritten keys return with the rest of the snapshot. The deletes are written at
-// the given revision, which etcd has compacted, so they don't change the readable history.
+// deleteMissing deletes each local key whose newest version is not in the etcd snapshot f. This catches up on deletes
+// that etcd has already compacted away. A key that etcd has only overwritten is deleted too, and comes back when the
+// rest of f is copied.
+//
+// The deletes are written at the given revision. etcd has compacted it, so the readable history doesn't change.
 func (w *writer) deleteMissing(ctx context.Context, f *etcdsnap.File, revision int64) error {
 	return w.Store.MigratedKeys(func(puts []etcdsnap.Change) error {
 		missing, err := f.Missing(puts)

@@ -91,8 +91,8 @@ func (s switchover) run(ctx context.Context) (final migrationstate.Summary, err 
 		if _, err := s.round(ctx, true); err != nil {
 			return final, err
 		}
-		// Compare summaries too: users and leases change without a new revision, and users even while writes are
-		// stopped.
+		// Equal revisions are not enough, so also compare a summary of each cluster's data. Changes to users and leases
+		// create no revision, and users can be changed even while writes are stopped.
 		if final, err = s.summary(ctx); err != nil {
 			return final, err
 		}
@@ -205,13 +205,15 @@ func (s *session) stopWrites(ctx context.Context) error {
 	if s.Store.Migration().Alarmed {
 		return s.source.checkStopped(ctx)
 	}
-	// Record the alarm before raising it. Success also proves that no other leader has ended the switchover.
+	// Note the alarm in the replicated state before raising it in etcd, so that the next leader knows of it. This
+	// proposal fails if another leader has already ended the switchover.
 	if err := cmp.Or(s.apply(ctx, migrationstate.Step{Alarmed: true}), s.checkDeadline(ctx)); err != nil {
 		return err
 	}
 	s.Log.Warn("the migration stops etcd's writes; if muster fails before the switch, " +
 		"run `etcdctl alarm disarm` against etcd to resume them")
-	// Wait for the response, or the request could overtake the one that clears the alarm.
+	// Wait for the response even if ctx ends. An abandoned request could arrive after a later request that clears
+	// the alarm, and stop the writes again.
 	return s.source.setAlarm(context.WithoutCancel(ctx), pb.AlarmRequest_ACTIVATE)
 }
 

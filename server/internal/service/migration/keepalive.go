@@ -42,8 +42,8 @@ type keptLease struct {
 // run renews leases until ctx ends. It has its own connection, so that it goes on while
 // muster is unavailable.
 func (k *keeper) run(ctx context.Context, from, to migrationstate.Cluster) {
-	// Take the order of expiry from muster, as a fallback. Only a leader lists leases in that order, and the endpoints
-	// may not include etcd's leader.
+	// The leases that expire first should be renewed first, but only a leader lists leases in that order. etcd's leader
+	// may not be among the endpoints, so get the order from muster's leader as a fallback.
 	if muster := connectToLeader(ctx, from); muster != nil {
 		list, _ := muster.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
 		muster.close()
@@ -128,9 +128,9 @@ func (k *keeper) renewThrough(ctx context.Context, etcd *remote) error {
 	return ctx.Err()
 }
 
-// addListed adds the leases in list, which comes from etcd, to those that k keeps alive. It skips known leases. The
-// list is in the order of expiry but has no TTLs, so the i-th lease is assumed to expire in i milliseconds. That is a
-// cautious guess, because a new etcd leader lets fewer than 1,000 leases expire in a second.
+// addListed makes k keep alive those leases in list that it doesn't know yet. etcd lists leases in the order of expiry,
+// but without TTLs, so the i-th lease is assumed to expire in i milliseconds. That errs on the early side: a new etcd
+// leader spreads out expiries to fewer than one per millisecond.
 func (k *keeper) addListed(list []*pb.LeaseStatus) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -34,7 +34,8 @@ func newSecretKey(id cluster.ClusterID, seq uint64) secretKey {
 	return k
 }
 
-// id returns the name of the encryption key. The name is a hash, so a damaged key counts as missing.
+// id returns the ID by which the encryption key is looked up: a hash of its bytes. A damaged key has another hash, so a
+// lookup doesn't find it.
 func (k secretKey) id() string {
 	sum := sha256.Sum256(k.Bytes)
 	return hex.EncodeToString(sum[:16])

@@ -88,7 +88,8 @@ func needsSource(c migrationstate.Control) bool {
 func (m *Migrator) runPhase(ctx context.Context, r *migrationstate.Record) {
 	m.leading.Store(r.Seq)
 	defer m.update(func(p *Progress) { *p = Progress{} })
-	// Cap the deadline of the switchover at its timeout, because another member's clock has set that deadline.
+	// The switchover's deadline may come from another member whose clock is ahead. So allow no more than the
+	// switchover's full timeout from now.
 	deadline := time.Now().Add(min(time.UnixMilli(r.Deadline).Sub(m.Clock.Now()), r.Switch.Timeout))
 	var worker sync.WaitGroup
 	defer worker.Wait()
@@ -96,14 +97,16 @@ func (m *Migrator) runPhase(ctx context.Context, r *migrationstate.Record) {
 	defer cancel()
 	worker.Go(func() {
 		defer cancel()
-		// Record a difference in the data even if the term has ended, because it may not be detectable later.
+		// If the data of etcd and muster differs, record that even if this member is no longer the leader. The next
+		// leader may not be able to detect the difference.
 		if s, err := m.retry(work, r, deadline); errors.Is(err, errDiffers) {
 			m.update(func(p *Progress) { p.Difference = err.Error() })
 			m.recordDifference(m.Context, s.began, err)
 		}
 	})
 	for wait.Sleep(work, checkInterval) == nil {
-		// Proposals that fail are repeated in the next iteration.
+		// Watch for the end of the phase and for its deadline. If a proposal below fails, the next iteration repeats
+		// it.
 		switch now := m.Store.Migration(); {
 		case now.Seq != r.Seq && (r.Phase != migrationstate.Finishing || now.Phase != migrationstate.Finished || now.Seq != r.Seq+1):
 			return // only the session that makes the switch continues into the next phase

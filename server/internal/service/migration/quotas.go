@@ -76,7 +76,8 @@ func lacks(have, wanted []etcdsnap.Quota) bool {
 	return slices.ContainsFunc(wanted, func(q etcdsnap.Quota) bool { return !slices.Contains(have, q) })
 }
 
-// commandsToSet returns the commands, one per line, that set the wanted quotas that have lacks. It stops after 20.
+// commandsToSet returns a `muster quota set` command line for each quota that is in the list wanted but not in the list
+// have. It returns at most 20 lines.
 func commandsToSet(have, wanted []etcdsnap.Quota) (lines string) {
 	missing := slices.DeleteFunc(slices.Clone(wanted), func(q etcdsnap.Quota) bool { return slices.Contains(have, q) })
 	for _, q := range missing[:min(len(missing), 20)] {

@@ -61,7 +61,8 @@ func breaksRules(err error) bool {
 // write makes the changes in etcd with a single request. etcd does not report its limits, so
 // write tries ever shorter requests until one is accepted.
 func (b *back) write(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.ResponseHeader, error) {
-	// An earlier attempt may still be in flight, so add a comparison that lets only one of the requests succeed.
+	// An earlier attempt to write these changes may still be in flight. To keep etcd from applying both, make the
+	// transaction conditional: one of the keys that it puts must still have an older ModRevision.
 	var guard []*pb.Compare
 	size := 0
 	for _, c := range changes {
@@ -85,7 +86,8 @@ func (b *back) write(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.Respo
 	if header, err := b.commit(ctx, guard, ops); !tooLarge(err) {
 		return header, err
 	}
-	// The request is too large with the comparison, so omit it. etcd's revision will show if it is applied twice.
+	// The request is still too large, so send it without the condition that guards against applying it twice. If etcd
+	// does apply it twice, etcd's revision will reveal that.
 	switch put := ops[0].GetRequestPut(); {
 	case len(ops) > 1:
 		return b.commit(ctx, nil, ops)

@@ -76,8 +76,8 @@ func (m *Migrator) Status(ctx context.Context) (Status, error) {
 	}
 	var leaders Status
 	err = json.Unmarshal(response, &leaders)
-	// Derive Verified for a leader of an earlier release, which doesn't set it, and checks nothing after the
-	// switchover.
+	// A leader of an earlier release doesn't set Verified, so derive it from Agrees. Do so only before the switchover
+	// to muster, because such a leader compares nothing afterwards.
 	leaders.Verified = leaders.Verified || leaders.Agrees && leaders.Phase == migrationstate.Following
 	return m.statusWith(r, leaders.Progress), err
 }

@@ -155,7 +155,8 @@ func (s *shortener) put(c *mvccpb.KeyValue) *pb.RequestOp {
 // delete returns an operation that deletes exactly keys[:n], for the largest possible n.
 // keys must be sorted.
 func (s *shortener) delete(keys []*mvccpb.KeyValue) (op *pb.RequestOp, n int) {
-	// Shorten the start of the range first, because two long keys may not fit into one request, even a read.
+	// Start the range at the shortest prefix of the first key that adds no other keys. Do this before searching for the
+	// end: a request with two long keys as its bounds may be too large, even a read.
 	first := keys[0].Key
 	from := first[:shortestPrefix(first, func(prefix []byte) bool { return s.deletes(prefix, first, 0) })]
 	covers := func(n int) bool { return s.deletes(from, keyrange.After(keys[n-1].Key), n) }
@@ -164,7 +165,8 @@ func (s *shortener) delete(keys []*mvccpb.KeyValue) (op *pb.RequestOp, n int) {
 		n *= 2
 	}
 	n += sort.Search(min(n-1, len(keys)-n), func(i int) bool { return !covers(n + i + 1) })
-	// Try an open-ended range only if it may help, because counting its keys is slow.
+	// A delete without an upper bound has two uses: etcd allows later puts in its range, and it saves sending a long
+	// end key. Try it only in those cases, because counting the keys in such a range is slow.
 	_, putLater := s.changesIn(from, keyrange.After(keys[min(n, len(keys)-1)].Key))
 	if (putLater || n == len(keys) && len(keys[n-1].Key) > shortKey) && s.deletes(from, allKeys, len(keys)) {
 		return deleteOp(from, allKeys), len(keys)
@@ -209,7 +211,8 @@ func (s *shortener) changesIn(from, end []byte) (added int, putLater bool) {
 	return added, putLater
 }
 
-// shortKey is the key length that is short enough for a bound of a range delete. Shortening it costs extra reads.
+// shortKey is the length up to which a key is used unchanged as a bound of a range delete. For a longer key, it is
+// worth extra reads to find a shorter bound.
 const shortKey = 16
 
 // shortestPrefix returns the length of the shortest proper prefix of key that satisfies ok,

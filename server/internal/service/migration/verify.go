@@ -15,9 +15,9 @@ import (
 	"github.com/musterhq/muster/internal/kvshared/migrationstate"
 )
 
-// An etcd that was restored from a backup keeps its cluster ID, and reuses revisions for other changes. So a comparison
-// is valid only for the connection over which it was made, and each new connection begins with a full comparison. That
-// requires a snapshot, because no other request returns password hashes.
+// Each new connection to etcd begins with a full comparison of the data, because etcd may have been restored from a
+// backup meanwhile. It would then have the same cluster ID, but other changes under the same revisions. The comparison
+// uses a snapshot, because no other request returns password hashes.
 
 // verify compares the keys and their history with f, a snapshot of etcd, and copies the
 // users, roles and leases of f that differ. The caller must hold s.syncing.

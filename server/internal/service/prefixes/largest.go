@@ -107,8 +107,9 @@ func (l *Largest) check(ctx context.Context) *measurement {
 	return &m
 }
 
-// isDueAfter reports whether the prefixes should be scanned again, given the store's state in m and the last scan. The
-// result doesn't depend on how often it is called, so `muster why` can't keep the member scanning.
+// isDueAfter reports whether the sizes of the key prefixes should be scanned again, given the store's state in m and
+// the last scan. Unless an alarm is new, the store must have changed, and the pause must be many times as long as the
+// last scan took. So frequent calls of `muster why` can't keep the member scanning.
 func (m *measurement) isDueAfter(last measurement) bool {
 	pause := time.Since(last.ended)
 	return m.alarmed && !last.alarmed ||

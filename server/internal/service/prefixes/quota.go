@@ -206,7 +206,8 @@ func (h handler) propose(ctx context.Context, prefix string, maxKeys, maxBytes i
 func (h handler) countQuotas(ctx context.Context, _ uint64) {
 	var command []byte // kept after a failed proposal, because the scan is expensive
 	for h.Changes.Await(ctx, service.NoTimeout, h.Store.NeedsQuotaCount) {
-		// Require the feature, because an embedding program may have restored a store with quotas without doing so.
+		// Make sure that the cluster has enabled the feature for prefix quotas. It may not have, if a program that
+		// embeds the server has restored a store that already had quotas.
 		err := h.Node.Require(ctx, Feature)
 		if err == nil && command == nil {
 			command, err = h.Store.CountQuota(ctx)

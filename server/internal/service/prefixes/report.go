@@ -89,5 +89,6 @@ func (h handler) gauges(gauge service.Gauge) {
 	}
 }
 
-// hidesPrefixes reports whether authentication is enabled, or may be after the commands in this member's log.
+// hidesPrefixes reports whether public output must omit key prefixes. It must if authentication is enabled, or if a
+// command in this member's log that is not applied yet may enable it.
 func (h handler) hidesPrefixes() bool { return h.Store.AuthOutlook(math.MaxUint64).Common.Enabled() }

@@ -55,8 +55,9 @@ type Survivor struct {
 
 // Request asks a member to re-form the cluster from its own log.
 type Request struct {
-	// ID and Generation are the values that the member reported when the caller inspected it. They keep a request that
-	// is repeated, or that reaches another member, from having an effect.
+	// ID and Generation are the node ID and the number of past recoveries that the member reported when the caller
+	// inspected it. The request has no effect unless both still match, so it is harmless if it is repeated or reaches
+	// another member.
 	ID         cluster.NodeID `json:"id"`
 	Generation uint64         `json:"generation"`
 
@@ -64,9 +65,9 @@ type Request struct {
 	Survivors    []cluster.Member `json:"survivors"`             // see muster.RecoverOptions
 	VoterZones   []string         `json:"voter_zones,omitempty"` // likewise
 
-	// Chosen names the member from which the caller will recover the cluster. If it is set, the receiver does nothing
-	// but refuse other choices for [HoldTime]. Epoch must then match the receiver's, which forgets choices on a
-	// restart.
+	// Chosen, if set, makes this request a mere announcement that the cluster will be recovered from the named member.
+	// For [HoldTime], the receiver then refuses a recovery from any other member. A restart makes the receiver forget
+	// that, so Epoch, which changes on each restart, must match the receiver's.
 	Chosen string `json:"chosen,omitempty"`
 	Epoch  uint64 `json:"epoch,omitempty"`
 }
@@ -192,8 +193,9 @@ func quorum(ctx context.Context, m *service.Member, node Node) Quorum {
 			responding++
 		}
 	}
-	// A joint configuration also needs a quorum of the former voters. The status doesn't list them, so assume that they
-	// are missing after ten election timeouts without a leader.
+	// If a majority of the voters responds, an election should succeed. A joint configuration also needs a majority of
+	// the old voters, but the status doesn't list them. Assume that they are gone if there has been no leader for ten
+	// election timeouts.
 	if responding > voters/2 && (!st.Joint || m.Node.Glance().Leaderless < 10*m.ElectionTimeout) {
 		return Electing
 	}

@@ -103,8 +103,8 @@ func (b *ballast) add(size int64) error {
 	if err != nil {
 		return err
 	}
-	// Zeros or equal blocks would take no space on a file system that compresses. Random bytes are slow to generate, so
-	// each block is the XOR of the same random bytes with themselves, at another offset.
+	// Fill the file with data that a file system can't compress, so that it really takes up space. Generating that many
+	// random bytes is slow, so make each block by XORing one random buffer with a shifted copy of itself.
 	block := make([]byte, min(size, 64<<10))
 	random := make([]byte, 2*len(block))
 	_, _ = rand.NewChaCha8([32]byte{byte(number), byte(number >> 8)}).Read(random) // never fails

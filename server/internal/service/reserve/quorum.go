@@ -10,14 +10,14 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// The responses to a [service.RoomRequest].
+// These are a member's responses when another member asks whether it has free disk space ([service.RoomRequest]).
 const (
 	hasRoom = "room"
 	isShort = "short"
 )
 
-// silentTimeouts is the number of election timeouts for which a voter that doesn't respond is assumed to have free disk
-// space. Otherwise a lost connection could raise the alarm.
+// silentTimeouts is the number of election timeouts for which a voter that doesn't respond is still assumed to have
+// free disk space. Otherwise a brief loss of a connection could raise the alarm NOSPACE.
 const silentTimeouts = 3
 
 func (r *Reserve) answer(context.Context, cluster.NodeID, []byte) ([]byte, error) {

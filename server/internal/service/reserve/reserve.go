@@ -85,9 +85,9 @@ func (st *state) lacksRoom() bool { return st.short() || st.alarmed && !st.recov
 // mustReclaim reports whether disk space is so short that the member should delay puts, and use its reserved space to
 // rewrite the store without compacted history.
 //
-// If the cluster can go on taking puts without this member, the result is usually false, because those puts would only
-// use up the reserved space. The exception is a member that has recently kept compacted history for backups. That
-// history can be freed, and otherwise an outage of the backup storage would put the member out of service.
+// That is usually pointless if a quorum of other members has room: the cluster goes on taking puts, which would use up
+// the reserved space. The member does it anyway if it has recently kept compacted history for a pending backup. Freeing
+// that history keeps an outage of the backup storage from putting the member out of service.
 func (st *state) mustReclaim() bool {
 	return st.short() && (!st.spared || time.Since(st.heldAt) < reclaimRetry)
 }
@@ -167,8 +167,9 @@ func (r *Reserve) why() []event.Reason {
 	return []event.Reason{diagnose.DiskReserveInodes(inodes(have), r.m.DataDir, inodes(need))}
 }
 
-// Filling reports whether the disk is full or nearly full, and whether the store is a main cause. If alarmed is set,
-// because the alarm NOSPACE is raised, it demands more free space. Filling doesn't block, and r may be nil.
+// Filling reports whether the disk is full or nearly full, and whether the store is a main cause. alarmed says whether
+// the alarm NOSPACE is raised; the disk then counts as nearly full until more space is free than usual. Filling doesn't
+// block, and r may be nil.
 func (r *Reserve) Filling(alarmed bool) (filling, byStore bool) {
 	if r == nil {
 		return false, false
@@ -181,7 +182,8 @@ func (r *Reserve) Filling(alarmed bool) (filling, byStore bool) {
 	if st.total.bytes == 0 || st.headroom().bytes >= max(want.bytes, st.storeBytes/4) {
 		return st.short(), false // inodes may be short
 	}
-	// Count the store three times, because the log and the snapshots can take twice its size.
+	// The store is a main cause if it takes at least a third of the used space, because its Raft log and snapshots can
+	// account for the other two thirds.
 	return true, 3*st.storeBytes >= st.total.bytes-st.available().bytes
 }
 
@@ -315,7 +317,8 @@ func (r *Reserve) check(ctx context.Context) {
 	if st.lacksRoom() {
 		st.spared, st.roomy = r.othersHaveRoom(ctx)
 		if st.mustReclaim() && st.ballast.bytes > 0 && r.reclaimed.Load().running {
-			// Release the reserved space for the running rewrite, which began with more room and may now never finish.
+			// The store is being rewritten to free space, and the disk has filled up since that began. Release all
+			// reserved space, or the rewrite may never finish.
 			r.releaseAll.Store(true)
 			r.adjustments.wake()
 		}
@@ -323,8 +326,8 @@ func (r *Reserve) check(ctx context.Context) {
 	} else {
 		clear(r.silent)
 	}
-	// An operator may disarm the alarm as soon as one member is defragmented. A member that is still reclaiming space
-	// therefore accepts a few puts, and doesn't raise the alarm again at once.
+	// While this member is freeing space, accept a few puts even though space is short. An operator may disarm NOSPACE
+	// as soon as one member is defragmented, and a slower member should not raise it again at once.
 	reclaim := r.reclaimed.Load()
 	freeing, since := reclaim.running, reclaim.written
 	if began := r.yieldBegan.Load(); began != nil && !freeing && !last.refuses {

@@ -34,11 +34,13 @@ func (s space) ballastTarget() amount {
 	}
 }
 
-// needed returns how much disk space the member must keep in reserve, including the ballast files.
+// needed returns how much disk space the member must keep in reserve, including the files that hold part of it.
 //
-// Deleted data leaves the disk only when its tables are rewritten, and the old tables stay until the next snapshot. A
-// store of up to about 256 MiB may be rewritten in one step. A larger one has more levels, so it is rewritten in several
-// steps, with snapshots between them. A snapshot has a hard link to each table, and some file systems count links as
+// Freeing deleted data takes extra space: the store rewrites its SSTables, and the old ones stay until the next
+// snapshot. A store of up to about 256 MiB may be rewritten all at once, and so needs its own size again. A larger
+// store is rewritten in steps with snapshots between them, and needs room for only one step.
+//
+// Each SSTable also needs a spare inode, because a snapshot has a hard link to it, and some file systems count links as
 // inodes. `snapshot save` needs no space; see kv.Store.Export.
 func (s space) needed() amount {
 	rewrite := amount{
@@ -99,9 +101,9 @@ func (s space) short() bool { return s.less(s.headroom(), amount{}) }
 // nearlyFull reports whether writes will soon have to wait for disk space.
 func (s space) nearlyFull() bool { return s.short() && s.less(s.free, s.margin()) }
 
-// allowance returns how many bytes may be put before the next measurement of the disk. That is only a fraction of the
-// free space beyond the reserve, because each byte takes space in the log, in the store, in the snapshot and in the
-// reserve.
+// allowance returns how many bytes clients may put before the disk is measured again. That is only a fraction of the
+// spare disk space, because each byte costs space several times: it is stored in the log, the store and the snapshot,
+// and a larger store needs a larger reserve.
 func (s space) allowance() int64 {
 	if s.total.bytes == 0 {
 		return 1 << 30

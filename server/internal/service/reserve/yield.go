@@ -22,7 +22,8 @@ func (r *Reserve) backupsHold(n int64) bool {
 func (r *Reserve) yield(ctx context.Context) {
 	r.yieldBegan.Store(new(r.m.Store.Written()))
 	defer r.yieldBegan.Store(nil)
-	// Also reclaim space if the backups have just released history by themselves.
+	// Make the backup service release the history that it holds, and wait until that space is freed. Even if it holds
+	// none, space may still have to be freed, because it may have just released history by itself.
 	if r.yieldBackups(ctx) || r.reclaimIsDue() || r.reclaimed.Load().running {
 		_ = r.reclaims.await(ctx) // it fails only when the member stops
 	}

@@ -1,8 +1,9 @@
 // Package tokenhash finds out whether all members accept login tokens that the Raft log stores as hashes. Members of
 // earlier releases accept a token only if the log has its plain text.
 //
-// Requiring a cluster feature instead would keep every cluster with users from downgrading. That is not needed here:
-// tokens are not part of the replicated state, and a client whose token is refused logs in again.
+// A new format is usually enabled for good as a cluster feature, but then no cluster with users could be downgraded.
+// Asking the members is enough here, because a wrong answer does little harm: tokens are not part of the replicated
+// state, and a client whose token is refused logs in again.
 package tokenhash
 
 import (

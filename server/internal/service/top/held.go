@@ -3,12 +3,12 @@ package top
 import "sync"
 
 const (
-	// keysPerClient is how many of a client's [Holding] counters are kept by exact key. As many more are kept by
-	// prefix.
+	// keysPerClient is how many counters of a client's open resources, such as watches, are kept for exact keys. Beyond
+	// that, the client gets up to the same number of counters for key prefixes.
 	keysPerClient = 64
 	// maxKeyedHoldings is the total number of [Holding] counters above which new ones no longer record a key.
 	maxKeyedHoldings = 4096
-	// leasesPerCheck is the number of live leases after which a search for expired ones stops.
+	// leasesPerCheck bounds each search for expired leases: it stops after seeing this many leases that still exist.
 	leasesPerCheck = 10_000
 )
 
@@ -50,7 +50,8 @@ func (hs *holdings) add(c Client, kind heldKind) *Holding {
 	if kind.Key != "" && own[kind] == nil && len(own) >= keysPerClient {
 		kind.Key, kind.Range = prefixOf(kind.Key, prefixLevels), true
 	}
-	// Use one-level prefixes for the last counters, in case every key has a different second level.
+	// The client is running out of counters even with two-level prefixes, as happens with keys like /jobs/ID/state.
+	// Count further keys under their first level, /jobs/.
 	if kind.Key != "" && own[kind] == nil && len(own) >= keysPerClient*3/2 {
 		kind.Key = prefixOf(kind.Key, 1)
 	}

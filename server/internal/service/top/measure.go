@@ -32,9 +32,9 @@ const (
 
 var measures = [numMeasures]struct {
 	order string // the value of Query.Sort
-	// load is the measure's weight when rows are sorted by load. For a rate, it is a rough cost in nanoseconds of CPU
-	// time. An open resource, such as a watch, weighs at most as much as one call per second, so that a client that
-	// leaks hundreds ranks above a light writer.
+	// load is the weight of one unit of this measure in a client's total load. For an operation, such as a write, it is
+	// the rough cost in nanoseconds of CPU time. An open resource, such as a watch, weighs at most as much as one call
+	// per second. That is enough to rank a client that leaks hundreds of watches above one that writes a little.
 	load   float64
 	memory float64 // the typical number of bytes that a member needs to hold one
 }{
@@ -85,14 +85,15 @@ func (a *Amounts) add(b *Amounts, factor float64) {
 	}
 }
 
-// maxWeighedLeases caps the number of leases that count toward a client's load. More count only by their memory.
+// maxWeighedLeases caps the number of leases that count toward a client's load. The memory that leases use is a
+// separate part of the load, and is not capped.
 const maxWeighedLeases = 1000
 
 // weight returns the number by which a row with the amounts a is sorted.
 func (q Query) weight(a Amounts) (sum float64) {
 	if q.Sort == ByLoad {
-		// Limit the weight of leases, which are cheap and may outlive their client, so that they don't hide active
-		// clients.
+		// Count only a limited number of leases, and none if the client has disconnected. Leases are cheap and may
+		// outlive their client, so they should not push active clients off the top of the list.
 		if a[Leases] = min(a[Leases], maxWeighedLeases); a[Connections] == 0 {
 			a[Leases] = 0
 		}

@@ -10,9 +10,10 @@ import (
 const (
 	// prefixLevels is the number of levels that a prefix has at most, as in /registry/events/.
 	prefixLevels = 2
-	// minShare is the fraction of its parent's load that a prefix needs for a row of its own. The load of heavier siblings
-	// is left out of that comparison. Prefixes below minShare are added to the parent's row. Without this rule, a client
-	// that writes to /jobs/ID/state would have thousands of small rows, and none would be listed.
+	// minShare decides whether a key prefix gets its own row in a report, or is counted in the row of its parent
+	// prefix. For its own row, it needs this fraction of the parent's load that remains after subtracting heavier
+	// siblings. Without this rule, writes to /jobs/ID/state would be spread over thousands of rows, each too small to
+	// be listed.
 	minShare = 0.05
 )
 
@@ -40,7 +41,8 @@ func prefixOf(key string, levels int) string {
 // parentOf returns a shorter prefix of key, which must not be empty. The prefix ends after punctuation, and before the
 // first digit of the key's last level, because an ID usually begins there.
 func parentOf(key string) string {
-	// Limit the ancestors of a key, because shrinking a full table takes one pass for each.
+	// Keep the chain of ever shorter prefixes of a key short. A full statistics table is shrunk by merging rows into
+	// their parent prefixes, and each step along the chain takes a pass over the table.
 	const maxLevels, maxWords = 6, 2
 	if strings.Count(key[1:], "/") > maxLevels {
 		return prefixOf(key, maxLevels)

@@ -44,8 +44,8 @@ func NewRecorder(source Source) *Recorder {
 	}
 }
 
-// Record adds e to the statistics of its client. It may change e, and keeps no reference to it. took is the latency of
-// the reads or writes in e, which are not counted if the call has failed or was refused.
+// Record adds e to the statistics of its client. took is the latency of the call. If the call has failed or was
+// refused, its reads and writes are not counted. Record may change e, and keeps no reference to it.
 func (r *Recorder) Record(e *Entry, took time.Duration) {
 	e.truncate()
 	a := &e.Amounts
@@ -136,8 +136,8 @@ type usage struct {
 	Samples []float64 `json:",omitempty"`
 }
 
-// minSamples is the number of samples that a key reported by release 0.4.0 needs for its load to count as its own. With
-// fewer samples, the load may come from other keys.
+// minSamples applies to members of release 0.4.0, which estimate the load from a sample of the requests. A key that
+// they report is listed only if it was sampled this often, because the estimate is unreliable otherwise.
 const minSamples = 5
 
 // activity returns a copy of what r has recorded.

@@ -15,9 +15,11 @@ const (
 	// Longer keys, causes and names are truncated. That keeps a response to another member below its limit of 4 MiB.
 	maxKeyBytes  = 200
 	maxNameBytes = 64
-	// crowded is the number of rows merged into a prefix's row after which new keys are counted directly in that row.
+	// crowded is a threshold for the row of a key prefix. Once this many rows have been merged into that row, new keys
+	// with the prefix are counted there directly, instead of getting their own rows.
 	crowded = 4
-	// Even in a full table, one in admitOneIn cheap calls gets its own row, so that a new hot key or client is found.
+	// A full table counts a cheap call in an existing, less specific row. One in admitOneIn such calls gets its own row
+	// anyway, so that a new hot key or client is noticed.
 	admitOneIn = 128
 )
 
@@ -210,7 +212,8 @@ func (t *table) shrink(n int) {
 // All chains of parents must end at the same key.
 func mergeLightest[K comparable, V any](m map[K]*V, n int, weight func(*V) float64, parent func(K) K, merge func(to, from *V)) {
 	for len(m) > n {
-		// Shrink to three quarters of n, to leave room for new parents. Skip elements that have grown in this pass.
+		// Merging an element may add its parent to m, so aim for three quarters of n. Skip an element into which
+		// another was merged in this pass, because it may no longer be among the lightest.
 		for _, e := range lightestFirst(m, weight)[:len(m)-n*3/4] {
 			if p := parent(e.key); p != e.key && weight(e.value) == e.weight {
 				delete(m, e.key)

@@ -22,8 +22,8 @@ type realNetwork struct {
 	p *process
 }
 
-// Listen listens on a port of the operating system. A child of this program that is between fork and exec may still
-// have the listener of the host's previous process, so Listen retries while the address is in use.
+// Listen listens on a real TCP port, and retries while the address is in use. That can happen when a server restarts:
+// if the test is just starting a subprocess, the child holds a copy of the old listener until its exec.
 func (n realNetwork) Listen(addr string) (l net.Listener, err error) {
 	_ = eventually.Within(5*time.Second, func() error { // err has the result
 		if l, err = n.p.listen(n.TCP, addr); errors.Is(err, syscall.EADDRINUSE) {

@@ -73,8 +73,8 @@ func (w *World) damageAfter(index uint64, f Fault, until instant) {
 			holders = append(holders, n)
 		}
 	}
-	// Don't damage what may be the only copy of a committed entry. If a witness, which stores no commands, has a later
-	// entry, that entry may be committed on a single disk.
+	// Don't damage what may be the only copy of a committed entry. That includes any later entry that a witness has: a
+	// witness counts toward the quorum but stores no commands, so the commands may be on a single disk.
 	if len(holders) < 2 || slices.ContainsFunc(w.nodes, func(n *node) bool { return n.isWitness() && lastIndex(n.fs) > index }) {
 		return
 	}
@@ -150,9 +150,11 @@ func recordOffsets(segment []byte) (offsets []int) {
 	return append(offsets, end)
 }
 
-// resolveDoubts unblocks an election that fails because a member's log may have lost its end, while another voter is
-// gone or has another configuration. A real operator would force a new cluster, and accept a possible loss. The
-// simulator knows which logs have lost no acknowledged entry, and marks only those logs as complete.
+// resolveDoubts acts as an operator when no leader can be elected because a member suspects that it has lost the end of
+// its log. The cluster can't resolve that by itself while another voter is gone or has another configuration.
+//
+// A real operator would force a new cluster, and accept a possible loss. The simulator knows which logs have lost no
+// acknowledged entry, and marks only those logs as complete.
 func (w *World) resolveDoubts() {
 	if w.leader() != nil {
 		return

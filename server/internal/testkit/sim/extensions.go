@@ -36,8 +36,9 @@ func (p *process) checkHalted() {
 	}
 }
 
-// checkLag makes p measure the replication lag, and checks that the result is not too small. The result states that
-// a log index covers all writes before some time, so no member may have applied the next entry before that time.
+// checkLag makes p measure the replication lag, and checks that the result is not too small. Each result claims that
+// the log up to index i has all writes made before time t. The claim is false if any member had applied entry i+1
+// before t.
 func (p *process) checkLag() {
 	w := p.node.w
 	p.m.MeasureLag(time.Duration(w.now) * time.Microsecond)

@@ -210,8 +210,9 @@ func (p *process) Dropped(d replica.Dropped) {
 	}
 }
 
-// Unknown implements member.Watcher. It ends a client's command with an unknown outcome if the cluster refuses writes.
-// Otherwise, as after a snapshot was installed, the client waits for its timeout.
+// Unknown implements member.Watcher. It is called when the member can't tell the outcome of a client's command. If the
+// cluster is refusing writes, the client is told at once. In other cases, such as after the member has installed a
+// snapshot, the client waits for its timeout.
 func (p *process) Unknown(seq uint64) {
 	if a, d := p.waiting[seq], p.m.Degraded(); a != nil && d != nil && d.Refused {
 		delete(p.waiting, seq)

@@ -30,8 +30,8 @@ var (
 const witnessRuns = 3
 
 // drawRoles chooses the role of each machine from the seed. If the cluster has a witness (a voter without data), it is
-// the third machine, so that with three zones it has a zone to itself. Most machines that join later are witnesses or
-// read replicas, because an ordinary node would take the witness's vote.
+// the third machine, so that with three zones it has a zone to itself. The cluster would replace the witness as a voter
+// if an ordinary node joined, so most later machines are witnesses or read replicas.
 func drawRoles(seed uint64, founders int) (roles [maxNodes]cluster.NodeRole) {
 	r := rand.New(rand.NewPCG(seed, 5))
 	if r.IntN(witnessRuns) > 0 {
