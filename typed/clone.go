@@ -27,8 +27,8 @@ const (
 	// cloneSample is how many elements of the state are compared with its clone, as a spot check before hashing the
 	// clone.
 	cloneSample = 5000
-	// quickSave is the longest time that Capture spends encoding the state in case the node wants a snapshot. It
-	// applies only if the state's Clone method is faulty.
+	// quickSave applies if the state's Clone method is faulty, so that Capture has to encode the state itself. If that
+	// last took longer than quickSave, Capture skips it until the node really asks for a snapshot.
 	quickSave = 100 * time.Millisecond
 )
 
@@ -48,8 +48,8 @@ func (m cloningMachine[S, C, R]) Summarize() func() (statemachine.Summary, error
 	if c.err != nil || exact.Sample(m.contents.state, cloneSample) != exact.Sample(c.contents.state, cloneSample) {
 		return m.machine.Summarize()
 	} else if m.clones.failed {
-		// Clone is known to be faulty, so return no hash. Other members, or this one after a restart, may still hash
-		// their faulty clones, and would not match a hash of the real state.
+		// Clone is known to be faulty, so return no hash. Hashing the real state instead would cause a false mismatch:
+		// other members, or this one after a restart, may not know of the fault and still hash their clones.
 		return func() (statemachine.Summary, error) { return statemachine.Summary{}, unsavable(errFaultyClone) }
 	}
 	return func() (statemachine.Summary, error) { return m.summarize(&c.contents, unlimited) }
@@ -94,10 +94,12 @@ func (m cloningMachine[S, C, R]) isTrueClone(clone *S) bool {
 	return err == nil
 }
 
-// saveNow encodes the state into a buffer, and returns a function that writes the buffer. It is the fallback for a
-// faulty Clone method. If a wrapper hides the machine's Summarize method, the node calls Capture mostly to hash the
-// state, so saveNow skips the encoding if it was slow last time. The returned function then fails, and makes the next
-// call of saveNow encode the state.
+// saveNow encodes the state into a buffer, and returns a function that writes the buffer. Capture uses it if the
+// state's Clone method is faulty.
+//
+// The work may be wasted: if a wrapper hides the machine's Summarize method, the node also calls Capture just to hash
+// the state. So saveNow skips the encoding if it was slow last time. If the node does want a snapshot, the returned
+// function fails, and the next call of saveNow encodes the state.
 func (m cloningMachine[S, C, R]) saveNow() func(io.Writer) error {
 	check := &m.clones
 	if check.took > quickSave && !check.wanted.Load() {

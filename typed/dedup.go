@@ -144,8 +144,8 @@ func (t *keyTable) outcome(i int) []byte {
 
 // expire removes the idempotency keys that are older than window at the replicated time now.
 func (t *keyTable) expire(now int64, window time.Duration) {
-	// elapsed grows by at most maxStep at a time. A clock that jumps forward adds maxStep although no time
-	// has passed. To tolerate two such jumps, a key is kept for 2*maxStep longer than the window.
+	// Age the idempotency keys by at most maxStep per call, so that a clock that jumps forward can't expire them all.
+	// Each jump still ages them by maxStep. Keeping them 2*maxStep longer than the window makes up for two jumps.
 	maxStep := uint64(window / 8)
 	t.elapsed += min(uint64(now-t.lastTime), maxStep)
 	t.lastTime = now

@@ -37,7 +37,8 @@ func newCoder(t reflect.Type, codec Codec) (coder, error) {
 	marshals, unmarshals := exact.Implements[encoding.BinaryMarshaler](t), exact.Implements[encoding.BinaryUnmarshaler](t)
 	switch {
 	case marshals && unmarshals && !exact.EmbedsTime(t):
-		// Prefer package exact if MarshalBinary may be promoted from an embedded field, and so ignore the other fields.
+		// Use the type's MarshalBinary. But if the type may have inherited that method from an embedded field, the
+		// method would ignore the other fields, so prefer the field-by-field encoding of package exact.
 		c.codec, c.exact = binaryCodec{}, c.plain && exact.Embedded(t, exact.Implements[encoding.BinaryMarshaler]) >= 0
 	case codec != nil:
 	case marshals != unmarshals:
@@ -89,7 +90,8 @@ func (c coder) decode(data []byte, v any, s exact.Strictness) (err error) {
 // encodeWithoutLoss encodes v, and returns an error unless the result decodes to a value that has all the data of v.
 func encodeWithoutLoss[T any](c coder, v *T) ([]byte, error) {
 	data, err := c.encode(v)
-	// Skip the round trip if nothing can have been lost. json.Marshal replaces invalid UTF-8 with \ufffd.
+	// Skip the check by decoding if the type always encodes without loss. The exception is output that contains \ufffd,
+	// which json.Marshal writes in place of invalid UTF-8.
 	if err != nil || !c.Fallible && !bytes.Contains(data, []byte(`\ufffd`)) {
 		return data, err
 	}

@@ -30,9 +30,11 @@ type formatChoice struct {
 	tried     chan struct{} // closed after the first attempt of requireSoon
 }
 
-// isRequired reports whether all members must support the binary encoding: either the cluster requires [Feature], or
-// its policy sets VoterZones, which only releases with Feature support. The second check spares commands from waiting
-// for another region to confirm Feature. isRequired is too slow to be called for each command.
+// isRequired reports whether all members must support the binary encoding, because the cluster requires [Feature]. It
+// is too slow to be called for each command.
+//
+// A policy with VoterZones counts too, because every release that supports that setting also supports Feature. Commands
+// in a cluster with two regions thus need not wait for the other region to confirm Feature.
 func (f *formatChoice) isRequired() bool {
 	if node := f.node.Load(); node != nil && !f.required.Load() {
 		if st := node.Status(); st.Features.Has(Feature) || len(st.Policy.VoterZones) > 0 {

@@ -37,9 +37,11 @@ const (
 	kindDismiss   = 6
 )
 
-// awaitsReportFlag marks a command whose submitter publishes the outcome in the log, for older members, before it
-// returns the result. The flag is the top bit of the entry's kind byte, which is then followed by a zero byte. muster
-// 0.3.0 doesn't know the flag, and reads the two bytes as a uvarint with the unchanged kind.
+// awaitsReportFlag marks a command whose result is not returned until a later log entry has told members with an older
+// application version whether the command failed.
+//
+// The flag is the top bit of the entry's kind byte, which is then followed by a zero byte. muster 0.3.0 reads these two
+// bytes as a uvarint, and so sees the kind without the flag.
 const awaitsReportFlag = 0x80
 
 // envelope is a command with the data that the members need to apply it exactly once.
@@ -52,8 +54,8 @@ type envelope struct {
 	version int   // application version that the cluster required at that time
 	time    int64 // that member's clock, in nanoseconds since 1970
 
-	// retryAfter is 0 unless this is a retry of a command that may have been applied. Then it is the
-	// lowest sequence number that the command can have got.
+	// retryAfter is 0 unless this entry retries a command whose earlier attempt may have been applied. It is then a
+	// lower bound for the position of that attempt among all applied commands (Info.Seq).
 	retryAfter uint64
 
 	session uint64 // see session

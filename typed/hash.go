@@ -33,9 +33,9 @@ func (h *resultHashes) clone() resultHashes {
 	return resultHashes{h.after, h.values.Clone(), h.rejections}
 }
 
-// addReplayStart saves the hashes of the command results as of a snapshot of c, so that a later replay of the log from
-// that snapshot can be checked. The node may fail to store the snapshot, so the hashes for the two previous snapshots
-// are kept too.
+// addReplayStart is called when a snapshot of c is taken. It remembers the hashes of the command results so far, so
+// that a later replay of the log from that snapshot can be checked. If the node fails to store the snapshot, the replay
+// starts from an older one, so the hashes for the two previous snapshots are kept too.
 func (p *program[S, C, R]) addReplayStart(c *contents[S, R]) {
 	if all := *p.replayStarts.Load(); all[len(all)-1].after != c.seq {
 		p.replayStarts.Store(new(append(slices.Clone(all[max(0, len(all)-2):]), c.results.clone())))

@@ -29,8 +29,9 @@ type machine[S, C, R any] struct {
 	contents contents[S, R]
 	waiters  waiters
 
-	// A change of contents.keys needs keysMu as well as mu. keysMu is never held while the application's
-	// code runs, so that a submission from that code gets an error instead of a deadlock.
+	// keysMu lets a submission look up idempotency keys (contents.keys) without mu. Changing the keys needs both locks.
+	// The application's code runs with mu held, but never with keysMu. So if that code submits a command by mistake, it
+	// gets an error instead of a deadlock.
 	keysMu sync.Mutex
 
 	reports  reports
@@ -121,10 +122,9 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 	} else if e.number < last.number {
 		return outcome[R]{err: errForgotten} // a late retry: the Submit of this command has already returned
 	}
-	// The command is not a known duplicate. But if it is a retry, and the duplicate-detection tables have evicted a
-	// command that was applied since its first attempt, that may have been this command, so don't apply it. A first
-	// attempt needs no such check: it can't follow its own retry, because a member's proposals keep their order in the
-	// log.
+	// The tables that detect duplicates don't have this command, but they evict old commands. If this is a retry, and
+	// its first attempt may be among the evicted commands, refuse it rather than risk applying it twice. A first
+	// attempt needs no such check: a member's proposals keep their order, so its retry can't have come earlier.
 	if e.retryAfter != 0 && e.retryAfter <= forgotten {
 		return outcome[R]{err: errForgotten}
 	}
@@ -180,8 +180,9 @@ func (m *machine[S, C, R]) call(info Info, undecoded error) (result R, rejected 
 	if undecoded != nil {
 		return result, newRejection(fmt.Errorf("%w: %w", ErrUnknownCommand, undecoded))
 	}
-	// An earlier version of the program can submit a command that only a later version knows, for example
-	// by naming an operation in a string. The earlier version rejects the command, so this version must too.
+	// Reject a command that needs a later application version than the cluster requires. An old version of the program
+	// can submit such a command, for example by naming a new operation in a string. Old members reject it as unknown,
+	// so new members must too.
 	if needed := minVersion(&m.command); needed > info.Version {
 		return result, newRejection(fmt.Errorf("%w: it needs application version %d", ErrUnknownCommand, needed))
 	}

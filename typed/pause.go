@@ -79,8 +79,9 @@ func (m *machine[S, C, R]) isDisputed(seq uint64) bool {
 // members' states.
 const failureBudget = 1000
 
-// failureHashRate limits how often per second the state is hashed after failed commands, while no member runs an older
-// application version. The hashes are then needed only if a member is downgraded.
+// failureHashRate limits how often per second the state is hashed after failed commands. Members with an older
+// application version use these hashes to check their own state. The limit applies only while there is no such member,
+// when the hashes matter only for a later downgrade.
 const failureHashRate = 200
 
 // noteRejection records that the last command was rejected. If members with a later application version may have
@@ -175,8 +176,9 @@ func (m *machine[S, C, R]) resume() (err error) {
 	}
 }
 
-// endPause stops waiting to learn whether a failed command also failed in a newer application version; see dispute.
-// If log entries are still queued behind that command, a snapshot has replaced them, and their callers retry.
+// endPause stops waiting to learn whether a failed command also failed in a newer application version; see dispute. Log
+// entries are still queued at this point only if a snapshot has replaced the state. Their callers get
+// muster.ErrUnknownOutcome, and retry.
 func (m *machine[S, C, R]) endPause() {
 	for _, h := range m.pause.held {
 		h.result, h.err = nil, muster.ErrUnknownOutcome

@@ -113,8 +113,8 @@ func (r *rejection) Error() string { return r.texts[0] }
 func (r *rejection) Unwrap() error { return r.err }
 
 // Is supports errors.Is for a rejection that was loaded from its stored form. It compares the texts of the errors,
-// because an error has no other identity that is the same in another process. An application's error may have the
-// same text as one of muster's by chance.
+// because an error has no other identity that is the same in another process. The node's own errors (nodeErrors) never
+// match, even if an application's error happens to have the same text.
 func (r *rejection) Is(target error) bool {
 	if target == ErrRejected {
 		return true

@@ -103,8 +103,9 @@ func (m *machine[S, C, R]) sendReports(node *muster.Node) {
 				return
 			}
 		case m.reports.dismissed.Swap(false):
-			// Take a snapshot, so that a later version's command that was rejected here is never replayed. After an
-			// upgrade, this member might accept it.
+			// This member has rejected a command from a later application version. If it replayed the log after an
+			// upgrade, it might accept that command, and end up with another state. Take a snapshot, so that the
+			// command is never replayed.
 			if err := node.TakeSnapshot(ctx); err != nil && !errors.Is(err, muster.ErrStopped) {
 				m.opt.Logger.Warn("no snapshot could be taken after a command of a later version was rejected", "error", err)
 			}
@@ -127,8 +128,9 @@ func (m *machine[S, C, R]) query(ctx context.Context, node *muster.Node, d *disp
 		}
 		return
 	}
-	// No member has responded, so propose to reject the command. Its submitter may have crashed with more commands in
-	// flight. If those fail here too, and were in the log at the first query, reject them without waiting again.
+	// No member has said whether the command failed for it too, so propose to reject the command. Its submitter may
+	// have crashed and left more such commands in the log. Those that were already there at the first query have waited
+	// just as long, so reject them at once if they also fail here.
 	for last := d.lastHeld; d != nil && d.awaitsReport && !last.isDone() && propose(kindDismiss); {
 		d = m.disputed.Load()
 	}

@@ -64,11 +64,12 @@ func (s *slot) attempt(ctx context.Context, node *muster.Node, cmd []byte, timeo
 	return nil, true, muster.ErrNotLeader
 }
 
-// limit returns a context that ends with ctx or after the timeout. The timeout is not a deadline of the context,
-// because the node refuses commands that it can't apply before the caller's deadline.
+// limit returns the context for one attempt to propose a command. It is canceled with ctx or after the timeout. The
+// timeout uses a timer instead of a deadline, because the node refuses a command that it doesn't expect to apply before
+// the deadline.
 //
-// Deriving a context is costly at high rates, so the next attempt reuses it if its caller has the same context. If the
-// timer fires late, it ends that attempt, which is then retried.
+// Deriving a context is costly at high rates, so the next call with the same ctx reuses the result. A timer that fires
+// late may then cancel the wrong attempt, which is simply retried.
 func (s *slot) limit(ctx context.Context, timeout time.Duration) context.Context {
 	canCompare := reflect.TypeOf(ctx).Kind() == reflect.Pointer || ctx == context.Background()
 	if s.timer != nil && s.timer.Reset(timeout) && canCompare && ctx == s.parent {

@@ -63,8 +63,9 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 	}
 	result, err := m.result(o)
 	if e.awaitsReport || e.program > e.version && (errors.Is(err, ErrUnknownCommand) || errors.Is(err, ErrPanicked)) {
-		// Wait until the log tells members with an older application version the command's outcome. If it never does,
-		// they reject the command, so a failed wait makes the outcome unknown only if the command was accepted here.
+		// Before returning, wait until a log entry tells members with an older application version the command's
+		// outcome. Without that entry, they may reject the command. So if the wait fails, a rejection can still be
+		// returned, but a success becomes an unknown outcome.
 		if reportErr := m.reports.await(ctx, r.Node(), o.seq); reportErr != nil && !errors.Is(err, ErrRejected) {
 			return zero, unknownOutcome(ctx, reportErr)
 		}
@@ -83,8 +84,9 @@ func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, co
 	if e.kind == kindKey {
 		e.digest = m.digest(command, e.command)
 	}
-	// Catch up before the first command. Retries are checked against this member's applied sequence number, and would
-	// all be refused as too old if the member lagged far behind.
+	// Catch up with the leader before the first command. A retry carries the number of commands that this member had
+	// applied at the first attempt, and is refused if that is too far back to detect a duplicate. On a member that lags
+	// far behind, all retries would be refused.
 	if !r.caughtUp.Load() {
 		if err := r.catchUp(ctx); err != nil {
 			return err
@@ -141,8 +143,8 @@ func unknownOutcome(ctx context.Context, err error) error {
 
 // propose proposes e repeatedly, until this member has applied e or another command with the same idempotency key.
 func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (outcome[R], error) {
-	// next is the lowest sequence number that the command can get: it has not been proposed yet, and the check below
-	// returns early if a command with its idempotency key was already applied.
+	// next is the lowest sequence number (Info.Seq) under which the command can be applied; retries carry it. An
+	// earlier command with the same idempotency key may have a lower number, but then the check below returns.
 	next := r.machine.applied.Load() + 1
 	if e.kind == kindKey {
 		if o, ok := r.machine.findKey(e); ok && !r.machine.isDisputed(o.seq) {
@@ -170,8 +172,9 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (o
 		if timedOut && errors.Is(err, muster.ErrUnknownOutcome) {
 			timeout = wait.Backoff(timeout, firstTimeout, maxTimeout)
 		}
-		// Give up after repeated ErrNotLeader while a leader is reachable. That happens only if ctx comes from
-		// Node.Lead and its term is over. Such a context may have been detached from its cancellation, and never end.
+		// Count how often ErrNotLeader occurs in a row although a leader is reachable, in order to give up. It means
+		// that ctx comes from Node.Lead and its term is over. Waiting for ctx to end is not enough, because the caller
+		// may have used context.WithoutCancel.
 		if !timedOut && errors.Is(err, muster.ErrNotLeader) && reachesLeader(ctx, node) {
 			refusals++
 		} else {

@@ -79,9 +79,9 @@ var (
 	errZone    = errors.New("the copy has another time zone; store times in UTC")
 )
 
-// A comparer compares a value with its copy. The first pass compares the data, and records the pointers, slices and
-// maps. A second pass runs if needed, to find the field that no longer shares memory with another in the copy, or to
-// check such sharing within unexported fields.
+// A comparer compares a value with its copy, including which pointers, slices and maps share memory. The first pass
+// compares the data and records the addresses. A second pass runs in two cases: to name a field whose sharing the copy
+// has lost, or to check the sharing within unexported fields.
 type comparer struct {
 	Rules
 	walk
@@ -224,8 +224,8 @@ func (c *comparer) field(f *field, a, b reflect.Value) error {
 	return err
 }
 
-// holdsData reports whether a comparison should report lost data if a value of type t is empty in the copy but not in
-// the original. It is false for a struct with exported fields, because each field is checked.
+// holdsData reports whether it counts as data loss if a non-empty value of type t is empty in its copy. It returns
+// false for a struct with exported fields, because those fields are checked one by one instead.
 func (t *typeInfo) holdsData() bool {
 	return !t.isUnreadable() && t.kind != reflect.Interface && len(t.encoded) == 0
 }

@@ -358,7 +358,9 @@ func (d *decoder) fields(t *typeInfo, v reflect.Value) error {
 			f, rest = rest[0], rest[1:]
 		} else {
 			f, rest = t.fieldNamed(string(name)), t.encoded
-			// Treat the name as unknown if it matches no field, or differs in case from a field that is already set.
+			// Treat the encoded field as unknown if the struct has no field with its name. Do the same if the name
+			// matches only when case is ignored and the struct's field already has a value, which must not be
+			// overwritten.
 			if name := string(name); f == nil || f.name != name && !isEmpty(f.of(v)) {
 				if hasData, err := d.skip(d.tag()); err != nil || hasData && d.strictness != IgnoreUnknown {
 					return inField(name, cmp.Or(err, ErrUnknownField))

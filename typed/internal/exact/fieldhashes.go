@@ -66,9 +66,10 @@ func (f FieldHashes) Since(earlier FieldHashes) FieldHashes {
 	return f
 }
 
-// Part converts the hashes to a statemachine.HashPart, labeled with the field names of typ. stored must be true if this
-// package encodes the value in snapshots. A field added by an upgrade is then expected to be empty after decoding,
-// unless an unmarshaling method may fill it.
+// Part converts the hashes to a statemachine.HashPart, labeled with the field names of typ.
+//
+// Pass true for stored if snapshots hold the value in this package's encoding. The result then says that fields added
+// by an upgrade must start out empty, except in types whose unmarshaling method may fill them.
 func (f FieldHashes) Part(name string, typ reflect.Type, stored bool) statemachine.HashPart {
 	return f.part(name, infoOf(typ), stored)
 }

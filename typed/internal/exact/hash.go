@@ -87,8 +87,9 @@ type pointedHash struct {
 	cut bool
 }
 
-// Hash returns the hash of a state and those of its fields. It visits about budget elements at most, the same ones
-// for equal states. partial is true if the state has more, or refers to itself.
+// Hash returns the hash of a state, and the hashes of its fields. The parameter budget roughly limits how many map and
+// slice elements are hashed; for equal states, the same elements are chosen. partial is true if some data was left out,
+// because of that limit or because the state has a cycle.
 func Hash(state any, budget int) (sum uint64, fields FieldHashes, partial bool, err error) {
 	var h hasher
 	if sum, err = h.root(state, scope{budget: budget, fields: &fields}); errors.Is(err, errTooDeep) {

@@ -126,8 +126,9 @@ func (f *field) needsProof() bool {
 	})
 }
 
-// chooseProof decides whether the Equal and Hash methods of t are used, and how t is hashed. They are ignored for a
-// struct of plain exported data, because they may look only at its ID.
+// chooseProof decides how values of t are hashed, and whether t's own Equal and Hash methods are trusted to compare
+// them. A struct of plain exported data is compared by its fields instead, because its methods may look at only some of
+// them, such as an ID.
 func (t *typeInfo) chooseProof() {
 	t.visible = !t.contains(always, func(p *typeInfo) bool { return p.hasPrivate() || p.kind == reflect.Interface })
 	t.holdsRecords = t.contains(always, func(p *typeInfo) bool { return p.recursive || p.isRecord() })

@@ -76,8 +76,8 @@ func parseTime(data []byte) (time.Time, error) {
 	return t.In(time.FixedZone(name, offset)), nil
 }
 
-// sameZone reports whether decoded has the time zone of original. Only the offset counts if that zone is local or
-// has no name. UTC equals a local zone that is UTC.
+// sameZone reports whether decoded has the time zone of original. If original's zone is time.Local or has no name, only
+// the offsets are compared. time.UTC also matches time.Local on a machine that runs in UTC.
 func sameZone(original, decoded time.Time) bool {
 	_, a := original.Zone()
 	name, b := decoded.Zone()

@@ -215,7 +215,8 @@ func (c *jsonConverter) field(t *typeInfo, name string) error {
 	tagName, options, _ := strings.Cut(declared.Tag.Get("json"), ",")
 	switch {
 	case declared.Anonymous && tagName == "" && inner.kind == reflect.Struct && inner.methods == nil:
-		// Package json inlines the fields behind an embedded pointer.
+		// Package json expects the fields of an embedded struct pointer directly in the outer object, so remove the
+		// name and the braces around them.
 		if c.out = c.out[:start]; tag != tagNil && len(value) > len("{}") {
 			c.out = append(append(c.out, value[1:len(value)-1]...), ',')
 		}

@@ -144,7 +144,7 @@ func infoOf(typ reflect.Type) *typeInfo {
 	}
 	graph := typeGraph{}
 	result := graph.add(typ)
-	// Each step needs the results of the earlier steps for all types.
+	// Finish each step for all types before starting the next, because a step uses earlier results for nested types.
 	for _, step := range []func(*typeInfo){
 		(*typeInfo).findCycles, (*typeInfo).findPrivate, (*typeInfo).chooseMethods, (*typeInfo).chooseProof,
 		(*typeInfo).describeEncoding, (*typeInfo).describeKey,
