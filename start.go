@@ -54,7 +54,8 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	// Refuse before the directory is created, so that a mistyped path leaves no new identity behind.
+	// A node without a data directory must be configured to found or join a cluster. Check that before creating the
+	// directory, so that a mistyped path doesn't leave a directory with a new node ID behind.
 	if _, err := d.FS.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) && cfg.forState(&member.State{}).noStartMode() {
 		return nil, configError([]error{errNoWay})
 	}
@@ -89,9 +90,9 @@ const logBytesWithoutData = 1 << 20
 // slowStart is the duration after which a start that has not finished is logged.
 const slowStart = 10 * time.Second
 
-// listenFor is how long a node with Config.Single and an empty data directory waits for members of a
-// cluster that it may have belonged to. They dial a missing member every 250 ms, or every 500 ms if they
-// run an earlier release.
+// listenFor is how long a node with Config.Single and an empty data directory waits before it founds a cluster. The
+// node may be a member that has lost its disk, in which case the other members will dial it: every 250 ms, or every 500
+// ms if they run an earlier release.
 const listenFor = time.Second
 
 // starting holds what Start has opened so far.

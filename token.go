@@ -145,8 +145,8 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read the keyring: %w", err)
 	}
-	// Decide from the node's state, not the keyring file, whether peers need a token. Losing that file must not admit
-	// peers without one.
+	// Whether peers must have a cluster token is read from the node's state, not from the keyring file. Otherwise a
+	// node that has lost that file would admit peers without a token.
 	if s.state.TokenOnly() {
 		keyring.SetExclusive()
 	}

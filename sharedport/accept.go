@@ -16,9 +16,9 @@ const (
 	preambleTimeout = 5 * time.Second
 	// maxPending is the maximum number of accepted connections that have not been passed to a Raft group yet.
 	maxPending = 512
-	// minPendingTime replaces preambleTimeout while maxPending connections are pending. It is short, so that silent
-	// clients can't keep members out. It is not zero, so that members that connect simultaneously don't evict each
-	// other.
+	// minPendingTime is how long a new connection has to name its Raft group before it may be evicted, once maxPending
+	// connections are pending. It is short, so that silent clients can't keep members out. It is not zero, so that
+	// members that connect simultaneously don't evict each other.
 	minPendingTime = 250 * time.Millisecond
 	// backlog is the maximum number of connections that wait for one Raft group's listener to accept them.
 	backlog = 128
@@ -44,8 +44,8 @@ func (p *Port) accept() {
 			_ = p.shutDown() // the listener is closed already
 			return
 		}
-		// The process may be out of file descriptors for a while. The port has no logger, so the
-		// Accept of one group returns the error, and its node logs it.
+		// Retry after a pause, because the process may be out of file descriptors only for a while. The port has no
+		// logger, so pass the error to the Accept call of any Raft group, whose node logs it.
 		select {
 		case p.acceptErrs <- err:
 		default:
@@ -73,8 +73,8 @@ func (p *Port) waitForRoom() bool {
 		if left > 0 {
 			expired = time.After(left)
 		} else {
-			// Evict the oldest connection with an expired deadline. Unlike Close, that can't break a connection that a
-			// Raft group is about to accept.
+			// Evict the oldest connection by setting its deadline in the past. Unlike Close, that does no harm if a
+			// Raft group is just about to accept the connection.
 			_ = oldest.SetDeadline(time.Unix(1, 0))
 		}
 		p.mu.Unlock()

@@ -63,8 +63,9 @@ func (n groupNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 
 // requestGroup sends the name of the wanted Raft group on a new connection, and reads whether it is accepted.
 //
-// A node replaces its leader early if the leader's address refuses connections or closes them at once. So the error
-// for a group that doesn't run matches ECONNREFUSED, the error for a busy group doesn't, and I/O errors are wrapped.
+// The kind of error matters: a follower takes a refused or immediately closed connection as a sign that its leader has
+// crashed, and starts an election early. So the error matches ECONNREFUSED if the group is not running, but not if the
+// group is only busy. I/O errors are wrapped, so that a closed connection can be recognized.
 func requestGroup(c io.ReadWriter, group string) error {
 	var v, s byte
 	_, err := c.Write(preamble(group))

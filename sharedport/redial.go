@@ -25,8 +25,9 @@ type redial struct {
 	refusal error         // nil if the attempt had any other result
 }
 
-// dial connects to addr. If addr has just refused a connection, the callers share the next attempt. That attempt
-// begins after their calls, so its refusal is never out of date. If it is not refused, each caller dials for itself.
+// dial connects to addr. If addr has just refused a connection, all callers wait briefly, and only one of them dials.
+// If that attempt is refused too, all return its error, which is current because the attempt began after their calls.
+// Otherwise each of the others dials its own connection.
 func (p *Port) dial(ctx context.Context, addr string) (net.Conn, error) {
 	p.mu.Lock()
 	r := p.redials[addr]

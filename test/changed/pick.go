@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// Many tests run other programs, whose inputs Go's test cache does not see. The linter includes go vet.
+// goTest is the command that runs tests. It disables Go's test cache, which doesn't see changes to the programs that
+// many tests run. It skips go vet, because the linter includes it.
 const goTest = "go test -count=1 -vet=off -timeout=30m"
 
 // A plan lists the checks for a set of files, in the order in which they run.
@@ -173,7 +174,8 @@ func (p *picker) lintSteps(linter string) []step {
 		if relative, err := filepath.Rel(module, linter); err == nil { // fails for an absolute path
 			program = relative
 		}
-		// The linter finds .golangci.yml, which sets the tag deploy, in a parent directory.
+		// The linter needs no flags: it finds .golangci.yml in a parent directory, and that file sets the build tag
+		// "deploy".
 		return check{args: []string{program, "run"}, inFull: true}
 	})
 	if build && len(steps) > 0 {

@@ -2,14 +2,16 @@ package main
 
 import "strings"
 
-// A rule selects checks that don't follow from the imports. Its lists are separated by spaces, and [match] describes
-// its patterns. All rules that match a file apply.
+// A rule names checks to run when certain files change, in addition to the tests that the import graph selects.
+// Patterns and packages are listed with spaces between them; see [match] for the patterns. All rules that match a file
+// apply.
 type rule struct {
 	code  string // patterns that match only source files, and no tests
 	files string // patterns that match any file; such a file needs no package to be covered
 
-	// suite is a directory of tests that are slow or need other programs, and that only this rule's checks run.
-	// The rule matches the files in it, and the files that its tests name. If only an import changes, it is vetted.
+	// suite is a directory of tests that are slow or need other programs, so that only this rule's checks run them. The
+	// rule matches the files in the directory, and the files that its tests mention. If only a package that the tests
+	// import has changed, they are checked with go vet instead of being run.
 	suite string
 
 	tests  string // packages to test, including their slow tests

@@ -28,8 +28,8 @@ type goPackage struct {
 	embeds      []string // patterns
 	tests       []string // names of the test functions and fuzz targets
 
-	// readers maps each path that a string in a test file may name to the test functions with that string.
-	// The name is empty for a string outside a test function.
+	// readers records which tests may read which files. It maps each string literal that may be a path to the names of
+	// the test functions that contain it. The name is "" for a literal outside a test function.
 	readers map[string][]string
 }
 

@@ -40,7 +40,7 @@ func (st *runner) e1(dir string) {
 		st.checkSurvivor(a, id, e1Keys)
 		st.checkWiped(id, e1Keys, false, b, c)
 	})
-	// Any wrong data has been reported by now, so give node a more time to serve its keys.
+	// The checks above have looked for wrong data. Now wait until node a serves all its keys, which may take longer.
 	intact := false
 	for end := time.Now().Add(timeout); !intact && a.Running() && time.Now().Before(end); st.pause(250 * time.Millisecond) {
 		intact = st.checkSurvivor(a, id, e1Keys)

@@ -129,8 +129,9 @@ func config() v1.Config {
 		Env:          []string{"PATH=/usr/local/bin", "MUSTER_CONTAINER=true"},
 		ExposedPorts: map[string]struct{}{"2379/tcp": {}, "2380/tcp": {}, "2381/tcp": {}},
 		Healthcheck: &v1.HealthConfig{
-			// The check must not need a quorum. Docker Swarm publishes the DNS name of a task only
-			// when it is healthy, and ends a task that is unhealthy after the start period.
+			// Check only that the process is alive. A check that needs a quorum would never pass in Docker Swarm:
+			// members find each other by DNS, and Swarm publishes a task's name only once the task is healthy. Swarm
+			// also ends a task that is unhealthy after the start period.
 			Test:     []string{"CMD", binMuster, "healthcheck", "--live"},
 			Interval: 5 * time.Second, Timeout: 5 * time.Second, StartPeriod: 30 * time.Minute, Retries: 3,
 		},
