@@ -18,8 +18,9 @@ func (a Jumps) Equal(b Jumps) bool {
 	return slices.Equal(a.All, b.All) && slices.Equal(a.Confirmed, b.Confirmed)
 }
 
-// Jump records that the wall clock was set from one time to another. The clock may have been wrong for any length of
-// time, so the timestamps of all journal entries up to Seq may be wrong. From and To are in UTC.
+// Jump records that the wall clock was set from one time to another, both in UTC. Seq is the sequence number that the
+// store's journal of changes had reached then. Nobody knows for how long the clock was wrong before it was set, so
+// every journal entry up to Seq may have a wrong timestamp.
 type Jump struct {
 	Seq     uint64        `json:"position"`
 	From    time.Time     `json:"from"`
@@ -54,10 +55,12 @@ func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
 	}
 	var previous Jump
 	for _, j := range slices.Concat(jumps, l.unrecordedJumps(ctx, jumps)) {
-		// Setting a clock back makes a range of times ambiguous, unless it merely undoes the previous jump forward.
+		// If a clock is set back from 10:05 to 10:00, the times in between occur twice, so a restore time among them is
+		// ambiguous. The exception is a jump that undoes a jump forward, which had skipped those times.
 		undoes := (previous.Back() + j.Back()).Abs() <= ClockTolerance
 		ambiguous := !undoes && l.at.Time.After(j.To) && l.at.Time.Before(j.From) && !l.isFuture(j.From)
-		// Ignore a jump to or from the far future, because it is clear which time is wrong. recordedError rejects it.
+		// Ignore a jump to or from the far future, because the future time is obviously the wrong one. recordedError
+		// deals with the backup files that have such a time.
 		decided := !l.confirmed() && (l.isCertainlyWrong(j.From) || l.isCertainlyWrong(j.To))
 		if !decided && (l.last.Position.Seq <= j.Seq || ambiguous) {
 			d = j.addTo(d)
@@ -73,7 +76,8 @@ func (l *locator) jumpError(ctx context.Context) (d time.Duration) {
 func (l *locator) unrecordedJumps(ctx context.Context, recorded []Jump) (jumps []Jump) {
 	var last File // the file with the highest To.Seq so far; of several, the one with the latest time
 	for _, f := range l.chains.series.Changes {
-		// The same entries may be uploaded twice, so only a file with new entries must have a later time.
+		// Skip a backup file that has no new entries. It may be a second upload of the same entries, so an earlier time
+		// on it doesn't prove that the clock has jumped.
 		if f.To.Seq <= last.To.Seq {
 			if f.To == last.To && f.Time.After(last.Time) {
 				last = f

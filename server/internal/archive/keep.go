@@ -193,8 +193,8 @@ func (s *Series) CheckMoment(at Moment) error {
 }
 
 // baseOfWindow returns the index in fulls of the full backup that must be kept so that every moment after start can be
-// restored. The last element of fulls must be the newest verified backup. If any earlier backup is intact, the result
-// is such a backup.
+// restored. That is the last intact backup taken at or before start or, if there is none, a later one. The last element
+// of fulls must be the newest verified backup.
 func baseOfWindow(fulls []File, start time.Time) int {
 	now := fulls[len(fulls)-1].Time
 	base := slices.IndexFunc(fulls, func(f File) bool { return f.Time.After(start) && !f.Time.After(now) })

@@ -21,8 +21,8 @@ const (
 	// maxCommitDelay is the longest plausible delay from an entry's timestamp to its commit. More suggests a wrong
 	// clock.
 	maxCommitDelay = 30 * time.Second
-	// restartMargin is added to a clock's possible error. A clock that was set back during a restart has moved further
-	// than the files show, by the duration of the restart.
+	// restartMargin is added to a clock's possible error, to allow for the duration of a restart. For example, if the
+	// clock is set back by 60 s during a restart that takes 5 s, the backups show a jump of only 55 s.
 	restartMargin = 10 * time.Second
 
 	// These limit how many files of changes are read before and after the requested time.
@@ -119,8 +119,9 @@ func (x *extraction) readTimes(ctx context.Context, first int) (*locator, error)
 	return l, nil
 }
 
-// around returns the incremental backups p.changes[first:], and the files before and after them. If none follows, it
-// adds the empty file that covers the requested time. junction.at is set only for the files of p.
+// around returns the incremental backups p.changes[first:], with a few of the files before and after them. If no later
+// file has changes, it appends the empty file, if any, which records that the store stayed unchanged until the restore
+// time. In the result, the field at is set only for files that belong to p.
 func (c *chains) around(p *plan, first int) []junction {
 	var before, after []junction
 	for _, f := range c.changes {
@@ -213,8 +214,9 @@ func (l *locator) recordedError() (d time.Duration) {
 			d = max(d, l.opt.ReaderAhead.Abs())
 		}
 		d = max(d, f.possibleError())
-		// Release 0.3.0 didn't compare clocks, so infer a wrong clock if several files have timestamps that are too
-		// early. In a single file, a slow commit could be the cause.
+		// Backup files of release 0.3.0 don't record whether the members' clocks agreed, so look for entries whose
+		// timestamps are too early for their file. One such file may be due to a slow commit. If there are several,
+		// assume that a clock was wrong.
 		if !f.Compared && f.early > ClockTolerance {
 			if slow++; slow > 1 {
 				d = max(d, f.early+time.Duration(f.Now-f.start()))

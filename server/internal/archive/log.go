@@ -77,7 +77,8 @@ func Log(ctx context.Context, t target.Target, s *Series, opt LogOptions) error 
 // between them is listed even if its timestamp is wrong. Times outside the backups are left unchanged. Any error wraps
 // [ErrClocks].
 func (opt *LogOptions) locateLimits(ctx context.Context, t target.Target, s *Series) error {
-	// opt.Since is inclusive, so locate the state one nanosecond earlier and take the next position.
+	// Convert each time limit to the position of the last entry at or before it. opt.Since must instead become the
+	// first entry at or after its time, so for it (step 1), subtract 1 ns from the time and add 1 to the position.
 	for step, limit := range []*Moment{0: &opt.Until, 1: &opt.Since} {
 		if limit.Time.IsZero() {
 			continue
@@ -126,7 +127,8 @@ func (l *logReader) seek() {
 	if len(changes) > 0 && (len(fulls) == 0 || changes[0].From.Seq < l.at.Position.Seq) {
 		l.at = Point{Position: changes[0].From} // a name doesn't show the revision and the time at its start
 	}
-	// A file can have entries that are later than its Time, so the last file before the moment is read too.
+	// Skip the backup files that are dated before opt.Since, except for the last of them. That one must be read,
+	// because a file can have entries whose timestamps are later than the file's own.
 	for f := l.next(l.at.Position); f != nil && l.early(f.Point()); {
 		following := l.next(f.To)
 		if following == nil || !l.early(following.Point()) {

@@ -30,10 +30,10 @@ const (
 )
 
 // Mergeable returns groups of small backup files that [Merge] should combine, the newest group first. It uses only
-// files for which usable returns true. A new group begins at each full backup, so that a merged file expires with one
-// backup.
+// files for which usable returns true. A new group begins at each full backup, so that all changes in a merged file
+// expire together.
 //
-// A change is copied at most twice in the usual case: soon after it was shipped, and after the next full backup.
+// The same change is usually merged at most twice: once soon after its upload, and again after the next full backup.
 func (s *Series) Mergeable(usable func(File) bool) (groups [][]File) {
 	type group struct {
 		files []File

@@ -59,8 +59,9 @@ func (c *chains) plan(at Moment) *plan {
 	horizon := c.horizons()
 	var best *link
 	for _, l := range c.follow(s) {
-		// If several chains begin with the same full backup, take the one that later files continue furthest.
-		// The other chains end with the last upload of a killed member, or belong to a copy of the cluster.
+		// Several chains of incremental backups may lead from the same full backup to the restore point. Take the one
+		// that later files continue furthest. The others are dead ends: they end with the last upload of a killed
+		// member, or were written by a clone of the cluster.
 		if reached(c.end(l)) && (s.prefers(l, best) || l.full == best.full && horizon(l) >= horizon(best)) {
 			best = l
 		}
@@ -106,13 +107,15 @@ func (c *chains) searchFor(at Moment) (s search, reached func(Point) bool) {
 	reached = func(p Point) bool { return at.compare(p) <= 0 }
 	switch {
 	case !at.Time.IsZero():
-		// Estimate the sequence number at the requested time from the last files before it. Comparing sequence numbers
-		// as well as times keeps a file with a wrong time from being chosen as the first or the last.
+		// A backup file may have a wrong time, so don't choose files by time alone. Estimate seq, the sequence number
+		// of the last change before the requested time. The restore must then begin with a full backup at or before
+		// seq, and end with a file at or after seq.
 		seq := max(lastSeqBefore(c.series.Fulls, at.Time), lastSeqBefore(c.series.Changes, at.Time))
 		s.begins = func(full *File) bool { return !full.Time.After(at.Time) && full.To.Seq <= seq }
 		reached = func(p Point) bool { return !p.Time.Before(at.Time) && p.Position.Seq >= seq }
 	case at.Revision != 0:
-		// Continue until the next revision, because leases and users can change while the revision stays the same.
+		// Keep following backup files until one goes beyond the requested revision. Changes to leases and users don't
+		// raise the revision, so more of them may come after the first file that reaches it.
 		s.stops = func(p Point) bool { return p.Revision > at.Revision }
 		return s, reached
 	case at.Seq == 0:

@@ -106,7 +106,8 @@ func newReader(ctx context.Context, src io.Reader, f File) (*reader, error) {
 	case h.Magic != magic:
 		return nil, damaged(f.Name, "it does not begin like a backup")
 	case h.Version > quotaVersion:
-		// Verify the checksum, which ends the file in every format version, to tell a newer format from damage.
+		// An unknown format version means that either a newer release wrote the file, or the header is damaged. To find
+		// out which, verify the checksum, which is at the end of the file in every version.
 		_, err := r.finish()
 		return nil, cmp.Or(err, newerFormat(f.Name, int(h.Version)))
 	}

@@ -115,7 +115,8 @@ func (r *replay) load(c etcdsnap.Change, add func(etcdsnap.Change) error) error 
 	return add(c)
 }
 
-// newProgress returns a function that is called with the number of bytes of each read, or nil.
+// newProgress returns a function that adds up the bytes read from backup files, and reports the percentage to
+// r.opt.Progress. It returns nil if r.opt.Progress is nil.
 func (r *replay) newProgress() func(bytes int) {
 	if r.opt.Progress == nil {
 		return nil

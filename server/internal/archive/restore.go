@@ -9,9 +9,11 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// Predict returns the restore point at which [Extract] will probably end, because a restore must identify that point in
-// advance. To be quick, it reads only the last two backup files. The prediction is wrong if an earlier file already has
-// an entry after the requested time, or if a file turns out to be damaged. The restore then starts again.
+// Predict returns the restore point at which [Extract] will probably end. A restore needs that point before it extracts
+// anything, because it derives the ID of the restored state from it.
+//
+// To be quick, Predict reads only the last two backup files. So it is wrong if an earlier file already has an entry
+// after the requested time, or turns out to be damaged. The restore then starts again.
 func Predict(ctx context.Context, t target.Target, s *Series, at Moment, opt ReadOptions) (Point, error) {
 	x, err := prepare(ctx, t, s, at, opt)
 	for ; err == nil; err = x.choose(ctx) {

@@ -103,7 +103,8 @@ func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt Chan
 		if f.Empty() {
 			return opt.Clocks, nil
 		}
-		// Check that each entry follows the previous one. After the upload, the store deletes its copy of the entries.
+		// While writing the entries, check that each one follows the previous one. A gap must be noticed now, because
+		// the store deletes its own copy of the entries after the upload.
 		at := f.From
 		err := v.Entries(ctx, f.From.Seq, f.To.Seq, func(en *journal.Entry) error {
 			if at = at.Next(en.Stamp, en.Revision); at != en.Position {

@@ -48,7 +48,8 @@ func (b Backups) restore(ctx context.Context, j *job) error {
 	r, got := &j.result, &archive.Extracted{}
 	r.Source, r.FromBackups = KindBackups, got
 	for {
-		// Identify the restored state by values that don't depend on which backup files were read.
+		// All members that restore this state must compute the same ID for it, even if they read different backup
+		// files. So build the ID from the position in the store's history and from the restore options.
 		at := expected.Position
 		id := fmt.Sprintf("position %d-%016x %d %t", at.Seq, at.Sum, r.BumpRevision, r.MarkCompacted)
 		err := j.create(ctx, id, func(files string) (_ uint64, err error) {

@@ -70,9 +70,10 @@ func (b Backups) checkNeighbors(ctx context.Context, j *job, at archive.Point) e
 	return nil
 }
 
-// findNeighbors searches beside and inside the folder of b.Series for backups of other clusters whose revisions the
-// restored cluster could reuse. same has the backups of clusters that may have begun at revision+bump, as the restored
-// one will, and different has the rest. After an error, the lists may be incomplete.
+// findNeighbors searches beside and inside the folder of b.Series for the backups of other clusters that have already
+// used revisions that the restored cluster would use. The restored cluster will begin at revision+bump. The result same
+// lists the clusters that may have begun at that revision too, and different lists the rest. After an error, the lists
+// may be incomplete.
 func (b Backups) findNeighbors(ctx context.Context, revision, bump int64) (same, different []*archive.Series, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, neighborTimeout)
 	defer cancel()
@@ -119,8 +120,9 @@ func (b Backups) neighborFolders() []string {
 	return []string{named} // a whole bucket
 }
 
-// explainOccupied adds advice to the error for a non-empty data directory, if the directory's cluster is not the one
-// that wrote the backups. The user is then probably about to delete the result of an earlier restore.
+// explainOccupied adds advice to the error for a restore into a non-empty data directory. If the directory belongs to
+// another cluster than the one that wrote the backups, it probably comes from an earlier restore. The user is likely to
+// delete it and restore again, so the error then says how to avoid reusing that cluster's revisions.
 func (b Backups) explainOccupied(j *job, at archive.Point, occupied error) error {
 	if b.Config.Location == "" || j.opt.BumpRevision != nil {
 		return occupied

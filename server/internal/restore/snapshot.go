@@ -31,7 +31,8 @@ func (s Snapshot) restore(ctx context.Context, j *job) error {
 		return err
 	}
 	j.result.Source, file.NoHistory = KindSnapshot, j.result.MarkCompacted
-	// Identify the restored state by its inputs, because Pebble's files differ between two restores.
+	// All members that restore this snapshot must compute the same ID for the result. Build it from the snapshot's
+	// checksum and the restore options, because the resulting Pebble files differ from one restore to the next.
 	id := fmt.Sprintf("%x %d %t", file.Sum, j.result.BumpRevision, j.result.MarkCompacted)
 	return j.create(ctx, id, func(files string) (uint64, error) {
 		if err := file.Extract(ctx, files); err != nil {

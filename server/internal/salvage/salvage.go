@@ -243,7 +243,8 @@ func (s *saver) replay(ctx context.Context, store *kv.Store, r *Report) error {
 		_, err := store.Apply(through, entries)
 		return err
 	})
-	// A quota still counts a lost key, even after the log has deleted it or written it again.
+	// If damage has destroyed keys, report that the usage counters of the quotas may be wrong. A lost key is never
+	// subtracted from its counter, not even when the replayed log deletes or overwrites it.
 	lostUsage := len(r.Store.Keys) > 0 || len(r.Store.Ranges) > 0 || r.Store.Quotas
 	r.WrongQuotaUsage = lostUsage && (hadQuotas || len(store.Quotas()) > 0)
 	// A key is no longer lost if replaying the log has written it again.

@@ -42,8 +42,9 @@ func Writes(ctx context.Context, dir string, after int64, each func(*mvccpb.Even
 		if err != nil {
 			return err
 		}
-		// Replay the log from the oldest possible state, to see the writes before a compaction erases them. The first
-		// source always qualifies: intact sources sort first, and the empty state is intact.
+		// Of the intact starting points from which the log can be replayed furthest, take the oldest, so that the
+		// replay sees the writes before a compaction erases them. The filter always keeps sources[0]: intact sources
+		// sort first, and there is at least one, the empty state.
 		reach := s.reach(sources[0].Applied)
 		sources = slices.DeleteFunc(sources, func(x source) bool { return len(x.Damage) > 0 || s.reach(x.Applied) < reach })
 		last, err := s.choose(ctx, sources[len(sources)-1:])

@@ -66,7 +66,8 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 			continue
 		}
 		now := s.uploaderTime(st)
-		// Don't take a full backup ahead of schedule just because of an election or a short partition.
+		// Allow a full backup only if one is due anyway, or if the cluster refuses writes because too few members can
+		// store them. A missing quorum is not enough, because it may be just an election or a short partition.
 		mayTakeFull := s.writesRefused() || !st.nextFull(st.policy.every, now).After(now)
 		pending := st.policy.maxLoss > 0 && (!s.allShipped() || !st.LastFile.IsZero())
 		abandoned := !s.allShipped() && st.shippingIsLate(now) && !st.uploaderFails() // for example, the disks are full
@@ -81,7 +82,9 @@ func (s *backups) saveWhileStuck(ctx context.Context) {
 		own := s.savedSince(st)
 		if err == nil || errors.Is(err, errBehind) {
 			own.err = nil
-			// Keep checking the backup target while writes are refused for too few copies: the status can still be OK.
+			// The data is backed up, so there is normally no more to do. But if the cluster refuses writes because too
+			// few members can store them, the backup status can still be OK. Repeat the attempt periodically then, so
+			// that a failure of the backup target is noticed.
 			done, retry = !s.writesRefused(), backoff{until: time.Now().Add(maxCheckInterval)}
 		} else if ctx.Err() == nil && !errors.Is(err, context.Canceled) && !s.changedSince(st) {
 			if own.err == nil {
@@ -210,8 +213,9 @@ func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Seri
 	if err == nil && len(s.Fulls) == 0 && !archive.IsSeries(ctx, u.target, u.series) {
 		err = fmt.Errorf("%s does not have the series %s", u.target, u.series)
 	}
-	// Read the backup catalog only if the replicated state st is not enough: st lists a limited number of damaged
-	// files, and without st.Writers, findForeign can't notice a catalog that was written under newer settings.
+	// Reading the catalog (the stored list of backup files) costs a request, so do it in only two cases. If the
+	// replicated state st reports damaged files, the catalog may list more of them. If st doesn't say who has written
+	// catalogs here, only the catalog's content shows whether it was written under newer settings.
 	if err == nil && (len(st.Damage) > 0 || len(st.Writers[cmp.Or(st.Markers[u.self.ID], st.Marker)]) == 0) {
 		s.Catalog, err = archive.ReadCatalog(ctx, u.target, u.series, s.Catalogs)
 		s.SetCatalog(s.Catalog)
@@ -234,9 +238,10 @@ func (u *uploader) checkMissedKeys(ctx context.Context, s *archive.Series) error
 	return err
 }
 
-// lastKnownCurrent returns the latest time, up to now, at which the view v is known to have had all of the cluster's
-// writes. Any timestamp in v's pending changes or in r is such a time, because a command follows all writes that were
-// acknowledged before it was proposed.
+// lastKnownCurrent returns the latest time, up to now, at which the store view v is known to have had all of the
+// cluster's acknowledged writes. It takes the newest timestamp in r and in v's pending changes. Each of these came with
+// a Raft command that v has applied. A write that was acknowledged before that command was proposed precedes it in the
+// log, so v has that write too.
 func lastKnownCurrent(ctx context.Context, v journal.View, r *backupRecord, now time.Time) (time.Time, error) {
 	j, times := v.Journal(), []time.Time{r.shippedUntil(now), r.Inventory.Time, r.Dropped}
 	if f := r.newest(); f != nil && f.Position == j.End {

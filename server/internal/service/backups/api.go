@@ -40,16 +40,16 @@ type Status struct {
 	OK       bool      `json:"ok"`
 	Problems []Problem `json:"problems"`
 	Notes    []string  `json:"notes,omitempty"` // facts that need no action, such as a past gap
-	// ReadOnly is set if the member has no quorum, or if writes are refused for too few copies. Client.Save still
-	// works.
+	// ReadOnly is set if the cluster can't write: the member has no quorum, or fewer members can store a write than the
+	// setting min-copies requires. [Client.Save] can still take a backup then.
 	ReadOnly bool `json:"read_only,omitempty"`
 
 	LastFull *Full          `json:"last_full,omitempty"` // the newest verified full backup
 	NextFull time.Time      `json:"next_full,omitzero"`
 	Shipped  *archive.Point `json:"shipped,omitempty"` // the newest state on the target
 	Holds    []archive.Hold `json:"holds,omitempty"`
-	// IdleUntil is set if nothing has changed between Shipped and this time. No file on the backup target records that
-	// yet.
+	// IdleUntil is set if an idle cluster has skipped uploads. The store has not changed between the last uploaded
+	// backup file and this time, although no file on the backup target says so yet.
 	IdleUntil    time.Time `json:"idle_until,omitzero"`
 	Time         time.Time `json:"time,omitzero"` // the current time, as backups record it
 	PendingBytes int64     `json:"pending_bytes"`

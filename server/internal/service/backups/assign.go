@@ -103,9 +103,9 @@ func isUsable(m cluster.MemberStatus, members *cluster.Status) bool {
 	return m.ID == members.Self.ID || m.Active && m.Connected && m.Progress != "snapshot" && !stalled
 }
 
-// candidates returns the members that could take over the backup uploads from current. The list begins with the next
-// higher ID, so that the followers take turns, and ends with the leader and then the standby region. An uploader that
-// lags would cost space on all members, because they keep their history until it is uploaded.
+// candidates returns the members that could take over the backup uploads from current, best first. The followers come
+// first, starting with the next higher ID, so that they take turns. Then comes the leader. Members in the standby
+// region come last: they may lag, and every member must keep its history on disk until it is uploaded.
 func candidates(members *cluster.Status, current cluster.NodeID) (list []cluster.MemberStatus) {
 	var before, leader, remote []cluster.MemberStatus
 	for _, m := range members.Members {

@@ -62,7 +62,9 @@ func (m *maintainer) updateCatalog(ctx context.Context) {
 func (m *maintainer) storeCatalog(ctx context.Context) error {
 	c := m.catalog
 	return c.exclusive.do(ctx, func() error {
-		// Force an upload if this member's last catalog was deleted, or if the previous uploader wrote a later one.
+		// An unchanged catalog (list of backup files) is normally not uploaded again. Force the upload if the newest
+		// catalog on the target is not the one that this member wrote last. That happens if this member's catalog was
+		// deleted, or if the previous uploading member wrote one after it.
 		if ids := m.files.Catalogs; m.rewriteCatalog || len(ids) == 0 || ids[0].Writer != c.writer || ids[0].Generation < c.newest {
 			c.stored, m.rewriteCatalog = archive.Catalog{}, false
 			for _, id := range ids {

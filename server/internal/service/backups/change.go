@@ -120,8 +120,8 @@ func (c Change) omitsKeys(current Settings) bool {
 	return c.Only == nil && len(c.Recipients) == 0 && len(current.Recipients) > 0
 }
 
-// hasAllLimits reports whether c sets Every, Keep, MaxLoss and MaxPending. `muster backup set` has sent these four
-// settings in every release.
+// hasAllLimits reports whether c sets Every, Keep, MaxLoss and MaxPending. Every release of `muster backup set` sends
+// all four, so a request that lacks one can't come from that command.
 func (c Change) hasAllLimits() bool {
 	return c.Every != "" && c.Keep != "" && c.MaxLoss != "" && c.MaxPending != 0
 }

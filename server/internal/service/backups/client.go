@@ -46,7 +46,8 @@ func (c Client) Dismiss(ctx context.Context) (admin.Done, error) {
 	return c.Admin.Post(ctx, "/v1/backup/dismiss", nil)
 }
 
-// Ship makes the cluster try once to upload its pending changes to the backup target. Status.Shipped shows the result.
+// Ship makes the cluster try once to upload its pending changes to the backup target. To see whether that has worked,
+// check Status.Shipped, the newest state that the target holds.
 func (c Client) Ship(ctx context.Context) error {
 	_, err := c.Admin.Post(ctx, "/v1/backup/ship", nil)
 	return err

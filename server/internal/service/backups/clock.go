@@ -14,8 +14,10 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// dissent is the largest clock skew that future incremental backups must still record. It is kept after the clocks
-// agree again, because the affected entries may be uploaded much later, and because empty backup files get deleted.
+// dissent remembers the largest recent difference between the members' clocks, so that incremental backups can record
+// that their timestamps may be wrong. It is kept after the clocks agree again, for two reasons. The changes that were
+// made meanwhile may be uploaded much later. And if only an empty backup file has recorded the difference, that file
+// will be deleted.
 type dissent struct {
 	mu   sync.Mutex
 	size time.Duration
@@ -57,7 +59,8 @@ func (s *backups) timeOfFile(ctx context.Context, from journal.Position, since t
 	return t.Now, archive.Clocks{Compared: true, Confirmed: t.Confirmed}
 }
 
-// correctionPeriod is how long after a restart that set the clock back another restart may count as correcting it.
+// correctionPeriod applies when the clock has gone back during a restart. If it moves forward at least as far during
+// another restart within this period, that is taken as a possible correction of the clock.
 const correctionPeriod = 7 * 24 * time.Hour
 
 // recordJumps records each jump of the cluster's wall clock against the monotonic clock, until ctx ends. shipped is the
@@ -102,7 +105,8 @@ func afterRestart(jumps []archive.Jump, restart archive.Jump) []archive.Jump {
 	}
 	jumps = slices.Clone(jumps)
 	for i, j := range jumps {
-		// If this restart may have undone the jump j, extend j: all timestamps since then may be too early.
+		// The clock went back during the earlier restart j, and has now moved forward at least as far. So it may have
+		// been behind all the time in between. Extend j to mark the timestamps of that period as unreliable too.
 		if j.Restart && -restart.Back() >= j.Back() && restart.From.Sub(j.To) < correctionPeriod {
 			jumps[i].Seq = restart.Seq
 		}
@@ -117,8 +121,8 @@ func (s *backups) peekClock() cluster.Time {
 	return s.Node.ClusterTime(ctx)
 }
 
-// uploaderTime returns the current time for deciding whether a backup is overdue. If two clocks disagree, it uses the
-// one that is closer to the time of the last upload.
+// uploaderTime returns the current time for deciding whether a backup is overdue. If the members' clocks disagree,
+// there are two candidates for that time. It returns the one that is closer to the timestamp of the last upload.
 func (s *backups) uploaderTime(st *state) time.Time {
 	if !st.On {
 		return s.Member.Clock.Now()

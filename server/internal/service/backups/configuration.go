@@ -156,7 +156,8 @@ func applicable(changed []string, previous, given, current Settings) []string {
 		removed := given.values()[name] == ""
 		switch {
 		case moved && (slices.Contains(serverOptions, name) || current.IsDirectory() && strings.HasPrefix(name, "s3_")):
-			// Skip the option, because it describes a backup target that the cluster doesn't use.
+			// Skip this S3 option. It belongs to the backup target in the member's configuration, and the cluster uses
+			// another target.
 		case removed && (slices.Contains(overridden, name) || defaultMayWeaken(name, current)):
 		default:
 			names = append(names, name)
@@ -211,7 +212,8 @@ func (r *backupRecord) inferConfiguration(given Settings) Settings {
 	if search(slices.Collect(maps.Keys(all))) {
 		return guess.settings()
 	}
-	// The changed settings are unknown, so consider only those that can't lose or expose a backup.
+	// No combination matches the checksum, so it is unknown which settings the operator has changed. Return given
+	// without the settings that can't lose or expose a backup. Only those then count as changed, and get applied.
 	harmless := []string{"every", "max_loss", "max_pending"}
 	if len(r.Settings.Recipients) == 0 {
 		harmless = append(harmless, "encrypt_to")

@@ -94,8 +94,9 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	}
 	sameTarget := old.On && old.Settings.Config == p.Config // other settings can be changed while the target is down
 	if !sameTarget && slices.ContainsFunc(p.features(), func(f cluster.Feature) bool { return !members.Features.Has(f) }) {
-		// Test the backup target first, because requiring a cluster feature can't be undone. The test names no backup
-		// folder, so that it leaves none behind if Require fails.
+		// The new settings need a feature that the cluster doesn't yet require of its members, and requiring it can't
+		// be undone. So first test that the backup target works. The test doesn't create the cluster's backup folder,
+		// which would be left behind if s.require then failed.
 		if err := refuseUnlessOneWrites(s.probeAll(ctx, &backupRecord{Settings: p.Settings}, members.Members, true)); err != nil {
 			return nil, err
 		}
@@ -187,16 +188,17 @@ func (r *backupRecord) set(settings Settings, keysChosen bool, series string, me
 		delete(r.Failures, taskShip)
 	}
 	r.Settings = settings
-	// Skip the check of the pre-recovery backups (checkPrevious) if the operator has chosen the encryption keys. Also
-	// skip it after a change of the target or `backup off`, because those backups may not be found then.
+	// After recovering from a lost quorum, the cluster reads its previous backups to learn whether they were encrypted;
+	// see checkPrevious. Cancel that check if the operator has now decided on the encryption. Also cancel it if the
+	// target has changed or backups were off, because the previous backups may not be found then.
 	if r.Previous != "" && (keysChosen || moved || !r.On) {
 		r.leavePrevious(!keysChosen)
 	}
 	r.On = true
 }
 
-// updateWhileOn is like update, but fails if backups are off. It therefore proposes nothing before the cluster
-// requires [Feature].
+// updateWhileOn changes the replicated backup state like update, but fails if backups are off. Backups can be on only
+// if all members support [Feature], so it never proposes a command that an older member doesn't understand.
 func (s *backups) updateWhileOn(ctx context.Context, change func(*edit)) error {
 	if _, err := s.Node.ReadIndex(ctx); err != nil {
 		return err

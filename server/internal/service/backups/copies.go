@@ -82,8 +82,9 @@ func (u *uploader) checkWriters(ctx context.Context, s *archive.Series, marker s
 		return err
 	}
 	if u.isOpen() && len(s.Catalogs) > 0 && u.current().Epoch == u.epoch {
-		// This cluster was here first, and the clone is running too. Write a catalog under an unknown writer ID, so
-		// that the clone also moves to a new folder, and neither deletes the old backups.
+		// A running clone has begun to write to this cluster's backup folder. Both must move to new folders, so that
+		// neither deletes the old backups. To make the clone move too, write a catalog (list of backup files) under a
+		// new writer ID, which the clone won't recognize as its own.
 		c := s.NewCatalog()
 		c.Time, c.Holds = u.Clock.Now(), u.current().Holds
 		id := archive.CatalogID{Generation: s.Catalogs[0].Generation + finalLead, Writer: archive.NewWriter()}
@@ -145,9 +146,10 @@ func (r *backupRecord) addWriter(writer string, catalogs []archive.CatalogID) {
 	writers[r.Marker], r.Writers = known, writers
 }
 
-// findForeign looks in s for a backup file from another copy of the cluster. It returns the first file that ends at a
-// state that v never had, or else the newest catalog if an unknown process wrote it, or else the zero File. Unless v is
-// out of date, such a file means that the members' disks were copied or rolled back.
+// findForeign looks in s for a backup file that a clone of this cluster has written. It returns the first file that
+// ends at a state that is not in the history of the store view v. Failing that, it returns the newest catalog (list of
+// files) if an unknown process wrote it, or else the zero File. Provided that v is up to date, such a file means that
+// the members' disks were copied or rolled back.
 func (r *backupRecord) findForeign(ctx context.Context, v journal.View, s *archive.Series, marker string) (first archive.File, err error) {
 	j := v.Journal()
 	unmatched, last := map[journal.Position]archive.File{}, j.Start.Seq
@@ -165,8 +167,9 @@ func (r *backupRecord) findForeign(ctx context.Context, v journal.View, s *archi
 			first = f
 		}
 	}
-	// Accept the writer IDs of all backup folders, because an operator may have copied the catalog. Skip the check if
-	// this folder has no known writers, because release 0.3.0 drops r.Writers.
+	// Check that one of this cluster's processes wrote the newest catalog (list of backup files). Accept the writer IDs
+	// recorded for any backup folder, because an operator may have copied the catalog from another one. If no writers
+	// are recorded for this folder, skip the check: a member of release 0.3.0 may have dropped r.Writers.
 	known := slices.Concat(slices.Collect(maps.Values(r.Writers))...)
 	for _, id := range s.Catalogs {
 		if id.Generation == s.Catalogs[0].Generation && len(r.Writers[marker]) > 0 && !slices.Contains(known, id.Writer) {

@@ -43,7 +43,8 @@ func (m *maintainer) dueDeletions(mayExpire bool) (due []deletion) {
 			}
 		case f.Empty():
 			due = append(due, deletion{name: f.Name})
-		// The files after the newest full backup stay, so that any release can restore the newest state.
+		// Delete a small backup file some time after it was copied into a merged file. But keep the files that follow
+		// the newest full backup: older releases can't read merged files, and need these to restore the newest state.
 		case copied && mayExpire && !st.restoresNewest(*f) && f.To.Seq <= st.Inventory.Seq &&
 			reached(merged.Added+min(m.policy.grace, m.policy.every, maxCopyDelay)):
 			due = append(due, deletion{name: f.Name, into: &merged})

@@ -80,9 +80,10 @@ func (m *maintainer) markOnlyFull() {
 	m.files.MarkOnlyFull(through)
 }
 
-// hasPassed reports whether a backup's timestamp is in the past by every clock that may be right. Retention counts back
-// from that timestamp, so one far in the future would make all older backups expire. hasPassed returns an error if the
-// operator must correct a clock.
+// hasPassed reports whether taken, the timestamp of a backup, is in the past. If the members' clocks disagree, it must
+// be in the past even by the clock that is behind. The check is needed because retention periods are counted back from
+// that timestamp, so one far in the future would make all older backups expire. hasPassed returns an error if no other
+// member has confirmed the time, or if the operator must correct a clock.
 func (s *backups) hasPassed(ctx context.Context, taken time.Time) (bool, error) {
 	const margin = 10 * time.Minute
 	t, members := s.Node.ClusterTime(ctx), s.Node.Status()

@@ -72,8 +72,9 @@ func (r *backupRecord) setFailure(t task, f failure) {
 
 // storedBackupRecord is the form in which a [backupRecord], the state of the backup service, is replicated.
 //
-// A failure is stored under its task's code, and also in Legacy. A member of release 0.3.0 can then report and clear
-// it, and replace a failing uploader. Such a member drops the codes, and 0.4.0 keeps only one of the two forms.
+// Each failure of a backup task is stored twice: in backupRecord.Failures, and in Legacy, the form that release 0.3.0
+// understands. A member of that release can thus report and clear failures, and replace a failing uploader. Either form
+// may be missing after an older member has updated the state: 0.3.0 keeps only Legacy, and 0.4.0 only one of the two.
 type storedBackupRecord struct {
 	backupRecord
 	Legacy map[string]failure `json:"failures,omitempty"`

@@ -63,10 +63,12 @@ func (u *uploader) takeFull(ctx context.Context) error {
 
 const unchangedNote = "the data is unchanged, so the last full backup is reused; it was "
 
-// findCurrentFull returns the last verified full backup, if neither the store nor the file has changed since.
+// findCurrentFull returns the last verified full backup if it can be reused instead of taking a new one. That requires
+// that neither the store nor the backup file has changed since.
 //
-// A backup is reused for at most the first period of the retention policy, because older backups expire only when a new
-// one is verified, and a bucket's lifecycle rule may delete files by their age.
+// The backup must also be younger than the first period of the retention policy, such as 24h in "24h,7d". Even an idle
+// cluster needs a new backup now and then: older backups expire only when a new one is verified, and a bucket's
+// lifecycle rule may delete files by their age.
 func (u *uploader) findCurrentFull(ctx context.Context, st *state, now time.Time) (archive.File, bool) {
 	last := st.Verified
 	if last == nil || last.Position != u.journal.State().End || st.FullDue || st.Uploaded != nil || st.hasFailed(taskVerify) {

@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/server/internal/target"
 )
 
-// keyRequired is a placeholder for the public keys, in a cluster whose earlier backups were encrypted with keys that it
-// doesn't know. It stays until an operator replaces it, even on members of release 0.4.0. It is not a valid key, so no
-// release can write a backup with it.
+// keyRequired is stored in place of the public keys if the cluster's earlier backups were encrypted, but it doesn't
+// know with which keys. It is not a valid key, so no release can write a backup until an operator replaces it. That
+// prevents unencrypted backups. Members of release 0.4.0 preserve it too.
 const keyRequired = "required"
 
 // RecordRequiringKey is the initial backup state of a cluster that was restored from encrypted backups. The cluster
@@ -59,8 +59,9 @@ func (r *backupRecord) leavePrevious(needsKey bool) {
 }
 
 // checkRetention returns an error if a member of an earlier release could delete too many backups under the new
-// settings p. Release 0.4.0 drops the named restore points that a new target lacks, and 0.3.0 deletes expired files
-// without a grace period. Neither release can be a member of a cluster that sets voter-zones.
+// settings p. If the target changes, release 0.4.0 drops the named restore points that the new target lacks. If the
+// retention gets shorter, 0.3.0 deletes the expired files without a grace period. The first check is skipped in a
+// cluster that sets voter-zones, because neither release can be a member of such a cluster.
 func (s *backups) checkRetention(ctx context.Context, r *backupRecord, p policy) error {
 	old := r.Settings
 	if len(r.Holds) > 0 && !p.HasAddressOf(old) && len(s.Node.Status().Policy.VoterZones) == 0 {

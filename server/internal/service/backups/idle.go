@@ -7,9 +7,9 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// S3 charges ten times as much for a write as for a read, so an idle cluster only rarely writes an empty backup file.
-// In between, it reads the folder's marker file to test the bucket, and advances only the replicated time of the last
-// upload.
+// When nothing has changed, the cluster uploads an empty backup file to record that fact. S3 charges ten times as much
+// for a write as for a read, so an idle cluster skips most of these uploads. Instead, it reads a small file to test
+// that the bucket still works, and notes in its replicated state that the backups are still up to date.
 
 const (
 	// maxCheckInterval is the longest time between two test reads of the backup target in an idle cluster.

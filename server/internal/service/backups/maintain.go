@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/server/internal/archive"
 )
 
-// maintainer looks after the backup files that are on the target, in passes. A pass lists the files, scrubs them, marks
-// those that have expired, merges small ones, stores the catalog, and deletes what is due. Each step goes file by file,
-// and a step that fails doesn't stop the later ones.
+// maintainer looks after the backup files on the target, in periodic passes. A pass lists the files, checks them for
+// damage, marks those that have expired, merges small ones, uploads the updated list of files (the catalog), and
+// deletes the files that are due. Each step goes file by file, and a step that fails doesn't stop the later ones.
 type maintainer struct {
 	*uploader
 	files *archive.Series // as the current pass has listed them, with their states
@@ -102,7 +102,8 @@ func (m *maintainer) passWithin(d time.Duration) {
 	}
 }
 
-// These bound the time between two maintenance passes over up to 1000 files. A bucket charges for each listing.
+// These bound the time between two maintenance passes, for backups with up to 1000 files. With more files, passes are
+// rarer, because each pass lists all files, and S3 charges for listings.
 const (
 	minPassInterval = 15 * time.Second
 	maxPassInterval = 3 * time.Minute

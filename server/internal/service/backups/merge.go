@@ -12,8 +12,8 @@ import (
 // ones have been read back and verified.
 func (m *maintainer) merge(ctx context.Context) error {
 	groups := m.files.Mergeable(func(f archive.File) bool { return f.Health == archive.Intact && f.Expired == 0 })
-	// Earlier releases can't read merged files. A member that doesn't respond is assumed to run such a release,
-	// unless the series has a merged file already.
+	// Merge only if all members run a release that can read merged files. A member that doesn't respond is assumed to
+	// be too old, unless these backups already include a merged file.
 	begun := slices.ContainsFunc(m.files.Changes, func(f archive.File) bool { return f.Merged })
 	if len(groups) == 0 || !m.allSupportFeature2(ctx, begun) {
 		return nil

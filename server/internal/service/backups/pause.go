@@ -2,9 +2,11 @@ package backups
 
 import "context"
 
-// Each update of the backup state is a Raft command. While cluster.Status.AvoidWrites is set, a new command would keep
-// a stopped member from being elected with the vote of the witness. So backups pause until a client writes or that
-// member returns, unless changes need a backup, or an operator is waiting.
+// This file pauses backups while cluster.Status.AvoidWrites is set. That happens when a voter has stopped in a cluster
+// with a witness (a voter without data). As long as nothing is written, the stopped voter stays up to date, and the
+// witness's vote can elect it when it returns. Backups would end that, because they record their progress with Raft
+// commands. So they pause until a client writes or the voter returns. They continue anyway if changes await backup, or
+// if an operator is waiting.
 
 // allShipped reports whether this member knows that all changes to the store have been backed up.
 func (s *backups) allShipped() bool {
@@ -12,8 +14,9 @@ func (s *backups) allShipped() bool {
 	return j.Start == j.End || s.lastShipped.Load() == j.End.Seq
 }
 
-// hasUrgentWork reports whether an operator is waiting for a backup or a verification, or whether some changes may
-// depend on an overdue full backup. They may if incremental backups are off, incomplete or damaged.
+// hasUrgentWork reports whether there is backup work that must not be postponed. That is so if an operator is waiting
+// for a backup or a verification. It is also so if a full backup is overdue while incremental backups are off,
+// incomplete or damaged, because recent changes may then be in no backup at all.
 func (s *backups) hasUrgentWork(st *state) bool {
 	j := s.journal.State()
 	unbroken := j.On && st.Shipped != nil && st.Shipped.Position.Seq >= j.Start.Seq && st.endsGap(st.Verified)

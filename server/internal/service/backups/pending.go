@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/server/internal/service"
 )
 
-// lowDiskWait is how long uploads may make no progress while the disk is low on space and keeps compacted history for
-// backups.
+// lowDiskWait applies when the disk is low on space, and holds compacted history only because it is not backed up yet.
+// If the uploads make no progress for this long, the member drops that history without a backup.
 const lowDiskWait = 3 * time.Second
 
 // limitPending limits the size of the journal, the store's list of changes that await backup. If the journal keeps

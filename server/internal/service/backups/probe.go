@@ -172,12 +172,14 @@ func isShared(markers map[cluster.NodeID]string) bool {
 const notShared = "the members don't share the target: each backup is only on the member that took it, " +
 	"and is lost with that member's disk"
 
-// mayCreate reports whether a member may create the backup directory and the cluster's folder in it. Once backups have
-// been written there, a missing folder means that a disk is not mounted, unless each member is known to have its own
-// directory.
+// mayCreate reports whether a member may create the cluster's backup folder and its parent directory if they are
+// missing. Once backups have been written, a missing folder usually means that a disk is not mounted, so it must not be
+// created.
 //
-// If only one member has written to the target, a second one may still create the folder. That shows whether the two
-// share the target. r has no flag for "backups were written", because release 0.4.0 would drop it.
+// A member that has never seen the folder may create it in two cases: if each member is known to have its own
+// directory, or if backups have not begun yet. They count as begun once two members have seen the folder, a backup was
+// verified, or the target was used before. This is derived rather than stored, because release 0.4.0 would drop a new
+// field.
 func (r *backupRecord) mayCreate(id cluster.NodeID) bool {
 	begun := len(r.Markers) > 1 || r.Verified != nil || slices.Contains(r.Used, r.Settings.address())
 	return r.Markers[id] == "" && (!begun || !isShared(r.Markers))

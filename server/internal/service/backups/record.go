@@ -58,16 +58,17 @@ type progress struct {
 
 	Shipped *point `json:"shipped,omitempty"` // the end of the last file of changes
 	Gap     *gap   `json:"gap,omitempty"`     // the last gap between two files of changes
-	// LastFile is the time of the last uploaded file of changes. It is set only if Shipped.Time has advanced since then
-	// without an upload, as in an idle cluster. If a member of an older release drops this field, the uploader sets it
-	// again.
+	// LastFile is the time of the last incremental backup that was really uploaded. It is set only while an idle
+	// cluster skips uploads, and just advances Shipped.Time, the time up to which the backups are current. If a member
+	// of an older release drops this field, the uploading member sets it again.
 	LastFile time.Time `json:"last_file,omitzero"`
-	// Dropped is when changes were last discarded without a backup; see lastKnownCurrent. An older release may omit it.
+	// Dropped is the last time at which the cluster gave up on backing up its pending changes, and discarded the list
+	// of them. A member of an older release may leave this field unset; see lastKnownCurrent.
 	Dropped time.Time `json:"dropped,omitzero"`
 	// Jumps lists the jumps of the clock, which the uploader copies to the catalog. An older release may drop this field.
 	Jumps archive.Jumps `json:"jumps,omitzero"`
-	// ChainStart is the sequence number from which the incremental backups are contiguous up to Shipped. A restore can
-	// apply them only to a full backup that was taken at or after ChainStart.
+	// ChainStart is a sequence number in the store's journal of changes. From there to the last upload, the incremental
+	// backups have no gap. A restore can apply them only to a full backup that was taken at or after ChainStart.
 	ChainStart uint64 `json:"chain_start,omitempty"`
 
 	Uploaded *full `json:"uploaded,omitempty"` // a full backup that is not verified yet

@@ -43,7 +43,8 @@ func (m *maintainer) scrub(ctx context.Context, all bool) error {
 		m.catalog.setFiles(m.files, m.listed)
 		return readErr
 	}
-	// Store the catalog before advancing Inventory.Seq: it tells the next uploader which files must exist up to there.
+	// Upload the list of backup files (the catalog) before recording in Inventory.Seq how far the files were checked.
+	// If another member takes over the uploads, it needs that list to know which files must exist up to that point.
 	m.updateCatalog(ctx)
 	if before.Shipped == nil {
 		return nil

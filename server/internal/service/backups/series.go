@@ -101,8 +101,10 @@ func (u *uploader) recordMarker(e *edit, marker string) {
 		}
 	}
 	e.setMarker(u.self.ID, marker)
-	// Start over with a full backup if this member sees other storage than the last uploader. If both have read the
-	// same ID before, the marker file was deleted instead. Keep e.Inventory then, so that missing files are reported.
+	// The ID in the backup folder's marker file may differ from the one that the last uploading member read. Usually
+	// this member then sees other storage, so start over with a full backup. But if the two members used to read the
+	// same ID, the storage is the same, and the marker file was deleted and recreated. Keep e.Inventory in that case,
+	// so that any other deleted files are reported.
 	if marker != e.Marker && (old == "" || old != e.Marker) {
 		e.FullDue, e.Uploaded, e.Inventory = true, nil, inventory{Time: u.Clock.Now(), Seq: e.journal.Start.Seq}
 	}

@@ -14,8 +14,8 @@ import (
 const (
 	// maxFileBytes limits the changes in one incremental backup, so that a backlog is uploaded in several files.
 	maxFileBytes = 64 << 20
-	// earlyBytes is the size at which pending changes are uploaded without waiting for the interval. At that size the
-	// store still has them in memory; see [journal.View].
+	// earlyBytes is the size at which pending changes are uploaded at once, ahead of the next periodic upload. It is
+	// small enough that the upload can still read them from the store's memory; see [journal.View].
 	earlyBytes = 16 << 20
 )
 
@@ -80,7 +80,8 @@ func (u *uploader) requestShipping() {
 	u.Changes.Notify()
 }
 
-// flushTimeout limits a requested upload of the pending changes. A stopping member waits twice as long.
+// flushTimeout limits a request to upload the pending changes to the backup target at once. A member that is stopping
+// allows twice this time for its last upload.
 const flushTimeout = 2 * time.Second
 
 // askForFlush asks the member that uploads the backups to upload the pending changes now.

@@ -74,7 +74,8 @@ func (s *backups) whileSpaceLasts(ctx context.Context, work func(context.Context
 	before := s.disk()
 	watching.Go(func() {
 		for wait.Sleep(ctx, diskCheckInterval) == nil {
-			// Cancel only if the free space has also halved, so that a nearly full but stable disk still gets backups.
+			// Cancel the work if the disk is low on space and its free space has halved since the work began. Without
+			// the second condition, a member whose disk is always nearly full could never finish a backup.
 			if now := s.disk(); diskIsLow(now) && now.Free < before.Free/2 {
 				cancel(errNoSpace)
 			}

@@ -7,9 +7,10 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// onStall returns the callback for an operation on the backup target that has timed out. If an operator is waiting for
-// a backup or a verification, the callback tests the target, and records a failure if the target is down. It also fails
-// a verification at its second timeout. Otherwise the operator could have to wait for one timeout per file.
+// onStall returns the function to call when an operation on the backup target has timed out. Its purpose is to fail
+// early if an operator is waiting for a backup or a verification, which could otherwise take one timeout per file. It
+// tests the target, and records a failure if the target is down. If the target is up, it still fails a verification
+// that has now timed out twice.
 func (u *uploader) onStall(ctx context.Context) func(error) {
 	var stalledJob atomic.Uint64 // number of the verify request that was pending at the previous timeout
 	return func(err error) {

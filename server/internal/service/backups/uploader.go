@@ -170,7 +170,8 @@ func (u *uploader) update(ctx context.Context, change func(*edit)) error {
 	if err := u.awaitResume(ctx); err != nil {
 		return err
 	}
-	// An update is a compare-and-swap. Without the lock, one of the uploader's loops could starve.
+	// Run this uploader's updates one at a time. Each is a compare-and-swap that is retried after a conflict, so
+	// without the lock, one goroutine could keep losing to the others.
 	return u.updating.do(ctx, func() error {
 		return u.backups.update(ctx, func(e *edit) error {
 			if e.Epoch != u.epoch {

@@ -167,7 +167,8 @@ func (m *maintainer) verifyOnRequest(ctx context.Context, st *state) {
 		result, err = m.verifyNewest(ctx, st.Verified)
 		result = m.describeScrub() + " " + result
 	}
-	// Wait for an overdue full backup, which this verification may have delayed. The command would fail otherwise.
+	// This verification may have delayed a full backup until it is overdue. Wait for that backup before reporting the
+	// result, because `muster backup verify` fails while a backup is overdue.
 	for last := m.current(); err == nil && ctx.Err() == nil; {
 		st := m.current()
 		if !st.fullIsLate(m.Clock.Now()) || len(st.Failures) > 0 || st.affectsFilesSince(last) {
