@@ -30,7 +30,8 @@ func newSender(via, addr string, state *tls.ConnectionState) sender {
 	if state != nil && len(state.VerifiedChains) > 0 {
 		chain := state.VerifiedChains[0]
 		s.cert, s.serial = chain[0].Subject.String(), fmt.Sprintf("%X", chain[0].SerialNumber.Bytes())
-		// Record the root of the chain, because a client with a cluster token signs its own certificate.
+		// Record the root of the certificate chain as the authority, rather than the direct issuer. A client that has
+		// the cluster token (the cluster's secret) issues its own certificate.
 		s.authority = chain[len(chain)-1].Subject.String()
 	}
 	return s

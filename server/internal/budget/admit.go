@@ -1,8 +1,9 @@
 package budget
 
-// The request at the head of a queue may need much more memory than is free, and wait long for a slow client. Later
-// requests that fit may overtake it. To keep the head from starving, they may use its share of the budget only while
-// older reservations would block it anyway. After that, it waits only for the requests that have already overtaken it.
+// The first request in a queue may need much more memory than is free, and may have to wait long until a slow client
+// releases some. Meanwhile, smaller requests behind it may overtake it. That must not starve the first request. So they
+// may take the memory that it waits for only while it would be blocked even without them, by older reservations. Once
+// those are released, it waits only for the requests that have already overtaken it.
 
 // place reserves memory for r, which is first in its queue. The memory comes from r's own share of the budget, or from
 // the share for large responses. place reports whether there was enough.

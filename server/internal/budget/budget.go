@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// Small is the size in bytes up to which a response need not reserve memory. For a larger message, gRPC's own codec
-	// would take a buffer of at least 1 MiB.
+	// Small is the size in bytes up to which a response need not reserve memory. The limit is 32 KiB because gRPC's own
+	// codec takes a buffer of at least 1 MiB for any larger message.
 	Small = 32 << 10
 	// DefaultLimit is the default size of a [Budget] in bytes, for a process whose memory limit is unknown.
 	DefaultLimit = 256 << 20

@@ -35,8 +35,9 @@ type Conn interface {
 	AfterClose(f func()) (stop func() bool)
 }
 
-// NewClient returns the client of a connection with the given addresses. Neither gRPC nor
-// package http gives a handler its connection, so the local address has to implement [Conn].
+// NewClient returns the Client for a connection with the given addresses. If local also implements [Conn], it becomes
+// the client's connection. The address is used for this because gRPC and package http give a handler the addresses of
+// its connection, but not the connection itself.
 func NewClient(local net.Addr, remote string) Client {
 	conn, _ := local.(Conn)
 	return Client{Addr: remote, Conn: conn}

@@ -80,7 +80,8 @@ func (r *Inbound) Reserve(ctx context.Context, flow fair.Flow, n int64) (receive
 		in.conns[r.conn] = c
 	}
 	in.mu.Unlock()
-	// Limit concurrent receives per connection: a client interleaves them, so on a slow link all could time out.
+	// Limit how many bytes of requests are received at once on this connection. A client interleaves the data of
+	// concurrent requests. On a slow link, they would all arrive late, and could all time out.
 	n, onConn := min(n, in.largeBytes), min(n, connBytes)
 	if err := c.receiving.Acquire(ctx, onConn); err != nil {
 		return nil, err

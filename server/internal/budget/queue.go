@@ -20,8 +20,9 @@ type queue struct {
 	least int64 // no waiter wants fewer bytes
 }
 
-// add queues a waiter for r. All waiters get the same fair-queuing cost, so that a new one never displaces the head of
-// the queue, for which memory is already being kept free.
+// add queues a request that waits for the memory of r. All requests get the same fair-queuing cost, whatever their
+// size. With a lower cost, a new request could displace the first one in the queue, for which memory is already being
+// kept free.
 func (q *queue) add(r *Reservation) *waiter {
 	req := r.account.request
 	w := &waiter{admitted: make(chan struct{}), wants: r}

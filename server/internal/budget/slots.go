@@ -29,8 +29,9 @@ type slotWaiter struct {
 // NewSlots returns n free slots.
 func NewSlots(n int) *Slots { return &Slots{free: int64(n)} }
 
-// NewProcessors returns one slot for each processor. A request may block while it has its slot, as in a read from the
-// disk. So further requests get a slot whenever a processor is idle.
+// NewProcessors returns a semaphore with one slot for each processor. A request that holds a slot may block, for
+// example on the disk, and leave its processor idle. To use that time, the semaphore admits additional requests
+// whenever a processor is idle.
 func NewProcessors() *Slots { return &Slots{free: int64(runtime.GOMAXPROCS(0)), processors: true} }
 
 // Run calls work when a slot is free. If ctx ends first, Run returns the error of ctx.
@@ -70,9 +71,9 @@ func (s *Slots) Acquire(ctx context.Context, f fair.Flow, cost time.Duration) er
 	return s.wait(ctx, newSlotWaiter(f, int64(cost), 1), s.queue.Add, 0)
 }
 
-// Yield gives up the caller's slot, and waits for one again. The caller goes before other requests with the same
-// fair-queuing key f, so that few of them are half finished. If ctx ends first, Yield returns the error of ctx, and the
-// caller has no slot.
+// Yield gives up the caller's slot, and waits for one again. The caller is queued ahead of the other requests with the
+// same fair-queuing key f, so that a client's started requests finish before its new ones begin. If ctx ends first,
+// Yield returns the error of ctx, and the caller has no slot.
 func (s *Slots) Yield(ctx context.Context, f fair.Flow, cost time.Duration) error {
 	return s.wait(ctx, newSlotWaiter(f, int64(cost), 1), s.queue.AddFront, 1)
 }

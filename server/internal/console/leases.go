@@ -45,8 +45,8 @@ func (t *table) add(r row) {
 
 func (t *table) full() bool { return len(t.Rows) == tableRows || t.keyBytes >= pageBytes }
 
-// readTable returns the table that fill builds, with the TTLs of its leases. It refuses users without the role root,
-// because a lease may have any keys.
+// readTable calls fill to build a table of leases or locks for the web console, and adds the TTLs of the leases. It
+// requires the role root, because a lease may have keys that other users must not read.
 func (c *Console) readTable(ctx context.Context, fill func(*table) error) (t table, err error) {
 	stale, err := c.read(ctx, func(u user) error {
 		if err := u.auth.MayAdminister(u.caller); err != nil {

@@ -88,7 +88,8 @@ func (c *Console) listLocks(ctx context.Context, t *table, r locksRequest) error
 	return nil
 }
 
-// queue holds all keys with a lock's prefix. A lock's client waits for all older keys, even those of ordinary puts.
+// queue is the queue of a lock: all keys that have the lock's prefix. It includes keys that ordinary puts have written
+// there, because a client gets the lock only when every older key with the prefix is gone.
 type queue struct {
 	prefix   []byte
 	keys     []*mvccpb.KeyValue // oldest first, without values; nil if the queue is too long

@@ -35,7 +35,8 @@ import (
 // refuses a request that would exhaust the memory. Stages 1 and 4 refuse one that has too little time left to finish.
 // Between stages 1 and 2 come the checks that don't depend on the load; see Server.admitUnary.
 
-// copies is how many times a request is in memory while it is served: decoded, and as a command.
+// copies is how many copies of a request are in memory while it is served: the decoded message, and the Raft command
+// that is encoded from it.
 const copies = 2
 
 // withIntake returns a copy of a gRPC service whose unary methods reserve memory before they receive a request. An
@@ -117,8 +118,9 @@ func (s *Server) receive(ctx context.Context, inbound *budget.Inbound, decode fu
 	if err == nil {
 		defer received(copies * size)
 	}
-	// In a sustained overload, each request would get memory just before its deadline, and then time out. So if another
-	// request was refused during the wait, this request is served only if half of its timeout remains.
+	// Refuse the request if it has spent more than half of its timeout waiting for memory, and another request was
+	// refused meanwhile, which indicates overload. Without this rule, each request in a sustained overload would get
+	// memory just before its deadline, and then time out.
 	deadline, hasDeadline := ctx.Deadline()
 	waited, refusedAt := time.Since(began), time.Unix(0, s.refusedAt.Load())
 	switch {

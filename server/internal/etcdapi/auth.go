@@ -22,7 +22,8 @@ type authService struct {
 	*Server
 }
 
-// Credentials revokes the certificates and cluster tokens that depend on users; see [muster.Authority].
+// Credentials revokes client certificates and cluster tokens when the users change. For example, a deleted user's
+// certificates must stop working. [muster.Authority] documents the methods.
 type Credentials interface {
 	Review(ctx context.Context) error
 	RevokeUser(ctx context.Context, name string) error
@@ -34,7 +35,8 @@ func changeAuth[Resp response](ctx context.Context, s *authService, r proto.Mess
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	if c := s.cfg.Credentials; c != nil {
-		// Revoke outdated credentials first. After this change, the periodic check may miss that a user was absent.
+		// Before changing the users, revoke any certificates that deleted users still have. This change may create a
+		// user with the same name, and a later review could then no longer tell that the old user was deleted.
 		if err := c.Review(ctx); err != nil {
 			var none Resp
 			return none, s.toGRPC(err)
@@ -151,8 +153,8 @@ func (s *authService) grantLocalToken(ctx context.Context, c kv.Caller, secret s
 		return nil, s.toGRPC(err)
 	}
 	s.cfg.Auth.Tokens.Grant(fmt.Sprintf("%s.%d", hashSecret(secret), applied), c.Name)
-	// Check the auth revision, to catch a deletion or password change between the password check and Grant. After
-	// Grant, such a change makes the store revoke the token.
+	// Fail if users or roles have changed since the password was checked. Deleting a user or changing a password
+	// revokes only the tokens that exist at that time, so it would have missed the token that was just granted.
 	if s.cfg.Store.AuthOutlook(wholeLog).Auth.Revision() != c.Revision {
 		return nil, kv.ErrAuthOldRevision
 	}

@@ -78,8 +78,8 @@ func (s *Server) identify(ctx context.Context, auth *kv.Auth, bySimpleToken func
 		return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
 	}
 	name, ok := s.delegatedUser(md)
-	// A request from the JSON gateway arrives with the certificate of this server,
-	// not with that of the client.
+	// Take the user name from the connection's client certificate, unless the JSON gateway has forwarded the request.
+	// The gateway's connection doesn't carry the original client's certificate.
 	if !ok && s.cfg.Auth.ClientCertAuth && len(md.Get("grpcgateway-accept")) == 0 {
 		name = commonName(ctx)
 	}
@@ -145,7 +145,8 @@ func (s *Server) callerByToken(ctx context.Context, token string) (kv.Caller, er
 	if index, valid := indexOf(token); !valid || index <= applied {
 		return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
 	}
-	// This member may not have the entry that granted the token yet.
+	// The login token is unknown, but this member may just lack the log entry that granted it. Catch up, and look the
+	// token up again.
 	if _, err := s.readUsers(ctx); err != nil {
 		return kv.Caller{}, err
 	}

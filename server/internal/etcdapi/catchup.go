@@ -108,8 +108,8 @@ func (s *Server) mayUseOwnState(ctx context.Context) (bool, error) {
 }
 
 // hasLocalState reports whether the store holds the cluster's data, at least as recent as before this member was
-// started. A new member gets its first state from a snapshot that includes its own join. After a crash or a repair, the
-// store begins at an earlier state, or empty. Until the log is applied again, a backup would lack keys, and
+// started. It is false on a new member until its first snapshot is installed. It is also false after a crash or a
+// repair, until the log has been applied again. The store is then old or empty, so a backup of it would lack keys, and
 // authentication might seem to be disabled.
 func (s *Server) hasLocalState() bool {
 	if s.caughtUp.Load() {

@@ -27,7 +27,8 @@ import (
 func (s *Server) Activity() *top.Recorder { return s.recorder }
 
 // CountingOptions returns the gRPC options that count all calls in the per-client statistics. They must precede every
-// interceptor that may refuse a call. exists reports whether a method is registered; unknown ones skip interceptors.
+// interceptor that may refuse a call. exists must report whether a method is registered: gRPC runs no interceptors for
+// an unknown method, so such calls are counted separately.
 func (s *Server) CountingOptions(exists func(method string) bool) []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(s.countUnary),

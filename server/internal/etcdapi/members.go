@@ -19,10 +19,11 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// clusterService implements etcd's Cluster service. In etcd, a member keeps the ID
-// that MemberAdd returned. In muster, a member's ID belongs to its disk, and the ID of
-// MemberAdd becomes its alias. Responses contain the alias, if there is one. Requests
-// may contain either.
+// clusterService implements etcd's Cluster service.
+//
+// etcd's clients expect a member to keep the ID that MemberAdd returned. A muster node has its own ID, which comes with
+// its data directory, so the ID from MemberAdd becomes an alias for it. Responses show the alias, if there is one.
+// Requests may use either ID.
 type clusterService struct {
 	pb.UnsafeClusterServer
 	*Server
@@ -198,8 +199,8 @@ func (s *Server) members() []*pb.Member {
 	return sortMembers(st, out)
 }
 
-// peerScheme returns the scheme of a member's peer URL. Until the cluster has moved to TLS, that is the
-// scheme that MemberAdd or MemberUpdate has set, as in etcd.
+// peerScheme returns the scheme of a member's peer URL. While the cluster is switching from plain text to TLS, it
+// returns the scheme that MemberAdd or MemberUpdate has set for that member, as etcd does.
 func (s *Server) peerScheme(m cluster.Member) string {
 	switch {
 	case m.HTTPS:
@@ -222,8 +223,9 @@ func isLearner(st *cluster.Status, m cluster.Member) bool {
 	return m.Awaits() || !m.NodeRole.MayVote() || outsideVotingRegion(st, m)
 }
 
-// outsideVotingRegion reports whether m is a learner outside the policy's voter zones, or inside them while all voters
-// are still elsewhere. Moving the votes may take long, and clients should stay with the voters meanwhile.
+// outsideVotingRegion reports whether m is a learner in another region than the voters. Usually that means that m is
+// outside the zones in which the policy places voters. If no voter is in those zones yet, it is true for the learners
+// inside them too: promoting them may take long, and clients should stay with the current voters meanwhile.
 func outsideVotingRegion(st *cluster.Status, m cluster.Member) bool {
 	votesInside := func(o cluster.MemberStatus) bool {
 		return o.Role == cluster.Voter && o.NodeRole.StoresData() && st.Policy.VotesIn(o.Zone)

@@ -43,8 +43,9 @@ func (s *Server) admitGrowth(ctx context.Context, req any) (reserved int64, err 
 	if err := s.checkQuota(ctx, cost); err != nil || s.cfg.Reserve == nil {
 		return 0, err
 	}
-	// Refuse the write early under NOSPACE: the store would refuse it only after it has used space in every member's
-	// log. The read index catches an alarm that was disarmed a moment ago.
+	// If the alarm NOSPACE is raised, refuse the write before proposing it. The store would refuse it too, but only
+	// after it has taken space in every member's log. Check twice, with a read index in between, in case the alarm was
+	// just disarmed through another member.
 	if s.isOutOfSpace() && s.readIndex(ctx) == nil && s.isOutOfSpace() {
 		return 0, rpctypes.ErrGRPCNoSpace
 	}

@@ -60,8 +60,8 @@ func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServ
 // reserveForStream reserves the memory that the store needs to read the messages of a RangeStream call. The memory
 // stays reserved until the stream ends, because the store holds the next value even between two messages.
 func (s *Server) reserveForStream(ctx context.Context, r *pb.RangeRequest) (*budget.Reservation, error) {
-	// A message may exceed streamedBytes by one value. A range that is not sorted by key is read completely before the
-	// first message is sent.
+	// A range in key order needs memory for only one message at a time, which may exceed streamedBytes by one value. In
+	// any other order, the whole range must be in memory before the first message is sent.
 	onePart := int64(streamedBytes + s.cfg.MaxRequestBytes)
 	inKeyOrder := keyrange.InKeyOrder(r)
 	bulk := s.Account(ctx, budget.Bulk, r.GetKey(), r.GetRangeEnd())

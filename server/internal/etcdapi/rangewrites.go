@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// unknownCost is the estimated cost of a range write until a similar write has been measured. It is so high that,
-	// during an overload, only a few such writes enter the Raft log at a time.
+	// unknownCost is the estimated time to apply a write to a range of keys, until a similar write has been measured.
+	// It is high on purpose, so that during an overload only a few such writes enter the Raft log at a time.
 	unknownCost = 10 * time.Millisecond
 	// maxCost limits an estimate, so that one very slow write doesn't make similar writes wait equally long.
 	maxCost = 100 * time.Millisecond
@@ -204,8 +204,8 @@ func (r *RangeWrites) logSlow(w SlowWrite) {
 	r.log.Warn("a write took long to apply, and has delayed other writes", args...)
 }
 
-// timeOf returns how long the store has spent on the write w, which was proposed after the time since. It returns
-// estimate unless the write was slow.
+// timeOf returns how long the store took to apply the write w, which was proposed after the time since. The actual
+// duration is kept only for a slow write. For any other, timeOf returns estimate.
 func (r *RangeWrites) timeOf(w RangeWrite, since time.Time, estimate time.Duration) time.Duration {
 	if slow, ok := r.Slow(); ok && slow.RangeWrite == w && !slow.Began.Before(since) {
 		return slow.Took

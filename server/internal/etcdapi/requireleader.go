@@ -25,9 +25,9 @@ func requiresLeader(ctx context.Context) bool {
 
 func (s *Server) hasLeader() bool { return s.cfg.Node.Glance().Leader != 0 }
 
-// knowsLeader is like hasLeader, but is also true for a follower whose disk has stalled.
-// Such a member can still forward lease renewals, for which etcd's client always requires
-// a leader.
+// knowsLeader is like hasLeader, but is also true on a follower that knows the leader and whose own disk has stalled.
+// Such a follower can still forward lease renewals. etcd's client always sends those with WithRequireLeader, so a check
+// with hasLeader would refuse them.
 func (s *Server) knowsLeader() bool { return s.hasLeader() || s.cfg.Node.Status().Leader != 0 }
 
 // isDisconnected reports whether this member knows a leader, but has lost its connections to that leader or, if it
@@ -183,8 +183,9 @@ func lostLeader(ctx context.Context) bool {
 const (
 	// checksPerTimeout is how often in an election timeout a member checks that it has a leader.
 	checksPerTimeout = 4
-	// maxLeaderless is how many consecutive checks must find no leader before calls that require one are cancelled. It
-	// allows for an election. Noticing the loss takes up to two election timeouts, so calls end within five.
+	// maxLeaderless is how many consecutive checks must find no leader before calls that require one are cancelled. Ten
+	// checks take 2.5 election timeouts, which leaves time for an election. A member needs up to two more to notice
+	// that its leader is gone, so the calls end within five election timeouts of the loss.
 	maxLeaderless = 10
 )
 

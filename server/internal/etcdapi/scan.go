@@ -47,7 +47,8 @@ func inTurn[T any](ctx context.Context, scan func() (T, error)) (none T, _ error
 
 // pollInTurn returns the next batch of watch events. Reading a long history queues for CPU time like other long reads.
 func (ws *watchStream) pollInTurn() (b *kv.WatchBatch, more bool, err error) {
-	// PollWithin can't be interrupted, so use the previous call's duration as its cost in the fair queue.
+	// If the previous read of watch events was slow, wait for a CPU slot first. The read can't be split into time
+	// slices, so tell the fair queue to expect it to take as long as the previous one.
 	if ws.pollTime > 0 && ws.scan.resumeScan(ws.pollTime) == nil { // after an error, the stream ends
 		defer ws.scan.recordScan()
 		defer ws.scan.endScan()

@@ -83,7 +83,8 @@ const (
 	// larger message.
 	maxStreamWindow = 256 << 10
 	connWindow      = 16 << 20
-	// unreadRequests is how many unread requests must fit in memory. The stream window shrinks if necessary.
+	// unreadRequests sizes the HTTP/2 stream window. A client can send one window of a request before the server reads
+	// it, so the window is made small enough for this many to fit in the memory for large requests.
 	unreadRequests  = 512
 	minStreamWindow = 64 << 10 // the minimum of gRPC
 )

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// snapshotChunk is the maximum of bytes in one message. For a message above 32 KiB, gRPC clears a buffer of 1 MiB
-	// on both sides.
+	// snapshotChunk is the most snapshot data in one message, in bytes. It keeps the message below 32 KiB. For each
+	// larger message, gRPC would take and zero a 1 MiB buffer, in both the server and the client.
 	snapshotChunk = 32<<10 - 128
 	// maxSnapshots limits the snapshots that are sent at the same time. Each keeps
 	// a copy of the store on disk.

@@ -128,7 +128,8 @@ func (ws *watchStream) poll(ctx context.Context) (b *kv.WatchBatch, held *budget
 			}
 			return nil, nil, more, nil
 		}
-		// Nothing else may be sent between the fragments of a revision, so the whole stream waits.
+		// The stream is in the middle of a revision that is sent in fragments, and no other response may come between
+		// them. So block the whole stream until there is memory, instead of pausing only these watches.
 		switch m.held, err = m.account.Reserve(ctx, w.wanted); {
 		case errors.Is(err, budget.ErrClosed):
 			return nil, nil, false, ws.toGRPC(err)

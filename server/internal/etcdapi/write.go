@@ -102,8 +102,9 @@ func (s *Server) propose(ctx context.Context, caller kv.Caller, cmd []byte) (sta
 	return result, err
 }
 
-// goesFirst reports whether a write skips the queue because root may be using it to end an overload, for example a
-// compaction or a user's removal. Only one range delete per second may skip it, as many applications run as root.
+// goesFirst reports whether a write may skip the queue of proposals. Root's administrative writes may, such as a
+// compaction or the removal of a user, because an operator needs them to end an overload. Root's range deletes may too,
+// but only one per second, because many ordinary applications also run as root.
 func (s *Server) goesFirst(caller kv.Caller, req any) bool {
 	switch r := req.(type) {
 	case *pb.PutRequest, *pb.TxnRequest, *pb.LeaseGrantRequest, *pb.LeaseRevokeRequest:

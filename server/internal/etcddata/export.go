@@ -69,8 +69,9 @@ type Exported struct {
 // Export converts the directory of a stopped node into an etcd data directory with the node's current data. It moves
 // the node's files to a subdirectory. After a crash, the next call continues.
 //
-// The new etcd cluster ID is a hash of the data and the voters, so only members with identical data form a cluster.
-// They need a majority of the former voters, and any such majority includes one with every acknowledged write.
+// Each member is exported separately, and some may lack the latest writes. So the new etcd cluster ID is a hash of the
+// data and the voters, and only members with identical data can form a cluster. That cluster needs a majority of the
+// former voters. Every majority includes a voter that has all acknowledged writes, so none of those is lost.
 func Export(ctx context.Context, dir string, opt ExportOptions) (out Exported, err error) {
 	if err := checkNoExport(dir); err != nil {
 		return out, err
@@ -175,8 +176,9 @@ func handOver(dir string, r *memberRecord, now memberDir, from string) (string, 
 	return filepath.Join(dir, r.Retired[len(r.Retired)-1].Dir), nil
 }
 
-// etcdMembers returns the peer URLs of etcd's members by name. ownURL is that of the node's last start, or "" if it is
-// unknown. given is the operator's list, and may be nil.
+// etcdMembers returns the peer URLs, by member name, of the etcd cluster that an export creates. ownURL is the peer URL
+// with which this node was last started, or "" if it is unknown. given holds the operator's --initial-cluster, and may
+// be nil.
 func etcdMembers(stored *muster.Inspection, ownURL string, given map[string][]string) (map[string][]string, error) {
 	voters := map[string][]string{}
 	var list []string

@@ -37,8 +37,8 @@ func Import(ctx context.Context, from, walDir, dir string, opt restore.Options, 
 	source, err := inspectMember(from)
 	files, missing := from, []string{}
 	if err == nil && source.hasStub() {
-		// The import may be repeated until the node has founded its cluster, as etcd's old files are up to date until
-		// then.
+		// An earlier import has moved etcd's files to a subdirectory. Import them again from there, unless the muster
+		// node may have accepted writes since then, which those files would lack.
 		r, _ := loadRecord(from)
 		if files = filepath.Join(from, r.EtcdFiles); r.EtcdFiles == "" || HasServed(from) || !hasNode(from) && !r.Importing {
 			return restore.Result{}, s.refuseStub()

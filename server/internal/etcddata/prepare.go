@@ -143,8 +143,9 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 		return s.explain(err)
 	}
 	defer etcd.Close()
-	// etcd's files replace the node's data only if etcdutl restored them after the node last started. If they include
-	// markFile, they are a copy of files that muster has imported before.
+	// If the directory has both a muster node and etcd's files, import the files only if etcdutl restored them after
+	// the node last started. Files that include muster's markFile never count as newly restored, because muster has
+	// imported them before.
 	isNew := !r.Member.hasEtcdFiles() || r.copied || r.isReplacedBy(now)
 	if r.Member.Content == nothing {
 		isNew = now.Created.After(muster.LastStart(dir))
@@ -158,8 +159,9 @@ func (s Start) withEtcdFiles(ctx context.Context, r *memberRecord, now memberDir
 		return s.refuseV2()
 	}
 	opt := restore.Options{Name: s.Node.Name, Cluster: s.Node.Cluster, Seeds: seeds(etcd)}
-	// Without --name and --initial-cluster, etcdutl lists only a member named "default". If each node took
-	// that list, each would found its own cluster, so the flags of this start decide instead.
+	// Normally the members that etcd's files list found the new cluster. But if etcdutl restored the files without
+	// --name and --initial-cluster, they list only a member named "default", and each node would found a cluster of its
+	// own. In that case, take the founders from this node's flags.
 	fixedFounders := !etcd.Restored || len(etcd.Members) > 1 || etcd.Members[etcd.Self].Name == s.Node.Name
 	s.Log.Info("importing etcd's data", "data_dir", dir, "restored_from_snapshot", etcd.Restored)
 	out, err := importDir(ctx, etcd, dir, opt, fixedFounders, s.Log)
@@ -218,8 +220,9 @@ func (r *memberRecord) adopt(dir string, now memberDir) (err error) {
 // wipe moves the node's files away, because the subdirectory "member" was removed.
 func (s Start) wipe(r *memberRecord) error {
 	dir := s.Node.DataDir
-	// An operator may have removed "member" just to free the space of etcd's imported files. Then only allow joining,
-	// so that no empty cluster is founded even if that was done on all members.
+	// If the node was imported from etcd, the operator may have removed the subdirectory "member" only to free disk
+	// space, and may have done so on all members. Let such a node join a cluster but not found one. Otherwise the wiped
+	// members would found a new, empty cluster.
 	joinOnly := r.hadEtcdFiles()
 	if joinOnly && (len(s.Node.Seeds) == 0 || isAlone(dir)) {
 		return s.refuseWipe()
@@ -251,8 +254,8 @@ func beforeRestore(dir string, log *slog.Logger) error {
 	return err
 }
 
-// confirm saves the current state of the subdirectory "member" in recordFile. It does so only after an import of etcd's
-// data, which it marks as finished, or if the data directory was copied.
+// confirm updates the description of etcd's subdirectory "member" that muster keeps in recordFile. It does nothing
+// unless etcd's data was just imported, or the whole data directory was copied. It also marks an import as finished.
 func (r *memberRecord) confirm(dir string, now memberDir) error {
 	if !r.Importing && !r.copied {
 		return nil

@@ -30,8 +30,9 @@ type Cluster struct {
 	Self    uint64
 }
 
-// firstIndex is the index after which a new log begins. It is above the end of any log that etcd has written from index 1.
-// If etcd 3.5 finds such an old log, perhaps through --wal-dir, it therefore applies none of it to the new database.
+// firstIndex is the index after which the log of a newly created etcd directory begins. It is far higher than any index
+// in an ordinary etcd log. That matters if etcd 3.5 is started with the new database and an old log, perhaps through
+// --wal-dir: it takes all the old entries as already applied, and skips them.
 const firstIndex = 1_000_000_000_000
 
 // Create completes the data directory of a member of a new cluster, as `etcdutl snapshot restore` does. The directory

@@ -212,9 +212,9 @@ func (d *Dir) hasPeerURL(urls []string) bool {
 	return slices.ContainsFunc(d.Members[d.Self].PeerURLs, func(u string) bool { return slices.Contains(urls, u) })
 }
 
-// parseV2 decodes a request of the v2 API, whose fields are an ID, the method and the path. etcd
-// before 3.6 also logs such requests for itself. In a request of the v3 API, the second field is
-// never set.
+// parseV2 decodes a log entry as a request of etcd's v2 API, whose protobuf fields are an ID, the method and the path.
+// Before 3.6, etcd logs such requests even if no client uses that API. ok is false for a v3 request, which is
+// recognized because it never sets field 2.
 func parseV2(data []byte) (method, path string, ok bool) {
 	var fields [4]string
 	for len(data) > 0 {

@@ -187,9 +187,10 @@ func (t *translator) peers() {
 }
 
 // plainPeers implements [muster.PeerTLS.PlainPeers]: it reports whether the flags say that other members don't use TLS.
-// A new node relies on --initial-cluster only if that lists an https URL for the node itself. Otherwise the list
-// predates the switch to TLS, and etcd would not start with it. A node that has data ignores the list, because nobody
-// updates it after the first start.
+// They do if this node listens on a plain-text peer URL, or if --initial-cluster lists one for another member.
+//
+// --initial-cluster is ignored if it may predate the switch to TLS. That is so if it has no https URL for this node, or
+// if the node already has data, because nobody updates the flag after the first start.
 func (t *translator) plainPeers() bool {
 	var othersPlain, ownSecure bool
 	for _, part := range split(t.given["initial-cluster"]) {

@@ -43,8 +43,9 @@ func hasData(dir string) bool {
 	})
 }
 
-// cluster sets the advertised peer address, and the flags with which the node founds or joins a
-// cluster. At a restart these flags may be wrong, so it stores their errors in t.NoCluster instead.
+// cluster sets the advertised peer address, and the flags with which the node founds or joins a cluster. A member that
+// restarts doesn't need these flags, and they may be outdated. So if the node has run before, errors in them are stored
+// in t.NoCluster, and don't make the translation fail.
 func (t *translator) cluster() {
 	if t.given["initial-cluster"] == defaultCluster && t.valueOr("name", "default") != "default" {
 		delete(t.given, "initial-cluster")

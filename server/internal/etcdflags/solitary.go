@@ -31,9 +31,9 @@ func (t *translator) isSolitary() bool {
 
 // foundAtOnce makes a single node found its cluster without first waiting to hear from an existing one.
 //
-// Unlike etcd, muster advertises the real peer port, so an operator can still add members. If that happens, the node
-// leaves a marker in the system's temporary directory, and later nodes with this port wait as usual. A stale marker
-// only costs that wait.
+// The wait is needed if the node is a wiped member of a larger cluster, and an operator can still add members, because
+// muster advertises the real peer port. So once the node has peers, it leaves a marker in the system's temporary
+// directory, and later nodes with this port wait as usual. A stale marker only costs that wait.
 func foundAtOnce(c *muster.Config, port string) {
 	record := filepath.Join(os.TempDir(), "muster-has-peers-"+port)
 	_, err := os.Lstat(record)

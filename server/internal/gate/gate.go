@@ -205,7 +205,8 @@ func (g *Gate) admit(
 	case len(chains) == 0:
 		return errNoCertificate
 	}
-	// The user may have just been added through another member.
+	// This member doesn't know the certificate's user, who may have just been added through another member. Catch up
+	// and check again before refusing the request.
 	if err := users.SyncUsers(ctx); err != nil {
 		return err
 	}
@@ -299,7 +300,9 @@ func (g *Gate) admitCall(ctx context.Context, method string) error {
 	if err != nil {
 		return err
 	}
-	// Changes to users need root, since they could make the caller root. A compaction counts as ordinary key access.
+	// A proxy's certificate doesn't suffice for requests that need root. Count changes to users among those, because
+	// with them a caller could make itself root. Count a compaction as ordinary key access, so that a proxy may send
+	// it.
 	p := rule.Permission
 	if strings.HasPrefix(method, "/"+pb.Auth_ServiceDesc.ServiceName+"/") && p == route.ByRequest {
 		p = route.Root

@@ -24,8 +24,8 @@ type InProcess struct {
 const (
 	// bufferBytes is the size of the connection's buffer in each direction.
 	bufferBytes = 256 << 10
-	// streamWindow is how many bytes of a stream are received before they are read. By default,
-	// gRPC would raise it to 16 MiB for each watch of a client that does not read.
+	// streamWindow is the HTTP/2 flow-control window: how many unread bytes of a stream are buffered. It is fixed,
+	// because gRPC would otherwise raise it, and buffer up to 16 MiB for each watch whose client doesn't read.
 	streamWindow = 64 << 10
 	connWindow   = 16 << 20
 )

@@ -87,8 +87,8 @@ func (a localAddr) ObserveWrites(f func(n int)) (stop func()) {
 	return func() { a.conn.observer.Store(nil) }
 }
 
-// httpWrite is the maximum size in bytes of one write to an HTTP connection. Small
-// writes keep the byte count growing while a slow client receives a large response.
+// httpWrite is the maximum size in bytes of one write to an HTTP connection. Sent bytes are counted only when a write
+// returns. If a large response were one write, a slow client would seem to make no progress until the end.
 const httpWrite = 16 << 10
 
 // Read implements net.Conn.

@@ -79,8 +79,8 @@ func (b *timedBody) Read(p []byte) (int, error) {
 	b.read, b.readAt = b.read+int64(n), time.Now()
 	switch {
 	case err == io.EOF:
-		// The whole body was read. Package http removes the deadline then, because it
-		// continues to read to notice when the client disconnects.
+		// The whole body was read, so set no new deadline. Package http has just cleared the deadline, because it keeps
+		// reading from the connection to notice when the client disconnects.
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		err = fmt.Errorf("the request arrives too slowly: %d bytes of its body in %v", b.read, time.Since(b.started).Round(time.Second))
 	default:

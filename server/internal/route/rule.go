@@ -51,14 +51,15 @@ type State byte
 const (
 	// Latest requires a member that has applied everything that was committed before the request. It needs a quorum.
 	Latest State = iota
-	// LatestOrRefusing is like Latest, but an up-to-date voter falls back to its local state if the read index times
-	// out while the setting min-copies blocks writes. Otherwise nobody could lower that setting.
+	// LatestOrRefusing is like Latest, with one exception. While the cluster refuses writes because fewer members can
+	// store them than the setting min-copies requires, a read index may time out. An up-to-date voter then checks the
+	// request against its local state. Otherwise root could not send the request that lowers min-copies.
 	LatestOrRefusing
 	// SinceStart requires a member that has caught up at least once since it was started.
 	SinceStart
-	// SinceJoin requires a member that has caught up at least once since it joined. After a restart, the member may use
-	// its earlier state if the leader has the same users or no leader is found. For the leader itself, LatestOrRefusing
-	// is enough.
+	// SinceJoin requires a member that has caught up at least once since it joined. After a restart, the member need
+	// not catch up again if the leader confirms that both have the same users, or if it finds no leader. If the member
+	// is itself the leader, it only has to meet the conditions of LatestOrRefusing.
 	SinceJoin
 	// SinceJoinOrCertificate is like SinceJoin, but an HTTP request with root's certificate doesn't wait for the member
 	// to catch up, although the certificate may have been revoked. The states below make the same exception.

@@ -39,7 +39,8 @@ func Use(fs fsys.FS, parent string, use func(dir string) error) (err error) {
 		defer removeAtExit(root)()
 	}
 	defer func() { _ = fs.RemoveAll(root) }() // only the lock file is left, which had to be closed first
-	// Ignore a failure to lock: on a file system without locks, removeAbandoned can't lock and remove it either.
+	// Lock the directory, so that removeAbandoned in another process leaves it alone. Ignore a failure: removeAbandoned
+	// removes only directories that it can lock, so on a file system without locks it removes none.
 	if lock, err := fs.Lock(filepath.Join(root, lockName)); err == nil {
 		defer lock.Close()
 	}

@@ -100,8 +100,8 @@ func (c *compactor) sample(ctx context.Context) {
 	}
 }
 
-// lead runs on the leader, and compacts the history once in each compaction interval. After a failure it retries with
-// the next sample.
+// lead runs on the leader, and compacts the history once in each compaction interval. It receives the revisions to
+// compact from c.due. If a compaction fails, it tries again with the next revision that it receives.
 func (c *compactor) lead(ctx context.Context, _ uint64) {
 	var last due
 	for {

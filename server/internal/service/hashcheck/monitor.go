@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// stagger separates the times at which the members start a comparison. The first member waits this long too.
+	// stagger keeps the members from all comparing their data at the same time. When a comparison is due, the first
+	// member in the list starts it after this delay, the second after twice this delay, and so on.
 	stagger = 2 * time.Second
 	// The pause between two comparisons is pauseFactor times as long as hashing the keys
 	// takes, within these limits.
@@ -42,8 +43,9 @@ type patience struct {
 
 var (
 	forCaller = patience{timeout: askTimeout, retry: shortRetry}
-	// All other members scan their stores at the same time. Their scans are throttled, or they would delay commits.
-	// This member scans without pauses: if the history is compacted during its scan, the hashes can't be compared.
+	// inBackground is for periodic comparisons. It throttles the other members' scans, which all run at the same time
+	// and would otherwise delay commits. This member's own scan comes first, and is not throttled: the longer it takes,
+	// the more likely a compaction makes the hashes incomparable.
 	inBackground = patience{timeout: askTimeout, retry: shortRetry, throttle: 10}
 )
 
@@ -190,16 +192,17 @@ func (m *Monitor) compareKeys(ctx context.Context, p patience) (compare.Verdict,
 		took := time.Since(start)
 		m.hashTime.Store(int64(took))
 		mayPause := time.Duration(p.throttle) * took
-		// Don't throttle the second round: a member with wrong data may stay the leader until that round ends.
+		// If the hashes differ, this function runs a second time to confirm that. Don't throttle that second
+		// comparison, because a member with wrong data may remain the leader until it ends.
 		p.throttle = 0
 		hashOf := keysAt(m.Node, own, p.retry, mayPause)
 		return compare.AskAll(ctx, m.Node.Status(), uint64(own.Sum), 20*took+mayPause+p.timeout, hashOf), nil
 	})
 }
 
-// compareState compares the hash of this member's state with those of the members that have applied the same log index.
-// That detects a member whose revision is too high or too low, which a hash of only the keys would reveal only after
-// further writes.
+// compareState compares the hash of the store's unversioned state, which includes its current revision, between this
+// member and those that have applied the same log index. That detects a member whose revision is too high or too low.
+// Comparing only the keys would miss such a member until later writes got the wrong revisions.
 func (m *Monitor) compareState(ctx context.Context) (compare.Verdict, error) {
 	return confirmed(func() (compare.Verdict, error) {
 		own, index, err := m.Store.HashState(ctx)

@@ -6,9 +6,9 @@ import "time"
 // over. All members use the same value, whatever their election timeouts are.
 const DefaultGrace = time.Second
 
-// DefaultMaxAge is how long a leader may renew leases after a quorum has confirmed its
-// leadership. With the default election timeout, followers wait longer than that before
-// they replace a leader that seems to have crashed.
+// DefaultMaxAge is how long a leader may renew leases on its own after a quorum has confirmed its leadership. With the
+// default election timeout, followers wait longer than this before they start an election, so they can't replace the
+// leader within that time.
 const DefaultMaxAge = 100 * time.Millisecond
 
 // confirmation records when the leader of a term asked a quorum whether it still leads, by the

@@ -90,8 +90,9 @@ func (r *revoker) hasRoom() bool {
 	for _, b := range r.pending {
 		work += b.work
 	}
-	// Scale the limit with the fastest commit seen, because a slow disk or network needs more batches in flight. Allow
-	// twice that time, since a batch may wait for the previous fsync. Any more delay means that the members are busy.
+	// Limit the revocations in flight to a minimum, plus the batches that are proposed during two commits. So a slow
+	// disk or network gets more batches in flight. It is two commits because a batch may first wait for the previous
+	// fsync. Use the fastest commit seen: slower ones mean that the members are busy, which must not raise the limit.
 	return work < min(minPendingWork+int64(2*r.fastest/batchInterval)*batchWork, maxPendingWork)
 }
 

@@ -161,9 +161,12 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 	}
 }
 
-// defersTakeOver reports whether a new leader starts to track lease expiry without first committing a command. It does
-// so in a cluster with a witness, where that command would keep a member that has just stopped from being elected. This
-// is safe because all releases with witnesses drop a former leader's revocations, and don't forward them.
+// defersTakeOver reports whether a new leader starts to track lease expiry without first committing the command that
+// takes the leases over. It does so in a cluster with a witness (a voter without data). There, a member that has just
+// stopped would miss the command, and the witness's vote could then no longer elect it.
+//
+// The command protects against late revocations by a former leader. Postponing it is safe, because in all releases that
+// support witnesses, a former leader drops its revocations instead of forwarding them to the new leader.
 func (k *Keeper) defersTakeOver() bool {
 	st := k.cfg.Node.Status()
 	refused := st.Degraded != nil && st.Degraded.Refused // no lease could be revoked, so none should expire
@@ -197,7 +200,8 @@ func (k *Keeper) confirm(ctx context.Context) error {
 func (k *Keeper) glance() cluster.Glance {
 	g := k.cfg.Node.Glance()
 	if g.Leader == 0 {
-		// Never name this member: if it has just been elected, g.Term is not the term in which it leads.
+		// Take the leader from the node's full status, unless it is this member. This member may have been elected
+		// after g was read, and g.Term would then not be the term in which it leads.
 		if leader := k.cfg.Node.Status().Leader; leader != g.Self {
 			g.Leader = leader
 		}

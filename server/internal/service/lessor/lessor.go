@@ -47,7 +47,8 @@ type Lessor struct {
 	confirmation confirmation
 	pausedAt     time.Time // time after this doesn't count for leases; zero unless the leader waits for a quorum
 
-	// renewedEarly holds the checkpointed leases that were renewed in renewedTerm, before TakeOver was called.
+	// renewedEarly holds the leases that this member renewed as the new leader of renewedTerm, before it began to track
+	// expiry. TakeOver gives them their whole TTL, instead of the remaining TTL in their checkpoints.
 	renewedEarly map[int64]bool
 	renewedTerm  uint64
 
@@ -323,10 +324,10 @@ func (l *Lessor) nextExpiredLocked(cutoff time.Duration) (id int64, again, ok bo
 	return e.id, again, true
 }
 
-// Checkpoints returns the lease checkpoints that are due, at most 1000, or nil if none
-// are. The caller passes all three results to kv.EncodeLeaseCheckpoint and proposes
-// the resulting command. The lessor assumes that the command may be applied at any
-// time, until a renewal has reset the checkpoint.
+// Checkpoints returns up to 1000 lease checkpoints (records of a lease's remaining TTL) that are due, or nil. The
+// caller passes all three results to kv.EncodeLeaseCheckpoint and proposes the resulting command. That command may be
+// applied at any later time. So from now on, the lessor treats these leases as having a checkpoint, which their next
+// renewal must clear.
 func (l *Lessor) Checkpoints() (r *pb.LeaseCheckpointRequest, term, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

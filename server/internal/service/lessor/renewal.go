@@ -123,12 +123,12 @@ func (r *Renewal) noteReset(now Leadership) {
 	}
 }
 
-// withOutlook corrects the result r of a lease renewal, which reflects only applied commands, with o, the lease's
-// predicted state after the rest of the log.
+// withOutlook returns the final result of a lease renewal. r is the lessor's result, which reflects only the applied
+// commands. o predicts the lease's state after the rest of the log.
 //
-// The caller must get r first and o afterwards. If the lessor didn't know the lease and o says that it exists, the
-// lease gets its whole TTL when the lessor learns of it. In the other order, the lease could have expired between the
-// two calls.
+// If the lessor didn't know the lease but o says that it exists, the renewal succeeds, because the lease will get its
+// whole TTL when the lessor learns of it. This is correct only if the caller gets r before o. In the other order, the
+// lessor might not know the lease because it expired between the two calls.
 func withOutlook(r Result, o kv.LeaseOutlook) Result {
 	switch {
 	case !o.Certain:
@@ -239,10 +239,9 @@ func (l *Lessor) isExpiredLocked(e *lease) bool { return e.revoking || e.deadlin
 // or was proposed and may still be applied.
 func (e *lease) hasCheckpoint() bool { return e.checkpoint != 0 || e.checkpointSeq != 0 }
 
-// wasReset records that a command that clears lease checkpoints was committed. Its
-// arguments are the request and the sequence number that renew returned. Checkpoints
-// with a lower sequence number that are still in flight no longer matter, because the
-// store will refuse them.
+// wasReset records that a command that clears lease checkpoints was committed. reset and seq are the results of renew.
+// The leader numbers its checkpoint commands, and the store refuses one that arrives after a higher number. So
+// checkpoints that were proposed before the command seq can no longer take effect, and wasReset forgets them.
 func (l *Lessor) wasReset(reset *pb.LeaseCheckpointRequest, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

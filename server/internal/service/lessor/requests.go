@@ -231,7 +231,8 @@ func (k *Keeper) leftAsLeader(ctx context.Context, term uint64, id int64) (left,
 	}
 	d, granted, o := k.lessor.Remaining(term, id)
 	left = int64(d.Seconds())
-	// Use the stored TTL while writes are refused: a new leader can't track expiry until it has committed a command.
+	// A new leader tracks lease expiry only after it has committed a command. While the cluster refuses writes, that
+	// can't happen, and retrying would not help. Return the TTL that the store has recorded instead.
 	if o == Retry && k.refusesWrites() {
 		left, granted, o = k.storedLeft(id)
 	}
