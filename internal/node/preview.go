@@ -149,9 +149,11 @@ func (p *preview) addGap(first, last uint64) {
 	}
 }
 
-// advanceCommit publishes the commit index as cluster.Glance.Previewed. It must run after new entries were shown to the
-// state machine (see [statemachine.Previewer]). Otherwise commands that were shown earlier, and that the leader has
-// since overwritten, would seem committed. held is the index of a received snapshot that waits for the applier, or 0.
+// advanceCommit publishes the commit index, which tells the state machine which of the commands that it has seen in
+// advance are committed; see [statemachine.Previewer] and cluster.Glance.Previewed. New entries must be shown to the
+// state machine first, or it would take the commands that they overwrite for committed.
+//
+// The parameter held is the index of a received snapshot that waits for the applier, or 0.
 func (p *preview) advanceCommit(held uint64) {
 	committed := p.live.Committed.Load()
 	p.committed.Store(committed)
@@ -191,7 +193,8 @@ func (n *Node) finishCommits() {
 		case c.index != 0 && c.index <= committed:
 		case c.index == 0 && c.term != 0 && c.term != st.Term:
 			// The term has changed and the command is not in the log, so it may have been lost with the old leader.
-			// Give up now, because the replica would find out only by applying the log.
+			// Fail the call now. The replica would notice the loss only while applying the log, and callers of Commit
+			// must not wait for that.
 			err = outcome.ErrUnknownOutcome
 			if n.m.CancelProposal(seq) {
 				err = errRejected

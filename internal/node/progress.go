@@ -30,10 +30,9 @@ type mark struct {
 // position.
 const markInterval = 3 * time.Second
 
-// withMarks returns p with p.marks set: the two samples of time and bytes transferred from
-// which the speed is computed. It copies the samples from the previous progress value (the
-// first argument), and drops the older one for a new one every markInterval. Sampling
-// starts over if the snapshot has changed or the byte count has gone down.
+// withMarks returns p with the two samples (time and bytes transferred) from which the speed of a snapshot transfer is
+// computed. The samples are carried over from the first argument, the previous progress. Every markInterval, a new
+// sample replaces the older one. Sampling starts over for another snapshot, or if the byte count has gone down.
 func (p progress) withMarks(was progress, now time.Time) progress {
 	p.marks = was.marks
 	switch {

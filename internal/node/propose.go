@@ -79,7 +79,8 @@ func (n *Node) CommitAll(ctx context.Context, cmds [][]byte) (last uint64, err e
 					n.cancelProposal(p)
 				}
 			})
-			// The overall outcome is unknown: even if p was certainly not committed, the other commands may have been.
+			// One command of the batch has failed or timed out. The others may have been committed, so the outcome of
+			// the batch is unknown.
 			return 0, outcome.WithContext(ctx, outcome.ErrUnknownOutcome)
 		}
 		index, _ := p.result.(uint64)
@@ -137,8 +138,8 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 		if errors.Is(err, errGivenUp) {
 			return nil, n.backlog.notProposed(ctx)
 		}
-		// A rejected command was not applied, so it is safe to propose it again, unless it
-		// was meant for the term that has ended.
+		// Retry only if the leader has rejected the command, which then was certainly not applied. Don't retry if the
+		// caller has tied the command to one term: a rejection means that the leadership has moved.
 		if !errors.Is(err, errRejected) || ctx.Err() != nil || term != 0 {
 			return result, outcome.WithContext(ctx, err)
 		}

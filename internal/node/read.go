@@ -155,8 +155,8 @@ func (n *Node) Ready(ctx context.Context) error {
 		_, err = n.ReadIndex(ctx)
 	}
 	if err == nil {
-		// Also wait while the witness acknowledges writes in place of this member, which could not replace the leader
-		// then.
+		// While this member was behind, the leader may have committed writes with the witness, a voter without data.
+		// Wait until this member counts as up to date again, because until then it can't take over as leader.
 		err = n.live.Wait(ctx, func(v *member.View) bool { return !v.Status.Degraded.Lacks(n.cfg.Self.NodeID) })
 	}
 	if err != nil && ctx.Err() != nil {

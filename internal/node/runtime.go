@@ -81,8 +81,8 @@ func (b *runtime) After(d time.Duration, done func()) {
 
 // Changed implements member.Watcher.
 func (b *runtime) Changed(v *member.View) {
-	// Make the keyring require tokens before publishing the view. Publishing wakes keyring.Keeper, which closes the
-	// connections without a token only if tokens are required by then.
+	// If peers must now authenticate with the cluster token, tell the keyring before publishing the view. Publishing
+	// wakes keyring.Keeper, which must already see the new rule in order to close the connections that lack the token.
 	if b.cfg.Keyring != nil && v.TokenOnly && !b.idle {
 		b.cfg.Keyring.SetExclusive()
 	}

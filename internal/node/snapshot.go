@@ -215,8 +215,8 @@ func (n *Node) serveFetch(ctx context.Context, peer wire.Hello, conn net.Conn) {
 			snap    *snapshot.Snapshot
 			release func()
 		}
-		// This waits with the node's context. If the peer's context ended the wait, nobody would release the
-		// snapshot.
+		// Wait with the node's context, not the request's. If the request were canceled during the wait, the event loop
+		// would still acquire the snapshot, and nobody would release it.
 		h, err := onLoop(n.ctx, n, func() (h held) {
 			h.snap, h.release = n.m.Snapshots.Acquire(index)
 			return h

@@ -73,8 +73,8 @@ func (n *Node) Glance() cluster.Glance {
 	return g
 }
 
-// Recovered describes the data directory; see [member.Member.Recovered]. It also lists the members that unapplied
-// entries add, because one of them may have more data than this member.
+// Recovered describes the data directory; see [member.Member.Recovered]. The result also lists members whose addition
+// is in the log but not applied yet. A recovery must consider them, because they may have more data than this member.
 func (n *Node) Recovered(ctx context.Context) (member.Recovered, error) {
 	complete, _ := n.lag.of(n.cfg.Self.NodeID) // first, so that the log in r has its index
 	r, err := onLoop(ctx, n, n.m.Recovered)

@@ -249,8 +249,7 @@ func (s *Snapshots) commitDraft(c Completion) {
 			s.endAttempt(err)
 		default:
 			s.endAttempt(nil)
-			// Only a snapshot that Commit has verified and synced gets here, so no log is dropped for one that can't
-			// be loaded.
+			// Commit has verified and synced the snapshot, so it is now safe to use it and compact the log.
 			s.use(taken, raftMeta, logged)
 		}
 	})
@@ -296,9 +295,9 @@ func (s *Snapshots) scheduleRetry(previous error) {
 	}
 }
 
-// use makes a new snapshot current, and compacts the log up to the previous
-// snapshot. The entries between the two snapshots are kept for followers that are
-// slightly behind. logged is subtracted from the bytes that count towards the next snapshot.
+// use makes a new snapshot current, and compacts the log up to the previous snapshot. The entries between the two
+// snapshots are kept for followers that are slightly behind. The parameter logged is the number of log bytes that the
+// new snapshot covers; they no longer count towards taking the next snapshot.
 func (s *Snapshots) use(taken heldSnapshot, meta *raftpb.Snapshot, logged int64) {
 	s.loggedBytes = max(0, s.loggedBytes-logged)
 	previous := uint64(0)
@@ -353,11 +352,10 @@ func (s *Snapshots) send(x *raftpb.Message) {
 	})
 }
 
-// A snapshot shares files with the state machine, and keeps them on disk after the state
-// machine has deleted them. Normally the next snapshot frees that space. If the state machine
-// has shrunk and nothing is written any more, a snapshot is taken for that purpose alone:
-// when the current one is larger than twice the state machine plus snapshotSlack, and the
-// size no longer changes.
+// These constants decide when a snapshot is taken only to free disk space. A snapshot keeps files on disk that the
+// state machine has since deleted, and without new writes no later snapshot would replace it. So a new snapshot is
+// taken once the state machine has stopped shrinking, if the current snapshot is larger than twice the state machine's
+// size plus snapshotSlack.
 const (
 	sizeCheckInterval = 10 * time.Second
 	snapshotSlack     = 64 << 20 // bytes

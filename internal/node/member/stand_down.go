@@ -39,8 +39,8 @@ func (h *handOver) attempt(reply func(wire.ChangeReply)) {
 	c := wire.Change{Request: fmt.Sprintf("stop-%s-%d-%d", self, h.cfg.Epoch, h.attempts), Steps: standDownSteps(self), Why: "it stops"}
 	switch i := slices.Index(voters, self); {
 	case h.wasAlone && i >= 0 && len(voters) == 2:
-		// Replacing the only voter takes two changes, and the first has promoted its successor. Request the demotion
-		// explicitly, because the leader would otherwise keep both voters.
+		// This member was the only voter, and an earlier attempt has promoted a second voter to replace it. Now ask for
+		// this member's demotion explicitly, because the leader would otherwise keep both voters.
 		successor := cluster.Member{ID: voters[1-i]}
 		c.Steps = []wire.Step{{Op: wire.OpPromote, Member: successor}, {Op: wire.OpDemote, Member: cluster.Member{ID: self}}}
 		h.changes.request(c, reply)

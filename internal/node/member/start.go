@@ -17,8 +17,8 @@ import (
 func (m *Member) becomeMember() error {
 	restored := m.state.Restored != nil
 	if m.state.DropsBackup() {
-		// The state machine still holds the backup, but the log is emptied. The leader's snapshot will replace the
-		// state.
+		// This node was restored from a backup, but now discards that data. Treat the state machine as empty: it keeps
+		// the backup's data only until the leader's snapshot replaces it.
 		m.disk.Opened = 0
 	}
 	if err := m.finishRestore(); err != nil {
@@ -30,8 +30,8 @@ func (m *Member) becomeMember() error {
 	if err := m.followSuccessor(); err != nil {
 		return err
 	}
-	// Create the initial log only for a founder that has never run. A founder that has run would vote without the
-	// entries that it had acknowledged.
+	// Create the initial log only at a founder's first start. A founder that got a fresh log later would vote as if it
+	// had never acknowledged any entries.
 	if !m.state.Begun && m.state.Founded {
 		if err := m.writeGenesis(); err != nil {
 			return err
@@ -100,8 +100,9 @@ func (d *Disk) loadSnapshot(snap *snapshot.Snapshot) error {
 // index or has another term there.
 func fitLog(log *raftlog.Log, snap *snapshot.Snapshot) error {
 	term, err := log.Term(snap.Index)
-	// Keep a log that contains the snapshot's last entry, because later entries may be acknowledged. Also keep a log
-	// that begins after a gap: the gap is damage, which a reset would hide.
+	// Keep the log in two cases. If it contains the snapshot's last entry, the entries after that one may have been
+	// acknowledged. If entries are missing between the snapshot and the start of the log, the disk is damaged, and a
+	// reset would hide that.
 	if err == nil && term == snap.Term || snap.Index+1 < log.FirstIndex() {
 		return nil
 	}
@@ -194,8 +195,8 @@ func (m *Member) startReplica() error {
 	if m.state.Hint != nil {
 		admitted, _ = m.state.Hint.Member(m.cfg.Self.NodeID)
 	}
-	// Treat the state machine's index as committed, unless the log has dropped a damaged record: the log may then have
-	// different entries at those indexes.
+	// Entries that the state machine has applied are committed, so tell the replica their last index. Don't do so if
+	// the log may have lost its last writes: it could then hold different entries at those indexes.
 	var known uint64
 	if m.disk.Log.Doubt() == (raftlog.Doubt{}) {
 		known = m.disk.Opened

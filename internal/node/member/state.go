@@ -45,8 +45,9 @@ type State struct {
 	// Cluster is the name of the member's cluster. It is saved only if the node is configured to remember that name;
 	// see [State.ClusterName].
 	Cluster string `json:"cluster_name,omitempty"`
-	// StartedNew is the mode in which the node was first started to found a cluster, or "". It is saved only for
-	// muster.StateNew. Earlier releases ignore it.
+	// StartedNew records how the node was first told to found a cluster, for example alone, if it was started with
+	// muster.StateNew. A restart with muster.StateExisting can then finish the founding. Earlier releases ignore the
+	// field.
 	StartedNew string `json:"started_new,omitempty"`
 	// Begun is set once the node has a log and a snapshot. From then on it refuses to start
 	// without them.
@@ -93,9 +94,10 @@ type State struct {
 	Duplicate *wire.Duplicate `json:"duplicate,omitempty"`
 	// Features lists the features that the cluster requires, or is about to require.
 	Features cluster.Features `json:"features,omitempty"`
-	// ApprovalByDefault is set if new nodes need approval to join while access to the data is restricted. It stays
-	// unset if access was already restricted under an earlier release, which admitted every node. It is never cleared.
-	// It spreads through handshakes rather than the log, so that members can still be downgraded.
+	// ApprovalByDefault is set if restricting clients' access to the data also makes new nodes need approval to join.
+	// It stays unset in a cluster that restricted access under an earlier release, because that release admitted every
+	// node. Once set, it is never cleared. Members pass it on in handshakes rather than through the log, so that they
+	// can still be downgraded.
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"`
 	// NodeRole is the role with which the node has promised to found a cluster, or has joined one; see CheckRole.
 	NodeRole cluster.NodeRole `json:"node_role,omitempty"`
@@ -120,8 +122,8 @@ func (m *Member) load() error {
 }
 
 // generation returns how often the cluster was recovered from a lost quorum, the member from which it was last
-// recovered, and where that member's log ended. It consults both s and all, because the membership lags until the log
-// is applied.
+// recovered, and where that member's log ended. The given membership shows a recovery only once its log entry is
+// applied, so a newer recovery recorded in s takes precedence.
 func (s *State) generation(all *cluster.Membership) (uint64, cluster.NodeID, cluster.KeptLog) {
 	if next := s.Successor; s.Outdated == "" && next.Generation > all.Generation {
 		return next.Generation, next.ReformedBy, next.Kept

@@ -35,8 +35,8 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 	next.Newer, next.Successor = s.Generation, s
 	next.Rejoins, next.Stays = m.compareWithKept(s.Kept, m.logEnd())
 	next.Stays = next.Stays && !m.rep.Unlisted() // the kept log may lack the entry that has added this member
-	// Don't compare logs that come from competing recoveries, as when both regions were promoted: a later term then
-	// says nothing about the entries.
+	// The two logs may come from independent recoveries, for example if each of two regions was recovered without the
+	// other. A higher term then doesn't mean a more complete log, so discard the result of the comparison.
 	if s.Kept.Members && s.Kept.ReformedBy != m.logReformedBy() {
 		next.Rejoins, next.Stays, next.Successor.Kept = !m.cfg.Self.NodeRole.StoresData(), false, cluster.KeptLog{}
 	}
@@ -46,7 +46,8 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 		m.saveAndEnd(next)
 		return
 	}
-	// This may be the only member of its region that reaches the other region. It tells its peers before it stops.
+	// Tell the peers about the recovery before stopping. This member may be the only one in its region that can reach
+	// the recovered cluster, so they might not find out otherwise.
 	m.rep.Halt()
 	if !m.save(next) {
 		return
@@ -61,15 +62,17 @@ func (m *Member) endOutdated(s wire.Successor, reason string) {
 	}
 }
 
-// compareWithKept compares the end of this member's log with the log from which the cluster was recovered, and returns
-// the values of State.Rejoins and State.Stays. A member with conflicting committed entries never discards its data.
+// compareWithKept compares this member's log with the log from which the cluster was recovered after losing its quorum.
+// rejoins reports whether the member may discard its data and join again, and stays whether it may instead continue
+// with its ID and data. A member with conflicting committed entries never discards its data.
 func (m *Member) compareWithKept(kept cluster.KeptLog, end cluster.LogEnd) (rejoins, stays bool) {
 	covered := kept.Covers(end) && len(m.state.Diverged) == 0
-	// A log that is not ahead of the recovered log, and ends in the same term, is a prefix of it. Any other log may
-	// have extra entries, but only a leader of a term after kept.Term can have committed them (Raft thesis, section
-	// 3.6).
+	// Given that this log is not ahead of the recovered log, check that none of its committed entries were lost. If
+	// both logs end in the same term, this log is a prefix of the other. If not, it may have extra entries, but only a
+	// leader of a term after kept.Term can have committed them (Raft thesis, section 3.6). So it is enough that this
+	// member has seen no such term.
 	agrees := end.Term == kept.Term || m.disk.Log.HardState().GetTerm() <= kept.Term
-	// A witness has no data to lose.
+	// A witness may rejoin even if its log is ahead of the recovered log, because it has no data to lose.
 	return covered || !m.cfg.Self.NodeRole.StoresData() && kept.Index > 0, covered && agrees && kept.Members
 }
 

@@ -101,8 +101,8 @@ func (m *Member) newView() *View {
 	v.Status.Cluster, v.Status.ClusterID, v.Status.Stage = m.cfg.Cluster, m.state.ClusterID, string(v.Stage)
 	v.Status.Generation, v.reformedBy, v.kept = m.state.generation(&v.Membership)
 	v.Status.Features = v.Membership.Features
-	// Require support for this node's role from the start. An earlier release would ignore the role, so it must not
-	// found a cluster with this node.
+	// If this node has a special role, such as witness, require its peers to support that role even before a cluster
+	// exists. An earlier release would ignore the role, so it must not found a cluster with this node.
 	v.required = withFeatures(m.state.Features, m.cfg.Self.NodeRole.Feature())
 	v.approvalByDefault, v.invited = m.state.ApprovalByDefault, m.announced.invited
 	v.backup, v.TokenOnly = m.state.Backup, m.state.TokenOnly()

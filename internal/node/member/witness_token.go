@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// This file limits what a member accepts from a peer that has authenticated with a witness token. The transport takes
-// the peer's description from the token, but the peer chooses its own node ID.
+// This file limits what a member accepts from a peer that has authenticated with a witness token, the credential of a
+// member that votes but stores no data. The token doesn't determine the peer's node ID, so that ID is checked here.
 
 // checkWitness checks a peer that has authenticated with a witness token. It accepts the member that has joined with
 // the token, or a new node if the token is unused. Otherwise it returns a refusal code and an explanation.
@@ -45,8 +45,8 @@ func (m *Member) controlWitness(peer wire.Hello, req wire.Request, reply func(wi
 			reply(r)
 		})
 	case c != nil && listed && m.witnesses.allow(self.ID, c.Request):
-		// Replace the request with a no-op update. A witness that has lost the end of its log needs a new entry before
-		// it votes normally again; see replica.Doubt.
+		// Whatever change the witness has asked for, propose a no-op update instead. A witness asks only because it has
+		// lost the end of its log, and needs any new entry before it votes normally again; see replica.Doubt.
 		steps := []wire.Step{{Op: wire.OpUpdate, Member: self}}
 		m.control(peer, wire.Request{Change: &wire.Change{Request: c.Request, Steps: steps}}, reply)
 	case c != nil:
@@ -63,8 +63,9 @@ type witnessLimiter struct {
 	next   uint64 // tick from which a request with another ID is accepted
 }
 
-// witnessRequestTimeouts is the minimum time between two log entries that witnesses request, in election timeouts. The
-// membership stores only the latest results of requests, so a flood would evict one that an operator's retry needs.
+// witnessRequestTimeouts is the minimum time between two membership changes that witnesses request, in election
+// timeouts. The cluster remembers the results of only the latest changes, to answer retries. Without this limit, a
+// witness could push out the result of a change that an operator is still retrying.
 const witnessRequestTimeouts = 30
 
 // allow reports whether to accept the witness's request with the given ID now, and remembers an accepted ID.

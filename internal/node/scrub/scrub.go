@@ -221,9 +221,9 @@ func (s *Scrubber) scrubSnapshot(pace snapshot.Pace) error {
 	return nil
 }
 
-// scrubLog replaces a damaged log. The member still has its vote in memory, and its entries in
-// memory or in the state machine, so it keeps its identity. If it needs a damaged entry after
-// all, it stops.
+// scrubLog verifies the Raft log, and replaces it if it is damaged. The running member has forgotten nothing: its vote
+// is in memory, and its entries are in memory or already applied. So it can keep its identity. If it does have to read
+// a damaged entry from disk, it stops.
 func (s *Scrubber) scrubLog(pace snapshot.Pace) error {
 	cause := s.Log.Verify(pace)
 	if _, corrupt := errors.AsType[*raftlog.CorruptError](cause); cause != nil && !corrupt {

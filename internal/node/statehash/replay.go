@@ -31,8 +31,9 @@ import (
 // ErrReplayDiffers means that a replay of the log has not led to the state that the member had before.
 var ErrReplayDiffers = errors.New("replaying the log has changed acknowledged results")
 
-// maxStopHash limits the delay of Close: if the last hash took longer, the state is not hashed when the node stops. The
-// limit doesn't apply to a Summarizer, whose final hashes are needed to verify the replay after an upgrade.
+// maxStopHash keeps Close fast. A node hashes its state when it stops, unless the previous hash took longer than this.
+// A state machine that implements Summarizer is hashed regardless, because those hashes are needed to verify the replay
+// of the log after an upgrade.
 const maxStopHash = time.Second
 
 // hashFile is the content of the file in which a node keeps its state hashes; see datadir.Dir.SaveHashes.
@@ -46,8 +47,8 @@ type hashFile struct {
 	Features cluster.Features `json:"features"`
 
 	Hashes []savedHash `json:"summaries"` // sorted by index
-	// OldHashes holds the hashes that release 0.4.0 saved. It is never written, because that release would compare
-	// hashes that were computed in different ways.
+	// OldHashes holds the hashes that release 0.4.0 saved. New hashes are computed differently and never stored here,
+	// because after a downgrade 0.4.0 would compare them with its own and find a false mismatch.
 	OldHashes []savedHash `json:"hashes,omitzero"`
 }
 
@@ -95,11 +96,12 @@ func programChecksum() uint32 {
 	return sum.Sum32()
 }
 
-// mustReproduce reports whether a program with the given features has to stop if replaying the log doesn't yield h,
-// which is one of the hashes in f.
+// mustReproduce reports whether the node has to stop if replaying its log doesn't yield the saved state hash h.
+// features are those of the running program.
 //
-// A stop helps only if the program has changed, so that the operator can go back to the previous one. If an unchanged
-// program stopped because it is not deterministic, no member would start after a power failure.
+// If the program has changed since h was saved, stopping lets the operator go back to the previous program. If it is
+// unchanged, a mismatch means that it is not deterministic. Stopping would not help then, and would keep all members
+// from starting after a power failure.
 func (f *hashFile) mustReproduce(h savedHash, features cluster.Features) bool {
 	if !slices.Equal(f.Features, features) {
 		return true
@@ -294,7 +296,7 @@ func (h *Hashes) KeepSaved(ctx context.Context, delay time.Duration) {
 		case <-ctx.Done():
 			return
 		}
-		// The other members' hashes usually arrive during the delay, so that one write is enough.
+		// Wait before saving. The other members' hashes usually arrive meanwhile, so the file is written only once.
 		if wait.Sleep(ctx, delay) != nil {
 			return
 		}
@@ -323,8 +325,9 @@ func (h *Hashes) saveHashes() {
 	r.file = file
 }
 
-// hashesToSave returns the newest state hash on which the members agreed, and a newer hash if there is one. It returns
-// none if the members' hashes have recently differed: no replay would reproduce those of a nondeterministic program.
+// hashesToSave returns the newest state hash on which the members agreed, and a newer hash if there is one. If the
+// members' hashes have recently differed, it returns none: the program may be nondeterministic, and replaying the log
+// would then not reproduce them.
 func (h *Hashes) hashesToSave() []savedHash {
 	r, alone := &h.replay, len(h.cfg.Node.Status().Members) == 1
 	h.rounds.mu.Lock()

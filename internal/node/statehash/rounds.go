@@ -27,8 +27,8 @@ type rounds struct {
 	mu       sync.Mutex
 	byIndex  map[uint64]*round
 	findings compare.Findings
-	// wrongAt and undecidedAt are the log indexes of the last comparisons that added to findings.Wrong and
-	// findings.Undecided.
+	// wrongAt is the last log index at which a member's state hash was found to be wrong. undecidedAt is the last index
+	// at which the hashes differed without showing which member is wrong.
 	wrongAt, undecidedAt uint64
 	majority             []string // names of the members that agreed at wrongAt
 }

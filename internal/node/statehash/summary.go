@@ -110,8 +110,8 @@ func (c *Comparison) addParts(path string, saved, replayed statemachine.HashPart
 			continue
 		}
 		if part.Sum != earlier.Sum {
-			// A new part (i < 0) may differ even if it is empty, because a program's own hash of an empty value need
-			// not be 0.
+			// A part that has no saved hash (i < 0) was compared with the hash 0. A program's own hash of an empty
+			// value need not be 0, so treat that difference like one after an upgrade.
 			c.addDifference(name, (part.Versioned || earlier.Versioned) && (upgraded || i < 0))
 		}
 		c.addParts(name, earlier, part, upgraded)
