@@ -29,8 +29,8 @@ func (h *handler) Hello() wire.Hello {
 // Check implements transport.Handler. This node sends requests only to members of its own cluster, and not to members
 // that were excluded when the cluster was re-formed after a lost quorum.
 func (h *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
-	// Remember whether the peer wants to reach this node as a member, and then check it like any control connection.
-	// Otherwise a peer that dials this node's old ID would be refused before this node had learned the peer's address.
+	// Clear the peer's target ID and purpose, so that CheckPeer accepts a peer that dials this node's old ID. Such a
+	// peer is refused further down, but only after this node has noted its address, which the repair can use.
 	forMember := inbound && (peer.To != 0 || peer.Purpose != wire.ForControl)
 	peer.To, peer.Purpose = 0, wire.ForControl
 	if refusal := h.view.Load().CheckPeer(peer, inbound); refusal != nil {
@@ -46,7 +46,8 @@ func (h *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 		r.uncovered.Store(true)
 		return &wire.Refusal{Code: wire.RefusedUnknown, Reason: "its cluster was re-formed without this node's log"}
 	case forMember:
-		// Keep the damaged disk out of Raft: adding the node's new ID must prove that a quorum works without that disk.
+		// Refuse to act as a member. The cluster must commit this node's new ID without the damaged disk, because that
+		// proves that the other members have every committed entry.
 		return &wire.Refusal{Code: wire.RefusedRepairing, Reason: busyRepairing}
 	case !inbound && !ours:
 		// Don't repair from another cluster, or from a member excluded by a re-forming: its data has another history.

@@ -322,7 +322,8 @@ func (d *Disk) checkMachine() error {
 	if err := d.Repairs.Found(datadir.PartMachine, cause); err != nil {
 		return err
 	}
-	// The state machine can be opened only once, so check the snapshot now and rebuild from it after a restart.
+	// The damaged state machine is already open and can't be reopened, so only the next start can rebuild it. Check now
+	// that there is a snapshot to rebuild it from, and then return an error that asks for a restart.
 	d.Opened = 0
 	if err := d.checkSnapshot(); err != nil && !errors.Is(err, errRepaired) {
 		return err
@@ -363,9 +364,9 @@ func (d *Disk) checkPeersFile() error {
 	return d.Repairs.SetAside(datadir.PartPeers)
 }
 
-// require repairs a damaged part of the data directory from the member's other files, and then returns errRepaired. If
-// those files don't suffice, it records n, what the repair needs from other members (a snapshot or a new identity). If
-// there are no other members, it returns cause with advice for the operator.
+// require handles a damaged part of the data directory. If it can rebuild the part from the member's other files, it
+// does so and returns errRepaired. Otherwise it records that the repair needs n, a snapshot or a new identity, from
+// other members. If no other member can help, it returns cause with advice for the operator.
 func (d *Disk) require(n need, part datadir.Part, cause error) error {
 	provenAlone, err := d.repairFromOwnFiles(part, cause)
 	if err != nil {

@@ -38,8 +38,9 @@ func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, e
 		return false, err
 	}
 	defer r.Close()
-	// Each repair calls begin once it is known to be possible, and before it replaces a file. So an impossible repair
-	// leaves the damaged files as they are, and an interrupted one is on record.
+	// begin records on disk that a repair has started. Each repair below calls it after checking that it can succeed,
+	// and before replacing any file. So an impossible repair changes nothing, and the next start can tell that a repair
+	// was interrupted.
 	begin := func() error {
 		return inOrder(
 			func() error { return d.Repairs.Found(part, cause) },
@@ -139,7 +140,8 @@ func (d *Disk) snapshotMachine(r *reconstruct.Remains, begin func() error) (snap
 		return meta, err
 	}
 	return meta, inOrder(begin,
-		// Save the membership first, because its only source may be the snapshot that is about to be replaced.
+		// Copy the membership to the repairs file first. The old snapshot may hold the only other copy, which a crash
+		// during the replacement would lose.
 		func() error { return d.Repairs.Update(func(r *damage.Record) { r.Membership = &meta }) },
 		func() error { return d.replaceSnapshots(event.RepairRebuilt) })
 }
@@ -173,8 +175,8 @@ func (d *Disk) rewriteLog(r *reconstruct.Remains, begin func() error) error {
 	}
 	// Don't reuse the number of a lost log segment, because an operator may put that file back.
 	number := max(r.Log.Segment, d.Repairs.Record().Segment) + 1
-	// Store the number of the new log segment in the repair record before creating the segment. Otherwise, after a
-	// crash, raftlog.Open would delete the old segments before setOldLogAside could save them.
+	// Save the number of the new log segment before creating it. After a crash, setOldLogAside needs that number to
+	// move the damaged segments to safety; otherwise raftlog.Open would delete them.
 	if err := d.Repairs.Update(func(r *damage.Record) { r.Repair.NewSegment = number }); err != nil {
 		return err
 	}

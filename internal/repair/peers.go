@@ -199,7 +199,8 @@ func (r *remote) hasMoreThan(peer wire.Hello) bool {
 	if peer.Generation <= end.Generation || peer.Kept.Index == 0 || r.hasNoData {
 		return false
 	}
-	// Look for conflicts too: if a disk was rolled back, a log with a higher term may still lack committed entries.
+	// Comparing where the logs end is not enough, so also look for conflicting entries. If a disk was rolled back to an
+	// old copy, the peer's log can end in a higher term and still lack committed entries.
 	if r.memberView.Load().Hello().Log.Contradicts(peer.Log) {
 		return true
 	}

@@ -108,8 +108,8 @@ func (d *Disk) replaceIdentity(id datadir.Identity, joined *wire.JoinReply) erro
 	}
 	return inOrder(
 		update(func(r *damage.Repair) { r.Method, r.DiscardMachine, r.LogIncomplete = event.RepairRejoined, true, true }),
-		// Save the state file first: once the identity file is gone, it shows that the directory is muster's. Meanwhile
-		// LogIncomplete keeps the node from running under its old ID.
+		// Save the state file before removing the identity file, so that the directory is still recognized as muster's
+		// after a crash. Between the two steps, the flag LogIncomplete keeps the node from starting under its old ID.
 		func() error { return member.SaveJoined(d.Dir, d.state, joined.Met) },
 		func() error { return d.Repairs.SetAside(datadir.PartIdentity, datadir.PartLog, datadir.PartSnapshot) },
 		func() error { return d.Dir.FS().RemoveAll(d.Dir.StagingPath()) },
