@@ -94,8 +94,8 @@ type Record struct {
 // StopAfter returns how the log ended at the last clean shutdown, or nil if that is unknown or the log has been
 // opened since. newest is the number of the log's newest segment.
 func (r Record) StopAfter(newest uint32) *Stop {
-	// r.Stop is outdated if the log has a newer segment than it had at the shutdown: each start begins a new segment,
-	// even if it crashes before it has cleared r.Stop.
+	// Each start of the node begins a new log segment. So a newer segment means that the node has run since the
+	// shutdown that r.Stop describes, and crashed before it could clear r.Stop.
 	if r.Stop == nil || newest > r.Stop.Segment {
 		return nil
 	}
@@ -147,9 +147,9 @@ func (t *Tracker) Update(change func(*Record)) error {
 	return nil
 }
 
-// Found records damage in a part of the directory. If a repair is pending, the damage becomes part
-// of that repair and is not counted: one bad block may show in the state machine and in a snapshot.
-// Found returns [ErrRecurring] if the damage must not be repaired.
+// Found records damage in a part of the data directory. It returns [ErrRecurring] if damage was found too often to
+// repair it again. Damage found during a pending repair doesn't count towards that limit, because one bad block may
+// show up twice: in the state machine, and in a snapshot that shares the file.
 func (t *Tracker) Found(part datadir.Part, cause error) error {
 	err := t.Update(func(r *Record) {
 		if !r.Pending() {

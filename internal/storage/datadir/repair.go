@@ -110,8 +110,9 @@ func (d *Dir) AsidePath() string { return filepath.Join(d.path, asideDir) }
 // StagingPath returns the directory in which a replacement for all snapshots is prepared.
 func (d *Dir) StagingPath() string { return filepath.Join(d.path, stagingDir) }
 
-// SetAside durably moves the file or subdirectory p into the folder "damaged". It does nothing if p is missing. If the
-// folder already has an entry of that name, p is deleted instead, because it is left over from an interrupted repair.
+// SetAside durably moves the file or subdirectory p into the folder "damaged". It does nothing if p is missing. If an
+// interrupted repair has already moved the original there, the present p is only that repair's leftover, and is deleted
+// instead.
 func (d *Dir) SetAside(p Part) error {
 	from, to := filepath.Join(d.path, string(p)), filepath.Join(d.AsidePath(), string(p))
 	trash := filepath.Join(d.AsidePath(), "trash") // a rename removes a whole directory atomically

@@ -67,8 +67,8 @@ func LastStart(fs fsys.FS, path string) (t time.Time, hasNode bool, err error) {
 	if !errors.Is(err, os.ErrNotExist) {
 		return t, false, err
 	}
-	// A directory without an identity file still counts, because it can be repaired. Require both the state file and
-	// the snapshot directory, because an unrelated file may have one of those names.
+	// The identity file is missing, but this may be a damaged data directory that can be repaired. Recognize it by the
+	// state file and the snapshot directory together, because an unrelated directory could contain either name.
 	state, stateErr := fs.Stat(filepath.Join(path, stateFile))
 	_, snapshotErr := fs.Stat(filepath.Join(path, snapshotDir))
 	if stateErr != nil || snapshotErr != nil || isStaging(fs, filepath.Join(path, assemblyDir)) {

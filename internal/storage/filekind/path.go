@@ -111,7 +111,8 @@ func Explain(err error, fs fsys.FS, path string, wanted ...Kind) error {
 // The result is "" if r has one of the wanted kinds.
 func DescribeInput(fs fsys.FS, r io.Reader, head []byte, wanted ...Kind) string {
 	kind, path := Of(head), ""
-	// Use the file's path only if the file is of the same kind as head. Otherwise r started in the middle of the file.
+	// If r is a file, describe it by its path. Skip that if the start of the file is of another kind than head, which
+	// means that head was read from the middle of the file.
 	if f, ok := r.(interface{ Name() string }); ok && f.Name() != os.Stdin.Name() && ofFile(fs, f.Name()) == kind {
 		kind, path = OfPath(fs, f.Name()), f.Name()
 	}

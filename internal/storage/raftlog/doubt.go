@@ -84,10 +84,11 @@ func (l *Log) recoverDoubt(s *scanner) error {
 	}
 	// Restore the vote from the summary file. If it was in the lost log record, this member could otherwise vote twice.
 	l.x.hard = sum.restoreVote(l.x.hard)
-	// The summary file stores each term before an entry is acknowledged in it, so no lost entry has a later term.
+	// Assume that any number of entries were lost, up to the latest known term. No acknowledged entry can have a later
+	// term, because each term is written to the summary file before any of its entries is acknowledged.
 	d := Doubt{Term: max(l.x.hard.GetTerm(), l.x.end().Term), Index: math.MaxUint64, Damaged: missing || t.damaged}
-	// If correcting one byte made the damaged log record's checksum match, its entries are known. If no other record is
-	// lost, they show exactly where the log ended.
+	// Narrow down the loss if possible. If only one log record is lost, and it had just one wrong byte, examineTail has
+	// reconstructed it. Its last entry is then exactly where the log ended.
 	if t.known && sum.seq <= s.seq {
 		if t.last == (Mark{}) {
 			return nil // the only lost record had no entries

@@ -27,9 +27,9 @@ type index struct {
 	locs []location // locs[i] is that of entry mark.Index+1+i
 	hard *raftpb.HardState
 
-	// missing is set during recovery if the log begins after the entry *missing, but the segments with the entries up
-	// to mark.Index have been deleted. A later log record must show that these entries were compacted; otherwise the
-	// log is damaged. mark.Term is unknown while missing is set.
+	// missing is set during recovery if a segment refers to earlier entries whose segments no longer exist. These are
+	// the entries after *missing, up to mark.Index. That is normal if a later log record shows that they were
+	// compacted; otherwise the log is damaged. mark.Term is unknown while missing is set.
 	missing *Mark
 }
 
@@ -61,8 +61,8 @@ func (x *index) put(i uint64, p location) error {
 	if i <= x.start() || i > x.last()+1 {
 		return fmt.Errorf("entry %d is out of range for a log with the indexes (%d, %d]", i, x.start(), x.last())
 	}
-	// Raft overwrites a conflicting entry together with all that follow it. The files keep them, so replay drops them
-	// here.
+	// As in Raft, a new entry i replaces any existing entries from i on. The files are append-only and still hold the
+	// replaced entries, so they are dropped only from the index.
 	x.truncate(i - 1)
 	x.locs = append(x.locs, p)
 	return nil

@@ -31,7 +31,9 @@ func (r *Remains) read() error {
 			err = r.readSegment(k)
 		}
 	}
-	// Take the latest term and vote from the summary file. It is stale only if an earlier release has run since.
+	// The summary file has a second copy of the term and vote, which makes up for a lost hard state. Trust that copy
+	// unless the log has a later term. That happens only after running an earlier release, which doesn't update the
+	// file.
 	if r.Hard = r.summary.restoreVote(r.Hard); r.summary.term >= max(r.Hard.GetTerm(), r.Term(r.Last), 1) {
 		r.StaleHard = false
 	}
@@ -107,7 +109,8 @@ func (r *Remains) readSegment(k link) error {
 		if end < s.limit || k.limit >= 0 || k.seg.number == r.Segment {
 			r.Damage = cmp.Or(r.Damage, k.seg.corrupt(s.off, "the record is damaged or missing"))
 		}
-		// Unidentifiable bytes may have held entries or a vote. Assume so until a later log record shows otherwise.
+		// If some of the damaged bytes can't be decoded, they may have held entries or a vote. Mark the last index and
+		// the hard state as uncertain, until a later log record states them again.
 		if whole := r.readDamaged(&s, end); !whole || end == s.limit && end != k.limit {
 			r.OpenEnd, r.StaleHard = true, true
 		}
@@ -221,12 +224,13 @@ func (r *Remains) readDamaged(s *scanner, end int64) (whole bool) {
 
 // conditionOf returns Lost or DataLost for b, the encoding of entry r.Last+1, which has failed its checksum.
 func (r *Remains) conditionOf(b []byte) Condition {
-	// Require a normal entry of the previous entry's term, with data. An empty entry usually begins a new term, so its
-	// term field may be the damaged part.
+	// Count the whole entry as lost unless its header is plausible: a normal entry with data, in the same term as the
+	// previous entry. An empty entry usually begins a new term, so an unchanged term in one may be the damage.
 	if raftpb.EntryType(b[1]) != raftpb.EntryNormal || le.Uint64(b[8:]) != r.Term(r.Last) || len(b) == entryHead {
 		return Lost
 	}
-	// DataLost tells the caller that the entry didn't change the voters, so rule out a configuration change.
+	// DataLost promises that the entry was not a configuration change, but its type byte may be the damaged one. So
+	// test whether the checksum matches with the type of a configuration change.
 	b = bytes.Clone(b)
 	b[1] = byte(raftpb.EntryConfChangeV2)
 	if _, err := parseEntry(b); err == nil { // the type is what was damaged
@@ -248,7 +252,8 @@ func (r *Remains) truncate(last, term uint64) {
 		at, _ := r.search(last + 1)
 		r.slots = r.slots[:at]
 	}
-	// The entries in an unreadable part of the log can have replaced earlier ones only if the leader has changed.
+	// If the term has changed across an unreadable part of the log, a new leader may have overwritten earlier entries
+	// in that part. Mark the uncommitted entries before it as possibly replaced.
 	if n := len(r.slots); r.OpenEnd && n > 0 && r.slots[n-1].term != term {
 		for i := n - 1; i >= 0 && r.slots[i].index > r.Hard.GetCommit(); i-- {
 			r.slots[i].maybeReplaced = true

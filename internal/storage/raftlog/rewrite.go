@@ -23,7 +23,8 @@ func (r *Remains) Rewrite(number uint32, mark Mark, last uint64, hard *raftpb.Ha
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrFailed, err)
 	}
-	// Number the records from above the summary file's sequence number, or the next Open would think some are missing.
+	// The summary file holds the sequence number of the last synced log record. Give the new records higher numbers, or
+	// the next Open would conclude that synced records are missing.
 	h := header{segment: number, seq: r.summary.seq + 1, offset: fileHeader}
 	write := func(b []byte) error {
 		_, err := f.Write(b)

@@ -57,8 +57,8 @@ func decodeSummary(b []byte) (s summary, count uint64) {
 
 // restoreVote returns hard with the term and the vote of s, if hard is older.
 func (s summary) restoreVote(hard *raftpb.HardState) *raftpb.HardState {
-	// A term never goes back, and a vote within a term never changes. The summary file may be the older of the two,
-	// because earlier releases don't write it.
+	// Use the summary file's term and vote only if they are newer than the hard state: a higher term, or a vote that
+	// the hard state lacks in the same term. The file can be older, because earlier releases don't update it.
 	if s.term > hard.GetTerm() || s.term == hard.GetTerm() && s.vote != 0 && hard.GetVote() == 0 {
 		return &raftpb.HardState{Term: new(s.term), Vote: new(s.vote), Commit: new(hard.GetCommit())}
 	}
@@ -108,8 +108,8 @@ func (l *Log) readSummary() (newest summary, err error) {
 // createSummary durably replaces the summary file. Open must call it before it starts a new segment and so discards an
 // incomplete end of the log: afterwards only the summary file shows that entries may be missing.
 func (l *Log) createSummary() error {
-	// Keep the saved term and vote. Those that Open has read from the segments may not be durable until the new
-	// segment exists.
+	// Copy the term and vote from the old summary file, not from the log. The file must hold only durable values, and
+	// the log's may be unsynced until Open has copied them into a new segment.
 	s := summary{term: l.summary.saved.term, vote: l.summary.saved.vote, doubt: l.doubt}
 	b := make([]byte, summaryStride+summarySize)
 	s.encode(b[:summarySize], 1)

@@ -23,14 +23,16 @@ type tail struct {
 // examineTail examines the bytes after the last valid record, at which s has stopped.
 func (s *scanner) examineTail() (tail, error) {
 	end, err := s.endOfData()
-	// A clean Close writes the segment's final record, so any bytes after that record were never acknowledged.
+	// Nothing is lost if only zeros follow the last valid record, or if a clean Close wrote that record: any bytes
+	// after it were never acknowledged.
 	if err != nil || end == s.off || s.closed {
 		return tail{empty: true}, err
 	}
 	if s.limit-s.off <= recordHead {
 		return tail{}, nil
 	}
-	// Also read the first payload byte. It is a type code, so it is zero only if the write ended before it.
+	// Read the record's header and the first byte of its payload. That byte is a nonzero type code, so it shows whether
+	// the write got past the header.
 	b, err := s.bytes(s.off, recordHead+1)
 	if err != nil {
 		return tail{}, err

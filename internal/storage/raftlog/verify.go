@@ -58,9 +58,8 @@ func (l *Log) verifySegment(live *segment, pace func(n int) error) error {
 	return nil
 }
 
-// Rotate starts a new segment, which begins with the hard state. When the log is compacted
-// beyond its present last index, all present segments are deleted. Only the goroutine that
-// appends may call Rotate.
+// Rotate starts a new segment, which begins with the hard state. This lets a later Compact delete all existing
+// segments, once it has removed their entries. Only the goroutine that appends may call Rotate.
 func (l *Log) Rotate() error {
 	if err := l.failure(); err != nil {
 		return err
@@ -68,8 +67,8 @@ func (l *Log) Rotate() error {
 	return l.rotate()
 }
 
-// Torn reports whether the newest segment that Open found ended in something other than zeros.
-// A crash during a write leaves such an end, and so does damage to the last records.
+// Torn reports whether Open found the end of the log incomplete, for example with stray bytes after the last valid
+// record. The cause may be a crash during a write, or damage to the last records.
 func (l *Log) Torn() bool { return l.torn }
 
 // torn reports whether the segment lacks the zeros that normally follow its last valid record. Segments are filled with

@@ -41,8 +41,8 @@ type Remains struct {
 	// it may have had more.
 	Last    uint64
 	OpenEnd bool
-	// LostEnd is set if the last entries of the log are lost. It is set even if their last index is known, because it
-	// was saved at a clean shutdown.
+	// LostEnd is set if the last entries of the log are lost. Unlike OpenEnd, it is also set if a clean shutdown has
+	// recorded the last index, so that the number of lost entries is known.
 	LostEnd bool
 
 	// Membership is the newest membership that can be read. If Exact is set, it is the membership at index Last.
@@ -136,7 +136,8 @@ func (r *Remains) findMembers() error {
 	}
 	r.Alone = len(r.Membership.Members) == 1
 	if hint := r.State.Hint; r.Alone && hint != nil {
-		// A new member's log may end before the entry that adds it, so the single member listed may be another node.
+		// This node has joined an existing cluster, and its log may end before the entry that added it. So check that
+		// the only member listed is this node, and not a peer.
 		only := r.Membership.Members[0].ID
 		_, listed := hint.Member(only)
 		r.Alone = listed && !slices.Contains(r.met, only)

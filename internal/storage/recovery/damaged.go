@@ -44,8 +44,8 @@ func (p *stopped) readRemains() error {
 	if self, ok := r.Self(); ok && id.Incarnation.IsZero() {
 		id.Incarnation, id.Name = self.Incarnation, self.Name
 	}
-	// The entry that re-forms the cluster must follow the last entry that this member had. If that index is unknown,
-	// the state machine may already be beyond it.
+	// Give up unless the member's identity, state, membership and last log index are known. The entry that re-forms the
+	// cluster is written after that index. With a guess, it could get an index that was already applied.
 	if id.Incarnation.IsZero() || r.OpenEnd || !r.Exact || r.State.Stage == "" {
 		return fmt.Errorf("%w; take another member's directory, or %s", p.cause, reconstruct.Advice(p.dir.Path()))
 	}

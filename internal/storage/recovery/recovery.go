@@ -339,8 +339,9 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	if err := p.reread(); err != nil {
 		return Outcome{Report: r}, err
 	}
-	// A repeated call must not increment the generation (the count of recoveries) again. If a second member was also
-	// re-formed by mistake, this one would then override it instead of reporting the conflict.
+	// Detect a repeated call, which must not increment the generation (the count of recoveries) again. If two members
+	// are re-formed by mistake, their equal generations reveal the conflict. With a higher generation, this member
+	// would silently override the other.
 	out := Outcome{Before: p.held.Reformed() && r.Outdated == "", LostEnd: r.LogInDoubt}
 	if out.Before && len(opt.Command) > 0 && !bytes.Equal(opt.Command, p.held.State.Reform.Command) {
 		out.Before = false // the earlier call had another command, or none

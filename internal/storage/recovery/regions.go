@@ -53,8 +53,8 @@ func (r *Report) VoterZonesAfter(survivors []cluster.Member, wanted []string) ([
 	case len(alive) == 0:
 	case !slices.ContainsFunc(alive, func(zone string) bool { return !r.Policy.VotesIn(zone) }):
 		return r.Policy.VoterZones, nil
-	// Choose all non-voting zones only if no survivors are given, or each such zone has one. A zone without a survivor
-	// might be in a third region.
+	// A survivor is outside the voter zones, so move the votes to the non-voting zones. If survivors are given, each of
+	// these zones must have one: a zone without a survivor might be in a third region.
 	case len(survivors) == 0,
 		slices.Equal(alive, r.zonesOf(func(m cluster.Member) bool { return isStandby(m) && m.NodeRole.StoresData() })):
 		return r.zonesOf(isStandby), nil
@@ -108,7 +108,8 @@ func Rejoin(path string, opt Options) (kept string, err error) {
 	if err := dir.MoveData(kept); err != nil {
 		return "", err
 	}
-	// Save the state last. Until then the node refuses to start, so a repair can't delete data that wasn't moved yet.
+	// Allow the node to rejoin only now that all data is moved. Rejoining discards the old data, so after a crash
+	// during the move the node must still refuse to start.
 	state.Rejoins, state.Emptied = true, true
 	return kept, dir.SaveState(state)
 }

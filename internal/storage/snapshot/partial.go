@@ -316,8 +316,8 @@ func (s *Store) completePartial(p *partial, pace Pace) (*Snapshot, error) {
 		return nil, err
 	}
 	s.partial = nil
-	// Remove the leftovers of the transfer. p.dir still exists only if the store got the same
-	// snapshot in another way meanwhile.
+	// Remove the leftovers of the transfer. Normally publish has renamed p.dir, but it leaves p.dir in place if the
+	// store already had a snapshot with this index.
 	for _, name := range []string{p.dir, filepath.Join(snap.dir, offerName), filepath.Join(snap.dir, progressName)} {
 		_ = s.disk.remove(name)
 	}
