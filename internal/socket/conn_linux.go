@@ -9,7 +9,8 @@ import (
 	"syscall"
 )
 
-// maxCall is the most bytes of one system call. The runtime can't preempt a call that it doesn't know of.
+// maxCall is the maximum number of bytes that one system call reads or writes. The calls bypass the Go scheduler, which
+// therefore can't preempt them, so each must be short.
 const maxCall = 256 << 10
 
 // Wrap returns a connection that behaves like c. If c is not a TCP connection, Wrap returns c itself.

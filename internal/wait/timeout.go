@@ -16,8 +16,8 @@ type Timeouts struct {
 	period atomic.Pointer[period]
 }
 
-// period is a time span shorter than the timeout. All contexts created during it share one channel that signals its
-// end.
+// period is a time span shorter than the timeout of a [Timeouts]. A context created during the period can't time out
+// before the period ends. Until then, all such contexts share one channel instead of having a timer each.
 type period struct {
 	end   time.Time
 	ended chan struct{}

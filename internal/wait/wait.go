@@ -23,8 +23,8 @@ func Sleep(ctx context.Context, d time.Duration) error {
 
 // Tick waits until the clock shows the next multiple of interval. If ctx ends first, it returns the error of ctx.
 //
-// Use it for checks that go on while a member is idle. They then all run at the same moments, and waking the process
-// costs much more than such a check.
+// Use it for periodic checks that continue while a member is idle. Waking the process costs much more than a check, and
+// with Tick the checks run at the same moments and share one wake-up.
 func Tick(ctx context.Context, interval time.Duration) error { return Sleep(ctx, UntilTick(interval)) }
 
 // UntilTick returns how long [Tick] would wait. The result is positive, and at most interval.

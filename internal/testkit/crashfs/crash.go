@@ -200,9 +200,9 @@ type Image struct {
 	Name string // which it is: the Mode and the seed, or "killed"
 }
 
-// Images returns several states that the disk could be in after a crash at this moment: one
-// each for the modes None and All, random states for each other mode, and finally the
-// result of [FS.Kill]. The parameter draws limits the number of random states per mode.
+// Images returns several states that the disk could be in after a crash at this moment: with none of the unsynced
+// changes, with all of them, and with random parts of them. The parameter draws limits the number of random states for
+// each [Mode]. The last state is the result of [FS.Kill].
 func (f *FS) Images(seed uint64, draws int) []Image {
 	var images []Image
 	seen := map[string]bool{}

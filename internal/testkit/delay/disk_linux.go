@@ -41,9 +41,9 @@ func (d *Delay) Reads(start func() (ended <-chan struct{}, err error)) error {
 func (d *Delay) systemCalls(start func() (ended <-chan struct{}, err error), a, b uint32) error {
 	started := make(chan error)
 	go func() {
-		// The process inherits the filter from this thread. A filter can't be removed, so the thread stays
-		// locked. It must never end: that would send the parent-death signal to every process that it has
-		// started, including those of other goroutines before it was locked.
+		// The child process inherits the seccomp filter from this thread. The filter can't be removed, so no other
+		// goroutine may use the thread again. The thread must not exit either: Linux would then send the parent-death
+		// signal to every process that was ever started from it. So lock the thread, and finally block forever.
 		runtime.LockOSThread()
 		defer func() { select {} }()
 		listener, err := installFilter(a, b)
@@ -97,8 +97,8 @@ func (d *Delay) serve(listener syscall.RawConn) {
 		}
 		return false
 	}
-	// Use Control to detect a closed listener, its only cause of failure. Read also fails after a POLLERR; see
-	// readable.
+	// Loop until the listener is closed, which is the only case in which Control fails. An error of Read doesn't prove
+	// that, because Read also fails after a spurious POLLERR; see readable.
 	for listener.Control(func(fd uintptr) { receive(fd) }) == nil {
 		_ = listener.Read(receive)
 	}
@@ -115,7 +115,7 @@ func (d *Delay) resume(listener syscall.RawConn, id uint64, begin time.Time) {
 func readable(fd uintptr) bool {
 	for {
 		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-		// The kernel reports POLLERR if a signal arrives while it waits for the filter's lock.
+		// Retry after POLLERR, which only means that a signal arrived while poll waited for the seccomp filter's lock.
 		if _, err := unix.Poll(fds, 0); err == nil && fds[0].Revents&unix.POLLERR == 0 {
 			return fds[0].Revents&unix.POLLIN != 0
 		}

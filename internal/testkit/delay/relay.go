@@ -13,7 +13,8 @@ const (
 	maxChunks  = 256
 )
 
-// maxCatchUp limits the burst of a rate-limited connection: it may use at most this much of its past unused time.
+// maxCatchUp limits bursts on a rate-limited connection. After a pause, the connection may send at once as many bytes
+// as its rate allows in this time.
 const maxCatchUp = 20 * time.Millisecond
 
 // Relay forwards the connections of l to the TCP address target, and delays each direction by d.Duration.

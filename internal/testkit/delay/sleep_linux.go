@@ -23,8 +23,9 @@ var timers = sync.Pool{New: func() any {
 	return &timer{fd, os.NewFile(uintptr(fd), "timer")}
 }}
 
-// Sleep pauses the goroutine for the duration d. In an idle process, time.Sleep is up to a millisecond late,
-// which is as long as a request takes. nanosleep(2) would keep other goroutines from running.
+// Sleep is a more precise time.Sleep, based on a timerfd. In an idle process, time.Sleep is up to a millisecond late,
+// which is as long as a whole request takes. nanosleep(2) is not used, because it would keep other goroutines from
+// running.
 func Sleep(d time.Duration) {
 	if d <= 0 {
 		return

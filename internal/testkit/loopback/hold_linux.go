@@ -7,9 +7,9 @@ import (
 	"syscall"
 )
 
-// hold binds a TCP socket to addr, and returns an error if a server listens there. The socket never listens, so
-// connections are refused until a server listens. For the same reason a server can bind the port even while a child
-// process has a copy of the socket, between fork and exec.
+// hold reserves addr by binding a TCP socket to it, and returns an error if a server listens there. The socket never
+// listens, so it accepts no connections and doesn't keep a server from binding the port. Neither does the copy of the
+// socket that a child process has between fork and exec.
 func hold(addr netip.AddrPort) (io.Closer, error) {
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {

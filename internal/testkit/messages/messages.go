@@ -32,7 +32,7 @@ func Read(root string, p wording.Program) ([]Message, error) {
 	}
 	constants := constants{}
 	var all []Message
-	// table.go has the shared texts, and is sorted before the files that use them.
+	// Constants must be read before the files that use them. They are in codes.go and in table.go, which sorts first.
 	for _, path := range append([]string{filepath.Join(root, "event/codes.go")}, paths...) {
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 		if err != nil {

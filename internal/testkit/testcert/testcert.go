@@ -84,8 +84,7 @@ func (a *Authority) Renew(p Pair, name string, from, to time.Duration, usages ..
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	// Write the key first. Until both files are written they don't match, which
-	// a server reports.
+	// Write the key, then the certificate. A server that reloads them in between reports that they don't match.
 	a.write(p.Key, "PRIVATE KEY", raw)
 	a.write(p.Cert, "CERTIFICATE", der)
 }
