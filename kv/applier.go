@@ -84,7 +84,7 @@ func (a *applier) attach(d *engine.Database) error {
 	st.Journal, st.Quotas = a.journal.State(), a.quotas.publish()
 	st.Auth, st.Migration, a.cached.migration = a.cached.auth, migration, migration
 	d.State.Store(&st)
-	// Find the newest stored revision. A migration from etcd stores key versions above the current revision.
+	// Find the newest stored revision. During a migration from etcd, it can be above the store's current revision.
 	newest := max(st.Current, migration.Last.Revision)
 	d.Summary = mvcc.NewSummary(newest, cmp.Or(a.summaryLimits, mvcc.DefaultSummaryLimits()))
 	d.Hot.Reset(newest)
@@ -305,8 +305,9 @@ func (a *applier) compact(r *pb.CompactionRequest) (*pb.CompactionResponse, erro
 	return &pb.CompactionResponse{Header: a.header()}, nil
 }
 
-// bump raises the revision so that revisions lost in a recovery are not reused, and marks all history as compacted. It
-// does nothing during a migration from etcd, which copies the lost revisions again.
+// bump raises the revision after a recovery that may have lost writes, so that their revisions are not reused. It also
+// marks all history as compacted. During a migration from etcd it does nothing, because the lost writes are copied from
+// etcd again, with their original revisions.
 func (a *applier) bump(by int64) error {
 	if by <= 0 {
 		return ErrBadCommand

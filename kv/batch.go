@@ -44,15 +44,15 @@ type batchLimits struct {
 	afterBatch func(bytes int) error // called after each partial batch; may be nil
 }
 
-// defaultBatchLimits returns the size limits that production uses for the Pebble batches of one Apply call. Changes
-// that exceed the limit of the first batch are also too large to be queued for watches. Later batches have a lower
-// limit, because a batch is held in memory several times while it is written.
+// defaultBatchLimits returns the size limits that production uses for the Pebble batches of one Apply call. The first
+// batch is large enough for any changes that could be queued for watches. Later batches are smaller to save memory,
+// because several copies of a batch exist while it is written.
 func defaultBatchLimits() batchLimits {
 	return batchLimits{firstBatch: 8 << 20, laterBatches: 1 << 20, detachedKeys: 64 << 10, previousBytes: 1 << 30, uncheckedKeys: 32}
 }
 
-// batchRoom returns how many bytes of changes still fit into the current batch.
-// Bytes of the commands themselves are not counted: the log bounds their size.
+// batchRoom returns how many more bytes of key changes fit into the current Pebble batch. Keys and values that are part
+// of the commands don't count, because the Raft log already limits their size.
 func (a *applier) batchRoom() int {
 	if a.partialBatches > 0 {
 		return a.limits.laterBatches - a.pending.ExtraBytes
@@ -123,8 +123,8 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	b := a.DB.NewBatchWithSize(size)
 	defer b.Close()
 	d := a.database
-	// Keep a build of the keys-only index from starting before the batch is applied, or the batch would lack index
-	// entries.
+	// Hold the write lock from encoding the batch until it is applied. If the build of the keys-only index started in
+	// between, the batch would have no index entries, and the index would miss its keys.
 	d.LockWrites()
 	defer d.UnlockWrites()
 	d.NoteChanges(changes)

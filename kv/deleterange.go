@@ -88,9 +88,9 @@ func (a *applier) keysToDelete(s keyrange.Span, previous *[]*mvccpb.KeyValue) (k
 	return keys, next, err
 }
 
-// detachedLeases collects the leases of the keys that a range delete removes. To bound
-// memory, an Apply call that has already detached many keys from their leases records
-// only the lease IDs, and detachRanges later detaches the keys in bulk.
+// detachedLeases collects the leases of the keys that a range delete removes. Normally each deleted key is detached
+// from its lease separately, which takes memory for each key. After many keys, only the lease IDs are collected here,
+// and detachRanges then detaches the whole range from each lease.
 type detachedLeases struct {
 	span   keyrange.Span // the deleted range; single keys are always detached one by one
 	leases map[int64]struct{}

@@ -112,7 +112,8 @@ func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err er
 }
 
 // hash calls f with a consistent view of the database. Calls run one at a time, because each reads the whole store.
-// Throttled calls have a separate semaphore, so that a hash for a client or a backup doesn't wait for them.
+// Background calls that are deliberately slowed down (see [pauses.Allow]) queue separately, so that they don't delay a
+// hash for a client or a backup.
 func (s *Store) hash(ctx context.Context, f func(*engine.Database, *pebble.Snapshot, *engine.State) error) error {
 	running := s.hashing
 	if pauses.Allowed(ctx) > 0 {
@@ -124,8 +125,8 @@ func (s *Store) hash(ctx context.Context, f func(*engine.Database, *pebble.Snaps
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	// Hold a database handle, which postpones the deletion of compacted key versions until f returns. Pebble can't free
-	// their space while f's snapshot is open, and Reclaim expects to free it as soon as they are deleted.
+	// Hold a database handle, which postpones the deletion of compacted key versions until f returns. If they were
+	// deleted earlier, f's Pebble snapshot would still keep them on disk, and Reclaim would fail to free their space.
 	h, err := s.engine.Acquire()
 	if err != nil {
 		return err

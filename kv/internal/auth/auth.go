@@ -91,8 +91,9 @@ func (s *State) User(name string) (*authpb.User, bool) {
 	return nil, false
 }
 
-// Predates reports whether c may have authenticated as an earlier, deleted user of the same name: that is, before the
-// current user was created. Users from [Load] or [Replace] count as created by that call.
+// Predates reports whether c authenticated before the user with its name was created. c may then be an earlier, deleted
+// user of the same name. The creation of a user is not stored, so users count as created when [Load] or [Replace]
+// returned them.
 func (s *State) Predates(c Caller) bool {
 	u := s.users[c.Name]
 	return u != nil && c.Revision < u.since

@@ -49,7 +49,8 @@ func (e *Engine) MeasureContent(ctx context.Context, d *Database) (int64, error)
 		d.ContentBound(d.DB.Metrics())-last.bytes <= last.bytes/1000 {
 		return last.bytes, nil
 	}
-	// Flush first, or ContentBound would count the data in the memtables twice.
+	// Flush first. ContentBound adds all later flushes to this measurement, so data that is still in the memtables
+	// would be counted twice.
 	if err := e.Flush(d); err != nil && !diskio.IsFull(err) {
 		return 0, err
 	}

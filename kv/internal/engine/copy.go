@@ -104,9 +104,9 @@ func (c *copier) isVersioned(key []byte) bool {
 	return bytes.HasPrefix(key, versions) || c.index.Complete() && bytes.HasPrefix(key, index)
 }
 
-// plan lists the SSTables to copy, and marks those that must be rewritten to leave out records. It scans the database
-// for compacted key versions that are not deleted yet. Deleted versions may still be in a table's file, and are found
-// through their tombstones.
+// plan lists the SSTables to copy, and marks those that must be rewritten to leave out records, such as compacted key
+// versions. A scan of the database finds the compacted versions that are not deleted yet. The scan doesn't see deleted
+// versions that are still in a table's file, so plan finds those through their tombstones.
 func (c *copier) plan() error {
 	levels, err := c.db.SSTables(pebble.WithProperties())
 	if err != nil {
@@ -156,8 +156,9 @@ func (c *copier) marker() func(key []byte) {
 	}
 }
 
-// markDeleted marks for rewriting the SSTables that overlap t's range deletions or its tombstones of compacted key
-// versions. The copy omits these deletions, so it must also omit the deleted versions.
+// markDeleted marks for rewriting each SSTable that may hold a record that t deletes, by a range deletion or by the
+// tombstone of a compacted key version. The copy of the database omits these deletions, so the deleted records would
+// reappear if their tables were copied unchanged.
 func (c *copier) markDeleted(t *copiedTable) error {
 	if c.compacted > 0 {
 		mark := c.marker()

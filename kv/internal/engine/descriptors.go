@@ -32,8 +32,9 @@ func openTables(name string) int {
 	return descriptors.Process.Tables()
 }
 
-// patientFS is a file system that waits if the process has no descriptor left; see [descriptors.Retry].
-// Pebble ends the process if it can't create its manifest, and a failed read of a table stops the store.
+// patientFS is a file system that waits, rather than fails, if the process is out of file descriptors; see
+// [descriptors.Retry]. Failing would be fatal: Pebble ends the process if it can't create its manifest, and the store
+// stops if it can't read a table.
 type patientFS struct{ vfs.FS }
 
 // Unwrap implements vfs.FS.

@@ -99,8 +99,8 @@ func (fs engineFS) Rename(from, to string) error {
 // spaceCheckBytes is how much a compaction writes between two checks of the free space.
 const spaceCheckBytes = 128 << 10
 
-// errNoRoomToCompact ends a compaction that would fill the disk. It never stops the store, not even while it is
-// opened: the disk still has room for other writes.
+// errNoRoomToCompact aborts a Pebble compaction that would fill the disk. The disk still has room for other writes, so
+// this error never stops the store, not even during Open.
 var errNoRoomToCompact = fmt.Errorf("%w for a compaction", syscall.ENOSPC)
 
 // leaveRoom returns an error if a compaction that writes n more bytes would take the last space of the disk. The log

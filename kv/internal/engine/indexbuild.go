@@ -112,8 +112,8 @@ func (b *indexBuilder) build() error {
 	return b.advance(IndexComplete)
 }
 
-// advance moves the keys-only index to the phase next, such as IndexComplete, unless an Apply call has changed the
-// phase meanwhile. Except at the end of a build, it deletes all index entries, which may be outdated.
+// advance moves the keys-only index to the given phase, unless an Apply call has changed the phase meanwhile. For any
+// phase but IndexComplete, it also deletes all existing index entries, because they may be outdated.
 func (b *indexBuilder) advance(next int32) error {
 	d := b.p.database
 	batch := d.DB.NewBatch()

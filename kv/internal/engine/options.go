@@ -26,8 +26,8 @@ type Options struct {
 	NoMerging                 bool // don't merge tables in the background
 }
 
-// mergeDepth is the number of overlapping tables in level 0 at which Pebble wants to merge them. Memtables are small,
-// so it is twice the default.
+// mergeDepth is the number of overlapping tables in level 0 at which a Pebble compaction becomes due. It is twice
+// Pebble's default, because the store's memtables are small and so are flushed more often.
 const mergeDepth = 4
 
 // pebbleOptions returns the options for database d. All databases share the cache.

@@ -69,7 +69,8 @@ func (p *pacer) pace(l *load, ratio int64) (pause time.Duration) {
 	if worked < workSlice {
 		return 0
 	}
-	// Don't pause if maxPause or more has passed: a new job is starting, and the elapsed time was not spent on work.
+	// If maxPause or more has passed since the last time slice began, assume that the time was spent idle between two
+	// jobs, and don't pause for it.
 	if worked < maxPause && ratio > 0 && l.comesFirst() && now >= l.burstEnd.Load() {
 		pause = min(worked*time.Duration(ratio), maxPause)
 		p.sliceStart.Store(now + int64(pause))
@@ -122,8 +123,8 @@ func (d *Database) paceFlush() bool {
 	return l.flushing.Load() == 0 && d.Unflushed.Load() < l.memTableBytes*3/2 && d.flushPacer.pace(l, pauseRatio) > 0
 }
 
-// paceMerge throttles a Pebble compaction, and reports whether it paused. Each flush since the pending compactions
-// began shortens the pauses, so that compactions keep up.
+// paceMerge throttles a Pebble compaction, and reports whether it paused. The more memtables were flushed since the
+// current series of compactions began, the shorter the pauses, so that compactions keep up with writes.
 func (d *Database) paceMerge() bool {
 	return d.mergePacer.pace(&d.load, pauseRatio-(d.load.flushes.Load()-d.scheduler.roundStart.Load())) > 0
 }

@@ -164,9 +164,8 @@ const (
 	maxReadAmp    = 60 // replaces busyReadAmp while compactions lack space
 )
 
-// engineBusy reports whether the storage engine is behind with flushes and compactions.
-// It looks at the size of the memtables, not at their number: a newly opened Pebble
-// accumulates several small memtables before it flushes.
+// engineBusy reports whether Pebble is behind with flushes and compactions. It uses the total size of the memtables.
+// Their number would mislead, because a newly opened Pebble accumulates several small ones without being behind.
 func (p *purger) engineBusy() bool {
 	m := p.database.DB.Metrics()
 	readAmp := busyReadAmp

@@ -52,8 +52,9 @@ func (e *Engine) RetryNow() { e.lastJobFailure.Store(nil) }
 func (e *Engine) RetryOften(ctx context.Context, d *Database) {
 	var flushed int64 // the revision up to which the deletes of the purge are in tables
 	for e.RetryNow(); wait.Sleep(ctx, shortRetryDelay) == nil && e.Live() == d; e.RetryNow() {
-		// Flush the tombstones of deleted history, because a Pebble compaction frees the space only if they are among
-		// its inputs. While puts wait for disk space, nothing else would trigger a flush.
+		// If a Pebble compaction lacks disk space, call Purged to flush the tombstones of deleted history. The
+		// compaction can drop that history only once the tombstones are in SSTables. Puts are blocked on a full disk,
+		// so nothing else would trigger the flush.
 		if limit := d.State.Load().purgeLimit(); limit > flushed && e.compactionLacksSpace() && e.Purged(ctx) == nil {
 			flushed = limit
 		}
@@ -86,8 +87,9 @@ func (e *Engine) readTable(read func() error) error {
 		return read()
 	}
 	var err error
-	// If Pebble itself has found corrupt data, fail the read with the error that stopped the engine. Otherwise the read
-	// would succeed again, and Pebble would retry its job without any delay.
+	// If a background job failed because Pebble found corrupt data, reading the file still succeeds, so Pebble would
+	// retry the job in a busy loop. Fail the read with the error that stopped the engine, so that the delay below
+	// applies.
 	if last := e.lastJobFailure.Load(); last != nil && !isSystemError(last.err) {
 		err = e.Failure()
 	}

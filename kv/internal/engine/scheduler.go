@@ -61,8 +61,8 @@ func newScheduler(e *Engine, d *Database) *scheduler {
 
 func (s *scheduler) notify() { wait.Notify(s.wake) }
 
-// expedite stops postponing Pebble compactions for the next few flushes, long enough for the data in the current
-// memtable to become due for compaction.
+// expedite makes Pebble compactions start as soon as they are due, instead of being postponed. The effect lasts for
+// mergeDepth+1 flushes, by which time the data in the current memtable is due for compaction.
 func (s *scheduler) expedite() {
 	s.eagerUntil.Store(s.d.load.flushes.Load() + mergeDepth + 1)
 	s.notify()
@@ -178,8 +178,8 @@ func (s *scheduler) Started() {}
 // MeasureCPU implements pebble.CompactionGrantHandle.
 func (s *scheduler) MeasureCPU(pebble.CompactionGoroutineKind) {}
 
-// CumulativeStats implements pebble.CompactionGrantHandle. It throttles the compaction. Pebble calls it even while the
-// compaction only buffers older key versions in memory and writes nothing.
+// CumulativeStats implements pebble.CompactionGrantHandle. It throttles the compaction. Throttling only the writes to
+// files would not be enough, because a compaction writes nothing while it buffers older key versions in memory.
 func (s *scheduler) CumulativeStats(stats pebble.CompactionGrantHandleStats) {
 	if stats.CumWriteBytes > smallJob {
 		s.d.paceMerge()

@@ -38,8 +38,8 @@ type State struct {
 }
 
 // purgeLimit returns the revision before which history may be deleted from disk. That is the compacted revision, unless
-// backups have yet to copy earlier changes. The limit never decreases, because the backup journal starts at the current
-// revision when it is switched on.
+// backups have yet to copy earlier changes. The limit never decreases, even when backups are switched on: they need
+// only the changes from that moment on.
 func (s *State) purgeLimit() int64 {
 	if s.Journal.On {
 		return min(s.Compacted, s.Journal.StartRevision)

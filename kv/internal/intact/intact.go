@@ -101,8 +101,8 @@ func (s *salvager) set(key, value []byte) error {
 	return s.flush()
 }
 
-// flush writes the batch and flushes the database. On a full disk the flush fails, whereas further writes would wait
-// for ever.
+// flush writes the batch and flushes the database. Flushing after each batch turns a full disk into an error; otherwise
+// later writes would wait for space forever.
 func (s *salvager) flush() error {
 	defer s.batch.Reset()
 	return cmp.Or(s.to.DB.Apply(s.batch, pebble.NoSync), s.engine.Flush(s.to))
@@ -140,8 +140,8 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 	loss.Users = s.lostIn(mvcc.AuthKey(0, ""), mvcc.AuthKey(0xff, ""))
 	if stale || s.history || len(loss.Ranges) > 0 { // a watch must not skip a change without an error
 		st.Compacted, loss.HistoryBefore = st.Current, st.Current
-		// Delete the event log. Otherwise the cleanup of compacted history would find the event of a lost key version,
-		// and delete the older version that now takes its place.
+		// Delete the event log, which may list key versions that are lost. The cleanup of compacted history would take
+		// such a version for present, and delete the key's previous version, which is now the newest one left.
 		lower, upper := mvcc.EventBounds(mvcc.Revision{})
 		if err := s.to.DB.DeleteRange(lower, upper, pebble.NoSync); err != nil {
 			return loss, err

@@ -141,7 +141,7 @@ func newDecoder(b []byte) decoder {
 
 func (d *decoder) fail() { d.rest, d.failed = nil, true }
 
-// skip moves past n bytes. A negative n is an error of package protowire.
+// skip moves past n bytes. If n is negative, which is how package protowire reports an error, the decoder fails.
 func (d *decoder) skip(n int) {
 	if n < 0 {
 		d.fail()

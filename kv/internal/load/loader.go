@@ -27,8 +27,9 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// Loader implements [journal.Loader]. It returns an [etcdsnap.ErrDamaged] for input that no store can
-// have produced, but the input may omit all versions of a key. After an error, all its methods fail.
+// Loader implements [journal.Loader]: it builds a database from a backup. It returns an [etcdsnap.ErrDamaged] for input
+// that no store can have produced. As an exception, it accepts input from which whole keys were left out. After an
+// error, all its methods fail.
 type Loader struct {
 	// NoHistory compacts the store at its last revision. It must be set before Begin.
 	NoHistory bool
@@ -210,9 +211,9 @@ func (l *Loader) compacted() int64 {
 	return l.state.Compacted
 }
 
-// mergeIsDue reports whether the buffered key changes should be merged into the database now. A merge rewrites all
-// tables, so it waits until the changes have half their size. That keeps the total work proportional to the size of the
-// backup.
+// mergeIsDue reports whether the buffered key changes should be merged into the database now, to drop compacted
+// history. A merge rewrites the whole database, so it is due only once the changes are half as large as the database.
+// That keeps the total work proportional to the size of the backup.
 func (l *Loader) mergeIsDue() bool {
 	return l.compacted() > l.begin.Compacted && l.sorted >= max(l.stored/2, int64(l.sorter.Scratch.FileBytes)/2)
 }

@@ -78,9 +78,9 @@ func (c *ChangeCache) blockFor(first int64, size int) *changeBlock {
 	return &c.blocks[len(c.blocks)-1]
 }
 
-// Shipped drops the cached changes up to a revision, because they are backed up. If that revision was never requested
-// from this cache, another member must have uploaded it, so this member doesn't need the cache. Shipped then empties
-// the cache, which stays empty until the next call of [ChangeCache.Read].
+// Shipped tells the cache that the changes up to revision are backed up, and drops them. If this member never read that
+// revision from the cache, another member is uploading the backups. Shipped then empties the cache, and disables it
+// until the next call of [ChangeCache.Read].
 func (c *ChangeCache) Shipped(revision int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
