@@ -96,7 +96,8 @@ func (f *inFlight) resolve(e *raftpb.Entry) error {
 	}
 	return wire.ReadCommands(data, func(id wire.RequestID, _ []byte) {
 		if id.Origin == f.cfg.Self.ID {
-			// This member's commands are in the log in the order of their numbers, so the skipped ones can't follow.
+			// This member's commands appear in the log in the order of their sequence numbers. So a command with a
+			// lower number that is still in flight can no longer be applied: report it as dropped.
 			f.reportDropped(f.takeApplied(id.Seq), false)
 		}
 	})

@@ -65,7 +65,8 @@ func (j *joinQueue) enqueue(m cluster.Member, queued []change) *wire.ChangeReply
 	} else if ahead = len(j.waiting); ahead < maxJoinQueue {
 		j.waiting = append(j.waiting, joinRequest{member: m, first: j.tick, last: j.tick})
 	}
-	// A node that joins in the voter zones doesn't queue behind nodes outside them, which may take hours to catch up.
+	// If m is in a zone that may have voters, don't count the queued nodes of other zones as ahead of it. Those distant
+	// nodes may take hours to catch up.
 	remote := j.membership.Policy.IsRemote(m)
 	for _, q := range j.waiting[:ahead] {
 		if !remote && j.membership.Policy.IsRemote(q.member) {

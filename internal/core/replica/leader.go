@@ -71,7 +71,8 @@ func (r *Replica) startTerm(entries []*raftpb.Entry) {
 	if r.termStart == 0 {
 		panic(fmt.Sprintf("replica: leader of term %d without an entry of that term", r.basic.GetTerm()))
 	}
-	// Duplicates need to be recognised within one term only, because HandleForward drops the commands of other terms.
+	// Reset the sequence numbers with which this leader detects commands that were forwarded twice. The numbers of
+	// earlier terms aren't needed, because HandleForward drops all commands of those terms.
 	r.led, r.proposals.forwarded = r.basic.GetTerm(), map[cluster.NodeID]uint64{}
 	r.terms.matched = map[cluster.NodeID]bool{}
 	r.changes.inherited = len(r.confs) > 0
@@ -100,8 +101,8 @@ func (r *Replica) CampaignAtStart() {
 	}
 }
 
-// CampaignAsFounder starts an election if this member is the first voter with data. The caller knows that there is no
-// leader.
+// CampaignAsFounder starts an election at once if this member is the first of the voters that store data. It must be
+// called only if the cluster is known to have no leader.
 func (r *Replica) CampaignAsFounder() {
 	voters := r.electable()
 	// Don't campaign after Halt. A sole voter would win without ticks or messages, and would write to its log.

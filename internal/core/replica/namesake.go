@@ -63,8 +63,9 @@ func (ns *namesakes) addSteps(add wire.Step) []wire.Step {
 		case m.Role == cluster.Voter:
 			all[0].Member.Replaces = m.ID
 		case !wiped && all[0].Member.Replaces == 0 && m.Wanted != cluster.Learner:
-			// Keep the old learner for now, because it may return with its disk. A learner that must not be promoted is
-			// removed instead, because only then does the joining node inherit that restriction.
+			// Mark the joining node as the replacement of the dead learner m, but keep m, which may still return. If m
+			// must never be promoted, the next case removes it instead: the joining node inherits that restriction only
+			// from a removed member.
 			all[0].Member.Replaces = m.ID
 		case !responds:
 			all = append(all, wire.Step{Op: wire.OpRemove, Member: cluster.Member{ID: m.ID}})

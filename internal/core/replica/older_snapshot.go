@@ -27,7 +27,8 @@ func (r *Replica) Unlisted() bool {
 // markUnlisted marks a new member's heartbeat response, to tell the leader that the member accepts a snapshot from
 // before it was added.
 func (r *Replica) markUnlisted(m *raftpb.Message) {
-	// Decline if the state machine has stale data. The cluster's first snapshot is empty, and would not replace it.
+	// Don't ask for an older snapshot if the state machine holds stale data. The leader might send the cluster's first
+	// snapshot, which is empty and would leave the stale data in place.
 	if m.GetType() == raftpb.MsgHeartbeatResp && !r.cfg.StaleMachine && r.Unlisted() {
 		encodeAcceptsUnlisted(m)
 	}

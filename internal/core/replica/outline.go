@@ -36,9 +36,9 @@ func (r *Replica) readOutline(after, last uint64) (outline, error) {
 	return o, nil
 }
 
-// outlineUnapplied extends the in-memory outline of the log back to the applied index. A member that is elected while
-// it replays its log must know whether those entries change the setting min-copies. If the log can't be read, commits
-// wait for the replay.
+// outlineUnapplied extends r.outline, the in-memory copy of the log without commands, back to the applied index. A new
+// leader needs it to see whether an unapplied entry changes min-copies, the number of disks that must store a write. If
+// the log can't be read, the leader commits nothing until those entries are applied.
 func (r *Replica) outlineUnapplied() {
 	o := &r.outline
 	if r.applied >= o.after {

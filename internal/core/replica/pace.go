@@ -6,9 +6,10 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// While writes are on fewer disks than usual, commits don't wait for the member that catches up. If clients wrote
-// faster than that member, it would never catch up. So the leader appends only a third as many bytes as the member
-// receives. Commands then take longer, and each member's limit on commands in flight slows its clients down.
+// This file throttles writes while a member lags, and the cluster commits on fewer disks than usual without it. If
+// clients wrote faster than that member receives the log, it would never catch up. So the leader appends only a third
+// as many bytes as the member receives. Commands then take longer, and each member's limit on commands in flight slows
+// its clients down.
 
 // paceAdvance is the burst of commands, in bytes, that a leader may append while it throttles writes for a lagging
 // member.
@@ -34,8 +35,8 @@ type paceLimit struct {
 	until  uint64         // tick at which the limit ends, unless the member makes more progress
 }
 
-// watch runs at each tick. It chooses the lagging member for which writes are throttled, and allows further writes in
-// proportion to the entries that this member has stored.
+// watch runs at each tick. It chooses the lagging follower for which the leader throttles writes. The more entries that
+// follower has stored since the last tick, the more bytes the leader may append.
 func (p *pace) watch() {
 	d := p.degraded.status
 	log, sized := p.storage.log.(interface{ BytesAfter(uint64) int64 })

@@ -45,8 +45,9 @@ func (r *Replica) plan() {
 	}
 	switch m := &r.membership; {
 	case len(r.cfg.Policy.VoterZones) > 0 && len(m.Policy.VoterZones) == 0 && m.Features.Has(wire.FeatureVoterZones):
-		// Copy voter-zones from this member's configuration into the replicated policy. A later leader without the
-		// setting would promote members in other zones, and a recovery from a lost quorum needs it too.
+		// Copy the setting voter-zones from this member's configuration into the replicated policy. Otherwise a later
+		// leader that was started without the setting would promote members in other zones. A recovery from a lost
+		// quorum also needs the setting.
 		c := r.planner.ownChange(membership.Change{}, "the leader's configuration")
 		c.Policy = map[string]string{"voter-zones": r.cfg.Policy.Get("voter-zones")}
 		r.changes.queue = append(r.changes.queue, change{c: c})
@@ -142,9 +143,9 @@ func (pl *planner) memberState(m cluster.Member, pr tracker.Progress) membership
 	return ms
 }
 
-// tooEarlyToRefuse reports whether a removal may have been refused only because this leader
-// is new, and doesn't know yet which members respond and which learners are ready. That is
-// the usual case when the previous leader is removed.
+// tooEarlyToRefuse reports whether a member's removal may have been refused only because this leader is new, and
+// doesn't know yet which members respond and which learners are ready. That is common when a leader is removed, because
+// it first hands over to a new leader.
 func (pl *planner) tooEarlyToRefuse(why *event.Reason) bool {
 	if pl.tick-pl.peers.began > uint64(2*pl.cfg.ElectionTicks) {
 		return false

@@ -115,8 +115,9 @@ func (p *proposals) handleForward(from cluster.NodeID, f wire.Forward) {
 	if f.First.Origin != from {
 		return // a follower may forward only its own commands
 	}
-	// p.forwarded covers only the term that this process led last. For any other term, and for a duplicate, a
-	// rejection could be false: the follower would retry a command that is already in the log.
+	// Silently ignore a duplicate, and a message for any term but the last one that this process led, because the
+	// commands may already be in the log. A rejection would make the follower retry them, so that they could be applied
+	// twice.
 	if f.Term == 0 || f.Term != p.led || f.First.Seq <= p.forwarded[from] {
 		return
 	}
@@ -126,11 +127,13 @@ func (p *proposals) handleForward(from cluster.NodeID, f wire.Forward) {
 	sender, isMember := p.membership.Member(from)
 	switch {
 	case !isMember || !sender.NodeRole.StoresData():
-		// Reject the commands of non-members and witnesses. A command could give its sender access to the data.
+		// Reject commands from non-members and witnesses. They must not read the data, and could otherwise propose a
+		// command that grants them access.
 		p.reject(f.First, len(f.Cmds), false)
 		return
 	case p.termStart == 0 || f.Term != p.basic.GetTerm():
-		// This process led that term and has not seen these numbers, so the commands are certainly not in the log.
+		// This member no longer leads. It led f.Term and never saw these commands then, so they are not in the log.
+		// Reject them, so that the follower can retry with the new leader.
 		p.reject(f.First, len(f.Cmds), false)
 		return
 	case p.bytes > p.cfg.MaxPendingBytes:
@@ -224,8 +227,8 @@ func (p *proposals) proposeGroup() {
 		p.group = nil
 	}
 	if p.propose(&raftpb.Entry{Data: data}) == nil {
-		// The commands are recorded with the term of the entry. Raft can't be leading a later term than p.basic
-		// shows, because winning an election takes another call of Effects.
+		// markInFlight records the commands under the term cached in p.basic. That is the new entry's term: raft can't
+		// win a later election without another call of Effects, which updates p.basic.
 		p.markInFlight(n)
 		p.pace.credit -= int64(len(data))
 	}
@@ -250,8 +253,8 @@ func (p *proposals) forward() {
 			cmds[i] = p.waiting[i].cmd
 		}
 		b := p.sends.to(cluster.NodeID(p.basic.Lead))
-		// Only the leader of this term accepts the commands, and they are sent only once. So the first applied entry
-		// of a later term settles their outcome, even if this message is lost.
+		// Send the commands only once, marked with the current term, so that no later leader accepts them. If this
+		// message is lost, they are reported as dropped when an entry of a later term is applied.
 		b.Forwards = append(b.Forwards, wire.Forward{Term: p.basic.GetTerm(), First: p.waiting[0].id, Cmds: cmds})
 		p.markInFlight(run)
 	}

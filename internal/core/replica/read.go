@@ -86,7 +86,8 @@ func (q *reads) issue() {
 		q.first = q.next
 	}
 	q.resend, q.sent = false, q.tick
-	// The term is read after all reads of the batch have begun. The leader relies on that in reads.confirm.
+	// Include this member's current term. It proves to the leader that this member was still in that term after the
+	// reads began, which can save a round of heartbeats; see reads.confirm.
 	q.raft.ReadIndex(encodeReadRequest(q.next, q.raft.BasicStatus().GetTerm()))
 	q.next++
 }
@@ -136,8 +137,8 @@ func (q *reads) noteApplied(term uint64) {
 }
 
 func (q *reads) handleReadState(s raft.ReadState) {
-	// The response to an earlier batch has an index from before these reads began. Request numbers rise across
-	// restarts, so this also drops responses to an earlier process.
+	// Ignore a response to an earlier batch of reads, because its read index may miss writes that the current batch
+	// must see. Request numbers keep rising across restarts, so responses from before a restart are ignored too.
 	if number, _, ok := decodeReadRequest(s.RequestCtx); !ok || len(q.batch) == 0 || number < q.first {
 		return // a second response for an earlier batch
 	}
@@ -166,8 +167,8 @@ func (q *reads) release() {
 		return true
 	})
 	q.confirmed = slices.DeleteFunc(q.confirmed, func(c confirmedReads) bool {
-		// Being committed is not enough: the read goes to the state machine, which must contain every write up to the
-		// read index.
+		// Wait until the read index is applied, and not only committed, because the read is served by the state
+		// machine.
 		if c.index > q.applied {
 			return false
 		}

@@ -77,12 +77,14 @@ func (r *Replica) ready(rd raft.Ready) {
 		case m.GetType() == raftpb.MsgSnap:
 			r.sendSnapshot(m)
 		default:
-			// Raft attaches votes and acknowledgements to the write that they depend on. What is left may be sent at
-			// once, even a leader's entries that it has not stored itself (Raft thesis, section 10.2.1).
+			// Send all other messages at once. Those that must wait for the disk (votes and acknowledgements) never get
+			// here, because raft attaches them to the log write. A leader may send entries before it has stored them
+			// itself (Raft thesis, section 10.2.1).
 			r.sends.raft(m)
 		}
 	}
-	// Add a sync if this Ready has no write. An earlier write has stored the commit index, perhaps without one.
+	// A configuration change was committed, so the commit index must become durable, but this Ready writes nothing.
+	// Request a sync, because the earlier write of the commit index may not have been synced.
 	if confirms {
 		r.out.Append = append(r.out.Append, Append{Sync: true, confirmsConfChange: true})
 	}
@@ -125,8 +127,8 @@ func (r *Replica) confirmsConfChange(rd raft.Ready) bool {
 	n := len(r.confs)
 	commit := r.basic.GetCommit()
 	r.confs = slices.DeleteFunc(r.confs, func(i uint64) bool { return i <= commit })
-	// CommittedEntries alone would be too late: raft hands out only entries that this member has stored, while its
-	// messages carry the new commit index at once.
+	// Also check whether the commit index has passed one of the configuration changes in r.confs. A change appears in
+	// CommittedEntries only once this member has stored it, but raft's messages announce its commit at once.
 	if len(r.confs) == n && !slices.ContainsFunc(rd.CommittedEntries, isConfChange) {
 		return false
 	}

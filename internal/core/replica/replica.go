@@ -182,8 +182,8 @@ func (cfg *Config) raftConfig(s raft.Storage, applied uint64) *raft.Config {
 func (r *Replica) readUncommitted() (err error) {
 	r.outline, err = r.readOutline(r.startCommit, r.last)
 	for _, e := range r.outline.control {
-		// A configuration change from before the restart may be committed elsewhere. confirmsConfChange and
-		// mayCountDoubtful must know of it.
+		// Remember the configuration changes above the stored commit index, because other members may already have
+		// committed them. confirmsConfChange and mayCountDoubtful use this list.
 		if isConfChange(e) {
 			r.confs = append(r.confs, e.GetIndex())
 		}

@@ -52,7 +52,8 @@ func (r *Replica) SnapshotSent(to cluster.NodeID, ok bool) {
 // SnapshotTaken records a new snapshot of the state machine. s comes from
 // [Replica.SnapshotMeta].
 func (r *Replica) SnapshotTaken(s *raftpb.Snapshot) {
-	// A newer snapshot may have been installed while this one was written. The log no longer continues the older one.
+	// Ignore s if a newer snapshot from the leader was installed while s was being written. The log then lacks the
+	// entries that follow s.
 	if s.GetMetadata().GetIndex() > r.storage.newest.GetMetadata().GetIndex() {
 		r.storage.newest = s
 	}

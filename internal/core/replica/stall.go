@@ -43,8 +43,8 @@ const (
 	// applyLimits is how long the state machine may take for a batch of entries, in multiples of StallLimit. It may
 	// have much to do for one command.
 	applyLimits = 10
-	// ackLimits is how long a follower may take to acknowledge an entry, in multiples of StallLimit. It is needed for
-	// members of releases that don't report a stalled disk.
+	// ackLimits is how long a follower may take to acknowledge an entry, in multiples of StallLimit. It lets the leader
+	// detect a stalled disk on members of earlier releases, which don't report stalls themselves.
 	ackLimits = 3
 	// followLimits is how long a write of the log may take, in multiples of StallLimit, before this member refuses
 	// clients. They would wait for entries that it can't store.
@@ -205,8 +205,8 @@ func (w *workers) watch() {
 // next one is asked.
 func (t *transfers) handOverIfStalled() {
 	w := t.workers
-	// A long command stalls the appliers of all members, and a transfer would not help. Wait one more StallLimit, so
-	// that the followers' reports of their own stalls can arrive.
+	// Wait an extra StallLimit before treating this leader's state machine as hung. If the cause is a slow command, the
+	// followers stall too and a transfer would not help. The extra time lets them report that.
 	applyHangs := w.apply.busy(t.tick) >= w.apply.limit+w.log.limit
 	logHangs := w.log.hangs(t.tick)
 	if t.active() || !applyHangs && !logHangs || logHangs && !t.othersCanLead() {
@@ -222,7 +222,8 @@ func (t *transfers) handOverIfStalled() {
 // member has unwritten entries, have stored more of the log than this member. If they
 // have not, their disks have stalled too, perhaps on shared storage.
 func (t *transfers) othersCanLead() bool {
-	// Count a witness as up to date. It gets no entry that this leader has not stored, but will from the next leader.
+	// Treat a witness as if it had stored more than this leader. A witness is sent only entries that the leader has
+	// stored, so its lack of progress doesn't mean that its disk has stalled.
 	stored, progress := t.storage.log.LastIndex(), t.peers.progress()
 	if stored < t.last &&
 		!t.quorumOfOthers(func(id cluster.NodeID) bool { return progress[id].Match > stored || t.witnesses.has(id) }) {

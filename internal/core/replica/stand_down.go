@@ -29,8 +29,9 @@ func (pl *planner) noteStopping(id cluster.NodeID) {
 	}
 }
 
-// standDown handles the request c of a stopping member to be demoted. It returns the next membership change to propose,
-// or the response if there is none. A change that must precede the demotion has a new request ID.
+// standDown handles c, a stopping member's request to be demoted. It returns either a membership change to propose, or
+// a reply for that member. If another change has to precede the demotion, standDown returns that change, under a
+// request ID of its own.
 func (q *changes) standDown(c wire.Change, id cluster.NodeID) (wire.Change, *wire.ChangeReply) {
 	q.planner.noteStopping(id)
 	state, policy := q.planner.state(), q.policy()

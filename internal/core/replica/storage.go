@@ -44,8 +44,9 @@ func (s *storage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 	if hs.GetCommit() < meta.GetIndex() {
 		hs.Commit = new(meta.GetIndex())
 	}
-	// A crash can come between storing a received snapshot and storing the sender's term. The stored vote belongs to
-	// the older term. This member has sent none in the newer one, because a vote is synced first.
+	// The member has crashed after storing a received snapshot, but before storing the sender's term. Raise the term,
+	// and clear the vote of the old term. The member can't have voted in the new term, because a vote is synced before
+	// it is sent.
 	if hs.GetTerm() < meta.GetTerm() {
 		hs.Term, hs.Vote = new(meta.GetTerm()), nil
 	}
@@ -92,7 +93,8 @@ func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 // check returns an error if entries between the snapshot and the log are missing.
 func (s *storage) check() error {
 	index, first, last := s.newest.GetMetadata().GetIndex(), s.log.FirstIndex(), s.log.LastIndex()
-	// Entries in a gap after the snapshot would never be applied, and this member's state would silently differ.
+	// The log must continue where the snapshot ends. With a gap between them, this member would skip the missing
+	// entries, and its state would silently differ from the other members' state.
 	if index+1 < first || index > last {
 		return fmt.Errorf("the log holds entries %d to %d, the newest snapshot is at index %d: they don't match, "+
 			"so one of them is missing or damaged", first, last, index)

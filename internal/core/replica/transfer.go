@@ -145,10 +145,9 @@ func (q *changes) losesVote(c wire.Change) bool {
 	})
 }
 
-// mayLoseVote reports whether the log may contain a change that demotes or removes
-// this leader. Only an earlier leader can have proposed such a change (see
-// handOverFirst). While mayLoseVote is true, this leader proposes no commands, so that
-// another member's log is recent enough to win the next election.
+// mayLoseVote reports whether the log may contain a change, proposed by an earlier leader, that demotes or removes this
+// leader. If so, this leader must propose no commands. It could otherwise end up as the only member with the newest
+// entries, while it can no longer be elected; see handOverFirst.
 func (q *changes) mayLoseVote() bool {
 	inherited := q.inherited && q.applied < q.termStart
 	return inherited || !slices.Contains(q.conf.GetVoters(), uint64(q.cfg.Self.ID))

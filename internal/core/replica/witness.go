@@ -141,7 +141,8 @@ func (wc *witnessCheck) whyAhead() []event.Reason {
 		common = own.index
 	}
 	entries := fmt.Sprintf("the log entries %d to %d", common+1, ahead.index)
-	// The silent voters, or voters that this member doesn't know, may have committed more without the witness.
+	// Name no last index if the missing entries may go beyond the witness's log. That is possible if the silent voters
+	// are a majority by themselves, or if the set of voters may have changed.
 	sameVoters := ahead.voters != 0 && ahead.voters == wc.votersChecksum()
 	if !sameVoters || len(silent) > len(wc.membership.Voters())/2 {
 		entries = fmt.Sprintf("the log entries from %d on", common+1)

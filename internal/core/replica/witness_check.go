@@ -51,8 +51,8 @@ func (wc *witnessCheck) filter(m *raftpb.Message, f *feed) *raftpb.Message {
 		m.Term = nil
 		return m
 	case raftpb.MsgPreVoteResp:
-		// Ignore the witness's later term and offered entries, unless its vote is the only one missing. They would
-		// abort an election that the members with data can hold by themselves.
+		// A witness's response may carry a higher term, or entries for the candidate to append. Either would abort the
+		// election in progress, so remove both unless the witness's vote is the only one missing.
 		if now.RaftState != raft.StatePreCandidate || wc.hearsDataQuorum() || wc.holdRejection(m, term) {
 			encodeOffer(m, nil)
 			if m.GetReject() {
@@ -122,8 +122,8 @@ func (wc *witnessCheck) hearsDataQuorum() bool {
 }
 
 // laterTermHasLasted reports whether a witness has reported a term above this leader's for so long that the leader
-// should step down. An honest witness got its term from a failed candidate, and follows no leader until the next
-// election. The wait quadruples each time, so a lying witness can force only a few elections.
+// should step down. A witness can get such a term from a failed candidate, and then ignores the leader until a new
+// election is held. But the witness may also be lying, so the wait quadruples after each election that it forces.
 func (wc *witnessCheck) laterTermHasLasted(term uint64) bool {
 	l := &wc.later
 	if l.own != term {

@@ -101,7 +101,8 @@ func (ws *witnesses) note(m *raftpb.Message) (consumed bool) {
 		f.reading = true
 	case !current:
 	case typ == raftpb.MsgAppResp && m.GetReject():
-		// One lost append causes a rejection of each later one. Sending again once per tick is enough.
+		// The witness has rejected an append, so resend the entries, but at most once per tick. After one lost append
+		// the witness rejects all that follow, and each rejection would otherwise cause a resend.
 		f.started = f.started && (f.snapshot || f.waitFrom == ws.tick)
 		return true // raft would search the log for the next append
 	case typ == raftpb.MsgAppResp && m.GetIndex() > f.match && m.GetIndex() <= ws.last:
@@ -150,7 +151,8 @@ func (ws *witnesses) heardLately(id cluster.NodeID) bool {
 func (ws *witnesses) sendDue(to cluster.Member, f *feed, status *cluster.Degraded) {
 	o, restart := &ws.outline, !f.started
 	if restart {
-		// Committed entries are equal in all logs, so there is no need to search for the place where the logs agree.
+		// Resume after the witness's commit index or last acknowledged entry, whichever is higher. Its log is known to
+		// match the leader's up to there, so there is no need to search for a common entry.
 		f.started, f.snapshot, f.sent = true, false, max(f.match, min(f.commit, ws.last))
 	}
 	// When sending starts again, even an empty append is sent. Its acknowledgement tells raft what the witness has.
@@ -163,7 +165,8 @@ func (ws *witnesses) sendDue(to cluster.Member, f *feed, status *cluster.Degrade
 	}
 	var m *raftpb.Message
 	h := header{from: uint64(ws.cfg.Self.ID), to: uint64(to.ID), term: ws.basic.GetTerm()}
-	// A witness whose disk hangs keeps all entries in memory. So measure its lag by what it has acknowledged.
+	// Measure the witness's lag by the entries that it has acknowledged, not by those sent. Otherwise a witness whose
+	// disk hangs would keep receiving entries, which would pile up in its memory.
 	stored := cmp.Or(f.match, f.sent)
 	f.snapshot = f.sent < o.after || stored+maxWitnessLag < ws.applied
 	if f.snapshot {

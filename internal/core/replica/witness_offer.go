@@ -19,8 +19,9 @@ import (
 // maxOffer is the maximum number of entries that a witness sends to a candidate whose log is behind its own.
 const maxOffer = 256
 
-// isBlank reports whether the entry e, which follows prev, is known to change nothing. An empty entry in a witness's
-// log may stand for commands, unless it begins a term.
+// isBlank reports whether the entry e, which follows prev, is known to change no state. Being empty is not enough,
+// because a witness stores entries with their commands removed. An empty entry is certainly a no-op only if it is the
+// first of its term.
 func isBlank(prev, e *raftpb.Entry) bool {
 	if e.GetType() != raftpb.EntryNormal || e.GetIndex() != prev.GetIndex()+1 || e.GetTerm() < prev.GetTerm() {
 		return false
@@ -84,8 +85,9 @@ func (wc *witnessCheck) takeOffer(m *raftpb.Message) {
 		if term, err := wc.storage.Term(e.GetIndex()); err != nil || term != e.GetTerm() {
 			continue
 		}
-		// Overwrite entries only if this member's term is at most that of the last offered entry, whose leader could
-		// have sent the same append. The leader of a later term may be counting on this member's entries.
+		// The witness's entries may overwrite this member's only if this member has seen no later term than that of the
+		// last of them. The leader of that term could then have sent the same append. A leader of a later term,
+		// however, may have counted this member's entries towards a commit.
 		replaces := now.GetTerm() <= end.GetTerm() && wc.mayReplace(e.GetIndex(), cluster.NodeID(m.GetFrom()))
 		if e.GetIndex() >= now.GetCommit() && (replaces || e.GetIndex() == own.index) {
 			h := header{from: m.GetFrom(), to: m.GetTo(), term: max(now.GetTerm(), m.GetTerm())}
