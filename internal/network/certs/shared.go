@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// SharesAuthority reports whether h and other trust a common CA. An x509.CertPool can't be enumerated, so if both get
-// their credentials from a pki.Source, it detects only equal pools and the CAs of their own certificates.
+// SharesAuthority reports whether h and other trust a common CA. It may miss one if both get their credentials from a
+// pki.Source, because an x509.CertPool can't list its CAs. It then checks only whether the pools are equal, or whether
+// both pools accept h's or other's own certificate.
 func (h *Handshake) SharesAuthority(other *Handshake) bool {
 	if h.Roots == nil || other.Roots == nil {
 		return false

@@ -54,8 +54,8 @@ func (t *Transport) accept(l net.Listener) {
 	}
 }
 
-// serve handles an incoming connection until it ends. That includes a connection that this node dialled in advance for
-// a witness, once the witness starts to use it.
+// serve handles an incoming connection until it ends. It also handles the connections that this node opens on behalf of
+// a witness, which can't dial, once the witness starts to use them.
 func (t *Transport) serve(c *conn) {
 	defer c.slot.Release()
 	peer, err := t.greetDialler(c)

@@ -96,9 +96,9 @@ func mayBeClientPort(err error) (possible, otherMode bool) {
 		errors.Is(err, context.DeadlineExceeded), false
 }
 
-// checkPort returns an error if addr is a client port. It connects with TLS if this node uses TLS, and in plain text
-// otherwise, because a slow muster node at addr would report a mismatch as an error. otherMode reverses that choice; it
-// is set if the other side is known to differ from this node.
+// checkPort returns an error if addr is a client port rather than a peer port. It normally uses TLS only if this node
+// does: addr may be a slow peer after all, which would report the wrong protocol as an error. If otherMode is set, addr
+// is known to differ from this node, and checkPort makes the opposite choice.
 func (t *Transport) checkPort(addr string, otherMode bool) error {
 	network, port := t.withoutTLS()
 	usesTLS := port != nil || t.cfg.Keyring != nil

@@ -95,7 +95,8 @@ func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, e
 			if i := slices.IndexFunc(witnesses, func(x pki.TokenInfo) bool { return x.ID == id }); i >= 0 {
 				c.witness = &witnesses[i]
 			} else if verdict := keyring.Verdict(id); verdict != trust.Valid {
-				// This node offers its cluster token even if revoked, so refuse a peer that picks an invalid token.
+				// The peer has picked a token that this node considers invalid. That can happen because this node
+				// always offers its own cluster token, even after it was revoked.
 				return ownRefusal(wire.RefusedTLSToken, t.explainVerdict("the token "+id, verdict))
 			}
 			if c.own, err = t.issuerHandshake(id); err != nil {
@@ -155,7 +156,8 @@ func (t *Transport) acceptWithToken(c *conn, raw net.Conn) error {
 	var refusal error
 	revoked := false
 	configure := func(hello *tls.ClientHelloInfo) (config *tls.Config, err error) {
-		// The peer's list of revoked tokens is unauthenticated. Use it only until this node has the cluster's own list.
+		// Note whether the peer says that this node's cluster token was revoked. The claim is not authenticated, so it
+		// counts only while this node has not received the cluster's own list of tokens.
 		revoked = keyring.Version() == 0 && slices.Contains(hello.SupportedProtos, revokedProtocol+keyring.Own().ID())
 		var offered []string
 		for _, name := range hello.SupportedProtos {
@@ -218,7 +220,8 @@ func (c *tlsConn) explainToken(err error) error {
 		c.refusePlainDialler(tokenRequired)
 		return errNoToken
 	case unverified:
-		// Nodes renew their certificates in time, so only a clock can make one invalid.
+		// Report an expired certificate as a clock problem. Nodes renew their certificates automatically, so one can
+		// seem expired only if the two clocks differ.
 		if cause, ok := errors.AsType[x509.CertificateInvalidError](invalid.Err); ok && cause.Reason == x509.Expired {
 			c.refuse(nil)
 			issued := trust.IssuedAt(cause.Cert).UTC().Format(time.RFC3339)

@@ -106,8 +106,8 @@ func (r *Record) dropExpired(now time.Time) {
 		if c.Revoked == 0 || c.Expires == 0 {
 			return c.expired(now)
 		}
-		// Keep a revoked certificate's entry for one lifetime after the revocation, in case an earlier renewal was not
-		// recorded. Add a day, because a member's clock may be that far behind.
+		// The certificate may have been renewed just before its revocation, without being recorded. Keep the entry
+		// until such a renewal would have expired, plus a day for members whose clocks are behind.
 		return now.Add(-nodeBackdating).Unix() > max(c.Revoked, c.Issued)+c.Expires-c.Issued
 	})
 }
@@ -343,7 +343,8 @@ func (k *Keyring) Revoked(leaf *x509.Certificate) (revoked, certain bool) {
 		return entry.Revoked != 0, true
 	}
 	if c.record.revokesUnlisted(leaf.Subject.CommonName) {
-		// Another member may just have issued the certificate, so the caller may catch up with the log and check again.
+		// The certificate is not listed, and so counts as revoked. But another member may just have issued it, so
+		// report the result as uncertain. The caller can then catch up with the log and check again.
 		return true, false
 	}
 	c.mu.Lock()

@@ -70,7 +70,8 @@ func (k *Keyring) tokenVerdict(c *keys, id string) Verdict {
 func (k *Keyring) tokenCredentials(c *keys, id string) (pki.Credentials, error) {
 	i := c.issuer(id)
 	if v := k.tokenVerdict(c, id); v != Valid {
-		// The empty pool rejects every client certificate. The server certificate only carries the reason, as its name.
+		// Refuse the client: an empty pool of roots rejects every client certificate. To tell the client why, present
+		// an untrusted server certificate whose common name is the reason.
 		cert, err := k.unsigned(c, string(v))
 		return pki.Credentials{Certificate: cert, Roots: x509.NewCertPool()}, err
 	}

@@ -118,8 +118,9 @@ func (k *Keyring) replace(s Stored, save func(Stored) error) error {
 	// Hold the lock until save returns, so that an older trust record can't overwrite a newer one on disk.
 	k.adopting.Lock()
 	defer k.adopting.Unlock()
-	// Ignore older trust records, which a restarted member sees as it replays its log: they would undo revocations.
-	// Compare Generation first, because a recovery from a lost quorum increments it and may lose the newest versions.
+	// Ignore a trust record that is not newer than the current one. A restarted member sees old ones as it replays its
+	// log, and they would undo revocations. A recovery from a lost quorum may set Version back, but always raises
+	// Generation, so Generation is compared first.
 	have := k.current.Load().stored
 	if s.Generation < have.Generation || s.Generation == have.Generation && s.Version <= have.Version {
 		return nil
@@ -141,8 +142,8 @@ func (k *Keyring) replace(s Stored, save func(Stored) error) error {
 	if err != nil {
 		return err
 	}
-	// The trust record is committed, so it may take effect before it is saved. A revocation then doesn't wait for a
-	// full disk.
+	// Use the new trust record before saving it, so that a full disk can't delay a revocation. That is safe because the
+	// record is already committed.
 	k.SetExclusive() // a cluster with an authority has finished its move to the token
 	k.current.Store(next)
 	return save(s)
@@ -165,7 +166,8 @@ func (k *Keyring) Version() uint64 { return k.current.Load().stored.Version }
 func (k *Keyring) First() string {
 	key := make(secret, 32)
 	_, _ = rand.Read(key) // never fails
-	// The other founders must be able to decrypt the trust record even if the cluster token has just expired.
+	// Pass startOfTime instead of the current time, so that seal treats the cluster token as unexpired. The other
+	// founders need that token to decrypt the trust record, even if it has just expired.
 	return newRecord(k.own, k.Clock.Now()).seal(key, startOfTime)
 }
 

@@ -129,8 +129,11 @@ func (r *Record) token(id string) *knownToken {
 // The following methods edit a trust record. Each reports whether it has changed the record, and changes nothing when
 // it is repeated.
 
-// AddToken makes the cluster token t valid; origin says who added it. If a caller with weaker credentials added t
-// earlier, origin replaces that caller's, so that [Record.RevokeAnonymous] and [Record.Review] don't revoke t.
+// AddToken makes the cluster token t valid; origin says who is adding it.
+//
+// A token that was added anonymously, or by a user who may lack the root role, can be revoked automatically; see
+// [Record.RevokeAnonymous] and [Record.Review]. If a more trusted caller adds the same token again, AddToken records
+// the new origin, so that the token stays valid.
 func (r *Record) AddToken(t Token, origin pki.Origin, now time.Time) (bool, error) {
 	if err := t.CheckExpiry(now); err != nil {
 		return false, err
@@ -210,7 +213,8 @@ func (r *Record) Retire() bool {
 	r.Authorities[0].Cross = nil
 	newest := r.NewestIssuer()
 	r.Certificates = slices.DeleteFunc(r.Certificates, func(c certificate) bool {
-		// Keep revoked entries if release 0.3.0 has dropped the list: the new CA may have signed unrecorded renewals.
+		// Drop the old CA's certificates. But keep revoked ones if the list of the new CA's certificates is incomplete,
+		// as release 0.3.0 leaves it. Their entries are then needed to refuse any unlisted renewals.
 		return c.Authority != newest && (c.Revoked == 0 || r.Authorities[0].Listed)
 	})
 	return changed
@@ -237,8 +241,8 @@ type sealedRecord struct {
 // seal encrypts the trust record with key for replication, and adds a copy of key for each valid cluster token.
 func (r *Record) seal(key secret, now time.Time) string {
 	s := sealedRecord{Keys: map[string][]byte{}, Record: key.encrypt(must(json.Marshal(r)))}
-	// An expired or revoked token gets no copy of the cluster key. The key itself doesn't change, so this keeps out
-	// only a holder who has never had the key or an earlier version of the trust record.
+	// Encrypt a copy of key for each valid cluster token, but not for expired or revoked ones. Note that key never
+	// changes, so the holder of a revoked token can still get it from an earlier version of the trust record.
 	for _, t := range r.Tokens {
 		if t.Revoked {
 			s.Revoked = append(s.Revoked, t.ID)

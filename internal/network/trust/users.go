@@ -96,12 +96,12 @@ func (r *Record) Review(users pki.Users, now time.Time) (revoked []string, chang
 	return revoked, changed || len(revoked) > 0
 }
 
-// trace fills in each credential's Origin.Via, the users through whom it was obtained, by following the chain of
-// Origin.By. Release 0.4.0 neither sets nor preserves Via.
+// trace fills in Origin.Via, the users through whom a certificate or token was obtained, because release 0.4.0 neither
+// sets nor preserves that field. It follows Origin.By from each credential to the one used to obtain it.
 //
-// If authentication is already enabled, it may also have been enabled when a credential was obtained. A user without
-// the root role may then be a former administrator, whose clients must keep working. In that case trace considers only
-// credentials that act as root, and ignores a By of "user NAME", which usually means a password login.
+// Review revokes a credential if a user in Via lacks the root role. But if authentication is already enabled, that user
+// may be a former administrator, whose clients must keep working. So trace then fills in Via only for credentials with
+// root access, and ignores a By of "user NAME", which usually means a password login.
 func (r *Record) trace(users pki.Users) {
 	follow := func(o pki.Origin) pki.Origin {
 		by := o.By

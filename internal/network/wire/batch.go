@@ -14,8 +14,8 @@ import (
 
 // Forward contains proposals that a follower sends to its leader.
 //
-// The leader accepts them only in the given term, and remembers their sequence numbers. So
-// a duplicate is never proposed twice, because no process leads the same term twice.
+// The leader accepts them only in the given term, and detects duplicates by their sequence numbers. It is enough to
+// keep those numbers in memory, because a leader that restarts never leads the same term again.
 type Forward struct {
 	Term  uint64
 	First RequestID // of the first command; the others have the following numbers
@@ -139,7 +139,8 @@ func (out *Batch) add(tag byte, item []byte) error {
 		}); err != nil {
 			return fmt.Errorf("%w: forward: %w", ErrCorruptBatch, err)
 		}
-		// A Forward stores only the first request ID, so with a gap in the IDs, results would go to the wrong callers.
+		// Require consecutive request IDs. A Forward stores only the first ID and derives the others from it, so a gap
+		// would send results to the wrong callers.
 		if len(f.Cmds) == 0 || !oneGroup {
 			return fmt.Errorf("%w: forwarded commands must have consecutive numbers", ErrCorruptBatch)
 		}

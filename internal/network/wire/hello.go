@@ -124,8 +124,9 @@ type Hello struct {
 
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"` // see State in package member
 
-	// TLS is set if the sender supports TLS on peer connections. A node that still accepts plain text as well sets it
-	// in its response. On a TLS connection, the receiver's transport sets it.
+	// TLS is set if the sender supports TLS on peer connections. A node that accepts both protocols sets it when it
+	// responds in plain text, so that the dialler can switch to TLS. If the connection already uses TLS, the receiver
+	// sets the field itself.
 	TLS bool `json:"tls,omitempty"`
 
 	// Issuer is the ID of the cluster token or certificate authority that has signed the sender's certificate, or ""

@@ -94,8 +94,8 @@ func (s LogSummary) Contradicts(o LogSummary) bool {
 	return s.secondLeaderAt(o) > 0 || s.Committed().DiffersAt(o.Committed()) > 0
 }
 
-// laterTermAt returns the lowest index at which s is known to have a later term than o, or 0. Terms never decrease
-// along a log, so it is enough that o has an earlier term at that index or at a higher one.
+// laterTermAt returns the lowest index at which the log s is known to have a later term than the log o, or 0. If o
+// doesn't describe an index, its next known entry serves as an upper bound, because terms never decrease along a log.
 func (s LogSummary) laterTermAt(o LogSummary) uint64 {
 	rest := o.Spans
 	for _, x := range s.Spans {
