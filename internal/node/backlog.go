@@ -51,8 +51,8 @@ const (
 	modestRatio = 4
 	// recently is how long the latency target stays lowered after a refused command, or a request from a light user.
 	recently = time.Second
-	// minWait is how long a command must have waited to be refused as overload. Before that, its deadline is merely
-	// short.
+	// minWait is how long a command must have been queued before it can fail with ErrOverloaded. If its deadline comes
+	// sooner, the cause is a short timeout rather than overload.
 	minWait = 10 * time.Millisecond
 )
 
@@ -91,8 +91,8 @@ type caller struct {
 	share    fair.Share // set before admitted is closed
 }
 
-// unapplied returns the number of committed commands that are not applied. Raft passes only a
-// limited size of entries to the applier; each further entry counts as one command.
+// unapplied estimates the number of commands that are committed but not applied. Commands are counted when Raft passes
+// their entries to the applier. A committed entry that Raft still holds back counts as one command.
 func (b *backlog) unapplied() int {
 	passed := max(b.queuedIndex.Load(), b.live.Applied.Load())
 	return int(b.queued.Load()) + int(max(b.live.Committed.Load(), passed)-passed)
@@ -110,18 +110,20 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 	case b.window.Used()+time.Duration(b.callers.Cost()) > floodCost && !b.window.IsSmall():
 		t = floodTarget
 	}
-	// Commands must not stay in the log until their callers time out, so the delay is at most a fraction of the timeout.
-	// The remaining time would be a bad bound: it is always short at the front of a long queue, so the window would close.
+	// Cap the latency target at a fraction of the caller's timeout, so that the command is applied in time. Use the
+	// whole timeout, not the time left. Commands at the front of a long queue always have little time left, which would
+	// shrink the window to almost nothing.
 	if t.Delay = min(t.Delay, timeout/2); now.Sub(b.refusedAt) < recently {
 		t.Delay, t.Growth = min(t.Delay, timeout/8), sharedTarget.Growth
-		// The target also allows t.Bases times the latency of a single command. In a slow cluster, that part alone
-		// could reach the timeout.
+		// The latency target is t.Delay plus t.Bases times the latency of an idle cluster. In a slow cluster the second
+		// part alone could exceed the timeout, so lower t.Bases too.
 		for t.Bases > 1 && b.window.Time(t) > timeout/2 {
 			t.Bases--
 		}
 	}
-	// Always admit as much client work as one sync takes, unless the window's growth was restricted above. The window
-	// grows only once per sync, so on a slow disk a burst would otherwise time out.
+	// The window grows only once per disk sync, so on a slow disk a burst of commands would time out in the queue. To
+	// avoid that, always admit clients' commands up to a total processing time of one sync. Skip this if the code above
+	// has lowered t.Growth.
 	if r != nil && t.Growth > sharedTarget.Growth {
 		t.Least = b.window.SyncTime()
 	}
@@ -131,8 +133,8 @@ func (b *backlog) target(r *fair.Request, timeout time.Duration, now time.Time) 
 // longWait returns the queueing time above which the node counts as overloaded.
 func (b *backlog) longWait() time.Duration { return 3 * b.window.Time(floodTarget) }
 
-// noteModest records that a client or a member with few commands is competing with a heavy load. It does nothing unless
-// the first queued proposal has waited for longer than wait.
+// noteModest records that a client or member with few commands is competing with a heavy load, which lowers the latency
+// target for a while. The load counts as heavy if the first queued proposal is older than the duration wait.
 func (b *backlog) noteModest(now time.Time, wait time.Duration) {
 	if first := b.callers.First(); first != nil && now.Sub(first.Since) > wait {
 		b.modestAt = now
@@ -264,8 +266,9 @@ func (b *backlog) release(r *fair.Request, share fair.Share, err error) {
 	if err == nil || errors.Is(err, outcome.ErrUnknownOutcome) {
 		b.window.Measure(share, took, r != nil)
 	}
-	// Each member may always have one command in the log. If those commands are large and exceed the target, each
-	// member pauses before its next one. The pause is random, so that the members don't all propose at once.
+	// Even the smallest window lets each member have one command in the log. If the commands are large, that alone can
+	// exceed the latency target. In that case, delay this member's next command by releasing the capacity late. The
+	// delay is random, so that the members don't all propose at once.
 	if excess := took - b.window.Time(sharedTarget); b.sharing.Load() && b.window.WasCrowded(share) && excess > 0 {
 		pause := min(8*excess, b.longWait())
 		time.AfterFunc(pause/2+rand.N(pause), func() {

@@ -31,8 +31,8 @@ type callbacks struct {
 	alarm    atomic.Pointer[alarm]
 
 	// misused is set once the state machine has called a method, such as Propose, that waits for the state machine
-	// itself. From then on, each request checks who its caller is before it begins. Otherwise each command that Apply
-	// proposes could make Apply propose another.
+	// itself. The first such call is detected only after it has begun; later ones are refused at the start. Otherwise a
+	// command that Apply proposes could make Apply propose another, without end.
 	misused atomic.Bool
 }
 

@@ -133,7 +133,8 @@ func (n *Node) closeAll(cause error) error {
 	}
 	logErr := disk.Log.Close()
 	errs = append(errs, logErr)
-	// A repair trusts the recorded end of the log, so the end is recorded only once the log is synced.
+	// Record where the log ends, but only if the log was synced and closed without an error. A later repair of the data
+	// directory relies on that position.
 	if logErr == nil {
 		n.saveLogEnd(cause)
 	}

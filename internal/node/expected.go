@@ -22,8 +22,9 @@ func (n *Node) age() time.Duration {
 	return max(time.Since(n.cfg.Dir.Created()), time.Millisecond)
 }
 
-// isOlderThan reports whether this node's identity is known to be older than the peer's. It compares ages
-// and not times, so the clocks need not agree. An age may be up to a second too high.
+// isOlderThan reports whether this node's data directory is known to be older than the peer's. It compares ages rather
+// than creation times, so the clocks need not agree. It subtracts a second from this node's age, which may be that much
+// too high.
 func (n *Node) isOlderThan(peer wire.Hello) bool {
 	return peer.Age > 0 && (n.age()-time.Second).Milliseconds() > peer.Age
 }

@@ -27,9 +27,9 @@ func (n *Node) loop() {
 			ticked = true
 		case <-n.in.wake:
 			if len(n.reading)+n.waiters.count() > 1 && !n.backlog.sharing.Load() {
-				// Yield, because Go schedules a woken goroutine next. Other runnable callers can then add their
-				// requests, and share one round of messages. This is skipped under overload, where each step of a write
-				// would wait for many request handlers.
+				// Yield, so that more callers can add their requests and share one round of messages. Go would
+				// otherwise run this loop right after the first caller has woken it. Under overload the loop doesn't
+				// yield, because it would then wait behind many request handlers at each step of a write.
 				goruntime.Gosched()
 			}
 		}
@@ -50,8 +50,9 @@ func (n *Node) loop() {
 		n.read(in.reads)
 		n.in.recycle(in)
 		n.m.Drive()
-		// The next three calls must follow Drive, which passes new log entries to n.preview. Until then, n.preview may
-		// hold an overwritten entry at a committed index, which these calls would treat as committed.
+		// The next three calls read committed entries from n.preview, so they must follow Drive, which updates it.
+		// Before Drive, n.preview may still hold an entry that a new leader has overwritten, and the calls would
+		// mistake that entry for the committed one.
 		n.preview.advanceCommit(n.m.HeldSnapshot())
 		n.finishCommits()
 		n.preview.commitKeyrings()

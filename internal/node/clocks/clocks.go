@@ -112,8 +112,9 @@ func (c *Monitor) compareClocks() {
 	}
 }
 
-// forgetAbsent drops the clock readings of removed members, and the expired readings of members that are down. It keeps
-// those of connected peers: if this node's clock is far off, certificates seem invalid, and no new reading succeeds.
+// forgetAbsent drops the clock readings of removed members, and the expired readings of members that are down. An
+// expired reading of a connected peer is kept, because it may be impossible to renew: if this node's clock is far off,
+// certificates seem invalid and new connections fail.
 func (c *Monitor) forgetAbsent(peers []transport.PeerStatus) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -81,8 +81,8 @@ func (c *Monitor) CommandTime(ctx context.Context) time.Time {
 func (c *Monitor) tryCommandTime(ctx context.Context) (t time.Time, checked bool) {
 	t, checked = c.wallTime(), true
 	var unused *event.Reason
-	// Poll the other clocks only if this clock is more than timeTolerance ahead of the state machine's time. Otherwise
-	// it can advance that time by at most timeTolerance.
+	// Check this node's clock against the other members' only if it is more than timeTolerance ahead of the state
+	// machine's time. A smaller step forward is tolerated even if the clock is wrong.
 	if isAhead(t, c.replicatedTime()) {
 		p, err := c.awaitPoll(ctx)
 		if err != nil {
@@ -193,7 +193,8 @@ func (c *Monitor) currentPoll(outdated func(*clockPoll) bool) *clockPoll {
 	return p
 }
 
-// pollClocks reads the members' clocks into p. It leaves out the clocks that can't be right.
+// pollClocks reads the other members' clocks into p. It leaves out a clock that was never set, or whose time is too
+// late to be stored in a command.
 func (c *Monitor) pollClocks(v *member.View, p *clockPoll) {
 	defer func() {
 		p.ended = time.Now()

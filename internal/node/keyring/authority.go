@@ -70,9 +70,9 @@ func (k *Keeper) tryCreateAuthority(ctx context.Context) (done bool) {
 			err = k.Features.Require(ctx, wire.FeatureToken)
 		}
 	case leads:
-		// This node may have joined while the cluster was switching to a token. Creating the certificate authority now
-		// would shut out the members that have no token yet. A member that is down is ignored, so that a new cluster
-		// gets its authority even if a founder has failed.
+		// Check that no running member lacks a cluster token, because creating the certificate authority would shut it
+		// out. Such members can exist if this node joined while the cluster was switching to a token. Members that are
+		// down are ignored, so that a failed founder doesn't block a new cluster.
 		err = live.ForEachMember(ctx, v, k.checkNotTokenless)
 	}
 	if err != nil {

@@ -129,8 +129,9 @@ func (k *Keeper) RevokeAnonymous(ctx context.Context, open func(address string) 
 	if !k.Keyring.HasAnonymous(closed) {
 		return nil
 	}
-	// This revocation is automatic, so no operator would repeat it after a refusal. It is therefore made even if a
-	// member of release 0.3.0 would ignore it. watchRevocations makes the cluster require the feature afterwards.
+	// Revoke at once, even if a member still runs release 0.3.0, which ignores revocations. A manual revocation would
+	// be refused in that case, but this one is automatic, so no operator would retry it. watchRevocations later makes
+	// the cluster require support for revocations.
 	var certificates, tokens []string
 	err := k.Edit(ctx, "", func(r *trust.Record) (bool, error) {
 		certificates, tokens = r.RevokeAnonymous(closed, k.Keyring.Clock.Now()) // this member has caught up by now
@@ -144,8 +145,8 @@ func (k *Keeper) RevokeAnonymous(ctx context.Context, open func(address string) 
 	return err
 }
 
-// Review revokes the certificates and tokens that depend on a user who was deleted, or who lacks the role root; see
-// muster.Authority.Review.
+// Review revokes the certificates of deleted users and, if authentication is enabled, the certificates and tokens that
+// were obtained without the root role; see muster.Authority.Review.
 func (k *Keeper) Review(ctx context.Context, users func() trust.Users) error {
 	due := false
 	if k.Keyring.Version() > 0 {

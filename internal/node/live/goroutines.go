@@ -70,7 +70,7 @@ func Receive[T any](ctx context.Context, s *State, c <-chan T) (v T, err error) 
 	case <-s.ctx.Done():
 		err = s.StoppedErr()
 	}
-	// A reply that arrived at the same time is preferred: it tells the caller the outcome.
+	// Check c once more. If a value has arrived just as the wait ended, return it instead of the error.
 	select {
 	case v = <-c:
 		return v, nil

@@ -60,11 +60,9 @@ func (b *addressBook) candidates() []string { return slices.Concat(b.cfg.Seeds, 
 // record notes the address that a node advertises. It takes effect at the next call of update.
 func (b *addressBook) record(node wire.Identity) { b.fromHellos[node.NodeID] = node.PeerAddr }
 
-// newAddress reports whether the peer's address should be recorded. That is the case
-// if a member has moved, or if this node doesn't know the peer as a member. This node
-// must be able to respond to an unknown peer, which may be a newly added member or
-// even the leader. For the same reason, a node in no cluster records the addresses of
-// all members.
+// newAddress reports whether the peer's address should be recorded, because the peer has moved or is not in this node's
+// membership. An unlisted peer may be a newly added member or even the leader, so this node must be able to send to it.
+// A node that has not joined yet records the address of every member that it meets.
 func (v *View) newAddress(peer wire.Hello) bool {
 	id, addr := peer.Self.NodeID, peer.Self.PeerAddr
 	if !v.InCluster() {

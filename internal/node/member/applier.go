@@ -168,7 +168,8 @@ func (a *Applier) add(e *raftpb.Entry) error {
 }
 
 func (a *Applier) apply() error {
-	// Skip entries that the state machine already contains. Apply would move its stored index back, but not its data.
+	// Skip a batch that the state machine had already applied before the restart. Calling Apply would set its stored
+	// index back, while its data would still include the later entries.
 	if a.through <= a.opened {
 		return nil
 	}

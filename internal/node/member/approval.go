@@ -69,7 +69,8 @@ func (a *approvals) mayJoin(all *cluster.Membership, j wire.Join) bool {
 	if node.WitnessToken != "" { // an administrator has issued the token for this name and address
 		return true
 	}
-	// Honour ListedOnly if either the leader or the joining node has set it, so that a removed member stays out.
+	// ListedOnly admits only nodes that the cluster already lists, so that a removed member can't rejoin. It applies if
+	// either the leader or the joining node has set it, unless the policy says join=open.
 	listedOnly := (a.cfg.Policy.ListedOnly || j.ListedOnly) && a.joinSetting(all) != cluster.JoinOpen
 	if listedOnly {
 		seeds = a.state.RestoreSeeds // as in etcd, the list in the flags counts only at the first start
@@ -80,7 +81,8 @@ func (a *approvals) mayJoin(all *cluster.Membership, j wire.Join) bool {
 		return true
 	}
 	if id, ok := all.At(node.PeerAddr, 0); ok {
-		// The address was given to `member add`, or belongs to a member that has lost its disk.
+		// Admit the node if its address was given to `member add`. Also admit it if a member has the same address and
+		// name, because the node is then that member with a wiped disk.
 		old, isMember := all.Member(id)
 		return !isMember || old.Name == node.Name
 	}
@@ -104,8 +106,8 @@ func (a *approvals) check(j wire.Join) *wire.JoinReply {
 		reply.Code, reply.Reason = event.CodeNoLeader, "the leader has just changed"
 		return reply
 	}
-	// Wait for pending removals. Otherwise a wiped member could replace itself while it is being removed, and would
-	// stay.
+	// Make the node wait while a removal or policy change is pending. Otherwise a member that is being removed could
+	// rejoin with a wiped disk under a new ID, and so escape the removal.
 	if a.restrictions > 0 {
 		reply.Code, reply.Reason = event.CodeChangePending, "a member is being removed, or the policy is being changed"
 		return reply
@@ -191,7 +193,8 @@ func (a *approvals) updateDefault() {
 	_, term := a.rep.Leader()
 	switch {
 	case a.state.Founded && term == GenesisTerm,
-		// Only an up-to-date leader can tell that access is unrestricted: an empty state machine always looks so.
+		// Check for unrestricted access only on a leader that has applied its log. Another member may not have applied
+		// the commands that restrict access yet.
 		a.rep.LeadsUpToDate() && !a.confidential(),
 		a.view.Membership.Policy.Join == cluster.JoinApproved:
 		a.requireByDefault()

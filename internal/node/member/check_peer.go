@@ -92,7 +92,8 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		return wire.RefusedCluster, fmt.Sprintf("it belongs to cluster %q, but %s belongs to %q; "+
 			"check the cluster names and the addresses", peer.Cluster, self.Name, v.Status.Cluster), 0
 	case inbound && v.InCluster() && v.expectedBy(peer):
-		// Continue to the check of the cluster ID, whose refusal makes both sides report that two clusters exist.
+		// The peer belongs to another cluster, which lists this node as a member. Don't refuse it here. The later check
+		// of the cluster ID does so, and makes both sides report that two clusters exist.
 	case inbound && peer.To != 0 && peer.To != self.NodeID:
 		// Refuse, or the peer would mistake this node for the member that had this address before.
 		return wire.RefusedNotMe, fmt.Sprintf("it expects member %s at this address, but this is %s (%s)",

@@ -16,7 +16,8 @@ func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 }
 
 func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Response)) {
-	// Check for a copied disk. The handshake accepts a peer that is only suspected of using one, but only for probes.
+	// Check again whether the peer may be running on a copy of a member's disk. While that is undecided, the handshake
+	// lets the peer connect, but only its probes may be served.
 	code, why := m.view.checkRun(peer)
 	switch {
 	case m.failed:
@@ -33,8 +34,8 @@ func (m *Member) control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangeRefused, Code: "not_a_member",
 			Reason: "only members of the same cluster may request changes"}})
 	case req.Change != nil && !m.view.Lists(peer):
-		// Any peer can claim the cluster's ID. Without this check, a node could add itself and bypass approval. The
-		// peer may retry, because this member's membership may be out of date.
+		// Accept changes only from listed members. Any node can claim the cluster's ID, and could otherwise add itself
+		// without approval. Tell the peer to retry, because this member may not have applied its addition yet.
 		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangePending, Code: "not_a_member", Reason: NotListed}})
 	case req.Change != nil:
 		m.changes.request(*req.Change, func(r wire.ChangeReply) { reply(wire.Response{Change: &r}) })

@@ -75,7 +75,8 @@ func (s *Snapshots) logMaintained(j AppendJob) {
 	}
 	switch r := &s.rewrite; {
 	case j.Rotate:
-		// The old segments have no entry above this index, so any later snapshot covers them all.
+		// The log has started a new segment. Remember where the old, possibly damaged segments end: they can be deleted
+		// once there is a snapshot beyond this index.
 		r.after = s.disk.Log.LastIndex()
 	case r.log && r.covers(j.Compact):
 		r.finish()

@@ -42,8 +42,9 @@ func (v *View) differsFrom(peer wire.Hello) bool {
 	if !v.InCluster() || peer.ClusterID != v.Status.ClusterID || !v.log.Contradicts(peer.Log) {
 		return false
 	}
-	// Ignore a removed member's conflicting log unless it has entries that the cluster has lost. The member may just
-	// have elected itself on an old copy of its disk, on which it was the only voter.
+	// A removed member may have restarted from an old copy of its disk, on which it was the only voter, and written
+	// entries of its own. That must not halt the cluster. So a removed member's conflicting log counts only if it has
+	// committed entries that the cluster has lost.
 	_, removed := v.Membership.Tombstone(peer.Self.NodeID)
 	return !removed || peer.Log.Supersedes(v.log)
 }
@@ -121,7 +122,8 @@ func (dv *divergence) halt(logs ...wire.MemberLog) {
 // the reason.
 func (dv *divergence) spreadEvidence() {
 	addrs := dv.addrs.peers()
-	// The member that has the lost writes may be missing from this member's membership.
+	// Also tell the members whose logs are part of the conflict. This member may not list them, for example if the
+	// entries that added them are among those lost.
 	for _, x := range dv.state.Diverged {
 		if _, listed := addrs[x.ID]; !listed && x.ID != dv.cfg.Self.NodeID && x.Addr != "" {
 			addrs[x.ID] = x.Addr

@@ -74,7 +74,8 @@ func (m *Member) callForFormation(c formation.Call) {
 		case err != nil:
 			refusal, _ := errors.AsType[*wire.Refusal](err)
 			if refusal != nil && hello.Stage == wire.InCluster { // this node has refused a member
-				// Whichever side has refused, a cluster exists, and this node must not found another.
+				// Report the refusal as if the member had sent it. It equally proves that a cluster exists, so that
+				// this node must not found another.
 				refusal = new(*refusal)
 				refusal.From, refusal.Member = hello.Self, hello.ClusterID
 			}

@@ -118,7 +118,8 @@ func (js *joins) admit(j wire.Join, reply func(wire.JoinReply)) {
 func (js *joins) addLearner(j wire.Join, reply func(wire.JoinReply)) {
 	_, term := js.rep.Leader()
 	c := wire.Change{
-		// With the term in the request ID, a later leader may add a node that was refused.
+		// A repeated request ID gets the same response. Include the term, so that a later leader decides anew about a
+		// node that was refused.
 		Request: fmt.Sprintf("join-%s-%d", j.Self.Incarnation, term),
 		Steps:   []wire.Step{{Op: wire.OpAdd, Member: j.Self.Member(cluster.Learner)}},
 		Why:     "asked to join",

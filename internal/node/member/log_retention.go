@@ -89,8 +89,8 @@ func (r *retention) needsDueEntries(f replica.Follower) bool {
 func (r *retention) retainOrCompact(around Surroundings) {
 	followers := r.rep.Followers()
 	r.updateLagging(followers, around.Repairing)
-	// A local snapshot covers r.due, and followers can only lower the index. So this never drops an entry that this
-	// member needs for a restart.
+	// Compact at most through r.due, and less if a lagging follower needs the entries. A local snapshot covers r.due,
+	// so this member never loses an entry that it needs for a restart.
 	through := r.due
 	for _, f := range followers {
 		if !r.needsDueEntries(f) || !r.catchesUp(f) {
@@ -141,10 +141,11 @@ func (r *retention) catchesUp(f replica.Follower) bool {
 	return f.Advancing || l != nil && r.ticks-l.advanced <= r.cfg.ticksIn(maxStandstill)
 }
 
-// exceedsLimit returns why the log can't be kept for f, or the zero Reason.
+// exceedsLimit returns why the leader can't keep the log entries that the follower f needs, or the zero Reason.
 //
-// A member can catch up only if the snapshot is sent faster than the log grows. The entries that are written during
-// the transfer are then smaller than the snapshot. The limit allows the same amount again for the installation.
+// The limit is normally twice the snapshot's size. A follower can catch up only if it receives data faster than the log
+// grows, so the log grows by less than one snapshot's size during the transfer. The same amount is allowed again while
+// the follower installs the snapshot.
 func (r *retention) exceedsLimit(f replica.Follower, around Surroundings) event.Reason {
 	kept := r.logBytes(f.After, r.due)
 	limit := max(2*r.current.snap.Size(), 4*r.cfg.SnapshotLogBytes)

@@ -40,7 +40,8 @@ type appendQueue struct {
 // together with the next other data.
 func (q *appendQueue) start(a replica.Append) (done bool) {
 	if len(a.Entries) > 0 || a.Snapshot != nil || a.Sync {
-		// Include the commit index whose write was deferred. A configuration change requests a sync to make it durable.
+		// If an earlier call has put off writing a new commit index, write it now. Do so even if the job only asks for
+		// a sync, which is how the commit of a configuration change is made durable.
 		if a.HardState == nil {
 			a.HardState = q.commit
 		}
@@ -86,7 +87,8 @@ func (q *appendQueue) finish(j AppendJob) {
 		q.fail(err)
 		return
 	}
-	// A member that has lost the end of its log votes normally again only once the missing entries are on disk.
+	// A member that has lost the end of its log is restricted in how it votes. Lift the restriction once the log on
+	// disk is complete again.
 	if q.rep.InDoubt() && q.disk.Log.Doubt() == (raftlog.Doubt{}) {
 		q.rep.SetDoubt(replica.Doubt{})
 	}
@@ -134,8 +136,8 @@ func (w *Writer) RunBatch(jobs []AppendJob) (int, error) {
 			return 0, fmt.Errorf("write the log: %w", err)
 		}
 	}
-	// The log is marked as complete only after the sync above. In the other order, a crash could leave a log that
-	// lacks acknowledged entries and no longer says so.
+	// A log that has lost acknowledged entries is marked as incomplete. Clear the mark only now that the missing
+	// entries are synced. Otherwise a crash could leave an incomplete log without the mark.
 	if slices.ContainsFunc(jobs[:n], func(j AppendJob) bool { return j.Append.EndDoubt }) {
 		if err := w.Log.EndDoubt(); err != nil {
 			return 0, fmt.Errorf("write the log: %w", err)

@@ -132,8 +132,9 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	if err := m.load(); err != nil {
 		return nil, err
 	}
-	// Refuse to start a node that has stopped permanently, because several such nodes could form a quorum. The
-	// exception is a member that may continue in a recovered cluster, which followSuccessor checks.
+	// Refuse to start a node that has stopped permanently, for example after its removal. Several such nodes could
+	// otherwise form a quorum of their own. The exception is a member that may continue in a cluster that was recovered
+	// from a lost quorum; followSuccessor checks that case.
 	if err := m.state.ended(m.cfg.Self.Name); err != nil && (!m.state.Stays || m.state.Stage != wire.InCluster) {
 		return nil, err
 	}

@@ -120,10 +120,11 @@ func (c *otherClusters) handleExpected(peer wire.Hello) {
 		// Probe the peer so that it reports the conflict too. Refusing it is not enough: it ignores repeated refusals.
 		c.caller.probe(peer.Self.PeerAddr, 0, CallTimeout, func(wire.Hello, error) {})
 	}
-	// If the peer is younger than this node, the peer's cluster is the one that was founded by mistake.
+	// Decide which of the two clusters was founded by mistake. A wiped member has the newer data directory, so this
+	// cluster is the mistake only if this node has founded it and the peer's directory is not the newer one.
 	replaced := c.foundedHere() && !peer.Younger
-	// If the peer's cluster has no leader, it may have been abandoned on purpose. In that case, halt only if this
-	// cluster has a single voter.
+	// Halt this cluster in favour of the peer's original one. But if the original has no leader, the operator may have
+	// given it up on purpose, so a new cluster with several voters keeps running.
 	if replaced && (peer.HasLeader || len(c.view.Membership.Voters()) <= 1) {
 		c.haltDuplicate(&wire.Duplicate{Founder: c.cfg.Self.Name, Peer: peer.Self, Cluster: peer.ClusterID})
 	}

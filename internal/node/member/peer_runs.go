@@ -136,7 +136,8 @@ func (p *peerRuns) record(peer wire.Hello) {
 
 // recordAppliedTerm saves the summary of this member's log once an entry of a new term is applied.
 func (p *peerRuns) recordAppliedTerm() {
-	// Only applied entries are saved: a committed entry may not be in this member's stored log yet.
+	// Summarize the log only up to the applied index. Later entries, even committed ones, may not be on this member's
+	// disk yet.
 	if p.rep.AppliedTerm() > p.log.Last().Term && !p.failed {
 		applied, _ := p.rep.Indexes()
 		p.log = p.rep.LogSummary().Through(applied)

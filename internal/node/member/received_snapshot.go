@@ -58,7 +58,8 @@ func (s *Snapshots) Declined(peer wire.Hello, message []byte) {
 func (s *Snapshots) offerNewest(x *raftpb.Message) {
 	index := x.GetSnapshot().GetMetadata().GetIndex()
 	if _, committed := s.rep.Indexes(); index <= committed {
-		// Raft installs no snapshot at or below its commit index, and only responds. So the files are not needed.
+		// This member has already committed the snapshot's index. Raft then responds to the leader without installing
+		// the snapshot, so pass on the message although its files were not received.
 		s.rep.Step(x)
 		return
 	}
@@ -67,7 +68,8 @@ func (s *Snapshots) offerNewest(x *raftpb.Message) {
 		release()
 		return
 	}
-	// A snapshot holds only committed entries, whoever has sent it, so the newer one can stand in for the leader's.
+	// Give raft the newer snapshot on disk in place of the one that the leader has offered. That is safe even if it
+	// came from a deposed leader, because a snapshot holds only committed entries.
 	x.Snapshot = raftSnapshot(newest)
 	s.offer(x, newest, release)
 }
@@ -96,7 +98,7 @@ func (s *Snapshots) offer(x *raftpb.Message, snap *snapshot.Snapshot, release fu
 		release()
 		return
 	}
-	// Raft may discard its log for this snapshot, so it must not be pruned.
+	// Hold the snapshot, so that its files aren't deleted. Raft may discard its log in order to install it.
 	s.received.set(snap, release)
 }
 

@@ -14,7 +14,8 @@ const (
 	maxClockTerm = 1 << 52
 	// unseenTerms is the minimum number of terms that a recovery skips if it can't derive the new term from the clock.
 	unseenTerms = 1_000_000
-	// termSkew is the tolerated difference between the clocks of two founders, in terms of one microsecond each.
+	// termSkew is the tolerated difference between the terms that two founders derive from their clocks. Such a term
+	// counts microseconds, so this allows a minute of clock skew.
 	termSkew = uint64(time.Minute / time.Microsecond)
 )
 
@@ -29,8 +30,9 @@ func recoveryTerm(known uint64, now time.Time) uint64 {
 	if term := uint64(now.UnixMicro()); term > max(known, unseenTerms) {
 		return term
 	}
-	// This clock is behind, or the clock at an earlier recovery was ahead. Add the time anyway, so that a later
-	// recovery of the same data gets a higher term.
+	// The clock gives no usable term: it is behind, or the clock at an earlier recovery was ahead. Count up from the
+	// known term instead. Add the time too, so that if the same data is recovered twice, the second recovery gets the
+	// higher term.
 	return known + unseenTerms + uint64(now.UnixMilli())
 }
 
@@ -42,8 +44,9 @@ func (s *State) restoredTerm(now time.Time) uint64 {
 	return recoveryTerm(s.Restored.Term, now)
 }
 
-// foundingTerm returns this node's first term in a cluster that is founded from a backup. It prefers the term that the
-// founders have agreed on, proposed, because a higher term would depose the first leader.
+// foundingTerm returns this node's first term in a cluster that is founded from a backup. That is normally the proposed
+// term, on which the founders have agreed, because a node with a higher term would depose the first leader. If the
+// proposed term is too low, the node derives one from its own clock.
 func (s *State) foundingTerm(proposed uint64, now time.Time) uint64 {
 	if own := s.restoredTerm(now); proposed <= s.Restored.Term || proposed+termSkew < own {
 		return own // the proposer runs an earlier release, or its clock is behind

@@ -127,8 +127,8 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 	// Choose a generation (the count of recoveries) above all that this member knows, so that members from all earlier
 	// recoveries are refused.
 	next.Generation = max(m.Generation, r.State.Generation, r.State.Newer) + 1
-	// A rolled-back disk is safe to use again: the new generation excludes all members that may hold
-	// votes or entries that this disk has lost.
+	// Clear the marks that keep this node from starting. Even a rolled-back disk is safe now, because the recovered
+	// cluster refuses the old members, which may remember votes or entries that this disk has lost.
 	next.Outdated, next.Newer, next.RolledBack, next.Restored = "", 0, "", nil
 	next.Stays, next.Successor = false, wire.Successor{}
 	next.Rejoins, next.Diverged, next.NodeRole = false, nil, cluster.DataNode // a read replica becomes the only voter

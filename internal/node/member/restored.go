@@ -53,8 +53,9 @@ func (m *Member) loadRestored() error {
 			m.cfg.Mode, m.cfg.Seeds = formation.Static, seeds
 		}
 	}
-	// Forget the one-member cluster that the restore has written, or each restored node would elect itself. Once
-	// founding has started, Begun is saved as false, so a restart doesn't erase promises made to other founders.
+	// A restore writes a cluster with one member. Forget that cluster, or each restored node would elect itself.
+	// Clearing Begun makes this happen only once, so that a restart during founding doesn't erase this node's promises
+	// to the other founders.
 	if m.state.Begun && m.cfg.Mode != formation.Single {
 		m.state.Durable, m.state.Begun = formation.Durable{Backup: m.state.Backup}, false
 	}
@@ -155,8 +156,8 @@ func (m *Member) recordFounders() error {
 func (m *Member) dropRestored() error {
 	m.runtime.Warn("this node takes the current data of the cluster instead of the restored data",
 		errors.New("a cluster that was founded from the same snapshot is already running"))
-	// A backup's index and term say nothing about this node's place in the cluster. With an empty log, the node gets
-	// a snapshot from the leader, and the current membership with it.
+	// Empty the log, because the backup's index and term don't show how much of the running cluster's log this node
+	// has. The leader then sends a snapshot, which includes the current membership.
 	if err := BeginLog(m.disk.Log, 0, 0, hardState(0, 0)); err != nil {
 		return err
 	}
