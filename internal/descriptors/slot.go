@@ -39,9 +39,9 @@ type Slot struct {
 // health probes and CLI commands.
 func spare(room int) int { return min(max(room/8, 16), room/2, 256) }
 
-// grace returns how long a connection may be idle before it may be closed to make room for another. With fewer file
-// descriptors that time is shorter, so that the backlog of a listener always drains at about a thousand connections a
-// second.
+// grace returns how long a connection may be idle before it may be closed to make room for another. The result is about
+// a millisecond per connection slot. So even if all slots are taken, about a thousand new connections a second can be
+// accepted.
 func grace(places int) time.Duration {
 	return min(max(time.Duration(places)*time.Millisecond, 20*time.Millisecond), 250*time.Millisecond)
 }
@@ -100,8 +100,9 @@ func (p *Pool) choose(kind Kind) *Slot {
 	places := p.room(kind)
 	newest := places
 	if kind == Client {
-		// Of the clients that have sent requests, only the newest may be evicted. Even if streams hold all regular
-		// slots, the earliest clients keep half of the slots that are reserved for short-lived connections.
+		// Protect established clients: among the connections that have sent a request, only the newest few may be
+		// closed. If streams occupy all regular slots, the other clients share the slots reserved for short-lived
+		// connections, and the older half of those is protected.
 		places = spare(places)
 		newest = min(places, max(p.slots[kind].Len()-p.streaming-places/2, 1))
 	}

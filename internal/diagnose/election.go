@@ -108,8 +108,9 @@ func lostData(s *State, p Peer) bool {
 	case p.Refusal == nil:
 		return false
 	case otherNodeThere(p):
-		// Assume data loss only if the node at p's address is a learner or is in no cluster. Another voter may just
-		// have swapped addresses with p, and an unknown member may belong to a cluster that works without this node.
+		// A different node responds at p's address. Take it for p with a wiped disk only if it is a learner or is in no
+		// cluster. A voter may just have swapped addresses with p, and an unknown member may belong to a cluster that
+		// works without this node.
 		there, _ := s.Membership.Member(p.Refusal.From.NodeID)
 		return p.Refusal.Member.IsZero() || there.Role == cluster.Learner
 	}

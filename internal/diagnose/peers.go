@@ -126,7 +126,8 @@ func whyRefused(s *State) (out []event.Reason) {
 		case r.Code == wire.RefusedNewGeneration: // this node is about to stop
 		case r.Code.TLS() && memberAddr: // whyPeers explains it
 		case r.Code == wire.RefusedTLSToken && s.Status.Self.WitnessToken != "":
-			// This is normal: a joining node dials its seeds before it has learned this witness's token.
+			// This node is a witness, and has refused a peer that lacks its witness token. Report nothing: a joining
+			// node dials all its seeds before it has learned that token from the cluster.
 		case r.Code.TLS():
 			out = append(out, About(0, r.Addr, TLSFailure(r.Code, r.Addr, r.Cause)))
 		case isMember && (r.Code == wire.RefusedNotMe || dialRefused): // the peer or whyPeers explains it

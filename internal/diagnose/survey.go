@@ -120,8 +120,8 @@ func (p pair) works() bool {
 	return (p.toB.works || !p.toB.known) && (p.toA.works || !p.toA.known)
 }
 
-// anyRefusal reports whether one of the two members refuses the other. Both members report
-// refusals themselves.
+// anyRefusal reports whether one of the members a and b refuses the other's connections, according to their reports in
+// seen.
 func anyRefusal(a, b cluster.NodeID, seen map[cluster.NodeID]*cluster.Reach) bool {
 	is := func(r *cluster.Reach, peer cluster.NodeID) bool {
 		if r == nil {

@@ -27,8 +27,8 @@ func CostOf(commands, bytes int) time.Duration {
 type Target struct {
 	Delay time.Duration
 	Bases int
-	// Growth is the largest factor by which the limit on in-flight commands may exceed the measured load. It keeps a
-	// few cheap commands from opening the log to a large burst of expensive ones.
+	// Growth caps the window at this multiple of the load that was in flight when the speed was measured. Without the
+	// cap, a few fast commands would suggest a high speed, and a large burst of slow ones would be admitted.
 	Growth int
 	// Least and Most are the minimum and the maximum size of the window, in the unit of [CostOf]. They override the
 	// measured speed. If Most is 0, there is no maximum.
@@ -55,8 +55,9 @@ const (
 //
 // The zero value is ready to use. A Window is not safe for concurrent use.
 type Window struct {
-	// Distance is a known lower bound on a command's latency, such as the round trip to distant voters. Without it, a
-	// busy window would have to shrink to one command to detect that the quorum has moved far away.
+	// Distance is a known lower bound on a command's latency, such as the round trip to distant voters. It lets the
+	// window tell network delay from overload. Otherwise the window would have to shrink to one command to measure that
+	// delay.
 	Distance time.Duration
 
 	used   time.Duration // by commands that were admitted in turn
@@ -123,7 +124,8 @@ func (w *Window) HasRoom(t Target) bool {
 	if w.current.load == 0 || w.used < t.Least {
 		return w.used < max(CostOf(t.Growth, 0), t.Least)
 	}
-	// Subtract the idle latency when sizing the window, because only the rest of the latency depends on the load.
+	// size returns the load that would just meet the latency target, by scaling the load measured in r. The latency of
+	// an idle cluster doesn't grow with the load, so it is subtracted from both the target and the measurement.
 	size := func(r round) float64 {
 		return float64(r.load) * min(float64(w.Time(t)-w.BaseTime())/float64(max(r.took-w.BaseTime(), 1)), float64(t.Growth))
 	}
@@ -138,8 +140,9 @@ func (w *Window) IsSmall() bool {
 	return float64(w.used)*float64(r.allLoad)*maxSlowdown < float64(r.load)*float64(r.took)
 }
 
-// hasMinimalRoom reports whether a command fits even if the window is at its minimum size. That size is one command, or
-// as much as [Window.TakeSpare] has admitted, so that those commands can't starve the queued ones.
+// hasMinimalRoom reports whether a queued command may be proposed however small the window is. That is the case if the
+// regular commands in flight cost no more than those that bypassed the queue through [Window.TakeSpare]. So one command
+// always fits, and the queue can't be starved.
 func (w *Window) hasMinimalRoom() bool { return w.used <= w.total-w.used }
 
 // Take reserves room for a command that is proposed at the time now, and stores the reservation in s. unapplied is the
@@ -197,15 +200,16 @@ func (w *Window) Measure(s Share, took time.Duration, ofClient bool) {
 	took, w.oldest = max(took, 1), s.Taken
 	r := &w.current
 	if s.load >= r.load {
-		// Use the age of the earlier in-flight commands if it exceeds took. Results are delivered in batches, so most
-		// of those commands may have been applied before this one was proposed, and took alone would overstate the
-		// speed.
+		// The speed is load divided by time, and the load includes the earlier commands in flight. So measure the time
+		// from when those were proposed, if that is longer. Results arrive in batches, so most of them may in fact have
+		// been applied before this command began, and dividing by took would overstate the speed.
 		r.load, r.took = s.load, max(took, s.loadAge)
 	}
 	commands := w.committed.commands - s.applied.commands
 	allLoad := max(CostOf(commands, w.committed.bytes-s.applied.bytes), s.load)
-	// Estimate the idle latency by subtracting the time spent on all members' commands. Even small ones may cost as
-	// much as this command. Each is sent, written and applied in sequence, which takes about twice its cost.
+	// Estimate an idle cluster's latency: subtract from took the time spent on all commands that were committed
+	// meanwhile. Only their sizes are known, so assume that they cost on average at least as much as this command.
+	// Double the cost, because a command is sent, written and applied one step after another.
 	alike := time.Duration(commands) * s.cost
 	base := max(took-2*max(allLoad, alike), 1)
 	allLoad = max(allLoad, min(alike, time.Duration(w.members)*s.load))
@@ -216,10 +220,11 @@ func (w *Window) Measure(s Share, took time.Duration, ofClient bool) {
 	w.base = min(w.base, took)
 }
 
-// endRound begins a new measurement round, and raises the estimated idle latency if the cluster has become slower.
+// endRound begins a new measurement round, and updates the estimate of an idle cluster's latency.
 //
-// A command that waited behind many others must not raise the estimate, or a longer log would justify a larger window.
-// If the estimate is too low, the windows of all members shrink until the load is light.
+// Only lightly loaded rounds may raise the estimate. Otherwise queuing delay would raise it, which would enlarge the
+// window and cause yet more queuing. An estimate that is too low corrects itself: it shrinks the windows of all members
+// until the load is light.
 func (w *Window) endRound() {
 	r := w.current
 	w.rounds, w.last, w.current = w.rounds+1, r, round{}

@@ -85,9 +85,9 @@ func (s *State) Encrypts() bool {
 type Command struct {
 	Version uint64 `json:"version"` // must equal State.Version, or the command is refused with ErrStale
 	Record  []byte `json:"record"`
-	// On enables or disables the backup journal. Switching it on or off empties the journal, and moves it to the
-	// position End.Next(Seed, revision). No entry has that position, so a restore detects that changes are missing. A
-	// migration from etcd empties the journal in the same way whenever it changes data.
+	// On enables or disables the backup journal. Changing it empties the journal, and skips one position: the journal
+	// continues from End.Next(Seed, revision). A restore sees that gap, and so knows that changes are missing. A
+	// migration from etcd leaves the same kind of gap whenever it changes data.
 	On   bool  `json:"on"`
 	Seed int64 `json:"seed,omitempty"`
 	// Trim removes the backup journal entries up to this sequence number. A value beyond State.End removes them all.
@@ -136,9 +136,11 @@ type View interface {
 	// Versions visits all key versions that are not compacted, sorted by key and then from newest to oldest. It returns
 	// their hash, which equals that of kv.Store.HashKV. progress may be nil.
 	Versions(ctx context.Context, visit func(etcdsnap.Change) error, progress func(percent int)) (hash uint32, err error)
-	// Entries calls entry for each backup journal entry with after < Seq <= through; all of them must exist. If change
-	// is not nil, it is called after each entry for the entry's key changes, in order. The store then starts to cache
-	// up to 48 MiB of new changes, until their entries are trimmed, so that the next call need not read the disk.
+	// Entries calls entry for each backup journal entry with after < Seq <= through. All these entries must exist.
+	//
+	// If change is not nil, Entries also calls it for each entry's puts and deletes, in order. Such a call makes the
+	// store cache up to 48 MiB of later puts and deletes until their entries are trimmed, so that the next call need
+	// not read the disk.
 	Entries(ctx context.Context, after, through uint64, entry func(*Entry) error, change func(etcdsnap.Change) error) error
 }
 
