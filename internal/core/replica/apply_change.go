@@ -54,7 +54,8 @@ func (r *Replica) applyConf(e *raftpb.Entry) error {
 	}
 	// Change raft's configuration at the same index as the membership, so that both agree in every snapshot.
 	r.conf = r.raft.ApplyConfChange(cc)
-	// A snapshot from before this index may not list a new member, whose raft would ignore it; see storage.Snapshot.
+	// Record the index of this configuration change for storage.Snapshot. An older snapshot doesn't list a member that
+	// the change has added, and raft ignores a snapshot that doesn't list its receiver.
 	r.storage.conf = e.GetIndex()
 	r.finishRemovals()
 	r.changes.finish(e.GetIndex())
@@ -66,9 +67,9 @@ func (r *Replica) applyConf(e *raftpb.Entry) error {
 // reports whether the change was applied.
 func (r *Replica) applyChange(index uint64, c wire.Change) bool {
 	m := &r.membership
-	// A caller repeats a request whose outcome is unknown, so a change may be in the log twice. Only the first copy
-	// counts: the second could undo a change that was made between them. A first copy is checked again at its place
-	// in the log, because an invalid configuration would make raft panic on every member.
+	// A change may be in the log twice, because callers retry requests. Skip the second entry, which could undo a
+	// change that was made in between. Otherwise validate the change against the current membership, because an invalid
+	// configuration would make raft panic on every member.
 	if _, ok := m.Outcome(c.Request); ok {
 		return false
 	}
@@ -106,8 +107,9 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 		s.Member = m.Admit(s.Member)
 		m.Size = cmp.Or(m.Size, s.Size)
 		r.witnesses.noteMembers()
-		// Record when this leader added the member. Only this leader can tell that the member has never responded; a
-		// later leader must assume that the member holds data.
+		// If this member leads, record when it added the new member, so that it can remove a new member that never
+		// responds. A later leader can't tell whether the member has ever responded, and must assume that it holds
+		// data.
 		if r.termStart > 0 {
 			r.peers.added[s.Member.ID] = r.tick
 		}
@@ -173,8 +175,8 @@ func (r *Replica) finishRemovals() {
 	var kept []cluster.Member
 	for _, m := range r.membership.Leaving {
 		if slices.Contains(slices.Concat(r.conf.GetVoters(), r.conf.GetVotersOutgoing(), r.conf.GetLearners()), uint64(m.ID)) {
-			// A quorum of the outgoing voters is still needed, and may depend on this member. It must stay reachable,
-			// and must not stop yet.
+			// The removed member is still in raft's configuration, so keep it running and reachable. During joint
+			// consensus, commits also need a quorum of the old voters, which may depend on this member.
 			kept = append(kept, m)
 			continue
 		}

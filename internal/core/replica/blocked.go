@@ -42,7 +42,8 @@ func (q *changes) serveBlocked() bool {
 		_, invalid := check(&q.membership, next.c)
 		if n := q.minCopies.setBy(next.c); n > 0 && n < q.minCopies.latest() && invalid == "" &&
 			q.propose(changeEntry(next.c)) == nil {
-			// The caller repeats its request, and gets the outcome once the entry is applied.
+			// The change is proposed but not applied, so respond that its outcome is unknown. The caller then retries,
+			// and gets the outcome once the entry is applied.
 			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: event.CodeWritesRefused, Reason: "the change is not applied yet"}
 		}
 		q.replyAll(next, reply)
@@ -91,7 +92,8 @@ func (c *copies) addEarlyJoiner(m cluster.Member) bool {
 	if slices.ContainsFunc(c.early, func(o cluster.Member) bool { return o.ID == m.ID }) {
 		return false
 	}
-	// A learner is in no quorum, so it doesn't matter that the other members don't know of it.
+	// Add the learner to this leader's raft without a log entry. The other members don't know of it, which is safe
+	// because a learner counts in no quorum.
 	c.changeLearner(raftpb.ConfChangeAddLearnerNode, m.ID)
 	c.early = append(c.early, m)
 	c.storage.conf = c.applied // like any new member, the node must begin with a snapshot that has the current users

@@ -20,13 +20,14 @@ func (p *peer) endRound(tick uint64, electionTicks int, match, last uint64) bool
 	case p.round == 0:
 		p.round, p.began = last, tick
 	case match >= p.round:
-		// A quick round means that the peer lacks at most the writes of one election timeout. As a voter, it would
-		// not hold up commits for longer than that.
+		// The peer has caught up if this round of replication took less than an election timeout. It then lacks only
+		// the entries written during that time, so as a voter it would not hold up commits for long.
 		p.caughtUp = tick-p.began < uint64(electionTicks)
 		p.round, p.began = last, tick
 		return true
 	case tick-p.began >= uint64(electionTicks):
-		// Don't wait for the round to end: a peer that has stopped storing entries would stay fit for promotion.
+		// This round of replication has already taken an election timeout, so mark the peer as lagging now. If the peer
+		// has stopped storing entries, the round never ends, and the peer would otherwise stay eligible for promotion.
 		p.caughtUp = false
 	}
 	return false

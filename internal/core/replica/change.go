@@ -81,9 +81,9 @@ func (q *changes) request(token uint64, c wire.Change) {
 // proposeNext proposes the next change, if none is in flight and no joint
 // configuration is in use.
 func (q *changes) proposeNext() {
-	// A change is planned against the applied membership, which is current only if the log holds no unapplied change.
-	// That needs the entries of earlier terms to be applied too. It also ensures that this leader has committed an
-	// entry of its term, so no uncommitted change of an earlier leader can return and form a disjoint quorum.
+	// Propose a membership change only after applying the previous change and the first entry of this term. The applied
+	// membership, from which the change is planned, is then up to date. And once an entry of this term is committed, an
+	// earlier leader's uncommitted change can't reappear and create a second, disjoint quorum.
 	for len(q.queue) > 0 && q.index == 0 && q.applied >= q.termStart && !q.joint() {
 		next := &q.queue[0]
 		c, reply := q.complete(next.c)
@@ -104,8 +104,8 @@ func (q *changes) proposeNext() {
 		if c.Request != next.c.Request { // a change that has to be made before the requested one
 			q.queue = slices.Insert(q.queue, 0, change{c: c})
 		}
-		// The caller gets no response yet: the next leader may overwrite the entry. changes.finish responds once it is
-		// applied.
+		// Remember the index of the proposed change, so that changes.finish can respond once it is applied. A response
+		// now would be too early, because the next leader may overwrite the entry.
 		q.index = q.last
 	}
 }
@@ -130,7 +130,8 @@ func (q *changes) finish(index uint64) {
 // Some requests need another change first, which complete returns under a new request ID: a voter is demoted before its
 // removal, and a learner is promoted before it gets the leadership.
 func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
-	// The request may have been queued while a copy from the previous leader was in the log, but not yet applied.
+	// If the request has been applied while it was queued, respond with its outcome. That happens when the caller
+	// retries a request that the previous leader had already put into the log.
 	if o, ok := q.membership.Outcome(c.Request); ok {
 		reply := outcomeReply(o)
 		return c, &reply
@@ -146,19 +147,21 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 		var refused *event.Reason
 		switch s.Op {
 		case wire.OpAdd:
-			// The node was added under another request ID, and has missed the response. The incarnation shows that it
-			// still has the same disk.
+			// If the node is already a member with the same data directory, report success. An earlier request with
+			// another ID has added it, and the response was lost.
 			if have, ok := q.membership.Member(s.Member.ID); ok && have.Incarnation == s.Member.Incarnation {
 				return c, &wire.ChangeReply{Status: wire.ChangeApplied, Index: q.applied}
 			}
-			// Don't propose an addition that can't be committed. A recovery from the lost quorum would apply the entry,
-			// and then remove the node for good.
+			// Don't propose to add a node while this leader has lost its connections to a quorum. The entry would stay
+			// uncommitted in the log. If an operator then recovered the cluster from this log, the node would be added,
+			// and at once removed for good along with the other members.
 			if q.links.quorumHungUp(q.membership.Voters()) {
 				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNoLeader,
 					Reason: "the leader has lost its connections to a quorum of the voters"}
 			}
-			// Put the number of voters into the entry. If each member counted them itself, a member that replays the
-			// log of an earlier release would get another cluster size than one that starts from a snapshot.
+			// Put the number of voters into the entry, which sets [cluster.Membership.Size] if that is still 0. Members
+			// must not count the voters when they apply an addition: one that replays the log of an earlier release
+			// would get a different Size than one that starts from a snapshot.
 			s.Size = len(q.membership.Voters())
 			c.Steps = q.namesakes.addSteps(s)
 		case wire.OpRemove:
@@ -170,8 +173,9 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: refused.Code, Reason: refused.Text}
 			}
 			if have, _ := q.membership.Member(s.Member.ID); refused == nil && have.Role == cluster.Voter {
-				// A removed member stops at once, while members that have not applied the change may need its vote. A
-				// demoted member keeps running. The request stays in the queue, and removes the learner afterwards.
+				// Remove a voter in two changes: demote it now, and leave the request queued to remove it as a learner.
+				// A voter that was removed directly would stop at once, although members that have not applied the
+				// removal may still need its vote.
 				c = q.planner.ownChange(demoteFirst(plan), c.Why)
 			} else {
 				c.Steps = steps(plan)
@@ -195,8 +199,9 @@ func (q *changes) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			return c, q.refusal(refused)
 		}
 	}
-	// Validate the setting min-copies here, on the leader only. If it were refused when the entry is applied, this
-	// member's policy would differ from that of a member of release 0.4.0, which accepts it.
+	// Validate the setting min-copies before proposing the change, rather than when it is applied. Members of release
+	// 0.4.0 apply the entry without this check, so refusing it at that point would leave the members with different
+	// policies.
 	if err := q.checkPolicy(c.Policy); err != nil {
 		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: q.applied, Code: event.CodeInvalid, Reason: err.Error()}
 	}
@@ -255,8 +260,8 @@ func demoteFirst(p membership.Change) membership.Change {
 // ownChange returns a membership change, with a new request ID, that this leader makes on its own initiative.
 func (pl *planner) ownChange(p membership.Change, why string) wire.Change {
 	pl.planned++
-	// A change whose request ID has an outcome is skipped, so the ID must be new. A term has one leader, and the
-	// counter restarts only with the term.
+	// The request ID must be unique, or the change would be skipped as a duplicate. The term and the counter make it
+	// unique: a term has one leader, which never resets the counter during that term.
 	request := fmt.Sprintf("plan-%s-%d-%d", pl.cfg.Self.ID, pl.basic.GetTerm(), pl.planned)
 	return wire.Change{Request: request, Steps: steps(p), Why: why}
 }
@@ -290,7 +295,8 @@ func changeEntry(c wire.Change) *raftpb.Entry {
 			cc.Changes = append(cc.Changes, confSingle(typ, uint64(s.Member.ID)))
 		}
 	}
-	// Raft would take a configuration change without steps as the request to leave a joint configuration.
+	// If no member's role changes, use a normal entry. Raft would take an empty configuration change as the request to
+	// leave a joint configuration.
 	if len(cc.Changes) == 0 {
 		return &raftpb.Entry{Data: wire.EncodeUpdate(c)}
 	}
@@ -309,8 +315,8 @@ func (q *changes) abandon() {
 		reply := wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotLeader,
 			Reason: "leadership was lost before the change was proposed"}
 		if i == 0 && q.index > 0 {
-			// The entry is in the log, and the next leader may commit it. A refusal would claim that it never
-			// happens.
+			// Report the outcome as unknown rather than refuse the change: its entry is in the log, and the next leader
+			// may still commit it.
 			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: "leadership_lost",
 				Reason: "leadership was lost before the change was decided"}
 		}

@@ -28,7 +28,8 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		if _, err := m.Policy.Edited(c.Policy); err != nil {
 			return event.CodeInvalid, err.Error()
 		}
-		// Members of earlier releases refuse a duration such as 7d. If this member accepted it, their policies would differ.
+		// Refuse durations that earlier releases can't parse, such as 7d. Members of those releases refuse the change,
+		// so accepting it here would leave the members with different policies.
 		if !maps.Equal(c.Policy, setting.Portable(c.Policy)) {
 			return event.CodeInvalid, "the member that got this request can't read the duration; write it as in 90s or 168h"
 		}
@@ -56,8 +57,8 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		}
 	}
 	for i, s := range c.Steps {
-		// Each step is checked against the membership before the change. That is valid only if no other step affects
-		// the same member.
+		// Refuse two steps for the same member. Each step is checked against the membership before the change, so the
+		// check of the second step would miss the effect of the first.
 		if slices.ContainsFunc(c.Steps[:i], func(o wire.Step) bool { return o.Member.ID == s.Member.ID }) {
 			return event.CodeInvalid, fmt.Sprintf("two steps for member %s", s.Member.ID)
 		}
@@ -111,8 +112,8 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 	}
 	switch {
 	case removed:
-		// Peers refuse a removed ID, and its node stops when it hears of the removal. If the ID were added again, a
-		// member that lags behind could stop the new member.
+		// Refuse any step for the ID of a removed member. If the ID were added again, a lagging peer could still tell
+		// the new member that it was removed, which would make the new member stop.
 		why = fmt.Sprintf("member %s (%s) was removed at index %d: an identity is never used again", id, tombstone.Name, tombstone.Index)
 	case !isMember && s.Op != wire.OpAdd:
 		why = unknown

@@ -65,8 +65,8 @@ func (d *degraded) update() {
 		if voters++; m.ID == d.cfg.Self.ID {
 			continue
 		}
-		// Commits wait for a skipped voter again only when it has nearly caught up. Otherwise they would stall
-		// throughout its catch-up.
+		// Decide whether commits should wait for this voter. A voter that was skipped because it failed or lagged stays
+		// skipped until it has nearly caught up. Otherwise commits would stall while it catches up.
 		pr, p := progress[m.ID], d.peers.known[m.ID]
 		written := max(d.basic.GetCommit(), d.released)
 		current := p != nil && (p.caughtUp || pr.Match >= written)
@@ -102,7 +102,8 @@ func (d *degraded) judgeCopies(voters int, lacking []cluster.NodeID) *cluster.De
 	case voters == 1 && d.lostCopies():
 		return &cluster.Degraded{Copies: 1}
 	}
-	// A witness may have confirmed the latest writes, which are then still on fewer disks.
+	// Even if new writes reach enough voters with data, earlier ones may have been committed with a witness's help.
+	// Report the cluster as degraded while the voters that have stored those writes are fewer than a quorum.
 	copies, needed, _ = d.countCopies(lacking)
 	if needed && d.witnesses.anyVotes() && (d.status != nil || len(d.skipped) == 0) {
 		return &cluster.Degraded{Copies: copies, Lacking: lacking}
@@ -135,7 +136,8 @@ func (ps *peers) holdsUpCommits(id cluster.NodeID, pr tracker.Progress) bool {
 	case l.down() && ps.tick-l.downAt >= crashTicks:
 		return true
 	case p == nil:
-		// A voter that was silent throughout the election gets less time. It is probably the previous leader.
+		// The voter has not responded to this leader yet. Give it an election timeout, or a third of that if it was
+		// also silent during the election, because it is then probably the failed previous leader.
 		led := ps.tick - ps.began
 		return led > timeout || led >= timeout/3 && !ps.witnesses.heardLately(id)
 	}
@@ -144,9 +146,9 @@ func (ps *peers) holdsUpCommits(id cluster.NodeID, pr tracker.Progress) bool {
 		ps.logHangs(id) > 0 || ps.stuckTicks(id, pr.Match) > 0
 }
 
-// countCopies reports whether the voters with data that are not absent need a witness for a quorum, and if so, how many
-// they are. possible reports whether they reach a quorum together with the responding witnesses. Each half of a joint
-// configuration needs a quorum.
+// countCopies checks whether the voters with data form a quorum without those listed in absent. If they don't, needed
+// is true, meaning that a witness is needed, and copies is their number. possible reports whether they form a quorum
+// together with the responding witnesses. Both halves of a joint configuration are checked.
 func (d *degraded) countCopies(absent []cluster.NodeID) (copies int, needed, possible bool) {
 	copies, possible = math.MaxInt, true
 	for _, voters := range [][]uint64{d.conf.GetVoters(), d.conf.GetVotersOutgoing()} {
@@ -159,7 +161,8 @@ func (d *degraded) countCopies(absent []cluster.NodeID) (copies int, needed, pos
 			}
 		}
 		if quorum := len(voters)/2 + 1; len(voters) > 0 && data < quorum {
-			// Use the witness only if it completes a quorum. Otherwise its log would get ahead and commit nothing.
+			// The voters with data are no quorum, so check whether the witness would complete one. If not, sending it
+			// entries would commit nothing, and would only put its log ahead of those of the absent voters.
 			copies, needed, possible = min(copies, data), true, possible && data+witness >= quorum
 		}
 	}
@@ -173,8 +176,8 @@ func (d *degraded) updateReleased(commitLimit uint64) uint64 {
 		return d.released
 	}
 	// Send the witness only entries that every working voter with data has stored, including this leader. Otherwise an
-	// entry could be committed on fewer disks than possible, or be on no disk after a crash. The witness would then
-	// refuse every candidate.
+	// entry could be committed on fewer disks than possible. Worse, a crash could leave the witness with the longest
+	// log, so that it would refuse its vote to every candidate.
 	stored := min(d.last, commitLimit)
 	for id, pr := range d.peers.progress() { // order-free: a minimum
 		if d.isVoter(id) && !d.witnesses.has(id) && !slices.Contains(d.skipped, id) {
@@ -194,8 +197,8 @@ func (d *degraded) set(now *cluster.Degraded) {
 	}
 	d.status = now
 	if d.refusesWrites() {
-		// Report the outcome of the commands in flight as unknown. They are committed once enough members have stored
-		// them, which may take long.
+		// Too few members work to store writes, so tell the callers of the commands in flight that the outcome is
+		// unknown. The commands may still be committed once enough members have stored them, but that may take long.
 		d.inFlight.abandon(math.MaxUint64)
 	}
 	if d.termStart > 0 && ((was == nil) != (now == nil) || now != nil && (was.Copies != now.Copies || was.Refused != now.Refused)) {
@@ -223,9 +226,9 @@ func (d *degraded) note(m *raftpb.Message) {
 	d.set(status)
 }
 
-// AvoidsWrites reports whether optional writes should be postponed. That is so while a witness stands in for an absent
-// voter that has missed no command in this term: after the next command, that voter could no longer be elected. See
-// [cluster.Status.AvoidWrites].
+// AvoidsWrites reports whether optional writes should be postponed. It is true while a witness stands in for an absent
+// voter that has missed no command in this term. That voter could still be elected if the leader failed, but not once
+// it has missed a write. See [cluster.Status.AvoidWrites].
 func (r *Replica) AvoidsWrites() bool {
 	d := &r.degraded
 	return r.degraded.witnessStandsIn() && (d.status == nil || r.outline.firstCommand(d.whole, r.last) == 0)

@@ -63,8 +63,9 @@ func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
 		stored.Extend(wire.TermSpan{First: first, Last: first + n - 1, Term: term})
 		first += n
 	}
-	// A log that has dropped its last record may again end in entries which that record had overwritten. They are not
-	// committed, so use the earlier summary only as far as the log agrees with it.
+	// Use the saved summary of the log's terms only up to the first index at which the stored log differs. They can
+	// differ if the log's last record was dropped as damaged: the uncommitted entries that this record had overwritten
+	// then reappear.
 	if index := earlier.DiffersAt(stored); index > base {
 		earlier = earlier.Through(index - 1)
 	} else if index > 0 {
@@ -75,8 +76,9 @@ func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
 		x.Leader = earlier.LeaderOf(x.Term)
 		s.Extend(x)
 	}
-	// Take the highest of three lower bounds of the commit index; only applied entries are compacted or saved in a
-	// summary. If the value were too high, an ordinary overwrite of entries would look like lost writes.
+	// Three indexes are known to be committed: the last compacted entry, the end of the saved summary, and the commit
+	// index in the HardState. Take the highest. The result must never be too high, or a leader that overwrites
+	// uncommitted entries would seem to have lost committed ones.
 	s.Commit = min(max(base, earlier.Through(last).Last().Last, log.HardState().GetCommit()), last)
 	return s
 }
@@ -101,15 +103,16 @@ func (t *terms) record(rd raft.Ready) {
 		if t.leader.Commit >= t.own.Commit {
 			t.own = t.leader // it describes the entries in the snapshot
 		}
-		// The snapshot replaces the log. Uncommitted entries may differ from those in the snapshot, so their terms
-		// must not stay in the summary below the new commit index.
+		// A snapshot replaces the log, so drop the uncommitted entries from the summary of the log's terms. The
+		// snapshot may cover different entries at those indexes, and the old terms would then wrongly count as
+		// committed.
 		if t.own = t.own.Committed().Through(meta.GetIndex()); t.own.Last().Term > meta.GetTerm() {
 			t.own = wire.LogSummary{}
 		}
 		t.extend(meta.GetIndex(), meta.GetTerm())
 	}
-	// A new leader overwrites uncommitted entries. Drop their terms before the commit index passes them, or this
-	// member would seem to contradict its leader.
+	// If the new entries overwrite uncommitted ones, drop the old entries from the summary of the log's terms.
+	// Otherwise they would later count as committed, and this member's log would seem to contradict the leader's.
 	if len(rd.Entries) > 0 && rd.Entries[0].GetIndex() <= t.own.Last().Last {
 		t.own = t.own.Through(rd.Entries[0].GetIndex() - 1)
 	}
@@ -124,8 +127,9 @@ func (t *terms) extend(index, term uint64) {
 	switch {
 	case term == t.own.Last().Term:
 	case term == t.led:
-		// A leader whose disk was put back can win the same term twice. Index and term then no longer identify an
-		// entry, so the summary also names the process that led the term.
+		// This member has led the term, so record the ID of this process with it. A member whose disk was rolled back
+		// can win the same term again, and write different entries at the same indexes. The process ID tells them
+		// apart.
 		span.Leader = t.cfg.Process
 	default:
 		span.Leader = t.leader.LeaderOf(term)
@@ -150,8 +154,8 @@ func (t *terms) admit(m *raftpb.Message) bool {
 	case m.GetTerm() < t.basic.GetTerm():
 		return true // raft ignores the content
 	case typ == raftpb.MsgApp, typ == raftpb.MsgSnap, typ == raftpb.MsgReadIndexResp:
-		// Each of these messages makes this member rely on the leader's log. A read index counts too: if the leader
-		// has lost committed writes, its indexes refer to another history than the one applied here.
+		// Before accepting entries, a snapshot or a read index, check that the leader has lost no committed entries. If
+		// it has, even its read index is unsafe, because it refers to a log that differs from this member's.
 		return t.admitLeader(m)
 	case isAck(m) && t.termStart > 0 && m.GetTerm() == t.basic.GetTerm():
 		return t.admitAck(m)
@@ -170,13 +174,15 @@ func (t *terms) admitLeader(m *raftpb.Message) bool {
 		return true // the usual case, which needs no allocation
 	}
 	theirs, complete := leaderLog(m)
-	// Every leader has all entries that were committed before its term (Raft thesis, section 3.6). If this one
-	// doesn't, raft must not respond: the leader would count the response as a copy of its own, different entries.
+	// Drop the message if the leader lacks entries that this member has committed, which Raft assumes to be impossible
+	// (Raft thesis, section 3.6). Raft would acknowledge those indexes, and the leader would wrongly conclude that this
+	// member stores the leader's own entries there.
 	if proven := t.own.Contradicts(theirs); proven || t.own.Committed().DiffersAt(theirs) > 0 {
 		t.distrust(m, theirs, proven)
 		return false
 	}
-	// Save the leader's log summary only now that it is checked. It replaces this member's if a snapshot follows.
+	// The leader's log has passed the check, so keep the summary of its terms. If the leader sends a snapshot, this
+	// member needs that summary to know the terms of the entries that the snapshot covers.
 	if complete {
 		t.leader = theirs
 		for i, x := range t.own.Spans {
@@ -214,18 +220,21 @@ func leaderLog(m *raftpb.Message) (s wire.LogSummary, complete bool) {
 	return s, false
 }
 
-// admitAck checks that a follower acknowledges no more than this leader has. A follower of an
-// earlier release doesn't check its leader, and responds with its commit index.
+// admitAck reports whether the index that a follower acknowledges in m is within this leader's log. It may not be if
+// this leader has lost committed entries: a follower of an earlier release doesn't notice that loss, and responds with
+// its own commit index.
 func (t *terms) admitAck(m *raftpb.Message) bool {
 	index := m.GetIndex()
-	// A leader's log never shrinks within its term. Raft would take a higher index as the follower's match index, and
-	// then count the follower for future entries that it has never received.
+	// Accept the acknowledgement only if its index is within this leader's log, which never shrinks during a term. Raft
+	// would take a higher index as the follower's match index, and would then assume that the follower has stored
+	// entries that it has never received.
 	if index <= t.last {
 		t.matched[cluster.NodeID(m.GetFrom())] = true
 		return true
 	}
-	// The term of the acknowledged entry is unknown. Assume one below this leader's, so that the follower's log
-	// counts as the original; see [wire.LogSummary.Supersedes].
+	// The follower has committed an entry beyond this leader's log, so report a conflict. m doesn't give the entry's
+	// term. Assume the term before this leader's, so that [wire.LogSummary.Supersedes] treats the follower's log as the
+	// original.
 	span := wire.TermSpan{First: index, Last: index, Term: m.GetTerm() - 1}
 	t.distrust(m, wire.LogSummary{Commit: index, Spans: []wire.TermSpan{span}}, t.leads())
 	return false
@@ -243,13 +252,14 @@ func (t *terms) lacksAcknowledged(m *raftpb.Message) bool {
 	heartbeat := m.GetType() == raftpb.MsgHeartbeat && m.GetTerm() >= t.basic.GetTerm()
 	switch {
 	case heartbeat && m.GetCommit() > t.last:
-		// The leader still counts this member's copy of the missing entries. If the member went on, its vote could
-		// elect a leader that lacks them.
+		// A heartbeat's commit index never exceeds what this member has acknowledged, so this member has lost entries.
+		// It must not continue: the leader believes that it has them, and its vote could elect a leader that lacks
+		// them.
 		t.out.LostEntries = &LostEntries{Leader: leader, Acked: m.GetCommit(), Last: t.last}
 		return true
 	case heartbeat && m.GetCommit() > t.basic.GetCommit() && m.GetTerm() != t.own.Last().Term:
-		// Let the heartbeat reset the election timer, but commit nothing. The next append shows whether the log
-		// matches.
+		// This member's log doesn't end in the leader's term, so it may differ from the leader's log. Ignore the
+		// heartbeat's commit index, but let the heartbeat reset the election timer. The next append compares the logs.
 		t.acked, m.Commit = ack{m.GetTerm(), m.GetCommit()}, new(t.basic.GetCommit())
 	case m.GetType() == raftpb.MsgApp && m.GetTerm() == t.acked.term && m.GetTerm() >= t.basic.GetTerm() && m.GetIndex() <= t.acked.index:
 		// This member has acknowledged the leader's entry at this index. Another term there means that the disk has
@@ -292,8 +302,9 @@ func (r *Replica) Halt() {
 	if r.terms.halted {
 		return
 	}
-	// Also cancel an early election, and drop a waiting snapshot, because neither checks the halted flag. The snapshot
-	// would replace the log, which may have the last copy of writes that the leader has lost.
+	// Set the halted flag. Also cancel an early election and drop a snapshot that waits to be installed, because
+	// neither checks that flag. Installing the snapshot would discard this member's log, which may hold the only copy
+	// of writes that the leader has lost.
 	r.terms.halted, r.failover.attempt, r.heldSnapshot = true, attempt{}, nil
 	now := r.raft.BasicStatus()
 	if now.RaftState == raft.StateFollower {

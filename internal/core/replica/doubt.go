@@ -103,19 +103,20 @@ func (d *doubts) watch() {
 	if !d.inDoubt() || d.ending {
 		return
 	}
-	// Put FirstSeq, which differs in each process, into the request ID, so that an entry from before the restart
-	// doesn't count.
+	// Make the request ID unique to this process by including FirstSeq, which differs after each restart. An entry that
+	// was requested before the restart would not prove that the log is complete now.
 	request := fmt.Sprint(DoubtRequestPrefix(d.cfg.Self.ID), d.cfg.FirstSeq)
 	if _, applied := d.membership.Outcome(request); applied {
 		d.ending = true
-		// Record that the log is complete. This member's votes carry a warning until that write is synced.
+		// Record on disk that the log again has every entry that this member has acknowledged. Until that write is
+		// synced, this member's votes still warn candidates that its log may be incomplete.
 		d.out.Append = append(d.out.Append, Append{Sync: true, EndDoubt: true})
 		return
 	}
 	if self, ok := d.membership.Member(d.cfg.Self.ID); ok && d.basic.Lead != raft.None && d.tick >= d.nextAsk {
 		d.nextAsk = d.tick + uint64(d.cfg.ElectionTicks)
-		// The entry is an update of this member that changes nothing. A leader of an earlier release accepts that
-		// too.
+		// To make the leader append a new entry, request a membership update of this member that changes nothing.
+		// Leaders of earlier releases understand that request too.
 		d.out.OwnChanges = append(d.out.OwnChanges, wire.Change{
 			Request: request,
 			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: self.Renewed(d.cfg.Self)}},
@@ -135,8 +136,9 @@ func (d *doubts) markVote(m *raftpb.Message) {
 	if !d.inDoubt() || typ != raftpb.MsgPreVote && (!grants || d.covered[m.GetTo()] == m.GetTerm()) {
 		return
 	}
-	// Mark even this member's vote for itself. Otherwise, of three voters, this member and one that never got the lost
-	// entry could elect a leader, which would overwrite the entry on the third.
+	// Add the warning that this member's log may be incomplete, even to its vote for itself. Suppose that voters A and
+	// B have committed an entry without C, and that A has lost it. If A counted its own vote, A and C could elect A,
+	// which would overwrite the entry on B.
 	encodeVoteMark(m, d.own.mark())
 }
 
@@ -147,8 +149,9 @@ func (r *Replica) stepRaft(m *raftpb.Message) {
 	case typ == raftpb.MsgVote || typ == raftpb.MsgPreVote:
 		r.doubts.noteVoteRequest(m)
 	case (typ == raftpb.MsgVoteResp || typ == raftpb.MsgPreVoteResp) && !m.GetReject():
-		// Count no votes until the latest recovery from a lost quorum is applied. The members that are catching up with
-		// the recovered cluster may still be a quorum of the old voters, and must not elect a leader.
+		// Ignore votes until this member has applied the latest recovery from a lost quorum. Until then it uses the old
+		// set of voters. Other members that are also catching up may form a quorum of that set, and could elect a
+		// second leader.
 		if r.membership.Generation >= r.cfg.Generation {
 			r.doubts.countGrant(m)
 		}
@@ -162,8 +165,9 @@ func (r *Replica) stepRaft(m *raftpb.Message) {
 func (d *doubts) noteVoteRequest(m *raftpb.Message) {
 	if d.inDoubt() {
 		delete(d.covered, m.GetFrom())
-		// This is Raft's election restriction, applied to the longest log that this member can have had. A candidate
-		// that passes it would have got the vote without the damage too.
+		// This member may have lost the end of its log, so compare the candidate's log with the longest log that this
+		// member can have had. A candidate that is at least as up to date would have got the vote without the loss too,
+		// so the vote can count as an ordinary one.
 		if cmp.Or(cmp.Compare(m.GetLogTerm(), d.own.Term), cmp.Compare(m.GetIndex(), d.own.Index)) >= 0 {
 			d.covered[m.GetFrom()] = m.GetTerm()
 		}
@@ -251,13 +255,16 @@ func (d *doubts) mayCountDoubtful(voters []uint64) bool {
 	quorum := len(voters)/2 + 1
 	overlap := quorum // how many of these voters have each committed entry
 	if len(d.confs) > 0 {
-		// A pending configuration may already be in use. Its quorums are only known to intersect those of this one.
+		// The log holds an unapplied configuration change, so entries may have been committed by a quorum of the new
+		// voters. That quorum intersects every quorum of the current voters, which guarantees only this many copies
+		// among them.
 		overlap = len(voters) - quorum + 1
 	}
 	all := count[sureVote]+count[tornVote]+count[damagedVote] == len(voters)
-	// A committed entry is missing on at most len(voters)-overlap voters. If more voters than that have voted without
-	// doubt about their logs, one of them has the entry (rule 1). If as many as overlap logs are damaged, they may have
-	// held all copies of the entry, and only an operator may accept that loss (rule 2).
+	// Each committed entry was stored by at least overlap voters. Rule 1: if more than len(voters)-overlap votes are
+	// free of doubt about the voter's log, one of those voters has the entry. Rule 2: if all voters have voted and
+	// fewer than overlap logs are damaged, the damage can't have destroyed every copy. Otherwise the entry may be lost,
+	// which only an operator may accept.
 	return len(voters) == 0 || count[sureVote] > len(voters)-overlap || all && count[damagedVote] < overlap
 }
 

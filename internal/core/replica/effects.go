@@ -49,8 +49,8 @@ type Outgoing struct {
 type Append struct {
 	Entries   []*raftpb.Entry
 	HardState *raftpb.HardState // nil if unchanged
-	// Snapshot, if not nil, replaces the whole log. The state machine must be
-	// restored from it before the job is done.
+	// Snapshot, if not nil, replaces the whole log. The caller must restore the state machine from it before passing
+	// this Append to [Replica.Appended].
 	Snapshot *raftpb.Snapshot
 	Sync     bool       // the job must be durable before it is done
 	Durable  []Outgoing // messages to send when the job is done

@@ -128,8 +128,8 @@ type votes struct {
 	until   uint64 // tick until which the votes of other members are expected
 }
 
-// maxVoteTimeouts limits how long the election timer stays paused after this member has stored a vote, in election
-// timeouts. The other votes may never come, because a request may have been lost.
+// maxVoteTimeouts limits, in election timeouts, how long this member pauses its election timer while the other voters
+// write their votes to disk. Without a limit, a lost vote request could stall the election.
 const maxVoteTimeouts = 10
 
 // votesPending reports whether this member is writing a vote to disk, or did so a

@@ -34,8 +34,8 @@ import (
 // that raft leaves to its user, and the messages that muster builds in raft's place. Package wire defines the Data of
 // normal entries.
 
-// While writes are on fewer disks than usual, the RejectHint of appends and heartbeats is the number of those disks
-// times hintCopies, plus the other three flags.
+// While writes are on fewer disks than usual, the leader says so in the RejectHint field of appends and heartbeats. The
+// three low bits are the flags below. The bits from hintCopies up hold the number of disks.
 const (
 	hintLacking        = 1 << iota // the receiver may lack acknowledged writes
 	hintRefused                    // the leader refuses writes

@@ -105,11 +105,12 @@ func (f *failover) linkChanged(id cluster.NodeID, e wire.LinkEvent) {
 	switch e {
 	case wire.PeerConnected:
 		l.open++
-		// Restart the wait for an early election. This member's own port may have been unreachable until now, so a
-		// working leader has had no chance to connect.
+		// A peer has connected, so this member's own port may have been unreachable until now. A leader that seems to
+		// have crashed may just have been unable to connect. Give it time by restarting the wait for an early election.
 		f.waitAgain()
 	case wire.PeerHungUp, wire.PeerTimedOut:
-		// A timeout is no sign of a crash: behind a partition the leader may be running.
+		// Record whether the peer has closed the connection itself, which suggests that it has crashed. A timeout
+		// doesn't suggest that, because the peer may still be running behind a partition.
 		l.open, l.hungUp = l.open-1, e == wire.PeerHungUp
 	case wire.DialRefused, wire.DialAnswered:
 		l.refused = e == wire.DialRefused
@@ -197,7 +198,8 @@ func (f *failover) step() {
 	if f.waited++; f.waited < waitSteps {
 		return
 	}
-	// Raft ignores requests for votes while it has heard from a leader within the election timeout.
+	// Make raft forget the crashed leader. Otherwise it would ignore requests for votes until an election timeout has
+	// passed since that leader's last message.
 	if now.Lead != raft.None {
 		_ = f.raft.ForgetLeader() // never fails on a follower
 	}
@@ -231,8 +233,9 @@ func (f *failover) successors() []cluster.NodeID {
 	return ids
 }
 
-// mayCampaignEarly reports whether this member can campaign without disturbing an election in progress. Once the term
-// has risen, only a rejected candidate tries again, and only after the voters have had time to store their votes.
+// mayCampaignEarly reports whether this member can campaign without disturbing an election in progress. If the term has
+// risen since the leader crashed, an election has begun. This member then campaigns only if it was rejected as a
+// candidate in that term, and the voters have had time to store their votes.
 func (f *failover) mayCampaignEarly(now raft.BasicStatus) bool {
 	if f.pause > 0 || f.workers.delaysCampaign() {
 		return false

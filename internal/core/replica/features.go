@@ -9,13 +9,14 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// checkRequirement refuses a change that makes a feature required, unless every member has recorded that feature in
-// its data directory. A member that joined after the others recorded it may run a release without the feature.
+// checkRequirement refuses a change that makes a feature required, unless every current member has recorded that
+// feature in its data directory. This catches a member that joined after the others were asked to record the feature,
+// and whose release may lack it.
 func checkRequirement(m *cluster.Membership, c wire.Change) (code, why string) {
 	if len(c.Steps)+len(c.Policy) > 0 || c.Keyring != nil {
 		return event.CodeInvalid, "a change that requires a feature can't change anything else"
 	}
-	// Learners count too: they apply the same commands as voters.
+	// Every member must support the feature, including learners, because they apply the same commands as voters.
 	for _, mem := range m.Members {
 		if !slices.Contains(c.Require.RecordedBy, mem.ID) {
 			return wire.CodeNotRecorded, fmt.Sprintf("member %s has not recorded the feature %q", mem.Name, c.Require.Feature)

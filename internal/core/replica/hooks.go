@@ -13,8 +13,8 @@ import (
 // Step handles a raft message from a peer. The caller has checked that the message comes
 // from the node in From, is for this member, and that both are in the same cluster.
 func (r *Replica) Step(m *raftpb.Message) {
-	// 1. Filter a witness's message first, because a witness is not trusted. Step 3 could otherwise halt this member
-	// for a false acknowledgement.
+	// 1. Filter messages from a witness first, because a witness is not trusted. Otherwise a false acknowledgement
+	// could make step 3 conclude that this member has lost entries, and halt it.
 	from := cluster.NodeID(m.GetFrom())
 	if f := r.witnesses.feeds[from]; f != nil {
 		if m = r.witnessCheck.filter(m, f); m == nil {
@@ -28,9 +28,9 @@ func (r *Replica) Step(m *raftpb.Message) {
 		return
 	}
 
-	// 2. Convert votes and snapshots to the form that raft expects. Before step 1, that could lose a witness's commit
-	// index. After step 3, a vote that was sent as a rejection would count against an early election, and a snapshot
-	// that waits for the applier would stay unconverted.
+	// 2. Convert votes and snapshots to the form that raft expects. This must follow step 1, because the conversion
+	// could lose the commit index in a witness's message. It must precede step 3, which would take a granted vote that
+	// is encoded as a rejection for a real rejection, and may set a snapshot aside without converting it.
 	m = unwrapVote(withReceiver(m))
 
 	// 3. Drop the messages that raft must not see. If step 4 recorded them, their sender would count as working.
@@ -52,14 +52,15 @@ func (r *Replica) Step(m *raftpb.Message) {
 	r.degraded.note(m)
 	r.witnessCheck.takeOffer(m)
 
-	// 5. Pass the message to raft, except a read that this leader confirms itself, and a distant learner's repeated
-	// heartbeat response. If that response were dropped before step 4, the learner would seem silent.
+	// 5. Pass the message to raft, with two exceptions: a ReadIndex request that this leader confirms without raft, and
+	// a repeated heartbeat response from a distant learner. That response is dropped only now, so that step 4 still
+	// records that the learner is alive.
 	if m.GetType() == raftpb.MsgReadIndex && r.reads.confirm(m) || r.peers.repeatsProbe(m) {
 		return
 	}
 	r.stepRaft(m)
 
-	// 6. React to the pre-vote or the acknowledgement that step 5 has counted. Any earlier, these calls would miss it.
+	// 6. Do the work that depends on raft having counted this pre-vote or acknowledgement, which it did in step 5.
 	if held := r.witnessCheck.releaseRejection(m); held != nil {
 		r.Step(held)
 	}
@@ -75,8 +76,9 @@ func (r *Replica) Step(m *raftpb.Message) {
 func (r *Replica) admit(m *raftpb.Message) bool {
 	switch {
 	case !r.terms.admit(m), r.terms.lacksAcknowledged(m), r.peers.rejectsMatched(m):
-		// Raft assumes that no disk loses synced entries. These checks for such a loss come first, because a snapshot
-		// that is held below later goes to raft unchecked.
+		// Drop a message which suggests that a disk has lost synced entries, because raft assumes that this never
+		// happens. This case must come first: a later case sets snapshots aside, and they then reach raft without
+		// further checks.
 		if r.out.Diverged != nil {
 			r.Halt()
 		}
@@ -91,7 +93,8 @@ func (r *Replica) admit(m *raftpb.Message) bool {
 		r.heldSnapshot = m
 		return false
 	}
-	// Call failover.admit last. It takes a leader's message as proof that the leader works, which a refused one isn't.
+	// Call failover.admit last, because it takes any message from the leader as proof that the leader works. A message
+	// that another check refuses must not count as such proof.
 	return !r.refusesLeadership(m) && r.failover.admit(m)
 }
 
@@ -120,8 +123,8 @@ func (r *Replica) Tick() {
 	r.pace.watch()
 	r.outline.trim(r.applied)
 
-	// 3. Check the log writer and the applier before acting on a stall. The check discounts the time spent on
-	// installing a snapshot.
+	// 3. Update whether the log writer or the state machine has stalled, before a stalled leader hands over leadership
+	// below. Otherwise the time spent on installing a snapshot could count as a stall.
 	r.workers.watch()
 	if r.termStart > 0 {
 		r.transfers.handOverIfStalled()
@@ -142,7 +145,8 @@ func (r *Replica) Tick() {
 func (r *Replica) prepare(m *raftpb.Message) bool {
 	switch {
 	case r.witnesses.withholds(m, r.degraded.needsWitness):
-		// Raft's appends and snapshots would give a witness the data. witnesses.feed sends others in their place.
+		// Drop raft's appends and snapshots for a witness, which must not get the data. witnesses.feed sends it
+		// versions without the data instead.
 		return false
 	case !r.witnesses.has(cluster.NodeID(m.GetTo())) && r.peers.repeatsHeartbeat(m):
 		return false
