@@ -189,8 +189,9 @@ func (f *Formation) checkAccept(r wire.Accept) (code, why string) {
 // proposal that this node has accepted, the node becomes a member. Otherwise it
 // refuses.
 func (f *Formation) handleCommit(r wire.Commit) wire.CommitReply {
-	// Commit only the currently accepted proposal. A delayed Commit for an earlier one could give both proposals a
-	// majority of running founders; see rule R1 in docs/internals/formation-protocol.md.
+	// Commit only the founding proposal that this node has accepted last. If it followed a delayed Commit for an
+	// earlier proposal, both proposals could end up as clusters with a quorum; see rule R1 in
+	// docs/internals/formation-protocol.md.
 	if f.d.Stage != wire.Accepted || f.genesisUnreadable() || !bytes.Equal(r.Genesis, f.d.Genesis) {
 		return wire.CommitReply{Code: codeNotAccepted, Refused: "this node has not accepted that genesis"}
 	}

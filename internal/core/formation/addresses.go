@@ -52,10 +52,12 @@ func (f *Formation) silent(p *peer) bool {
 	case p.live, p.self, p.unanswered(), p.addr == f.cfg.Self.PeerAddr, f.isAlias(p.addr):
 		return false
 	case p.refusal != nil:
-		// A refusal identifies the peer, unless the peer was too busy to examine the connection. See recordRefusal.
+		// The peer has refused the connection. A refusal normally shows whether its sender is in a cluster (see
+		// recordRefusal). The exception is a peer that was too busy to identify itself, which counts as silent.
 		return p.refusal.From.NodeID == 0 && p.refusal.Code != wire.RefusedCluster
 	case p.closed:
-		// The peer's process has stopped. Ignore it only if it was last seen in no cluster: a member may be restarting.
+		// Nothing listens on the peer's port. The peer may be a member that is restarting, so it counts as silent,
+		// unless it was in no cluster when it last responded.
 		return p.hello.Stage != wire.Blank && p.hello.Stage != wire.Promised
 	}
 	return true

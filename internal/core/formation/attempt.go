@@ -110,10 +110,9 @@ func (f *Formation) resetWaits(q requestKind) {
 	}
 }
 
-// attemptOutdated reports whether the founders have changed since the current founding attempt began. Once the founders
-// are fixed, it checks only whether a node with another data directory or role has responded at a founder's address.
-// They are always fixed in Static mode, and otherwise from the Accept round on. Until then, it selects the founders
-// again and compares the two lists.
+// attemptOutdated reports whether the founders have changed since the current attempt to found a cluster began. In
+// Static mode, or once the Accept round has begun, that means that a node with another data directory or role has
+// responded at a founder's address. Otherwise it means that selecting the founders again gives a different list.
 func (f *Formation) attemptOutdated() bool {
 	if f.cfg.Mode != Static && f.attempt.genesis == nil {
 		now, _ := f.founders()
@@ -175,7 +174,8 @@ func (f *Formation) handlePromise(from cluster.Incarnation, r wire.Promise) {
 	}
 	t.genesis = raw
 	clear(t.answered)
-	// This node's promise is still t.ballot, because a higher one would have ended the attempt.
+	// Accept the proposal on this node too. That breaks no promise: if this node had promised a higher ballot than
+	// t.ballot, it would have ended this attempt.
 	f.recordAccept(t.ballot, raw)
 	f.resetWaits(acceptRequest)
 	f.handleAcceptReply(f.cfg.Self.Incarnation, wire.AcceptReply{Ballot: t.ballot})
@@ -190,8 +190,8 @@ func (f *Formation) handleAcceptReply(from cluster.Incarnation, r wire.AcceptRep
 		return
 	}
 	t.answered[i] = true
-	// The cluster starts only when the genesis record is on every founder's disk. Any one disk that survives then
-	// prevents a second cluster.
+	// Wait until every founder has saved the genesis record, the list of the cluster's first members. As long as one of
+	// these disks survives, its node refuses to found a second cluster.
 	if slices.Contains(t.answered, false) {
 		return
 	}
@@ -224,7 +224,8 @@ func (f *Formation) founderIndex(from cluster.Incarnation, b wire.Ballot, code s
 		f.preempted++
 		return -1
 	case code != "" || b != t.ballot:
-		// Ignore refusals, and delayed responses to an earlier ballot: the founder may have accepted a proposal since.
+		// Ignore a refusal. Also ignore a delayed response to an earlier ballot: it would not mention a proposal that
+		// the founder has accepted since.
 		return -1
 	}
 	return i
@@ -253,7 +254,8 @@ func (f *Formation) chooseGenesis() ([]byte, bool) {
 			continue
 		}
 		if founders := f.blockingFounders(old); err != nil || founders != nil {
-			// A cluster may have been founded from the old genesis record. A new one would found a second cluster.
+			// Give up this attempt: a cluster may have been founded from the proposal that was accepted earlier, so a
+			// new proposal could found a second cluster.
 			blocking := &wire.Genesis{Founders: founders, Instead: append(old.Instead, old.Founders)}
 			f.blocked = &blocked{founders: t.founders, reported: foundersOf(t.reported), genesis: blocking, abandoned: f.abandoned(raw)}
 			return nil, false
@@ -303,15 +305,17 @@ func foundersOf(geneses [][]byte) (all []wire.Identity) {
 // together with a founder that seemed lost but had only moved.
 func (f *Formation) blockingFounders(old wire.Genesis) []wire.Identity {
 	for _, founders := range slices.Concat(old.Instead, [][]wire.Identity{old.Founders}) {
-		// If a majority of the old proposal's voters is missing, they may be running as a cluster. A minority can't: it
-		// needs a present founder for a quorum, and that founder ignores the old proposal after accepting the new one.
+		// Keep the old founding proposal if a majority of its voters take no part in this attempt: they may be running
+		// as a cluster. A minority would need one of this attempt's founders for a quorum, and those founders ignore
+		// the old proposal once they have accepted the new one.
 		if voters := wire.FirstVoters(founders); len(missing(voters, f.attempt.founders)) >= len(voters)/2+1 {
 			return founders
 		}
 	}
 	if f.cfg.Mode == fromBackup {
-		// The old proposal may be discarded: restoredFounders has checked that its missing founders were replaced. If
-		// no founder is missing, the founders differ because another restored node has appeared.
+		// Nodes restored from a backup may discard the old founding proposal without further checks. Either it names
+		// founders that are now missing, and restoredFounders has verified that other nodes replaced them, or it only
+		// lacks a restored node that has appeared since.
 		return nil
 	}
 	gone := missing(old.Founders, f.attempt.founders)

@@ -42,8 +42,9 @@ func (f *Formation) provenGenesis() []byte {
 			// all founders have accepted the proposal, so proceed as if a Commit had arrived.
 			return f.d.Genesis
 		case dead && p.namesSelf && !f.abandoned(p.genesis):
-			// Return to the peer's proposal, which this node accepted before its current one. This is safe only because
-			// the current proposal can never be committed (rule R2 in docs/internals/formation-protocol.md).
+			// The peer's cluster was founded from a proposal that this node accepted before its current one, so start
+			// as a founder of that cluster. This is safe only because the current proposal can never be committed (rule
+			// R2 in docs/internals/formation-protocol.md).
 			return p.genesis
 		}
 	}

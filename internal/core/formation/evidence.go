@@ -74,8 +74,9 @@ func (f *Formation) recordRefusal(addr string, r *wire.Refusal) {
 		// The peer has a different cluster name, so it is no evidence that this node's cluster exists.
 		f.dropEvidence(addr)
 	case !r.Member.IsZero(), r.Revoked:
-		// Only a member sends such a refusal, so a cluster exists and the refused nodes must not found a second one. A
-		// restored node keeps the evidence in memory only: removing saved evidence would mean wiping the restored data.
+		// The refusal comes from a member, so a cluster exists. Record that, so that this node founds no second one. A
+		// node restored from a backup records it in memory only: to clear it from the disk, the operator would have to
+		// wipe the restored data.
 		f.addEvidence(e, f.d.Backup == "")
 	case r.Code.TLS():
 		// A failed TLS handshake is weaker evidence of a cluster than a refusal, so it must not replace other evidence.
@@ -90,8 +91,9 @@ func (f *Formation) recordRefusal(addr string, r *wire.Refusal) {
 // addEvidence records e as evidence that a cluster exists, replacing earlier evidence from the same address. If save is
 // set, e is written to disk.
 func (f *Formation) addEvidence(e Evidence, save bool) {
-	// Evidence of a cluster only prevents founding. It is not needed if this node never founds, or can't found
-	// without a promise from e.Addr.
+	// The evidence serves only to keep this node from founding a second cluster, so skip it if that can't happen
+	// anyway. A JoinOnly node never founds, and a Static node needs a promise from every seed, which a member never
+	// gives.
 	if f.cfg.Mode == JoinOnly || f.cfg.Mode == Static && slices.Contains(f.cfg.Seeds, e.Addr) {
 		return
 	}

@@ -49,7 +49,8 @@ type Formation struct {
 func New(cfg Config, d Durable) *Formation {
 	f := &Formation{cfg: cfg.withDefaults(), d: d}
 	f.d.Stage = d.stage()
-	// Each ballot that this node has used was saved as a promise first, so its next ballot is a new one.
+	// Start counting ballots from the saved promise. This node saves each of its own ballots as a promise before using
+	// it, so it can't reuse a ballot after a restart.
 	f.highest = d.Promised.Counter
 	if f.cfg.Mode != Single {
 		for _, addr := range f.cfg.Seeds {
@@ -138,7 +139,8 @@ func (f *Formation) handleProbeReply(p *peer, r wire.ProbeReply) {
 		p.wait[probeRequest] = 1 // the peer listed whom it sees before it had met this node: ask again
 	}
 	p.probed, p.genesis, p.namesSelf, p.sees = true, nil, false, r.Sees
-	// The genesis record can make this node a voter, so it counts only if its hash is the ID of the peer's cluster.
+	// Verify the peer's genesis record (its cluster's list of founders) before using it: the record's hash must be the
+	// cluster's ID. This matters because a node that finds itself in the list may start as a voter.
 	if p.inCluster(f.cfg.Cluster) && len(r.Genesis) > 0 && wire.GenesisID(r.Genesis) == p.hello.ClusterID {
 		if g, err := wire.DecodeGenesis(r.Genesis); err == nil {
 			p.genesis, p.namesSelf = r.Genesis, g.Has(f.cfg.Self.Incarnation)
@@ -313,8 +315,8 @@ func (f *Formation) becomeFounder(raw []byte, notify []string) {
 		return // explained by Why
 	}
 	id := wire.GenesisID(raw)
-	// The stage is saved before Raft starts and before any Commit is sent. A node that had acknowledged entries and
-	// then forgot its cluster could accept another genesis record.
+	// Save that this node is a member before Raft starts and before any Commit is sent. Otherwise it could acknowledge
+	// entries, forget its cluster in a crash, and then help to found another one.
 	f.d.Stage, f.d.Founded, f.d.Genesis, f.d.ClusterID = wire.InCluster, true, raw, id
 	f.finish()
 	f.out.Events = append(f.out.Events, event.Founded{Cluster: id, Founders: nodeNames(g.Founders), Restored: f.d.Backup != ""})

@@ -137,8 +137,9 @@ func (f *Formation) problemWith(p *peer) problemKind {
 
 // joinsOnly reports whether this node takes no part in founding, because it was configured to join a cluster.
 //
-// Such a node still takes part if most seeds were configured as new. In etcd those seeds would form the cluster alone,
-// but muster needs every seed. If most seeds are not new, a cluster may exist on volumes that aren't mounted.
+// A node with Config.Existing still takes part if most seeds were configured to found a new cluster. In etcd those
+// seeds could found it without this node, but muster needs every seed. Without that majority the node stays out,
+// because the cluster may already exist, with its data on volumes that aren't mounted.
 func (f *Formation) joinsOnly() bool {
 	return f.cfg.Mode == JoinOnly || f.cfg.Mode == Static && f.cfg.Existing && f.d.Stage != wire.Accepted && !f.mostSeedsAreNew()
 }

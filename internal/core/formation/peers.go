@@ -120,8 +120,8 @@ func (f *Formation) recordResponse(p *peer, h wire.Hello) {
 	if p.hello.Stage == wire.Accepted && h.Stage != wire.Accepted {
 		f.blocked = nil // the genesis that blocked the last attempt may have been given up
 	}
-	// If the peer's disk or cluster has changed, its last probe result is stale. nextMember must wait for a new result,
-	// which shows whether this node is a founder of the peer's cluster.
+	// The peer has a new disk or is in another cluster, so forget its last probe result. This node then probes the peer
+	// again before asking to join, and so learns whether it is itself a founder of the peer's cluster.
 	if p.hello.ClusterID != h.ClusterID || p.hello.Self.Incarnation != h.Self.Incarnation {
 		p.probed, p.genesis, p.namesSelf, p.sees = false, nil, false, nil
 	}
@@ -136,7 +136,8 @@ func (f *Formation) recordFailure(p *peer, refusal *wire.Refusal, err string) {
 	if p.live || self != p.self {
 		p.sinceChange = 0
 	}
-	// p.hello is kept, so a member that falls silent still keeps this node from founding; see seesCluster.
+	// Keep p.hello, the peer's last handshake. If it shows that the peer is in a cluster, this node must found no
+	// other, even while the peer doesn't respond; see seesCluster.
 	p.probing, p.live, p.self = false, false, self
 	p.refusal, p.err = refusal, err
 	if self {

@@ -113,8 +113,8 @@ func (f *Formation) restoredFounders() ([]founder, []problem) {
 func (f *Formation) restoredProblemWith(p *peer) problemKind {
 	switch {
 	case p.hello.Backup != "" && p.hello.Backup != f.d.Backup:
-		// Founders start at the same log position without exchanging their state, so Raft would never notice
-		// different data.
+		// The peer was restored from another backup, so don't found a cluster with it. Founders start at the same log
+		// position without exchanging their state, so Raft would never notice that their data differs.
 		return whyBackupsDiffer
 	case p.hello.Backup == "" && p.hello.Stage == wire.Accepted: // an empty cluster may exist
 		return whyRestoreBlocked
