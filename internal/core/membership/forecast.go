@@ -190,7 +190,8 @@ func strength(s State) event.Strength {
 	v := newView(s, Policy{})
 	out := event.Strength{Voters: len(v.voters), Active: countActive(v.voters), Learners: len(v.learners)}
 	out.Quorum = majority(out.Voters)
-	// To survive failures, the cluster needs a quorum and a voter with all acknowledged writes that can lead.
+	// Compute how many more voters may fail. A quorum must remain, and so must one voter that has all acknowledged
+	// writes and can lead.
 	out.Survives = min(out.Active-out.Quorum, len(where(v.voters, isCurrentCopy))-1)
 	return out
 }

@@ -79,8 +79,9 @@ func (v *view) substitutes(out MemberState) []MemberState {
 	return atMostOneWithoutData(all)
 }
 
-// candidates returns the learners that may be promoted in place of the voter with the ID out. A learner is excluded if
-// its node is also listed as a voter with another disk, unless that voter's ID equals lost. Both IDs may be 0.
+// candidates returns the learners that may be promoted in place of the voter with the ID out. A node that has rejoined
+// with a new disk is excluded while its old member is still a voter, unless the parameter lost is that old member's ID.
+// Both IDs may be 0.
 func (v *view) candidates(out, lost cluster.NodeID) []MemberState {
 	return where(v.learners, func(m MemberState) bool {
 		// A node that rejoined with a new disk must catch up like any learner, and may only replace its own old voter.

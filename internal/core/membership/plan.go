@@ -60,7 +60,8 @@ func (v *view) blocker() *event.Reason {
 		// Plan one change at a time. The rules count the current voters, which the pending change may alter.
 		return new(diagnose.ChangePending())
 	case countActive(v.voters) < majority(len(v.voters)):
-		// Without a quorum a change can't be committed. It would stay in the log and might take effect when outdated.
+		// Plan no change without a quorum. The change would stay uncommitted in the log, and might take effect much
+		// later, when it is no longer wanted.
 		return new(v.whyNoQuorum())
 	}
 	return nil

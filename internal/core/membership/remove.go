@@ -58,14 +58,16 @@ func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 	case n == 0 && !keepsData:
 		return refuse(gone, diagnose.LastVoter(v.label(gone)))
 	case n == 0 && !keepsQuorum(kept, 0):
-		// Without a quorum among the remaining voters, no later change could repair the cluster.
+		// Refuse the removal if too few of the remaining voters respond to form a quorum. The cluster could then commit
+		// nothing, not even a change that repairs it.
 		return refuse(gone, diagnose.WouldLoseQuorumRemove(v.label(gone), countActive(kept), len(kept)))
 	case left == 1 && len(v.voters) == 2 && want > 1:
 		// Refuse to go from two voters to one while a learner remains. The planner doesn't add a second voter to a
 		// single one, so the learner would never vote, and writes would be acknowledged by one disk.
 		return refuse(gone, diagnose.LastVoterSecond(v.label(gone)))
 	case left < min(v.minVoters, len(v.voters)):
-		// A smaller quorum stores each write on fewer disks. Only the operator may allow that, with belowMinimum.
+		// Refuse a removal that leaves fewer than the minimum number of voters, because writes would be stored on fewer
+		// disks. The operator can override this with PlanRemove's belowMinimum.
 		return refuse(gone, diagnose.BelowFloor(v.label(gone), left, len(v.voters), v.minVoters))
 	}
 	c := Change{Promote: ids(countZoneVotes(kept).pickPromoted(ready, n)), Remove: []cluster.NodeID{gone.Member.ID}}
@@ -76,8 +78,8 @@ func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 }
 
 // mayPromoteInRemoval reports whether a change that removes a voter may also promote n learners. kept lists the
-// remaining voters. A single learner just replaces the removed voter. Several are allowed only if the number of voters
-// ends up odd. The promotion must also pass keepsQuorum, unless it replaces one of only two voters.
+// remaining voters. Either n must be 1, or the resulting number of voters must be odd. The quorum must also survive a
+// failure of the new voters (see keepsQuorum), except when one of only two voters is replaced.
 func mayPromoteInRemoval(kept []MemberState, n int) bool {
 	if len(kept) == 1 && n == 1 {
 		return true // two voters survive no failure, before the change or after it

@@ -8,8 +8,8 @@ import (
 // removeUnseen removes learners that have never responded, once Policy.LearnerExpiryTicks have passed.
 func (v *view) removeUnseen() (Change, Why) {
 	gone := where(v.learners, func(m MemberState) bool {
-		// Unseen is set only by the leader that added the learner, so a learner that has ever responded never expires
-		// here.
+		// Only the leader that added a learner sets Unseen. So a new leader doesn't remove a learner here that may have
+		// responded to an earlier leader.
 		return m.Unseen && !m.Active && v.policy.LearnerExpiryTicks > 0 && m.SilentTicks >= v.policy.LearnerExpiryTicks
 	})
 	return Change{Remove: ids(gone)}, aboutEach(gone, func(m MemberState) event.Reason {

@@ -71,8 +71,9 @@ func (v *view) demoteDead() (Change, Why) {
 	dead := v.dead()
 	// Keep v.size voters. Otherwise the quorum would shrink with each failure, until one disk acknowledged writes.
 	n := min(len(dead), len(v.voters)-v.size)
-	// Demote one voter fewer if an even number would remain: four voters need the same quorum as five. The dead voter
-	// keeps its vote until it is due for removal, so that it counts immediately if it comes back.
+	// If an even number of voters would remain, demote one dead voter fewer. That costs nothing, since five voters need
+	// the same quorum as four, and the voter counts at once if it comes back. It keeps its vote until it has been
+	// silent for long enough to be removed.
 	if left := len(v.voters) - n; left%2 == 0 && (left < minSize || len(where(dead, v.silentTooLong)) < len(dead)) {
 		n--
 	}

@@ -37,7 +37,8 @@ func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason)
 		if c, ok := v.replaceByStandby(m); ok {
 			return c, nil
 		}
-		// Demote without a replacement only if there are extra voters, or a rolling restart would shrink the quorum.
+		// No learner can replace the stopping voter. Demote it anyway only if the cluster has more voters than it
+		// needs. Otherwise a rolling restart would shrink the quorum with each member that stops.
 		c := Change{Demote: []cluster.NodeID{id}}
 		if len(kept) >= max(v.size, minSize) && v.Paused == "" && keepsQuorum(kept, 0) && v.keepsCopies(c) {
 			return c, nil
@@ -71,7 +72,8 @@ func (v *view) replaceByStandby(out MemberState) (Change, bool) {
 		c := swap{out, in}.change()
 		return v.copiesAfter(c) > 0 && v.keepsCopies(c)
 	})
-	// The remaining voters must form a quorum without the new one. If it failed, the demoted member could not help.
+	// Require the remaining voters to form a quorum without the promoted learner. If that learner failed, the demoted
+	// member would no longer have a vote to make up for it.
 	if len(ready) == 0 || !keepsQuorum(kept, 1) {
 		return Change{}, false
 	}
@@ -90,7 +92,8 @@ func AwaitsStandby(s State, p Policy, id cluster.NodeID) bool {
 	if c, _ := PlanStandDown(s, p, id); !c.Empty() {
 		return true
 	}
-	// If the other voters are stopping too, the leader must first replace them. Then it can transfer leadership.
+	// A stopping leader needs a voter to transfer leadership to, but the other voters may be stopping too. So the
+	// leader keeps running while it can replace one of them with a learner.
 	for _, m := range s.Members {
 		if id != s.Leader || !m.Stopping {
 			continue

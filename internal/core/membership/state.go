@@ -129,7 +129,8 @@ func (v *view) promotionBlocker(m MemberState) string {
 	case !m.CaughtUp:
 		return event.CodeCatchingUp
 	case m.Stalled, m.ActiveTicks < v.policy.StabilityTicks && !v.fillsVacancy(m) && !v.votesAtOnce(m):
-		// A learner that keeps failing would raise the quorum without helping to reach it.
+		// Don't promote a learner whose disk has stalled, or that hasn't been responding for long enough. If it keeps
+		// failing, it would raise the quorum without helping to reach it.
 		return event.CodeNotStable
 	case m.Member.Wanted == cluster.Learner:
 		return event.CodeAnnouncedLearner

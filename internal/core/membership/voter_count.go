@@ -12,8 +12,9 @@ import (
 // once, or one if the number of voters is even.
 func (v *view) promoteMissing() (Change, Why) {
 	n := v.promotionStep()
-	// Promote only if all n learners are ready: an even number of voters raises the quorum but tolerates no more
-	// failures. Also keep the quorum safe: once it is lost, the promotion can't be undone.
+	// Promote only if all n learners are ready, because an even number of voters raises the quorum but tolerates no
+	// more failures. The quorum must also survive a failure of the new voters (see keepsQuorum), because without a
+	// quorum they could not be demoted again.
 	if len(v.voters) >= v.target || len(v.standbys) < n || !keepsQuorum(v.voters, n) {
 		return Change{}, nil
 	}
@@ -49,9 +50,9 @@ func (v *view) maxVoters() int {
 
 // hasSurplus reports whether there are more voters than the operator has asked for.
 //
-// Removing a member lowers the target number of voters, but creates no surplus: demoting another voter would store
-// writes on fewer disks. Within Policy.TargetVoters, an even number of voters has a surplus only if the cluster was
-// founded that way, and no operator has added or promoted a voter since. Two voters that store data are always kept.
+// Up to Policy.TargetVoters, an even number of voters is too many only if the cluster was founded with that number, and
+// no operator has changed the voters since. For example, four voters that remain after the removal of a fifth are kept,
+// because three would store each write on fewer disks. Two voters that store data are always kept.
 func (v *view) hasSurplus() bool {
 	if v.hasUselessVoter() {
 		return true
@@ -74,7 +75,8 @@ func (v *view) demoteSurplus() (Change, Why) {
 	if len(v.voters) > left && v.policy.MinCopies >= left && countActive(v.voters) == len(v.voters) {
 		chosen = where(v.voters, hasNoData) // all remaining voters need the data
 	}
-	// Silent voters are demoted first, so the active ones, which are a majority now, remain one.
+	// Choose the other voters to demote. pickDemoted takes unresponsive voters first, so the responding voters remain a
+	// majority.
 	rest := without(v.voters, chosen)
 	chosen = append(chosen, countZoneVotes(rest).pickDemoted(rest, v.Leader, len(rest)-left)...)
 	return Change{Demote: ids(chosen)}, aboutEach(chosen, func(m MemberState) event.Reason {

@@ -52,8 +52,8 @@ func (v *view) destination() destination {
 	d := destination{members: where(slices.Concat(v.voters, v.learners), v.policy.inZones)}
 	ready := atMostOneWithoutData(where(d.members, func(m MemberState) bool { return v.moveBlocker(m) == "" }))
 	d.voters, d.learners = without(ready, v.learners), without(ready, v.voters)
-	// Require fewer voters if the new zones have fewer members than the cluster was founded with. Unresponsive members
-	// count, so that a failure doesn't make the cluster smaller.
+	// Compute how many voters Policy.VoterZones can supply, which may be fewer than the cluster was founded with. Count
+	// unresponsive members too, so that a failure during the change of zones doesn't make the cluster smaller.
 	possible := min(max(v.size, minSize), Target(countMembers(d.members), v.policy))
 	d.need = min(max(v.statedSize, possible), max(len(v.voters), minSize))
 	if d.need == 2 {
@@ -117,8 +117,8 @@ func (v *view) moveStep(d destination) Change {
 		return Change{Lead: v.bestLeader(leaders).Member.ID}
 	case done && keepsQuorum(without(v.voters, v.outside), 0):
 		return v.finishMove(d)
-	// With fewer than three voters no swap is safe, so only promote. Growing to three is allowed even if the new zones
-	// are not ready to take all votes.
+	// With fewer than three voters, it isn't safe to swap a voter for a learner, so promote learners in the new zones
+	// without demoting anybody. If that yields three voters, do so even before the new zones can take all votes.
 	case len(v.voters) < minSize && missing > 0 && (d.ready() || len(v.voters)+len(extra) >= minSize):
 		return Change{Promote: ids(v.pickForMove(d, extra, min(missing, v.promotionStep())))}
 	case done || !d.ready():
@@ -136,8 +136,9 @@ func (v *view) moveStep(d destination) Change {
 	return Change{}
 }
 
-// finishMove demotes the voters outside Policy.VoterZones. If an even number of voters would remain, it demotes one
-// more unless the policy needs that voter, because demoteSurplus would leave the even number as it is.
+// finishMove demotes the voters outside Policy.VoterZones. If an even number of voters would remain, it also demotes
+// one voter inside the zones, unless the policy needs that voter. That must happen now, because demoteSurplus would not
+// make the number odd later.
 func (v *view) finishMove(d destination) Change {
 	inside := without(v.voters, v.outside)
 	surplus := countZoneVotes(inside).pickDemoted(inside, v.Leader, 1-len(inside)%2)

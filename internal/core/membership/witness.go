@@ -32,8 +32,8 @@ func atMostOneWithoutData(ms []MemberState) []MemberState {
 	return where(ms, func(m MemberState) bool { return hasData(m) || m.Member.ID == one.Member.ID })
 }
 
-// hasUselessVoter reports whether there are two voters, one of them has no data, and no third can follow. That
-// voter then adds no copy and survives no failure, but its own failure would stop the cluster.
+// hasUselessVoter reports whether the only voters are a data node and a witness, and no member could become a third
+// voter. The witness's vote then only does harm: the cluster stops if either of the two fails.
 func (v *view) hasUselessVoter() bool {
 	return len(v.voters) == 2 && v.target == 1 && slices.ContainsFunc(v.voters, hasNoData)
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// spreadZones demotes a voter in a zone with many voters, and promotes a learner in a
-// zone with fewer. If the zones allow it, it also moves a vote from a member without data
-// to a learner with data. It does nothing during a move, or while other promotions are expected.
+// spreadZones demotes a voter in a zone with many voters, and promotes a learner in a zone with fewer. It also replaces
+// a voting witness with a learner that has data, if the zones stay as well balanced. It does nothing while votes are
+// moving into Policy.VoterZones, or while other promotions are expected.
 func (v *view) spreadZones() (Change, Why) {
 	s, ok := v.bestZoneSwap()
 	if !ok || v.moving() || !v.promotionsDone() {
@@ -56,7 +56,8 @@ func (v *view) bestZoneSwap() (best swap, found bool) {
 		for _, in := range v.candidates(out.Member.ID, lost) {
 			s := swap{out, in}
 			better := cmp.Or(zones.gain(best)-zones.gain(s), compareActive(out, best.out), compareForDemotion(out, best.out)) < 0
-			// Only a strict gain counts. Otherwise votes would move back and forth between equal zones for ever.
+			// Skip a swap of a voter and a learner that improves nothing. Otherwise votes would move back and forth
+			// between equally good zones for ever.
 			if zones.gain(s) > 0 && (!found || better) && v.keepsCopies(s.change()) {
 				best, found = s, true
 			}
@@ -117,8 +118,8 @@ func (s swap) change() Change {
 	return Change{Promote: []cluster.NodeID{s.in.Member.ID}, Demote: []cluster.NodeID{s.out.Member.ID}}
 }
 
-// gain returns how much the swap improves the voters. The zones count most. Among swaps that spread the votes equally
-// well, a voter with data is better than one without.
+// gain returns a score for swapping a voter with a learner, which is positive if the swap is an improvement. Spreading
+// the voters evenly over the zones counts most. On a tie, a voter with data is better than a witness.
 func (z zoneVotes) gain(s swap) int {
 	return 2*z.spreadGain(s) + voteCost(s.out) - voteCost(s.in)
 }
