@@ -113,8 +113,8 @@ func exportCommand(ctx context.Context, flags *flag.FlagSet, args []string, out 
 	if err != nil {
 		return err
 	}
-	// -bolt and -wal have no default. The export stores the Raft term there, and the old program would silently lose
-	// that term if it opened another path.
+	// Require -bolt or -wal rather than guess a path. The export stores the Raft term at that path. If the
+	// hashicorp/raft program opened another one, it would silently start without the term.
 	if *backup == "" || (*bolt == "") == (*wal == "") || !filepath.IsLocal(*bolt+*wal) {
 		return usageError(errors.New("-backup is required, and either -bolt or -wal with a path within -dir"))
 	}

@@ -153,12 +153,12 @@ func (h *history) voters() (voters []*member, quorum int, err error) {
 	return voters, all/2 + 1, nil
 }
 
-// dropUncommitted drops the entries that a majority of the voters lack from the end of the history. It stops at
-// configured, the index of the latest configuration, because an earlier set of voters may have committed the entries up
-// to there.
+// dropUncommitted moves h.end, the last entry to import, back past the entries that a majority of the voters lack. It
+// stops at the index of the latest configuration (the parameter configured), because an earlier set of voters may have
+// committed the entries up to there.
 //
-// An entry that exactly half of the voters lack is kept: a leader may have committed it under a configuration that had
-// one voter fewer and was later overwritten.
+// An entry that exactly half of the voters lack is kept. For example, two of four voters may have committed it while a
+// configuration with only three voters was in effect, even if that configuration was later overwritten.
 func (h *history) dropUncommitted(ctx context.Context, voters []*member, quorum int, configured uint64) error {
 	for h.end.index > max(configured, h.snapshotIndex()) {
 		lacking := 0

@@ -219,8 +219,9 @@ func (m *Machine) Restore(dir string, through uint64) error {
 
 // noteCheckpoint records that the snapshot in dir was written or restored.
 func (m *Machine) noteCheckpoint(dir string, through uint64, h header) {
-	// Note whether the FSM really implements Persist. Any snapshot taken after the first command proves that it does,
-	// because Checkpoint would have rejected the empty output of a stub.
+	// Record whether the FSM really implements Persist, or has a stub that writes nothing. A snapshot with content
+	// rules out a stub. So does any snapshot taken after the first command, because Checkpoint would have rejected a
+	// stub's empty output.
 	m.persists = m.persists || h.SnapshotSize > 0 || h.SnapshotSize == onlySnapshot && h.At.Index > 0
 	m.setKnown(through)
 	m.linkLast(dir, h)

@@ -156,8 +156,9 @@ func (r *Raft) Barrier(ctx context.Context) (context.Context, error) {
 				return ctx.Err()
 			}
 		}
-		// Also wait for commands whose callers have given up, which ReadIndex ignores until they are committed. Once
-		// Alive returns, the node has either appended them to its log or discarded them.
+		// A command whose caller has given up may still be on its way to the log, and must be waited for too. Call
+		// Alive before reading the last log index: when it returns, the node has appended or discarded all such
+		// commands.
 		if err := r.node.Alive(ctx); err != nil {
 			return err
 		}
@@ -223,8 +224,9 @@ func (r *Raft) awaitTerm(ctx context.Context) (*term, error) {
 	}
 }
 
-// asLeader runs call with a context that limits proposals to one term of this member. It returns that term, and one of
-// the errors that [Raft] lists. The node compares the term when it appends a command, so leadership may move at any time.
+// asLeader runs call while this member leads, and returns the term and one of the errors that [Raft] lists. The context
+// of call carries the term, and the node appends a proposal with that context only in that term. So it is safe if
+// leadership moves while call runs.
 func (r *Raft) asLeader(ctx context.Context, call func(context.Context, *term) error) (*term, error) {
 	t, err := r.awaitTerm(ctx)
 	if err == nil {
@@ -249,8 +251,9 @@ func (r *Raft) asLeader(ctx context.Context, call func(context.Context, *term) e
 	return t, err
 }
 
-// termContext adds the values of a context of Node.Lead to the caller's context, so that Node.Propose finds the term.
-// The caller's values come first, because its context may be limited to an earlier term.
+// termContext is a caller's context that also carries the term in which this member leads, so that Node.Propose limits
+// commands to that term. If the caller's context already carries a term, which may be an earlier one, that term takes
+// precedence.
 type termContext struct {
 	context.Context
 	term *term
