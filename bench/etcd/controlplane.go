@@ -137,7 +137,8 @@ func startControlPlane(ctx context.Context, srv *servers, store []string) (*test
 		Kubeconfig: filepath.Join(srv.dir, "kubeconfig"),
 		Port:       port,
 		Store:      store,
-		// Turn off the endpoint reconciler, which rejects loopback addresses. The reserved port needs SO_REUSEADDR.
+		// Turn off the endpoint reconciler, which rejects loopback addresses. Permit address sharing (SO_REUSEADDR), so
+		// that the API server can bind the port that was reserved for it.
 		APIServer: []string{"--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--permit-address-sharing"},
 		// The default of 20 requests a second would delay the rollouts of a larger cluster.
 		ControllerManager: []string{"--kube-api-qps=200", "--kube-api-burst=300"},

@@ -39,8 +39,9 @@ func (t *callTimer) serve(l net.Listener, address string) {
 	}
 }
 
-// relay copies in both directions until one side closes its connection. A call lasts from the end of the client's
-// half of a stream until the server ends its half, or the stream is reset. Watches never end the client's half.
+// relay copies data in both directions until one side closes its connection. It times each gRPC call from the client's
+// END_STREAM flag to the server's, or to a reset of the stream. Watches are not timed, because their clients never send
+// END_STREAM.
 func (t *callTimer) relay(client, server net.Conn) {
 	var sent sync.Map // stream ID -> time.Time
 	begin := func(stream uint32) { sent.Store(stream, time.Now()) }

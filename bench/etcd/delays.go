@@ -55,8 +55,8 @@ func (s *servers) startRelays() error {
 	return nil
 }
 
-// checkDelays sends one put at a time through each member. It returns an error if a server gets around a
-// delay, for example by writing with O_DSYNC, or by connecting past a relay.
+// checkDelays verifies that the injected disk and network latency affects puts through each member. A server could
+// bypass that latency, for example by writing with O_DSYNC, or by connecting to a peer instead of its proxy.
 func checkDelays(ctx context.Context, r *rig, srv *servers) error {
 	const puts, valueBytes = 12, 64 << 10 // the values dwarf the heartbeats
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)

@@ -85,8 +85,8 @@ func expireLeases(ctx context.Context, r *rig, srv *servers, sample *measure.Sam
 	return expect(err, 0, left)
 }
 
-// renewAtOnce renews the leases on one stream, without waiting for responses. That is much faster than
-// granting them, so they end at nearly the same time.
+// renewAtOnce renews the leases on one stream, without waiting for responses. Granting the leases took a while, but
+// this is so fast that they then all expire at nearly the same time.
 func renewAtOnce(ctx context.Context, c *clientv3.Client, ids []clientv3.LeaseID) error {
 	g, ctx := errgroup.WithContext(ctx)
 	stream, err := pb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx)

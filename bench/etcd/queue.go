@@ -94,7 +94,8 @@ func (q queue) lock(ctx context.Context, c *clientv3.Client) (task, error) {
 		}
 		return own.Unlock(ctx)
 	})
-	// Check that the lock excludes a second client, because Mutex.Lock also succeeds on a wrongly empty response.
+	// Check that a second client can't take the lock while it is held. A server that wrongly returned no keys would
+	// make every Mutex.Lock succeed, and would otherwise go unnoticed.
 	t.check = func(ctx context.Context) error {
 		if err := own.Lock(ctx); err != nil {
 			return err

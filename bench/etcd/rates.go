@@ -48,8 +48,9 @@ func (s settings) updatesAt(rate int) load {
 	return scenario(fmt.Sprintf("%d updates a second", rate), "updates", 5*time.Second+s.warmUp+s.duration, run)
 }
 
-// prepareUpdates writes the objects unless they exist, waits until the members are idle, and returns an
-// updater that uses all members. Its watch is always on a follower, so that elections don't change the load.
+// prepareUpdates writes the objects unless they exist, waits until the members are idle, and returns an updater that
+// uses all members. The updater always watches through a follower, so that the load is the same whichever member is the
+// leader.
 func (r *rig) prepareUpdates(ctx context.Context, srv *servers, o objects) (*updater, error) {
 	if err := o.fill(ctx, r.conns[srv.leader]); err != nil {
 		return nil, err

@@ -137,8 +137,8 @@ func (l largeStore) copyNative(ctx context.Context, sample *measure.Sample) erro
 	return errors.Join(err, to.Close(), os.Remove(to.Name()))
 }
 
-// firstBackup measures the first full backup, which starts when backups are switched on. `backup now` serves to wait
-// for that backup, and at worst adds a backup of the same data.
+// firstBackup measures the first full backup. It switches backups on, which starts that backup, and then runs `backup
+// now` to wait for it. At worst, `backup now` makes a second backup of the same data.
 func (l largeStore) firstBackup(ctx context.Context, sample *measure.Sample) error {
 	target := filepath.Join(l.srv.dir, "backups")
 	if err := os.Mkdir(target, 0o700); err != nil {

@@ -143,7 +143,8 @@ func cores(responses []response) (total float64) {
 }
 
 func (b *bench) form(context.Context) error {
-	// Scale the concurrent starts with the heartbeat interval, so that starting nodes send requests at the same rate.
+	// Choose how many nodes start concurrently. With a longer heartbeat interval, each starting node sends fewer
+	// requests per second, so start proportionally more of them to keep the total rate the same.
 	starts := max(1, int(time.Duration(b.starts)*b.size.Heartbeat/(100*time.Millisecond)))
 	req := request{Step: stepForm, Size: b.size, Starts: starts, Duration: b.timeout}
 	for _, p := range b.running {

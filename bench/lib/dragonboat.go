@@ -26,8 +26,8 @@ func startDragonboatPebble(ctx context.Context, opt options) (cluster, error) {
 	return startDragonboat(ctx, opt, config.ExpertConfig{LogDB: logDB})
 }
 
-// startDragonboatTan starts a cluster with the log in Tan, dragonboat's own log files. Tan takes
-// only the size of its 16 buffers from LogDB, and the default would allocate 2 GiB for each member.
+// startDragonboatTan starts a cluster that uses Tan, dragonboat's own log storage. It chooses the smallest LogDB
+// configuration, which affects only the size of Tan's 16 buffers. By default they would take 2 GiB for each member.
 func startDragonboatTan(ctx context.Context, opt options) (cluster, error) {
 	return startDragonboat(ctx, opt, config.ExpertConfig{LogDBFactory: tan.Factory, LogDB: config.GetTinyMemLogDBConfig()})
 }

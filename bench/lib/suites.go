@@ -49,7 +49,8 @@ func (s settings) throughputSuite() suite {
 func (s cellSpec) measureThroughput(ctx context.Context, c cluster, propose measure.Do) (measure.Window, error) {
 	var mallocs []uint64 // at the start and at the end of the window
 	var saved [][]int
-	// All commands have one deadline. A timer for each would take a quarter of the CPU time at high rates.
+	// Use one deadline for all commands. A separate timer for each command would take a quarter of the CPU time at high
+	// rates.
 	ctx, cancel := context.WithTimeout(ctx, s.WarmUp+s.Duration+proposeTimeout)
 	defer cancel()
 	plan := measure.Plan{Workers: s.Proposers, WarmUp: s.WarmUp, Duration: s.Duration}

@@ -148,8 +148,8 @@ func (b *bench) reclaim(ctx context.Context) (string, error) {
 	}
 }
 
-// rest waits until the disk usage has settled. The files of the last snapshot are deleted
-// when the next snapshot replaces it.
+// rest waits until the data directory has shrunk after the keys were deleted. The space is freed only when a new
+// snapshot replaces the previous one, which still holds the keys.
 func (b *bench) rest(ctx context.Context) (string, error) {
 	for diskUse(b.dir) > int64(b.keys)*int64(b.valueBytes)/10+256<<20 {
 		select {

@@ -29,8 +29,8 @@ type field struct {
 	checksum   uint32 // of the recorded text
 }
 
-// vary overwrites text with random characters, and keeps its separators. For one seed, fields that were equal stay
-// equal, because a real object repeats its name and its owner's UID.
+// vary overwrites text, the content of f, with random characters, keeping dashes and dots. Equal content and an equal
+// seed give the same result, so that a name or UID that occurs twice in a Kubernetes object still does so.
 func (f field) vary(text []byte, seed uint64) {
 	state := mix(seed ^ uint64(f.checksum))
 	for i, c := range text {

@@ -30,7 +30,8 @@ var sample = sync.OnceValues(func() ([]byte, []field) {
 	if err != nil {
 		panic(err)
 	}
-	// Make the length prime, so that values of any size start at every offset before an offset repeats.
+	// Shorten the sample to a prime length. Values are cut from it one after another, wrapping around at the end. With
+	// a prime length they start at every offset before any offset repeats.
 	for !big.NewInt(int64(len(data))).ProbablyPrime(0) {
 		data = data[:len(data)-1]
 	}

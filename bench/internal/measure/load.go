@@ -28,8 +28,8 @@ type Usage struct {
 	Processes int           // how many were added up; 0 means one
 }
 
-// Do carries out operation n, counted from 0: for each worker in a Plan, and over all workers
-// in a Work.
+// Do carries out operation number n, counted from 0. In a [Plan], each worker numbers its own operations. In a [Work],
+// all workers share one sequence of numbers.
 type Do func(ctx context.Context, worker, n int) error
 
 // Run runs the load and returns the results of the measured window. It calls usage

@@ -7,9 +7,9 @@ import (
 	"text/tabwriter"
 )
 
-// WriteCosts writes the median CPU time per operation, with one row for each report. Reports
-// with equal titles are adjacent, and "growth" divides a row's CPU time by that of the row
-// above. All reports must have the same systems.
+// WriteCosts writes the median CPU time per operation, with one row for each report. Rows for different sizes of one
+// workload are adjacent, and the column "growth" divides a row's CPU time by that of the row above. All reports must
+// have the same systems.
 func WriteCosts(w io.Writer, reports []*Report) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	first := reports[0]
