@@ -46,7 +46,8 @@ func (a *Authority) Sync(ctx context.Context) (pki.Trust, error) {
 // AddToken makes a token from [NewToken] or [NewWitnessToken] valid for this cluster. At most 64 tokens are valid at a
 // time. It returns ErrConfig if the token can't be parsed.
 //
-// A witness token replaces the unused ones with the same name or address. The first one needs all members running.
+// A witness token replaces any unused witness tokens for the same name or address. All members must be running when the
+// cluster's first witness token is added.
 func (a *Authority) AddToken(ctx context.Context, token string) error {
 	t, err := parseToken(token)
 	if err != nil {
@@ -80,12 +81,12 @@ func (a *Authority) RevokeToken(ctx context.Context, id string) error {
 	})
 }
 
-// Rotate is the first step of replacing the authority. A new authority signs from now on. The
-// previous one stays trusted, and clients that know only the previous one still accept the
-// cluster. Rotate has no effect while the cluster has two authorities.
+// Rotate is the first step of replacing the certificate authority. A new authority signs from now on. The previous
+// authority stays trusted, and clients that know only that one still accept the cluster. Rotate has no effect while the
+// cluster has two authorities.
 //
-// A rotation doesn't end a stolen certificate: the new authority may have signed it, or may
-// renew it. Use [Authority.Revoke].
+// To invalidate a stolen certificate, use [Authority.Revoke]. A rotation is not enough, because the new authority may
+// have signed that certificate, or may renew it.
 func (a *Authority) Rotate(ctx context.Context) error {
 	return a.node.node().Keyring.Edit(ctx, "a new authority was created", (*trust.Record).Rotate)
 }
@@ -111,8 +112,9 @@ func (a *Authority) ServerCredentials(serverName string, hosts []string) (pki.Cr
 	return a.keyring.ServerCredentials(serverName, hosts)
 }
 
-// CheckServerName returns an error if a client uses [TokenTLS] with a cluster token that is unknown, revoked or
-// expired. Such a client ends the handshake itself, so a server calls CheckServerName to record the attempt.
+// CheckServerName returns an error if serverName, from a TLS handshake, shows that the client uses [TokenTLS] with a
+// cluster token that is unknown, revoked or expired. Such a client aborts the handshake itself, so the server must call
+// CheckServerName if it wants to record the failed attempt.
 func (a *Authority) CheckServerName(serverName string) error {
 	return a.keyring.CheckServerName(serverName)
 }

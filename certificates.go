@@ -59,7 +59,7 @@ func (a *Authority) Issue(ctx context.Context, user string, key crypto.PublicKey
 }
 
 // IssueWith is like [Authority.Issue], but can set a final expiry that no renewal extends, or issue the certificate for
-// a proxy. Release 0.4.0 lacks the feature that the first such certificate makes the cluster require, so the call is
+// a proxy. The first use of either option makes the cluster require a feature that release 0.4.0 lacks, so it is
 // refused while a member runs that release.
 func (a *Authority) IssueWith(ctx context.Context, key crypto.PublicKey, t pki.Terms) ([]byte, error) {
 	refused := func(format string, args ...any) error {
@@ -181,12 +181,13 @@ func (a *Authority) revoked(cert *x509.Certificate) (revoked, certain bool) {
 	return revoked, certain
 }
 
-// CheckRevoked is like [Authority.Revoked], and is meant for each request. It waits for the cluster
-// only if the certificate is unknown after [Authority.RevokeAll], because it may have just been issued. Both
-// methods add a valid certificate of release 0.3.0 to the list.
+// CheckRevoked is like [Authority.Revoked], and is meant to be called for each request. It normally returns at once.
+// After [Authority.RevokeAll], however, a certificate that this node doesn't know may be either revoked or newly
+// issued, so CheckRevoked waits for the cluster to find out. Both methods add a valid certificate that release 0.3.0
+// has issued to the cluster's list of certificates.
 //
-// The result includes every change in this node's log, even if the node doesn't know that it is committed. So do
-// the results of [Authority.Trusts].
+// The result includes every change in this node's log, even if the node doesn't know that it is committed. So do the
+// results of [Authority.Trusts].
 func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (revoked bool, err error) {
 	a.node.node().Keyring.Update()
 	if revoked, certain := a.revoked(cert); certain {
@@ -208,9 +209,12 @@ func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (r
 }
 
 // RevokeAnonymous revokes the certificates and cluster tokens that unauthenticated callers have obtained, and all
-// credentials that were obtained with these. It keeps a credential if it was obtained through another current member,
-// or if open returns true for its [Caller.Address]. If open is nil, it keeps none. A server calls RevokeAnonymous
-// periodically on each member. It returns at once if there is nothing to do.
+// credentials that were obtained with these. A server calls it periodically on each member. It returns at once if there
+// is nothing to do.
+//
+// open reports whether an address of this member (see [Caller.Address]) still accepts unauthenticated callers.
+// Credentials that were obtained at such an address, or through another current member, are kept. If open is nil, none
+// are kept.
 func (a *Authority) RevokeAnonymous(ctx context.Context, open func(address string) bool) error {
 	return a.node.node().Keyring.RevokeAnonymous(ctx, open)
 }

@@ -157,11 +157,12 @@ type Config struct {
 	// directory to find damage, at up to 8 MiB per second. Default 1 minute; negative: no scrub.
 	ScrubInterval time.Duration
 
-	// SnapshotLogBytes is the size of the log after which a snapshot is taken and the older log is deleted. Default
-	// 64 MiB. If the last snapshot was larger than that and than 1 MiB, its size applies instead, unless the state
-	// machine is [statemachine.Sized]. The members take their snapshots at different times. SnapshotLogBytes is
-	// limited to 1/32 of the disk. A leader keeps more of its log for a member that is catching up: up to four times
-	// SnapshotLogBytes, or twice the size of its snapshot if that is more.
+	// SnapshotLogBytes is the size of the log after which a snapshot is taken and the older log is deleted. Default 64
+	// MiB; it is limited to 1/32 of the disk. The members take their snapshots at different times.
+	//
+	// If the last snapshot was larger than both SnapshotLogBytes and 1 MiB, the log may grow to the size of that
+	// snapshot instead, unless the state machine is [statemachine.Sized]. A leader keeps more of its log for a member
+	// that is catching up: up to four times SnapshotLogBytes, or twice the size of its snapshot if that is more.
 	SnapshotLogBytes int64
 	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent; at least 100.
 	// Default: no limit.

@@ -24,8 +24,8 @@ func (n *Node) TakeSnapshot(ctx context.Context) error { return n.node().TakeSna
 // maxSegmentBytes is the size of a segment of the log on a large disk.
 const maxSegmentBytes = 64 << 20
 
-// logLimit returns the maximum size in bytes of a log segment, and of the entries between two snapshots. The whole
-// log can be three times as large, which is about a tenth of the disk.
+// logLimit returns a limit in bytes for both a log segment and the entries between two snapshots. The limit is 1/32 of
+// the disk, so that the whole log, which can reach three times the limit, takes about a tenth of the disk.
 func logLimit(cfg Config, fs fsys.FS) int64 {
 	var total int64
 	if cfg.DiskSpace != nil {

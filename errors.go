@@ -47,10 +47,10 @@ var (
 	// ErrWitness means that the request needs the state machine, and this node is a witness. It did not happen.
 	ErrWitness = outcome.ErrWitness
 
-	// ErrInCallback means that the state machine has called a method that would wait for the
-	// state machine, such as Propose. The request did not happen, unless the error is also an
-	// ErrUnknownOutcome: a node notices the first such Propose only when it has blocked the state
-	// machine for a heartbeat interval or two.
+	// ErrInCallback means that the state machine has called a method that would wait for the state machine, such as
+	// Propose. The request did not happen, unless the error is also an ErrUnknownOutcome. That is possible the first
+	// time, because the node detects the deadlock only after a heartbeat interval or two, when the command may already
+	// be in the log.
 	ErrInCallback = outcome.ErrInCallback
 
 	// ErrNotMember means that this node is in no cluster yet. Node.Why says what it waits for.

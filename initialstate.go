@@ -20,7 +20,8 @@ const (
 )
 
 // forState returns c with its settings for founding and joining adjusted to c.InitialState and the node's stored state.
-// The result keeps StateExisting only if the seed nodes must decide whether this node founds the cluster.
+// For example, StateExisting turns Expect into JoinOnly. StateExisting is then cleared, except with a fixed list of
+// seeds, where the seeds' responses decide whether this node is a founder.
 func (c Config) forState(state *member.State) Config {
 	switch {
 	case c.InitialState != StateExisting:

@@ -64,8 +64,9 @@ const ProofHeader = "Muster-Token-Proof"
 func senderOf(ctx context.Context) muster.Caller {
 	c, known := CallerOf(ctx)
 	out := muster.Caller{Certificate: c.Certificate, TokenID: c.TokenID, User: c.User}
-	// Record the local address, so that credentials issued to an anonymous caller can be revoked later. Clients in the
-	// server's own process are exempt: only they are trusted without credentials.
+	// Record the address on which this member accepted the request. Credentials that an anonymous caller obtains are
+	// revoked when that address stops allowing anonymous access. Skip clients in the server's own process, which are
+	// trusted without credentials.
 	if local, ok := ctx.Value(http.LocalAddrContextKey).(net.Addr); ok && known && local.Network() != "in-process" {
 		out.Address = local.String()
 	}

@@ -50,8 +50,8 @@ func (h *Handler) Answer(ctx context.Context, _ cluster.NodeID, request []byte) 
 func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) (body T, err error) {
 	timeout := h.cfg.PeerTimeout
 	if st := h.node.Status(); st.InOtherRegion(m.Zone) {
-		// Fail at once if the connection to the other region is known to be down, because that may last for days.
-		// Otherwise double the timeout to allow for the longer round trips.
+		// The member is in another region, and a connection between regions may be down for days. If it is known to be
+		// down, fail at once. Otherwise double the timeout to allow for the longer round trips.
 		if link, _ := st.Member(m.ID); !link.Connected && link.Err != "" {
 			return body, noAnswer(m.PeerAddr, timeout, errors.New(strings.TrimPrefix(link.Err, m.PeerAddr+": ")))
 		}

@@ -130,8 +130,8 @@ func rotate(ctx context.Context, _ *http.Request, a *muster.Authority) (any, err
 	if err != nil {
 		return nil, err
 	}
-	// Refuse a second rotation while one is unfinished. The caller may be rotating to get rid of the newest
-	// authority, but the next `muster cert retire` would leave that authority trusted.
+	// Refuse to rotate the certificate authority while an earlier rotation is unfinished. Rotate would do nothing, and
+	// the caller would wrongly believe that the newest authority had been replaced.
 	if len(t.Authorities) > 1 {
 		return nil, fmt.Errorf("%w: nothing was changed, because an earlier rotation is unfinished: the certificates of %q would "+
 			"outlast `muster cert retire`. Retire the old authority first. To end a stolen certificate, run `muster cert revoke`",

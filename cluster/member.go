@@ -244,8 +244,9 @@ func (e LogEnd) Compare(o LogEnd) int {
 	return cmp.Or(cmp.Compare(e.Generation, o.Generation), cmp.Compare(e.Term, o.Term), cmp.Compare(e.Index, o.Index))
 }
 
-// Covers reports whether e is known, and at least as up to date as o. Both logs must have gone through the same number
-// of quorum recoveries, because an older log may hold writes that a recovery lost.
+// Covers reports whether e is known, and at least as up to date as o. It returns false if the two logs have been
+// through different numbers of recoveries from a lost quorum, because the log from before a recovery may hold writes
+// that the later log lacks.
 func (e LogEnd) Covers(o LogEnd) bool {
 	return e.Index > 0 && e.Generation == o.Generation && e.Compare(o) >= 0
 }

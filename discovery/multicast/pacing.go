@@ -30,7 +30,8 @@ func repeat(ctx context.Context, pace look.Pace, changed func() bool, ask func()
 				retry = wait.Backoff(retry, pace.Min, min(pace.Max, maxRetry))
 				continue
 			}
-			// Wait a little longer, because the system may have delayed the packet.
+			// Wait 5 % longer than the pause between queries requires, because the operating system may have sent the
+			// last query late.
 			again = changesBefore(ctx, asked.Add(pause+pause/20), changed)
 			pause = wait.Backoff(time.Since(asked), pace.Min, pace.Max)
 		}

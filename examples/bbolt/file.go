@@ -118,9 +118,9 @@ func checkPages(tx *bolt.Tx) (err error) {
 	return err
 }
 
-// lengths formats keys and values for the errors of bbolt's Tx.Check. It prints only their lengths, and doesn't read
-// their bytes. A damaged key may extend beyond the end of the file, and Check has its own goroutine, which
-// catchDamage doesn't protect.
+// lengths formats keys and values for the errors of bbolt's Tx.Check. It prints only their lengths, because a damaged
+// key may extend beyond the end of the file. Reading that key would crash the program: Check runs in its own goroutine,
+// where catchDamage can't recover.
 type lengths struct{}
 
 func (lengths) KeyToString(b []byte) string   { return fmt.Sprint(len(b), " bytes") }

@@ -147,7 +147,8 @@ func (f *Findings) Update(members []cluster.MemberStatus, v Verdict) {
 		f.Undecided = slices.Clone(v.Compared)
 		return
 	}
-	// The votes are counted again, because the verdict may come from release 0.3.0, which counts learners too.
+	// Check that the members with matching hashes really are a majority before marking the others as wrong. v may come
+	// from a member of release 0.3.0, which counts learners towards the majority.
 	if missingVotes(members, v.Agreeing()...) == 0 {
 		f.Wrong = append(without(f.Wrong, v.Compared), v.Wrong...)
 	} else if len(v.Wrong) > 0 {

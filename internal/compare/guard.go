@@ -77,8 +77,8 @@ func (g *Guard) Run(ctx context.Context, node Node, electionTimeout time.Duratio
 	}
 }
 
-// successors returns the voters that may replace a leader with wrong data. If the node chose freely, two members with
-// wrong data could pass leadership back and forth.
+// successors returns the healthy voters to which a leader with wrong data may transfer leadership. It leaves out all
+// members with wrong data, because two of them could otherwise pass leadership back and forth.
 func (g *Guard) successors(st *cluster.Status) (ids []cluster.NodeID) {
 	for _, m := range st.Members {
 		if m.Role == cluster.Voter && m.NodeRole.MayLead() && m.Active && m.DiskStalled == 0 && m.ApplyStalled == 0 {
