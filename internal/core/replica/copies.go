@@ -78,7 +78,8 @@ func (c *copies) raiseLimit() {
 	// An entry that any member knows to be committed had enough copies when it was committed.
 	c.limit = max(c.limit, c.terms.own.Commit)
 	for _, f := range c.witnesses.feeds { // order-free: a maximum
-		c.limit = max(c.limit, min(f.commit, c.last))
+		// A witness may lie, and it learns of commits in this term only from this leader.
+		c.limit = max(c.limit, min(f.commit, c.termStart))
 	}
 	if c.applied < o.after {
 		return // an entry that is not in the outline may set min-copies; see outlineUnapplied

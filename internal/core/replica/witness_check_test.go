@@ -186,3 +186,27 @@ func TestWitnessOfferCountsWhenTheOtherPreVotesHaveArrived(t *testing.T) {
 		t.Error("the candidate has not taken the offer")
 	}
 }
+
+// A committed entry needs no further copies, but only the leader can know that an entry of its term is committed.
+func TestFalseCommitIndexDoesNotBypassMinCopies(t *testing.T) {
+	w, a, b := withLyingWitness(t, 1)
+	a.rep.cfg.Policy.MinCopies = 2
+	w.ticks(3)
+	b.crash()
+	before := a.rep.last
+	a.rep.Propose([]byte("command"))
+	a.drain()
+	if w.settle(); a.rep.last != before+1 {
+		t.Fatalf("the command was not appended\n%s", w)
+	}
+	for range 3 * a.rep.cfg.ElectionTicks {
+		for _, typ := range []raftpb.MessageType{raftpb.MsgHeartbeatResp, raftpb.MsgAppResp} {
+			term, last := a.rep.basic.GetTerm(), a.rep.last
+			a.hearsFromWitness(&raftpb.Message{Type: typ.Enum(), Term: &term, Index: &last, Commit: &last})
+		}
+		w.ticks(1)
+	}
+	if commit := a.rep.basic.GetCommit(); commit != before || !a.rep.copies.blocked() {
+		t.Errorf("the commit index is %d; want %d, and a leader that waits for a second copy\n%s", commit, before, w)
+	}
+}
