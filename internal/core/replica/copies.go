@@ -75,7 +75,8 @@ func (c *copies) releaseAcks() {
 // raiseLimit advances the highest index that raft may commit, up to the first command that is on too few disks.
 func (c *copies) raiseLimit() {
 	o := &c.outline
-	// An entry that any member knows to be committed had enough copies when it was committed.
+	// Let raft commit the entries that this member or a witness already knows to be committed. They met the setting
+	// min-copies when they were first committed.
 	c.limit = max(c.limit, c.terms.own.Commit)
 	for _, f := range c.witnesses.feeds { // order-free: a maximum
 		// A witness may lie, and it learns of commits in this term only from this leader.
