@@ -215,8 +215,8 @@ type RecoverOptions struct {
 	// In a cluster with [cluster.Policy.VoterZones], no member is removed. Those that stop with ErrNeedsRepair keep
 	// their ID and their data, and the ones in VoterZones are promoted. A pause of the policy ends.
 	Survivors []cluster.Member
-	// VoterZones replaces [cluster.Policy.VoterZones], and is ignored if that is not set. Default: the region of the
-	// survivors; see [Inspection.VoterZonesAfter].
+	// VoterZones are the zones that vote after the recovery. The default is the zones of the survivors' region; see
+	// [Inspection.VoterZonesAfter]. It is ignored in a cluster that doesn't use [cluster.Policy.VoterZones].
 	VoterZones []string
 	// Revision is an optional number by which the program identifies this member's committed state. If Survivors is
 	// set, the members that the recovery excludes report it as [Inspection.SharedRevision].

@@ -224,8 +224,8 @@ type KeptLog struct {
 	// ReformedBy is [Membership.ReformedBy] in the surviving log. It distinguishes two clusters that have separately
 	// gone through the same number of quorum recoveries.
 	ReformedBy NodeID `json:"reformed_by,omitempty"`
-	// Members is set if the quorum recovery kept the other members as learners instead of removing them, which requires
-	// [Policy.VoterZones].
+	// Members is set if the quorum recovery kept the other members as learners. It keeps them only in a cluster with
+	// [Policy.VoterZones], and otherwise removes them.
 	Members bool `json:"members,omitempty"`
 }
 

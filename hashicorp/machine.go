@@ -227,7 +227,7 @@ func (m *Machine) noteCheckpoint(dir string, through uint64, h header) {
 	m.linkLast(dir, h)
 }
 
-// knownFile names the file that stores the index, in muster's log, of the FSM's last written or restored snapshot.
+// knownFile is the name of a file that holds one log index: that of the snapshot that the FSM last wrote or restored.
 const knownFile = "known-snapshot"
 
 func (m *Machine) isKnown(index uint64) bool {

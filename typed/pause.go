@@ -41,8 +41,8 @@ type pause struct {
 	answers []report     // the reports and dismissals; they may be about held commands
 }
 
-// heldEntry is a log entry whose result is delayed until this member learns whether a command that failed here also
-// failed in a later application version; see dispute.
+// heldEntry is a log entry whose result must wait. A command has failed on this member, which doesn't know yet whether
+// the command also failed on the members that run a newer application version; see dispute.
 type heldEntry struct {
 	envelope envelope
 	done     chan struct{} // closed when the next two fields are final
@@ -75,8 +75,8 @@ func (m *machine[S, C, R]) isDisputed(seq uint64) bool {
 	return d != nil && d.failure.seq == seq
 }
 
-// failureBudget is the number of elements of the state that are hashed after a command has failed, to compare the
-// members' states.
+// failureBudget limits the cost of hashing the state after a failed command: at most this many elements of its maps and
+// slices are hashed. Members compare these hashes.
 const failureBudget = 1000
 
 // failureHashRate limits how often per second the state is hashed after failed commands. Members with an older
@@ -145,8 +145,8 @@ func (m *machine[S, C, R]) applyReport(e *envelope) error {
 	return nil
 }
 
-// resume applies the log entries that were queued while the machine waited to learn whether a failed command also
-// failed in a newer application version; see dispute. It stops if another command causes such a wait.
+// resume applies the log entries that were queued during a pause, until the next pause. The machine pauses after a
+// failed command, to learn the command's outcome from the members that run a newer application version.
 func (m *machine[S, C, R]) resume() (err error) {
 	p := &m.pause
 	for {

@@ -34,8 +34,8 @@ func newState(bytes int64) *state {
 	return s
 }
 
-// apply copies the command to a pseudo-random place, as far as it fits into the page. It returns
-// the number of commands that were applied.
+// apply copies the command to a pseudo-random offset in one of the state's pages, truncating it at the page's end. It
+// returns the total number of commands applied so far.
 func (s *state) apply(command []byte) uint64 {
 	n := s.applied.Add(1)
 	place := n * 0x9e3779b97f4a7c15 // Fibonacci hashing

@@ -93,8 +93,8 @@ func (cs *captures) checkpoint(dir string) (wait func() error, err error) {
 	return cs.start(state, func(ctx context.Context) error { return state.Checkpoint(ctx, dir) }).wait, nil
 }
 
-// interrupt cancels the work on a point-in-time view of the state machine, and waits until that view is closed. It is
-// called before a received snapshot replaces the state.
+// interrupt cancels the background job that reads a point-in-time view of the state machine, such as writing a
+// snapshot, and waits until the view is closed. It is called before a received snapshot replaces the state.
 func (cs *captures) interrupt() {
 	if c := cs.last; c != nil {
 		c.cancel(snapshot.ErrStale)

@@ -230,8 +230,8 @@ func (d *Disk) openLog() (err error) {
 	return d.Repairs.Update(func(r *damage.Record) { r.Segment, r.Stop = newest+1, nil })
 }
 
-// acceptLog returns an error if a log that ends at index last has lost entries. By itself, a
-// truncated log looks like the result of a crash, and raftlog.Open would make the loss permanent.
+// acceptLog returns an error if a log that ends at index last has lost entries. Without this check, raftlog.Open would
+// take the short log for the result of a crash, and would go on appending to it.
 func (d *Disk) acceptLog(last uint64) error {
 	if d.state.Begun && last == 0 {
 		return fmt.Errorf("%w: the log in %s is empty", member.ErrCorrupt, d.Dir.LogPath())

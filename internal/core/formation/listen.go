@@ -35,7 +35,7 @@ func (f *Formation) beginListening() {
 // isOwnName reports whether p stands for this node's own host name, which the node probes in Single mode.
 func (f *Formation) isOwnName(p *peer) bool { return f.cfg.Mode == Single && p.seed }
 
-// ownNameReached stops probing p, this node's own advertised address, after a probe has reached this node.
+// ownNameReached stops probing the address p, because a probe has shown that p leads to this node itself.
 func (f *Formation) ownNameReached(p *peer) {
 	f.listenUntil = f.cfg.ListenTicks
 	if p.err != "" || f.ticks >= f.cfg.ListenTicks {

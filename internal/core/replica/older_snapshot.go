@@ -34,8 +34,8 @@ func (r *Replica) markUnlisted(m *raftpb.Message) {
 	}
 }
 
-// noteUnlisted records whether the sender of a heartbeat response accepts a snapshot from before it was added to the
-// cluster.
+// noteUnlisted records whether the sender of a heartbeat response accepts an older snapshot, whose membership doesn't
+// list the sender yet.
 func (ps *peers) noteUnlisted(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeatResp && ps.termStart > 0 {
 		ps.catchUpOf(cluster.NodeID(m.GetFrom())).acceptsUnlisted = decodeAcceptsUnlisted(m)

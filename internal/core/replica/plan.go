@@ -143,9 +143,9 @@ func (pl *planner) memberState(m cluster.Member, pr tracker.Progress) membership
 	return ms
 }
 
-// tooEarlyToRefuse reports whether a member's removal may have been refused only because this leader is new, and
-// doesn't know yet which members respond and which learners are ready. That is common when a leader is removed, because
-// it first hands over to a new leader.
+// tooEarlyToRefuse reports whether the removal of a member should wait instead of being refused with the reason why. A
+// newly elected leader doesn't know yet which members respond and which learners are ready, so the reason may be wrong.
+// This is common when the member being removed has just handed over the leadership.
 func (pl *planner) tooEarlyToRefuse(why *event.Reason) bool {
 	if pl.tick-pl.peers.began > uint64(2*pl.cfg.ElectionTicks) {
 		return false

@@ -113,7 +113,7 @@ func (s *Store) load() error {
 		}
 	}
 	// An unreadable snapshot is deleted only if a newer one can be read. Otherwise its files may be the last copy.
-	if s.unreadable == nil { // a newer snapshot has replaced them
+	if s.unreadable == nil { // the newest snapshot can be read
 		for _, dir := range unreadable {
 			if err := s.delete(dir); err != nil {
 				return err

@@ -239,9 +239,9 @@ func (e *Engine) setLive(d *Database) *Database {
 	return old
 }
 
-// nextEpoch returns the wait group of the readers that acquired d since the previous call, and starts a new group. The
-// caller must wait for the returned group before it deletes compacted history: these readers may have checked the
-// compacted revision before the compaction, but not opened their iterators yet. Later readers see the compaction.
+// nextEpoch returns the wait group of the readers that acquired d since the previous call, and starts a new group. A
+// compaction must wait for the returned group before it deletes old versions. Otherwise a reader could see that its
+// revision is not compacted, and then open an iterator after the versions are gone.
 func (e *Engine) nextEpoch(d *Database) *sync.WaitGroup {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -84,7 +84,7 @@ func (r *Changes) Visit(revision int64, visit func(mvcc.Change) error) error {
 	return r.visitStored(revision, visit)
 }
 
-// visitStored visits the changes of the next revision on disk.
+// visitStored visits the changes of the given revision, which must be the next unread one on disk.
 func (r *Changes) visitStored(revision int64, visit func(mvcc.Change) error) error {
 	for at := (mvcc.Revision{Main: revision}); ; at.Sub++ {
 		if r.next == len(r.window) {

@@ -83,7 +83,7 @@ func (h *Hub) tryDispatch() bool {
 	return true
 }
 
-// concernsFewWatches reports whether only a few changes are queued, and at most Limits.Inline watches select them.
+// concernsFewWatches reports whether at most 8 events are queued, and they match no more than Limits.Inline watches.
 func (h *Hub) concernsFewWatches() bool {
 	const maxEvents = 8 // each is looked up twice, which must cost less than waking a goroutine
 	c := h.queue.only()

@@ -33,8 +33,8 @@ const (
 // Bad reports whether the backup file is damaged, missing or unreadable. A file in cold storage is not bad.
 func (h Health) Bad() bool { return h == Damaged || h == Missing || h == Unreadable }
 
-// State is what the [Catalog], the list of all backup files, records about one file. Its durations are points in time,
-// measured as the total time for which backups have run (Catalog.Uptime); 0 means never.
+// State is what the [Catalog], the list of all backup files, records about one file. Times are values of
+// Catalog.Uptime, a clock that advances only while backups run; 0 means never.
 type State struct {
 	Health  Health        `json:"health,omitempty"`
 	Added   time.Duration `json:"added_ns,omitempty"`   // when a merged file was first found intact

@@ -178,7 +178,7 @@ func (c *call) entry() top.Entry {
 }
 
 // recordScan records the resources that an unfinished call has used, so that `muster top` shows a long scan while it
-// runs. A watch stream's usage is attributed to the keys of its first watch.
+// runs. Usage is recorded under the request's key range; a watch stream uses the range of its first watch.
 func (c *call) recordScan() {
 	e, req := c.entry(), c.req
 	if t, ok := req.(*pb.TxnRequest); ok {

@@ -238,8 +238,8 @@ func (e *encoder) whole(m proto.Message, size int) (err error) {
 	return err
 }
 
-// keyValues encodes kvs, and clears its elements to free their memory. Key-value pairs make up most of a large message,
-// so they are encoded without reflection.
+// keyValues encodes kvs without reflection, because key-value pairs make up most of a large message. It sets the
+// elements of the caller's slice to nil, so that they can be garbage collected.
 func (e *encoder) keyValues(field protowire.Number, kvs []*mvccpb.KeyValue) {
 	const key, create, mod, version, value, lease = 1, 2, 3, 4, 5, 6 // field numbers
 	number := func(b []byte, field protowire.Number, v int64) []byte {

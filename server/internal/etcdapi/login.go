@@ -59,7 +59,7 @@ func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
 	return c.Name != "" && s.HasUser(c.Name), nil // a signed token outlives its user
 }
 
-// LoggedInHTTP is like [Server.LoggedIn] for an HTTP request, which may also have a name and a password (Basic).
+// LoggedInHTTP is like [Server.LoggedIn] for an HTTP request. It also accepts HTTP Basic authentication.
 func (s *Server) LoggedInHTTP(r *http.Request) (bool, error) {
 	ctx := s.HTTPContext(r)
 	name, _, ok := r.BasicAuth()

@@ -58,8 +58,8 @@ func (m memberDir) hasEtcdFiles() bool { return m.Content == database && !m.hasS
 // isMusters reports whether muster, rather than etcd, has created the subdirectory "member".
 func (m memberDir) isMusters() bool { return m.Content == placeholder || m.hasStub() }
 
-// memberRecord is the content of recordFile. It identifies the instance of etcd's subdirectory "member" that goes with
-// muster's data, so that a script's removal or replacement of "member" can be detected.
+// memberRecord is the content of recordFile. Scripts for etcd wipe or restore a member by removing or replacing the
+// subdirectory "member". The record describes that subdirectory, so that muster notices such a change.
 type memberRecord struct {
 	Member memberDir `json:"member"`
 	// Created is the time at which recordFile was created. If the file has another time now, the whole
@@ -151,8 +151,8 @@ func (r *memberRecord) describes(now memberDir) bool {
 	return r.Member.Content == now.Content && r.Member.Sum == now.Sum && !r.isReplacedBy(now)
 }
 
-// isSeparated reports whether the subdirectory "member" belongs to a muster node, but was copied or moved without that
-// node's files. Call it only if the data directory has no node.
+// isSeparated reports whether somebody has copied or moved only the subdirectory "member" of a muster data directory,
+// and left muster's own files behind. Call it only for a data directory that lacks those files.
 func (r *memberRecord) isSeparated(now memberDir) bool {
 	switch {
 	case now.hasStub():

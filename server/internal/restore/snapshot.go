@@ -43,8 +43,8 @@ func (s Snapshot) restore(ctx context.Context, j *job) error {
 	})
 }
 
-// Member is the data directory of a stopped member, which may be damaged; see package salvage. If it is restored
-// in place, the member's files are moved to a subdirectory, and Options.BeforeWrite is not called.
+// Member is a source for a restore: a stopped member's data directory, even a damaged one (see package salvage). If the
+// restore writes to that same directory, the old files move to a subdirectory, and Options.BeforeWrite is not called.
 type Member struct {
 	Dir   string
 	Save  salvage.Options

@@ -64,8 +64,8 @@ func (l *links) find(side int, s span) *link {
 	return nil
 }
 
-// keeps reports whether aliasing is preserved for the memory s: whether its copy, at the address copied, is the same
-// copy that the other references to s point to.
+// keeps reports whether a deep copy preserves aliasing. s is a memory range of the original value, and copied is the
+// address of that range in the copy. All references to the range must lead to the same address in the copy.
 func (l *links) keeps(s span, copied uintptr) bool {
 	x := l.find(0, s)
 	return x == nil || x.distance == copied-s.start

@@ -325,7 +325,7 @@ func isEmpty(v reflect.Value) bool {
 	return v.IsZero() || (v.Kind() == reflect.Slice || v.Kind() == reflect.Map) && v.Len() == 0
 }
 
-// MakeMaps sets the value to an empty map if it is a map. If it is a struct, it does so for the exported fields.
+// MakeMaps replaces *value by an empty map if it is a map. In a struct, it replaces the maps in all exported fields.
 func MakeMaps(value any) { makeMaps(reflect.ValueOf(value).Elem()) }
 
 func makeMaps(v reflect.Value) {

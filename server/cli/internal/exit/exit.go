@@ -67,7 +67,8 @@ func WithHint(err error, hint string) error {
 	return &Error{Err: err, Code: CodeOf(err), Hint: hint}
 }
 
-// IfMissing returns an error saying that a command's result lacks the listed data, or nil if the list is empty.
+// IfMissing returns an error with the exit code Incomplete, or nil if missing is empty. Each string describes data that
+// a command, such as a restore, could not recover.
 func IfMissing(missing []string) error {
 	if len(missing) == 0 {
 		return nil

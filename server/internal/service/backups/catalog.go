@@ -102,7 +102,8 @@ func (s *backups) storeLastCatalog(ctx context.Context) {
 	}
 }
 
-// writeCatalog writes the backup catalog if it has changed, and returns its ID then. catalog.exclusive must be locked.
+// writeCatalog writes the backup catalog and returns the new ID. If the catalog is unchanged, it writes nothing and
+// returns the zero ID. catalog.exclusive must be locked.
 func (u *uploader) writeCatalog(ctx context.Context) (archive.CatalogID, error) {
 	c := u.catalog
 	next := c.current()

@@ -209,7 +209,8 @@ func (s *backups) askReader(ctx context.Context, name string, req request) (any,
 	}
 	req.Outage = true
 	reader := st.Uploader
-	// Read locally if there is no uploading member, or if the cluster can't commit and so can't replace a failed one.
+	// The member that uploads the backups normally reads them too. Read them here if no member uploads, or if the
+	// cluster can't commit: the uploading member may then be down, and no other can take over.
 	if reader == 0 || s.writesRefused() || s.readOnly() && isShared(st.Markers) {
 		reader = s.Node.Glance().Self
 	}

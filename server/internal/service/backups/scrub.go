@@ -110,8 +110,8 @@ func (r *backupRecord) restoresNewest(f archive.File) bool {
 	return r.Verified != nil && (f.Name == r.Verified.Name || f.To.Seq > r.Verified.Position.Seq)
 }
 
-// minFileCost is the minimum number of bytes that a backup file counts for in the budget for rereading files to detect
-// damage. Even a tiny file costs a request.
+// Backup files are read again at a limited number of bytes per second, to detect damage. A smaller file than
+// minFileCost counts as that many bytes, because even a tiny file costs a request.
 const minFileCost = 64 << 10
 
 // rereadRate returns the bytes per second at which unchanged backup files of the given total size are read again. A
