@@ -121,6 +121,7 @@ func TestMigrationKeepsCredentialsSecret(t *testing.T) {
 	restartWithoutKeys(t, ms, ms[1:]...)
 	source.expectCopied("after-restart", ms[1])
 
+	awaitKeyFiles(t, true, ms...) // or the wiped disk could have the only copy of the key
 	wiped := follower(ms, leader(t, ms))
 	wiped.discardData()
 	wiped.start()
