@@ -21,7 +21,9 @@ import (
 
 const (
 	password = "secret"
-	leaseTTL = 2 // seconds; the shortest that a server grants
+	// leaseTTL is in seconds. etcd's client renews up to 0.5 s after a third of the TTL, and gives up at the TTL's end.
+	// That leaves 1.5 s for the response, which is maxPause on the slowest link.
+	leaseTTL = 3
 )
 
 // clients use members of a cluster, and fail the test at any error. Their reads, writes and streams require a leader.
