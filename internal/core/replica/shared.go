@@ -112,7 +112,7 @@ func (s *shared) electable() []cluster.NodeID {
 
 // votersChecksum returns a checksum of the voters' IDs. It returns 0 while the voters may be changing.
 func (s *shared) votersChecksum() uint64 {
-	if len(s.confs) > 0 || len(s.conf.GetVotersOutgoing()) > 0 {
+	if len(s.confs) > 0 || s.joint() {
 		return 0
 	}
 	return encodeVoters(s.conf.GetVoters())
