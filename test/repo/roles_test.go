@@ -72,8 +72,6 @@ func roleComparisons(p *pkg, roles []string) (found []ast.Node) {
 				}
 			case *ast.KeyValueExpr:
 				allowed[n.Value] = true
-			case *ast.CallExpr:
-				allowed[n.Fun] = len(n.Args) > 0 // Replica.IsWitness takes an ID, and follows the table
 			case *ast.BinaryExpr:
 				field, isField := n.X.(*ast.SelectorExpr)
 				_, isLiteral := n.Y.(*ast.BasicLit)

@@ -37,9 +37,9 @@ func (ws *witnesses) startTerm() {
 	}
 }
 
-// IsWitness reports whether id, which may be this member's ID, belongs to a member that stores no data. It is true
-// once this member has applied the entry that adds the witness, and stays true after the witness is removed.
-func (r *Replica) IsWitness(id cluster.NodeID) bool { return r.witnesses.has(id) }
+// StoresNoData reports whether id is known to belong to a member whose role stores no data. It is false until this
+// replica has applied the entry that adds that member, and stays true after the member is removed.
+func (r *Replica) StoresNoData(id cluster.NodeID) bool { return r.witnesses.has(id) }
 
 func (ws *witnesses) has(id cluster.NodeID) bool { return ws.feeds[id] != nil }
 

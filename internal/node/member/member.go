@@ -222,7 +222,7 @@ func (m *Member) AfterTick() {
 // Messages handles a batch from a peer whose connection was accepted. It ignores raft
 // messages that are not from that peer or not for this member.
 func (m *Member) Messages(from cluster.NodeID, b *wire.Batch) {
-	if m.rep == nil || b.FromWitness && !m.rep.IsWitness(from) {
+	if m.rep == nil || b.FromWitness && !m.rep.StoresNoData(from) {
 		return
 	}
 	for _, x := range b.Raft {
