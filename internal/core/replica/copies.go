@@ -79,7 +79,8 @@ func (c *copies) raiseLimit() {
 	// min-copies when they were first committed.
 	c.limit = max(c.limit, c.terms.own.Commit)
 	for _, f := range c.witnesses.feeds { // order-free: a maximum
-		// A witness may lie, and it learns of commits in this term only from this leader.
+		// A witness may lie, and it learns of commits in this term only from this leader. Its report on earlier terms
+		// can't be checked, but reads may depend on it; see docs/internals/witness.md.
 		c.limit = max(c.limit, min(f.commit, c.termStart))
 	}
 	if c.applied < o.after {

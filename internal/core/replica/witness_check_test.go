@@ -4,6 +4,7 @@ import (
 	"math"
 	"testing"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
@@ -208,5 +209,66 @@ func TestFalseCommitIndexDoesNotBypassMinCopies(t *testing.T) {
 	}
 	if commit := a.rep.basic.GetCommit(); commit != before || !a.rep.copies.blocked() {
 		t.Errorf("the commit index is %d; want %d, and a leader that waits for a second copy\n%s", commit, before, w)
+	}
+}
+
+// followedByWitness runs the world for ten election timeouts. The witness grants n its votes, acknowledges the entries
+// that n releases to it, and reports the given commit index.
+func (n *node) followedByWitness(commit uint64) {
+	for range 10 * n.rep.cfg.ElectionTicks {
+		term, due := n.rep.basic.GetTerm(), n.rep.witnesses.expected(witnessID)
+		m := &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), Term: &term, Index: &due}
+		switch n.rep.basic.RaftState {
+		case raft.StatePreCandidate:
+			m = &raftpb.Message{Type: raftpb.MsgPreVoteResp.Enum(), Term: new(term + 1)}
+		case raft.StateCandidate:
+			m = &raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), Term: &term}
+		}
+		encodeWitnessCommit(m, commit)
+		n.hearsFromWitness(m)
+		n.w.ticks(1)
+	}
+}
+
+// A new leader has the same log and commit index whether or not the failed member has stored the inherited command. To
+// serve reads if the witness's report is true, the leader must also accept a false report. The threat model lists this.
+func TestLeaderBelievesWitnessThatInheritedCommandIsCommitted(t *testing.T) {
+	for _, tc := range []struct {
+		name                       string
+		copied, restarts, reported bool
+	}{
+		{name: "true report", copied: true, restarts: true, reported: true},
+		{name: "false report", restarts: true, reported: true},
+		{name: "false report after a forced election", reported: true},
+		{name: "no report and two copies", copied: true, restarts: true},
+		{name: "no report and one copy", restarts: true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			w, a, b := withLyingWitness(t, 1)
+			w.policy.MinCopies, a.rep.cfg.Policy.MinCopies = 2, 2
+			w.ticks(3)
+			commit, command := a.rep.last, a.rep.last+1
+			b.hung = !tc.copied
+			a.proposeBytes([]byte("command"))
+			w.settle()
+			b.crash()
+			if tc.restarts {
+				a.crash()
+				a.start()
+			}
+			w.until("there is no leader", func() bool { return w.leader() == nil })
+			if a.rep.last != command || a.rep.terms.own.Commit != commit || (b.log.LastIndex() == command) != tc.copied {
+				t.Fatalf("wrong logs before the election; that of n2 ends at %d\n%s", b.log.LastIndex(), w)
+			}
+
+			if tc.reported {
+				commit = command
+			}
+			a.followedByWitness(commit)
+			applied, reads, blocked := a.rep.applied >= command, a.rep.canReadIndex(), a.rep.copies.blocked()
+			if applied != tc.reported || reads != tc.reported || blocked == tc.reported {
+				t.Errorf("command applied: %v, reads possible: %v, log blocked: %v\n%s", applied, reads, blocked, w)
+			}
+		})
 	}
 }
