@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/pki"
@@ -98,6 +99,7 @@ func addToken(ctx context.Context, r *http.Request, a *muster.Authority) (any, e
 	if err != nil {
 		return nil, err
 	}
+	before := a.Trust().Tokens
 	if err := a.For(senderOf(ctx)).AddToken(ctx, req.Token); err != nil {
 		return nil, err
 	}
@@ -105,6 +107,11 @@ func addToken(ctx context.Context, r *http.Request, a *muster.Authority) (any, e
 	for _, t := range a.Trust().Tokens {
 		if warning := originWarning(t.Origin); t.ID == info.ID && warning != "" {
 			done += "; " + warning
+		}
+	}
+	for _, t := range a.Trust().Tokens {
+		if t.Revoked && !slices.ContainsFunc(before, func(b pki.TokenInfo) bool { return b.ID == t.ID && b.Revoked }) {
+			done += "; the earlier token " + t.ID + " is now revoked"
 		}
 	}
 	return Done{Done: done}, nil

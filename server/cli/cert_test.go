@@ -252,6 +252,25 @@ func TestTokensAreCreatedAndRevoked(t *testing.T) {
 	})
 }
 
+func TestSecondWitnessTokenNamesTheTokenThatItRevokes(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		n, addr := startWithToken(t, "--single"), nobody(t)
+		want := "was added\n"
+		for range 3 {
+			info, err := muster.ParseToken(n.ok(want, n.token, "token", "witness", "w", addr))
+			if err != nil {
+				t.Fatalf("the output is not only a token: %v", err)
+			}
+			want = "was added; the earlier token " + info.ID + " is now revoked\n"
+		}
+		n.ok("was added\n", n.token, "token", "witness", "other", nobody(t))
+		if list := n.ok("", n.token, "token", "list"); strings.Count(list, "revoked") != 2 {
+			t.Errorf("want two revoked tokens:\n%s", list)
+		}
+	})
+}
+
 func TestTokenReachesANodeWithoutACluster(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {

@@ -97,8 +97,10 @@ func tokenWitnessCommand(p *process.Process) *cobra.Command {
   muster serve --token-file w.token --peer-listen 0.0.0.0:2380    # on the witness's machine
 
 The members dial HOST:PORT; the witness opens no connection. It votes, but it gets no keys and no
-secret of the cluster, and can change nothing. The token ends when the witness is removed. It
-replaces an unused token with the same name or address.
+secret of the cluster, and can change nothing. The token ends when the witness is removed.
+
+If you run this command again with the same name or address, it revokes the earlier token, unless
+a witness has already joined with that token.
 
 The first witness token needs all members running, and ` + usage.NoDowngrade("0.5.0") + `.`,
 		Args: usage.Args(2, 2),
