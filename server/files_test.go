@@ -67,7 +67,7 @@ func TestBackupsAreOnTheFileSystemOfTheContext(t *testing.T) {
 
 		restored := c.Add()
 		ctx := restored.Context()
-		dir, err := target.Open(ctx, where, target.Options{})
+		dir, err := target.Open(ctx, where, target.Options{FS: fsys.FromContext(ctx)})
 		if err != nil {
 			t.Fatal(err)
 		}

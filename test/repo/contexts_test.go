@@ -35,7 +35,7 @@ var contextKeys = map[string]string{
 // backups and stopped nodes; see fsys.NewContext.
 const fileOperations = "remains.go restore.go kv/import.go kv/load.go internal/kvshared/etcdsnap " +
 	"server/internal/archive server/internal/restore server/internal/salvage server/internal/snapshot " +
-	"server/internal/service/migration/back.go server/internal/target/directory.go"
+	"server/internal/service/migration/back.go"
 
 // A dependency in a context is lost without an error if a caller passes another context.
 func TestContextsCarryOnlyListedValues(t *testing.T) {

@@ -65,9 +65,9 @@ type Usage struct {
 
 type contextKey struct{}
 
-// NewContext returns a context that carries fs, for one operation on snapshot files, backups or the data directory of
-// a stopped node. Such operations end in public functions that have no parameter for a file system, such as kv.Import
-// and muster.OpenRemains. Nodes and servers take their file system from their configuration instead; see package deps.
+// NewContext returns a context that carries fs, for one restore or other operation on snapshot files or the data
+// directory of a stopped node. Such operations call public functions, such as kv.Import and muster.OpenRemains, whose
+// released signatures have no parameter for a file system. Nodes, servers and backup targets get theirs explicitly.
 func NewContext(ctx context.Context, fs FS) context.Context {
 	return context.WithValue(ctx, contextKey{}, fs)
 }

@@ -70,7 +70,7 @@ func stopInAnyOrder(e *episode, d dice) bool {
 // checkLastWrites checks that a series restores the newest revision that any client has seen.
 func (r *run) checkLastWrites(name string) error {
 	ctx := r.all()[0].Context()
-	dir, err := target.Open(ctx, target.Config{Location: backupDir}, target.Options{})
+	dir, err := target.Open(ctx, target.Config{Location: backupDir}, target.Options{FS: fsys.FromContext(ctx)})
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (r *run) checkRestorePoints() error {
 		return err
 	}
 	ctx := r.leader().Context()
-	dir, err := target.Open(ctx, target.Config{Location: backupDir}, target.Options{})
+	dir, err := target.Open(ctx, target.Config{Location: backupDir}, target.Options{FS: fsys.FromContext(ctx)})
 	if err != nil {
 		return err
 	}

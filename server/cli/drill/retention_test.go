@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -114,7 +115,7 @@ func (r *run) shippedSeries(revision int64) (target.Target, *archive.Series, err
 		return nil, nil, err
 	}
 	ctx := r.leader().Context()
-	dir, err := target.Open(ctx, target.Config{Location: backupDir}, target.Options{})
+	dir, err := target.Open(ctx, target.Config{Location: backupDir}, target.Options{FS: fsys.FromContext(ctx)})
 	if err != nil {
 		return nil, nil, err
 	}

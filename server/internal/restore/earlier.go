@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/target"
 )
@@ -45,7 +46,7 @@ func (b Backups) checkNeighbors(ctx context.Context, j *job, at archive.Point) e
 	if b.Config.Location == "" || bump == 0 {
 		return nil
 	}
-	same, different, err := b.findNeighbors(ctx, at.Revision, bump)
+	same, different, err := b.findNeighbors(ctx, j.fs, at.Revision, bump)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -74,13 +75,15 @@ func (b Backups) checkNeighbors(ctx context.Context, j *job, at archive.Point) e
 // used revisions that the restored cluster would use. The restored cluster will begin at revision+bump. The result same
 // lists the clusters that may have begun at that revision too, and different lists the rest. After an error, the lists
 // may be incomplete.
-func (b Backups) findNeighbors(ctx context.Context, revision, bump int64) (same, different []*archive.Series, _ error) {
+func (b Backups) findNeighbors(
+	ctx context.Context, fs fsys.FS, revision, bump int64,
+) (same, different []*archive.Series, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, neighborTimeout)
 	defer cancel()
 	search := func(folder string) error {
 		c := b.Config
 		c.Location = folder
-		t, err := target.Open(ctx, c, target.Options{Wait: func(text string) { b.Warn(errors.New(text)) }})
+		t, err := target.Open(ctx, c, target.Options{FS: fs, Wait: func(text string) { b.Warn(errors.New(text)) }})
 		if err != nil {
 			return err
 		}

@@ -52,7 +52,7 @@ func openDirectory(ctx context.Context, c Config, opt Options) (Target, error) {
 	if _, err := folderPrefix(opt.Folder); err != nil {
 		return nil, fmt.Errorf("target %s: %w", root, err)
 	}
-	d := &directory{root: root, folder: opt.Folder, dataDir: opt.DataDir, fs: fsys.FromContext(ctx), disk: newDisk(root)}
+	d := &directory{root: root, folder: opt.Folder, dataDir: opt.DataDir, fs: cmp.Or(opt.FS, fsys.OS), disk: newDisk(root)}
 	d.onStall, d.unreserved = opt.OnStall, opt.Unreserved
 	err = d.disk.run(ctx, func(func() error) error {
 		if d.dataDir != "" && isInside(root, d.dataDir) {

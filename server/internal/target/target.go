@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // Target is a place that holds files. Names are relative and have slashes. Its methods are safe for
@@ -58,6 +60,8 @@ type File struct {
 
 // Options configures [Open]. The zero value is valid.
 type Options struct {
+	// FS is the file system of a directory. Nil means that of the operating system.
+	FS fsys.FS
 	// Create makes Open create the directory and Folder if they are missing. The methods of Target never create
 	// the directory, so that backups don't end up on the disk below a mount point. Buckets are never created.
 	Create bool
@@ -80,8 +84,7 @@ type Options struct {
 	OnStall func(error)
 }
 
-// Open returns the backup target that c describes. It reads credentials from the environment and from files. A
-// directory is on the file system that ctx carries.
+// Open returns the backup target that c describes. It reads credentials from the environment and from files.
 func Open(ctx context.Context, c Config, opt Options) (Target, error) {
 	if err := cmp.Or(c.Check(), opt.Allowed.Check(c)); err != nil {
 		return nil, err

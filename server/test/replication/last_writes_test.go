@@ -33,7 +33,7 @@ func foundThreeWithBackups(t *testing.T, c *servertest.Cluster, to string) []*se
 func restoredKeys(t *testing.T, h *servertest.Host, location string) (keys, files int) {
 	t.Helper()
 	ctx := h.Context()
-	dir, err := target.Open(ctx, target.Config{Location: location}, target.Options{})
+	dir, err := target.Open(ctx, target.Config{Location: location}, target.Options{FS: fsys.FromContext(ctx)})
 	check(t, err)
 	defer dir.Close()
 	all, err := archive.FindSeries(ctx, dir)

@@ -3,7 +3,6 @@ package backups
 import (
 	"context"
 
-	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wording"
 	"github.com/musterhq/muster/server/internal/target"
 )
@@ -11,9 +10,10 @@ import (
 // openTarget opens a backup target if this member's allowlist permits it. Always open targets this way: the backup
 // settings may have been accepted by another member, or before this member had an allowlist.
 func (s *backups) openTarget(ctx context.Context, c target.Config, opt target.Options) (target.Target, error) {
+	opt.FS = s.Files()
 	opt.Allowed = s.allowed
 	opt.Unreserved = func() int64 { return s.disk().Free }
-	return open(fsys.NewContext(ctx, s.Files()), c, opt)
+	return open(ctx, c, opt)
 }
 
 // open is a variable so that tests can substitute fake S3 buckets.

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/service/backups"
@@ -73,7 +74,7 @@ func (r clockRun) write() (points []archive.Point) {
 func (r clockRun) restore(points []archive.Point, mayRefuse bool) {
 	r.Helper()
 	ctx := r.hosts[0].Context()
-	dir, err := target.Open(ctx, clockTarget, target.Options{})
+	dir, err := target.Open(ctx, clockTarget, target.Options{FS: fsys.FromContext(ctx)})
 	r.check(dir, err)
 	defer dir.Close()
 	series, err := archive.ReadSeries(ctx, dir, r.status(r.hosts[0]).Series)
