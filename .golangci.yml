@@ -53,10 +53,6 @@ linters:
       # Such names are deprecated for other programs only.
       - linters: [staticcheck]
         text: 'SA1019: .* is deprecated: Only muster itself (can use|needs)'
-      # deps.Of uses these through a generic interface, which the linter doesn't follow.
-      - linters: [unused]
-        path: '(^|/)(config|dependencies|deps)\.go$'
-        text: '^(field dependencies|type dependencies|field value|func \(\*Holder\[T\]\)\.pointer) is unused'
       # io.Reader promises io.EOF itself, never wrapped.
       - linters: [errorlint]
         source: '[!=]= io\.EOF'

@@ -47,6 +47,7 @@ import (
 //   - Behaving like a member of etcd: [Config.InitialState], [Config.KeepClusterName], [Config.AdoptClusterName],
 //     [Config.Readvertise], [Config.PeerHTTP].
 //   - A server with users and flags: [Config.Confidential], [Config.TokenSource].
+//   - Reserved: [Config.Internal].
 type Config struct {
 	// Name is the name of the member, unique in the cluster. Like Cluster and Zone, it is UTF-8 of
 	// at most 1024 bytes. Default: the host name.
@@ -268,7 +269,9 @@ type Config struct {
 	// don't need it.
 	TokenSource string
 
-	dependencies
+	// Internal holds dependencies whose types are not public. For servers and tools within muster's own module; other
+	// programs leave it nil.
+	Internal any `json:"-" yaml:"-"`
 }
 
 // Network makes connections between members. Addresses are host:port.

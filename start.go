@@ -48,7 +48,7 @@ const Version = "0.5.0"
 // If the machine refuses the stored snapshot, Start returns the machine's error and keeps the snapshot and the log.
 // Errors: ErrConfig, ErrData, ErrNeedsRepair, ErrRolledBack, ErrDisk, ErrRemoved, and those of the network.
 func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node, error) {
-	d := *deps.Of(&cfg)
+	d := deps.Of(cfg.Internal)
 	d.FS, d.Descriptors = cmp.Or(d.FS, fsys.OS), cmp.Or(d.Descriptors, descriptors.Process)
 	if err := configError(cfg.faults(d.FS)); err != nil {
 		return nil, err
@@ -69,7 +69,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if !cfg.Role.StoresData() {
 		machine = member.WitnessMachine{}
 	}
-	s := &starting{nodeDeps: d, cfg: cfg, machine: machine, room: diskio.NewRoom(), peerPort: peerPort}
+	s := &starting{Dependencies: d, cfg: cfg, machine: machine, room: diskio.NewRoom(), peerPort: peerPort}
 	slow := time.AfterFunc(slowStart, func() {
 		text := fmt.Sprintf("the data directory has not been opened for %s: its disk may have stalled", slowStart)
 		cfg.Logger.Warn(text, "data_dir", cfg.DataDir)
@@ -97,7 +97,7 @@ const listenFor = time.Second
 
 // starting holds what Start has opened so far.
 type starting struct {
-	nodeDeps
+	deps.Dependencies
 	cfg      Config
 	machine  statemachine.Machine
 	room     *diskio.Room

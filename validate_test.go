@@ -115,7 +115,7 @@ func invalidFields(file string) []invalidValues {
 var alwaysValid = []string{
 	"Policy.DeadAfter", "Policy.RemoveAfter", "Policy.JoinExpiry", // negative means never
 	"Policy.AllVote", "Policy.ListedOnly", "PeerTLS.SharedAuthority", "PeerTLS.Rolling", "PeerTLS.PlainPeers",
-	"TokenSource", "FoundAtOnce",
+	"TokenSource", "FoundAtOnce", "Internal",
 	"KeepClusterName", "AdoptClusterName", "Readvertise",
 	"DiskSpace", "Confidential", "Answer", "PeerHTTP", "OnLogSync", "OnRoundTrip", "OnEvent",
 }
@@ -128,9 +128,6 @@ func TestEveryFieldIsConsidered(t *testing.T) {
 	var check func(prefix string, typ reflect.Type)
 	check = func(prefix string, typ reflect.Type) {
 		for _, f := range reflect.VisibleFields(typ) {
-			if !f.IsExported() {
-				continue
-			}
 			if f.Type.Kind() == reflect.Struct {
 				check(prefix+f.Name+".", f.Type)
 			} else if !slices.Contains(considered, prefix+f.Name) {

@@ -54,7 +54,7 @@ func (s *Server) clientOf(m cluster.Member) (*admin.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	dial := address.Dialer(deps.Of(&s.cfg).ClientNetwork)
+	dial := address.Dialer(deps.Of(s.cfg.Node.Internal).ClientNetwork)
 	addr, transport := m.ClientAddr, &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg, DialContext: dial}
 	if scheme, file, _ := strings.Cut(addr, "://"); scheme == "unix" || scheme == "unixs" {
 		addr = strings.Replace(scheme, "unix", "http", 1) + "://localhost"

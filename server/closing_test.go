@@ -37,7 +37,9 @@ func (s slowToClose) Close() error {
 // server while the store's Close is blocked. change edits the configuration of n3, and may be nil.
 func (c *virtualCluster) removeWithSlowClose(change func(*muster.Config)) *Server {
 	ctx, closed := c.t.Context(), make(chan struct{})
-	c.wrapStore = func(s *kv.Store) statemachine.Machine { return slowToClose{s, closed, ctx.Done()} }
+	c.wrapStore = func(s statemachine.Machine) statemachine.Machine {
+		return slowToClose{s.(*kv.Store), closed, ctx.Done()}
+	}
 	c.stop("n3")
 	s := c.start("n3", change)
 	c.must(nil, s.Ready(ctx))

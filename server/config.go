@@ -126,8 +126,6 @@ type Config struct {
 	// Fatal is called when the store has failed. It must end the process and not
 	// return. Default: panic.
 	Fatal func(error)
-
-	dependencies
 }
 
 // HTTP configures what is served over HTTP besides gRPC, and to whom.

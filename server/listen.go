@@ -98,11 +98,11 @@ func (c Config) parseEndpoints(what wording.Name, list string) (out []*endpoint,
 // and flag appear in the error message.
 func (c Config) listen(endpoints []*endpoint, purpose string, flag wording.Name) (err error) {
 	for i, e := range endpoints {
-		if e.Listener, err = e.open(deps.Of(&c).ClientNetwork); err != nil {
+		if e.Listener, err = e.open(deps.Of(c.Node.Internal).ClientNetwork); err != nil {
 			return errors.Join(fmt.Errorf("listen for %s on %s: %w (choose another with %s)", purpose, e.addr, err, flag),
 				closeAll(endpoints[:i]))
 		}
-		e.Listener = deps.Of(&c.Node).Descriptors.Listen(socket.WrapListener(e.Listener), descriptors.Client)
+		e.Listener = deps.Of(c.Node.Internal).Descriptors.Listen(socket.WrapListener(e.Listener), descriptors.Client)
 	}
 	return nil
 }
@@ -163,7 +163,7 @@ func (c Config) advertised(clients []*endpoint) string {
 func (c *Config) enableTLS(
 	authority *muster.Authority, clients, metrics []*endpoint, advertised string, refused func(net.Addr, error),
 ) error {
-	wall := deps.Of(&c.Node).Clock
+	wall := deps.Of(c.Node.Internal).Clock
 	if c.TLS.Auto {
 		names := append(hosts(clients, advertised), c.TLS.Names...)
 		if err := c.TLS.useAutoTLS(c.fs(), c.Node.DataDir, names, wall.Now()); err != nil {

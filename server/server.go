@@ -153,7 +153,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	store := kv.New(kv.Options{
 		FS: storefs.For(cfg.fs()), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
 		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: cb.committed, OnChange: cb.changes.Notify,
-		OnExecute: cb.rangeWrites.OnExecute, OnGrant: m.Granted, MemTableBytes: deps.Of(&cfg).MemTableBytes,
+		OnExecute: cb.rangeWrites.OnExecute, OnGrant: m.Granted, MemTableBytes: deps.Of(cfg.Node.Internal).MemTableBytes,
 	})
 	nc := cfg.Node
 	nc.MaxCommandBytes, nc.MaxPendingBytes = cfg.commandBytes(), cfg.waitingBytes()
@@ -168,7 +168,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg.guardSharedAuthority(&nc, store, cb)
 	cb.addTo(&nc)
 	cfg.markNewCluster(cfg.fs(), &nc)
-	nodeDeps := deps.Of(&nc)
+	nodeDeps := deps.Edit(&nc.Internal)
 	nodeDeps.Guard, nodeDeps.Monitor = cb.guard, &cb.backlog
 	if cfg.Tracing.Enabled {
 		nodeDeps.Timeline = new(timeline.Timeline)
@@ -224,7 +224,7 @@ func newServer(
 	}
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
 	s.services = &service.Member{
-		Store: store, DataDir: cfg.Node.DataDir, FS: cfg.fs(), Clock: deps.Of(&cfg.Node).Clock, Log: log,
+		Store: store, DataDir: cfg.Node.DataDir, FS: cfg.fs(), Clock: deps.Of(cfg.Node.Internal).Clock, Log: log,
 		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(), Guard: cb.guard, Changes: &cb.changes,
 	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())

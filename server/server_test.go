@@ -276,7 +276,7 @@ func newRigAt(t testing.TB, l net.Listener, change func(*Config)) *rig {
 	}}
 	cb := &callbacks{rangeWrites: etcdapi.NewRangeWrites(nil), metrics: metrics.New(false), guard: compare.NewGuard()}
 	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
-	deps.Of(&cfg).ClientNetwork = bubble.Network(t)
+	deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
 	change(&cfg)
 	cb.addTo(&cfg.Node)
 	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, &custom{}, nil)

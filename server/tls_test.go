@@ -63,7 +63,7 @@ func (l *logged) want(t testing.TB, words string) {
 // startOn is like Start, on the network of the test.
 func startOn(t testing.TB, cfg Config) (*Server, error) {
 	cfg.Node.Network = bubble.Network(t)
-	deps.Of(&cfg).ClientNetwork = bubble.Network(t)
+	deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
 	return Start(t.Context(), cfg)
 }
 

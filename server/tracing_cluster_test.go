@@ -58,7 +58,7 @@ func TestTracedReadRecordsItsWaitForApply(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	cfg := muster.Config{Name: "n1", DataDir: t.TempDir(), PeerListen: "127.0.0.1:0", Single: true}
-	deps.Of(&cfg).Timeline = new(timeline.Timeline)
+	deps.Edit(&cfg.Internal).Timeline = new(timeline.Timeline)
 	node, err := muster.Start(ctx, cfg, statemachine.InMemory(m))
 	if err != nil {
 		t.Fatal(err)

@@ -18,7 +18,6 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/deps"
 	"github.com/musterhq/muster/internal/network/transport"
-	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -33,7 +32,7 @@ type virtualCluster struct {
 
 	// The following fields apply to the servers that are started from now on.
 	rootPassword string
-	wrapStore    func(*kv.Store) statemachine.Machine
+	wrapStore    func(statemachine.Machine) statemachine.Machine
 }
 
 // newVirtualCluster founds a cluster of n1, n2 and n3 that has the key "secret". A new member needs several
@@ -83,7 +82,8 @@ func (c *virtualCluster) start(name string, change func(*muster.Config)) *Server
 		change(&cfg.Node)
 	}
 	cfg.Node.Network = c.net.Node(name)
-	*deps.Of(&cfg) = serverDeps{ClientNetwork: cfg.Node.Network, WrapStore: c.wrapStore}
+	d := deps.Edit(&cfg.Node.Internal)
+	d.ClientNetwork, d.WrapStore = cfg.Node.Network, c.wrapStore
 	s, err := Start(c.t.Context(), cfg)
 	c.must(nil, err)
 	c.t.Cleanup(func() { s.Close() })

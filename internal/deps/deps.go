@@ -1,17 +1,53 @@
-// Package deps adds fields to a public configuration that only this module can use. muster.Config and server.Config
-// hold their internal dependencies this way, each declared in a file dependencies.go:
+// Package deps defines the dependencies that this module passes to a node or a server in muster.Config.Internal:
 //
-//	deps.Of(&cfg).Clock = wrongClock
+//	deps.Edit(&cfg.Internal).Clock = wrongClock
 //	node, err := muster.Start(ctx, cfg, machine)
 //
-// Exported fields would make the types of these dependencies part of the public API.
+// That field has the type any, which keeps internal types out of the public API. It is exported because an unexported
+// field would cause a panic in programs that compare configurations with go-cmp or read them with reflection.
 package deps
 
-// Holder holds the dependencies of a configuration, which embeds it under an unexported alias. A copy of the
-// configuration has its own copy of T.
-type Holder[T any] struct{ value T }
+import (
+	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/compare"
+	"github.com/musterhq/muster/internal/descriptors"
+	"github.com/musterhq/muster/internal/fair"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/timeline"
+	"github.com/musterhq/muster/statemachine"
+)
 
-func (h *Holder[T]) pointer() *T { return &h.value }
+// Dependencies lists the internal dependencies of a node and of the server that runs it. Each field is optional.
+type Dependencies struct {
+	// The server sets these fields.
+	Guard    *compare.Guard     // keeps the node from spreading data that the server has found to be wrong
+	Monitor  *fair.Monitor      // shows the server which requests wait in the node
+	Timeline *timeline.Timeline // records when log entries were written and applied, for traces
 
-// Of returns the dependencies in a configuration, for reading or changing them.
-func Of[T any](config interface{ pointer() *T }) *T { return config.pointer() }
+	// Tests set these fields to replace the operating system, for both the node and the server.
+	FS          fsys.FS
+	Clock       clock.Clock
+	Descriptors *descriptors.Pool
+
+	// Tests set these fields, and only the server reads them.
+	ClientNetwork address.Host                                    // the network of the client ports
+	MemTableBytes int64                                           // see kv.Options
+	WrapStore     func(statemachine.Machine) statemachine.Machine // wraps the *kv.Store that the node runs
+}
+
+// Of returns the dependencies in a configuration's field Internal, or the zero value if the field holds none.
+func Of(internal any) Dependencies {
+	if d, ok := internal.(*Dependencies); ok {
+		return *d
+	}
+	return Dependencies{}
+}
+
+// Edit replaces the dependencies in a configuration's field Internal with a copy, and returns that copy for the caller
+// to change. Earlier copies of the configuration are not affected.
+func Edit(internal *any) *Dependencies {
+	d := Of(*internal)
+	*internal = &d
+	return &d
+}

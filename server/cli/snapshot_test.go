@@ -26,7 +26,7 @@ func alone(t testing.TB, name, dir string, changes ...func(*server.Config)) (add
 		Node:   muster.Config{Name: name, DataDir: dir, PeerListen: "127.0.0.1:0", Single: true, Network: bubble.Network(t)},
 		Auth:   server.Auth{BcryptCost: 4}, // under the race detector, the default takes seconds for each password
 	}
-	deps.Of(&cfg).ClientNetwork = bubble.Network(t)
+	deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
 	for _, change := range changes {
 		change(&cfg)
 	}

@@ -58,7 +58,7 @@ func TestSnapshotSaveWithoutAQuorum(t *testing.T) {
 			cfg := server.Config{Listen: "127.0.0.1:0", Node: muster.Config{
 				Name: "abc"[i : i+1], DataDir: t.TempDir(), PeerListen: peers[i], Seeds: peers, Network: bubble.Network(t),
 			}}
-			deps.Of(&cfg).ClientNetwork = bubble.Network(t)
+			deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
 			s, err := server.Start(t.Context(), cfg)
 			if err != nil {
 				t.Fatal(err)

@@ -250,7 +250,7 @@ func (l *listing) declareFields(name string, s *types.Struct) {
 		if f.Exported() {
 			l.printf("\t%s %s\n", f.Name(), l.source(f.Type()))
 		}
-		if f.Embedded() && (f.Exported() || promotesExported(f.Type())) {
+		if f.Embedded() {
 			// Without the alias, the field's name would change when its type moves.
 			alias := "embedded_" + name + "_" + f.Name()
 			l.printf("\t%s\n", alias)
@@ -261,23 +261,4 @@ func (l *listing) declareFields(name string, s *types.Struct) {
 		l.printf("\t_ [0]func()\n")
 	}
 	l.printf("}\n%s", aliases)
-}
-
-// promotesExported reports whether a struct that embeds t may get an exported field or method from it.
-func promotesExported(t types.Type) bool {
-	s, ok := t.Underlying().(*types.Struct)
-	if !ok {
-		return true
-	}
-	for f := range s.Fields() {
-		if f.Exported() || f.Embedded() {
-			return true
-		}
-	}
-	for m := range types.NewMethodSet(types.NewPointer(t)).Methods() {
-		if m.Obj().Exported() {
-			return true
-		}
-	}
-	return false
 }

@@ -9,7 +9,7 @@ import (
 // Groups of folders that many others may import.
 const (
 	// small are packages that import only each other.
-	small = "internal/address internal/clock internal/deps internal/descriptors internal/fair internal/shell " +
+	small = "internal/address internal/clock internal/descriptors internal/fair internal/shell " +
 		"internal/socket internal/textfile internal/timeline internal/units internal/wait internal/wording "
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
@@ -27,7 +27,7 @@ var allowed = map[string]string{
 	"discovery":            small,
 	"internal/address":     "",
 	"internal/clock":       "",
-	"internal/deps":        "",
+	"internal/deps":        small + "statemachine internal/compare internal/storage/fsys",
 	"internal/descriptors": "internal/wait",
 	"internal/fair":        "",
 	"internal/shell":       "",
@@ -45,7 +45,7 @@ var allowed = map[string]string{
 	"internal/storage":     "cluster event internal/descriptors internal/diagnose internal/network/wire internal/shell internal/wait internal/wording",
 	"internal/node":        small + "pki cluster event statemachine discovery internal/core internal/compare internal/diagnose internal/network internal/storage internal/setting",
 	"internal/repair":      small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/storage",
-	".":                    small + public + "internal/core internal/compare internal/diagnose internal/network internal/node internal/repair internal/storage internal/setting",
+	".":                    small + public + "internal/core internal/compare internal/deps internal/diagnose internal/network internal/node internal/repair internal/storage internal/setting",
 	"admin":                small + public + "internal/diagnose internal/setting",
 	"typed":                small + public,
 	"metrics":              small + public,
@@ -61,8 +61,8 @@ var allowed = map[string]string{
 	// The store and the server import neither the core nor the runtime.
 	"internal/kvshared": files,
 	"kv":                files + "statemachine internal/kvshared internal/descriptors internal/fair internal/wait",
-	"server":            small + public + files + "kv internal/kvshared internal/compare internal/diagnose internal/network/certs internal/setting",
-	"server/cli":        small + public + files + "kv server internal/kvshared internal/network/certs internal/testkit/loopback",
+	"server":            small + public + files + "kv internal/kvshared internal/compare internal/deps internal/diagnose internal/network/certs internal/setting",
+	"server/cli":        small + public + files + "kv server internal/deps internal/kvshared internal/network/certs internal/testkit/loopback",
 	"server/servertest": "cluster server internal/testkit/eventually internal/testkit/loopback",
 	"cmd/muster":        "server/cli",
 

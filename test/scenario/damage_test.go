@@ -488,7 +488,7 @@ func TestRepairInterruptedAtEachStep(t *testing.T) {
 				fs := &interruptedFS{FS: fsys.OS}
 				fs.left.Store(steps)
 				cfg := c.Config("n1")
-				deps.Of(&cfg).FS = fs
+				deps.Edit(&cfg.Internal).FS = fs
 				if n, err := muster.Start(t.Context(), cfg, newStore("n1")); err == nil {
 					c.Until(t.Context(), "the repair ends", func() bool {
 						_, repaired := n.Repairs()

@@ -78,7 +78,7 @@ func TestTermRisesWithAClockThatIsBehind(t *testing.T) {
 		f.elect(t, c)
 
 		cfg := restoreFrom(t, opt, backup, "n1").Config("n1")
-		deps.Of(&cfg).Clock = func() time.Time { return time.Now().AddDate(-10, 0, 0) }
+		deps.Edit(&cfg.Internal).Clock = func() time.Time { return time.Now().AddDate(-10, 0, 0) }
 		n, err := muster.Start(t.Context(), cfg, new(mustertest.Journal))
 		if err != nil {
 			t.Fatal(err)

@@ -61,7 +61,7 @@ func (m *timedMember) restart(years int64) {
 	}
 	m.years.Store(years)
 	cfg := m.c.Config(m.Name)
-	deps.Of(&cfg).Clock = func() time.Time { return time.Now().AddDate(int(m.years.Load()), 0, 0) }
+	deps.Edit(&cfg.Internal).Clock = func() time.Time { return time.Now().AddDate(int(m.years.Load()), 0, 0) }
 	node, err := muster.Start(m.t.Context(), cfg, statemachine.InMemory(new(timekeeper)))
 	if err != nil {
 		m.t.Fatal(err)

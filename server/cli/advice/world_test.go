@@ -162,8 +162,8 @@ func (w *world) start(hosts string, flags ...string) {
 		}
 		w.firewall.config(name, &cfg.Node)
 		w.net.Up(name)
-		deps.Of(&cfg).ClientNetwork = w.net.Node(name)
-		deps.Of(&cfg.Node).FS, deps.Of(&cfg.Node).Descriptors = h.disk, h.files
+		d := deps.Edit(&cfg.Node.Internal)
+		d.ClientNetwork, d.FS, d.Descriptors = w.net.Node(name), h.disk, h.files
 		h.server, err = server.Start(w.t.Context(), cfg)
 		w.check(err)
 		h.startAgain = func() (*server.Server, error) { return server.Start(w.t.Context(), cfg) }

@@ -88,7 +88,7 @@ func serve(ctx context.Context, p *process.Process, flags *serveflags.Flags, war
 		return exit.Usagef("%w", err)
 	}
 	if p.Network != nil {
-		cfg.Node.Network, deps.Of(&cfg).ClientNetwork = p.Network, p.Network
+		cfg.Node.Network, deps.Edit(&cfg.Node.Internal).ClientNetwork = p.Network, p.Network
 	}
 	log = log.With("node", cfg.Node.Name)
 	ignoreAuditSignals(cfg.Audit)

@@ -54,7 +54,7 @@ func TestStartWithoutInodesGivesAdvice(t *testing.T) {
 	disk := crashfs.New()
 	disk.SetCapacity(crashfs.Capacity{Inodes: 3})
 	cfg := server.Config{Listen: "127.0.0.1:0", Node: muster.Config{DataDir: "/data", PeerListen: "127.0.0.1:0", Single: true}}
-	deps.Of(&cfg.Node).FS = disk
+	deps.Edit(&cfg.Node.Internal).FS = disk
 	_, err := startServer(t.Context(), cfg, slog.New(slog.DiscardHandler))
 	if e, ok := errors.AsType[*exit.Error](err); !ok || e.Code != exit.Disk || !strings.Contains(e.Hint, "inodes") {
 		t.Errorf("error %#v, want one with advice about inodes", err)

@@ -59,7 +59,7 @@ func newCluster(t testing.TB, n int, change func(*cluster, *server.Config)) *clu
 			Name: name, DataDir: t.TempDir(), PeerListen: addrs[i], Seeds: addrs[:n], Single: n == 1, Network: bubble.Network(t),
 			Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", name),
 		}}
-		deps.Of(&cfg).ClientNetwork = bubble.Network(t)
+		deps.Edit(&cfg.Node.Internal).ClientNetwork = bubble.Network(t)
 		if n == 1 {
 			cfg.Node.Seeds = nil
 		}

@@ -53,7 +53,9 @@ func (f interceptedFS) Remove(name string) error {
 
 // intercepted returns a change for newCluster that gives each server an interceptedFS.
 func intercepted(intercept func(operation, name string) error) func(*cluster, *server.Config) {
-	return func(_ *cluster, cfg *server.Config) { deps.Of(&cfg.Node).FS = &interceptedFS{fsys.OS, intercept} }
+	return func(_ *cluster, cfg *server.Config) {
+		deps.Edit(&cfg.Node.Internal).FS = &interceptedFS{fsys.OS, intercept}
+	}
 }
 
 func TestJobsEndIfTheTargetHangs(t *testing.T) {

@@ -88,18 +88,18 @@ func (p *process) run() {
 // serverConfig returns the configuration of a server that uses the disk, network and clock of this process.
 func (p *process) serverConfig() server.Config {
 	cfg := p.config
-	node, srv := deps.Of(&cfg.Node), deps.Of(&cfg)
-	node.FS = mounts{p}
-	node.Clock = func() time.Time { return time.Now().Add(time.Duration(p.host.clockOffset.Load())) }
+	d := deps.Edit(&cfg.Node.Internal)
+	d.FS = mounts{p}
+	d.Clock = func() time.Time { return time.Now().Add(time.Duration(p.host.clockOffset.Load())) }
 	if limit := int(p.host.descriptorLimit.Load()); limit > 0 {
-		node.Descriptors = descriptors.New(func() int { return limit })
+		d.Descriptors = descriptors.New(func() int { return limit })
 	}
 	if p.host.c.real {
-		srv.ClientNetwork = realNetwork{p: p}
+		d.ClientNetwork = realNetwork{p: p}
 		return cfg
 	}
-	srv.ClientNetwork, srv.MemTableBytes = p, memTableBytes
-	srv.WrapStore = func(store *kv.Store) statemachine.Machine { return slowStore{store, p} }
+	d.ClientNetwork, d.MemTableBytes = p, memTableBytes
+	d.WrapStore = func(store statemachine.Machine) statemachine.Machine { return slowStore{store.(*kv.Store), p} }
 	return cfg
 }
 
