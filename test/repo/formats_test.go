@@ -146,7 +146,8 @@ func TestListOfFeaturesIsGenerated(t *testing.T) {
 	all := constants(t)
 	declared := map[string]bool{all["cluster.appVersionPrefix"].value + "N": true}
 	for name, c := range all {
-		if c.typeName == "cluster.Feature" && !strings.HasPrefix(name, "examples/") {
+		isFeature := c.typeName == "cluster.Feature" || c.typeName == "Feature" && strings.HasPrefix(name, "cluster.")
+		if isFeature && !strings.HasPrefix(name, "examples/") {
 			declared[c.value] = true
 		}
 	}

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/musterhq/muster/cluster"
 )
@@ -25,8 +26,8 @@ const FeatureCertificateLimits cluster.Feature = "muster/certificate-limits"
 const FeatureTypedFormat cluster.Feature = "muster/typed-format-2"
 
 // FeatureNodeRoles means that members understand witnesses and read replicas, and the setting "min-copies" of the
-// membership policy.
-const FeatureNodeRoles cluster.Feature = "muster/node-roles"
+// membership policy. The table of roles in package cluster defines its name.
+var FeatureNodeRoles = cluster.Witness.Feature()
 
 // FeatureRecoveryCommand means that the state machine understands the command that is appended to the log when a
 // cluster is re-formed after a lost quorum. In muster's server, that command raises the revision.
@@ -50,6 +51,16 @@ var SettingFeatures = map[string]cluster.Feature{
 var LibraryFeatures = cluster.Features{
 	FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat, FeatureNodeRoles, FeatureRecoveryCommand, FeatureWitnessToken,
 	FeatureCertificateLimits, FeatureVoterZones,
+}
+
+// WithFeatures returns the union of have and the non-empty features in add. It doesn't modify have.
+func WithFeatures(have cluster.Features, add ...cluster.Feature) cluster.Features {
+	for _, f := range add {
+		if f != "" && !have.Has(f) {
+			have = append(slices.Clip(have), f)
+		}
+	}
+	return have
 }
 
 // Describe returns the name of f for a message, such as `the feature "migration"` or

@@ -88,9 +88,7 @@ func FirstVoters(founders []Identity) []Identity {
 // Features returns the features that the roles of the founders need.
 func (g Genesis) Features() (needed cluster.Features) {
 	for _, founder := range g.Founders {
-		if f := founder.NodeRole.Feature(); f != "" && !needed.Has(f) {
-			needed = append(needed, f)
-		}
+		needed = WithFeatures(needed, founder.NodeRole.Feature())
 	}
 	return needed
 }

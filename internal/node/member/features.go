@@ -3,7 +3,6 @@ package member
 import (
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -19,16 +18,6 @@ type unsupported string
 func (e unsupported) Error() string { return string(e) }
 
 func (unsupported) Unwrap() error { return ErrUnsupported }
-
-// withFeatures returns the union of have and the non-empty features in add. It doesn't modify have.
-func withFeatures(have cluster.Features, add ...cluster.Feature) cluster.Features {
-	for _, f := range add {
-		if f != "" && !have.Has(f) {
-			have = append(slices.Clip(have), f)
-		}
-	}
-	return have
-}
 
 // isMember reports whether the node has founded or joined a cluster.
 func (s *State) isMember() bool { return s.Stage == wire.InCluster && s.Restored == nil }
@@ -75,7 +64,7 @@ func (m *Member) RecordFeature(f cluster.Feature) wire.Response {
 	}
 	if !m.state.Features.Has(f) {
 		next := m.state
-		next.Features = append(slices.Clip(next.Features), f)
+		next.Features = wire.WithFeatures(next.Features, f)
 		// Save before responding, because the feature may be used once all members have responded. From then on, an
 		// older program must refuse this data directory: it would apply the new commands differently.
 		if m.failed || !m.save(next) {

@@ -46,11 +46,11 @@ func (s *State) CheckWitnessToken(id string) error {
 func (s State) withRole(self wire.Identity, wasFounded bool) State {
 	s.NodeRole, s.WitnessToken = self.NodeRole, self.WitnessToken
 	if s.Stage != "" && s.Stage != wire.Blank {
-		s.Features = withFeatures(s.Features, s.NodeRole.Feature())
+		s.Features = wire.WithFeatures(s.Features, s.NodeRole.Feature())
 	}
 	if s.Founded && !wasFounded {
 		g, _ := wire.DecodeGenesis(s.Genesis) // package formation has checked it
-		s.Features = withFeatures(s.Features, g.Features()...)
+		s.Features = wire.WithFeatures(s.Features, g.Features()...)
 	}
 	return s
 }

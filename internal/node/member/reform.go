@@ -143,7 +143,7 @@ func (r *Recovered) DecideReform(self cluster.NodeID, opt ReformOptions, docs St
 	next.Reform.Policy = opt.Policy
 	if len(opt.Command) > 0 {
 		next.Reform.Command, next.Reform.Index = opt.Command, r.Last+2
-		next.Features = withFeatures(next.Features, wire.FeatureRecoveryCommand)
+		next.Features = wire.WithFeatures(next.Features, wire.FeatureRecoveryCommand)
 	}
 	if len(opt.Survivors) > 0 {
 		end := cluster.LogEnd{Generation: max(m.Generation, r.State.Generation), Term: r.LastTerm, Index: r.Last}

@@ -76,7 +76,7 @@ func (s *shared) fail(err error) {
 func (s *shared) store(next State) error {
 	if s.cfg.Features.Has(wire.FeatureToken) && s.state.TokenOnly() && next.isMember() {
 		// The node has founded or joined its cluster with a cluster token, so it must never start without one again.
-		next.Features = withFeatures(next.Features, wire.FeatureToken)
+		next.Features = wire.WithFeatures(next.Features, wire.FeatureToken)
 	}
 	if s.cfg.ConfiguredCluster != "" && next.Stage == wire.InCluster && (!s.state.Begun || s.state.Restored != nil) {
 		next.Cluster = s.cfg.Cluster

@@ -103,7 +103,7 @@ func (m *Member) newView() *View {
 	v.Status.Features = v.Membership.Features
 	// If this node has a special role, such as witness, require its peers to support that role even before a cluster
 	// exists. An earlier release would ignore the role, so it must not found a cluster with this node.
-	v.required = withFeatures(m.state.Features, m.cfg.Self.NodeRole.Feature())
+	v.required = wire.WithFeatures(m.state.Features, m.cfg.Self.NodeRole.Feature())
 	v.approvalByDefault, v.invited = m.state.ApprovalByDefault, m.announced.invited
 	v.backup, v.TokenOnly = m.state.Backup, m.state.TokenOnly()
 	if m.disk.Log != nil {
