@@ -61,8 +61,6 @@ type Options struct {
 	// Logger gets panics of the apply function, and warnings. [Start] uses muster.Config.Logger
 	// by default, and [New] logs nothing.
 	Logger *slog.Logger
-
-	nodeLogs bool // the node has the same Logger, and logs the warnings of Check
 }
 
 // Replica is one member's copy of a replicated state of type S, which commands of type C change,
@@ -91,8 +89,8 @@ func Start[S, C, R any](
 	if o.AppVersion != 0 && o.AppVersion != cfg.AppVersion {
 		return nil, fmt.Errorf("%w: Options.AppVersion is %d, but Config.AppVersion is %d", muster.ErrConfig, o.AppVersion, cfg.AppVersion)
 	}
-	o.AppVersion, o.nodeLogs = cfg.AppVersion, o.Logger == cfg.Logger
-	r, err := New(apply, &o)
+	o.AppVersion = cfg.AppVersion
+	r, err := newDetached(apply, o, o.Logger != cfg.Logger) // the node logs the warnings to cfg.Logger
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +106,12 @@ func Start[S, C, R any](
 // package mustertest. Start one node with [Replica.Machine], and pass it to [Replica.Attach].
 // An error is a [muster.ErrConfig], and says what is wrong with the types or the options.
 func New[S, C, R any](apply func(*S, C, Info) (R, error), opt *Options) (*Replica[S, C, R], error) {
-	p, err := newProgram(apply, *cmp.Or(opt, &Options{}))
+	return newDetached(apply, *cmp.Or(opt, &Options{}), true)
+}
+
+// newDetached implements [New]. It logs the warnings of Check only if warn is set.
+func newDetached[S, C, R any](apply func(*S, C, Info) (R, error), opt Options, warn bool) (*Replica[S, C, R], error) {
+	p, err := newProgram(apply, opt)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
 	}
@@ -124,7 +127,7 @@ func New[S, C, R any](apply func(*S, C, Info) (R, error), opt *Options) (*Replic
 	}
 	p.replayStarts.Store(&[]resultHashes{{}})
 	warnings, _ := p.Check() // the node reports the error
-	for i := 0; i < len(warnings) && !p.opt.nodeLogs; i++ {
+	for i := 0; i < len(warnings) && warn; i++ {
 		p.opt.Logger.Warn(warnings[i])
 	}
 	var memory statemachine.Memory = m
