@@ -135,7 +135,7 @@ func (p PeerTLS) load(wall clock.Clock) (*certs.Port, error) {
 		return nil, nil
 	}
 	port := p.port()
-	port.Clock = wall
+	port.Clock, port.Last = wall, new(certs.LastPairs)
 	if p.Auto {
 		cert, err := certs.SelfSigned(nil, wall.Now(), wall.Now().AddDate(10, 0, 0))
 		if err != nil {

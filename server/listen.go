@@ -170,7 +170,7 @@ func (c *Config) enableTLS(
 			return err
 		}
 	}
-	config := c.TLS.forServer
+	config := c.TLS.forServer()
 	if settings := c.TLS; c.clusterTLS() {
 		config = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			if err := authority.CheckServerName(hello.ServerName); err != nil {

@@ -163,13 +163,18 @@ func (f TLS) check() error {
 	return nil
 }
 
-// forServer returns the configuration for one connection of a client.
-func (f TLS) forServer(*tls.ClientHelloInfo) (*tls.Config, error) {
-	own, err := f.port().Load(x509.ExtKeyUsageServerAuth)
-	if err != nil {
-		return nil, err
+// forServer returns the function that configures each connection of a client.
+func (f TLS) forServer() configFunc {
+	port := f.port()
+	port.Last = new(certs.LastPairs)
+	_ = port.Check() // fills port.Last, in case the first client connects during a rotation
+	return func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		own, err := port.Load(x509.ExtKeyUsageServerAuth)
+		if err != nil {
+			return nil, err
+		}
+		return f.withProtocols(own.ServerConfig(tls.VersionTLS12)), nil
 	}
-	return f.withProtocols(own.ServerConfig(tls.VersionTLS12)), nil
 }
 
 // withProtocols sets the versions, cipher suites and application protocols in c, and returns c.

@@ -21,7 +21,8 @@ import (
 type Port struct {
 	Source pki.Source // nil: Files is the source
 	Files  Files
-	Name   string // identifies the own certificate in messages; may be empty
+	Last   *LastPairs // nil: Files must always hold a matching certificate and key
+	Name   string     // identifies the own certificate in messages; may be empty
 
 	Clock clock.Clock // decides whether the certificate of the other side is valid
 
@@ -49,12 +50,14 @@ type Handshake struct {
 func (p Port) Load(usage x509.ExtKeyUsage) (h *Handshake, err error) {
 	h = &Handshake{Port: p, revokedBy: "by the source"}
 	h.Name = cmp.Or(p.Name, "from its source")
-	source := p.Source
-	if source == nil {
-		source, h.revokedBy = p.Files.Load, p.Files.Revoked
+	if p.Source != nil {
+		h.Credentials, err = p.Source(usage)
+	} else {
 		h.Name, _ = p.Files.pair(usage)
+		h.revokedBy = p.Files.Revoked
+		h.Credentials, err = p.Files.LoadWith(cmp.Or(p.Last, new(LastPairs)).read, usage)
 	}
-	if h.Credentials, err = source(usage); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	return h, h.validate()

@@ -7,6 +7,8 @@ import (
 	"encoding/pem"
 	"fmt"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/pki"
@@ -20,12 +22,7 @@ type Files struct {
 	Revoked               string // a certificate revocation list, in PEM or DER
 }
 
-// Load reads the files. It is a [pki.Source].
-func (f Files) Load(usage x509.ExtKeyUsage) (pki.Credentials, error) {
-	return f.LoadWith(ReadKeyPair, usage)
-}
-
-// LoadWith is like [Files.Load], but reads the member's own certificate and key with readPair.
+// LoadWith reads the files, and uses readPair for the member's own certificate and key. usage is as in [pki.Source].
 func (f Files) LoadWith(
 	readPair func(cert, key string) (tls.Certificate, error), usage x509.ExtKeyUsage,
 ) (c pki.Credentials, err error) {
@@ -99,6 +96,28 @@ func ReadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
 		return tls.Certificate{}, err
 	}
 	return tls.X509KeyPair(cert, key)
+}
+
+// LastPairs keeps a port working while its certificate and key are replaced one after the other.
+type LastPairs struct{ byPaths sync.Map }
+
+type lastPair struct {
+	pair         tls.Certificate
+	firstFailure func() time.Time // returns the time of its first call
+}
+
+// read is like [ReadKeyPair], but returns the last good pair for a minute after the files first fail to load. Without
+// that limit, broken files would go unnoticed until a restart.
+func (l *LastPairs) read(certFile, keyFile string) (tls.Certificate, error) {
+	pair, err := ReadKeyPair(certFile, keyFile)
+	paths := [2]string{certFile, keyFile}
+	stored, _ := l.byPaths.Load(paths)
+	if err == nil {
+		l.byPaths.Store(paths, lastPair{pair, sync.OnceValue(time.Now)})
+	} else if last, ok := stored.(lastPair); ok && time.Since(last.firstFailure()) < time.Minute {
+		return last.pair, nil
+	}
+	return pair, err
 }
 
 // ReadPool reads a file with one or more certificates in PEM.

@@ -49,7 +49,7 @@ func TestFilesFromOtherPrograms(t *testing.T) {
 			t.Errorf("%s: authority: %v", name, err)
 		}
 		files := certs.Files{Cert: pair.Cert, Key: pair.Key, Revoked: revoked}
-		if c, err := files.Load(x509.ExtKeyUsageServerAuth); err != nil || len(c.Revoked) != 1 {
+		if c, err := files.LoadWith(certs.ReadKeyPair, x509.ExtKeyUsageServerAuth); err != nil || len(c.Revoked) != 1 {
 			t.Errorf("%s: revoked certificates: %v, %v", name, c.Revoked, err)
 		}
 	}

@@ -212,7 +212,7 @@ func (p healthProbe) check(ctx context.Context, host address.Host, cfg server.Co
 	needsCert := secure && cfg.TLS.ClientAuth
 	if c := cfg.TLS; needsCert && c.CertFile != "" {
 		files := certs.Files{Cert: c.CertFile, Key: c.KeyFile, ClientCert: c.ClientCertFile, ClientKey: c.ClientKeyFile}
-		own, err := files.Load(x509.ExtKeyUsageClientAuth)
+		own, err := files.LoadWith(certs.ReadKeyPair, x509.ExtKeyUsageClientAuth)
 		if err != nil {
 			return err
 		}
