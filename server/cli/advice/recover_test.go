@@ -229,6 +229,21 @@ func TestForceNewWithAnotherBump(t *testing.T) {
 	})
 }
 
+// The revision that the command names is a lower bound: a recovery also commits the rest of the survivor's log.
+func TestRecoverySaysThatItKeepsUncommittedWrites(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.found("n1 n2")
+		w.retry("n1", "transfer n1")
+		w.stop("n2")
+		if w.put("n1", lastKey, 1) == nil {
+			w.t.Fatal("a write has succeeded without a quorum")
+		}
+		out := w.run("n1", "recover quorum --yes")
+		w.checkHas("n1", lastKey)
+		w.checkSays(out, "revision 2", "writes that it has not applied yet")
+	})
+}
+
 // All voters are compared, so clients keep their history.
 func TestRecoveryWithoutLossKeepsTheRevision(t *testing.T) {
 	inWorld(t, func(w *world) {

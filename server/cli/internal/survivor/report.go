@@ -71,7 +71,7 @@ func (c *BackupReport) Print(w io.Writer) {
 	case Unchecked:
 		output.Printf(w, "Can't check whether the backups have writes that this member lacks: %s.\n", c.Error)
 		if c.MemberRevision > 0 {
-			output.Printf(w, "This member ends at revision %d. Compare that with:\n  %s\n",
+			output.Printf(w, "This member has at least revision %d. Compare that with:\n  %s\n",
 				c.MemberRevision, cmp.Or(c.Command, "muster backup list --from TARGET"))
 		}
 	}
