@@ -73,9 +73,18 @@ nfpms:
       - {src: bin/release/monitoring/*, dst: /usr/share/muster/monitoring}
       - {dst: /etc/muster, type: dir, packager: rpm}
       - {dst: /usr/share/doc/muster, type: dir, packager: rpm}
+      - {dst: /usr/share/doc/muster/from-etcd, type: dir, packager: rpm}
       - {dst: /usr/share/doc/muster/internals, type: dir, packager: rpm}
       - {dst: /usr/share/doc/muster/library, type: dir, packager: rpm}
+      - {dst: /usr/share/doc/muster/operate, type: dir, packager: rpm}
+      - {dst: /usr/share/doc/muster/operate/backups, type: dir, packager: rpm}
+      - {dst: /usr/share/doc/muster/operate/deployment, type: dir, packager: rpm}
+      - {dst: /usr/share/doc/muster/operate/failures, type: dir, packager: rpm}
+      - {dst: /usr/share/doc/muster/operate/load, type: dir, packager: rpm}
+      - {dst: /usr/share/doc/muster/operate/members, type: dir, packager: rpm}
+      - {dst: /usr/share/doc/muster/operate/security, type: dir, packager: rpm}
       - {dst: /usr/share/doc/muster/reference, type: dir, packager: rpm}
+      - {dst: /usr/share/doc/muster/try, type: dir, packager: rpm}
       - {dst: /usr/share/muster, type: dir, packager: rpm}
       - {dst: /usr/share/muster/monitoring, type: dir, packager: rpm}
     scripts:

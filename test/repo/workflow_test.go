@@ -1,6 +1,7 @@
 package repo_test
 
 import (
+	"io/fs"
 	"os"
 	"regexp"
 	"slices"
@@ -73,5 +74,19 @@ func TestCIInstallsThePinnedLinter(t *testing.T) {
 	pinned := matches(t, "tools/go.mod", `golangci-lint/v2 v([0-9.]+)`)[0]
 	if installed != pinned {
 		t.Errorf(".ci/install has version %s of the linter, and tools/go.mod has %s", installed, pinned)
+	}
+}
+
+// When a package is removed, rpm leaves behind the folders that the package doesn't list.
+func TestRPMOwnsTheFoldersOfTheManual(t *testing.T) {
+	owned := matches(t, ".goreleaser.yaml", `dst: /usr/share/doc/muster(\S*), type: dir`)
+	err := fs.WalkDir(os.DirFS(root), "docs", func(name string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() && !slices.Contains(owned, strings.TrimPrefix(name, "docs")) {
+			t.Errorf(".goreleaser.yaml does not list the folder %s", name)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }
