@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path"
 	"regexp"
@@ -145,6 +146,20 @@ func TestRulesNameExistingTargetsAndTests(t *testing.T) {
 					t.Errorf("%s: no test matches %s", c, pattern)
 				}
 			}
+		}
+	}
+}
+
+// If `make check` is picked, the checks that it includes are dropped. A wrong claim would drop a check unnoticed.
+func TestMakeCheckIncludesTheTargetsThatItReplaces(t *testing.T) {
+	makefile := string(must(os.ReadFile(repository + "/Makefile")))
+	checks := append(slices.Collect(maps.Values(moduleTargets)), fuzz)
+	for _, r := range rules {
+		checks = append(checks, r.run...)
+	}
+	for _, c := range checks {
+		if c.inFull && c.args[0] == "make" && !strings.Contains(makefile, "--no-print-directory "+c.args[1]+"\n") {
+			t.Errorf("make check does not include %s", c)
 		}
 	}
 }
