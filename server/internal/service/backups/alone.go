@@ -201,7 +201,7 @@ func (u *uploader) openExisting(ctx context.Context, st *state) (s *archive.Seri
 	switch old, known := st.Disks[u.self.ID]; {
 	case !st.On || st.err != nil:
 		return nil, cmp.Or[error](st.err, errOff)
-	case len(st.Markers) == 0 || st.Owner != ownerOf(u.Node.Status()) || st.Previous != "" || st.CheckTarget:
+	case len(st.Markers) == 0 || st.Owner != ownerOf(u.Node.Status()) || st.Previous != "":
 		return nil, errors.New("the cluster has not begun its series of backups yet")
 	case known && u.ownDisk().isCopyOf(old):
 		return nil, errors.New("this member runs on a copy of the data directory that wrote the backups")

@@ -81,11 +81,6 @@ func (s *backups) trySet(ctx context.Context, change Change) (any, error) {
 	if err := next.Settings.CheckKeys(); err != nil {
 		return nil, fmt.Errorf("nothing was changed: %w", err)
 	}
-	brief, cancel := context.WithTimeout(ctx, s.RequestTimeout/8) // if the target is slow, only the uploader checks it
-	defer cancel()
-	if err := s.checkOtherSeries(brief, &next); errors.As(err, new(refusal)) {
-		return nil, fmt.Errorf("nothing was changed: %w", err)
-	}
 	changed := Changed{Done: "backups are set", Series: series, Settings: p.withDefaults()}
 	if change.omitsKeys(old.Settings) {
 		if change.hasAllLimits() { // an older program sends this for --encrypt-to none, and would report success
@@ -173,7 +168,6 @@ func refuseUnlessOneWrites(probes []probe) error {
 // set switches backups on with the given settings. keysChosen is true if the operator has explicitly chosen public keys
 // or no encryption.
 func (r *backupRecord) set(settings Settings, keysChosen bool, series string, members *cluster.Status, now time.Time) {
-	r.CheckTarget = !keysChosen && (r.CheckTarget || r.Series == "")
 	moved := !settings.HasAddressOf(r.Settings)
 	if series != r.Series || moved {
 		r.startSeries(series, members, now)

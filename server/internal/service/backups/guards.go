@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/musterhq/muster/server/internal/archive"
 	"github.com/musterhq/muster/server/internal/target"
@@ -26,37 +25,7 @@ func (s Settings) CheckKeys() error {
 		return nil
 	}
 	return refusal("this cluster has no public key, but its backups may have been encrypted before it was restored or " +
-		"re-formed" + howToChooseKeys)
-}
-
-const howToChooseKeys = ": run `muster backup set` with `--encrypt-to KEY`, or choose plain text with `--encrypt-to none`"
-
-// checkOtherSeries returns a refusal if r.CheckTarget is set and the target has encrypted backups of a cluster with the
-// same name. This cluster may be restored from that one: a snapshot in etcd's format doesn't record the encryption.
-func (s *backups) checkOtherSeries(ctx context.Context, r *backupRecord) error {
-	if !r.CheckTarget {
-		return nil
-	}
-	t, err := s.openTarget(ctx, r.Settings.Config, target.Options{})
-	if err != nil {
-		return err
-	}
-	defer t.Close()
-	name, _, _ := strings.Cut(r.Series, s.Node.Status().ClusterID.String()) // see archive.SeriesName
-	all, err := archive.FindSeries(ctx, t)
-	for _, other := range all {
-		if strings.HasPrefix(other.Name, name) && len(other.Name) == len(r.Series) {
-			encrypted, readErr := other.EndsEncrypted(ctx, t, false)
-			if encrypted {
-				return refusal("the target has encrypted backups of a cluster with this name, in " + other.Name + howToChooseKeys)
-			}
-			err = errors.Join(err, readErr)
-		}
-	}
-	if errors.Is(err, target.ErrUnavailable) {
-		return err
-	}
-	return ctx.Err() // other clusters' folders may be unreadable for good
+		"re-formed: run `muster backup set` with `--encrypt-to KEY`, or choose plain text with `--encrypt-to none`")
 }
 
 // checkPrevious reads the backups that the cluster wrote before it recovered from a lost quorum. That proves that the

@@ -114,51 +114,6 @@ func TestARecoveredClusterWritesNoPlainTextUnlessTold(t *testing.T) {
 	}
 }
 
-// A snapshot in etcd's format doesn't record that the backups were encrypted, so only the target shows it.
-func TestEncryptedBackupsOnTheTargetRequireAKey(t *testing.T) {
-	t.Parallel()
-	bubble.Loopback(t, func(t testing.TB) {
-		c := newCluster(t, 1, nil)
-		_, recipient, err := archive.NewKey()
-		c.check(err)
-		s, cfg := c.settings(), &c.configs[0]
-		s.Recipients = []string{recipient}
-		c.set(s)
-		old := cfg.Node.DataDir
-		restoreAs := func(name string) {
-			c.stop(0)
-			cfg.Node.DataDir, cfg.Node.Cluster = t.TempDir(), name
-			_, err := salvage.Stream(c.context(), old, t.TempDir(), salvage.Options{}, func(file io.Reader) error {
-				opt := restore.Options{Name: "n1", Cluster: name}
-				_, err := restore.Run(c.context(), restore.Snapshot{File: file}, cfg.Node.DataDir, opt)
-				return err
-			})
-			c.check(err)
-			c.start(0)
-		}
-
-		restoreAs(cfg.Node.Cluster)
-		before, _ := filepath.Glob(c.dir + "/*/[fc][uh]*/*")
-		if _, err = c.client().Set(c.context(), c.settings()); err == nil || !strings.Contains(err.Error(), "--encrypt-to none") {
-			t.Fatalf("settings without a key: %v", err)
-		}
-		c.stop(0)
-		cfg.Backup.To = c.dir
-		c.start(0)
-		if text := c.awaitReason(event.CodeBackupFailing); !strings.Contains(text, "--encrypt-to none") {
-			t.Error(text)
-		}
-		if after, _ := filepath.Glob(c.dir + "/*/[fc][uh]*/*"); len(after) != len(before) {
-			t.Errorf("the files %q have become %q", before, after)
-		}
-		s.Recipients = []string{backups.None}
-		c.set(s)
-
-		restoreAs("other") // clusters with different names may share a target
-		c.awaitOK()
-	})
-}
-
 func TestARequestedBackupWaitsForTheChangesOfAnOutage(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {

@@ -36,9 +36,6 @@ type backupRecord struct {
 	// Configurations has the backup settings in each member's configuration. A member of an older release may drop this
 	// field. That is tolerated, because the settings are then reconstructed from the checksum in Configuration.
 	Configurations *configurations `json:"configurations,omitempty"`
-	// CheckTarget is set if backups were first switched on with neither a public key nor "none", until checkOtherSeries
-	// has passed. A member of an older release drops this field, and so skips that check.
-	CheckTarget bool `json:"check_target,omitempty"`
 
 	Series string `json:"series"`
 	Owner  string `json:"owner"` // ID and generation of the cluster that began the series

@@ -50,9 +50,6 @@ func (u *uploader) open(ctx context.Context) (err error) {
 // checkSeries checks the marker file of the backup series, and that this cluster has written s. If another copy of the
 // cluster has, checkSeries starts a new series and returns errReplaced.
 func (u *uploader) checkSeries(ctx context.Context, s *archive.Series) error {
-	if err := u.checkOtherSeries(ctx, u.current().backupRecord); err != nil {
-		return err
-	}
 	marker, err := archive.Mark(ctx, u.target, u.series)
 	if err == nil {
 		err = u.checkWriters(ctx, s, marker)
@@ -61,7 +58,6 @@ func (u *uploader) checkSeries(ctx context.Context, s *archive.Series) error {
 		return err
 	}
 	return u.update(ctx, func(e *edit) {
-		e.CheckTarget = false
 		if e.Marker == "" {
 			e.adoptHolds(s)
 		}
